@@ -16,7 +16,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-pub(crate) use self::acct::{Acct, By, Find, Kind, Stats, Which};
+pub(crate) use self::acct::{Acct, AcctRecordType, Find, GroupBy, RowFilter, Stats};
 pub(crate) use self::config::{Config, PushOptions};
 pub(crate) use self::queues::{Pause, Resume, Schedule, Set};
 pub(crate) use self::recipients::{Delete, Filter, List, Reroute};
@@ -34,7 +34,7 @@ use crate::commands::queues::why::{self, Why};
 use crate::commands::tls::cert::Cert;
 use crate::commands::tls::sts::Sts;
 use crate::commands::tls::tlsrpt::Tlsrpt;
-use crate::output::Form;
+use crate::output::OutputFormat;
 
 const ABOUT: &str = "Administers a Convoy node";
 
@@ -139,12 +139,12 @@ impl Cli {
     }
 
     /// The selected output format.
-    pub(crate) const fn form(&self) -> Form {
+    pub(crate) const fn form(&self) -> OutputFormat {
         match (self.json, self.xml, self.dom) {
-            (true, _, _) => Form::Json,
-            (false, true, _) => Form::Xml,
-            (false, false, true) => Form::Dom,
-            (false, false, false) => Form::Text,
+            (true, _, _) => OutputFormat::Json,
+            (false, true, _) => OutputFormat::Xml,
+            (false, false, true) => OutputFormat::Dom,
+            (false, false, false) => OutputFormat::Text,
         }
     }
 }
@@ -323,7 +323,7 @@ pub(crate) enum Rotate {
 /// Options of `trace`.
 #[derive(Args, Debug)]
 pub(crate) struct Trace {
-    #[arg(value_name = "DOMAIN[/VMTA]", help = queues::WHICH_ONE)]
+    #[arg(value_name = "DOMAIN[/VMTA]", help = queues::QUEUE_NAME_HELP)]
     pub(crate) queue: String,
     /// Make the queue's recipients due now, so that there is a delivery to trace
     #[arg(long)]

@@ -26,16 +26,16 @@ use crate::error::Error;
 /// A client of the node's admin service.
 pub(crate) type Client = AdminClient<Connection>;
 /// A connection to a node, usable for any of its gRPC services.
-pub(crate) type Connection = InterceptedService<Channel, Say>;
+pub(crate) type Connection = InterceptedService<Channel, MetadataInterceptor>;
 
 /// Adds metadata to each request: the client's protocol version, and whether the call is for the
 /// connected node only.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Say {
+pub(crate) struct MetadataInterceptor {
     local: bool,
 }
 
-impl Interceptor for Say {
+impl Interceptor for MetadataInterceptor {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let metadata = request.metadata_mut();
         metadata.insert(API_KEY, MetadataValue::from(Api::Current as u32));
@@ -52,18 +52,18 @@ const API_KEY: &str = "convoy-api";
 const LOCAL_KEY: &str = "convoy-local";
 
 /// Keep-alive timeout: a node that is silent for this long is considered dead.
-const SILENCE: Duration = Duration::from_secs(20);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum size of a reply. Listing the limits of many queues exceeds tonic's default.
-const REPLY_BYTES: usize = 64 << 20;
+const MAX_REPLY_BYTES: usize = 64 << 20;
 /// Timeout for the TCP connection and the TLS handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Buffer size for the first bytes that the node sends.
-const FIRST_WORDS: usize = 1024;
+const FIRST_READ_BYTES: usize = 1024;
 
 /// Explains a connection closed right after the handshake, which happens when the credentials were
 /// revoked or the node is shutting down.
-const CLOSED: &str = "it closed the connection at once: it is shutting down, or these credentials were revoked. \
+const CLOSED_HINT: &str = "it closed the connection at once: it is shutting down, or these credentials were revoked. \
      Check its log, or run `mtactl cluster operator list` on a node";
 
 /// A DNS name that every node certificate contains and no operator certificate does.
@@ -101,7 +101,7 @@ impl Target {
 
 /// Connects to the node's admin service. With `local`, calls apply to that node only.
 pub(crate) async fn connect(target: &Target, local: bool) -> Result<Client, Error> {
-    Ok(AdminClient::new(open(target, local).await?).max_decoding_message_size(REPLY_BYTES))
+    Ok(AdminClient::new(open(target, local).await?).max_decoding_message_size(MAX_REPLY_BYTES))
 }
 
 /// Opens a connection to the node that any gRPC service can use. With `local`, calls apply to that
@@ -111,22 +111,22 @@ pub(crate) async fn open(target: &Target, local: bool) -> Result<Connection, Err
         Target::Socket(path) => {
             let place = path.display().to_string();
             match UnixStream::connect(path).await {
-                Ok(stream) => speak(place, stream, local).await,
+                Ok(stream) => start_grpc(place, stream, local).await,
                 Err(error) => Err(Error::Unreachable { place, reason: hint(&error) }),
             }
         }
         Target::Node { address, credentials } => {
-            let config = tls(credentials)?;
+            let config = load_credentials(credentials)?;
             let unreachable = |reason| Error::Unreachable { place: address.clone(), reason };
-            let connecting = tokio::time::timeout(CONNECT_TIMEOUT, secured(address, config));
+            let connecting = tokio::time::timeout(CONNECT_TIMEOUT, connect_tls(address, config));
             let stream = connecting
                 .await
                 .map_err(|_| unreachable("the connection timed out".to_owned()))?
                 .map_err(|error| {
                     let text = error.to_string();
-                    refused(&text).map_or_else(|| unreachable(text), Error::Local)
+                    explain_rejection(&text).map_or_else(|| unreachable(text), Error::Local)
                 })?;
-            speak(address.clone(), stream, local).await
+            start_grpc(address.clone(), stream, local).await
         }
     }
 }
@@ -136,7 +136,7 @@ pub(crate) async fn open(target: &Target, local: bool) -> Result<Connection, Err
 /// In TLS 1.3 the server verifies the certificate after the client has finished its handshake, and
 /// the alert would be lost if the client wrote first. So this waits for the node's first bytes,
 /// which an HTTP/2 server sends unprompted.
-async fn secured(
+async fn connect_tls(
     address: &str,
     config: ClientConfig,
 ) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + 'static> {
@@ -144,13 +144,13 @@ async fn secured(
     tcp.set_nodelay(true)?;
     let name = ServerName::try_from(ANY_NODE).map_err(io::Error::other)?;
     let mut stream = TlsConnector::from(Arc::new(config)).connect(name, tcp).await?;
-    let mut first = vec![0; FIRST_WORDS];
+    let mut first = vec![0; FIRST_READ_BYTES];
     let length = match stream.read(&mut first).await {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => 0,
         read => read?,
     };
     if length == 0 {
-        return Err(io::Error::other(CLOSED));
+        return Err(io::Error::other(CLOSED_HINT));
     }
     first.truncate(length);
     let (reader, writer) = tokio::io::split(stream);
@@ -158,7 +158,7 @@ async fn secured(
 }
 
 /// Explains a certificate rejection in the TLS handshake. Returns `None` for any other error.
-fn refused(error: &str) -> Option<String> {
+fn explain_rejection(error: &str) -> Option<String> {
     if error.contains("invalid peer certificate") {
         return Some(
             "the node does not belong to the cluster that issued these credentials, or the CA \
@@ -178,10 +178,10 @@ fn refused(error: &str) -> Option<String> {
 
 /// Builds the TLS configuration from a `cluster operator` file, which holds the certificate, key
 /// and CA certificate.
-fn tls(path: &Path) -> Result<ClientConfig, Error> {
-    let wrong = |what: String| Error::Local(format!("{}: {what}", path.display()));
-    let pem = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
-    config(&pem).map_err(wrong)
+fn load_credentials(path: &Path) -> Result<ClientConfig, Error> {
+    let invalid = |what: String| Error::Local(format!("{}: {what}", path.display()));
+    let pem = std::fs::read(path).map_err(|error| invalid(error.to_string()))?;
+    config(&pem).map_err(invalid)
 }
 
 fn config(pem: &[u8]) -> Result<ClientConfig, String> {
@@ -207,7 +207,7 @@ fn config(pem: &[u8]) -> Result<ClientConfig, String> {
 }
 
 /// Starts gRPC on an established connection.
-async fn speak<S>(place: String, stream: S, local: bool) -> Result<Connection, Error>
+async fn start_grpc<S>(place: String, stream: S, local: bool) -> Result<Connection, Error>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -218,12 +218,12 @@ where
         std::future::ready(stream)
     });
     let channel = Endpoint::from_static("http://mtad")
-        .http2_keep_alive_interval(SILENCE / 2)
-        .keep_alive_timeout(SILENCE)
+        .http2_keep_alive_interval(KEEP_ALIVE_TIMEOUT / 2)
+        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .connect_with_connector(connector)
         .await
         .map_err(|error| Error::Unreachable { place, reason: error.to_string() })?;
-    Ok(InterceptedService::new(channel, Say { local }))
+    Ok(InterceptedService::new(channel, MetadataInterceptor { local }))
 }
 
 /// Explains why the Unix socket cannot be opened, and what to do about it.
@@ -267,10 +267,10 @@ mod tests {
 
     #[test]
     fn a_certificate_rejection_is_explained() {
-        assert_eq!(refused("connection reset"), None);
-        let expired = refused("received fatal alert: CertificateExpired").unwrap();
+        assert_eq!(explain_rejection("connection reset"), None);
+        let expired = explain_rejection("received fatal alert: CertificateExpired").unwrap();
         assert!(expired.contains("mtactl cluster operator"), "{expired}");
-        let other = refused("received fatal alert: UnknownCA").unwrap();
+        let other = explain_rejection("received fatal alert: UnknownCA").unwrap();
         assert_eq!(other, "the node rejected these credentials: UnknownCA");
     }
 }

@@ -23,10 +23,10 @@ use crate::client::{Target, connect, open};
 use crate::error::Error;
 use crate::output::Output;
 
-type Done = Result<(), Error>;
+type CommandStatus = Result<(), Error>;
 
 /// Runs the command given on the command line.
-pub(crate) async fn run(cli: Cli, output: &mut Output) -> Done {
+pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
     let target = || Target::of(cli.socket.clone(), cli.node.clone(), cli.credentials.clone());
     let client = match &cli.command {
         Command::Completions { shell } => return shell::completions(*shell, output),
@@ -132,6 +132,6 @@ fn split_queue(queue: &str) -> (String, String) {
 }
 
 /// The error for a streamed reply that ends before its final item.
-fn cut_short() -> Error {
+fn truncated_reply() -> Error {
     Error::Local("the connection to mtad broke in the middle of the reply".to_owned())
 }

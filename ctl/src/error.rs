@@ -45,7 +45,7 @@ impl Error {
 
 /// Whether the connection ended before the node replied. tonic's own messages for this are
 /// uninformative.
-fn broke(status: &Status) -> bool {
+fn is_connection_lost(status: &Status) -> bool {
     let silent = status.code() == Code::Unavailable && status.message().is_empty();
     silent || matches!(status.message(), "transport error" | "the connection broke")
 }
@@ -56,7 +56,7 @@ fn explain(status: &Status) -> String {
         Code::Unimplemented => "this mtad does not know the command: it is older than mtactl; \
                                 compare `mtactl show version` and `mtactl --version`"
             .to_owned(),
-        _ if broke(status) => {
+        _ if is_connection_lost(status) => {
             "the connection to mtad broke: check its log and try again".to_owned()
         }
         _ => status.message().to_owned(),

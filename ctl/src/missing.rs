@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::error::Error;
 use crate::format::plain;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
 /// Renders one line for each missing node.
 pub(crate) fn text(missing: &[Missing]) -> String {
@@ -21,7 +21,11 @@ pub(crate) fn data(missing: &[Missing]) -> Value {
 }
 
 /// Prints the result of a change. The command fails if any node did not respond.
-pub(crate) fn told(output: &Output, mut answer: Answer, missing: &[Missing]) -> Result<(), Error> {
+pub(crate) fn print_result(
+    output: &Output,
+    mut answer: CommandOutput,
+    missing: &[Missing],
+) -> Result<(), Error> {
     if missing.is_empty() {
         return Ok(output.answer(&answer)?);
     }
@@ -31,8 +35,8 @@ pub(crate) fn told(output: &Output, mut answer: Answer, missing: &[Missing]) -> 
         answer.data = json!({"missing": data(missing)});
     }
     let names: Vec<String> = missing.iter().map(|gone| format!("n{}", gone.node)).collect();
-    let said = format!("Nothing was done on {}: repeat the command later.", names.join(", "));
-    Err(output.found(&answer, &said))
+    let message = format!("Nothing was done on {}: repeat the command later.", names.join(", "));
+    Err(output.fail_with(&answer, &message))
 }
 
 #[cfg(test)]

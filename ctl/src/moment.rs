@@ -8,7 +8,7 @@ use jiff::tz::TimeZone;
 
 use crate::format::parse_duration;
 
-const WRONG: &str = "write 1h for an hour ago, or a date: 2026-01-31, '2026-01-31 14:30'";
+const SYNTAX_HINT: &str = "write 1h for an hour ago, or a date: 2026-01-31, '2026-01-31 14:30'";
 
 /// A point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub(crate) enum Moment {
 
 /// Parses an age (`1h` is an hour ago), a date prefix or a Unix timestamp.
 pub(crate) fn moment(text: &str) -> Result<Moment, String> {
-    let wrong = || WRONG.to_owned();
+    let wrong = || SYNTAX_HINT.to_owned();
     if text.ends_with(|c: char| c.is_ascii_alphabetic()) {
         let ago = parse_duration(text).map_err(|_| wrong())?.as_secs();
         let ago = i64::try_from(ago).map_err(|_| wrong())?;
@@ -49,7 +49,7 @@ pub(crate) fn age(text: &str) -> Result<Duration, String> {
         Moment::Second(second) => Some(second),
         Moment::Date(date) => first_second(&date),
     };
-    let ago = Timestamp::now().as_second().saturating_sub(first.ok_or(WRONG)?);
+    let ago = Timestamp::now().as_second().saturating_sub(first.ok_or(SYNTAX_HINT)?);
     u64::try_from(ago).map(Duration::from_secs).map_err(|_| "this time is in the future".to_owned())
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn day(text: &str) -> Result<Date, String> {
         }
         Moment::Date(date) => date.parse(),
     };
-    day.map_err(|_| WRONG.to_owned())
+    day.map_err(|_| SYNTAX_HINT.to_owned())
 }
 
 /// Parses a time from an accounting file into a Unix timestamp. It is a date with a zone, or

@@ -11,7 +11,7 @@ use crate::format::plain;
 
 /// The result of a command, both as text and as structured data.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Answer {
+pub(crate) struct CommandOutput {
     /// Human-readable lines. May be empty.
     pub(crate) text: String,
     /// The machine-readable data. Null if the result consists only of the message.
@@ -20,7 +20,7 @@ pub(crate) struct Answer {
     pub(crate) message: String,
 }
 
-impl Answer {
+impl CommandOutput {
     /// A result that consists only of a message.
     pub(crate) fn message(message: impl Into<String>) -> Self {
         Self { text: String::new(), data: Value::Null, message: message.into() }
@@ -34,7 +34,7 @@ impl Answer {
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum OutputFormat {
     /// Human-readable text.
     Text,
     /// One JSON object.
@@ -47,37 +47,37 @@ pub(crate) enum Form {
 
 /// Writes to standard output in the selected format.
 pub(crate) struct Output {
-    form: Form,
+    form: OutputFormat,
 }
 
 impl Output {
-    pub(crate) const fn new(form: Form) -> Self {
+    pub(crate) const fn new(form: OutputFormat) -> Self {
         Self { form }
     }
 
     /// Whether the format is machine-readable.
-    pub(crate) fn is_for_programs(&self) -> bool {
-        self.form != Form::Text
+    pub(crate) fn is_machine_readable(&self) -> bool {
+        self.form != OutputFormat::Text
     }
 
     /// Starts a machine-readable list whose items are printed as they arrive.
-    pub(crate) const fn items(&self, name: &'static str) -> Items {
-        Items { form: self.form, name, count: 0 }
+    pub(crate) const fn items(&self, name: &'static str) -> ListWriter {
+        ListWriter { form: self.form, name, count: 0 }
     }
 
     /// Prints the result of a command.
-    pub(crate) fn answer(&self, answer: &Answer) -> io::Result<()> {
-        self.raw(&written(self.form, answer, None))
+    pub(crate) fn answer(&self, answer: &CommandOutput) -> io::Result<()> {
+        self.raw(&format_output(self.form, answer, None))
     }
 
     /// Prints a document that is meant to be saved to a file, such as the man page.
     pub(crate) fn document(&self, text: &str) -> io::Result<()> {
-        self.answer(&Answer::data(text.to_owned(), json!({"text": text})))
+        self.answer(&CommandOutput::data(text.to_owned(), json!({"text": text})))
     }
 
     /// Prints the findings, and returns the error that fails the command with `message`.
-    pub(crate) fn found(&self, answer: &Answer, message: &str) -> Error {
-        let printed = self.raw(&written(self.form, answer, Some(message)));
+    pub(crate) fn fail_with(&self, answer: &CommandOutput, message: &str) -> Error {
+        let printed = self.raw(&format_output(self.form, answer, Some(message)));
         printed.map_or_else(Error::from, |()| Error::Found(message.to_owned()))
     }
 
@@ -95,7 +95,7 @@ impl Output {
         let silent = match error {
             Error::Output(closed) => closed.kind() == io::ErrorKind::BrokenPipe,
             // Machine-readable output has already included the error with the findings.
-            Error::Found(_) => self.is_for_programs(),
+            Error::Found(_) => self.is_machine_readable(),
             Error::Unreachable { .. } | Error::Refused(_) | Error::Local(_) => false,
         };
         if silent {
@@ -103,37 +103,44 @@ impl Output {
         }
         // If the stream is closed, there is nowhere left to report the error.
         let _closed = match self.form {
-            Form::Text => writeln!(io::stderr(), "mtactl: {text}"),
-            Form::Json => self.raw(&format!("{}\n", json!({"status": "error", "message": text}))),
-            Form::Xml => self.raw(&xml::failure(&text)),
-            Form::Dom => self.raw(&dom::lines("error", &Value::from(text))),
+            OutputFormat::Text => writeln!(io::stderr(), "mtactl: {text}"),
+            OutputFormat::Json => {
+                self.raw(&format!("{}\n", json!({"status": "error", "message": text})))
+            }
+            OutputFormat::Xml => self.raw(&xml::failure(&text)),
+            OutputFormat::Dom => self.raw(&dom::lines("error", &Value::from(text))),
         };
     }
 }
 
 /// Formats a result. With a `fault`, the output reports that error instead of the success message.
-fn written(form: Form, answer: &Answer, fault: Option<&str>) -> String {
+fn format_output(form: OutputFormat, answer: &CommandOutput, fault: Option<&str>) -> String {
     match (form, fault) {
-        (Form::Text, None) => human(answer),
-        (Form::Text, Some(_)) => answer.text.clone(),
-        (Form::Json, None) => machine(answer) + "\n",
-        (Form::Json, Some(fault)) => {
+        (OutputFormat::Text, None) => to_text(answer),
+        (OutputFormat::Text, Some(_)) => answer.text.clone(),
+        (OutputFormat::Json, None) => to_json(answer) + "\n",
+        (OutputFormat::Json, Some(fault)) => {
             let object = json!({"status": "error", "message": fault, "data": answer.data});
             format!("{object}\n")
         }
-        (Form::Xml, _) => {
-            format!("{}{}{}", xml::BEGIN, xml::fields(&told(answer, fault)), xml::end(fault))
+        (OutputFormat::Xml, _) => {
+            format!(
+                "{}{}{}",
+                xml::BEGIN,
+                xml::fields(&data_with_message(answer, fault)),
+                xml::end(fault)
+            )
         }
-        (Form::Dom, _) => {
+        (OutputFormat::Dom, _) => {
             let fault_line = fault.map(|fault| dom::lines("error", &Value::from(fault)));
-            dom::lines("", &told(answer, fault)) + &fault_line.unwrap_or_default()
+            dom::lines("", &data_with_message(answer, fault)) + &fault_line.unwrap_or_default()
         }
     }
 }
 
 /// The data of a result, with the success message added as a field because PowerMTA's formats have
 /// no other place for it.
-fn told(answer: &Answer, fault: Option<&str>) -> Value {
+fn data_with_message(answer: &CommandOutput, fault: Option<&str>) -> Value {
     let mut data = if answer.data.is_null() { json!({}) } else { answer.data.clone() };
     if fault.is_none()
         && !answer.message.is_empty()
@@ -145,7 +152,7 @@ fn told(answer: &Answer, fault: Option<&str>) -> Value {
 }
 
 /// Formats a successful result as JSON.
-pub(crate) fn machine(answer: &Answer) -> String {
+pub(crate) fn to_json(answer: &CommandOutput) -> String {
     let mut object = json!({"status": "success"});
     if !answer.data.is_null() {
         object["data"] = answer.data.clone();
@@ -157,7 +164,7 @@ pub(crate) fn machine(answer: &Answer) -> String {
 }
 
 /// Formats a successful result as text.
-pub(crate) fn human(answer: &Answer) -> String {
+pub(crate) fn to_text(answer: &CommandOutput) -> String {
     let mut text = answer.text.clone();
     if !answer.message.is_empty() {
         text.push_str(&answer.message);
@@ -168,25 +175,25 @@ pub(crate) fn human(answer: &Answer) -> String {
 
 /// A streaming writer for a machine-readable list. Items are not retained, so the list can be of
 /// any length.
-pub(crate) struct Items {
-    form: Form,
+pub(crate) struct ListWriter {
+    form: OutputFormat,
     name: &'static str,
     count: u64,
 }
 
-impl Items {
+impl ListWriter {
     /// Formats the next item, preceded by the list's opening or a separator.
     pub(crate) fn next(&mut self, item: &Value) -> String {
         let Self { form, name, count } = *self;
         self.count += 1;
         let opening = if count == 0 { opening(form, name) } else { String::new() };
         match form {
-            Form::Json | Form::Text => {
+            OutputFormat::Json | OutputFormat::Text => {
                 let comma = if count == 0 { "" } else { ",\n" };
                 format!("{opening}{comma}{item}")
             }
-            Form::Xml => opening + &xml::fields(&json!({name: item})),
-            Form::Dom => dom::lines(&format!("{name}[{count}]"), item),
+            OutputFormat::Xml => opening + &xml::fields(&json!({name: item})),
+            OutputFormat::Dom => dom::lines(&format!("{name}[{count}]"), item),
         }
     }
 
@@ -195,7 +202,7 @@ impl Items {
     pub(crate) fn end(self, rest: &Value, fault: Option<&str>) -> String {
         let opening = if self.count == 0 { opening(self.form, self.name) } else { String::new() };
         match self.form {
-            Form::Json | Form::Text => {
+            OutputFormat::Json | OutputFormat::Text => {
                 let rest = rest.as_object().into_iter().flatten();
                 let rest: String =
                     rest.map(|(name, value)| format!(",{}:{value}", json!(name))).collect();
@@ -205,8 +212,8 @@ impl Items {
                 };
                 format!("{opening}]{rest}}},{status}}}\n")
             }
-            Form::Xml => opening + &xml::fields(rest) + &xml::end(fault),
-            Form::Dom => {
+            OutputFormat::Xml => opening + &xml::fields(rest) + &xml::end(fault),
+            OutputFormat::Dom => {
                 let fault = fault.map(|fault| dom::lines("error", &Value::from(fault)));
                 dom::lines("", rest) + &fault.unwrap_or_default()
             }
@@ -215,11 +222,11 @@ impl Items {
 }
 
 /// The text that precedes the first item of a list.
-fn opening(form: Form, name: &str) -> String {
+fn opening(form: OutputFormat, name: &str) -> String {
     match form {
-        Form::Json | Form::Text => format!(r#"{{"data":{{{}:["#, json!(name)),
-        Form::Xml => xml::BEGIN.to_owned(),
-        Form::Dom => String::new(),
+        OutputFormat::Json | OutputFormat::Text => format!(r#"{{"data":{{{}:["#, json!(name)),
+        OutputFormat::Xml => xml::BEGIN.to_owned(),
+        OutputFormat::Dom => String::new(),
     }
 }
 
@@ -227,34 +234,36 @@ fn opening(form: Form, name: &str) -> String {
 mod tests {
     use super::*;
 
-    fn answer() -> Answer {
+    fn answer() -> CommandOutput {
         let data = json!({"queue": [{"name": "a<b"}], "shown": 1});
-        Answer { text: "a<b\n".into(), data, message: "Done.".into() }
+        CommandOutput { text: "a<b\n".into(), data, message: "Done.".into() }
     }
 
     #[test]
     fn all_output_formats_carry_the_same_result() {
         for (form, good, bad) in [
-            (Form::Text, "a<b\nDone.\n", "a<b\n"),
+            (OutputFormat::Text, "a<b\nDone.\n", "a<b\n"),
             (
-                Form::Xml,
+                OutputFormat::Xml,
                 "<rsp><data><message>Done.</message><queue><name>a&lt;b</name></queue>\
                  <shown>1</shown></data><succ/></rsp>\n",
                 "<err>no</err></rsp>\n",
             ),
             (
-                Form::Dom,
+                OutputFormat::Dom,
                 "message=\"Done.\"\nqueue[0].name=\"a<b\"\nshown=\"1\"\n",
                 "queue[0].name=\"a<b\"\nshown=\"1\"\nerror=\"no\"\n",
             ),
         ] {
-            assert_eq!(written(form, &answer(), None), good);
-            let failed = written(form, &answer(), Some("no"));
+            assert_eq!(format_output(form, &answer(), None), good);
+            let failed = format_output(form, &answer(), Some("no"));
             assert!(failed.ends_with(bad), "{failed}");
         }
-        let json: Value = serde_json::from_str(&written(Form::Json, &answer(), None)).unwrap();
+        let json: Value =
+            serde_json::from_str(&format_output(OutputFormat::Json, &answer(), None)).unwrap();
         assert_eq!((&json["status"], &json["message"]), (&json!("success"), &json!("Done.")));
-        let said = written(Form::Dom, &Answer::message("Queue(s) paused."), None);
+        let said =
+            format_output(OutputFormat::Dom, &CommandOutput::message("Queue(s) paused."), None);
         assert_eq!(said, "message=\"Queue(s) paused.\"\n");
     }
 
@@ -269,20 +278,23 @@ mod tests {
         for (count, fault, status) in
             [(0, None, "success"), (1, None, "success"), (2, Some("\"gone\""), "error")]
         {
-            let text = list(Form::Json, count, fault);
+            let text = list(OutputFormat::Json, count, fault);
             let json: Value = serde_json::from_str(&text).unwrap();
             assert_eq!(json["data"]["line"].as_array().unwrap().len(), count);
             assert_eq!((&json["data"]["shown"], &json["status"]), (&json!(count), &json!(status)));
             assert_eq!(json.get("message").is_some(), fault.is_some());
         }
         assert_eq!(
-            list(Form::Xml, 2, None),
+            list(OutputFormat::Xml, 2, None),
             "<rsp><data><line><text>\"x\" &lt;y&gt;</text></line>\
              <line><text>\"x\" &lt;y&gt;</text></line><shown>2</shown></data><succ/></rsp>\n"
         );
-        assert_eq!(list(Form::Xml, 0, None), "<rsp><data><shown>0</shown></data><succ/></rsp>\n");
         assert_eq!(
-            list(Form::Dom, 2, Some("gone")),
+            list(OutputFormat::Xml, 0, None),
+            "<rsp><data><shown>0</shown></data><succ/></rsp>\n"
+        );
+        assert_eq!(
+            list(OutputFormat::Dom, 2, Some("gone")),
             "line[0].text=\"\"x\" <y>\"\nline[1].text=\"\"x\" <y>\"\nshown=\"2\"\nerror=\"gone\"\n"
         );
     }

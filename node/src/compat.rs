@@ -7,9 +7,11 @@ pub use convoy_base::VERSION;
 
 pub mod accounting {
     pub use convoy_accounting::{
-        Accounting, AccountingCollectorServer, AccountingStatus, Answer, Batch, CollectorMachine,
-        CollectorService, Connect, FileFigures, Found, FoundRow, Foundation, Lag, NoCollector,
-        PostFigures, RotateError, WebServers, hindrance_of,
+        Accounting, AccountingCollectorServer, AccountingFileStats as FileFigures,
+        AccountingSetup as Foundation, AccountingStatus, Batch, CollectorMachine, CollectorService,
+        Connect, FoundRow, Lag, NoCollector, RotateError, SearchResult as Found,
+        WebhookClient as WebServers, WebhookResponse as Answer, WebhookStats as PostFigures,
+        remote_write_error as hindrance_of,
     };
 }
 
@@ -22,7 +24,9 @@ pub mod admin {
     }
 
     pub mod certificates {
-        pub use convoy_admin::tls::certificates::{CertificateFacts, CertificatePort};
+        pub use convoy_admin::tls::certificates::{
+            CertificatePort, CertificateStatus as CertificateFacts,
+        };
     }
 
     pub mod health {
@@ -35,10 +39,13 @@ pub mod admin {
 
     pub mod ports {
         pub use convoy_admin::ports::{
-            AccountingPort, AcctFigures, AcctRows, CertificateFigures, CheckSource, ClusterPort,
-            ConnectionFigures, DeliveryPort, Founded, FoundingPort, HealthPort, IngressPort,
-            Leadership, LimitFigures, NodeFigures, Pass, Ports, Refusal, Revoke, RunState,
-            RuntimePort, Succession, TlsPort, Visit,
+            AccountingPort, AcctRows, BootstrapPort as FoundingPort,
+            BootstrappedCluster as Founded, CaRotationStep as Succession,
+            CertificateExpiry as CertificateFigures, CheckSource, ClusterPort,
+            ConnectionCounts as ConnectionFigures, DeliveryPort, HealthPort, HostProbe as Visit,
+            IngressPort, IssuedCredential as Pass, Leadership, LimitUsage as LimitFigures,
+            LocalAcctStatus as AcctFigures, NodeSnapshot as NodeFigures, Ports, Refusal, Revoke,
+            RunState, RuntimePort, TlsPort,
         };
     }
 
@@ -71,13 +78,15 @@ pub mod cluster {
 
     pub mod authority {
         pub use convoy_cluster::pki::ca::{
-            Authority, AuthorityError, NODE_LIFE, NodeKey, Pair, fingerprint, found, succeed,
+            CaError as AuthorityError, CertifiedKeyPem as Pair, ClusterCa as Authority,
+            NODE_CERT_VALIDITY as NODE_LIFE, NodeKey, create_cluster_ca as found,
+            create_next_ca as succeed, fingerprint,
         };
     }
 
     pub mod credentials {
         pub use convoy_cluster::pki::credentials::{
-            Credentials, CredentialsError, JOIN_PROTOCOL, Loaded, PROTOCOL,
+            Credentials, CredentialsError, JOIN_PROTOCOL, LoadedCredentials as Loaded, PROTOCOL,
         };
     }
 
@@ -87,22 +96,31 @@ pub mod cluster {
 
     pub mod doubt {
         pub use convoy_cluster::in_doubt::{
-            Foreign, InDoubtServer, InDoubtService, Journal, Surroundings, mark_left_open, start,
+            InDoubtDeps as Surroundings, InDoubtServer, InDoubtService, Journal,
+            PeerTransactions as Foreign, mark_left_open, start,
         };
     }
 
     pub mod egress {
-        pub use convoy_cluster::egress::{Figures, Look, Service, System, Tunnels, present};
+        pub use convoy_cluster::egress::{
+            AddressCheck as Look, BindCheck as System, Service, TunnelStats as Figures, Tunnels,
+            present,
+        };
     }
 
     pub mod files {
         pub use convoy_cluster::membership::identity_files::{
-            Card, FilesError, Kept, keep_pending_key, pending_key, read, write, write_card,
+            IdentityFiles as Kept, IdentityFilesError as FilesError, NodeIdentity as Card,
+            pending_key, read, store_pending_key as keep_pending_key, write,
+            write_identity as write_card,
         };
     }
 
     pub mod gate {
-        pub use convoy_cluster::rpc::authorize::{Gate, Gated, Need, Needs};
+        pub use convoy_cluster::rpc::authorize::{
+            AccessPolicy as Needs, AuthorizeLayer as Gate, Authorized as Gated,
+            RequiredAccess as Need,
+        };
     }
 
     pub mod join {
@@ -116,25 +134,30 @@ pub mod cluster {
     }
 
     pub mod limits {
-        pub use convoy_cluster::limits::driver::{Driver, Surroundings};
-        pub use convoy_cluster::limits::{Sight, State};
+        pub use convoy_cluster::limits::driver::{Driver, LeaseDriverDeps as Surroundings};
+        pub use convoy_cluster::limits::{LimitStatus as Sight, State};
 
         pub mod coordinator {
             pub use convoy_cluster::limits::coordinator::Coordinator;
         }
 
         pub mod driver {
-            pub use convoy_cluster::limits::driver::{Driver, Service, Surroundings};
+            pub use convoy_cluster::limits::driver::{
+                Driver, LeaseDriverDeps as Surroundings, Service,
+            };
         }
 
         pub mod holder {
-            pub use convoy_cluster::limits::lessee::{Holder, Sight, State};
+            pub use convoy_cluster::limits::lessee::{
+                Lessee as Holder, LimitStatus as Sight, State,
+            };
         }
 
         pub mod terms {
             pub use convoy_cluster::limits::protocol::{
-                Answer, Ask, GATHERING, GIVEN_BACK, Grant, Item, LEASE, LEASE_COUNTED, RIGHT,
-                RIGHT_COUNTED,
+                ENTITLEMENT as RIGHT, ENTITLEMENT_RESERVED as RIGHT_COUNTED, Grant,
+                INITIAL_GRACE as GATHERING, Item, LEASE, LEASE_RESERVED as LEASE_COUNTED,
+                LeaseRequest as Ask, LeaseResponse as Answer, SAFE_SHARE_RETURN as GIVEN_BACK,
             };
         }
     }
@@ -144,7 +167,9 @@ pub mod cluster {
     }
 
     pub mod policies {
-        pub use convoy_cluster::tls::mta_sts::{Policies, Surroundings, as_kept};
+        pub use convoy_cluster::tls::mta_sts::{
+            StsCache as Policies, StsCacheDeps as Surroundings, to_stored as as_kept,
+        };
     }
 
     pub mod renewal {
@@ -153,7 +178,8 @@ pub mod cluster {
 
     pub mod steward {
         pub use convoy_cluster::membership::reconciler::{
-            Collecting, Kept, Left, Sending, Steward,
+            Collecting, LeaderTransferError as Kept, Reconciler as Steward, Sending,
+            TransferSummary as Left,
         };
     }
 
@@ -168,14 +194,16 @@ pub mod cluster {
     }
 
     pub mod tlsrpt {
-        pub use convoy_cluster::tls::tlsrpt::TELL_EVERY;
+        pub use convoy_cluster::tls::tlsrpt::FLUSH_INTERVAL as TELL_EVERY;
 
         pub mod counter {
             pub use convoy_cluster::tls::tlsrpt::counter::Counter;
         }
 
         pub mod maker {
-            pub use convoy_cluster::tls::tlsrpt::sender::{Maker, NoPreview, Surroundings};
+            pub use convoy_cluster::tls::tlsrpt::sender::{
+                PreviewError as NoPreview, ReportSender as Maker, ReportSenderDeps as Surroundings,
+            };
         }
 
         pub mod writer {
@@ -197,8 +225,8 @@ pub mod config {
     pub use convoy_config::settings::{Config, DomainSettings, SourceSettings};
     pub use convoy_config::source::{Files, SystemFiles};
     pub use convoy_config::{
-        Bundle, BundleError, InForce, Loaded, Position, load, load_both, load_local, load_own,
-        load_with,
+        ActiveConfigVersion as InForce, Bundle, BundleError, Loaded, Position, load, load_both,
+        load_local, load_own, load_with,
     };
 
     pub mod address {
@@ -210,11 +238,11 @@ pub mod config {
     }
 
     pub mod aside {
-        pub use convoy_config::model::pseudo_queues::{Aside, sends_nothing};
+        pub use convoy_config::model::pseudo_queues::{PseudoQueue as Aside, sends_nothing};
     }
 
     pub mod command {
-        pub use convoy_config::syntax::command_line::MESSAGE_NAMES;
+        pub use convoy_config::syntax::command_line::MESSAGE_VARIABLES as MESSAGE_NAMES;
     }
 
     pub mod diagnostic {
@@ -223,7 +251,8 @@ pub mod config {
 
     pub mod directive {
         pub use convoy_config::schema::directive::{
-            Applies, Arg, Directive, Home, Kind, Scope, Section, Support, TagArgument,
+            Applies, Arg, ConfigPlacement as Home, Directive, Kind, Scope, Section, Support,
+            TagArgument,
         };
     }
 
@@ -232,7 +261,9 @@ pub mod config {
     }
 
     pub mod domain_keys {
-        pub use convoy_config::model::domain_keys::{DomainKey, DomainKeys, Fit, SigningKeys};
+        pub use convoy_config::model::domain_keys::{
+            DomainKey, DomainKeys, KeyMatch as Fit, SigningKeys,
+        };
     }
 
     pub mod groups {
@@ -252,12 +283,15 @@ pub mod config {
     }
 
     pub mod processors {
-        pub use convoy_config::model::processors::{Processor, Processors, Reads, ReportPattern};
+        pub use convoy_config::model::processors::{
+            Processor, ProcessorKind as Reads, Processors, ReportPattern,
+        };
     }
 
     pub mod replies {
         pub use convoy_config::model::smtp_patterns::{
-            Actions, Course, Lasting, ModeAction, ReplyPatterns, ReplyRule,
+            ActionDuration as Lasting, Actions, ModeAction, QueueAction as Course, ReplyPatterns,
+            ReplyRule,
         };
     }
 
@@ -270,20 +304,20 @@ pub mod config {
     }
 
     pub mod selection {
-        pub use convoy_config::model::pattern_list::{Letter, PatternLists};
+        pub use convoy_config::model::pattern_list::{PatternListInput as Letter, PatternLists};
     }
 
     pub mod settings {
         pub use convoy_config::settings::{
-            AcctFile, AcctTarget, AddDate, BY_SOURCE_IP, Backoff, BounceUponNoMx, ByProxy,
-            CertificateFile, CipherReference, ClientTls, Config, Credentials, DeliveryType,
-            DnsCheck, DomainSettings, DsnReturn, DummySmtp, Endpoint, FailureNotice, FieldItem,
-            FileFormat, FileReference, HeaderMap, Identity, InboundChecks, Interruption, PerSource,
-            Pickup, Precached, Priority, Privacy, ProxyServer, ProxyVersion, QueuePattern, Rate,
-            RecordColumns, RecordedEvents, RouteHost, RouteTarget, Server, ServerTls, Sign,
-            SignatureSettings, SigningKey, SmtpListener, SmtpUser, SourceGroup, SourceHost,
-            SourceSettings, TlsFallback, TlsReporting, TlsVersions, TrustedProxies, UserMethod,
-            VirtualMta, VirtualMtaPool, Webhook,
+            AcctFile, AcctTarget, AddDate, BY_SOURCE_IP, Backoff, BounceUponNoMx, CertificateFile,
+            CipherReference, ClientTls, Config, Credentials, DeliveryType, DnsCheck,
+            DomainSettings, DsnReturn, DummySmtp, Endpoint, FailureDsnTemplates as FailureNotice,
+            FieldItem, FileFormat, FileReference, HeaderMap, Identity, InboundChecks, Interruption,
+            PerSource, Pickup, Precached, Priority, Privacy, ProxyRoute as ByProxy, ProxyServer,
+            ProxyVersion, QueuePattern, Rate, RecordColumns, RecordedEvents, RouteHost,
+            RouteTarget, Server, ServerTls, Sign, SignatureSettings, SigningKey, SmtpListener,
+            SmtpUser, SourceGroup, SourceHost, SourceSettings, TlsFallback, TlsReporting,
+            TlsVersions, TrustedProxies, UserMethod, VirtualMta, VirtualMtaPool, Webhook,
         };
     }
 
@@ -307,16 +341,23 @@ pub mod config {
 }
 
 pub mod delivery {
-    pub use convoy_delivery::{Counters, Delivery, Doors, Sight, TraceLine, Visit};
+    pub use convoy_delivery::{
+        Counters, Delivery, DeliveryDeps as Doors, ProbeEvent as Sight, ProbeOptions as Visit,
+        TraceLine,
+    };
 
     pub mod egress {
         pub use convoy_delivery::route::egress::{
-            Alone, Cut, Egress, Io, NoTunnel, Places, Route, Tunnel,
+            Egress, Io, LocalEgress as Alone, OpenTunnelError as NoTunnel,
+            SourceLocation as Places, Tunnel, TunnelBroken as Cut, TunnelRoute as Route,
         };
     }
 
     pub mod limits {
-        pub use convoy_delivery::limits::{Alone, Bound, Key, Measure, Share, Shared, Usage};
+        pub use convoy_delivery::limits::{
+            LimitAllocator as Shared, LimitKey as Key, LimitKind as Measure, LimitSpec as Bound,
+            LocalAllocator as Alone, Share, Usage,
+        };
     }
 }
 
@@ -324,11 +365,14 @@ pub mod dns {
     pub use convoy_dns::{DnsError, Family, Mx, Resolve};
 
     pub mod exchangers {
-        pub use convoy_dns::mx_cache::{Answer, Exchangers, FRESH, Silence, routed_by};
+        pub use convoy_dns::mx_cache::{
+            MX_CACHE_TTL as FRESH, MxCache as Exchangers, MxLookupFailure as Silence,
+            MxLookupResult as Answer, routed_by,
+        };
     }
 
     pub mod forget {
-        pub use convoy_dns::evict::forget;
+        pub use convoy_dns::evict::evict_domain as forget;
     }
 
     pub mod hickory {
@@ -336,22 +380,22 @@ pub mod dns {
     }
 
     pub mod precache {
-        pub use convoy_dns::precache::keep;
+        pub use convoy_dns::precache::refresh_forever as keep;
     }
 
     pub mod route {
         pub use convoy_dns::mx_route::{
-            Candidate, Hop, RouteError, Sender, Target, literal, plan, plan_hosts,
+            Candidate, Hop, RouteError, RouteOrigin as Sender, Target, literal, plan, plan_hosts,
         };
     }
 
     pub mod tlsa {
-        pub use convoy_dns::tlsa::{DATA_MAX_BYTES, NotTlsa, RECORDS_MAX, Tlsa};
+        pub use convoy_dns::tlsa::{DATA_MAX_BYTES, ParseTlsaError as NotTlsa, RECORDS_MAX, Tlsa};
     }
 
     pub mod validate {
         pub use convoy_dns::dnssec::{
-            Canonical, Security, Signed, SignedHost, Unanswered, Validate,
+            Canonical, DnssecError as Unanswered, Security, Signed, SignedHost, Validate,
         };
     }
 }
@@ -365,46 +409,64 @@ pub mod id {
 
 pub mod ingress {
     pub use convoy_ingress::{
-        Counters, Figures, Ingress, IngressError, IsFree, Living, MemoryUsage, Others,
-        Surroundings, Told, ToldFate, WarmingUp,
+        CanQueueSend as IsFree, Counters, DedupPeers as Others, DedupStatus as ToldFate,
+        DedupUpdate as Told, Ingress, IngressDeps as Surroundings, IngressError,
+        IngressStats as Figures, IsAddressUsable as Living, MemoryUsage, WarmUpDeps as WarmingUp,
     };
 
     pub mod dummy {
-        pub use convoy_ingress::sink::{Dummy, Manners, Refusals};
+        pub use convoy_ingress::sink::{
+            SinkOptions as Manners, SinkRejections as Refusals, SmtpSink as Dummy,
+        };
     }
 }
 
 pub mod message {
     pub use convoy_message::attempt_stats::{Attempts, Outcomes};
-    pub use convoy_message::envelope::{DkimWishes, Envelope, KeyText, Origin, Recipient, TlsInfo};
+    pub use convoy_message::envelope::{
+        Envelope, KeyText, MessageDkimOptions as DkimWishes, Origin, Recipient, TlsInfo,
+    };
     pub use convoy_message::esmtp_params::{BodyType, Notify, RequireTls, Ret};
     pub use convoy_message::outcome::{Class, Outcome, Status};
-    pub use convoy_message::record::{Record, RecordType, ReportFacts};
-    pub use convoy_message::schedule::{Schedule, Span, Turn};
-    pub use convoy_message::tls_stats::{Counts, TlsFailures, TlsLately, TlsTally};
+    pub use convoy_message::record::{Record, RecordType, ReportFields as ReportFacts};
+    pub use convoy_message::schedule::{Schedule, ScheduleState as Turn, Span};
+    pub use convoy_message::tls_stats::{
+        Counts, RecentTlsStats as TlsLately, TlsFailures, TlsStats as TlsTally,
+    };
 
     pub mod attempts {
-        pub use convoy_message::attempt_stats::{Attempts, BOUNDS_S, LATELY, Outcomes, SUBJECTS};
+        pub use convoy_message::attempt_stats::{
+            Attempts, DELIVERY_TIME_BOUNDS_S as BOUNDS_S, Outcomes, RECENT_WINDOW as LATELY,
+            SUBJECTS,
+        };
     }
 
     pub mod auth_results {
-        pub use convoy_mailauth::auth_results::{Finding, Judgement, Verdict, field, without_own};
+        pub use convoy_mailauth::auth_results::{
+            AuthCheckResult as Judgement, MethodResult as Finding, Verdict, field,
+            strip_forged as without_own,
+        };
     }
 
     pub mod dkim {
         pub use convoy_mailauth::dkim::{
-            Algorithm, BodyHash, Canon, Draft, Key, Keys, Refused, Signature, Terms, Unsignable,
-            author, draft, faults, is_field_name, record, signatures, verify, writer,
+            Algorithm, BodyHash, Canon, Draft, Key, Keys, SignError as Unsignable, Signature,
+            SignatureOptions as Terms, UnsupportedKey as Refused, draft,
+            first_from_address as writer, is_field_name, record, record_problems as faults,
+            responsible_address as author, signatures, verify,
         };
     }
 
     pub mod dsn {
-        pub use convoy_message::dsn::{Kind, Notice, Reported, TEMPLATE_NAMES, Wording, compose};
+        pub use convoy_message::dsn::{
+            Dsn as Notice, DsnRecipient as Reported, DsnTemplates as Wording, Kind, TEMPLATE_NAMES,
+            compose,
+        };
     }
 
     pub mod envelope {
         pub use convoy_message::envelope::{
-            DkimWishes, Envelope, KeyText, Origin, Recipient, TlsInfo,
+            Envelope, KeyText, MessageDkimOptions as DkimWishes, Origin, Recipient, TlsInfo,
         };
         pub use convoy_message::esmtp_params::{BodyType, Notify, RequireTls, Ret};
     }
@@ -422,23 +484,25 @@ pub mod message {
     }
 
     pub mod record {
-        pub use convoy_message::record::{Record, RecordType, ReportFacts};
+        pub use convoy_message::record::{Record, RecordType, ReportFields as ReportFacts};
     }
 
     pub mod report {
         pub use convoy_message::report::{
-            About, Action, Complaint, DeliveryReport, Fact, Original, RECIPIENTS_MAX, Reading,
-            Reported, Words, names, read, verp,
+            Action, Complaint, DeliveryReport, NamedCapture as Fact, OriginalHeader as Original,
+            ParsedReport as Reading, RECIPIENTS_MAX, RecipientStatus as Reported,
+            ReportKind as About, ReportText as Words, capture_names as names, read, verp,
         };
     }
 
     pub mod schedule {
-        pub use convoy_message::schedule::{BadSchedule, Schedule, Span, Turn};
+        pub use convoy_message::schedule::{BadSchedule, Schedule, ScheduleState as Turn, Span};
     }
 
     pub mod spf {
         pub use convoy_mailauth::spf::{
-            Answer, Ask, Check, Facts, Question, Step, VOIDS_MAX, judge,
+            SpfAnswer as Answer, SpfCheck as Check, SpfInput as Facts, SpfQuery as Question,
+            SpfResolver as Ask, Step, VOIDS_MAX, evaluate as judge,
         };
     }
 
@@ -447,34 +511,44 @@ pub mod message {
     }
 
     pub mod tls_tally {
-        pub use convoy_message::tls_stats::{Counts, TlsFailures, TlsLately, TlsTally};
+        pub use convoy_message::tls_stats::{
+            Counts, RecentTlsStats as TlsLately, TlsFailures, TlsStats as TlsTally,
+        };
     }
 
     pub mod trace {
         pub use convoy_message::received::{
-            Protocol, ReceivedFacts, date, literal, picked_up, received,
+            Protocol, ReceivedInfo as ReceivedFacts, date, literal, picked_up, received,
         };
     }
 }
 
 pub mod queue {
     pub use convoy_state::format::{FORMAT, FORMATS, Formats, OLDEST_FORMAT};
-    pub use convoy_state::model::REMEMBERED;
-    pub use convoy_store::{PeerService, Queue, QueueError, QueueOptions, Space, space, survive};
+    pub use convoy_state::model::DEDUP_WINDOW as REMEMBERED;
+    pub use convoy_store::{
+        DiskSpace as Space, PeerService, Queue, QueueError, QueueOptions,
+        force_new_cluster as survive, space,
+    };
 
     pub mod activity {
         pub use convoy_state::activity::{Activity, Event, EventKind};
     }
 
     pub mod audit {
-        pub use convoy_state::partition::audit::{AuditFigures, Audited};
+        pub use convoy_state::partition::audit::{
+            AuditTotals as AuditFigures, PartitionAudit as Audited,
+        };
     }
 
     pub mod cluster {
         pub use convoy_state::meta::model::{
-            BrokenHost, Change, Changed, Cluster, Configuration, Description, Identity, Member,
-            NoSerial, OperatorPass, OtherAuthority, Placement, REPLICAS, Said, Serial, Standing,
-            TicketSecret, Token, VersionNote, trust_mark,
+            BrokenHost, Change, ChangeOutcome as Changed, Cluster,
+            ConfigVersionInfo as VersionNote, Configuration, DEFAULT_REPLICAS as REPLICAS,
+            Identity, InactiveCa as OtherAuthority, InvalidSerial as NoSerial,
+            JoinTokenInfo as Token, Member, MemberLifecycle as Standing,
+            NodeDescription as Description, OperatorCertRecord as OperatorPass, Placement, Serial,
+            ThrottleProposal as Said, TicketSecret, trust_fingerprint as trust_mark,
         };
 
         pub mod tls {
@@ -500,8 +574,9 @@ pub mod queue {
 
     pub mod door {
         pub use convoy_state::api::{
-            AuditError, AuditPoint, Doubts, Examine, Groups, Inbox, Inspect, Located, MarkUnknown,
-            Meta, Outbox, Propose, ReportError, Ticket, Work,
+            AuditError, AuditPartitions as Examine, AuditPoint, DeliverySource as Work,
+            InDoubtHandle as Ticket, Inbox, Inspect, Located, MarkUnknown, Meta, Outbox, Propose,
+            RaftGroups as Groups, ReportError, TrackInDoubt as Doubts,
         };
     }
 
@@ -511,26 +586,30 @@ pub mod queue {
 
     pub mod machine {
         pub use convoy_state::machine::{
-            Answer, BodyPart, Changes, Committed, FilePart, Files, HeldFiles, LiveBodies, Machine,
-            MachineError, ReceivedFiles, Row, Table, View, no_bodies,
+            BodyPart, Changes, CommandResult as Answer, CommittedEntry as Committed, FilePart,
+            Files, HeldFiles, LiveBodies, MachineError, ReceivedFiles, Row,
+            StateMachine as Machine, Table, View, no_bodies,
         };
     }
 
     pub mod model {
         pub use convoy_state::model::{
-            Accepted, Arrivals, Due, FinalDot, FullNodes, GroupFigures, Moved, Oldest, Operation,
-            OutboxPosition, OutboxRow, Pressure, QueueFigures, RecipientResult, Report, Start,
-            Stored, Submission, SubmitError, Switches, Target, UnknownAttempt, Waiting, Wake,
-            Whole,
+            Accepted, Arrivals, AttemptReport as Report, Due, DueCursor as Start, FinalDot,
+            FullNodes, LoadedMessage as Whole, MoveProgress as Moved, Oldest,
+            OpenRecipient as Waiting, Operation, OutboxPosition, OutboxRow, PauseRules as Switches,
+            Pressure, QueueStats as QueueFigures, RaftGroupStatus as GroupFigures, RecipientResult,
+            Stored, Submission, SubmitError, Target, UnknownAttempt, Wake,
         };
     }
 
     pub mod pattern {
-        pub use convoy_state::meta::queue_pattern::{Held, InvalidPattern, QueuePattern, matches};
+        pub use convoy_state::meta::queue_pattern::{
+            InvalidPattern, PauseMatcher as Held, QueuePattern, matches,
+        };
     }
 
     pub mod raft {
-        pub use convoy_state::api::{Alone, Peers};
+        pub use convoy_state::api::{NoPeers as Alone, Peers};
 
         pub mod group {
             pub use convoy_store::raft::group::Timing;
@@ -539,7 +618,9 @@ pub mod queue {
 
     pub mod restraint {
         pub use convoy_state::meta::throttle::{
-            End, MOST_PATTERNS, MOST_QUEUES, Restraints, Subject, Unsaid, Word,
+            MAX_PATTERN_SETTINGS as MOST_PATTERNS, MAX_QUEUE_SETTINGS as MOST_QUEUES,
+            ThrottleExpiry as End, ThrottleRejection as Unsaid, ThrottleSetting as Word,
+            ThrottleTarget as Subject, Throttles as Restraints,
         };
     }
 
@@ -552,7 +633,10 @@ pub mod queue {
     }
 
     pub mod switch {
-        pub use convoy_state::meta::pause::{MOST_PATTERNS, Switch, SwitchChange, Switched, Turn};
+        pub use convoy_state::meta::pause::{
+            MAX_PAUSE_RULES as MOST_PATTERNS, PauseAction as Turn, PauseChange as SwitchChange,
+            PauseKind as Switch, PauseOutcome as Switched,
+        };
     }
 }
 
@@ -566,8 +650,9 @@ pub mod smtp {
 
     pub mod client {
         pub use convoy_smtp::client::{
-            Answer, AnswerError, Client, Event, Extensions, Failure, Lack, Line, Phase, Profile,
-            Rcpt, Transaction, Verdict,
+            Client, ClientTranscriptLine as Line, Event, Extensions, Failure,
+            MissingCapability as Lack, Phase, Rcpt, RcptResult as Verdict, RemoteReply as Answer,
+            ReplyParseError as AnswerError, SmtpClientOptions as Profile, Transaction,
         };
     }
 
@@ -580,7 +665,8 @@ pub mod smtp {
 
     pub mod merge {
         pub use convoy_smtp::merge::{
-            Batch, MergeCommand, Personal, Posting, Terms, Variables, with_return_paths,
+            Batch, ExpandOptions as Terms, MergeCommand, MergeRecipient as Personal,
+            MessageOrBatch as Posting, Variables, apply_verp as with_return_paths,
         };
     }
 
@@ -600,9 +686,9 @@ pub mod smtp {
 
     pub mod server {
         pub use convoy_smtp::server::{
-            Action, AuthResult, Choices, Claim, Conditions, Greeting, HEADROOM_BYTES, Identity,
-            Incoming, LogLine, MAX_HEADER_BYTES, MIN_BUFFER_BYTES, Policy, Server, Setup,
-            SubmitResult, Tls,
+            Action, AuthResult, Conditions, Greeting, HEADROOM_BYTES, Identity, Incoming, LogLine,
+            MAX_HEADER_BYTES, MIN_BUFFER_BYTES, MessageOverrides as Choices, Policy,
+            SenderClaim as Claim, Server, Setup, SubmitResult, Tls,
         };
     }
 
@@ -612,17 +698,20 @@ pub mod smtp {
 }
 
 pub mod tls {
-    pub use convoy_tls::cert::key::KeyFault;
-    pub use convoy_tls::{CrlFault, Flaw, TlsError, Use, phrase};
+    pub use convoy_tls::cert::key::KeyError as KeyFault;
+    pub use convoy_tls::{
+        CertPurpose as Use, ChainProblem as Flaw, CrlError as CrlFault, TlsError,
+        describe_session_error as phrase,
+    };
 
     pub mod acceptor {
         pub use convoy_tls::acceptor::{
-            Acceptance, ClientAuthorities, Judgement, for_browsers, load, load_for_http,
-            server_config,
+            ClientCas as ClientAuthorities, ClientCertResult as Judgement,
+            ListenerTlsConfig as Acceptance, for_browsers, load, load_for_http, server_config,
         };
 
         pub mod failure {
-            pub use convoy_tls::acceptor::failure::{TIMED_OUT, kind, why};
+            pub use convoy_tls::acceptor::failure::{TIMED_OUT, describe as why, kind};
         }
     }
 
@@ -636,21 +725,22 @@ pub mod tls {
 
     pub mod cipher {
         pub use convoy_tls::suite::cipher::{
-            CipherError, Note, Selection, Suite, select, select_tls13,
+            CipherError, CipherWarning as Note, Selection, Suite, select, select_tls13,
         };
     }
 
     pub mod connector {
         pub use convoy_tls::connector::{
-            Connector, Connectors, Established, Handshake, HandshakeError, Offered,
+            Connector, Connectors, Established, Handshake, HandshakeError,
+            OfferedSession as Offered,
         };
     }
 
     pub mod dane {
-        pub use convoy_tls::dane::{Check, is_usable, names, select};
+        pub use convoy_tls::dane::{Check, is_usable, matches_certificate as names, select};
 
         pub mod lookup {
-            pub use convoy_tls::dane::lookup::{Found, Target, find};
+            pub use convoy_tls::dane::lookup::{DaneLookup as Found, Target, find};
         }
     }
 
@@ -659,15 +749,21 @@ pub mod tls {
     }
 
     pub mod https {
-        pub use convoy_http::client::{Answered, Ask, Web, WebError};
+        pub use convoy_http::client::{
+            HttpsClient as Web, HttpsError as WebError, HttpsRequest as Ask,
+            HttpsResponse as Answered,
+        };
     }
 
     pub mod inventory {
-        pub use convoy_tls::cert::inventory::{Facts, Link};
+        pub use convoy_tls::cert::inventory::{CertInfo as Facts, ChainEntry as Link};
     }
 
     pub mod key {
-        pub use convoy_tls::cert::key::{KeyFault, Loaded, load, load_with, mail_key, mail_key_in};
+        pub use convoy_tls::cert::key::{
+            KeyError as KeyFault, LoadedCertificate as Loaded, load, load_dkim_key as mail_key,
+            load_with, parse_dkim_key as mail_key_in,
+        };
     }
 
     pub mod name {
@@ -678,14 +774,18 @@ pub mod tls {
 
     pub mod policy {
         pub use convoy_tls::policy::{
-            Applied, Cause, Clear, Dane, Decision, Demand, Event, Leave, Level, Proof, Protection,
-            Rule, Seen, Situation, Step, Sts, Told, Unfit,
+            AppliedPolicy as Applied, ConnectionSecurity as Protection, Dane, Decision, Event,
+            HandshakeResult as Seen, Level, PlaintextReason as Clear, PolicyInput as Situation,
+            RequiredVerification as Demand, ReuseError as Unfit, ServerAuthentication as Proof,
+            SkipHost as Leave, Step, Sts, TlsRequirement as Rule, TlsRptResult as Told,
+            VerifyFailure as Cause,
         };
     }
 
     pub mod post {
         pub use convoy_http::post::{
-            HeadersFault, Line, Post, Posting, Ready, Reply, load_headers, prepare,
+            HeaderFileError as HeadersFault, HttpConnection as Line, HttpPoster as Posting, Post,
+            PreparedPost as Ready, Reply, load_headers, prepare,
         };
     }
 
@@ -694,20 +794,21 @@ pub mod tls {
     }
 
     pub mod roots {
-        pub use convoy_tls::cert::roots::{Roots, RootsFault, certificates};
+        pub use convoy_tls::cert::roots::{CaFileError as RootsFault, Roots, certificates};
     }
 
     pub mod stamps {
-        pub use convoy_tls::cert::file_watch::{Settling, Stamps};
+        pub use convoy_tls::cert::file_watch::{Debouncer as Settling, FileSnapshot as Stamps};
     }
 
     pub mod sts {
         pub use convoy_tls::mta_sts::{
-            Mode, POLICY_MAX_BYTES, Pattern, Policy, PolicyFault, StsAnswer, StsPolicies,
+            Mode, POLICY_MAX_BYTES, Pattern, Policy, PolicyError as PolicyFault, StsAnswer,
+            StsPolicies,
         };
 
         pub mod fetch {
-            pub use convoy_http::mta_sts_fetch::{FetchFault, fetch};
+            pub use convoy_http::mta_sts_fetch::{StsFetchError as FetchFault, fetch};
         }
 
         pub mod record {
@@ -716,15 +817,22 @@ pub mod tls {
     }
 
     pub mod tickets {
-        pub use convoy_tls::acceptor::tickets::{Binding, TicketSecrets, Tickets};
+        pub use convoy_tls::acceptor::tickets::{
+            TicketBinding as Binding, TicketSecrets, Ticketer as Tickets,
+        };
     }
 
     pub mod verify {
-        pub use convoy_tls::connector::verify::{Check, Fault, Finding, Verdict};
+        pub use convoy_tls::connector::verify::{
+            CertError as Fault, Verdict, VerifyMode as Check, VerifyResult as Finding,
+        };
     }
 }
 
 /// The released paths below `runtime`, which re-exports them.
 pub(crate) mod runtime_paths {
     pub use crate::runtime::config::{check, split};
+    pub use crate::runtime::{
+        force_new_cluster as survive, format_error_chain as explain, print_line as say,
+    };
 }

@@ -125,7 +125,7 @@ pub(crate) fn main() -> ExitCode {
     } else if arguments.salvage {
         runtime::salvage(&arguments.config, arguments.others_are_lost)
     } else if arguments.others_are_lost {
-        runtime::survive(&arguments.config)
+        runtime::force_new_cluster(&arguments.config)
     } else {
         let token = arguments.token;
         let join = arguments.join.map(|address| runtime::JoinWith { address, token });
@@ -135,7 +135,7 @@ pub(crate) fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
-            eprintln!("mtad: {}", runtime::explain(&error));
+            eprintln!("mtad: {}", runtime::format_error_chain(&error));
             ExitCode::FAILURE
         }
     }
@@ -144,7 +144,7 @@ pub(crate) fn main() -> ExitCode {
 fn describe(name: &str) -> bool {
     match config::schema::manual::describe(name) {
         Ok(text) => {
-            runtime::say(format_args!("{}", text.trim_end()));
+            runtime::print_line(format_args!("{}", text.trim_end()));
             true
         }
         Err(unknown) => {
@@ -156,7 +156,7 @@ fn describe(name: &str) -> bool {
 
 fn print_manual(page: Page) -> anyhow::Result<bool> {
     match page {
-        Page::Conf => runtime::say(config::schema::manual::manual().trim_end()),
+        Page::Conf => runtime::print_line(config::schema::manual::manual().trim_end()),
         Page::Program => {
             clap_mangen::Man::new(Arguments::command())
                 .section("8")

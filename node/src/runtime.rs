@@ -41,21 +41,21 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-pub use self::cluster::force_new_cluster::survive;
+pub use self::cluster::force_new_cluster::force_new_cluster;
 use self::cluster::join;
 pub use self::cluster::join::JoinWith;
-use self::config::versions::{self, Opening};
+use self::config::versions::{self, LocalConfig};
 use self::log::{Log, LogSettings};
 use self::node::Node;
-use self::signals::{Ended, Signals};
-use self::startup::Opened;
+use self::signals::{Signals, StopReason};
+use self::startup::OpenedNode;
 use self::store::repair;
 pub use self::store::salvage::salvage;
 use self::threads::Threads;
 #[doc(hidden)]
 pub use crate::compat::runtime_paths::*;
 
-const RESTARTS: &str = "mtad is restarting to repair its store; no action is needed";
+const RESTART_MESSAGE: &str = "mtad is restarting to repair its store; no action is needed";
 
 /// Runs a node with the configuration in `path` until it is asked to stop. If `join` is given, the
 /// node first joins a cluster. Returns false if the configuration is rejected or the node failed;
@@ -76,24 +76,24 @@ pub fn run(path: &Path, join: Option<JoinWith>) -> Result<bool> {
         Log::start(LogSettings::of(&opening.local.server)).context("cannot open the log file")?;
     tracing_subscriber::registry().with(layer).init();
     tracing::info!("mtad {} starting", convoy_base::VERSION);
-    allow_all_descriptors();
+    raise_open_file_limit();
 
     let log = Arc::new(log);
     let ended = serve(opening, join, &log);
     if let Err(error) = &ended {
-        tracing::error!("mtad cannot run: {}", explain(error));
+        tracing::error!("mtad cannot run: {}", format_error_chain(error));
     }
     log.stop();
     match ended? {
-        Ended::Asked => Ok(true),
-        Ended::Failed => Ok(false),
-        Ended::Repairing => Err(repair::restart()),
+        StopReason::Requested => Ok(true),
+        StopReason::Failed => Ok(false),
+        StopReason::Repairing => Err(repair::restart()),
     }
 }
 
 /// Raises the soft limit on open files to the hard limit. Each connection and each SST file needs a
 /// descriptor, and the usual soft limit of 1,024 exists only for programs that use `select`.
-fn allow_all_descriptors() {
+fn raise_open_file_limit() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
         tracing::warn!("cannot raise the limit on open files: {error}");
@@ -101,7 +101,7 @@ fn allow_all_descriptors() {
 }
 
 /// Starts the node, and shuts it down on a signal or a fatal error.
-fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<Ended> {
+fn serve(opening: LocalConfig, join: Option<JoinWith>, log: &Arc<Log>) -> Result<StopReason> {
     let threads = Threads::start()?;
     open_files::install_budget();
     let local = opening.local.clone();
@@ -111,26 +111,26 @@ fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<End
     let is_repairable = || repair::is_repairable(spool, &credentials);
     let ended = threads.block_on(async {
         let mut signals = Signals::listen()?;
-        let failure = signals.failure();
+        let failure = signals.fatal_hook();
         let starting = async {
             if let Some(with) = join {
                 join::join(&local, &credentials, with, threads.runtime())
                     .await
                     .context("this node did not join")?;
             }
-            Opened::new(opening, &credentials, threads.runtime(), failure, &damage).await
+            OpenedNode::new(opening, &credentials, threads.runtime(), failure, &damage).await
         };
         // Startup can wait a long time for other nodes, so it must be interruptible.
         let opened = tokio::select! {
             opened = starting => opened,
-            ended = signals.ended() => {
+            ended = signals.wait_during_startup() => {
                 tracing::info!("mtad stopped before startup was complete");
-                let restarts = ended == Ended::Failed && is_repairable()?;
-                return Ok(if restarts { Ended::Repairing } else { ended });
+                let restarts = ended == StopReason::Failed && is_repairable()?;
+                return Ok(if restarts { StopReason::Repairing } else { ended });
             }
         };
         let opened = match opened {
-            Err(_) if is_repairable()? => return Ok(Ended::Repairing),
+            Err(_) if is_repairable()? => return Ok(StopReason::Repairing),
             opened => opened?,
         };
         // From here on mail may be in flight, so signals are handled only once the node has started
@@ -138,36 +138,41 @@ fn serve(opening: Opening, join: Option<JoinWith>, log: &Arc<Log>) -> Result<End
         let node = Node::start(opened, Arc::clone(log), &threads).await?;
         node.announce();
         let ended = signals.wait(&node).await;
-        let repairs = if ended == Ended::Failed { is_repairable() } else { Ok(false) };
+        let repairs = if ended == StopReason::Failed { is_repairable() } else { Ok(false) };
         let restarts = matches!(repairs, Ok(true));
         // Log this now, because stopping the node closes the log.
         match &repairs {
-            Ok(true) => tracing::warn!("{RESTARTS}"),
+            Ok(true) => tracing::warn!("{RESTART_MESSAGE}"),
             Ok(false) => {}
             Err(error) => tracing::error!("{error}"),
         }
-        node.stop(if restarts { Ended::Repairing } else { ended }).await;
+        node.stop(if restarts { StopReason::Repairing } else { ended }).await;
         // A stop signal that arrived during shutdown would be lost by a restart, so check for one.
-        let is_asked = signals.ended().now_or_never() == Some(Ended::Asked);
-        Ok::<_, anyhow::Error>(if repairs? && !is_asked { Ended::Repairing } else { ended })
+        let stop_requested =
+            signals.wait_during_startup().now_or_never() == Some(StopReason::Requested);
+        Ok::<_, anyhow::Error>(if repairs? && !stop_requested {
+            StopReason::Repairing
+        } else {
+            ended
+        })
     });
     threads.stop();
-    if matches!(ended, Ok(Ended::Repairing)) {
-        tracing::warn!("{RESTARTS}");
+    if matches!(ended, Ok(StopReason::Repairing)) {
+        tracing::warn!("{RESTART_MESSAGE}");
     }
     ended
 }
 
 /// Prints a line to standard output. Write errors are ignored, so that a closed pipe (`mtad
 /// --manual conf | head`) does not end the process.
-pub fn say(line: impl std::fmt::Display) {
+pub fn print_line(line: impl std::fmt::Display) {
     let _gone = writeln!(std::io::stdout(), "{line}");
 }
 
 /// Formats an error and its causes on one line. Many errors include their cause in their own text;
 /// such a cause is not repeated.
 #[must_use]
-pub fn explain(error: &anyhow::Error) -> String {
+pub fn format_error_chain(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain().map(ToString::to_string) {
         if text.is_empty() {
@@ -181,7 +186,7 @@ pub fn explain(error: &anyhow::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::explain;
+    use super::format_error_chain;
 
     #[derive(Debug, thiserror::Error)]
     #[error("{what}: {source}")]
@@ -194,7 +199,8 @@ mod tests {
     fn each_cause_appears_once() {
         let cause = || std::io::Error::other("disk on fire");
         let named = NamesItsCause { what: "making /x", source: cause() };
-        let check = |error: anyhow::Error, expected: &str| assert_eq!(explain(&error), expected);
+        let check =
+            |error: anyhow::Error, expected: &str| assert_eq!(format_error_chain(&error), expected);
         check(anyhow::Error::new(cause()), "disk on fire");
         check(anyhow::Error::new(cause()).context("opening"), "opening: disk on fire");
         check(named.into(), "making /x: disk on fire");

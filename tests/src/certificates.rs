@@ -14,7 +14,7 @@ type ClientBuilder = rustls::ConfigBuilder<rustls::ClientConfig, rustls::client:
 
 /// A CA that exists for the duration of one test.
 #[derive(Debug)]
-pub struct Authority {
+pub struct TestCa {
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
@@ -27,7 +27,7 @@ pub struct Identity {
     pub key_pem: String,
 }
 
-impl Authority {
+impl TestCa {
     /// Creates a self-signed CA.
     ///
     /// # Errors
@@ -85,11 +85,11 @@ impl Identity {
     /// # Errors
     ///
     /// Fails if rustls rejects the certificate or the CA.
-    pub fn client_config(&self, authority_pem: &str) -> Result<Arc<rustls::ClientConfig>> {
+    pub fn client_config(&self, ca_pem: &str) -> Result<Arc<rustls::ClientConfig>> {
         let chain = CertificateDer::pem_slice_iter(self.certificate_pem.as_bytes())
             .collect::<Result<Vec<_>, _>>()?;
         let key = PrivateKeyDer::from_pem_slice(self.key_pem.as_bytes())?;
-        Ok(Arc::new(trusting(authority_pem)?.with_client_auth_cert(chain, key)?))
+        Ok(Arc::new(trusting(ca_pem)?.with_client_auth_cert(chain, key)?))
     }
 
     /// A rustls server configuration with this certificate. With `require_client_ca`, clients must
@@ -100,7 +100,7 @@ impl Identity {
     /// Fails if rustls rejects the certificate.
     pub fn server_config(
         &self,
-        require_client_ca: Option<&Authority>,
+        require_client_ca: Option<&TestCa>,
     ) -> Result<Arc<rustls::ServerConfig>> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let chain = CertificateDer::pem_slice_iter(self.certificate_pem.as_bytes())
@@ -130,14 +130,14 @@ impl Identity {
 /// # Errors
 ///
 /// Fails if rustls rejects the CA certificate.
-pub fn client_config(authority_pem: &str) -> Result<Arc<rustls::ClientConfig>> {
-    Ok(Arc::new(trusting(authority_pem)?.with_no_client_auth()))
+pub fn client_config(ca_pem: &str) -> Result<Arc<rustls::ClientConfig>> {
+    Ok(Arc::new(trusting(ca_pem)?.with_no_client_auth()))
 }
 
-fn trusting(authority_pem: &str) -> Result<ClientBuilder> {
+fn trusting(ca_pem: &str) -> Result<ClientBuilder> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut roots = rustls::RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(authority_pem.as_bytes()) {
+    for certificate in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
         roots.add(certificate?)?;
     }
     Ok(rustls::ClientConfig::builder_with_provider(provider)

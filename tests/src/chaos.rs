@@ -10,9 +10,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use self::engine::{Options, run};
-pub use self::report::{Idle, Outcome, Report};
+pub use self::report::{IdleUsage, Outcome, Report};
 pub use self::scenarios::SCENARIOS;
-pub use self::stats::Figure;
+pub use self::stats::TargetCheck;
 
 /// A sequence of faults that is injected into a three-node cluster.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +68,7 @@ pub enum Needs {
 
 /// Selects the node that a step applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Who {
+pub enum NodeSelector {
     /// The node that leads the most partitions.
     Leader,
     /// The node that leads the fewest partitions.
@@ -89,9 +89,9 @@ pub enum Step {
     /// Waits until the cluster is healthy.
     Healthy,
     /// Makes this node the leader of all partitions, so that it uses the whole of every limit.
-    Gather(Who),
+    Gather(NodeSelector),
     /// Sends `kill -9`, and measures how long it takes until the node's mail is delivered again.
-    Kill(Who),
+    Kill(NodeSelector),
     /// Sends `kill -9` to all nodes at once.
     KillAll,
     /// Kills all nodes and discards the data that they had not synced.
@@ -99,47 +99,47 @@ pub enum Step {
     /// Starts every node that is down.
     Restart,
     /// Sends SIGTERM and waits for the node to exit.
-    Terminate(Who),
+    Terminate(NodeSelector),
     /// Sends SIGSTOP.
-    Pause(Who),
+    Pause(NodeSelector),
     /// Sends SIGCONT to the paused node.
     Resume,
     /// Drops all packets between this node and the others.
-    Isolate(Who),
+    Isolate(NodeSelector),
     /// Drops all packets between this node and one other; the remaining nodes still reach both.
-    Bridge(Who),
+    Bridge(NodeSelector),
     /// Drops all packets from this node to the others, but not the reverse.
-    Mute(Who),
+    Mute(NodeSelector),
     /// Ends all network partitions.
     Heal,
     /// Sets the network delay and jitter between the nodes, in milliseconds.
     Delay(u64, u64),
     /// Runs `cluster drain` and measures how long the drain takes.
-    Drain(Who),
+    Drain(NodeSelector),
     /// Runs `cluster undrain` on the node that was drained.
     Undrain,
     /// Kills a node, wipes its disk and replaces it with a new node.
-    Replace(Who),
+    Replace(NodeSelector),
     /// Adds a new node to the cluster.
     Join,
     /// Runs `cluster drain` and `cluster remove`, then stops the process.
-    Remove(Who),
+    Remove(NodeSelector),
     /// Runs `config push` with a modified configuration.
     Push,
     /// Fills a node's disk.
-    Fill(Who),
+    Fill(NodeSelector),
     /// Frees the disk space again, and restarts the node if it has exited.
     Free,
     /// Makes the node's fsyncs fail; the node must exit.
-    FailSync(Who),
+    FailSync(NodeSelector),
     /// Delays each of the node's fsyncs by this many milliseconds; 0 removes the delay.
-    SlowDisk(Who, u64),
+    SlowDisk(NodeSelector, u64),
     /// Offsets the node's wall clock by this many milliseconds.
-    Clock(Who, i64),
+    Clock(NodeSelector, i64),
 }
 
 /// How long the load continues after the last step.
-const AFTERWARDS: Duration = Duration::from_secs(3);
+const LOAD_AFTER_LAST_STEP: Duration = Duration::from_secs(3);
 
 /// An empty directory for a run. The process id keeps concurrent runs of one scenario apart.
 fn directory(name: &str) -> anyhow::Result<PathBuf> {

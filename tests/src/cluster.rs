@@ -17,21 +17,21 @@ pub use self::status::{GroupStatus, MemberStatus, Status};
 use crate::client::submit;
 use crate::disk::SmallDisk;
 use crate::node::{Launch, Node, json, mtactl_as, program};
-use crate::place::Place;
-use crate::proxy::{Proxy, Way};
+use crate::place::Topology;
+use crate::proxy::{LinkConditions, Proxy};
 use crate::shim::Shim;
 
 /// How long a cluster may take to become healthy.
-const PATIENCE: Duration = Duration::from_secs(120);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(120);
 /// The interval between status polls.
-const PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The specification of a cluster to start.
-pub struct Plan {
+pub struct ClusterSpec {
     /// The initial number of nodes. A single node runs standalone, without a cluster.
     pub nodes: u8,
     /// The network on which the nodes run.
-    pub place: Place,
+    pub topology: Topology,
     /// The parent of the nodes' directories.
     pub directory: PathBuf,
     /// The configuration that all nodes share.
@@ -47,13 +47,13 @@ pub struct Plan {
     pub program: Option<PathBuf>,
 }
 
-impl Plan {
+impl ClusterSpec {
     /// A specification for nodes on loopback, without fault injection.
     #[must_use]
     pub fn new(nodes: u8, directory: &Path, shared: String) -> Self {
         Self {
             nodes,
-            place: Place::loopback(),
+            topology: Topology::loopback(),
             directory: directory.to_owned(),
             shared,
             shim: None,
@@ -68,7 +68,7 @@ impl Plan {
 /// are never reused.
 pub struct Cluster {
     /// The network on which the nodes run.
-    pub place: Place,
+    pub topology: Topology,
     members: Vec<Member>,
     plan: Template,
 }
@@ -116,11 +116,12 @@ impl Cluster {
     /// # Errors
     ///
     /// Fails if a node or a command fails, or the cluster does not become healthy in time.
-    pub async fn found(plan: Plan) -> Result<Self> {
-        let Plan { nodes, place, directory, shared, shim, disk_mib, proxies, program } = plan;
+    pub async fn bootstrap(plan: ClusterSpec) -> Result<Self> {
+        let ClusterSpec { nodes, topology, directory, shared, shim, disk_mib, proxies, program } =
+            plan;
         let clustered = nodes > 1;
         let plan = Template { directory, shared, shim, disk_mib, proxies, program, clustered };
-        let mut cluster = Self { place, members: Vec::new(), plan };
+        let mut cluster = Self { topology, members: Vec::new(), plan };
         let first = cluster.prepare().await?;
         cluster.start(first).await?;
         if clustered {
@@ -131,18 +132,18 @@ impl Cluster {
             cluster.join().await?;
         }
         cluster.wait_healthy().await?;
-        cluster.spread().await?;
+        cluster.balance_leaders().await?;
         Ok(cluster)
     }
 
     /// Balances group leadership across the nodes now, instead of waiting for the automatic
     /// rebalancing.
-    async fn spread(&self) -> Result<()> {
+    async fn balance_leaders(&self) -> Result<()> {
         if !self.plan.clustered {
             return Ok(());
         }
-        self.ask(&["cluster", "balance"]).await?;
-        let end = Instant::now() + PATIENCE;
+        self.mtactl_any(&["cluster", "balance"]).await?;
+        let end = Instant::now() + HEALTH_TIMEOUT;
         loop {
             let status = self.status().await?;
             let leads = |number: &u8| {
@@ -158,22 +159,22 @@ impl Cluster {
                 return self.wait_healthy().await;
             }
             ensure!(Instant::now() < end, "nodes {idle:?} lead no partition");
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Creates the directory and configuration for one more node, and returns its number.
     async fn prepare(&mut self) -> Result<u8> {
         let number = u8::try_from(self.members.len())?;
-        self.place.grow(number)?;
+        self.topology.grow(number)?;
         let directory = self.plan.directory.join(format!("node{number}"));
         std::fs::create_dir_all(&directory)?;
         let mount = |mib| SmallDisk::mount(&directory, mib);
         let disk = self.plan.disk_mib.map(mount).transpose()?;
-        let (smtp, peer) = (self.place.free_port(number)?, self.place.free_port(number)?);
+        let (smtp, peer) = (self.topology.free_port(number)?, self.topology.free_port(number)?);
         let mut launch = Launch {
             directory: directory.clone(),
-            before: self.place.before(number),
+            command_prefix: self.topology.command_prefix(number),
             program: self.plan.program.clone(),
             ..Launch::default()
         };
@@ -194,9 +195,9 @@ impl Cluster {
 
     fn configuration(&self, member: &Member, number: u8) -> String {
         let (directory, smtp, peer) = (member.directory.display(), member.smtp, member.peer);
-        let door = member.proxy.as_ref().map_or(peer, |proxy| proxy.address);
+        let contact = member.proxy.as_ref().map_or(peer, |proxy| proxy.address);
         let cluster = if self.plan.clustered {
-            format!("cluster-listener {peer}\ncluster-address {door}\n")
+            format!("cluster-listener {peer}\ncluster-address {contact}\n")
         } else {
             String::new()
         };
@@ -215,8 +216,8 @@ impl Cluster {
     ///
     /// Fails if no join token is issued or the node does not become ready.
     pub async fn join(&mut self) -> Result<u8> {
-        let door = self.running().context("no node is running")?;
-        self.join_at(door).await
+        let contact = self.running().context("no node is running")?;
+        self.join_at(contact).await
     }
 
     /// Starts a new node that joins through the node `contact`, and returns its number.
@@ -224,16 +225,16 @@ impl Cluster {
     /// # Errors
     ///
     /// As [`Cluster::join`].
-    pub async fn join_at(&mut self, door: u8) -> Result<u8> {
-        let token = self.mtactl(door, &["cluster", "token"]).await?;
-        self.join_with(door, token.trim()).await
+    pub async fn join_at(&mut self, contact: u8) -> Result<u8> {
+        let token = self.mtactl(contact, &["cluster", "token"]).await?;
+        self.join_with(contact, token.trim()).await
     }
 
-    async fn join_with(&mut self, door: u8, token: &str) -> Result<u8> {
-        let door = self.member(door).peer;
+    async fn join_with(&mut self, contact: u8, token: &str) -> Result<u8> {
+        let contact = self.member(contact).peer;
         let number = self.prepare().await?;
         let member = &mut self.members[usize::from(number)];
-        let words = ["--join", &door.to_string(), "--token", token];
+        let words = ["--join", &contact.to_string(), "--token", token];
         member.launch.arguments = words.map(str::to_owned).to_vec();
         self.start(number).await?;
         // Restarts need neither `--join` nor `--token`.
@@ -335,7 +336,7 @@ impl Cluster {
     /// # Errors
     ///
     /// Fails if the node does not accept it.
-    pub async fn give(&self, number: u8, to: &str) -> Result<()> {
+    pub async fn submit_to(&self, number: u8, to: &str) -> Result<()> {
         submit(self.member(number).smtp, &[to], "Subject: x\n\nhello").await.map(drop)
     }
 
@@ -344,7 +345,7 @@ impl Cluster {
     /// # Errors
     ///
     /// Returns the last error if it fails on all nodes.
-    pub async fn ask(&self, arguments: &[&str]) -> Result<String> {
+    pub async fn mtactl_any(&self, arguments: &[&str]) -> Result<String> {
         let mut last = anyhow::anyhow!("no node is running");
         for number in self.all_running() {
             match self.mtactl(number, arguments).await {
@@ -361,7 +362,7 @@ impl Cluster {
     ///
     /// Fails if no node responds.
     pub async fn status(&self) -> Result<Status> {
-        Status::parse(&self.ask(&["--json", "cluster", "status"]).await?)
+        Status::parse(&self.mtactl_any(&["--json", "cluster", "status"]).await?)
     }
 
     /// The cluster status according to this node.
@@ -391,7 +392,7 @@ impl Cluster {
     /// Fails if no node responds.
     pub async fn queued(&self) -> Result<usize> {
         let reply: serde_json::Value =
-            serde_json::from_str(&self.ask(&["--json", "status"]).await?)?;
+            serde_json::from_str(&self.mtactl_any(&["--json", "status"]).await?)?;
         let count = |kind: &str| {
             let found = reply.pointer(&format!("/data/status/queue/{kind}/rcp"));
             found.and_then(serde_json::Value::as_u64)

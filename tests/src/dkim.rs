@@ -51,13 +51,13 @@ pub enum Kind {
 
 /// A directory of DKIM private keys, and the matching DNS records.
 #[derive(Debug)]
-pub struct Workshop {
+pub struct DkimKeys {
     directory: TempDir,
     /// The TXT records, by DNS name.
     pub records: HashMap<String, String>,
 }
 
-impl Workshop {
+impl DkimKeys {
     /// Creates an empty set of keys.
     ///
     /// # Errors

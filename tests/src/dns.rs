@@ -68,7 +68,7 @@ fn answer(packet: &[u8], zone: &HashMap<&'static str, Entry>) -> Option<Vec<u8>>
     let entry = zone.get(labels.join(".").as_str());
     let records: Vec<Vec<u8>> = match (entry, kind) {
         (Some(Entry::Address(address)), TYPE_A) => vec![address.octets().to_vec()],
-        (Some(Entry::Mx(hosts)), TYPE_MX) => hosts.iter().map(exchanger).collect(),
+        (Some(Entry::Mx(hosts)), TYPE_MX) => hosts.iter().map(mx_data).collect(),
         (Some(Entry::Text(text)), TYPE_TXT) => vec![text_data(text)],
         (Some(Entry::Pointer(host)), TYPE_PTR) => vec![name_data(host)],
         _ => Vec::new(),
@@ -100,7 +100,7 @@ fn text_data(text: &str) -> Vec<u8> {
     data
 }
 
-fn exchanger((preference, host): &(u16, &'static str)) -> Vec<u8> {
+fn mx_data((preference, host): &(u16, &'static str)) -> Vec<u8> {
     [preference.to_be_bytes().to_vec(), name_data(host)].concat()
 }
 

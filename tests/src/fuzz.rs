@@ -14,20 +14,20 @@ use rand::{RngExt as _, SeedableRng as _};
 /// The number of inputs per target if no duration is set.
 const INPUTS: u64 = 3000;
 /// The time limit per target if no duration is set, in case the machine is busy.
-const USUAL: Duration = Duration::from_secs(20);
+const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(20);
 /// The maximum number of mutations per input.
-const CHANGES: usize = 8;
+const MAX_MUTATIONS: usize = 8;
 /// Inputs are truncated to this many bytes.
-const LONGEST: usize = 128 << 10;
+const MAX_INPUT_BYTES: usize = 128 << 10;
 /// The time limit for one input. Exceeding it means that the cost is not bounded by the input's
 /// length.
-const SLOWEST: Duration = Duration::from_secs(10);
+const MAX_TIME_PER_INPUT: Duration = Duration::from_secs(10);
 
 /// The material from which inputs are generated.
 #[derive(Clone, Copy, Debug)]
-pub struct Feed<'a> {
+pub struct Corpus<'a> {
     /// Valid inputs to mutate; there must be at least one.
-    pub good: &'a [Vec<u8>],
+    pub valid: &'a [Vec<u8>],
     /// A dictionary of tokens of the input format, to insert.
     pub words: &'a [&'a str],
 }
@@ -38,14 +38,14 @@ pub struct Feed<'a> {
 /// # Panics
 ///
 /// Panics if the target panics or an input takes too long, after printing the input.
-pub fn feed(name: &str, feed: Feed<'_>, mut target: impl FnMut(&[u8])) {
+pub fn feed(name: &str, feed: Corpus<'_>, mut target: impl FnMut(&[u8])) {
     let number = |name: &str| std::env::var_os(name)?.to_str()?.parse::<u64>().ok();
     let (seed, first) =
         (number("CONVOY_FUZZ_SEED").unwrap_or(1), number("CONVOY_FUZZ_FROM").unwrap_or(0));
     let seconds = number("CONVOY_FUZZ_SECONDS");
     let (most, time) = match seconds {
         Some(seconds) => (u64::MAX, Duration::from_secs(seconds)),
-        None => (INPUTS, USUAL),
+        None => (INPUTS, DEFAULT_TIME_LIMIT),
     };
     let began = monotonic();
     let mut fed = 0;
@@ -53,7 +53,7 @@ pub fn feed(name: &str, feed: Feed<'_>, mut target: impl FnMut(&[u8])) {
         let input = input(seed, first + fed, feed);
         let at = monotonic();
         let ran = catch_unwind(AssertUnwindSafe(|| target(&input)));
-        if ran.is_err() || at.elapsed() > SLOWEST {
+        if ran.is_err() || at.elapsed() > MAX_TIME_PER_INPUT {
             let number = first + fed;
             let shown = input.escape_ascii().to_string();
             eprintln!(
@@ -63,20 +63,25 @@ pub fn feed(name: &str, feed: Feed<'_>, mut target: impl FnMut(&[u8])) {
         if let Err(panic) = ran {
             resume_unwind(panic);
         }
-        assert!(at.elapsed() <= SLOWEST, "{name}: {} bytes took {:?}", input.len(), at.elapsed());
+        assert!(
+            at.elapsed() <= MAX_TIME_PER_INPUT,
+            "{name}: {} bytes took {:?}",
+            input.len(),
+            at.elapsed()
+        );
         fed += 1;
     }
     println!("{name}: {fed} inputs from seed {seed}");
 }
 
 /// Generates the input with this number.
-fn input(seed: u64, number: u64, feed: Feed<'_>) -> Vec<u8> {
+fn input(seed: u64, number: u64, feed: Corpus<'_>) -> Vec<u8> {
     let mut random = StdRng::seed_from_u64(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ number);
-    let mut bytes = one_of(&mut random, feed.good).cloned().unwrap_or_default();
-    for _ in 0..random.random_range(0..=CHANGES) {
-        change(&mut random, &mut bytes, feed);
+    let mut bytes = one_of(&mut random, feed.valid).cloned().unwrap_or_default();
+    for _ in 0..random.random_range(0..=MAX_MUTATIONS) {
+        mutate(&mut random, &mut bytes, feed);
     }
-    bytes.truncate(LONGEST);
+    bytes.truncate(MAX_INPUT_BYTES);
     bytes
 }
 
@@ -84,7 +89,7 @@ fn one_of<'a, T>(random: &mut StdRng, from: &'a [T]) -> Option<&'a T> {
     if from.is_empty() { None } else { from.get(random.random_range(0..from.len())) }
 }
 
-fn change(random: &mut StdRng, bytes: &mut Vec<u8>, feed: Feed<'_>) {
+fn mutate(random: &mut StdRng, bytes: &mut Vec<u8>, feed: Corpus<'_>) {
     let at = random.random_range(0..=bytes.len());
     let end = random.random_range(at..=bytes.len());
     let short = end.min(at + 16);
@@ -106,7 +111,7 @@ fn change(random: &mut StdRng, bytes: &mut Vec<u8>, feed: Feed<'_>) {
             drop(bytes.splice(at..at, word.bytes()));
         }
         _ => {
-            let other = one_of(random, feed.good).cloned().unwrap_or_default();
+            let other = one_of(random, feed.valid).cloned().unwrap_or_default();
             let from = random.random_range(0..=other.len());
             drop(bytes.splice(at..end, other[from..].iter().copied()));
         }
@@ -120,7 +125,7 @@ mod tests {
     #[test]
     fn inputs_are_determined_by_seed_and_number() {
         let good = [b"version: STSv1".to_vec(), b"mode: none".to_vec()];
-        let feed = Feed { good: &good, words: &["mx:", "\n"] };
+        let feed = Corpus { valid: &good, words: &["mx:", "\n"] };
         let inputs: Vec<_> = (0..500).map(|number| input(1, number, feed)).collect();
         let again: Vec<_> = (0..500).map(|number| input(1, number, feed)).collect();
         assert_eq!(inputs, again);
@@ -133,7 +138,7 @@ mod tests {
     fn a_buggy_target_is_detected() {
         let good = [b"abcdef".to_vec()];
         let wrong = || {
-            feed("wrong", Feed { good: &good, words: &["!"] }, |input| {
+            feed("wrong", Corpus { valid: &good, words: &["!"] }, |input| {
                 assert!(!input.contains(&b'!'));
             });
         };

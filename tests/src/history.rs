@@ -25,7 +25,7 @@ impl fmt::Display for Recipient {
 
 /// The result of one attempt to submit a message to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum SubmitResult {
     /// The node replied `250` to the final dot.
     Accepted,
     /// The node rejected a command before the data, or replied `5xx` to the final dot. The message
@@ -40,7 +40,7 @@ pub enum Answer {
     Unsent,
 }
 
-impl Answer {
+impl SubmitResult {
     /// Whether it is unknown if the message was stored.
     #[must_use]
     pub const fn is_in_doubt(self) -> bool {
@@ -58,7 +58,7 @@ pub struct Attempt {
     /// When the reply arrived or the connection broke.
     pub ended: At,
     /// The result of the attempt.
-    pub answer: Answer,
+    pub result: SubmitResult,
 }
 
 /// A message that the load generator sent.
@@ -78,7 +78,7 @@ impl Sent {
     /// Whether any attempt got a `250` reply.
     #[must_use]
     pub fn is_accepted(&self) -> bool {
-        self.attempts.iter().any(|attempt| attempt.answer == Answer::Accepted)
+        self.attempts.iter().any(|attempt| attempt.result == SubmitResult::Accepted)
     }
 
     /// The message's recipients.
@@ -101,7 +101,7 @@ pub struct Connection {
     /// When the client sent `QUIT` or the connection ended.
     pub ended: Option<At>,
     /// The number of `MAIL` commands received in plaintext.
-    pub mails_in_clear: u32,
+    pub plaintext_mails: u32,
 }
 
 /// An SMTP transaction that a receiver saw through to the final dot.
@@ -122,7 +122,7 @@ pub struct Transaction {
     /// When the reply was written.
     pub replied: Option<At>,
     /// Whether the reply was, or would have been, `250`.
-    pub taken: bool,
+    pub accepted: bool,
     /// When the second message after this one ended on the same connection. By then this result is
     /// committed, because a session has at most two uncommitted results.
     pub recorded: Option<At>,
@@ -134,7 +134,7 @@ pub struct Transaction {
 
 /// A `RCPT` command that a receiver saw, regardless of the reply.
 #[derive(Clone, Copy, Debug)]
-pub struct Tried {
+pub struct RcptAttempt {
     /// The receiver's number, starting at 0.
     pub receiver: u8,
     /// Address of the client.
@@ -220,7 +220,7 @@ pub struct History {
     /// The transactions that the receivers saw.
     pub transactions: Vec<Transaction>,
     /// The `RCPT` commands that the receivers saw.
-    pub tried: Vec<Tried>,
+    pub tried: Vec<RcptAttempt>,
     /// The injected faults.
     pub faults: Vec<Fault>,
     /// The intervals during which a node had no quorum.

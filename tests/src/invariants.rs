@@ -22,7 +22,7 @@ use crate::history::{At, Fault, History, Recipient, Transaction};
 
 /// The invariant that was violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Law {
+pub enum Invariant {
     /// An accepted message was lost or arrived corrupted.
     NothingLost,
     /// A rejected message was delivered.
@@ -45,7 +45,7 @@ pub enum Law {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The violated invariant.
-    pub law: Law,
+    pub invariant: Invariant,
     /// A human-readable description.
     pub what: String,
     /// The affected recipients, limited to the first hundred.
@@ -53,26 +53,26 @@ pub struct Violation {
 }
 
 impl Violation {
-    const MOST: usize = 100;
+    const MAX_RECIPIENTS: usize = 100;
 
     /// A violation that is not about specific recipients.
     #[must_use]
-    pub fn new(law: Law, what: impl Into<String>) -> Self {
-        Self { law, what: what.into(), recipients: Vec::new() }
+    pub fn new(invariant: Invariant, what: impl Into<String>) -> Self {
+        Self { invariant, what: what.into(), recipients: Vec::new() }
     }
 
     /// A violation that affects these recipients; `None` if the list is empty.
     #[must_use]
-    pub fn about(law: Law, what: &str, recipients: &[Recipient]) -> Option<Self> {
-        let shown = recipients.iter().take(Self::MOST).copied().collect();
+    pub fn about(invariant: Invariant, what: &str, recipients: &[Recipient]) -> Option<Self> {
+        let shown = recipients.iter().take(Self::MAX_RECIPIENTS).copied().collect();
         let what = format!("{}: {what}", recipients.len());
-        (!recipients.is_empty()).then_some(Self { law, what, recipients: shown })
+        (!recipients.is_empty()).then_some(Self { invariant, what, recipients: shown })
     }
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}: {}", self.law, self.what)?;
+        write!(f, "{:?}: {}", self.invariant, self.what)?;
         for (n, recipient) in self.recipients.iter().enumerate() {
             write!(f, "{}{recipient}", if n == 0 { " [" } else { " " })?;
         }
@@ -100,7 +100,7 @@ impl Default for Tolerance {
 
 /// The counts of a run. They count recipients unless stated otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct RunCounts {
     /// Recipients accepted with `250`.
     pub accepted: usize,
     /// Accepted recipients that reached a receiver.
@@ -135,23 +135,23 @@ pub struct Figures {
 
 /// The result of checking the invariants.
 #[derive(Clone, Debug)]
-pub struct Judgement {
+pub struct CheckResult {
     /// The counts of the run.
-    pub figures: Figures,
+    pub counts: RunCounts,
     /// The violations; empty if all invariants hold.
     pub violations: Vec<Violation>,
 }
 
 /// Checks all invariants.
 #[must_use]
-pub fn judge(history: &History, tolerance: Tolerance) -> Judgement {
-    let mut figures = Figures::default();
-    let mut violations = mail::judge(history, tolerance, &mut figures);
-    violations.extend(accounting::judge(history, &mut figures));
-    violations.extend(limits::judge(history, tolerance, &mut figures));
+pub fn check_invariants(history: &History, tolerance: Tolerance) -> CheckResult {
+    let mut counts = RunCounts::default();
+    let mut violations = mail::check(history, tolerance, &mut counts);
+    violations.extend(accounting::check(history, &mut counts));
+    violations.extend(limits::check(history, tolerance, &mut counts));
     violations.extend(encrypted(history));
     violations.extend(quorum(history));
-    Judgement { figures, violations }
+    CheckResult { counts, violations }
 }
 
 /// Whether the sending node may not yet have committed this transaction's result when the fault
@@ -166,7 +166,7 @@ pub fn is_in_flight(transaction: &Transaction, fault: &Fault, tolerance: Toleran
     let concerned = concerned || fault.node == transaction.node;
     let recorded = transaction.recorded.is_some_and(|at| at < fault.from);
     let settled = transaction.replied.is_some_and(|at| at + tolerance.settle < fault.from);
-    concerned && transaction.taken && transaction.dot <= fault.until && !recorded && !settled
+    concerned && transaction.accepted && transaction.dot <= fault.until && !recorded && !settled
 }
 
 fn encrypted(history: &History) -> Vec<Violation> {
@@ -174,17 +174,17 @@ fn encrypted(history: &History) -> Vec<Violation> {
     let clear = |t: &&Transaction| required(t.receiver) && !t.encrypted;
     let messages = history.transactions.iter().filter(clear);
     let recipients: Vec<_> = messages.flat_map(|t| t.recipients.iter().copied()).collect();
-    let law = Law::Encrypted;
+    let invariant = Invariant::Encrypted;
     let mut found: Vec<_> =
-        Violation::about(law, "sent in plaintext", &recipients).into_iter().collect();
+        Violation::about(invariant, "sent in plaintext", &recipients).into_iter().collect();
     let envelopes: u32 = history
         .connections
         .iter()
         .filter(|connection| required(connection.receiver))
-        .map(|connection| connection.mails_in_clear)
+        .map(|connection| connection.plaintext_mails)
         .sum();
     if envelopes > 0 {
-        found.push(Violation::new(law, format!("{envelopes} envelopes sent in plaintext")));
+        found.push(Violation::new(invariant, format!("{envelopes} envelopes sent in plaintext")));
     }
     found
 }
@@ -192,7 +192,7 @@ fn encrypted(history: &History) -> Vec<Violation> {
 fn quorum(history: &History) -> Option<Violation> {
     let without = |sent: &crate::history::Sent| {
         sent.attempts.iter().any(|attempt| {
-            let accepted = attempt.answer == crate::history::Answer::Accepted;
+            let accepted = attempt.result == crate::history::SubmitResult::Accepted;
             let within = history.minorities.iter().any(|minority| {
                 minority.node == attempt.node
                     && attempt.dot.is_some_and(|dot| dot >= minority.from)
@@ -203,7 +203,7 @@ fn quorum(history: &History) -> Option<Violation> {
     };
     let wrong = history.sent.iter().filter(|sent| without(sent));
     let recipients: Vec<_> = wrong.flat_map(crate::history::Sent::recipients).collect();
-    Violation::about(Law::Quorum, "accepted by a node that had no quorum", &recipients)
+    Violation::about(Invariant::Quorum, "accepted by a node that had no quorum", &recipients)
 }
 
 #[cfg(test)]

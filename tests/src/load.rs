@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::client::Client;
-use crate::history::{Answer, At, Attempt, Recipient, Sent};
+use crate::history::{At, Attempt, Recipient, Sent, SubmitResult};
 use crate::test_message::{self, Kind};
 
 /// How messages are paced.
@@ -52,9 +52,9 @@ pub struct Load {
     /// The maximum number of retries for a message that did not get a `250` reply.
     pub retries: u32,
     /// Whether a connection moves on to the next node after a failure.
-    pub moves_on: bool,
+    pub fails_over: bool,
     /// The total number of messages.
-    pub most: u32,
+    pub total: u32,
     /// The seed for sizes, recipients and bounces.
     pub seed: u64,
 }
@@ -74,8 +74,8 @@ impl Load {
             bounces: 0.0,
             pace: Pace::Closed,
             retries: 0,
-            moves_on: true,
-            most,
+            fails_over: true,
+            total: most,
             seed: 0,
         }
     }
@@ -98,9 +98,9 @@ struct Shared {
 }
 
 /// The timeout for one step of a session.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The delay between connection attempts.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How often the open loop releases messages.
 const TICK: Duration = Duration::from_millis(20);
 
@@ -169,10 +169,10 @@ impl Shared {
             self.permits.acquire().await.ok()?.forget();
         }
         let number = self.next.fetch_add(1, Ordering::SeqCst);
-        if number >= self.load.most {
+        if number >= self.load.total {
             self.permits.close();
         }
-        (number < self.load.most && !self.stopped()).then_some(number)
+        (number < self.load.total && !self.stopped()).then_some(number)
     }
 }
 
@@ -192,14 +192,14 @@ async fn pace(shared: Arc<Shared>, rate: f64) {
 }
 
 /// A message to send: its recipient addresses and its content.
-struct Parcel {
+struct OutgoingMessage {
     to: Vec<String>,
     /// The recipients that the receiver will reject.
     refused: Vec<u16>,
     text: String,
 }
 
-fn parcel(load: &Load, id: u32) -> Parcel {
+fn build_message(load: &Load, id: u32) -> OutgoingMessage {
     let mut rng = StdRng::seed_from_u64(load.seed ^ u64::from(id).wrapping_mul(0x9e37_79b9));
     let count = rng.random_range(load.recipients.clone());
     let size = load.sizes[rng.random_range(0..load.sizes.len())];
@@ -212,25 +212,25 @@ fn parcel(load: &Load, id: u32) -> Parcel {
         test_message::address(Recipient { id, n }, kind, domain)
     };
     let to = (0..count).map(&mut address).collect();
-    Parcel { to, refused, text: test_message::text(id, size) }
+    OutgoingMessage { to, refused, text: test_message::text(id, size) }
 }
 
 /// A worker that sends messages, reconnecting as needed, until all are sent.
 async fn work(shared: Arc<Shared>, number: usize) {
     let mut link = Link { shared: &shared, node: number % shared.load.nodes.len(), open: None };
     while let Some(id) = shared.next().await {
-        let parcel = parcel(&shared.load, id);
+        let parcel = build_message(&shared.load, id);
         let mut attempts = Vec::new();
         loop {
             let attempt = link.send(&parcel).await;
-            let accepted = attempt.answer == Answer::Accepted;
+            let accepted = attempt.result == SubmitResult::Accepted;
             attempts.push(attempt);
             let tries = attempts.len();
             if accepted || tries > shared.load.retries as usize || shared.stopped() {
                 shared.accepted.fetch_add(u32::from(accepted), Ordering::SeqCst);
                 break;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         let recipients = u16::try_from(parcel.to.len()).unwrap_or(u16::MAX);
         let sent = Sent { id, recipients, refused: parcel.refused, attempts };
@@ -246,37 +246,45 @@ struct Link<'a> {
 }
 
 impl Link<'_> {
-    async fn send(&mut self, parcel: &Parcel) -> Attempt {
+    async fn send(&mut self, parcel: &OutgoingMessage) -> Attempt {
         let node = u8::try_from(self.node).unwrap_or(u8::MAX);
         let mut dot = None;
-        let answer = match tokio::time::timeout(PATIENCE, self.try_send(parcel, &mut dot)).await {
+        let answer = match tokio::time::timeout(STEP_TIMEOUT, self.try_send(parcel, &mut dot)).await
+        {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) | Err(_) => {
                 self.open = None;
-                if dot.is_some() { Answer::Unknown } else { Answer::Unsent }
+                if dot.is_some() { SubmitResult::Unknown } else { SubmitResult::Unsent }
             }
         };
         let ended = self.shared.now();
-        if answer == Answer::Unsent {
-            tokio::time::sleep(PAUSE).await;
+        if answer == SubmitResult::Unsent {
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        if matches!(answer, Answer::Unsent | Answer::Deferred(_) | Answer::Refused(_)) {
+        if matches!(
+            answer,
+            SubmitResult::Unsent | SubmitResult::Deferred(_) | SubmitResult::Refused(_)
+        ) {
             self.close().await;
-            if self.shared.load.moves_on {
+            if self.shared.load.fails_over {
                 self.node = (self.node + 1) % self.shared.load.nodes.len();
             }
         }
-        Attempt { node, dot, ended, answer }
+        Attempt { node, dot, ended, result: answer }
     }
 
-    async fn try_send(&mut self, parcel: &Parcel, dot: &mut Option<At>) -> Result<Answer> {
+    async fn try_send(
+        &mut self,
+        parcel: &OutgoingMessage,
+        dot: &mut Option<At>,
+    ) -> Result<SubmitResult> {
         if self.open.as_ref().is_some_and(|(_, sent)| *sent >= self.shared.load.per_connection) {
             self.close().await;
         }
         if self.open.is_none() {
             self.open = Some((connect(&self.shared.load, self.node).await?, 0));
         }
-        let Some((client, sent)) = &mut self.open else { return Ok(Answer::Unsent) };
+        let Some((client, sent)) = &mut self.open else { return Ok(SubmitResult::Unsent) };
         *sent += 1;
         transaction(client, parcel, || *dot = Some(self.shared.now())).await
     }
@@ -285,7 +293,7 @@ impl Link<'_> {
         if let Some((mut client, _)) = self.open.take() {
             // Errors are ignored, because the server may have closed the connection first.
             let _ = client.send("QUIT").await;
-            let _ = tokio::time::timeout(PAUSE, client.reply()).await;
+            let _ = tokio::time::timeout(RETRY_DELAY, client.reply()).await;
         }
     }
 }
@@ -302,13 +310,13 @@ async fn connect(load: &Load, node: usize) -> Result<Client> {
 
 async fn transaction(
     client: &mut Client,
-    parcel: &Parcel,
+    parcel: &OutgoingMessage,
     finishing: impl FnOnce(),
-) -> Result<Answer> {
+) -> Result<SubmitResult> {
     client.send("MAIL FROM:<>").await?;
     let reply = client.reply().await?;
     if reply.code != 250 {
-        return Ok(Answer::Refused(reply.code));
+        return Ok(SubmitResult::Refused(reply.code));
     }
     for to in &parcel.to {
         client.send(&format!("RCPT TO:<{to}>")).await?;
@@ -316,21 +324,21 @@ async fn transaction(
         if reply.code != 250 {
             client.send("RSET").await?;
             client.reply().await?;
-            return Ok(Answer::Refused(reply.code));
+            return Ok(SubmitResult::Refused(reply.code));
         }
     }
     client.send("DATA").await?;
     let reply = client.reply().await?;
     if reply.code != 354 {
-        return Ok(Answer::Refused(reply.code));
+        return Ok(SubmitResult::Refused(reply.code));
     }
     client.raw(parcel.text.replace("\r\n.", "\r\n..").as_bytes()).await?;
     finishing();
     client.send(".").await?;
     let reply = client.reply().await?;
     Ok(match reply.code {
-        250 => Answer::Accepted,
-        code @ 500.. => Answer::Refused(code),
-        code => Answer::Deferred(code),
+        250 => SubmitResult::Accepted,
+        code @ 500.. => SubmitResult::Refused(code),
+        code => SubmitResult::Deferred(code),
     })
 }

@@ -23,7 +23,7 @@ pub struct Network {
     /// `cvy<process>x<number>`; interface names have at most 15 characters.
     name: String,
     base: [u8; 3],
-    spaces: u8,
+    namespaces: u8,
     cuts: Vec<(u8, u8)>,
 }
 
@@ -47,7 +47,7 @@ impl Network {
         let probe = format!("{PREFIX}{}p", std::process::id());
         ip(&["netns", "add", &probe])
             .map_err(|error| format!("cannot create a network namespace: {error:#}"))?;
-        let rules = in_space(&probe, &["nft", "list", "ruleset"]);
+        let rules = in_namespace(&probe, &["nft", "list", "ruleset"]);
         ip(&["netns", "del", &probe]).map_err(|error| format!("{error:#}"))?;
         rules.map_err(|error| format!("cannot use the packet filter: {error:#}"))
     }
@@ -62,7 +62,7 @@ impl Network {
         let number = NEXT.fetch_add(1, Ordering::SeqCst);
         let name = format!("{PREFIX}{}x{number}", std::process::id());
         let base = free_base()?;
-        let network = Self { name, base, spaces: 0, cuts: Vec::new() };
+        let network = Self { name, base, namespaces: 0, cuts: Vec::new() };
         let bridge = network.bridge();
         ip(&["link", "add", &bridge, "type", "bridge"])?;
         let address = format!("{}/24", network.host());
@@ -75,7 +75,7 @@ impl Network {
         format!("{}b", self.name)
     }
 
-    fn space(&self, node: u8) -> String {
+    fn namespace(&self, node: u8) -> String {
         format!("{}n{node}", self.name)
     }
 
@@ -101,17 +101,17 @@ impl Network {
     /// # Errors
     ///
     /// Fails if the address cannot be added.
-    pub fn give(&self, node: u8, last: u8) -> Result<IpAddr> {
+    pub fn add_address(&self, node: u8, last: u8) -> Result<IpAddr> {
         let address = self.on(last);
-        let space = self.space(node);
+        let space = self.namespace(node);
         ip(&["-n", &space, "addr", "add", &format!("{address}/24"), "dev", "eth0"])?;
         Ok(address)
     }
 
     /// The command prefix that runs a program in a node's namespace.
     #[must_use]
-    pub fn before(&self, node: u8) -> Vec<String> {
-        ["ip", "netns", "exec", &self.space(node)].map(str::to_owned).to_vec()
+    pub fn command_prefix(&self, node: u8) -> Vec<String> {
+        ["ip", "netns", "exec", &self.namespace(node)].map(str::to_owned).to_vec()
     }
 
     /// Creates the namespaces up to and including this node's.
@@ -120,15 +120,15 @@ impl Network {
     ///
     /// Fails if a namespace cannot be created.
     pub fn grow(&mut self, node: u8) -> Result<()> {
-        while self.spaces <= node {
-            self.add(self.spaces)?;
-            self.spaces += 1;
+        while self.namespaces <= node {
+            self.add(self.namespaces)?;
+            self.namespaces += 1;
         }
         Ok(())
     }
 
     fn add(&self, node: u8) -> Result<()> {
-        let (space, bridge) = (self.space(node), self.bridge());
+        let (space, bridge) = (self.namespace(node), self.bridge());
         let outside = format!("{}v{node}", self.name);
         ip(&["netns", "add", &space])?;
         let pair = ["peer", "name", "eth0", "netns", &space];
@@ -161,7 +161,7 @@ impl Network {
     /// # Errors
     ///
     /// As [`Network::cut`].
-    pub fn part(&mut self, one: &[u8], other: &[u8]) -> Result<()> {
+    pub fn partition(&mut self, one: &[u8], other: &[u8]) -> Result<()> {
         for &a in one {
             for &b in other {
                 self.cut(a, b)?;
@@ -194,15 +194,15 @@ impl Network {
             "table inet chaos {{}}\nflush table inet chaos\ndelete table inet chaos\n\
              table inet chaos {{\nchain input {{\n{chain}\n{rules}}}\n}}\n"
         );
-        in_space(&self.space(node), &["nft", &text])
+        in_namespace(&self.namespace(node), &["nft", &text])
     }
 }
 
 impl Drop for Network {
     fn drop(&mut self) {
-        for node in 0..=self.spaces {
+        for node in 0..=self.namespaces {
             // Errors are ignored, because the namespace may never have been created.
-            let _ = ip(&["netns", "del", &self.space(node)]);
+            let _ = ip(&["netns", "del", &self.namespace(node)]);
         }
         let _ = ip(&["link", "del", &self.bridge()]);
     }
@@ -250,7 +250,7 @@ fn ip(arguments: &[&str]) -> Result<()> {
     run("ip", arguments)
 }
 
-fn in_space(space: &str, command: &[&str]) -> Result<()> {
+fn in_namespace(space: &str, command: &[&str]) -> Result<()> {
     run("ip", &[&["netns", "exec", space], command].concat())
 }
 

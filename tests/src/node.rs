@@ -17,7 +17,7 @@ use crate::client::submit;
 use crate::rows::{self, Row};
 
 /// How long a node may take to become ready or to stop.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running node; it is killed when dropped.
 pub struct Node {
@@ -39,7 +39,7 @@ pub struct Launch {
     /// The node's directory.
     pub directory: PathBuf,
     /// A command prefix that runs the binary, such as `ip netns exec NAME`.
-    pub before: Vec<String>,
+    pub command_prefix: Vec<String>,
     /// Arguments in addition to `--config`.
     pub arguments: Vec<String>,
     /// Additional environment variables.
@@ -116,7 +116,7 @@ impl Node {
     pub async fn launch(launch: &Launch) -> Result<Self> {
         let directory = &launch.directory;
         let errors = std::fs::File::create(directory.join("stderr"))?;
-        let mut words = launch.before.iter().map(Into::into).collect::<Vec<OsString>>();
+        let mut words = launch.command_prefix.iter().map(Into::into).collect::<Vec<OsString>>();
         words.push(launch.program.clone().unwrap_or_else(|| program("mtad")).into());
         let mut child = Command::new(&words[0])
             .args(&words[1..])
@@ -139,7 +139,7 @@ impl Node {
             child,
             output: BufReader::new(stdout).lines(),
         };
-        tokio::time::timeout(PATIENCE, node.wait_until_ready())
+        tokio::time::timeout(WAIT_TIMEOUT, node.wait_until_ready())
             .await
             .context("mtad did not become ready in time")??;
         Ok(node)
@@ -211,7 +211,7 @@ impl Node {
     /// Fails if the process does not exit in time, or exits with an error.
     pub async fn stop(mut self) -> Result<()> {
         self.signal(Signal::TERM)?;
-        let status = tokio::time::timeout(PATIENCE, self.child.wait())
+        let status = tokio::time::timeout(WAIT_TIMEOUT, self.child.wait())
             .await
             .context("mtad did not stop in time")??;
         anyhow::ensure!(status.success(), "mtad exited with {status}");
@@ -242,7 +242,7 @@ impl Node {
     /// # Errors
     ///
     /// Fails if there is no such listener or it does not respond.
-    pub async fn ask_health(&self, path: &str) -> Result<String> {
+    pub async fn get_health(&self, path: &str) -> Result<String> {
         let address = self.health.context("no health-listener is configured")?;
         let mut stream = TcpStream::connect(address).await?;
         let head = format!("GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
@@ -257,7 +257,7 @@ impl Node {
     /// # Errors
     ///
     /// Fails if the node does not accept it.
-    pub async fn give(&self, to: &str, headers: &str) -> Result<()> {
+    pub async fn submit(&self, to: &str, headers: &str) -> Result<()> {
         let text = format!("{headers}Subject: x\n\nhello");
         submit(self.listeners[0], &[to], &text).await.map(drop)
     }
@@ -312,7 +312,7 @@ pub async fn mtactl_as(mtactl: &Path, directory: &Path, arguments: &[&str]) -> R
         .args(arguments)
         .kill_on_drop(true)
         .output();
-    let output = tokio::time::timeout(PATIENCE, asked)
+    let output = tokio::time::timeout(WAIT_TIMEOUT, asked)
         .await
         .with_context(|| format!("mtactl {words} timed out"))??;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -349,16 +349,16 @@ pub fn program(name: &str) -> PathBuf {
 /// # Errors
 ///
 /// Fails after a minute; `what` describes the awaited condition in the error.
-pub async fn eventually<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> Result<T> {
+pub async fn eventually<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> Result<T> {
     let waiting = async {
         loop {
-            if let Some(answer) = ask().await {
+            if let Some(answer) = probe().await {
                 return answer;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting)
+    tokio::time::timeout(WAIT_TIMEOUT, waiting)
         .await
         .with_context(|| format!("timed out waiting for {what}"))
 }

@@ -8,14 +8,14 @@ use crate::network::Network;
 
 /// The network on which the nodes run.
 #[derive(Debug)]
-pub enum Place {
+pub enum Topology {
     /// Each node has its own address in 127.0.0.0/8.
     Loopback([u8; 3]),
     /// Each node has its own network namespace.
     Namespaces(Network),
 }
 
-impl Place {
+impl Topology {
     /// A random loopback subnet, so that concurrent tests do not collide.
     #[must_use]
     pub fn loopback() -> Self {
@@ -52,10 +52,10 @@ impl Place {
 
     /// The command prefix that runs a program in a node's network.
     #[must_use]
-    pub fn before(&self, node: u8) -> Vec<String> {
+    pub fn command_prefix(&self, node: u8) -> Vec<String> {
         match self {
             Self::Loopback(_) => Vec::new(),
-            Self::Namespaces(network) => network.before(node),
+            Self::Namespaces(network) => network.command_prefix(node),
         }
     }
 

@@ -189,14 +189,14 @@ impl Haproxy {
         let haproxy = Self { output, _child: child };
         for address in addresses {
             let connect = async || tokio::net::TcpStream::connect(address).await.ok();
-            eventually("haproxy", connect).await.with_context(|| haproxy.said())?;
+            eventually("haproxy", connect).await.with_context(|| haproxy.output_text())?;
         }
         Ok(haproxy)
     }
 
     /// HAProxy's output so far.
     #[must_use]
-    pub fn said(&self) -> String {
+    pub fn output_text(&self) -> String {
         std::fs::read_to_string(&self.output).unwrap_or_default()
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 /// The network conditions that the proxy emulates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Way {
+pub struct LinkConditions {
     /// The delay added to every chunk of data.
     pub delay: Duration,
     /// The maximum additional random delay. Data stays in order.
@@ -33,14 +33,14 @@ pub struct Way {
 pub struct Proxy {
     /// The address on which it listens.
     pub address: SocketAddr,
-    way: watch::Sender<Way>,
+    conditions: watch::Sender<LinkConditions>,
     has_stalled: Arc<AtomicBool>,
     _tasks: JoinSet<()>,
 }
 
 /// The number of chunks buffered per direction. Further data waits in the sender's socket.
-const PIECES: usize = 64;
-const PIECE: usize = 16 * 1024;
+const MAX_BUFFERED_CHUNKS: usize = 64;
+const CHUNK_BYTES: usize = 16 * 1024;
 
 impl Proxy {
     /// Starts a proxy that listens on `listen` and forwards to `to`.
@@ -51,17 +51,17 @@ impl Proxy {
     pub async fn start(listen: SocketAddr, to: SocketAddr) -> Result<Self> {
         let listener = TcpListener::bind(listen).await?;
         let address = listener.local_addr()?;
-        let (way, watched) = watch::channel(Way::default());
+        let (conditions, watched) = watch::channel(LinkConditions::default());
         let mut tasks = JoinSet::new();
         let has_stalled = Arc::new(AtomicBool::new(false));
         tasks.spawn(accept(listener, to, watched, Arc::clone(&has_stalled)));
-        Ok(Self { address, way, has_stalled, _tasks: tasks })
+        Ok(Self { address, conditions, has_stalled, _tasks: tasks })
     }
 
     /// Changes the network conditions, including for open connections.
-    pub fn set(&self, way: Way) {
+    pub fn set(&self, conditions: LinkConditions) {
         self.has_stalled.store(false, Ordering::SeqCst);
-        self.way.send_replace(way);
+        self.conditions.send_replace(conditions);
     }
 
     /// Whether data has been held back since the last [`Self::set`].
@@ -74,7 +74,7 @@ impl Proxy {
 async fn accept(
     listener: TcpListener,
     to: SocketAddr,
-    way: watch::Receiver<Way>,
+    conditions: watch::Receiver<LinkConditions>,
     has_stalled: Arc<AtomicBool>,
 ) {
     let mut links = JoinSet::new();
@@ -82,7 +82,7 @@ async fn accept(
         tokio::select! {
             accepted = listener.accept() => {
                 if let Ok((stream, _)) = accepted {
-                    links.spawn(link(stream, to, way.clone(), Arc::clone(&has_stalled)));
+                    links.spawn(link(stream, to, conditions.clone(), Arc::clone(&has_stalled)));
                 }
             }
             Some(_) = links.join_next() => {}
@@ -93,10 +93,10 @@ async fn accept(
 async fn link(
     near: TcpStream,
     to: SocketAddr,
-    mut way: watch::Receiver<Way>,
+    mut conditions: watch::Receiver<LinkConditions>,
     has_stalled: Arc<AtomicBool>,
 ) {
-    if way.borrow().refused {
+    if conditions.borrow().refused {
         return;
     }
     let Ok(far) = TcpStream::connect(to).await else { return };
@@ -104,28 +104,28 @@ async fn link(
     let _ = (near.set_nodelay(true), far.set_nodelay(true));
     let (near_read, near_write) = near.into_split();
     let (far_read, far_write) = far.into_split();
-    let there = pass(near_read, far_write, way.clone(), &has_stalled);
-    let back = pass(far_read, near_write, way.clone(), &has_stalled);
+    let there = forward(near_read, far_write, conditions.clone(), &has_stalled);
+    let back = forward(far_read, near_write, conditions.clone(), &has_stalled);
     tokio::select! {
         _ = async { tokio::join!(there, back) } => {}
-        _ = way.wait_for(|way| way.refused) => {}
+        _ = conditions.wait_for(|conditions| conditions.refused) => {}
     }
 }
 
 /// Forwards one direction until EOF, then propagates the EOF.
-async fn pass(
+async fn forward(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    mut way: watch::Receiver<Way>,
+    mut conditions: watch::Receiver<LinkConditions>,
     has_stalled: &AtomicBool,
 ) {
-    let (pieces, mut due) = mpsc::channel::<(Instant, Arc<[u8]>)>(PIECES);
+    let (pieces, mut due) = mpsc::channel::<(Instant, Arc<[u8]>)>(MAX_BUFFERED_CHUNKS);
     let reading = {
-        let way = way.clone();
+        let conditions = conditions.clone();
         async move {
-            let mut buffer = vec![0; PIECE];
+            let mut buffer = vec![0; CHUNK_BYTES];
             while let Ok(n @ 1..) = from.read(&mut buffer).await {
-                let Way { delay, jitter, .. } = *way.borrow();
+                let LinkConditions { delay, jitter, .. } = *conditions.borrow();
                 let at = Instant::now() + delay + jitter.mul_f64(rand::random());
                 if pieces.send((at, buffer[..n].into())).await.is_err() {
                     return;
@@ -137,13 +137,14 @@ async fn pass(
         let mut carried_bytes = 0;
         while let Some((at, piece)) = due.recv().await {
             tokio::time::sleep_until(at).await;
-            let is_open = |way: &Way| {
-                let is_spent = way.stalled_after_bytes.is_some_and(|most| carried_bytes >= most);
-                let stalls = way.stalled || is_spent;
+            let is_open = |conditions: &LinkConditions| {
+                let is_spent =
+                    conditions.stalled_after_bytes.is_some_and(|most| carried_bytes >= most);
+                let stalls = conditions.stalled || is_spent;
                 has_stalled.fetch_or(stalls, Ordering::SeqCst);
                 !stalls
             };
-            let open = way.wait_for(is_open).await.is_ok();
+            let open = conditions.wait_for(is_open).await.is_ok();
             carried_bytes += piece.len() as u64;
             if !open || to.write_all(&piece).await.is_err() {
                 return;
@@ -180,22 +181,22 @@ mod tests {
         let mut stream = TcpStream::connect(proxy.address).await.unwrap();
         let mut buffer = [0; 4];
 
-        proxy.set(Way { delay: Duration::from_millis(50), ..Way::default() });
+        proxy.set(LinkConditions { delay: Duration::from_millis(50), ..LinkConditions::default() });
         let sent = Instant::now();
         stream.write_all(b"ping").await.unwrap();
         stream.read_exact(&mut buffer).await.unwrap();
         assert!(sent.elapsed() >= Duration::from_millis(100), "both directions must be delayed");
 
-        proxy.set(Way { stalled: true, ..Way::default() });
+        proxy.set(LinkConditions { stalled: true, ..LinkConditions::default() });
         stream.write_all(b"pong").await.unwrap();
         let wait = Duration::from_millis(100);
         let silent = tokio::time::timeout(wait, stream.read_exact(&mut buffer)).await;
         assert!(silent.is_err(), "a stalled proxy must not forward data");
-        proxy.set(Way::default());
+        proxy.set(LinkConditions::default());
         stream.read_exact(&mut buffer).await.unwrap();
         assert_eq!(&buffer, b"pong");
 
-        proxy.set(Way { refused: true, ..Way::default() });
+        proxy.set(LinkConditions { refused: true, ..LinkConditions::default() });
         assert_eq!(stream.read(&mut buffer).await.unwrap(), 0, "closed");
     }
 }

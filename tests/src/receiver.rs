@@ -13,13 +13,13 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 
-use crate::history::{At, Connection, Recipient, Transaction, Tried};
+use crate::history::{At, Connection, RcptAttempt, Recipient, Transaction};
 use crate::sink::{Behaviour, Observer, Received, Sink, Tls};
 use crate::test_message::{self, Kind};
 
 /// The delays, deferral rates and connection limit of a receiver.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Manner {
+pub struct ReceiverPolicy {
     /// The range of the delay between the final dot and the reply.
     pub delay: RangeInclusive<Duration>,
     /// The fraction of recipients deferred with `452`, from 0 to 1.
@@ -27,35 +27,35 @@ pub struct Manner {
     /// The fraction of messages deferred with `451` after the final dot, from 0 to 1.
     pub defer_messages: f64,
     /// Connections beyond this number get a `421` reply.
-    pub most_connections: u32,
+    pub max_connections: u32,
 }
 
-impl Default for Manner {
+impl Default for ReceiverPolicy {
     fn default() -> Self {
         Self {
             delay: Duration::ZERO..=Duration::ZERO,
             defer_recipients: 0.0,
             defer_messages: 0.0,
-            most_connections: u32::MAX,
+            max_connections: u32::MAX,
         }
     }
 }
 
 /// Identifies the node behind a connection from its `EHLO` name and its address.
-pub type NameNode = Arc<dyn Fn(&str, IpAddr) -> Option<u8> + Send + Sync>;
+pub type IdentifyNode = Arc<dyn Fn(&str, IpAddr) -> Option<u8> + Send + Sync>;
 
 /// Everything that the receivers of a run saw.
-pub struct Ledger {
+pub struct ReceiverLog {
     start: Instant,
     seen: Mutex<Seen>,
-    name_node: NameNode,
+    name_node: IdentifyNode,
 }
 
 #[derive(Default)]
 struct Seen {
     connections: Vec<Connection>,
     transactions: Vec<Transaction>,
-    tried: Vec<Tried>,
+    tried: Vec<RcptAttempt>,
     /// For each connection, the time of its last `MAIL` command and its most recent messages.
     progress: Vec<Progress>,
     recipients_taken: usize,
@@ -69,12 +69,12 @@ struct Progress {
 }
 
 /// An upper bound on connections and messages. Exceeding it means that the run is broken.
-const MOST: usize = 2_000_000;
+const MAX_RECORDS: usize = 2_000_000;
 
-impl Ledger {
+impl ReceiverLog {
     /// An empty log. All its times are relative to `start`.
     #[must_use]
-    pub fn new(start: Instant, name_node: NameNode) -> Arc<Self> {
+    pub fn new(start: Instant, name_node: IdentifyNode) -> Arc<Self> {
         Arc::new(Self { start, seen: Mutex::default(), name_node })
     }
 
@@ -88,21 +88,21 @@ impl Ledger {
 
     /// A copy of the connections, transactions and `RCPT` commands so far.
     #[must_use]
-    pub fn copy(&self) -> (Vec<Connection>, Vec<Transaction>, Vec<Tried>) {
+    pub fn copy(&self) -> (Vec<Connection>, Vec<Transaction>, Vec<RcptAttempt>) {
         self.seen(|seen| (seen.connections.clone(), seen.transactions.clone(), seen.tried.clone()))
     }
 
     /// The number of recipients accepted so far, including duplicates.
     #[must_use]
-    pub fn taken(&self) -> usize {
+    pub fn accepted_recipients(&self) -> usize {
         self.seen(|seen| seen.recipients_taken)
     }
 
     /// The time of the first message accepted after `after` for which `wanted` holds.
     #[must_use]
-    pub fn first_taken(&self, after: At, wanted: impl Fn(&Transaction) -> bool) -> Option<At> {
+    pub fn first_accepted(&self, after: At, wanted: impl Fn(&Transaction) -> bool) -> Option<At> {
         self.seen(|seen| {
-            let taken = seen.transactions.iter().filter(|t| t.taken && t.dot > after);
+            let taken = seen.transactions.iter().filter(|t| t.accepted && t.dot > after);
             taken.filter(|t| wanted(t)).map(|t| t.dot).min()
         })
     }
@@ -111,7 +111,7 @@ impl Ledger {
     #[must_use]
     pub fn answered(&self, before: At) -> HashSet<Recipient> {
         self.seen(|seen| {
-            let done = |t: &&Transaction| t.taken && t.replied.is_some_and(|at| at < before);
+            let done = |t: &&Transaction| t.accepted && t.replied.is_some_and(|at| at < before);
             let taken = seen.transactions.iter().filter(done);
             taken.flat_map(|t| t.recipients.iter().copied()).collect()
         })
@@ -124,15 +124,15 @@ pub struct Receiver {
     pub domain: String,
     /// The address on which it listens.
     pub address: SocketAddr,
-    desk: Arc<Desk>,
+    recorder: Arc<Recorder>,
     _sink: Sink,
 }
 
 /// The observer of one receiver: it decides the replies and writes to the shared log.
-struct Desk {
+struct Recorder {
     number: u8,
-    ledger: Arc<Ledger>,
-    manner: Mutex<Manner>,
+    ledger: Arc<ReceiverLog>,
+    policy: Mutex<ReceiverPolicy>,
     rng: Mutex<StdRng>,
     open: Mutex<u32>,
 }
@@ -144,41 +144,41 @@ impl Receiver {
     ///
     /// Fails if no port can be bound.
     pub async fn start(
-        ledger: &Arc<Ledger>,
+        ledger: &Arc<ReceiverLog>,
         number: u8,
         domain: &str,
         host: IpAddr,
         tls: Tls,
-        manner: Manner,
+        policy: ReceiverPolicy,
     ) -> Result<Self> {
-        let desk = Arc::new(Desk {
+        let recorder = Arc::new(Recorder {
             number,
             ledger: Arc::clone(ledger),
-            manner: Mutex::new(manner),
+            policy: Mutex::new(policy),
             rng: Mutex::new(StdRng::seed_from_u64(number.into())),
             open: Mutex::new(0),
         });
         let listener = TcpListener::bind((host, 0)).await?;
-        let observer = Arc::clone(&desk) as Arc<dyn Observer>;
+        let observer = Arc::clone(&recorder) as Arc<dyn Observer>;
         let behaviour = Behaviour { observer: Some(observer), ..Behaviour::new(tls) };
         let sink = Sink::on(listener, behaviour)?;
-        Ok(Self { domain: domain.to_owned(), address: sink.address, desk, _sink: sink })
+        Ok(Self { domain: domain.to_owned(), address: sink.address, recorder, _sink: sink })
     }
 
     /// Changes the receiver's policy from now on.
-    pub fn set_manner(&self, manner: Manner) {
-        *self.desk.manner.lock().expect("the lock is not poisoned") = manner;
+    pub fn set_policy(&self, policy: ReceiverPolicy) {
+        *self.recorder.policy.lock().expect("the lock is not poisoned") = policy;
     }
 }
 
-impl Desk {
+impl Recorder {
     fn happens(&self, share: f64) -> bool {
         share > 0.0
             && self.rng.lock().expect("the lock is not poisoned").random_bool(share.min(1.0))
     }
 
-    fn manner(&self) -> Manner {
-        self.manner.lock().expect("the lock is not poisoned").clone()
+    fn policy(&self) -> ReceiverPolicy {
+        self.policy.lock().expect("the lock is not poisoned").clone()
     }
 
     fn delay(&self, range: &RangeInclusive<Duration>) -> Duration {
@@ -191,9 +191,9 @@ impl Desk {
     }
 }
 
-impl Observer for Desk {
+impl Observer for Recorder {
     fn opened(&self, peer: SocketAddr) -> Result<u32, String> {
-        let most = self.manner().most_connections;
+        let most = self.policy().max_connections;
         let mut open = self.open.lock().expect("the lock is not poisoned");
         if *open >= most {
             return Err("421 4.3.2 too many connections".to_owned());
@@ -201,14 +201,14 @@ impl Observer for Desk {
         *open += 1;
         let opened = self.ledger.now();
         self.ledger.seen(|seen| {
-            assert!(seen.connections.len() < MOST, "too many connections for one run");
+            assert!(seen.connections.len() < MAX_RECORDS, "too many connections for one run");
             seen.connections.push(Connection {
                 receiver: self.number,
                 node: None,
                 source: peer.ip(),
                 opened,
                 ended: None,
-                mails_in_clear: 0,
+                plaintext_mails: 0,
             });
             seen.progress.push(Progress::default());
             Ok(u32::try_from(seen.connections.len() - 1).unwrap_or(u32::MAX))
@@ -225,11 +225,11 @@ impl Observer for Desk {
                 connection.node = node;
             } else if line.starts_with("MAIL FROM:") {
                 seen.progress[at].began = now;
-                connection.mails_in_clear += u32::from(!encrypted);
+                connection.plaintext_mails += u32::from(!encrypted);
             } else if line.starts_with("RCPT TO:") {
-                assert!(seen.tried.len() < MOST, "too many recipients for one run");
+                assert!(seen.tried.len() < MAX_RECORDS, "too many recipients for one run");
                 let (receiver, source) = (self.number, connection.source);
-                seen.tried.push(Tried { receiver, source, at: now });
+                seen.tried.push(RcptAttempt { receiver, source, at: now });
             } else if line == "QUIT" {
                 connection.ended.get_or_insert(now);
             }
@@ -240,13 +240,13 @@ impl Observer for Desk {
         if let Some((Kind::Bounce, _)) = test_message::recognise(argument) {
             return Some("550 5.1.1 no such user".to_owned());
         }
-        let defers = self.happens(self.manner().defer_recipients);
+        let defers = self.happens(self.policy().defer_recipients);
         defers.then(|| "452 4.2.2 not now".to_owned())
     }
 
     fn arrived(&self, connection: u32, message: &Received) -> (Duration, String) {
-        let manner = self.manner();
-        let taken = !self.happens(manner.defer_messages);
+        let policy = self.policy();
+        let taken = !self.happens(policy.defer_messages);
         let recipients: Vec<_> = message
             .recipients
             .iter()
@@ -257,7 +257,7 @@ impl Observer for Desk {
         let dot = self.ledger.now();
         let at = connection as usize;
         self.ledger.seen(|seen| {
-            assert!(seen.transactions.len() < MOST, "too many messages for one run");
+            assert!(seen.transactions.len() < MAX_RECORDS, "too many messages for one run");
             seen.recipients_taken += if taken { recipients.len() } else { 0 };
             let last = seen.progress[at].last.replace(seen.transactions.len());
             if let Some(before) = std::mem::replace(&mut seen.progress[at].last_but_one, last) {
@@ -271,14 +271,14 @@ impl Observer for Desk {
                 began: seen.progress[at].began,
                 dot,
                 replied: None,
-                taken,
+                accepted: taken,
                 recorded: None,
                 intact,
                 encrypted: message.encrypted,
             });
         });
         let reply = if taken { "250 2.0.0 taken" } else { "451 4.3.0 not now" };
-        (self.delay(&manner.delay), reply.to_owned())
+        (self.delay(&policy.delay), reply.to_owned())
     }
 
     fn replied(&self, connection: u32) {

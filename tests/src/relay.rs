@@ -13,13 +13,13 @@ use anyhow::{Context, Result, ensure};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::certificates::Authority;
+use crate::certificates::TestCa;
 use crate::node::eventually;
 use crate::programs::{Postfix, free_port, tools, try_run};
 
 /// The server software.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Make {
+pub enum RelaySoftware {
     /// Postfix, as installed.
     Postfix,
     /// Debian's Exim, with GnuTLS.
@@ -35,7 +35,7 @@ pub enum Make {
 /// The group id of the user that Exim delivers as.
 const EXIM_GROUP: u32 = 9001;
 
-impl Make {
+impl RelaySoftware {
     /// The text that the server writes into `Received` when it has verified the client's
     /// certificate.
     #[must_use]
@@ -81,11 +81,11 @@ impl Make {
 #[derive(Clone, Copy, Debug)]
 pub struct Ports {
     /// STARTTLS is offered.
-    pub offers: u16,
+    pub tls_optional: u16,
     /// Plaintext mail is rejected.
-    pub insists: u16,
+    pub tls_required: u16,
     /// Plaintext mail is rejected, and so are clients without a certificate from the test CA.
-    pub demands: u16,
+    pub certificate_required: u16,
 }
 
 impl Ports {
@@ -95,7 +95,11 @@ impl Ports {
     ///
     /// Fails if no ports are free.
     pub fn free() -> Result<Self> {
-        Ok(Self { offers: free_port()?, insists: free_port()?, demands: free_port()? })
+        Ok(Self {
+            tls_optional: free_port()?,
+            tls_required: free_port()?,
+            certificate_required: free_port()?,
+        })
     }
 }
 
@@ -128,9 +132,9 @@ pub struct Relay {
 ///
 /// Fails if they cannot be generated or written.
 pub fn certificates(work: &Path) -> Result<()> {
-    let ours = Authority::new("ours")?;
+    let ours = TestCa::new("ours")?;
     std::fs::write(work.join("ca.pem"), ours.pem())?;
-    std::fs::write(work.join("wrong.pem"), Authority::new("wrong")?.pem())?;
+    std::fs::write(work.join("wrong.pem"), TestCa::new("wrong")?.pem())?;
     let names: [(&str, &[&str]); 2] =
         [("server", &["mta.test", "127.0.0.1"]), ("client", &["client.example"])];
     for (file, names) in names {
@@ -153,15 +157,20 @@ impl Relay {
     /// # Errors
     ///
     /// Fails if it is not installed or does not start; the error contains its log.
-    pub async fn start(make: Make, work: &Path, ports: Ports, targets: Targets) -> Result<Self> {
+    pub async fn start(
+        software: RelaySoftware,
+        work: &Path,
+        ports: Ports,
+        targets: Targets,
+    ) -> Result<Self> {
         let fill = |file: &str| -> Result<String> {
             let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("relays").join(file);
             let mut text = std::fs::read_to_string(path)?;
             text = text.replace("@work@", &work.display().to_string());
             for (name, port) in [
-                ("offers", ports.offers),
-                ("insists", ports.insists),
-                ("demands", ports.demands),
+                ("offers", ports.tls_optional),
+                ("insists", ports.tls_required),
+                ("demands", ports.certificate_required),
                 ("node", targets.node),
                 ("private", targets.private),
                 ("sink", targets.sink),
@@ -175,32 +184,32 @@ impl Relay {
             std::fs::write(&path, fill(file)?)?;
             Ok(path)
         };
-        let running = match make {
-            Make::Postfix => {
+        let running = match software {
+            RelaySoftware::Postfix => {
                 let (main, master) = (fill("postfix-main.cf")?, fill("postfix-master.cf")?);
                 Running::Postfix(Postfix::start(work, &main, &master).await?)
             }
-            Make::Exim => {
+            RelaySoftware::Exim => {
                 write("exim.conf")?;
-                Running::Other(enter(work, &["/usr/sbin/exim4", "-bdf"])?)
+                Running::Other(spawn_in_namespace(work, &["/usr/sbin/exim4", "-bdf"])?)
             }
-            Make::OpenSmtpd => {
+            RelaySoftware::OpenSmtpd => {
                 write("smtpd.conf")?;
                 let words = ["/usr/sbin/smtpd", "-d", "-f", "/work/smtpd.conf"];
-                Running::Other(enter(work, &words)?)
+                Running::Other(spawn_in_namespace(work, &words)?)
             }
-            Make::Aiosmtpd => {
+            RelaySoftware::Aiosmtpd => {
                 let mut command = Command::new("python3");
                 Running::Other(spawn(work, command.arg(write("aiosmtpd-relay.py")?))?)
             }
-            Make::Nodemailer => {
+            RelaySoftware::Nodemailer => {
                 let mut command = Command::new("node");
                 command.env("NODE_PATH", tools().join("nodemailer/node_modules"));
                 Running::Other(spawn(work, command.arg(write("nodemailer-relay.js")?))?)
             }
         };
         let relay = Self { work: work.to_owned(), running };
-        for port in [ports.offers, ports.insists, ports.demands] {
+        for port in [ports.tls_optional, ports.tls_required, ports.certificate_required] {
             let connect = async || TcpStream::connect(("127.0.0.1", port)).await.ok();
             eventually("the relay", connect).await.with_context(|| relay.log())?;
         }
@@ -232,7 +241,7 @@ impl Relay {
 }
 
 /// Runs a program from the unpacked Debian packages, in private mount and PID namespaces.
-fn enter(work: &Path, words: &[&str]) -> Result<Child> {
+fn spawn_in_namespace(work: &Path, words: &[&str]) -> Result<Child> {
     let root = tools().join("debian-13");
     ensure!(root.exists(), "{} is missing: `make test` creates it", root.display());
     let log = work.join("log");

@@ -48,7 +48,7 @@ struct Found {
 }
 
 /// Identifies a file by series, date and sequence number.
-type Place = (String, String, u32);
+type FileKey = (String, String, u32);
 
 /// Compares the files of all nodes with each other.
 ///
@@ -58,27 +58,27 @@ type Place = (String, String, u32);
 /// offset of the first difference.
 pub fn compare(replicas: &[Replica]) -> Result<Compared> {
     let pattern = Regex::new(r"^(.*)-(\d{4}-\d{2}-\d{2})-(\d{4,})(\.[^.]*)?$")?;
-    let mut files: BTreeMap<Place, Vec<Found>> = BTreeMap::new();
+    let mut files: BTreeMap<FileKey, Vec<Found>> = BTreeMap::new();
     for (node, replica) in replicas.iter().enumerate() {
         let of_node = list(replica, &pattern)?;
-        for (place, (path, moved)) in &of_node {
-            let later = of_node.keys().any(|other| other.0 == place.0 && other > place);
+        for (key, (path, moved)) in &of_node {
+            let later = of_node.keys().any(|other| other.0 == key.0 && other > key);
             let length_bytes = std::fs::metadata(path).with_context(|| named(path))?.len();
             let is_finished = *moved || later;
             let found = Found { node, path: path.clone(), length_bytes, is_finished };
-            files.entry(place.clone()).or_default().push(found);
+            files.entry(key.clone()).or_default().push(found);
         }
     }
     let mut compared = Compared { absent: absent(replicas, &files), ..Compared::default() };
     for found in files.values().filter(|found| found.len() > 1) {
         compared.files += 1;
-        compared.bytes += same(found)?;
+        compared.bytes += compare_copies(found)?;
     }
     Ok(compared)
 }
 
 /// Accounting files of a node, and whether each was moved.
-fn list(replica: &Replica, pattern: &Regex) -> Result<BTreeMap<Place, (PathBuf, bool)>> {
+fn list(replica: &Replica, pattern: &Regex) -> Result<BTreeMap<FileKey, (PathBuf, bool)>> {
     let mut found = BTreeMap::new();
     let directories = [(Some(&replica.directory), false), (replica.moved.as_ref(), true)];
     for (directory, moved) in directories {
@@ -89,19 +89,19 @@ fn list(replica: &Replica, pattern: &Regex) -> Result<BTreeMap<Place, (PathBuf, 
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let Some(parts) = pattern.captures(&name) else { continue };
             let end = parts.get(4).map_or("", |end| end.as_str());
-            let place = (format!("{}{end}", &parts[1]), parts[2].to_owned(), parts[3].parse()?);
-            found.insert(place, (path, moved));
+            let key = (format!("{}{end}", &parts[1]), parts[2].to_owned(), parts[3].parse()?);
+            found.insert(key, (path, moved));
         }
     }
     Ok(found)
 }
 
-fn absent(replicas: &[Replica], files: &BTreeMap<Place, Vec<Found>>) -> Vec<String> {
+fn absent(replicas: &[Replica], files: &BTreeMap<FileKey, Vec<Found>>) -> Vec<String> {
     let mut absent = Vec::new();
-    for (place, found) in files {
+    for (key, found) in files {
         let have: BTreeSet<usize> = found.iter().map(|f| f.node).collect();
         for (node, replica) in replicas.iter().enumerate().filter(|(n, _)| !have.contains(n)) {
-            let is_later = |other: &Place| other.0 == place.0 && other > place;
+            let is_later = |other: &FileKey| other.0 == key.0 && other > key;
             let mut others = files.iter().filter(|(other, _)| is_later(other));
             if others.any(|(_, found)| found.iter().any(|f| f.node == node)) {
                 absent.push(format!("{}: {}", replica.node, named(&found[0].path)));
@@ -112,7 +112,7 @@ fn absent(replicas: &[Replica], files: &BTreeMap<Place, Vec<Found>>) -> Vec<Stri
 }
 
 /// Compares all copies of one file with the longest copy, and returns the number of bytes compared.
-fn same(found: &[Found]) -> Result<u64> {
+fn compare_copies(found: &[Found]) -> Result<u64> {
     let Some(longest) = found.iter().max_by_key(|f| (f.length_bytes, f.is_finished)) else {
         return Ok(0);
     };

@@ -23,7 +23,7 @@ pub const ALWAYS_SLOW: &str = "CHAOS_DELAY_US";
 
 /// The files in a node's directory that a power cut leaves alone: the harness's own files and the
 /// logs.
-const OURS: [&str; 6] =
+const EXEMPT_FILES: [&str; 6] =
     ["config", "stderr", "mtad.log", "mtad.sock", "chaos-control", "chaos-synced"];
 
 /// The compiled library.
@@ -158,7 +158,7 @@ fn cut_below(directory: &Path, synced: &HashMap<(u64, u64), u64>, loss: &mut Los
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let meta = entry.metadata()?;
-        let ours = OURS.iter().any(|name| entry.file_name() == *name);
+        let ours = EXEMPT_FILES.iter().any(|name| entry.file_name() == *name);
         if meta.is_dir() {
             cut_below(&entry.path(), synced, loss)?;
         } else if meta.is_file() && !ours {

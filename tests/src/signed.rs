@@ -18,7 +18,7 @@ use crate::programs::{free_port, run};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signing {
     /// Signed, with a valid chain of trust from the root.
-    Good,
+    Valid,
     /// Signed with a key that does not match the parent's DS record.
     WrongKey,
     /// Unsigned, with an insecure delegation from the parent.
@@ -65,7 +65,7 @@ impl Files {
                 let key = sign(directory, zone.name, &file).await?;
                 let named = match zone.signing {
                     Signing::WrongKey => keygen(directory, zone.name).await?,
-                    Signing::Good | Signing::None => key,
+                    Signing::Valid | Signing::None => key,
                 };
                 root.push_str(&delegation(directory, &named).await?);
                 signed(&file)
@@ -139,7 +139,7 @@ pub async fn forge(
             tokio::spawn(async move {
                 let reply = match forged(&question, forgery, unsigned) {
                     Some(forged) => Ok(forged),
-                    None => handed_on(server, &question).await,
+                    None => forward_query(server, &question).await,
                 };
                 if let Ok(reply) = reply {
                     // A send error means that the client is gone.
@@ -210,7 +210,7 @@ fn record(owner: &[u8], kind: u16, data: &[u8]) -> Vec<u8> {
     record
 }
 
-async fn handed_on(server: SocketAddr, question: &[u8]) -> Result<Vec<u8>> {
+async fn forward_query(server: SocketAddr, question: &[u8]) -> Result<Vec<u8>> {
     let socket = UdpSocket::bind("127.0.0.1:0").await?;
     socket.send_to(question, server).await?;
     let mut reply = vec![0; 4096];
@@ -278,7 +278,7 @@ async fn serve(directory: &Path, zones: &str) -> Result<(SocketAddr, Child)> {
         .context("cannot start named; it is in the package bind9")?;
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let answers = eventually("named to respond", async || {
-        asked(address).await.unwrap_or_default().then_some(())
+        is_serving(address).await.unwrap_or_default().then_some(())
     });
     let log = directory.join("named.log");
     answers.await.with_context(|| std::fs::read_to_string(log).unwrap_or_default())?;
@@ -292,7 +292,7 @@ fn named() -> PathBuf {
 }
 
 /// Whether the server answers a query for the root's SOA record.
-async fn asked(server: SocketAddr) -> Result<bool> {
+async fn is_serving(server: SocketAddr) -> Result<bool> {
     let socket = UdpSocket::bind("127.0.0.1:0").await?;
     let question = [0, 7, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 6, 0, 1];
     socket.send_to(&question, server).await?;

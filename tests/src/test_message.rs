@@ -70,8 +70,8 @@ pub fn is_intact(data: &[u8]) -> bool {
     let end = data.windows(4).position(|four| four == b"\r\n\r\n");
     let Some((headers, body)) = end.map(|at| (&data[..at], &data[at + 4..])) else { return false };
     let headers = String::from_utf8_lossy(headers);
-    let told = headers.lines().find_map(|line| line.strip_prefix("X-Checksum: "));
-    told.is_some_and(|told| told.trim() == format!("{:08x}", crc32fast::hash(body)))
+    let checksum = headers.lines().find_map(|line| line.strip_prefix("X-Checksum: "));
+    checksum.is_some_and(|checksum| checksum.trim() == format!("{:08x}", crc32fast::hash(body)))
 }
 
 #[cfg(test)]

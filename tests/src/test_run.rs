@@ -10,14 +10,14 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::certificates::Authority;
-use crate::cluster::{Cluster, Plan, node_named};
+use crate::certificates::TestCa;
+use crate::cluster::{Cluster, ClusterSpec, node_named};
 use crate::history::{
     At, Fault, History, Limit, Minority, Recipient, Replica, Row, Sent, Transaction,
 };
 use crate::load::{Load, Source};
-use crate::place::Place;
-use crate::receiver::{Ledger, Manner, Receiver};
+use crate::place::Topology;
+use crate::receiver::{Receiver, ReceiverLog, ReceiverPolicy};
 use crate::shim::Shim;
 use crate::sink::Tls;
 use crate::{rows, test_message};
@@ -25,14 +25,14 @@ use crate::{rows, test_message};
 /// The longest time that data sent by a node just before it was killed takes to reach a receiver.
 const SLACK: Duration = Duration::from_millis(500);
 /// The interval between checks for completion.
-const PAUSE: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Mail that a node accepted within this time before it was killed is assumed to have been that
 /// node's to deliver.
 const RECENT: Duration = Duration::from_millis(1500);
 /// How long another node may take to take over.
-const TAKEOVER: Duration = Duration::from_secs(120);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long replicas of the accounting files may take to converge.
-const EQUAL_AFTER: Duration = Duration::from_secs(20);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The specification of a receiver, and the configuration of its domain.
 #[derive(Clone, Debug, Default)]
@@ -44,21 +44,21 @@ pub struct Target {
     /// Whether the receiver offers STARTTLS and the domain requires it.
     pub encrypted: bool,
     /// The receiver's delays, deferral rates and connection limit.
-    pub manner: Manner,
+    pub policy: ReceiverPolicy,
 }
 
 /// The specification of a test run.
-pub struct Setting {
+pub struct RunSpec {
     /// Number of nodes.
     pub nodes: u8,
     /// The network on which the nodes run.
-    pub place: Place,
+    pub topology: Topology,
     /// The directory for all files of the run.
     pub directory: PathBuf,
     /// The receivers to start.
     pub targets: Vec<Target>,
     /// Additional shared configuration.
-    pub more: String,
+    pub extra_config: String,
     /// A fault injection library to preload into every node.
     pub shim: Option<Shim>,
     /// If set, every node gets its own file system of this many MiB.
@@ -69,23 +69,33 @@ pub struct Setting {
     pub program: Option<PathBuf>,
 }
 
-impl Setting {
+impl RunSpec {
     /// A specification without fault injection or additional configuration.
     #[must_use]
-    pub fn new(nodes: u8, place: Place, directory: PathBuf, targets: Vec<Target>) -> Self {
-        let (more, shim, disk_mib, proxies) = (String::new(), None, None, false);
-        Self { nodes, place, directory, targets, more, shim, disk_mib, proxies, program: None }
+    pub fn new(nodes: u8, topology: Topology, directory: PathBuf, targets: Vec<Target>) -> Self {
+        let (extra_config, shim, disk_mib, proxies) = (String::new(), None, None, false);
+        Self {
+            nodes,
+            topology,
+            directory,
+            targets,
+            extra_config,
+            shim,
+            disk_mib,
+            proxies,
+            program: None,
+        }
     }
 }
 
 /// A test run in progress.
-pub struct Trial {
+pub struct TestRun {
     /// The cluster under test.
     pub cluster: Cluster,
     /// The receivers, in the order of the targets.
     pub receivers: Vec<Receiver>,
     /// The log of everything that the receivers saw.
-    pub ledger: Arc<Ledger>,
+    pub receiver_log: Arc<ReceiverLog>,
     /// The start of the run, to which all times are relative.
     pub start: Instant,
     /// The limits that must hold during the run.
@@ -95,24 +105,33 @@ pub struct Trial {
     encrypted_only: Vec<u8>,
 }
 
-impl Trial {
+impl TestRun {
     /// Starts the receivers and the cluster.
     ///
     /// # Errors
     ///
     /// Fails if any of them cannot be started.
-    pub async fn start(setting: Setting) -> Result<Self> {
-        let Setting { nodes, place, directory, targets, more, shim, disk_mib, proxies, program } =
-            setting;
+    pub async fn start(setting: RunSpec) -> Result<Self> {
+        let RunSpec {
+            nodes,
+            topology,
+            directory,
+            targets,
+            extra_config,
+            shim,
+            disk_mib,
+            proxies,
+            program,
+        } = setting;
         let start = Instant::now();
-        let by_address: Vec<IpAddr> = (0..64).map(|node| place.address(node)).collect();
+        let by_address: Vec<IpAddr> = (0..64).map(|node| topology.address(node)).collect();
         let name_node = move |name: &str, source: IpAddr| {
             let at = by_address.iter().position(|address| *address == source);
             at.and_then(|n| u8::try_from(n).ok()).or_else(|| node_named(name))
         };
-        let ledger = Ledger::new(start, Arc::new(name_node));
-        let host = place.host();
-        let authority = Authority::new("receivers")?;
+        let receiver_log = ReceiverLog::new(start, Arc::new(name_node));
+        let host = topology.host();
+        let authority = TestCa::new("receivers")?;
         let mut receivers = Vec::new();
         for (target, number) in targets.iter().zip(0..) {
             let tls = if target.encrypted {
@@ -122,16 +141,27 @@ impl Trial {
             } else {
                 Tls::NotOffered
             };
-            let (domain, manner) = (&target.domain, target.manner.clone());
-            receivers.push(Receiver::start(&ledger, number, domain, host, tls, manner).await?);
+            let (domain, policy) = (&target.domain, target.policy.clone());
+            receivers
+                .push(Receiver::start(&receiver_log, number, domain, host, tls, policy).await?);
         }
-        let shared = configuration(&targets, &receivers, &more);
+        let shared = configuration(&targets, &receivers, &extra_config);
         let encrypted = targets.iter().zip(0..).filter(|(target, _)| target.encrypted);
         let encrypted_only = encrypted.map(|(_, number)| number).collect();
-        let plan = Plan { nodes, place, directory, shared, shim, disk_mib, proxies, program };
-        let cluster = Cluster::found(plan).await?;
+        let plan =
+            ClusterSpec { nodes, topology, directory, shared, shim, disk_mib, proxies, program };
+        let cluster = Cluster::bootstrap(plan).await?;
         let (limits, faults, minorities) = Default::default();
-        Ok(Self { cluster, receivers, ledger, start, limits, faults, minorities, encrypted_only })
+        Ok(Self {
+            cluster,
+            receivers,
+            receiver_log,
+            start,
+            limits,
+            faults,
+            minorities,
+            encrypted_only,
+        })
     }
 
     /// Time since the start of the run.
@@ -154,19 +184,19 @@ impl Trial {
     }
 
     /// Records a fault that began at `from` and whose effects on the receivers end now.
-    pub fn note(&mut self, what: &str, node: Option<u8>, from: At) {
+    pub fn record_fault(&mut self, what: &str, node: Option<u8>, from: At) {
         let (what, until) = (what.to_owned(), self.now() + SLACK);
         self.faults.push(Fault { what, node, from, until, frozen: false });
     }
 
     /// Records the start of an ongoing fault; `end_faults` ends it.
-    pub fn begin(&mut self, what: &str, node: Option<u8>, frozen: bool) {
+    pub fn begin_fault(&mut self, what: &str, node: Option<u8>, frozen: bool) {
         let (what, from) = (what.to_owned(), self.now());
         self.faults.push(Fault { what, node, from, until: At::MAX, frozen });
     }
 
     /// Ends all ongoing faults.
-    pub fn over(&mut self) {
+    pub fn end_faults(&mut self) {
         let now = self.now() + SLACK;
         for fault in self.faults.iter_mut().filter(|fault| fault.until == At::MAX) {
             fault.until = now;
@@ -180,7 +210,7 @@ impl Trial {
     }
 
     /// Records that a node has had no quorum from `from` until now.
-    pub fn note_minority(&mut self, node: u8, from: At) {
+    pub fn record_minority(&mut self, node: u8, from: At) {
         let until = self.now();
         self.minorities.push(Minority { node, from, until });
     }
@@ -193,7 +223,7 @@ impl Trial {
     pub async fn kill(&mut self, node: u8) -> Result<At> {
         let from = self.now();
         self.cluster.kill(node).await?;
-        self.note("kill -9", Some(node), from);
+        self.record_fault("kill -9", Some(node), from);
         Ok(from)
     }
 
@@ -210,7 +240,7 @@ impl Trial {
         victim: u8,
         killed: At,
     ) -> Result<Option<Duration>> {
-        let done = self.ledger.answered(killed);
+        let done = self.receiver_log.answered(killed);
         // Mail accepted earlier may have moved to another leader in the meantime.
         let recent = killed.saturating_sub(RECENT)..killed;
         let by_victim = |sent: &&Sent| {
@@ -233,21 +263,21 @@ impl Trial {
         };
         let resumed = async {
             loop {
-                if let Some(at) = self.ledger.first_taken(killed, wanted) {
+                if let Some(at) = self.receiver_log.first_accepted(killed, wanted) {
                     return at - killed;
                 }
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(TAKEOVER, resumed).await.context("no node took over").map(Some)
+        timeout(TAKEOVER_TIMEOUT, resumed).await.context("no node took over").map(Some)
     }
 
     /// Waits until every accepted recipient has an accounting row. Returns those that still have
     /// none at the timeout.
-    pub async fn settle(&self, sent: &[Sent], patience: Duration) -> HashSet<Recipient> {
+    pub async fn wait_for_rows(&self, sent: &[Sent], time_limit: Duration) -> HashSet<Recipient> {
         let accepted = sent.iter().filter(|sent| sent.is_accepted());
         let wanted: HashSet<Recipient> = accepted.flat_map(Sent::recipients).collect();
-        let end = Instant::now() + patience;
+        let end = Instant::now() + time_limit;
         loop {
             let mut missing = wanted.clone();
             for node in self.cluster.all() {
@@ -258,7 +288,7 @@ impl Trial {
             if missing.is_empty() || Instant::now() > end {
                 return missing;
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -280,7 +310,7 @@ impl Trial {
     /// nodes.
     #[must_use]
     pub fn traffic(&self, sent: Vec<Sent>) -> History {
-        let (connections, transactions, tried) = self.ledger.copy();
+        let (connections, transactions, tried) = self.receiver_log.copy();
         History {
             sent,
             connections,
@@ -305,11 +335,11 @@ impl Trial {
                 if found.windows(2).all(|pair| pair[0].files == pair[1].files) {
                     return anyhow::Ok(());
                 }
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         // Files that still differ are reported by the invariant check.
-        if let Ok(read) = timeout(EQUAL_AFTER, equal).await {
+        if let Ok(read) = timeout(CONVERGENCE_TIMEOUT, equal).await {
             read?;
         }
         load().collect()
@@ -325,7 +355,7 @@ impl Trial {
     }
 }
 
-fn configuration(targets: &[Target], receivers: &[Receiver], more: &str) -> String {
+fn configuration(targets: &[Target], receivers: &[Receiver], extra_config: &str) -> String {
     let mut text = String::from(
         "<source 0/0>\n always-allow-relaying yes\n</source>\n\
          <acct-file acct.csv>\n records d, b\n</acct-file>\n",
@@ -340,7 +370,7 @@ fn configuration(targets: &[Target], receivers: &[Receiver], more: &str) -> Stri
              {directives}\n</domain>\n"
         );
     }
-    text + more
+    text + extra_config
 }
 
 /// The delivery and bounce rows of a node, in file order.

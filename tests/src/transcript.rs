@@ -44,7 +44,7 @@ pub enum Step {
     /// `S:`: the exact line that the server must send.
     Server(String),
     /// `S: ~`: a regular expression that the server's next line must match.
-    ServerLike(String),
+    ServerPattern(String),
     /// `@early`: the client sends its next bytes before the banner. Must be the first step.
     Early,
     /// `@tls [user]`: the TLS handshake, optionally with this user's client certificate.
@@ -135,12 +135,12 @@ impl Transcript {
     /// Whether the transcript needs a simulated server, whose clock, memory and store the test
     /// controls.
     #[must_use]
-    pub fn needs_a_double(&self) -> bool {
+    pub fn needs_simulation(&self) -> bool {
         self.steps.iter().any(|(_, step)| match step {
             Step::Wait(_) | Step::Overload(_) | Step::Shed | Step::Refuse(_) | Step::Drain => true,
             Step::Client(_)
             | Step::Server(_)
-            | Step::ServerLike(_)
+            | Step::ServerPattern(_)
             | Step::Early
             | Step::Tls(_)
             | Step::CramMd5 { .. }
@@ -170,7 +170,7 @@ fn step(line: &str) -> Result<Step> {
         return Ok(Step::Client(unescape(text)?));
     }
     if let Some(pattern) = line.strip_prefix("S: ~") {
-        return Ok(Step::ServerLike(pattern.to_owned()));
+        return Ok(Step::ServerPattern(pattern.to_owned()));
     }
     if let Some(text) = line.strip_prefix("S: ") {
         return Ok(Step::Server(text.to_owned()));
@@ -230,13 +230,13 @@ mod tests {
                     C< a\\r\\x00\\\\\n@repeat 2 C: RSET\n@tls robot\n@wait 5\n";
         let transcript = Transcript::parse("t", text)?;
         assert_eq!(transcript.config, "<source 0/0>\n</source>\n");
-        assert!(transcript.once && transcript.needs_a_double());
+        assert!(transcript.once && transcript.needs_simulation());
         let steps: Vec<Step> = transcript.steps.into_iter().map(|(_, step)| step).collect();
         let reset = Step::Client(b"RSET\r\n".to_vec());
         assert_eq!(
             steps,
             [
-                Step::ServerLike("^220 ".to_owned()),
+                Step::ServerPattern("^220 ".to_owned()),
                 Step::Client(b"NOOP\r\n".to_vec()),
                 Step::Client(b"a\r\0\\".to_vec()),
                 reset.clone(),

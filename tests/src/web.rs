@@ -12,13 +12,13 @@ use crate::certificates::Identity;
 
 /// A running server; it stops with the runtime.
 #[derive(Clone, Debug)]
-pub struct Web {
+pub struct HttpsServer {
     /// The address on which it listens.
     pub address: SocketAddr,
     answer: Arc<Mutex<String>>,
 }
 
-impl Web {
+impl HttpsServer {
     /// Starts a server on loopback that initially responds with `404`.
     ///
     /// # Errors

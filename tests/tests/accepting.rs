@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::client::Client;
-use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::{Launch, Node, base_config, eventually};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use tempfile::TempDir;
@@ -43,8 +43,11 @@ async fn idle_clients_on_all_listeners_do_not_block_mail() -> Result<()> {
     let limit = 160 + 8 * std::thread::available_parallelism()?.get();
     let before =
         ["sh", "-c", &format!("ulimit -n {limit} && exec \"$@\""), "sh"].map(str::to_owned);
-    let launch =
-        Launch { directory: directory.path().into(), before: before.into(), ..Launch::default() };
+    let launch = Launch {
+        directory: directory.path().into(),
+        command_prefix: before.into(),
+        ..Launch::default()
+    };
     let node = Node::launch(&launch).await?;
     let warning = "total-max-smtp-in 1000 and total-max-smtp-out 1200 do not fit";
     eventually("the warning", async || node.log().contains(warning).then_some(())).await?;
@@ -61,7 +64,7 @@ async fn idle_clients_on_all_listeners_do_not_block_mail() -> Result<()> {
         }
         idle.push(stream);
     }
-    let page = node.ask_health("/metrics").await?;
+    let page = node.get_health("/metrics").await?;
     ensure!(metric(&page, "process_max_fds")? == limit as f64);
     ensure!(metric(&page, "convoy_descriptor_shortages_total{consumer=\"inbound\"}")? >= 1.0);
     let mut operators = Vec::new();
@@ -105,7 +108,8 @@ async fn first_session(server: SocketAddr) -> Result<()> {
 async fn a_restarted_member_greets_with_220_only_when_it_can_accept_mail() -> Result<()> {
     let directory = TempDir::new()?;
     let mut cluster =
-        Cluster::found(Plan::new(3, directory.path(), format!("{RELAY}{DISCARD}"))).await?;
+        Cluster::bootstrap(ClusterSpec::new(3, directory.path(), format!("{RELAY}{DISCARD}")))
+            .await?;
     for number in 0..3 {
         cluster.terminate(number).await?;
         let session = timeout(Duration::from_secs(60), first_session(cluster.member(number).smtp));
@@ -128,7 +132,7 @@ async fn a_restarted_member_greets_with_220_only_when_it_can_accept_mail() -> Re
     ensure!(cluster.mtactl(0, &["--local", "status"]).await?.contains("no partition has a leader"));
     cluster.restart(1).await?;
     eventually("ready", async || (times_ready() > before).then_some(())).await?;
-    cluster.give(0, "b@x.example").await
+    cluster.submit_to(0, "b@x.example").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,7 +147,7 @@ async fn a_node_without_configuration_reports_its_status_to_systemd() -> Result<
     std::fs::write(at("config"), base_config(directory.path()) + &own)?;
     std::fs::write(at("shared"), "<source clients>\n always-allow-relaying yes\n</source>\n")?;
     let systemd = UnixDatagram::bind(at("notify"))?;
-    let told = async || {
+    let next_notification = async || {
         let mut text = [0; 256];
         let length = timeout(Duration::from_secs(60), systemd.recv(&mut text)).await??;
         anyhow::Ok(String::from_utf8_lossy(&text[..length]).trim().to_owned())
@@ -151,14 +155,14 @@ async fn a_node_without_configuration_reports_its_status_to_systemd() -> Result<
     let environment = vec![("NOTIFY_SOCKET".to_owned(), at("notify"))];
     let launch = Launch { directory: directory.path().into(), environment, ..Launch::default() };
     let node = Node::launch(&launch).await?;
-    ensure!(told().await?.starts_with("STATUS=not ready: no configuration yet"));
-    assert_eq!(told().await?, "READY=1");
+    ensure!(next_notification().await?.starts_with("STATUS=not ready: no configuration yet"));
+    assert_eq!(next_notification().await?, "READY=1");
     ensure!(greeting(node.listeners[0]).await?.1.starts_with("421"));
     ensure!(!node.log().contains("mtad ready"));
     node.mtactl(&["cluster", "init"]).await?;
     node.mtactl(&["config", "push", &at("shared")]).await?;
-    while told().await? != "STATUS=ready" {}
-    ensure!(node.ask_health("/health/ready").await?.starts_with("HTTP/1.1 200"));
+    while next_notification().await? != "STATUS=ready" {}
+    ensure!(node.get_health("/health/ready").await?.starts_with("HTTP/1.1 200"));
     ensure!(greeting(node.listeners[0]).await?.1.starts_with("220"));
     Ok(())
 }

@@ -25,8 +25,8 @@ async fn a_paused_queue_is_listed_and_delivers_after_resume() -> Result<()> {
     let directory = TempDir::new()?;
     let node = node(&directory, &sink).await?;
     node.mtactl(&["pause", "queue", "a.example/v1"]).await?;
-    node.give("user@a.example", "x-virtual-mta: v1\nx-job: spring\n").await?;
-    node.give("user@b.example", "").await?;
+    node.submit("user@a.example", "x-virtual-mta: v1\nx-job: spring\n").await?;
+    node.submit("user@b.example", "").await?;
     sink.wait_for(1).await;
 
     // The delivered message leaves its queue only once its result is committed.
@@ -58,9 +58,9 @@ async fn rerouted_mail_is_sent_by_the_new_virtual_mta() -> Result<()> {
     let directory = TempDir::new()?;
     let node = node(&directory, &sink).await?;
     node.mtactl(&["pause", "queue", "a.example"]).await?;
-    node.give("user@a.example", "").await?;
-    let said = node.mtactl(&["reroute", "--queue", "a.example", "--to", "v1"]).await?;
-    ensure!(said.contains("1 recipient(s) rerouted."), "{said}");
+    node.submit("user@a.example", "").await?;
+    let printed = node.mtactl(&["reroute", "--queue", "a.example", "--to", "v1"]).await?;
+    ensure!(printed.contains("1 recipient(s) rerouted."), "{printed}");
     assert_eq!(sink.wait_for(1).await[0].helo, "v1.example");
     node.stop().await
 }
@@ -71,8 +71,8 @@ async fn queued_and_delivered_mail_is_reported_in_every_output_format() -> Resul
     let directory = TempDir::new()?;
     let node = node(&directory, &sink).await?;
     node.mtactl(&["pause", "queue", "a.example/*"]).await?;
-    node.give("user@a.example", "x-virtual-mta: v1\n").await?;
-    node.give("user@b.example", "").await?;
+    node.submit("user@a.example", "x-virtual-mta: v1\n").await?;
+    node.submit("user@b.example", "").await?;
     node.row("d", "user@b.example").await?;
 
     let why = node.mtactl(&["why", "a.example"]).await?;
@@ -102,7 +102,7 @@ async fn why_attributes_waiting_mail_to_a_paused_job() -> Result<()> {
     let directory = TempDir::new()?;
     let node = node(&directory, &sink).await?;
     node.mtactl(&["pause", "job", "spring"]).await?;
-    node.give("user@a.example", "x-job: spring\n").await?;
+    node.submit("user@a.example", "x-job: spring\n").await?;
     // A connection that found nothing to send stays open briefly, so poll.
     let why = eventually("`why` to report the pause", async || {
         let why = node.mtactl(&["why", "a.example"]).await.ok()?;
@@ -122,7 +122,7 @@ async fn deleted_mail_is_accounted_as_bounced_by_the_administrator() -> Result<(
     let node = node(&directory, &sink).await?;
     node.mtactl(&["pause", "queue", "*/*"]).await?;
     for n in 0..3 {
-        node.give(&format!("user{n}@a.example"), "").await?;
+        node.submit(&format!("user{n}@a.example"), "").await?;
     }
     node.mtactl(&["delete", "--queue", "a.example"]).await?;
     let bounced = eventually("the bounce rows of the deleted mail", async || {
@@ -143,7 +143,7 @@ async fn trace_shows_the_smtp_transcript_of_the_next_connection() -> Result<()> 
     let directory = TempDir::new()?;
     let node = node(&directory, &sink).await?;
     node.mtactl(&["pause", "queue", "a.example"]).await?;
-    node.give("user@a.example", "").await?;
+    node.submit("user@a.example", "").await?;
     let tracing = node.mtactl(&["trace", "a.example"]);
     let going = async {
         // The trace waits for a connection, so the queue may be resumed at any time.
@@ -163,7 +163,7 @@ async fn a_rotated_accounting_file_begins_with_its_header() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let node = node(&directory, &sink).await?;
-    node.give("one@a.example", "").await?;
+    node.submit("one@a.example", "").await?;
     let rows = |count: usize| {
         let directory = directory.path().to_owned();
         eventually("rows", async move || {
@@ -172,7 +172,7 @@ async fn a_rotated_accounting_file_begins_with_its_header() -> Result<()> {
     };
     rows(2).await?;
     node.mtactl(&["rotate", "acct"]).await?;
-    node.give("two@a.example", "").await?;
+    node.submit("two@a.example", "").await?;
     rows(4).await?;
     let files = rows::files(directory.path(), "acct")?;
     assert_eq!(files.len(), 2, "{files:?}");
@@ -190,7 +190,7 @@ async fn a_node_killed_after_the_final_dot_lists_the_delivery_as_unknown() -> Re
     let sink = Sink::start(behaviour).await?;
     let directory = TempDir::new()?;
     let first = node(&directory, &sink).await?;
-    first.give("user@a.example", "").await?;
+    first.submit("user@a.example", "").await?;
     sink.wait_for(1).await;
     let nothing = first.mtactl(&["list", "--unknown"]).await?;
     ensure!(nothing.contains("0 recipient(s) shown."), "{nothing}");
@@ -204,9 +204,9 @@ async fn a_node_killed_after_the_final_dot_lists_the_delivery_as_unknown() -> Re
     ensure!(unknown.contains("user@a.example") && unknown.contains("n1"), "{unknown}");
     let json = again.json(&["list", "--unknown"]).await?;
     let id = json["recipient"][0]["message"].as_str().context("no message")?.to_owned();
-    let story = again.mtactl(&["show", "message", &id]).await?;
-    ensure!(story.contains("it may have been delivered"), "{story}");
-    ensure!(story.contains("led by n1") && story.contains("resume queue"), "{story}");
+    let details = again.mtactl(&["show", "message", &id]).await?;
+    ensure!(details.contains("it may have been delivered"), "{details}");
+    ensure!(details.contains("led by n1") && details.contains("resume queue"), "{details}");
     let audit = again.mtactl(&["audit"]).await?;
     ensure!(audit.contains("total"), "{audit}");
 
@@ -217,8 +217,8 @@ async fn a_node_killed_after_the_final_dot_lists_the_delivery_as_unknown() -> Re
         unknown.contains("0 recipient(s) shown.").then_some(())
     })
     .await?;
-    let story = again.mtactl(&["show", "message", &id]).await?;
-    ensure!(story.contains("all its recipients are finished"), "{story}");
+    let details = again.mtactl(&["show", "message", &id]).await?;
+    ensure!(details.contains("all its recipients are finished"), "{details}");
     let audit = again.json(&["audit"]).await?;
     assert_eq!(audit["total"]["delivered"], 1, "{audit}");
     assert_eq!(audit["difference"], 0, "{audit}");
@@ -247,8 +247,8 @@ async fn mtactl_explains_that_no_node_is_running() -> Result<()> {
     let directory = TempDir::new()?;
     let socket = directory.path().join("none.sock").display().to_string();
     let mtactl = convoy_tests::node::program("mtactl").display().to_string();
-    let (good, said) =
+    let (good, printed) =
         convoy_tests::programs::try_run(&mtactl, &["--socket", &socket, "status"]).await?;
-    ensure!(!good && said.contains(&socket), "{said}");
-    said.contains("mtad").then_some(()).context("the message does not say what to do")
+    ensure!(!good && printed.contains(&socket), "{printed}");
+    printed.contains("mtad").then_some(()).context("the message does not say what to do")
 }

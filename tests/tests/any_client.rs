@@ -22,9 +22,9 @@ const PIECES_MAX: usize = 60;
 /// The approximate memory used per recipient.
 const RECIPIENT_BYTES: usize = 100;
 
-struct Anybody;
+struct TestPolicy;
 
-impl Policy for Anybody {
+impl Policy for TestPolicy {
     fn may_relay(&self, recipient: &Address, _: &SourceSettings) -> bool {
         !recipient.domain().starts_with('x')
     }
@@ -41,7 +41,7 @@ fn server(relay: bool) -> Server {
     let setup = Setup {
         host_name: "mx.example".to_owned(),
         settings: config.source([192, 0, 2, 1].into(), None, None),
-        policy: Arc::new(Anybody),
+        policy: Arc::new(TestPolicy),
         max_body_bytes: 1 << 20,
         has_certificate: true,
         challenge_seed: 1,

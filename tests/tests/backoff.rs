@@ -39,14 +39,14 @@ struct Seen {
 }
 
 impl Provider {
-    fn look<T>(&self, look: impl FnOnce(&mut Seen) -> T) -> T {
+    fn with_seen<T>(&self, look: impl FnOnce(&mut Seen) -> T) -> T {
         look(&mut self.seen.lock().expect("the lock is not poisoned"))
     }
 
     /// Waits until `count` messages have arrived.
-    async fn arrive(&self, count: usize, node: &Node) -> Result<()> {
+    async fn wait_for_messages(&self, count: usize, node: &Node) -> Result<()> {
         let waiting = eventually("mail at the provider", async || {
-            self.look(|seen| (seen.arrived.len() >= count).then_some(()))
+            self.with_seen(|seen| (seen.arrived.len() >= count).then_some(()))
         });
         waiting.await.with_context(|| format!("the node's log:\n{}", node.log()))
     }
@@ -55,7 +55,7 @@ impl Provider {
 impl Observer for Provider {
     fn opened(&self, _: SocketAddr) -> Result<u32, String> {
         let now = Instant::now();
-        self.look(|seen| {
+        self.with_seen(|seen| {
             if seen.refused_at.is_none() {
                 seen.refused_at = Some(now);
                 return Err(TOO_MANY.to_owned());
@@ -67,13 +67,13 @@ impl Observer for Provider {
     }
 
     fn arrived(&self, _: u32, _: &Received) -> (Duration, String) {
-        self.look(|seen| seen.arrived.push(Instant::now()));
+        self.with_seen(|seen| seen.arrived.push(Instant::now()));
         // Slow enough that the node opens further connections.
         (Duration::from_millis(50), "250 2.0.0 taken".to_owned())
     }
 
     fn closed(&self, _: u32) {
-        self.look(|seen| seen.open -= 1);
+        self.with_seen(|seen| seen.open -= 1);
     }
 }
 
@@ -120,9 +120,9 @@ async fn a_matching_reply_throttles_the_queue_until_backoff_expires() -> Result<
     let (provider, sink, node) = provider(directory.path(), &domain).await?;
     send(&node, MAIL).await?;
     // The two extra messages notify the operator of the start and the end of back-off.
-    provider.arrive(MAIL + 2, &node).await?;
+    provider.wait_for_messages(MAIL + 2, &node).await?;
 
-    let seen = provider.look(|seen| seen.clone());
+    let seen = provider.with_seen(|seen| seen.clone());
     let refused_at = seen.refused_at.context("no connection was rejected")?;
     let in_time = |at: &Instant| *at < refused_at + slow_for;
     let slow: Vec<_> = seen.opened.iter().filter(|(at, _)| in_time(at)).collect();
@@ -162,14 +162,14 @@ async fn backoff_mode_and_its_reason_survive_a_kill() -> Result<()> {
     for field in ["modeSince", "modeUntil", "modeReason"] {
         assert_eq!(after[field], before[field], "{field}");
     }
-    provider.arrive(1, &node).await?;
+    provider.wait_for_messages(1, &node).await?;
     ensure!(
-        provider.look(|seen| seen.arrived.len()) == 1,
+        provider.with_seen(|seen| seen.arrived.len()) == 1,
         "the back-off rate allows only one message per hour"
     );
     // An operator can override the mode.
     node.mtactl(&["set", "queue", "x.example/*", "--mode=normal"]).await?;
-    provider.arrive(20, &node).await?;
+    provider.wait_for_messages(20, &node).await?;
     drop(sink);
     node.stop().await
 }
@@ -181,7 +181,7 @@ async fn setting_normal_mode_retries_a_waiting_queue() -> Result<()> {
     send(&node, 3).await?;
     in_backoff(&node).await?;
     node.mtactl(&["set", "queue", "x.example/{default}", "--mode=normal"]).await?;
-    provider.arrive(3, &node).await?;
+    provider.wait_for_messages(3, &node).await?;
     drop(sink);
     node.stop().await
 }
@@ -192,7 +192,7 @@ async fn a_queue_in_backoff_reroutes_mail_to_the_configured_virtual_mta() -> Res
     let domain = " backoff-retry-after 1h\n backoff-reroute-to-virtual-mta spare\n";
     let (provider, sink, node) = provider(directory.path(), domain).await?;
     send(&node, 5).await?;
-    provider.arrive(5, &node).await?;
+    provider.wait_for_messages(5, &node).await?;
     let by_spare = eventually("all rows", async || {
         let rows = rows::read(&node.directory, "acct").ok()?;
         let delivered: Vec<_> = rows.into_iter().filter(|row| row["type"] == "d").collect();

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::{Node, eventually, program};
 use convoy_tests::programs::try_run;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
@@ -56,17 +56,17 @@ async fn state(cluster: &Cluster, node: u8) -> Result<Vec<Value>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_restored_into_a_new_cluster() -> Result<()> {
     let (directory, sink) = (TempDir::new()?, Sink::start(Behaviour::new(Tls::NotOffered)).await?);
-    let found = async |name: &str, nodes| {
+    let bootstrap = async |name: &str, nodes| {
         let partitions = "queue-partitions 2\n".to_owned();
-        Cluster::found(Plan::new(nodes, &directory.path().join(name), partitions)).await
+        Cluster::bootstrap(ClusterSpec::new(nodes, &directory.path().join(name), partitions)).await
     };
     let file = directory.path().join("convoy.backup").display().to_string();
-    let mut old = found("old", 2).await?;
+    let mut old = bootstrap("old", 2).await?;
     let route = format!("<domain *>\n smtp-hosts [127.0.0.1]:{}\n</domain>\n", sink.address.port());
     for more in ["", &route] {
         old.mtactl(0, &["config", "push", &configuration(directory.path(), more)?]).await?;
     }
-    old.give(0, "first@free.example").await?;
+    old.submit_to(0, "first@free.example").await?;
     sink.wait_for(1).await;
     for command in [
         "pause queue paused.example/*",
@@ -89,7 +89,7 @@ async fn a_backup_is_restored_into_a_new_cluster() -> Result<()> {
     assert_eq!(old.json(1, &["--local", "backup", &other]).await?["saved"], saved);
     drop(old);
 
-    let new = found("new", 3).await?;
+    let new = bootstrap("new", 3).await?;
     let restored = new.json(2, &["restore", &file]).await?;
     let kinds = [("configurations", 2), ("pausedQueues", 1), ("pausedJobs", 1), ("warmUps", 1)];
     for (kind, count) in kinds.into_iter().chain([("backoffAndSources", 2)]) {
@@ -97,8 +97,8 @@ async fn a_backup_is_restored_into_a_new_cluster() -> Result<()> {
     }
     assert_eq!(restored["operatorToRenew"][0], "anna (admin)");
     assert_eq!(state(&new, 2).await?, before);
-    new.give(0, "held@paused.example").await?;
-    new.give(0, "second@free.example").await?;
+    new.submit_to(0, "held@paused.example").await?;
+    new.submit_to(0, "second@free.example").await?;
     sink.wait_for(2).await;
     eventually("one queued recipient", async || (new.queued().await.ok()? == 1).then_some(()))
         .await?;
@@ -112,11 +112,12 @@ async fn a_backup_is_restored_into_a_new_cluster() -> Result<()> {
         &pem,
         new.mtactl(0, &["cluster", "operator", "bob", "--role", "operator"]).await?,
     )?;
-    let (mtactl, door) = (program("mtactl").display().to_string(), new.member(0).peer.to_string());
+    let (mtactl, address) =
+        (program("mtactl").display().to_string(), new.member(0).peer.to_string());
     for command in ["backup", "restore"] {
-        let arguments = ["--node", &door, "--credentials", &pem, command, &file];
-        let (done, said) = try_run(&mtactl, &arguments).await?;
-        ensure!(!done && said.contains("admin"), "{said}");
+        let arguments = ["--node", &address, "--credentials", &pem, command, &file];
+        let (done, printed) = try_run(&mtactl, &arguments).await?;
+        ensure!(!done && printed.contains("admin"), "{printed}");
     }
     Ok(())
 }

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use convoy_tests::chaos::{Needs, Options, Outcome, Scenario, Step, Who, run};
+use convoy_tests::chaos::{Needs, NodeSelector, Options, Outcome, Scenario, Step, run};
 use tokio::sync::Mutex;
 
 /// Ensures that only one cluster runs at a time, regardless of the number of test threads.
-static TURN: Mutex<()> = Mutex::const_new(());
+static EXCLUSIVE: Mutex<()> = Mutex::const_new(());
 
 /// A low rate, so that the tests also pass on slow machines.
 const OPTIONS: Options = Options { seed: 1, rate: 10.0, idle: Duration::ZERO };
@@ -18,42 +18,48 @@ const DISRUPTED: Scenario = Scenario::new(
     "a leader is killed, another one drained, a third loses its disk",
     &[
         Step::Wait(2_000),
-        Step::Kill(Who::Leader),
+        Step::Kill(NodeSelector::Leader),
         Step::Wait(1_000),
         Step::Restart,
         Step::Healthy,
-        Step::Drain(Who::Leader),
+        Step::Drain(NodeSelector::Leader),
         Step::Wait(1_000),
         Step::Undrain,
         Step::Healthy,
-        Step::Replace(Who::Follower),
+        Step::Replace(NodeSelector::Follower),
         Step::Healthy,
     ],
 );
 
-const PARTED: Scenario = Scenario::new(
+const PARTITIONED: Scenario = Scenario::new(
     "test-parted",
     "a leader is partitioned from the other two nodes",
-    &[Step::Wait(2_000), Step::Isolate(Who::Leader), Step::Wait(4_000), Step::Heal, Step::Healthy],
+    &[
+        Step::Wait(2_000),
+        Step::Isolate(NodeSelector::Leader),
+        Step::Wait(4_000),
+        Step::Heal,
+        Step::Healthy,
+    ],
 )
 .needs(Needs::Namespaces);
 
 fn check(outcome: &Outcome) -> Result<()> {
     let name = &outcome.name;
-    let judgement = outcome.judgement.as_ref().map_err(|why| anyhow!("{name}: {why}"))?;
+    let judgement = outcome.check.as_ref().map_err(|why| anyhow!("{name}: {why}"))?;
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
-    ensure!(broken.is_empty(), "{name}: {}\n{:?}", broken.join("\n"), judgement.figures);
+    ensure!(broken.is_empty(), "{name}: {}\n{:?}", broken.join("\n"), judgement.counts);
     ensure!(
-        judgement.figures.accepted > 20,
+        judgement.counts.accepted > 20,
         "{name}: too little mail was accepted: {:?}",
-        judgement.figures
+        judgement.counts
     );
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kill_a_drain_and_a_lost_disk_lose_no_mail() -> Result<()> {
-    let _turn = TURN.lock().await;
+    let _guard = EXCLUSIVE.lock().await;
     let outcome = run(&DISRUPTED, OPTIONS).await.map_err(anyhow::Error::msg)?;
     check(&outcome)?;
     ensure!(outcome.drains.len() == 1, "the drain was not measured");
@@ -62,7 +68,7 @@ async fn a_kill_a_drain_and_a_lost_disk_lose_no_mail() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_majority_accepts_nothing_and_nothing_is_lost() -> Result<()> {
-    let _turn = TURN.lock().await;
-    let outcome = run(&PARTED, OPTIONS).await;
+    let _guard = EXCLUSIVE.lock().await;
+    let outcome = run(&PARTITIONED, OPTIONS).await;
     check(&outcome.map_err(|why| anyhow!("this machine cannot partition nodes: {why}"))?)
 }

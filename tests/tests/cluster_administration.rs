@@ -2,7 +2,7 @@
 //! nodes, deliveries left in doubt by a crash after the final dot, and an audit of all replicas.
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::eventually;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use serde_json::Value;
@@ -16,7 +16,7 @@ async fn three(directory: &TempDir, sink: &Sink) -> Result<Cluster> {
          <acct-file acct.csv>\n records d, b, r\n</acct-file>\n",
         sink.address.port()
     );
-    Cluster::found(Plan::new(3, directory.path(), shared)).await
+    Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await
 }
 
 /// Waits until an audit run on node `by` succeeds with three equal replicas, and returns it.
@@ -39,11 +39,11 @@ async fn any_node_reports_cluster_wide_state_and_in_doubt_deliveries() -> Result
     let status = cluster.mtactl(1, &["cluster", "status"]).await?;
     ensure!(status.contains("Can lose: any one of n1 n2 n3"), "{status}");
 
-    cluster.give(0, "silent@a.example").await?;
+    cluster.submit_to(0, "silent@a.example").await?;
     sink.wait_for(1).await;
     cluster.mtactl(2, &["pause", "queue", "*/*"]).await?;
     for by in 0..3 {
-        cluster.give(by, &format!("user{by}@b.example")).await?;
+        cluster.submit_to(by, &format!("user{by}@b.example")).await?;
     }
     // Every node reports on the whole cluster.
     for by in 0..3 {
@@ -62,8 +62,8 @@ async fn any_node_reports_cluster_wide_state_and_in_doubt_deliveries() -> Result
 
     let list = cluster.json(0, &["list", "--queue", "a.example"]).await?;
     let id = list["recipient"][0]["message"].as_str().context("no message")?.to_owned();
-    let story = cluster.json(0, &["show", "message", &id]).await?;
-    let sender = story["leader"].as_u64().context("no leader")?;
+    let details = cluster.json(0, &["show", "message", &id]).await?;
+    let sender = details["leader"].as_u64().context("no leader")?;
     let dead = cluster.by_id(&format!("n{sender}")).context("no such node")?;
     let asked = (0..3).find(|by| *by != dead).context("no other node")?;
     cluster.kill(dead).await?;
@@ -79,9 +79,9 @@ async fn any_node_reports_cluster_wide_state_and_in_doubt_deliveries() -> Result
         "{row}"
     );
     assert_eq!(unknown["missing"][0]["node"].as_u64(), Some(sender), "{unknown}");
-    let story = cluster.mtactl(asked, &["show", "message", &id]).await?;
-    ensure!(story.contains("it may have been delivered"), "{story}");
-    ensure!(story.contains(&format!("missing: n{sender}: ")), "{story}");
+    let details = cluster.mtactl(asked, &["show", "message", &id]).await?;
+    ensure!(details.contains("it may have been delivered"), "{details}");
+    ensure!(details.contains(&format!("missing: n{sender}: ")), "{details}");
     let audit = cluster.mtactl(asked, &["audit"]).await;
     ensure!(audit.is_err(), "the audit passed although a node is missing: {audit:?}");
 
@@ -135,17 +135,17 @@ async fn drain_transfer_and_remove_work_from_any_node() -> Result<()> {
     .await?;
 
     let refused = cluster.mtactl(0, &["cluster", "remove", "n3"]).await;
-    let said = refused
+    let printed = refused
         .err()
         .context("a removal that leaves two nodes succeeded without --yes")?
         .to_string();
-    ensure!(said.contains("2 node(s) are left") && said.contains("--yes"), "{said}");
+    ensure!(printed.contains("2 node(s) are left") && printed.contains("--yes"), "{printed}");
 
     cluster.mtactl(0, &["cluster", "remove", "n3", "--yes"]).await?;
     let removed = cluster.by_id("n3").context("no n3")?;
     eventually("the removed node to report its removal", async || {
-        let said = cluster.mtactl(removed, &["cluster", "status"]).await.ok()?;
-        said.contains("n3 was removed from the cluster").then_some(())
+        let printed = cluster.mtactl(removed, &["cluster", "status"]).await.ok()?;
+        printed.contains("n3 was removed from the cluster").then_some(())
     })
     .await?;
     Ok(())

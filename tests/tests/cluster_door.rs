@@ -62,9 +62,9 @@ fn configure(directory: &Path, more: &str) -> Result<()> {
 }
 
 /// The `HOST:PORT` that a node advertises to the others.
-fn card_address(directory: &Path) -> Result<String> {
-    let card = std::fs::read_to_string(directory.join("spool/cluster/identity.json"))?;
-    field(&card.replace("\": \"", "\":\""), "address")
+fn advertised_address(directory: &Path) -> Result<String> {
+    let identity = std::fs::read_to_string(directory.join("spool/cluster/identity.json"))?;
+    field(&identity.replace("\": \"", "\":\""), "address")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,8 +85,8 @@ async fn a_node_joins_with_a_single_use_token() -> Result<()> {
     let second = Node::restart_with(two.path(), &join).await?;
     let status = second.mtactl(&["--json", "status"]).await?;
     ensure!(status.contains("\"p1\"") && !status.contains("\"p2\""), "{status}");
-    let card = std::fs::read_to_string(two.path().join("spool/cluster/identity.json"))?;
-    ensure!(card.contains("\"node\": 2"), "{card}");
+    let identity = std::fs::read_to_string(two.path().join("spool/cluster/identity.json"))?;
+    ensure!(identity.contains("\"node\": 2"), "{identity}");
 
     configure(three.path(), "")?;
     let used = fails_to_join(three.path(), address, &token).await?;
@@ -99,7 +99,7 @@ async fn a_node_joins_with_a_single_use_token() -> Result<()> {
         second.mtactl(&["cluster", "token"]).await.ok()
     })
     .await?;
-    let through = &card_address(two.path())?;
+    let through = &advertised_address(two.path())?;
     let join_again = ["--join", through, "--token", next.trim()];
     let third = Node::restart_with(three.path(), &join_again).await?;
     logged(&third, "as n3").await?;
@@ -232,8 +232,8 @@ async fn the_cluster_listener_accepts_only_mutual_tls_1_3() -> Result<()> {
 
     // In TLS 1.3 the rejection arrives after the client has finished its handshake, so the client
     // must wait for it.
-    let stranger = openssl(address, &[&trust[..], &["-ign_eof"]].concat()).await?;
-    ensure!(stranger.contains("certificate required"), "{stranger}");
+    let anonymous = openssl(address, &[&trust[..], &["-ign_eof"]].concat()).await?;
+    ensure!(anonymous.contains("certificate required"), "{anonymous}");
     let old = openssl(address, &[&known[..], &["-tls1_2"]].concat()).await?;
     ensure!(old.contains("alert protocol version"), "{old}");
     logged(&node, "cluster connection from 127.0.0.1").await?;

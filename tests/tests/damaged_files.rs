@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::rows;
 use serde_json::Value;
@@ -15,14 +15,14 @@ const SHARED: &str = "<source 0/0>\n always-allow-relaying yes\n</source>\n\
                       <domain *>\n type discard\n</domain>\n";
 
 #[derive(Clone, Copy, Debug)]
-enum Fault {
+enum Corruption {
     BitFlip,
     ZeroedPage,
     Truncation,
     Deletion,
 }
 
-impl Fault {
+impl Corruption {
     const ALL: [Self; 4] = [Self::BitFlip, Self::ZeroedPage, Self::Truncation, Self::Deletion];
 
     fn apply(self, path: &Path) -> Result<()> {
@@ -79,18 +79,19 @@ async fn wait_listed(cluster: &Cluster, number: u8, path: &Path, repair: &str) -
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_repairs_identity_and_accounting_files() -> Result<()> {
     let directory = TempDir::new()?;
-    let mut cluster = Cluster::found(Plan::new(3, directory.path(), SHARED.to_owned())).await?;
+    let mut cluster =
+        Cluster::bootstrap(ClusterSpec::new(3, directory.path(), SHARED.to_owned())).await?;
     let home = cluster.member(1).directory.clone();
-    cluster.give(0, "first@example.com").await?;
+    cluster.submit_to(0, "first@example.com").await?;
     let identities = ["node.pem", "authority.pem", "identity.copy", "identity.json"];
-    for (round, (fault, identity)) in Fault::ALL.into_iter().zip(identities).enumerate() {
+    for (round, (fault, identity)) in Corruption::ALL.into_iter().zip(identities).enumerate() {
         same_files(&cluster, round + 1).await?;
         cluster.terminate(1).await?;
         let ledger = home.join(format!("spool/accounting/ledger.{}", round % 2));
         let paths = [newest_file(&home)?, ledger, home.join("spool/cluster").join(identity)];
         paths.iter().try_for_each(|path| fault.apply(path))?;
         // Give the node a row to append before it repairs the file.
-        cluster.give(0, &format!("r{round}@example.com")).await?;
+        cluster.submit_to(0, &format!("r{round}@example.com")).await?;
         same_files(&cluster, round + 2).await?;
         cluster.restart(1).await?;
         for path in &paths {
@@ -102,12 +103,12 @@ async fn a_cluster_repairs_identity_and_accounting_files() -> Result<()> {
 
     // The background scrub detects damage on an idle node.
     let idle = newest_file(&cluster.member(2).directory)?;
-    Fault::Deletion.apply(&idle)?;
+    Corruption::Deletion.apply(&idle)?;
     wait_listed(&cluster, 2, &idle, "repaired").await?;
     same_files(&cluster, 5).await?;
 
     for number in cluster.all() {
-        Fault::BitFlip.apply(&newest_file(&cluster.member(number).directory)?)?;
+        Corruption::BitFlip.apply(&newest_file(&cluster.member(number).directory)?)?;
     }
     wait_listed(&cluster, 2, &idle, "lost").await
 }
@@ -117,12 +118,12 @@ async fn a_single_node_reports_lost_files_and_keeps_running() -> Result<()> {
     let directory = TempDir::new()?;
     let config = format!("smtp-listener 127.0.0.1:0\nhealth-listener 127.0.0.1:0\n{SHARED}");
     let node = Node::start(directory.path(), &config).await?;
-    node.give("before@example.com", "").await?;
+    node.submit("before@example.com", "").await?;
     node.row("d", "before@example.com").await?;
     node.mtactl(&["audit"]).await?;
     node.stop().await?;
     let (file, journal) = (newest_file(directory.path())?, directory.path().join("spool/in-doubt"));
-    Fault::Deletion.apply(&file)?;
+    Corruption::Deletion.apply(&file)?;
     fs::write(&journal, [7; 96])?;
 
     let node = Node::restart(directory.path()).await?;
@@ -136,9 +137,9 @@ async fn a_single_node_reports_lost_files_and_keeps_running() -> Result<()> {
     for text in [node.mtactl(&["status"]).await?, audit, node.log()] {
         ensure!(text.contains(&format!("{name}: the file is missing")), "{text}");
     }
-    let metrics = node.ask_health("/metrics").await?;
+    let metrics = node.get_health("/metrics").await?;
     ensure!(metrics.contains(&format!("{name}\",state=\"lost\"}} 1")), "{metrics}");
-    node.give("after@example.com", "").await?;
+    node.submit("after@example.com", "").await?;
     node.row("d", "after@example.com").await?;
     node.stop().await
 }

@@ -2,7 +2,7 @@
 //! checking what a node sends to their MX hosts.
 
 use anyhow::{Result, ensure};
-use convoy_tests::certificates::{Authority, Identity};
+use convoy_tests::certificates::{Identity, TestCa};
 use convoy_tests::node::Node;
 use convoy_tests::rows::Row;
 use convoy_tests::signed::{Forgery, SignedZones, Signing, Zone, forge};
@@ -12,13 +12,13 @@ use rustls::pki_types::pem::PemObject as _;
 use tempfile::TempDir;
 
 /// A DANE-EE TLSA record (`3 0 0`) with the server's whole certificate.
-fn own(identity: &Identity) -> Result<String> {
+fn dane_ee_record(identity: &Identity) -> Result<String> {
     let der = CertificateDer::from_pem_slice(identity.certificate_pem.as_bytes())?;
     Ok(format!("3 0 0 {}", hex(&der)))
 }
 
 /// A DANE-TA TLSA record (`2 0 0`) with the whole CA certificate.
-fn authority(authority: &Authority) -> Result<String> {
+fn dane_ta_record(authority: &TestCa) -> Result<String> {
     let der = CertificateDer::from_pem_slice(authority.pem().as_bytes())?;
     Ok(format!("2 0 0 {}", hex(&der)))
 }
@@ -77,7 +77,7 @@ impl Site {
 
     /// Sends a message to a domain, and returns the row of its delivery or of the queue's deferral.
     async fn outcome(&self, domain: &str) -> Result<Row> {
-        self.node.give(&format!("user@{domain}"), "").await?;
+        self.node.submit(&format!("user@{domain}"), "").await?;
         let queue = format!("{domain}/");
         self.node.find_row(domain, |row| row["queue"].starts_with(&queue)).await
     }
@@ -87,13 +87,13 @@ async fn sink(identity: &Identity) -> Result<Sink> {
     Sink::start(Behaviour::new(Tls::Offered(identity.server_config(None)?))).await
 }
 
-fn words(row: &Row) -> (&str, &str, &str) {
+fn type_policy_verdict(row: &Row) -> (&str, &str, &str) {
     (&row["type"], &row["dlvTlsPolicy"], &row["dlvTlsVerdict"])
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_signed_tlsa_records_are_enforced() -> Result<()> {
-    let (ours, theirs) = (Authority::new("ours")?, Authority::new("theirs")?);
+    let (ours, theirs) = (TestCa::new("ours")?, TestCa::new("theirs")?);
     let identity = ours.issue(&["mx.named.signed", "named.signed"])?;
     let other = theirs.issue(&["elsewhere.example"])?;
     let good = sink(&identity).await?;
@@ -104,27 +104,27 @@ async fn only_signed_tlsa_records_are_enforced() -> Result<()> {
         "alias 300 IN MX 10 mx.alias\nmx.alias 300 IN CNAME mx.own\n\
          _{}._tcp.mx.alias 300 IN TLSA {}\n",
         good.address.port(),
-        own(&other)?
+        dane_ee_record(&other)?
     );
     let redirected = "old 300 IN DNAME new\nd.new 300 IN MX 10 mx.own\n".to_owned();
     let below = [
-        domain("own", &good, &[own(&identity)?]),
-        domain("named", &good, &[authority(&ours)?]),
-        domain("misnamed", &good, &[authority(&ours)?]),
-        domain("mismatch", &good, &[own(&other)?]),
-        domain("both", &good, &[own(&other)?, own(&identity)?]),
+        domain("own", &good, &[dane_ee_record(&identity)?]),
+        domain("named", &good, &[dane_ta_record(&ours)?]),
+        domain("misnamed", &good, &[dane_ta_record(&ours)?]),
+        domain("mismatch", &good, &[dane_ee_record(&other)?]),
+        domain("both", &good, &[dane_ee_record(&other)?, dane_ee_record(&identity)?]),
         domain("useless", &good, &[useless.to_owned()]),
-        domain("stripped", &clear, &[own(&identity)?]),
-        domain("broken", &broken, &[own(&identity)?]),
+        domain("stripped", &clear, &[dane_ee_record(&identity)?]),
+        domain("broken", &broken, &[dane_ee_record(&identity)?]),
         domain("norecords", &clear, &[]),
         alias,
         redirected,
     ];
     let zone = |name, signing, records: String| Zone { name, signing, records };
     let zones = [
-        zone("signed", Signing::Good, below.concat()),
+        zone("signed", Signing::Valid, below.concat()),
         zone("bogus", Signing::WrongKey, domain("d", &clear, &[])),
-        zone("plain", Signing::None, domain("d", &clear, &[own(&identity)?])),
+        zone("plain", Signing::None, domain("d", &clear, &[dane_ee_record(&identity)?])),
     ];
     let cases = [
         ("own.signed", &good, ("d", "dane", "Verified")),
@@ -146,7 +146,7 @@ async fn only_signed_tlsa_records_are_enforced() -> Result<()> {
     let site = Site::start(&zones, &domains, None).await?;
     for (name, _, expected) in &cases {
         let row = site.outcome(name).await?;
-        assert_eq!(words(&row), *expected, "{name}: {row:?}\n{}", site.node.log());
+        assert_eq!(type_policy_verdict(&row), *expected, "{name}: {row:?}\n{}", site.node.log());
     }
     let row = site.outcome("d.bogus").await?;
     assert_eq!(&row["type"], "tq", "{row:?}");
@@ -158,11 +158,11 @@ async fn only_signed_tlsa_records_are_enforced() -> Result<()> {
 /// Starts a node behind a forging DNS proxy, and the sink for the domains `d.signed`, which has
 /// TLSA records, and `d.plain`.
 async fn forged(forgery: Forgery) -> Result<(Site, Sink)> {
-    let identity = Authority::new("ours")?.issue(&["mx.d.signed"])?;
+    let identity = TestCa::new("ours")?.issue(&["mx.d.signed"])?;
     let clear = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let zone = |name, signing, records| Zone { name, signing, records };
     let zones = [
-        zone("signed", Signing::Good, domain("d", &clear, &[own(&identity)?])),
+        zone("signed", Signing::Valid, domain("d", &clear, &[dane_ee_record(&identity)?])),
         zone("plain", Signing::None, domain("d", &clear, &[])),
     ];
     let domains = [("d.signed", &clear), ("d.plain", &clear)];
@@ -179,7 +179,11 @@ async fn hiding_tlsa_records_does_not_downgrade_to_plaintext() -> Result<()> {
         let row = site.outcome("d.signed").await?;
         assert_eq!(&row["type"], "tq", "{forgery:?}: {row:?}\n{}", site.node.log());
         let row = site.outcome("d.plain").await?;
-        assert_eq!(words(&row), ("d", "may", "Clear (not offered)"), "{forgery:?}: {row:?}");
+        assert_eq!(
+            type_policy_verdict(&row),
+            ("d", "may", "Clear (not offered)"),
+            "{forgery:?}: {row:?}"
+        );
         assert_eq!(clear.messages().len(), 1);
         site.node.stop().await?;
     }
@@ -202,11 +206,11 @@ async fn a_forged_nxdomain_does_not_bounce_mail_for_a_signed_domain() -> Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn resolve_shows_each_step_of_the_dane_check() -> Result<()> {
-    let authority = Authority::new("ours")?;
+    let authority = TestCa::new("ours")?;
     let identity = authority.issue(&["mx.d.signed"])?;
     let server = sink(&identity).await?;
-    let records = domain("d", &server, &[own(&identity)?]);
-    let zones = [Zone { name: "signed", signing: Signing::Good, records }];
+    let records = domain("d", &server, &[dane_ee_record(&identity)?]);
+    let zones = [Zone { name: "signed", signing: Signing::Valid, records }];
     let site = Site::start(&zones, &[("d.signed", &server)], None).await?;
     let said = site.node.mtactl(&["resolve", "d.signed", "--connect", "--use-dane"]).await?;
     for expected in [

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use convoy_dns::tlsa::Tlsa;
-use convoy_tests::certificates::{Authority, Identity};
+use convoy_tests::certificates::{Identity, TestCa};
 use convoy_tests::programs::try_run;
 use convoy_tests::signed::{Files, Signing, Zone};
 use convoy_tls::dane::Check;
@@ -34,7 +34,7 @@ fn chain(identity: &Identity) -> Result<Vec<CertificateDer<'static>>> {
 }
 
 fn cases(servers: &[Identity]) -> Result<Vec<Case>> {
-    let ([own, authority], other) = (both(&servers[0])?, both(&servers[1])?);
+    let ([own, authority], other) = (chain_in_hex(&servers[0])?, chain_in_hex(&servers[1])?);
     let sets = [
         vec![format!("3 0 0 {own}")],
         vec![format!("3 0 0 {}", other[0])],
@@ -53,13 +53,13 @@ fn cases(servers: &[Identity]) -> Result<Vec<Case>> {
 }
 
 /// The server certificate and the CA certificate, in hexadecimal.
-fn both(identity: &Identity) -> Result<[String; 2]> {
+fn chain_in_hex(identity: &Identity) -> Result<[String; 2]> {
     let chain = chain(identity)?;
     ensure!(chain.len() == 2, "the chain must have two certificates");
     Ok([hex(&chain[0]), hex(&chain[1])])
 }
 
-fn we_take(case: &Case, servers: &[Identity]) -> Result<bool> {
+fn convoy_verifies(case: &Case, servers: &[Identity]) -> Result<bool> {
     let records =
         case.records.iter().map(|record| record.parse()).collect::<Result<Vec<Tlsa>, _>>()?;
     let names = vec![format!("mx.{}.signed", case.name)];
@@ -95,7 +95,7 @@ exit 0
 ";
 
 /// Writes the files that the script needs.
-async fn prepare(place: &Path, servers: &[Identity], cases: &[Case]) -> Result<()> {
+async fn prepare(directory_path: &Path, servers: &[Identity], cases: &[Case]) -> Result<()> {
     let mut records = String::new();
     let mut list = String::new();
     for Case { name, server, records: set } in cases {
@@ -105,8 +105,8 @@ async fn prepare(place: &Path, servers: &[Identity], cases: &[Case]) -> Result<(
         }
         list.push_str(&format!("{name} 246{server}\n"));
     }
-    let zones = [Zone { name: "signed", signing: Signing::Good, records }];
-    let Files { clauses, anchors } = Files::write(place, &zones).await?;
+    let zones = [Zone { name: "signed", signing: Signing::Valid, records }];
+    let Files { clauses, anchors } = Files::write(directory_path, &zones).await?;
     let key = std::fs::read_to_string(anchors)?;
     let key = key.split("DNSKEY ").nth(1).context("the trust anchor file has no key")?;
     let mut words = key.split_ascii_whitespace();
@@ -117,21 +117,24 @@ async fn prepare(place: &Path, servers: &[Identity], cases: &[Case]) -> Result<(
             "options {{ directory \"{}\"; listen-on port 53 {{ {listen}; }}; \
              listen-on-v6 {{ none; }}; pid-file none; session-keyfile none; {rest} }};\n\
              controls {{ }};\n",
-            place.display()
+            directory_path.display()
         )
     };
     let zones = options("127.0.0.2", "recursion no; dnssec-validation no;") + &clauses;
     let forward = "recursion yes; forward only; forwarders { 127.0.0.2; }; \
                    dnssec-validation yes; empty-zones-enable no;";
     let anchor = format!("trust-anchors {{ . static-key {head} \"{key}\"; }};\n");
-    std::fs::write(place.join("zones.conf"), zones)?;
-    std::fs::write(place.join("resolver.conf"), options("127.0.0.1", forward) + &anchor)?;
-    std::fs::write(place.join("resolv.conf"), "nameserver 127.0.0.1\noptions edns0 trust-ad\n")?;
-    std::fs::write(place.join("cases"), list)?;
-    std::fs::write(place.join("run.sh"), SCRIPT)?;
+    std::fs::write(directory_path.join("zones.conf"), zones)?;
+    std::fs::write(directory_path.join("resolver.conf"), options("127.0.0.1", forward) + &anchor)?;
+    std::fs::write(
+        directory_path.join("resolv.conf"),
+        "nameserver 127.0.0.1\noptions edns0 trust-ad\n",
+    )?;
+    std::fs::write(directory_path.join("cases"), list)?;
+    std::fs::write(directory_path.join("run.sh"), SCRIPT)?;
     for (number, identity) in servers.iter().enumerate() {
-        std::fs::write(place.join(format!("{number}.pem")), &identity.certificate_pem)?;
-        std::fs::write(place.join(format!("{number}.key")), &identity.key_pem)?;
+        std::fs::write(directory_path.join(format!("{number}.pem")), &identity.certificate_pem)?;
+        std::fs::write(directory_path.join(format!("{number}.key")), &identity.key_pem)?;
     }
     Ok(())
 }
@@ -145,27 +148,27 @@ async fn dane_verification_agrees_with_postfix() -> Result<()> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     // The first certificate covers all names, the second none of them.
     let servers = [
-        Authority::new("ours")?.issue(&names)?,
-        Authority::new("theirs")?.issue(&["elsewhere.example"])?,
+        TestCa::new("ours")?.issue(&names)?,
+        TestCa::new("theirs")?.issue(&["elsewhere.example"])?,
     ];
     let cases = cases(&servers)?;
     prepare(directory.path(), &servers, &cases).await?;
-    let place = directory.path().display().to_string();
-    let script = format!("{place}/run.sh");
-    let (done, said) = try_run("unshare", &["-mn", "bash", &script, &place]).await?;
+    let directory_path = directory.path().display().to_string();
+    let script = format!("{directory_path}/run.sh");
+    let (done, said) = try_run("unshare", &["-mn", "bash", &script, &directory_path]).await?;
     ensure!(done, "{said}");
-    let mut taken = 0;
+    let mut verified = 0;
     for case in &cases {
         let said = std::fs::read_to_string(directory.path().join(format!("{}.out", case.name)))?;
         ensure!(said.contains("TLS connection established"), "{}: {said}", case.name);
         let theirs = said.contains("Verified TLS connection established");
-        let ours = we_take(case, &servers)?;
+        let ours = convoy_verifies(case, &servers)?;
         assert_eq!(ours, theirs, "{} {:?}: {said}", case.server, case.records);
-        taken += usize::from(ours);
+        verified += usize::from(ours);
     }
     ensure!(
-        taken > 3 && taken < cases.len() - 3,
-        "{taken} of {} servers were verified",
+        verified > 3 && verified < cases.len() - 3,
+        "{verified} of {} servers were verified",
         cases.len()
     );
     Ok(())

@@ -52,9 +52,9 @@ async fn mail_is_routed_by_mx_and_bounces_without_a_usable_host() -> Result<()> 
         ensure!(bounce["dsnStatus"].starts_with(status), "{bounce:?}");
     }
     let messages = sink.wait_for(5).await;
-    let notices: Vec<_> = messages.iter().filter(|m| m.mail.starts_with("<>")).collect();
-    assert_eq!(notices.len(), 2);
-    ensure!(notices.iter().all(|notice| notice.recipients[0].contains(from)), "{notices:?}");
+    let dsns: Vec<_> = messages.iter().filter(|m| m.mail.starts_with("<>")).collect();
+    assert_eq!(dsns.len(), 2);
+    ensure!(dsns.iter().all(|dsn| dsn.recipients[0].contains(from)), "{dsns:?}");
 
     // A message with a null sender gets no DSN.
     send(&node, "", &["v@gone.example"]).await?;

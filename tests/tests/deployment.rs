@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
-use convoy_tests::certificates::Authority;
+use convoy_tests::certificates::TestCa;
 use convoy_tests::node::{Node, eventually, program};
 use convoy_tests::programs::{free_port, run, try_run};
 use tempfile::TempDir;
@@ -16,7 +16,7 @@ fn deploy() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy")
 }
 
-fn shown(path: &Path) -> String {
+fn path_text(path: &Path) -> String {
     path.display().to_string()
 }
 
@@ -28,7 +28,8 @@ fn write_script(path: &Path, text: &str) -> Result<()> {
 
 /// Runs `mtad --check-config` on one file, or on a node's file together with the shared one.
 async fn accepted(path: &Path, shared: Option<&Path>) -> Result<()> {
-    let (mtad, path, shared) = (shown(&program("mtad")), shown(path), shared.map(shown));
+    let (mtad, path, shared) =
+        (path_text(&program("mtad")), path_text(path), shared.map(path_text));
     let mut arguments = vec!["--check-config", &path];
     if let Some(shared) = &shared {
         arguments.extend(["--shared", shared]);
@@ -36,8 +37,8 @@ async fn accepted(path: &Path, shared: Option<&Path>) -> Result<()> {
     let (good, said) = try_run(&mtad, &arguments).await?;
     ensure!(good, "{said}");
     // The log-file warning is expected, because containers leave logging to their runtime.
-    let doubt = |line: &&str| line.contains("warning: ") && !line.contains("no log-file");
-    ensure!(said.lines().find(doubt).is_none(), "{said}");
+    let is_warning = |line: &&str| line.contains("warning: ") && !line.contains("no log-file");
+    ensure!(said.lines().find(is_warning).is_none(), "{said}");
     Ok(())
 }
 
@@ -46,11 +47,11 @@ async fn single_node_configurations_are_accepted() -> Result<()> {
     let directory = TempDir::new()?;
     let path = directory.path().join("config");
     let certificate = directory.path().join("smtp-cert.pem");
-    Authority::new("test")?.issue(&["localhost.localdomain"])?.write(&certificate)?;
+    TestCa::new("test")?.issue(&["localhost.localdomain"])?.write(&certificate)?;
     for of in ["sample/config", "systemd/config"] {
         let text = std::fs::read_to_string(deploy().join(of))?
-            .replace("smtp-cert.pem", &shown(&certificate))
-            .replace("/var/log/convoy", &shown(directory.path()));
+            .replace("smtp-cert.pem", &path_text(&certificate))
+            .replace("/var/log/convoy", &path_text(directory.path()));
         std::fs::write(&path, text)?;
         accepted(&path, None).await?;
     }
@@ -61,11 +62,11 @@ async fn single_node_configurations_are_accepted() -> Result<()> {
 async fn cluster_configurations_are_accepted() -> Result<()> {
     let directory = TempDir::new()?;
     let certificate = directory.path().join("mail.pem");
-    Authority::new("test")?.issue(&["mx1.example.com"])?.write(&certificate)?;
+    TestCa::new("test")?.issue(&["mx1.example.com"])?.write(&certificate)?;
     for of in ["sample/cluster", "compose", "kubernetes"] {
         let node = std::fs::read_to_string(deploy().join(of).join("node.conf"))?
             .replace("@HOST@", "mx1.example.com")
-            .replace("/etc/convoy/mail.pem", &shown(&certificate));
+            .replace("/etc/convoy/mail.pem", &path_text(&certificate));
         let path = directory.path().join("node.conf");
         std::fs::write(&path, node)?;
         let shared = deploy().join(of).join("cluster.conf");
@@ -85,7 +86,7 @@ async fn cluster_configurations_are_accepted() -> Result<()> {
 #[tokio::test]
 async fn haproxy_accepts_its_configurations() -> Result<()> {
     for path in ["haproxy/haproxy.cfg", "haproxy/egress.cfg", "compose/haproxy.cfg"] {
-        run("haproxy", &["-c", "-f", &shown(&deploy().join(path))]).await?;
+        run("haproxy", &["-c", "-f", &path_text(&deploy().join(path))]).await?;
     }
     Ok(())
 }
@@ -95,7 +96,7 @@ async fn haproxy_accepts_its_configurations() -> Result<()> {
 #[tokio::test]
 async fn deployment_files_are_consistent() -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("deployment.py");
-    run("/usr/bin/python3", &[&shown(&script), &shown(&deploy())]).await?;
+    run("/usr/bin/python3", &[&path_text(&script), &path_text(&deploy())]).await?;
     Ok(())
 }
 
@@ -106,7 +107,7 @@ async fn alerts_and_the_dashboard_use_existing_metrics_and_commands() -> Result<
     let directory = TempDir::new()?;
     let listeners = "smtp-listener 127.0.0.1:0\nhealth-listener 127.0.0.1:0\n";
     let node = Node::start(directory.path(), listeners).await?;
-    let page = node.ask_health("/metrics").await?;
+    let page = node.get_health("/metrics").await?;
     let read = |name: &str| std::fs::read_to_string(deploy().join("prometheus").join(name));
     let (alerts, dashboard) = (read("alerts.yaml")?, read("dashboard.json")?);
     let words = [&alerts, &dashboard].into_iter().flat_map(|text| {
@@ -118,7 +119,7 @@ async fn alerts_and_the_dashboard_use_existing_metrics_and_commands() -> Result<
     }
     for command in alerts.lines().filter_map(|line| line.trim().strip_prefix("next: mtactl ")) {
         let words: Vec<&str> = command.split(' ').chain(["--help"]).collect();
-        run(&shown(&program("mtactl")), &words).await?;
+        run(&path_text(&program("mtactl")), &words).await?;
     }
     node.stop().await
 }
@@ -127,7 +128,7 @@ async fn alerts_and_the_dashboard_use_existing_metrics_and_commands() -> Result<
 #[tokio::test]
 async fn licence_notices_cover_all_libraries() -> Result<()> {
     let directory = TempDir::new()?;
-    run(&shown(&deploy().join("notices")), &[&shown(directory.path())]).await?;
+    run(&path_text(&deploy().join("notices")), &[&path_text(directory.path())]).await?;
     let text = std::fs::read_to_string(directory.path().join("copyright"))?;
     for part in [
         "the Convoy developers",
@@ -157,7 +158,7 @@ async fn licence_notices_cover_all_libraries() -> Result<()> {
 #[tokio::test]
 async fn a_binary_that_bolt_skips_keeps_only_its_dynamic_relocations() -> Result<()> {
     let directory = TempDir::new()?;
-    let at = |name: &str| shown(&directory.path().join(name));
+    let at = |name: &str| path_text(&directory.path().join(name));
     // The table must be relocated at program start.
     let source = "static int zero(void) { return 0; }\nint (*volatile table[])(void) = {zero};\n\
         int main(void) { return table[0](); }\n";
@@ -168,7 +169,7 @@ async fn a_binary_that_bolt_skips_keeps_only_its_dynamic_relocations() -> Result
     write_script(&directory.path().join("rustc"), "#!/bin/sh\necho rustc 1.0.0\n")?;
     let output = Command::new(deploy().join("profile/arrange"))
         .args([linked, at("program")])
-        .env("PATH", format!("{}:/usr/bin:/bin", shown(directory.path())))
+        .env("PATH", format!("{}:/usr/bin:/bin", path_text(directory.path())))
         .output()
         .await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -191,7 +192,7 @@ async fn scripts_are_executable_and_valid_posix_shell() -> Result<()> {
         "kubernetes/found.sh",
     ] {
         let path = deploy().join(path);
-        run("dash", &["-n", &shown(&path)]).await?;
+        run("dash", &["-n", &path_text(&path)]).await?;
         let mode = std::fs::metadata(&path)?.permissions().mode();
         ensure!(mode & 0o111 == 0o111, "{} is not executable", path.display());
     }
@@ -224,29 +225,29 @@ impl Container {
         self.0.path().join(name)
     }
 
-    fn is_member(&self) -> Result<()> {
+    fn make_member(&self) -> Result<()> {
         std::fs::create_dir_all(self.at("spool/cluster"))?;
         Ok(std::fs::write(self.at("spool/cluster/identity.json"), "{}")?)
     }
 
-    fn has_credentials(&self) -> Result<()> {
+    fn write_credentials(&self) -> Result<()> {
         Ok(std::fs::write(self.at("credentials"), "secret")?)
     }
 
     /// Starts the node `me` with a low limit on open files. Returns the arguments of `mtad` other
     /// than its configuration, followed by its token.
-    async fn start(&self, me: &str, peers: &str, founder: &str) -> Result<String> {
+    async fn start(&self, me: &str, peers: &str, bootstraps: &str) -> Result<String> {
         let output = Command::new("sh")
             .args(["-c", "ulimit -S -n 64 && exec \"$0\""])
             .arg(deploy().join("container/convoy-start"))
-            .env("PATH", format!("{}:/usr/bin:/bin", shown(&self.at("bin"))))
+            .env("PATH", format!("{}:/usr/bin:/bin", path_text(&self.at("bin"))))
             .env("CONVOY_CONFIG", self.at("config"))
             .env("CONVOY_HOST", me)
             .env("CONVOY_SPOOL", self.at("spool"))
             .env("CONVOY_RUN", self.at("run"))
             .env("CONVOY_CREDENTIALS", self.at("credentials"))
             .env("CONVOY_PEERS", peers)
-            .env("CONVOY_FOUNDER", founder)
+            .env("CONVOY_FOUNDER", bootstraps)
             .env_remove("MTAD_TOKEN")
             .stdin(Stdio::null())
             .output()
@@ -264,7 +265,7 @@ async fn a_container_bootstraps_joins_or_restarts_according_to_its_state() -> Re
     let peers = "good1:2526 down:2526 good2:2526";
     let joins_by_2 = "--join good2:2526 cj1-a_B-9";
     let joins_by_1 = "--join good1:2526 cj1-a_B-9";
-    for (member, credentials, me, founder, peers, expected) in [
+    for (member, credentials, me, bootstraps, peers, expected) in [
         (false, false, "good1", "yes", peers, ""),
         (false, true, "good1", "yes", peers, joins_by_2),
         (false, true, "down", "no", peers, joins_by_1),
@@ -275,12 +276,12 @@ async fn a_container_bootstraps_joins_or_restarts_according_to_its_state() -> Re
     ] {
         let container = Container::new()?;
         if member {
-            container.is_member()?;
+            container.make_member()?;
         }
         if credentials {
-            container.has_credentials()?;
+            container.write_credentials()?;
         }
-        let arguments = container.start(me, peers, founder).await?;
+        let arguments = container.start(me, peers, bootstraps).await?;
         ensure!(arguments == expected, "{me} of {peers}, {member} {credentials}: {arguments}");
     }
     Ok(())
@@ -299,13 +300,13 @@ async fn the_start_script_raises_the_open_file_limit() -> Result<()> {
 async fn a_joining_node_waits_until_the_cluster_exists() -> Result<()> {
     let container = Container::new()?;
     let starting = container.start("node", "good1:2526", "no");
-    let founding = async {
+    let bootstrapping = async {
         // The result is the same whether or not the node is already waiting.
         tokio::task::yield_now().await;
-        container.has_credentials()
+        container.write_credentials()
     };
-    let (arguments, founded) = tokio::join!(starting, founding);
-    founded?;
+    let (arguments, bootstrapped) = tokio::join!(starting, bootstrapping);
+    bootstrapped?;
     ensure!(arguments? == "--join good1:2526 cj1-a_B-9");
     Ok(())
 }
@@ -322,7 +323,7 @@ async fn the_bootstrap_job_keeps_an_existing_configuration() -> Result<()> {
         apply*) cat > applied;;\nesac\n";
     write_script(&kubectl, text)?;
     let output = Command::new(deploy().join("kubernetes/found.sh"))
-        .env("PATH", format!("{}:/usr/bin:/bin", shown(directory.path())))
+        .env("PATH", format!("{}:/usr/bin:/bin", path_text(directory.path())))
         .current_dir(directory.path())
         .stdin(Stdio::null())
         .output()
@@ -343,7 +344,7 @@ const HOSTS: [&str; 3] = ["127.0.0.41", "127.0.0.42", "127.0.0.43"];
 impl Site {
     fn new() -> Result<Self> {
         let site = Self { directory: TempDir::new()?, port: free_port()? };
-        let here = shown(site.directory.path());
+        let here = path_text(site.directory.path());
         let port = site.port;
         let config = format!(
             "host-name mta.example\nspool {here}/@HOST@/spool\nlog-file {here}/@HOST@/mtad.log\n\
@@ -361,9 +362,9 @@ impl Site {
     }
 
     fn script(&self, name: &str, host: &str) -> Command {
-        let programs = program("mtad").parent().map(shown).unwrap_or_default();
+        let programs = program("mtad").parent().map(path_text).unwrap_or_default();
         let peers = HOSTS.map(|host| format!("{host}:{}", self.port)).join(" ");
-        let founder = if host == HOSTS[0] { "yes" } else { "no" };
+        let bootstraps = if host == HOSTS[0] { "yes" } else { "no" };
         let mut command = Command::new(deploy().join("container").join(name));
         command
             .env("PATH", format!("{programs}:/usr/bin:/bin"))
@@ -374,7 +375,7 @@ impl Site {
             .env("CONVOY_CREDENTIALS", self.at("credentials.pem"))
             .env("CONVOY_SHARED", self.at("cluster.conf"))
             .env("CONVOY_PEERS", peers)
-            .env("CONVOY_FOUNDER", founder)
+            .env("CONVOY_FOUNDER", bootstraps)
             .env("MTACTL_SOCKET", self.at(host).join("mtad.sock"))
             .current_dir(self.directory.path())
             .stdin(Stdio::null())
@@ -399,7 +400,7 @@ impl Site {
         eventually("a node", ready).await.with_context(|| format!("{host}:\n{}", output()))
     }
 
-    async fn found(&self) -> Result<()> {
+    async fn bootstrap(&self) -> Result<()> {
         let output = self.script("convoy-found", HOSTS[0]).output().await?;
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         ensure!(output.status.success(), "{said}");
@@ -407,8 +408,9 @@ impl Site {
     }
 
     /// Waits until the node's configuration has `max-smtp-out` set to `limit`.
-    async fn shares(&self, host: &str, limit: &str) -> Result<()> {
-        let (mtactl, socket) = (shown(&program("mtactl")), shown(&self.at(host).join("mtad.sock")));
+    async fn wait_for_shared_limit(&self, host: &str, limit: &str) -> Result<()> {
+        let (mtactl, socket) =
+            (path_text(&program("mtactl")), path_text(&self.at(host).join("mtad.sock")));
         let ask = ["--socket", &socket, "show", "settings", "x.example"];
         let in_force = async || {
             let (_, said) = try_run(&mtactl, &ask).await.ok()?;
@@ -438,10 +440,10 @@ async fn the_scripts_make_a_cluster_that_survives_restarts_and_an_empty_disk() -
     for host in HOSTS.iter().rev() {
         nodes.push(site.start(host)?);
     }
-    site.found().await?;
+    site.bootstrap().await?;
     for host in HOSTS {
         site.ready(host).await?;
-        site.shares(host, "7").await?;
+        site.wait_for_shared_limit(host, "7").await?;
     }
     let mut numbers: Vec<u64> =
         HOSTS.iter().map(|host| site.number(host)).collect::<Result<_>>()?;
@@ -450,13 +452,13 @@ async fn the_scripts_make_a_cluster_that_survives_restarts_and_an_empty_disk() -
     ensure!(numbers == [1, 2, 3], "{numbers:?}");
     // Bootstrapping again changes nothing, even without the credentials: a configuration pushed
     // since then is kept.
-    let (mtactl, later) = (shown(&program("mtactl")), shown(&site.at("later.conf")));
-    let socket = shown(&site.at(HOSTS[0]).join("mtad.sock"));
+    let (mtactl, later) = (path_text(&program("mtactl")), path_text(&site.at("later.conf")));
+    let socket = path_text(&site.at(HOSTS[0]).join("mtad.sock"));
     std::fs::write(&later, "<domain *>\n max-smtp-out 9\n</domain>\n")?;
     run(&mtactl, &["--socket", &socket, "config", "push", &later]).await?;
     std::fs::remove_file(site.at("credentials.pem"))?;
-    site.found().await?;
-    site.shares(HOSTS[0], "9").await?;
+    site.bootstrap().await?;
+    site.wait_for_shared_limit(HOSTS[0], "9").await?;
 
     // A member rejoins with its id. The bootstrap node, restarted with an empty disk, does not
     // create a second cluster.

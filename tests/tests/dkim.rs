@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::client::Client;
-use convoy_tests::dkim::Workshop;
+use convoy_tests::dkim::DkimKeys;
 use convoy_tests::dns::{self, Entry};
 use convoy_tests::node::{Node, base_config, eventually, program};
 use convoy_tests::programs::{Postfix, free_port, run, try_run};
@@ -74,11 +74,11 @@ fn bodies() -> Vec<Vec<u8>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn signatures_verify_for_all_canonicalizations_bodies_and_key_types() -> Result<()> {
-    let mut workshop = Workshop::new()?;
+    let mut dkim_keys = DkimKeys::new()?;
     let kinds = ["rsa:2048", "rsa:1024", "ed25519", "rsa:4096"];
     let mut config = String::new();
     for (n, algorithm) in kinds.iter().enumerate() {
-        config += &workshop.key("s1", &format!("from{n}.example"), algorithm).await?;
+        config += &dkim_keys.key("s1", &format!("from{n}.example"), algorithm).await?;
     }
     let forms = ["relaxed/relaxed", "relaxed/simple", "simple/relaxed", "simple/simple"];
     for (n, form) in forms.iter().enumerate() {
@@ -105,7 +105,7 @@ async fn signatures_verify_for_all_canonicalizations_bodies_and_key_types() -> R
         submit(&node, &from, &to, &[header.as_bytes(), body].concat()).await?;
     }
     let messages = sink.wait_for(bodies.len() * forms.len()).await;
-    let said = workshop.verify(messages.iter().map(|message| message.data.as_slice())).await?;
+    let said = dkim_keys.verify(messages.iter().map(|message| message.data.as_slice())).await?;
     for (message, good) in messages.iter().zip(said) {
         let what = String::from_utf8_lossy(&message.data[..message.data.len().min(2_000)]);
         ensure!(good == [true], "{good:?}:\n{what}");
@@ -119,8 +119,8 @@ async fn signatures_verify_for_all_canonicalizations_bodies_and_key_types() -> R
     }
     // As a control, the verifier must detect a change of one byte.
     let damaged = replace_first(&messages[0].data, b"Subject", b"Sabject");
-    assert_eq!(workshop.verify([damaged.as_slice()]).await?, [[false]]);
-    let metrics = node.ask_health("/metrics").await?;
+    assert_eq!(dkim_keys.verify([damaged.as_slice()]).await?, [[false]]);
+    let metrics = node.get_health("/metrics").await?;
     let count = format!("convoy_dkim_signatures_total{{result=\"made\"}} {}", messages.len());
     ensure!(metrics.contains(&count), "{metrics}");
     node.stop().await
@@ -136,10 +136,10 @@ fn replace_first(text: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dual_signing_oversigning_and_identities() -> Result<()> {
-    let mut workshop = Workshop::new()?;
-    let mut config = workshop.key("r1", "shop.example", "rsa:2048").await?;
-    config += &workshop.key("e1", "shop.example", "ed25519").await?;
-    config += &workshop.key("m1", "esp.example", "rsa:2048").await?;
+    let mut dkim_keys = DkimKeys::new()?;
+    let mut config = dkim_keys.key("r1", "shop.example", "rsa:2048").await?;
+    config += &dkim_keys.key("e1", "shop.example", "ed25519").await?;
+    config += &dkim_keys.key("m1", "esp.example", "rsa:2048").await?;
     config += "<domain to.example>\n second-dkim-sign yes\n \
         second-dkim-identity bounce@mail.esp.example\n second-dkim-body-canon simple\n \
         dkim-identity-fallback @esp.example\n dkim-disallow-adding-headers Subject, Reply-To\n\
@@ -158,7 +158,7 @@ async fn dual_signing_oversigning_and_identities() -> Result<()> {
         sink.wait_for(n + 1).await;
     }
     let messages = sink.wait_for(3).await;
-    let said = workshop.verify(messages.iter().map(|message| message.data.as_slice())).await?;
+    let said = dkim_keys.verify(messages.iter().map(|message| message.data.as_slice())).await?;
     assert_eq!(said, [[true, true], [true, true], [true, true]]);
     let tags = |n: usize, name| [tag(&messages[n], 0, name), tag(&messages[n], 1, name)];
     let some = |texts: [&str; 2]| texts.map(|text| Some(text.to_owned()));
@@ -175,18 +175,18 @@ async fn dual_signing_oversigning_and_identities() -> Result<()> {
     let first = &messages[0].data;
     for added in [&b"Subject: y\r\n"[..], b"Reply-To: z@evil.example\r\n"] {
         let more = [added, first].concat();
-        assert_eq!(workshop.verify([more.as_slice()]).await?, [[false, true]]);
+        assert_eq!(dkim_keys.verify([more.as_slice()]).await?, [[false, true]]);
     }
     node.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn x_dkim_headers_select_the_key_and_are_removed() -> Result<()> {
-    let mut workshop = Workshop::new()?;
-    let mut config = workshop.key("a", "shop.example", "rsa:2048").await?;
-    config += &workshop.key("b", "shop.example", "rsa:2048").await?;
-    let own = workshop.key("c", "shop.example", "rsa:2048").await?;
-    let listed = workshop.key("d", "shop.example", "rsa:2048").await?;
+    let mut dkim_keys = DkimKeys::new()?;
+    let mut config = dkim_keys.key("a", "shop.example", "rsa:2048").await?;
+    config += &dkim_keys.key("b", "shop.example", "rsa:2048").await?;
+    let own = dkim_keys.key("c", "shop.example", "rsa:2048").await?;
+    let listed = dkim_keys.key("d", "shop.example", "rsa:2048").await?;
     config += &format!(
         "<domain-key-list customer>\n {listed}</domain-key-list>\n\
          <domain asked.example>\n dkim-sign if-x-dkim-options-present\n</domain>\n"
@@ -211,7 +211,7 @@ async fn x_dkim_headers_select_the_key_and_are_removed() -> Result<()> {
         submit(&node, "s@client.example", &[to], text.as_bytes()).await?;
         let message = sink.wait_for(n + 1).await.remove(n);
         assert_eq!(tag(&message, 0, "s").as_deref(), *selector, "{options}");
-        let good = workshop.verify([message.data.as_slice()]).await?;
+        let good = dkim_keys.verify([message.data.as_slice()]).await?;
         assert_eq!(good[0].as_slice(), selector.map_or(&[][..], |_| &[true]), "{options}");
         let text = String::from_utf8_lossy(&message.data).to_lowercase();
         ensure!(!text.contains("x-dkim"), "{text}");
@@ -223,8 +223,8 @@ async fn x_dkim_headers_select_the_key_and_are_removed() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn signatures_survive_bdat_through_postfix() -> Result<()> {
-    let mut workshop = Workshop::new()?;
-    let key = workshop.key("s1", "shop.example", "rsa:2048").await?;
+    let mut dkim_keys = DkimKeys::new()?;
+    let key = dkim_keys.key("s1", "shop.example", "rsa:2048").await?;
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
     let port = free_port()?;
@@ -249,7 +249,7 @@ async fn signatures_survive_bdat_through_postfix() -> Result<()> {
         Some(sink.messages()).filter(|messages| messages.len() == bodies.len())
     });
     let messages = arrived.await.with_context(|| format!("{}\n{}", node.log(), postfix.log()))?;
-    let said = workshop.verify(messages.iter().map(|message| message.data.as_slice())).await?;
+    let said = dkim_keys.verify(messages.iter().map(|message| message.data.as_slice())).await?;
     ensure!(said.iter().all(|good| good == &[true]), "{said:?}");
     let log = node.log();
     ensure!(
@@ -262,20 +262,20 @@ async fn signatures_survive_bdat_through_postfix() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dsns_are_signed_and_a_reload_switches_the_key() -> Result<()> {
-    let mut workshop = Workshop::new()?;
-    let old = workshop.key("old", "mta.example", "rsa:2048").await?;
+    let mut dkim_keys = DkimKeys::new()?;
+    let old = dkim_keys.key("old", "mta.example", "rsa:2048").await?;
     let behaviour = Behaviour::new(Tls::NotOffered).answering("nobody", "550 5.1.1 no such user");
     let sink = Sink::start(behaviour).await?;
     let directory = TempDir::new()?;
     let node = node(directory.path(), sink.address.port(), &old).await?;
-    let new = workshop.key("new", "mta.example", "rsa:2048").await?;
+    let new = dkim_keys.key("new", "mta.example", "rsa:2048").await?;
     let text = b"From: me@unknown.example\r\n\r\nhello\r\n";
     for (n, selector) in ["old", "new"].into_iter().enumerate() {
         submit(&node, "s@client.example", &["nobody@to.example"], text).await?;
-        let notice = sink.wait_for(n + 1).await.remove(n);
-        assert_eq!(tag(&notice, 0, "s").as_deref(), Some(selector));
-        assert_eq!(tag(&notice, 0, "i").as_deref(), Some("MAILER-DAEMON@mta.example"));
-        assert_eq!(workshop.verify([notice.data.as_slice()]).await?, [[true]]);
+        let dsn = sink.wait_for(n + 1).await.remove(n);
+        assert_eq!(tag(&dsn, 0, "s").as_deref(), Some(selector));
+        assert_eq!(tag(&dsn, 0, "i").as_deref(), Some("MAILER-DAEMON@mta.example"));
+        assert_eq!(dkim_keys.verify([dsn.data.as_slice()]).await?, [[true]]);
         let config = directory.path().join("config");
         let before = std::fs::read_to_string(&config)?;
         std::fs::write(&config, before.replace(&old, &new))?;
@@ -286,13 +286,13 @@ async fn dsns_are_signed_and_a_reload_switches_the_key() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dkim_check_compares_dns_records_with_the_keys() -> Result<()> {
-    let mut workshop = Workshop::new()?;
-    let mut keys = workshop.key("a", "shop.example", "ed25519").await?;
-    let (name, record) = workshop.records.iter().next().context("no DNS record")?;
+    let mut dkim_keys = DkimKeys::new()?;
+    let mut keys = dkim_keys.key("a", "shop.example", "ed25519").await?;
+    let (name, record) = dkim_keys.records.iter().next().context("no DNS record")?;
     let text: &'static str = String::leak(record.clone());
     let zone = HashMap::from([(&*String::leak(name.clone()), Entry::Text(text))]);
     let names = dns::serve(zone).await?;
-    keys += &workshop.key("b", "shop.example", "rsa:1024").await?;
+    keys += &dkim_keys.key("b", "shop.example", "rsa:1024").await?;
     let directory = TempDir::new()?;
     let node = node(directory.path(), 25, &format!("{keys}name-server {names}\n")).await?;
     let said = node.mtactl(&["dkim", "check", "Shop.example"]).await?;
@@ -302,7 +302,7 @@ async fn dkim_check_compares_dns_records_with_the_keys() -> Result<()> {
         "{said}"
     );
     ensure!(lines[2].ends_with("there is no such record"), "{said}");
-    let missing = &workshop.records["b._domainkey.shop.example"];
+    let missing = &dkim_keys.records["b._domainkey.shop.example"];
     assert_eq!(lines[4], format!("b._domainkey.shop.example. IN TXT ( \"{missing}\" )"));
     let none = node.mtactl(&["dkim", "check", "other.example"]).await;
     let none =

@@ -6,10 +6,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::client::submit;
-use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::network::Network;
 use convoy_tests::node::eventually;
-use convoy_tests::place::Place;
+use convoy_tests::place::Topology;
 use convoy_tests::rows::{self, Row};
 use convoy_tests::sink::{Behaviour, Received, Sink, Tls};
 use serde_json::Value;
@@ -39,14 +39,14 @@ impl Site {
     async fn start() -> Result<Self> {
         let mut network = Network::new()?;
         network.grow(OTHER)?;
-        let (rare, spare) = (network.give(OWNER, 101)?, network.give(OTHER, 102)?);
+        let (rare, spare) = (network.add_address(OWNER, 101)?, network.add_address(OTHER, 102)?);
         let listener = TcpListener::bind((network.host(), 0)).await?;
         let behaviour = Behaviour { silent_after_dot: 1, ..Behaviour::new(Tls::NotOffered) };
         let sink = Sink::on(listener, behaviour)?;
         let directory = TempDir::new()?;
-        let cluster = Cluster::found(Plan {
-            place: Place::Namespaces(network),
-            ..Plan::new(3, directory.path(), configuration(sink.address, rare, spare))
+        let cluster = Cluster::bootstrap(ClusterSpec {
+            topology: Topology::Namespaces(network),
+            ..ClusterSpec::new(3, directory.path(), configuration(sink.address, rare, spare))
         })
         .await?;
         let site = Self { cluster, sink, rare, spare, _directory: directory };
@@ -60,7 +60,7 @@ impl Site {
         eventually("the node without source addresses to become leader", async || {
             if self.cluster.leader("p0").await.ok()? != LEADER {
                 // The transfer may fail until the node has caught up.
-                let _ = self.cluster.ask(&["cluster", "transfer", "p0", &leader]).await;
+                let _ = self.cluster.mtactl_any(&["cluster", "transfer", "p0", &leader]).await;
                 return None;
             }
             Some(())
@@ -76,16 +76,16 @@ impl Site {
 
     async fn json(&self, arguments: &[&str]) -> Result<Value> {
         let arguments = [&["--json"][..], arguments].concat();
-        let reply: Value = serde_json::from_str(&self.cluster.ask(&arguments).await?)?;
+        let reply: Value = serde_json::from_str(&self.cluster.mtactl_any(&arguments).await?)?;
         Ok(reply["data"].clone())
     }
 
     /// The `show message` output, as text and as JSON, for the only message in this queue.
-    async fn story(&self, queue: &str) -> Result<(String, Value)> {
+    async fn show_message(&self, queue: &str) -> Result<(String, Value)> {
         let list = self.json(&["list", "--queue", queue]).await?;
         let id = list["recipient"][0]["message"].as_str().context("no message")?.to_owned();
-        let story = self.json(&["show", "message", &id]).await?;
-        Ok((self.cluster.ask(&["show", "message", &id]).await?, story))
+        let details = self.json(&["show", "message", &id]).await?;
+        Ok((self.cluster.mtactl_any(&["show", "message", &id]).await?, details))
     }
 
     /// The rows of type `kind` whose recipient or queue is in `domain`.
@@ -131,9 +131,9 @@ fn from(messages: &[Received], helo: &str) -> Vec<IpAddr> {
 async fn mail_uses_remote_source_addresses_and_fails_over_or_waits() -> Result<()> {
     Network::available().map_err(anyhow::Error::msg)?;
     let mut site = Site::start().await?;
-    what_a_dead_leader_left_through_another_node_is_unknown(&mut site).await?;
-    a_body_goes_once_through_the_owner(&site).await?;
-    a_pool_goes_on_and_the_rest_waits(&mut site).await?;
+    check_tunnelled_delivery_in_doubt(&mut site).await?;
+    check_body_is_tunnelled_once(&site).await?;
+    check_pool_failover(&mut site).await?;
     site.cluster.restart(OWNER).await?;
     let messages = site.sink.wait_for(10).await;
     assert_eq!(from(&messages[9..], "lonely.example"), [site.rare]);
@@ -145,7 +145,7 @@ async fn mail_uses_remote_source_addresses_and_fails_over_or_waits() -> Result<(
 }
 
 /// The leader dies after the final dot, before the reply comes back through the address's owner.
-async fn what_a_dead_leader_left_through_another_node_is_unknown(site: &mut Site) -> Result<()> {
+async fn check_tunnelled_delivery_in_doubt(site: &mut Site) -> Result<()> {
     site.send(LEADER, "lonely", "user@first.example", "hello").await?;
     site.sink.wait_for(1).await;
     site.cluster.mtactl(OTHER, &["pause", "queue", "*/*"]).await?;
@@ -167,7 +167,7 @@ async fn what_a_dead_leader_left_through_another_node_is_unknown(site: &mut Site
     Ok(())
 }
 
-async fn a_body_goes_once_through_the_owner(site: &Site) -> Result<()> {
+async fn check_body_is_tunnelled_once(site: &Site) -> Result<()> {
     let before = site.tunnels(OWNER).await?;
     let line = "0123456789 ".repeat(90);
     let text = format!("{line}\n").repeat(BODY_BYTES / line.len());
@@ -188,7 +188,7 @@ async fn a_body_goes_once_through_the_owner(site: &Site) -> Result<()> {
     Ok(())
 }
 
-async fn a_pool_goes_on_and_the_rest_waits(site: &mut Site) -> Result<()> {
+async fn check_pool_failover(site: &mut Site) -> Result<()> {
     site.cluster.mtactl(LEADER, &["pause", "queue", "*/*"]).await?;
     for n in 0..6 {
         site.send(OTHER, "both", &format!("user{n}@pool.example"), "hello").await?;
@@ -203,14 +203,14 @@ async fn a_pool_goes_on_and_the_rest_waits(site: &mut Site) -> Result<()> {
     assert_eq!(from(&messages[3..], "spare.example"), [site.spare; 6]);
 
     let reason = format!("source address {} exists on no node that is up", site.rare);
-    let (text, story) = eventually("the message to show why it is waiting", async || {
-        let (text, story) = site.story("wait.example/lonely").await.ok()?;
-        let last = story["recipient"][0]["lastReply"].as_str()?.to_owned();
-        last.starts_with(&reason).then_some((text, story))
+    let (text, details) = eventually("the message to show why it is waiting", async || {
+        let (text, details) = site.show_message("wait.example/lonely").await.ok()?;
+        let last = details["recipient"][0]["lastReply"].as_str()?.to_owned();
+        last.starts_with(&reason).then_some((text, details))
     })
     .await?;
-    let waits = story["recipient"][0]["waitingFor"].as_str().unwrap_or_default();
-    ensure!(waits.contains(&reason) && text.contains(&reason), "{text}\n{story}");
+    let waits = details["recipient"][0]["waitingFor"].as_str().unwrap_or_default();
+    ensure!(waits.contains(&reason) && text.contains(&reason), "{text}\n{details}");
     let diag = |row: &Row| row["dsnDiag"].clone();
     eventually("rows with the reason for the deferral", async || {
         let waiting = site.rows("t", "wait.example").ok()?;

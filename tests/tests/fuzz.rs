@@ -10,14 +10,14 @@ use convoy_base::clock::Timestamp;
 use convoy_config::settings::{CertificateFile, Config};
 use convoy_dns::tlsa::Tlsa;
 use convoy_mailauth::dkim;
-use convoy_mailauth::spf::{Answer, Check, Facts, Question, Step};
+use convoy_mailauth::spf::{SpfAnswer, SpfCheck, SpfInput, SpfQuery, Step};
 use convoy_message::address::{Address, split_path};
 use convoy_message::headers::Headers;
-use convoy_message::report::{self, RECIPIENTS_MAX, Reading};
+use convoy_message::report::{self, ParsedReport, RECIPIENTS_MAX};
 use convoy_smtp::command::Command;
-use convoy_smtp::merge::{Batch, MergeCommand, Personal, Terms};
+use convoy_smtp::merge::{Batch, ExpandOptions, MergeCommand, MergeRecipient};
 use convoy_smtp::server::{Greeting, HEADROOM_BYTES};
-use convoy_tests::fuzz::{Feed, feed};
+use convoy_tests::fuzz::{Corpus, feed};
 use convoy_tls::cert::key;
 use convoy_tls::dane;
 use convoy_tls::mta_sts::Policy;
@@ -55,7 +55,7 @@ fn fuzz_mta_sts_policies() {
         ":",
         "\t ",
     ];
-    feed("policies", Feed { good: &good, words: &words }, |input| {
+    feed("policies", Corpus { valid: &good, words: &words }, |input| {
         let text = String::from_utf8_lossy(input);
         let Ok(policy) = Policy::parse(&text) else { return };
         let written = policy.lines().join("\n");
@@ -85,7 +85,7 @@ fn fuzz_addresses() {
     ];
     let good = good.map(|text| text.as_bytes().to_vec());
     let words = ["@", "<", ">", "\"", "\\", ".", "\r\n", "\r", "\n", "\0", " ", "[", "]", "\u{85}"];
-    feed("addresses", Feed { good: &good, words: &words }, |input| {
+    feed("addresses", Corpus { valid: &good, words: &words }, |input| {
         let text = String::from_utf8_lossy(input);
         let read = [Address::parse_path(&text), Address::parse(&text)];
         for address in read.into_iter().filter_map(Result::ok) {
@@ -122,13 +122,13 @@ fn fuzz_mail_merge() {
     let settings = config.source([192, 0, 2, 1].into(), None, None);
     let Ok(Command::Mail(mail)) = Command::parse(b"MAIL FROM:<a@b.example>") else { panic!() };
     let Ok(Command::Rcpt(rcpt)) = Command::parse(b"RCPT TO:<c@d.example>") else { panic!() };
-    feed("mail merge", Feed { good: &good, words: &words }, |input| {
+    feed("mail merge", Corpus { valid: &good, words: &words }, |input| {
         let end = input.windows(2).position(|two| two == b"\r\n").unwrap_or(input.len());
         let (line, text) = (&input[..end], input.get(end + 2..).unwrap_or_default());
         let Some(Ok(MergeCommand::Define(variables))) = MergeCommand::parse(line) else { return };
         // The values are written into headers, so they must not contain line breaks.
         assert!(variables.iter().all(|(_, value)| !value.contains(char::is_control)));
-        let one = Personal { rcpt: rcpt.clone(), sender: mail.path.clone(), variables };
+        let one = MergeRecipient { rcpt: rcpt.clone(), sender: mail.path.clone(), variables };
         let batch = Batch {
             greeting: Greeting { name: "c".to_owned(), esmtp: true },
             settings: settings.clone(),
@@ -140,7 +140,7 @@ fn fuzz_mail_merge() {
             has_names: true,
         };
         for expands_undefined in [true, false] {
-            let terms = Terms { date: "today".to_owned(), expands_undefined };
+            let terms = ExpandOptions { date: "today".to_owned(), expands_undefined };
             let one = &batch.recipients[0];
             let whole = batch.message(one, &terms, 0).body;
             let bytes = (whole.len() - HEADROOM_BYTES) as u64;
@@ -180,7 +180,7 @@ fn fuzz_mta_sts_and_tlsrpt_records() {
         "[",
         "\u{20ac}",
     ];
-    feed("records", Feed { good: &good, words: &words }, |input| {
+    feed("records", Corpus { valid: &good, words: &words }, |input| {
         let text = String::from_utf8_lossy(input);
         if let Announced::Version(id) = announced([&*text]) {
             assert!((1..=32).contains(&id.len()) && id.bytes().all(|b| b.is_ascii_alphanumeric()));
@@ -234,21 +234,21 @@ fn fuzz_spf_policies() {
         "=",
     ];
     let Ok(Command::Mail(mail)) = Command::parse(b"MAIL FROM:<a-b@c.example>") else { panic!() };
-    feed("SPF", Feed { good: &good, words: &words }, |input| {
+    feed("SPF", Corpus { valid: &good, words: &words }, |input| {
         let text = String::from_utf8_lossy(input).into_owned();
-        let facts = Facts::new([192, 0, 2, 1].into(), "helo.example", &mail.path);
-        let (mut check, mut step) = Check::begin(facts, 2);
+        let facts = SpfInput::new([192, 0, 2, 1].into(), "helo.example", &mail.path);
+        let (mut check, mut step) = SpfCheck::begin(facts, 2);
         // The query limit: ten terms with ten hosts each, plus the policy itself.
         for _ in 0..=120 {
             let answer = match step {
                 Step::Done(_) => return,
-                Step::Ask(Question::Texts(_)) => Answer::Texts(vec![text.clone()]),
-                Step::Ask(Question::Addresses { host: name, .. }) => {
+                Step::Ask(SpfQuery::Texts(_)) => SpfAnswer::Texts(vec![text.clone()]),
+                Step::Ask(SpfQuery::Addresses { host: name, .. }) => {
                     assert!(name.len() <= 253, "{name}");
-                    Answer::Addresses(vec![[198, 51, 100, 1].into()])
+                    SpfAnswer::Addresses(vec![[198, 51, 100, 1].into()])
                 }
-                Step::Ask(Question::Exchangers(_) | Question::Names(_)) => {
-                    Answer::Texts(vec!["host.c.example".to_owned(); 10])
+                Step::Ask(SpfQuery::Exchangers(_) | SpfQuery::Names(_)) => {
+                    SpfAnswer::Texts(vec!["host.c.example".to_owned(); 10])
                 }
             };
             step = check.answer(answer);
@@ -270,7 +270,7 @@ fn fuzz_dkim_signatures() {
     let good = good.map(|text| text.as_bytes().to_vec());
     let words =
         ["DKIM-Signature:", ";", "=", "b=", "h=", ":", "from", "\r\n", "\r\n ", "l=0", "x="];
-    feed("DKIM", Feed { good: &good, words: &words }, |input| {
+    feed("DKIM", Corpus { valid: &good, words: &words }, |input| {
         let headers = Headers::parse(input);
         let rest = &input[headers.body_offset()..];
         let keys = || Ok(vec![String::from_utf8_lossy(rest).into_owned()]);
@@ -344,23 +344,26 @@ fn fuzz_tls_reports() {
         "base64",
         "\x1f",
     ];
-    feed("reports", Feed { good: &good, words: &words }, |input| {
+    feed("reports", Corpus { valid: &good, words: &words }, |input| {
         let Ok(read) = carry::open(input) else { return };
         assert_eq!(carry::open(&carry::pack(&read)).as_ref(), Ok(&read));
         assert_eq!(Report::from_json(&read.to_json()).as_ref(), Ok(&read));
     });
 }
 
-const KEPT: &str = "the report fixtures are readable";
+const FIXTURES_READABLE: &str = "the report fixtures are readable";
 
 /// Sample bounces and complaints from other servers.
 fn bounces_and_complaints() -> Vec<Vec<u8>> {
     let directory =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/src/message/report/fixtures");
-    let mut files: Vec<_> =
-        std::fs::read_dir(directory).expect(KEPT).map(|file| file.expect(KEPT)).collect();
+    let mut files: Vec<_> = std::fs::read_dir(directory)
+        .expect(FIXTURES_READABLE)
+        .map(|file| file.expect(FIXTURES_READABLE))
+        .collect();
     files.sort_by_key(std::fs::DirEntry::path);
-    let text = |file: std::fs::DirEntry| std::fs::read_to_string(file.path()).expect(KEPT);
+    let text =
+        |file: std::fs::DirEntry| std::fs::read_to_string(file.path()).expect(FIXTURES_READABLE);
     files.into_iter().map(|file| text(file).replace('\n', "\r\n").into_bytes()).collect()
 }
 
@@ -398,9 +401,9 @@ fn fuzz_bounces_and_complaints() {
     let is_fact = |text: &str| text.chars().count() <= 2100 && !text.contains(char::is_control);
     let is_address = |text: &str| text.is_empty() || Address::parse(text).is_ok();
     let names = ["Subject", "X-Campaign", "Received"].map(str::to_owned);
-    feed("bounces and complaints", Feed { good: &good, words: &words }, |input| {
+    feed("bounces and complaints", Corpus { valid: &good, words: &words }, |input| {
         let (recipients, original) = match report::read(input) {
-            Reading::Delivery(report) => {
+            ParsedReport::Delivery(report) => {
                 assert!(!report.recipients.is_empty());
                 let facts = report.recipients.iter();
                 for fact in
@@ -412,12 +415,12 @@ fn fuzz_bounces_and_complaints() {
                 let recipients = report.recipients.into_iter().map(|one| one.recipient);
                 (recipients.collect::<Vec<_>>(), report.original)
             }
-            Reading::Complaint(complaint) => {
+            ParsedReport::Complaint(complaint) => {
                 assert!(is_fact(&complaint.user_agent) && is_fact(&complaint.source_ip));
                 assert!(is_address(&complaint.sender), "{}", complaint.sender);
                 (complaint.recipients, complaint.original)
             }
-            Reading::Broken(..) | Reading::Other => return,
+            ParsedReport::Broken(..) | ParsedReport::Other => return,
         };
         assert!(recipients.len() <= RECIPIENTS_MAX);
         assert!(recipients.iter().all(|text| is_address(text)), "{recipients:?}");
@@ -448,7 +451,7 @@ fn fuzz_cipher_lists() {
         "SUITEB128",
         "TLS_AES_128_GCM_SHA256",
     ];
-    feed("ciphers", Feed { good: &good, words: &words }, |input| {
+    feed("ciphers", Corpus { valid: &good, words: &words }, |input| {
         let text = String::from_utf8_lossy(input);
         for selection in [cipher::select(&text), cipher::select_tls13(Some(&text))] {
             // A list that selects no cipher must be rejected, or it would fall back to a wider set.
@@ -492,7 +495,7 @@ fn fuzz_keys() {
         std::fs::write(&file.path, key).unwrap();
         assert!(key::load(&file).is_ok());
     }
-    feed("keys", Feed { good: &good, words: &words }, |input| {
+    feed("keys", Corpus { valid: &good, words: &words }, |input| {
         std::fs::write(&file.path, input).unwrap();
         if let Ok(loaded) = key::load(&file) {
             assert!(!loaded.certified.cert.is_empty());
@@ -511,13 +514,13 @@ fn fuzz_tlsa_records() {
     ];
     let good = good.map(String::into_bytes);
     let words = ["3 ", "2 ", "1 ", "0 ", "255 ", "30", "82", "FF", " ", "\t", "256", "x"];
-    feed("tlsa", Feed { good: &good, words: &words }, |input| {
+    feed("tlsa", Corpus { valid: &good, words: &words }, |input| {
         let text = String::from_utf8_lossy(input);
         let Ok(record) = text.parse::<Tlsa>() else { return };
         assert_eq!(record.to_string().parse(), Ok(record.clone()), "{text:?}");
         let selected = dane::select(std::slice::from_ref(&record));
         assert!(selected.len() == usize::from(dane::is_usable(&record)), "{text:?}");
-        if record.matching == 0 && dane::names(&record, &certificate) {
+        if record.matching == 0 && dane::matches_certificate(&record, &certificate) {
             let part = certificate.windows(record.data.len()).any(|part| part == record.data);
             assert!(part, "{text:?}");
         }

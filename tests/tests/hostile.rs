@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::certificates::Authority;
+use convoy_tests::certificates::TestCa;
 use convoy_tests::client::Client;
 use convoy_tests::node::Node;
 use tempfile::TempDir;
@@ -99,7 +99,7 @@ async fn attacks(address: SocketAddr, seeds: std::ops::Range<usize>) -> Result<(
 async fn stalled_tls_handshakes_do_not_block_other_clients() -> Result<()> {
     let directory = TempDir::new()?;
     let certificate = directory.path().join("server.pem");
-    let authority = Authority::new("test")?;
+    let authority = TestCa::new("test")?;
     authority.issue(&["localhost"])?.write(&certificate)?;
     let config = format!(
         "smtp-listener 127.0.0.1:0\nsmtp-listener 127.0.0.1:0 tls=yes\n\
@@ -140,7 +140,7 @@ async fn stalled_tls_handshakes_do_not_block_other_clients() -> Result<()> {
 async fn malformed_sessions_leave_memory_flat_and_the_node_serving() -> Result<()> {
     let directory = TempDir::new()?;
     let certificate = directory.path().join("server.pem");
-    Authority::new("test")?.issue(&["localhost"])?.write(&certificate)?;
+    TestCa::new("test")?.issue(&["localhost"])?.write(&certificate)?;
     let config = format!(
         "smtp-listener 127.0.0.1:0\nsmtp-server-tls-certificate {}\ntotal-max-smtp-in 200\n\
          <source 127.0.0.1>\n always-allow-relaying yes\n allow-starttls yes\n</source>\n\

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::client::{Client, Reply};
-use convoy_tests::dkim::Workshop;
+use convoy_tests::dkim::DkimKeys;
 use convoy_tests::dns::{self, Entry};
 use convoy_tests::node::Node;
 use convoy_tests::sink::{Behaviour, Received, Sink, Tls};
@@ -16,11 +16,11 @@ use tempfile::TempDir;
 /// A client that the SPF policy allows and that has forward-confirmed reverse DNS.
 const KNOWN: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 /// A client that appears in no SPF policy and has no reverse DNS.
-const STRANGER: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
+const UNKNOWN: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
 /// A client that is checked but never rejected.
 const TOLERATED: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
 /// A client that is exempt from the checks.
-const OWN: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
+const EXEMPT: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 1);
 
 const CONFIG: &str = "smtp-listener 127.0.0.1:0 proxy-protocol=yes\n\
     proxy-trusted-source 127.0.0.1\nrelay-domain to.test\n\
@@ -33,7 +33,7 @@ const CONFIG: &str = "smtp-listener 127.0.0.1:0 proxy-protocol=yes\n\
 
 /// Starts a node that relays all mail to `sink`, with a name server that also publishes the DKIM
 /// keys.
-async fn node(directory: &Path, sink: &Sink, workshop: &Workshop) -> Result<Node> {
+async fn node(directory: &Path, sink: &Sink, dkim_keys: &DkimKeys) -> Result<Node> {
     let mut zone = HashMap::from([
         ("good.test", Entry::Text("v=spf1 ip4:192.0.2.0/24 -all")),
         ("soft.test", Entry::Text("v=spf1 a:host.good.test ~all")),
@@ -42,7 +42,7 @@ async fn node(directory: &Path, sink: &Sink, workshop: &Workshop) -> Result<Node
         ("1.2.0.192.in-addr.arpa", Entry::Pointer("host.good.test")),
         ("host.good.test", Entry::Address(KNOWN)),
     ]);
-    for (name, record) in &workshop.records {
+    for (name, record) in &dkim_keys.records {
         zone.insert(String::leak(name.clone()), Entry::Text(String::leak(record.clone())));
     }
     let names = dns::serve(zone).await?;
@@ -76,11 +76,11 @@ fn header(message: &Received) -> Result<String> {
 async fn spf_and_reverse_dns_are_checked_and_recorded() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
-    let node = node(directory.path(), &sink, &Workshop::new()?).await?;
+    let node = node(directory.path(), &sink, &DkimKeys::new()?).await?;
     for (client, from, code, words) in [
-        (STRANGER, "a@good.test", 550, "5.7.23 the SPF policy of good.test does not allow"),
-        (STRANGER, "a@bad.test", 550, "5.7.24 the SPF policy of bad.test cannot be used"),
-        (STRANGER, "a@down.test", 451, "4.4.3 the SPF policy of down.test is not known now"),
+        (UNKNOWN, "a@good.test", 550, "5.7.23 the SPF policy of good.test does not allow"),
+        (UNKNOWN, "a@bad.test", 550, "5.7.24 the SPF policy of bad.test cannot be used"),
+        (UNKNOWN, "a@down.test", 451, "4.4.3 the SPF policy of down.test is not known now"),
     ] {
         let reply = send(&node, client, from, "").await?;
         ensure!(reply.code == code && reply.lines[0].starts_with(words), "{from}: {reply:?}");
@@ -91,8 +91,8 @@ async fn spf_and_reverse_dns_are_checked_and_recorded() -> Result<()> {
     for (n, (client, from, spf, iprev)) in [
         (KNOWN, "a@good.test", "spf=pass", "iprev=pass"),
         (KNOWN, "a@soft.test", "spf=pass", "iprev=pass"),
-        (STRANGER, "a@soft.test", "spf=softfail", none),
-        (STRANGER, "a@none.test", "spf=none", none),
+        (UNKNOWN, "a@soft.test", "spf=softfail", none),
+        (UNKNOWN, "a@none.test", "spf=none", none),
         (TOLERATED, "a@good.test", "spf=fail", none),
         (TOLERATED, "a@down.test", "spf=temperror", none),
         (TOLERATED, "a@bad.test", "spf=permerror", none),
@@ -113,7 +113,7 @@ async fn spf_and_reverse_dns_are_checked_and_recorded() -> Result<()> {
         );
         ensure!(header.contains("\r\nX-DNS-Trace: spf TXT "), "{header}");
     }
-    let reply = send(&node, OWN, "a@good.test", forged).await?;
+    let reply = send(&node, EXEMPT, "a@good.test", forged).await?;
     ensure!(reply.code == 250, "{reply:?}");
     let untouched = header(&sink.wait_for(8).await[7])?;
     ensure!(untouched.starts_with("Received: ") && untouched.contains("dkim=pass"), "{untouched}");
@@ -125,20 +125,20 @@ async fn spf_and_reverse_dns_are_checked_and_recorded() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn inbound_dkim_signatures_are_verified() -> Result<()> {
-    let mut workshop = Workshop::new()?;
-    workshop.key("short", "shop.test", "rsa:1024").await?;
-    workshop.key("new", "shop.test", "ed25519").await?;
+    let mut dkim_keys = DkimKeys::new()?;
+    dkim_keys.key("short", "shop.test", "rsa:1024").await?;
+    dkim_keys.key("new", "shop.test", "ed25519").await?;
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
-    let node = node(directory.path(), &sink, &workshop).await?;
+    let node = node(directory.path(), &sink, &dkim_keys).await?;
     // The second body is large enough to be hashed on another thread.
     let bodies = ["hello  you \r\n.dot\r\n\r\n\r\n".to_owned(), "many words \r\n".repeat(40_000)];
     let mut sent = 0;
     for body in &bodies {
         let plain =
             format!("From: me@shop.test\r\nSubject: a\r\n  b\r\nTo: u@to.test\r\n\r\n{body}");
-        let once = workshop.sign("short", "shop.test", &plain).await?;
-        let twice = workshop.sign("new", "shop.test", &once).await?;
+        let once = dkim_keys.sign("short", "shop.test", &plain).await?;
+        let twice = dkim_keys.sign("new", "shop.test", &once).await?;
         for (text, new, short) in [
             (twice.clone(), "pass", "pass"),
             (twice.replace("Subject: a", "Subject: A"), "fail", "fail"),

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use convoy_tests::certificates::{self, Authority};
+use convoy_tests::certificates::{self, TestCa};
 use convoy_tests::client::Client;
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::programs::{run, tools, try_run};
@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// The configuration of a node that accepts mail from any client.
-const OPEN: &str = "<source 0/0>\n allow-starttls yes\n always-allow-relaying yes\n log-tls yes\n\
+const OPEN_RELAY: &str = "<source 0/0>\n allow-starttls yes\n always-allow-relaying yes\n log-tls yes\n\
     </source>\n<domain *>\n type discard\n</domain>\n";
 
 /// Runs `openssl s_client` with STARTTLS through the handshake. Returns whether it succeeded, and
@@ -33,7 +33,7 @@ async fn s_client(node: &Node, options: &str) -> Result<(bool, String)> {
 
 /// Runs `openssl s_client` with STARTTLS, feeding it the output of the shell command `says`, and
 /// returns its output.
-async fn talk(node: &Node, says: &str, options: &str) -> Result<String> {
+async fn s_client_with_input(node: &Node, says: &str, options: &str) -> Result<String> {
     let address = node.listeners[0];
     let line = format!(
         "{says} | timeout 5 openssl s_client -connect {address} -starttls smtp {options} 2>&1"
@@ -46,7 +46,7 @@ fn subject(said: &str) -> &str {
 }
 
 /// The node's certificates as reported by `mtactl cert show`.
-async fn shown(node: &Node) -> Result<Value> {
+async fn cert_show(node: &Node) -> Result<Value> {
     Ok(node.json(&["cert", "show"]).await?["node"][0].clone())
 }
 
@@ -54,18 +54,18 @@ async fn shown(node: &Node) -> Result<Value> {
 async fn sni_selects_the_certificate_and_a_changed_file_is_reloaded() -> Result<()> {
     let directory = TempDir::new()?;
     let at = |name: &str| directory.path().join(name);
-    let authority = Authority::new("test")?;
+    let authority = TestCa::new("test")?;
     authority.issue(&["one.example"])?.write(&at("one.pem"))?;
     let two = authority.issue(&["two.example"])?;
     std::fs::write(at("two.crt"), &two.certificate_pem)?;
-    private(&at("two.key"), &two.key_pem)?;
+    write_private(&at("two.key"), &two.key_pem)?;
     authority.issue(&["client.example"])?.write(&at("client.pem"))?;
     let here = directory.path().display();
     let config = format!(
         "<domain x.example>\n smtp-client-certificate {here}/client.pem\n</domain>\n\
          smtp-listener 127.0.0.1:0\nhealth-listener 127.0.0.1:0\n\
          smtp-server-tls-certificate {here}/one.pem\n\
-         smtp-server-tls-certificate {here}/two.crt\nsmtp-server-tls-key {here}/two.key\n{OPEN}"
+         smtp-server-tls-certificate {here}/two.crt\nsmtp-server-tls-key {here}/two.key\n{OPEN_RELAY}"
     );
     let node = Node::start(directory.path(), &config).await?;
     for (options, expected) in [
@@ -88,7 +88,7 @@ async fn sni_selects_the_certificate_and_a_changed_file_is_reloaded() -> Result<
     // log report the error.
     std::fs::write(at("two.crt"), &two.certificate_pem[..300])?;
     eventually("the file to be rejected", async || {
-        let refused = shown(&node).await.ok()?["refused"].as_str()?.to_owned();
+        let refused = cert_show(&node).await.ok()?["refused"].as_str()?.to_owned();
         refused.contains("two.crt").then_some(())
     })
     .await?;
@@ -99,21 +99,21 @@ async fn sni_selects_the_certificate_and_a_changed_file_is_reloaded() -> Result<
     // Then a new certificate, whose key is written last.
     let three = authority.issue(&["three.example"])?;
     std::fs::write(at("two.crt"), &three.certificate_pem)?;
-    private(&at("new.key"), &three.key_pem)?;
+    write_private(&at("new.key"), &three.key_pem)?;
     std::fs::rename(at("new.key"), at("two.key"))?;
     eventually("the new certificate", async || {
         let (good, said) = s_client(&node, "-servername three.example").await.ok()?;
         (good && subject(&said) == "CN = three.example").then_some(())
     })
     .await?;
-    let own = shown(&node).await?;
+    let own = cert_show(&node).await?;
     ensure!(own["refused"] == "", "{own}");
     ensure!(own["certificate"][1]["names"][0] == "three.example", "{own}");
     ensure!(own["certificate"][1]["uses"][0].as_str().is_some_and(|u| u.ends_with(" by name")));
     // The session opened earlier is not affected.
     ensure!(old.message("a@b.example", &["c@d.example"], "x").await?.code == 250);
 
-    let page = node.ask_health("/metrics").await?;
+    let page = node.get_health("/metrics").await?;
     let metric = format!("convoy_certificate_days_left{{certificate=\"smtp {}", node.listeners[0]);
     ensure!(page.matches(&metric).count() == 2, "{page}");
     ensure!(page.contains("{certificate=\"client for x.example/"), "{page}");
@@ -128,10 +128,10 @@ async fn sni_selects_the_certificate_and_a_changed_file_is_reloaded() -> Result<
 async fn cert_reload_reports_errors() -> Result<()> {
     let directory = TempDir::new()?;
     let path = directory.path().join("one.pem");
-    let authority = Authority::new("test")?;
+    let authority = TestCa::new("test")?;
     authority.issue(&["mta.example"])?.write(&path)?;
     let config = format!(
-        "smtp-listener 127.0.0.1:0\nsmtp-server-tls-certificate {}\n{OPEN}",
+        "smtp-listener 127.0.0.1:0\nsmtp-server-tls-certificate {}\n{OPEN_RELAY}",
         path.display()
     );
     let node = Node::start(directory.path(), &config).await?;
@@ -151,13 +151,13 @@ async fn cert_reload_reports_errors() -> Result<()> {
     // Once the file is back, a reload reads it, even with the same name as before.
     authority.issue(&["mta.example"])?.write(&path)?;
     node.mtactl(&["cert", "reload"]).await?;
-    ensure!(shown(&node).await?["refused"] == "");
+    ensure!(cert_show(&node).await?["refused"] == "");
     node.stop().await
 }
 
 /// Sends two pieces of input after the EHLO reply, and returns all that the server sends until it
 /// closes the connection.
-async fn answer(node: &Node, first: &[u8], second: &[u8]) -> Result<String> {
+async fn send_split(node: &Node, first: &[u8], second: &[u8]) -> Result<String> {
     let mut stream = TcpStream::connect(node.listeners[0]).await?;
     stream.set_nodelay(true)?;
     let mut said = Vec::new();
@@ -188,15 +188,17 @@ async fn answer(node: &Node, first: &[u8], second: &[u8]) -> Result<String> {
 async fn plaintext_commands_injected_after_starttls_are_not_executed() -> Result<()> {
     let directory = TempDir::new()?;
     let path = directory.path().join("one.pem");
-    Authority::new("test")?.issue(&["mta.example"])?.write(&path)?;
+    TestCa::new("test")?.issue(&["mta.example"])?.write(&path)?;
     let certificate = format!("smtp-server-tls-certificate {}", path.display());
-    let node =
-        Node::start(directory.path(), &format!("smtp-listener 127.0.0.1:0\n{certificate}\n{OPEN}"))
-            .await?;
+    let node = Node::start(
+        directory.path(),
+        &format!("smtp-listener 127.0.0.1:0\n{certificate}\n{OPEN_RELAY}"),
+    )
+    .await?;
     let sent = b"STARTTLS\r\nMAIL FROM:<evil@b.example>\r\nRCPT TO:<c@d.example>\r\nDATA\r\n";
     for at in 0..=sent.len() {
         let (first, second) = sent.split_at(at);
-        let said = answer(&node, first, second).await?;
+        let said = send_split(&node, first, second).await?;
         let (ready, refused) =
             (said.starts_with("220 2.0.0 ready"), said.starts_with("501 5.5.2 STARTTLS must be"));
         ensure!(ready || refused, "cut at {at}: {said:?}");
@@ -208,7 +210,7 @@ async fn plaintext_commands_injected_after_starttls_are_not_executed() -> Result
     node.stop().await
 }
 
-fn private(path: &Path, text: &str) -> Result<()> {
+fn write_private(path: &Path, text: &str) -> Result<()> {
     std::fs::write(path, text)?;
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o600);
     Ok(std::fs::set_permissions(path, mode)?)
@@ -218,15 +220,15 @@ fn private(path: &Path, text: &str) -> Result<()> {
 async fn a_listener_that_requires_client_certificates_rejects_other_clients() -> Result<()> {
     let directory = TempDir::new()?;
     let at = |name: &str| directory.path().join(name);
-    let authority = Authority::new("test")?;
+    let authority = TestCa::new("test")?;
     authority.issue(&["mta.example"])?.write(&at("server.pem"))?;
     authority.issue(&["client.example"])?.write(&at("client.pem"))?;
-    Authority::new("other")?.issue(&["client.example"])?.write(&at("other.pem"))?;
+    TestCa::new("other")?.issue(&["client.example"])?.write(&at("other.pem"))?;
     std::fs::write(at("ca.pem"), authority.pem())?;
     let here = directory.path().display();
     let config = format!(
         "<smtp-listener 127.0.0.1:0>\n tls-certificate {here}/server.pem\n\
-         tls-ca-file {here}/ca.pem\n tls-require-client-certificate yes\n</smtp-listener>\n{OPEN}"
+         tls-ca-file {here}/ca.pem\n tls-require-client-certificate yes\n</smtp-listener>\n{OPEN_RELAY}"
     );
     let node = Node::start(directory.path(), &config).await?;
     for (options, expected) in [
@@ -237,7 +239,7 @@ async fn a_listener_that_requires_client_certificates_rejects_other_clients() ->
         for version in ["-tls1_2", "-tls1_3"] {
             // In TLS 1.3 the rejection arrives after the client has finished its handshake.
             let options = format!("{version} -ign_eof {options}");
-            let said = talk(&node, "printf 'quit\\r\\n'", &options).await?;
+            let said = s_client_with_input(&node, "printf 'quit\\r\\n'", &options).await?;
             ensure!(said.contains("\n221 ") == expected, "{options}: {said}");
         }
     }
@@ -250,7 +252,7 @@ async fn a_listener_that_requires_client_certificates_rejects_other_clients() ->
 #[tokio::test(flavor = "multi_thread")]
 async fn openssl_negotiates_only_the_offered_protocols_and_ciphers() -> Result<()> {
     let directory = TempDir::new()?;
-    let node = judged(directory.path()).await?;
+    let node = node_for_scanners(directory.path()).await?;
     for (options, expected) in [
         ("-tls1_3", "TLSv1.3"),
         ("-tls1_2 -cipher ECDHE-RSA-AES128-GCM-SHA256", "Cipher is ECDHE-RSA-AES128-GCM-SHA256"),
@@ -284,11 +286,11 @@ async fn openssl_negotiates_only_the_offered_protocols_and_ciphers() -> Result<(
         unoffered += u32::from(said.contains("no cipher match"));
     }
     // Renegotiation must not succeed.
-    let said = talk(&node, "(printf 'R\\n'; sleep 1)", "-tls1_2").await?;
+    let said = s_client_with_input(&node, "(printf 'R\\n'; sleep 1)", "-tls1_2").await?;
     let (before, after) = said.split_once("RENEGOTIATING").with_context(|| said.clone())?;
     ensure!(before.contains("depth=0") && !after.contains("depth="), "{said}");
     // The metrics must have counted all these handshakes.
-    let page = node.ask_health("/metrics").await?;
+    let page = node.get_health("/metrics").await?;
     let no_cipher = format!("failures_total{{kind=\"no common cipher\"}} {}", 6 - unoffered);
     for line in [
         no_cipher.as_str(),
@@ -305,7 +307,7 @@ async fn openssl_negotiates_only_the_offered_protocols_and_ciphers() -> Result<(
 
 /// Starts a node with an RSA and an ECDSA certificate that name a CRL distribution point. The first
 /// listener uses STARTTLS and the second implicit TLS.
-async fn judged(directory: &Path) -> Result<Node> {
+async fn node_for_scanners(directory: &Path) -> Result<Node> {
     let here = directory.display();
     let openssl = async |line: String| -> Result<()> {
         let words: Vec<&str> = line.split(' ').collect();
@@ -332,26 +334,26 @@ async fn judged(directory: &Path) -> Result<Node> {
         .await?;
         let read = |name: String| std::fs::read_to_string(directory.join(name));
         let text = read(format!("{name}.crt"))? + &read("ca.crt".into())?;
-        private(&directory.join(format!("{name}.pem")), &text)?;
+        write_private(&directory.join(format!("{name}.pem")), &text)?;
     }
     let config = format!(
         "host-name localhost\nsmtp-listener 127.0.0.1:0\nsmtp-listener 127.0.0.1:0 tls=yes\n\
          health-listener 127.0.0.1:0\n\
          smtp-server-tls-certificate {here}/rsa.pem\nsmtp-server-tls-certificate {here}/ec.pem\n\
-         smtp-server-tls-key {here}/rsa.key\nsmtp-server-tls-key {here}/ec.key\n{OPEN}"
+         smtp-server-tls-key {here}/rsa.key\nsmtp-server-tls-key {here}/ec.key\n{OPEN_RELAY}"
     );
     Node::start(directory, &config).await
 }
 
 /// The sslyze and testssl arguments for STARTTLS and for implicit TLS.
-const WAYS: [&[&str]; 2] = [&["--starttls=smtp"], &[]];
+const TLS_MODE_ARGUMENTS: [&[&str]; 2] = [&["--starttls=smtp"], &[]];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sslyze_confirms_the_mozilla_intermediate_configuration() -> Result<()> {
     let directory = TempDir::new()?;
-    let node = judged(directory.path()).await?;
+    let node = node_for_scanners(directory.path()).await?;
     let authority = format!("--certinfo_ca_file={}/ca.crt", directory.path().display());
-    for (n, way) in WAYS.iter().enumerate() {
+    for (n, way) in TLS_MODE_ARGUMENTS.iter().enumerate() {
         let target = format!("localhost:{}", node.listeners[n].port());
         let options = ["--mozilla_config=intermediate", &authority, &target];
         let (good, said) = try_run("sslyze", &[*way, &options].concat()).await?;
@@ -377,7 +379,7 @@ const TESTSSL_VERSION: &str = "3.2.";
 
 /// Known false positives of testssl.sh: the finding's id, the start of its text, and why it is
 /// ignored.
-const NO_FINDING: [(&str, &str, &str); 5] = [
+const FALSE_POSITIVES: [(&str, &str, &str); 5] = [
     ("engine_problem", "No engine or GOST support", "concerns the scanner's own openssl"),
     ("DNS_CAArecord", "--", "concerns the DNS of localhost, for which no CA issues certificates"),
     (
@@ -427,17 +429,17 @@ async fn testssl(directory: &Path, way: &[&str], port: u16) -> Result<Vec<String
     let text = std::fs::read_to_string(&report).with_context(|| said.clone())?;
     let findings: Vec<Value> = serde_json::from_str(&text).with_context(|| said.clone())?;
     ensure!(findings.len() > 40, "testssl ran too few checks:\n{said}");
-    let told = |finding: &Value, key: &str| finding[key].as_str().unwrap_or_default().to_owned();
+    let field = |finding: &Value, key: &str| finding[key].as_str().unwrap_or_default().to_owned();
     let bad = |finding: &&Value| {
-        let severity = told(finding, "severity");
-        let id = told(finding, "id");
+        let severity = field(finding, "severity");
+        let id = field(finding, "id");
         !["OK", "INFO"].contains(&severity.as_str())
-            && !NO_FINDING.iter().any(|(known, text, _)| {
-                id.split(' ').next() == Some(known) && told(finding, "finding").starts_with(text)
+            && !FALSE_POSITIVES.iter().any(|(known, text, _)| {
+                id.split(' ').next() == Some(known) && field(finding, "finding").starts_with(text)
             })
     };
     let text = |finding: &Value| {
-        let part = |key| told(finding, key);
+        let part = |key| field(finding, key);
         format!("{} {}: {}", part("severity"), part("id"), part("finding"))
     };
     Ok(findings.iter().filter(bad).map(text).collect())
@@ -446,11 +448,11 @@ async fn testssl(directory: &Path, way: &[&str], port: u16) -> Result<Vec<String
 #[tokio::test(flavor = "multi_thread")]
 async fn testssl_reports_no_findings() -> Result<()> {
     let directory = TempDir::new()?;
-    let node = judged(directory.path()).await?;
+    let node = node_for_scanners(directory.path()).await?;
     let port = |n: usize| node.listeners[n].port();
     let (starttls, implicit) = tokio::join!(
-        testssl(directory.path(), WAYS[0], port(0)),
-        testssl(directory.path(), WAYS[1], port(1)),
+        testssl(directory.path(), TLS_MODE_ARGUMENTS[0], port(0)),
+        testssl(directory.path(), TLS_MODE_ARGUMENTS[1], port(1)),
     );
     for (way, findings) in [("STARTTLS", starttls?), ("implicit TLS", implicit?)] {
         ensure!(findings.is_empty(), "{way}:\n{}", findings.join("\n"));

@@ -53,7 +53,7 @@ async fn a_source_applies_suppression_lists_schedules_and_headers() -> Result<()
     let begin = Timestamp::now() + Duration::from_secs(3);
     let begin = written(begin);
     let end = written(Timestamp::now() + Duration::from_secs(3600));
-    node.give("later@x.example", &format!("X-Schedule: {begin}/{end}\n")).await?;
+    node.submit("later@x.example", &format!("X-Schedule: {begin}/{end}\n")).await?;
     // The scheduled message must wait on disk, not in memory.
     node.kill().await?;
     let node = Node::restart(directory.path()).await?;
@@ -85,8 +85,8 @@ async fn a_source_applies_suppression_lists_schedules_and_headers() -> Result<()
         ensure!(text.contains("\r\nDate: "), "{text}");
         ensure!(!text.contains("X-Schedule"), "{text}");
     }
-    let notices = to(&messages, "news@client.example")?;
-    assert_eq!(notices.len(), 2, "{messages:?}");
+    let dsns = to(&messages, "news@client.example")?;
+    assert_eq!(dsns.len(), 2, "{messages:?}");
     node.stop().await
 }
 
@@ -116,7 +116,7 @@ async fn local_parts_with_misplaced_dots_are_delivered() -> Result<()> {
     let messages = sink.wait_for(2).await;
     let sent = to(&messages, "<\"b..c\"@x.example>")?;
     ensure!(sent[0].mail.starts_with("<\"a.\"@client.example>"), "{messages:?}");
-    let notice = text(to(&messages, "<\"a.\"@client.example>")?[0]);
-    ensure!(notice.contains("\r\nTo: \"a.\"@client.example\r\n"), "{notice}");
+    let dsn = text(to(&messages, "<\"a.\"@client.example>")?[0]);
+    ensure!(dsn.contains("\r\nTo: \"a.\"@client.example\r\n"), "{dsn}");
     node.stop().await
 }

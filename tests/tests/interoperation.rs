@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 use convoy_tests::client::Client;
 use convoy_tests::node::{Node, eventually};
-use convoy_tests::relay::{Make, Ports, Relay, Targets, certificates};
+use convoy_tests::relay::{Ports, Relay, RelaySoftware, Targets, certificates};
 use convoy_tests::rows::{self, Row};
 use convoy_tests::sink::{Behaviour, Received, Sink, Tls};
 use tempfile::TempDir;
@@ -24,7 +24,7 @@ const BODY: &str = "line one\n..\n.\n. x\n\ttab\n\nGrüße\n";
 
 /// A node between a relay and a sink. Mail for `MODE.out.test` goes to the relay.
 struct Site {
-    make: Make,
+    software: RelaySoftware,
     sink: Sink,
     node: Node,
     relay: Relay,
@@ -44,7 +44,8 @@ fn configuration(work: &Path, relay: Ports, sink: u16) -> String {
     let certificate = format!("smtp-client-certificate {here}/client.pem");
     let (ours, wrong) =
         (format!("smtp-tls-ca-file {here}/ca.pem"), format!("smtp-tls-ca-file {here}/wrong.pem"));
-    let Ports { offers, insists, demands } = relay;
+    let Ports { tls_optional: offers, tls_required: insists, certificate_required: demands } =
+        relay;
     let domains = [
         domain("may", offers, "use-starttls yes"),
         domain("encrypt", insists, "require-starttls yes"),
@@ -68,7 +69,7 @@ fn configuration(work: &Path, relay: Ports, sink: u16) -> String {
 }
 
 impl Site {
-    async fn start(make: Make) -> Result<Self> {
+    async fn start(software: RelaySoftware) -> Result<Self> {
         let (directory, work) = (TempDir::new()?, TempDir::new()?);
         certificates(work.path())?;
         let read = |name: &str| std::fs::read_to_string(work.path().join(name));
@@ -80,16 +81,16 @@ impl Site {
         let node = Node::start(directory.path(), &config).await?;
         let [open, private] = [0, 1].map(|n: usize| node.listeners[n].port());
         let targets = Targets { node: open, private, sink: sink.address.port() };
-        let relay = Relay::start(make, work.path(), ports, targets).await?;
+        let relay = Relay::start(software, work.path(), ports, targets).await?;
         let _directories = [directory, work];
-        Ok(Self { make, sink, node, relay, relay_port: ports.offers, _directories })
+        Ok(Self { software, sink, node, relay, relay_port: ports.tls_optional, _directories })
     }
 
     fn logs(&self) -> String {
         format!(
             "the node's log:\n{}\nthe log of {:?}:\n{}",
             self.node.log(),
-            self.make,
+            self.software,
             self.relay.log()
         )
     }
@@ -125,14 +126,14 @@ fn unfolded(message: &Received) -> String {
 }
 
 /// Whether the body arrived unchanged.
-fn is_whole(message: &Received) -> bool {
+fn is_intact(message: &Received) -> bool {
     message.data.ends_with(format!("\r\n\r\n{}", BODY.replace('\n', "\r\n")).as_bytes())
 }
 
 /// Checks mail from the node to the relay.
-async fn goes_out(site: &Site) -> Result<()> {
+async fn check_outbound(site: &Site) -> Result<()> {
     let port = site.node.listeners[0].port();
-    for (mode, shows, [policy, verdict]) in MODES {
+    for (mode, presents_certificate, [policy, verdict]) in MODES {
         let (domain, to) = (format!("{mode}.out.test"), format!("user@{mode}.out.test"));
         ensure!(send(port, &to).await? == 250, "{to}");
         let row = site.row("d", &domain).await?;
@@ -140,8 +141,8 @@ async fn goes_out(site: &Site) -> Result<()> {
         assert_eq!([&row["dlvTlsPolicy"], &row["dlvTlsVerdict"]], [policy, verdict], "{row:?}");
         let message = site.received(&to).await?;
         let text = unfolded(&message);
-        ensure!(text.contains(site.make.verified()) == shows, "{to}: {text}");
-        ensure!(is_whole(&message), "{to}: {text}");
+        ensure!(text.contains(site.software.verified()) == presents_certificate, "{to}: {text}");
+        ensure!(is_intact(&message), "{to}: {text}");
     }
     for mode in ["nothing", "wrong"] {
         let domain = format!("{mode}.out.test");
@@ -153,8 +154,8 @@ async fn goes_out(site: &Site) -> Result<()> {
 }
 
 /// Checks mail from the relay through the node.
-async fn comes_in(site: &Site) -> Result<()> {
-    for (mode, shows, _) in MODES {
+async fn check_inbound(site: &Site) -> Result<()> {
+    for (mode, presents_certificate, _) in MODES {
         let to = format!("user@{mode}.in.test");
         ensure!(send(site.relay_port, &to).await? == 250, "{to}: {}", site.logs());
         let message = site.received(&to).await?;
@@ -162,13 +163,13 @@ async fn comes_in(site: &Site) -> Result<()> {
         let own = text.lines().find(|line| line.contains(" by mta.example "));
         let own = own.with_context(|| text.clone())?;
         ensure!(own.contains("(using TLSv1.3 with cipher TLS_"), "{to}: {own}");
-        ensure!(own.contains("client certificate verified") == shows, "{to}: {own}");
-        ensure!(is_whole(&message), "{to}: {text}");
+        ensure!(own.contains("client certificate verified") == presents_certificate, "{to}: {own}");
+        ensure!(is_intact(&message), "{to}: {text}");
     }
     // The relay must reject the node's certificate. This comes last, because the relay may skip the
     // node afterwards.
     if send(site.relay_port, "user@wrong.in.test").await? == 250 {
-        let refused = async || site.relay.log().contains(site.make.refusal()).then_some(());
+        let refused = async || site.relay.log().contains(site.software.refusal()).then_some(());
         eventually("the relay to reject the certificate", refused)
             .await
             .with_context(|| site.logs())?;
@@ -176,13 +177,13 @@ async fn comes_in(site: &Site) -> Result<()> {
     Ok(())
 }
 
-async fn interoperates(make: Make) -> Result<()> {
-    if let Some(why) = make.unavailable().await? {
-        bail!("{make:?} cannot run: {why}");
+async fn interoperates(software: RelaySoftware) -> Result<()> {
+    if let Some(why) = software.unavailable().await? {
+        bail!("{software:?} cannot run: {why}");
     }
-    let site = Site::start(make).await?;
-    goes_out(&site).await?;
-    comes_in(&site).await?;
+    let site = Site::start(software).await?;
+    check_outbound(&site).await?;
+    check_inbound(&site).await?;
     if site.sink.messages().len() != 2 * MODES.len() {
         bail!("more messages arrived than were sent: {}", site.logs());
     }
@@ -192,25 +193,25 @@ async fn interoperates(make: Make) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn postfix_and_the_node_encrypt_in_every_mode() -> Result<()> {
-    interoperates(Make::Postfix).await
+    interoperates(RelaySoftware::Postfix).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exim_and_the_node_encrypt_in_every_mode() -> Result<()> {
-    interoperates(Make::Exim).await
+    interoperates(RelaySoftware::Exim).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn opensmtpd_and_the_node_encrypt_in_every_mode() -> Result<()> {
-    interoperates(Make::OpenSmtpd).await
+    interoperates(RelaySoftware::OpenSmtpd).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn aiosmtpd_and_the_node_encrypt_in_every_mode() -> Result<()> {
-    interoperates(Make::Aiosmtpd).await
+    interoperates(RelaySoftware::Aiosmtpd).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodemailer_and_the_node_encrypt_in_every_mode() -> Result<()> {
-    interoperates(Make::Nodemailer).await
+    interoperates(RelaySoftware::Nodemailer).await
 }

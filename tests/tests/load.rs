@@ -5,23 +5,27 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use convoy_tests::history::{Limit, Rule};
-use convoy_tests::invariants::{Tolerance, judge};
+use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::node::eventually;
-use convoy_tests::place::Place;
-use convoy_tests::receiver::Manner;
-use convoy_tests::test_run::{Setting, Target, Trial};
+use convoy_tests::place::Topology;
+use convoy_tests::receiver::ReceiverPolicy;
+use convoy_tests::test_run::{RunSpec, Target, TestRun};
 use tempfile::TempDir;
 
 const CONNECTIONS: u32 = 4;
 
 fn targets() -> Vec<Target> {
     let short = Duration::from_millis(5)..=Duration::from_millis(30);
-    let moody =
-        Manner { delay: short, defer_recipients: 0.1, defer_messages: 0.1, ..Manner::default() };
+    let flaky = ReceiverPolicy {
+        delay: short,
+        defer_recipients: 0.1,
+        defer_messages: 0.1,
+        ..ReceiverPolicy::default()
+    };
     let clear = Target {
         domain: "clear.example".to_owned(),
         directives: format!(" max-smtp-out {CONNECTIONS}"),
-        manner: moody,
+        policy: flaky,
         ..Target::default()
     };
     let encrypted =
@@ -32,9 +36,9 @@ fn targets() -> Vec<Target> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_killed_under_load_maintains_the_invariants() -> Result<()> {
     let directory = TempDir::new()?;
-    let place = Place::loopback();
-    let setting = Setting::new(1, place, directory.path().to_owned(), targets());
-    let mut trial = Trial::start(setting).await?;
+    let topology = Topology::loopback();
+    let setting = RunSpec::new(1, topology, directory.path().to_owned(), targets());
+    let mut trial = TestRun::start(setting).await?;
     trial.limits.push(Limit { receiver: 0, source: None, rule: Rule::Connections(CONNECTIONS) });
     let mut load = trial.load(300);
     load.connections = 6;
@@ -47,18 +51,18 @@ async fn a_node_killed_under_load_maintains_the_invariants() -> Result<()> {
     trial.kill(0).await?;
     trial.cluster.restart(0).await?;
     let sent = source.finish().await;
-    let missing = trial.settle(&sent, Duration::from_secs(60)).await;
+    let missing = trial.wait_for_rows(&sent, Duration::from_secs(60)).await;
     ensure!(
         missing.is_empty(),
         "recipients without a final result: {missing:?}\n{}",
         trial.cluster.logs()
     );
 
-    let judgement = judge(&trial.history(sent).await?, Tolerance::default());
+    let judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
-    ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.figures);
-    let figures = &judgement.figures;
+    ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.counts);
+    let figures = &judgement.counts;
     ensure!(figures.accepted > 300 && figures.bounced > 10, "{figures:?}");
-    ensure!(figures.peaks[0].most > 1, "the connection limit was not exercised: {figures:?}");
+    ensure!(figures.peaks[0].max > 1, "the connection limit was not exercised: {figures:?}");
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::certificates::Authority;
+use convoy_tests::certificates::TestCa;
 use convoy_tests::client::Client;
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::programs::{Haproxy, free_port, run, try_run};
@@ -43,7 +43,7 @@ async fn send(front: SocketAddr) -> Result<()> {
 async fn proxy_protocol_v1_and_v2_work_with_starttls_and_implicit_tls() -> Result<()> {
     let directory = TempDir::new()?;
     let certificate = directory.path().join("server.pem");
-    Authority::new("test")?.issue(&["localhost"])?.write(&certificate)?;
+    TestCa::new("test")?.issue(&["localhost"])?.write(&certificate)?;
     let config = format!(
         "{BASE}smtp-listener 127.0.0.1:0 proxy-protocol=yes\n\
          smtp-listener 127.0.0.1:0 tls=yes proxy-protocol=yes\nproxy-trusted-source 127.0.0.1\n\
@@ -67,7 +67,7 @@ async fn proxy_protocol_v1_and_v2_work_with_starttls_and_implicit_tls() -> Resul
     for (front, tls) in fronts.iter().zip(["--tls", "--tls", "--tlsc"]) {
         let (server, port) = (front.ip().to_string(), front.port().to_string());
         let arguments = [&base[..], &[&server, "--port", &port, tls]].concat();
-        run("swaks", &arguments).await.with_context(|| haproxy.said())?;
+        run("swaks", &arguments).await.with_context(|| haproxy.output_text())?;
     }
     for row in received(&node, 3).await? {
         let ends = (row["rcvSourceIp"].as_str(), row["rcvDestinationIp"].as_str());
@@ -112,11 +112,11 @@ async fn the_load_balancer_skips_a_drained_node() -> Result<()> {
     }
     let haproxy = Haproxy::start(directory.path(), &sections, &[front]).await?;
     for node in [&one, &other] {
-        let answer = node.ask_health("/health/ready").await?;
+        let answer = node.get_health("/health/ready").await?;
         ensure!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("ready\n"), "{answer}");
     }
     for _ in 0..4 {
-        send(front).await.with_context(|| haproxy.said())?;
+        send(front).await.with_context(|| haproxy.output_text())?;
     }
     let count = |node: &Node| rows::read(&node.directory, "received").map_or(0, |rows| rows.len());
     let both = async || (count(&one) + count(&other) == 4).then_some(count(&one));
@@ -124,20 +124,22 @@ async fn the_load_balancer_skips_a_drained_node() -> Result<()> {
     ensure!((1..4).contains(&before), "{before} of 4 messages went to the first node");
 
     one.mtactl(&["drain"]).await?;
-    let answer = one.ask_health("/health/ready").await?;
+    let answer = one.get_health("/health/ready").await?;
     ensure!(answer.starts_with("HTTP/1.1 503") && answer.ends_with("draining\n"), "{answer}");
-    ensure!(one.ask_health("/health/live").await?.starts_with("HTTP/1.1 200"));
-    eventually("the check to fail", async || haproxy.said().contains("one is DOWN").then_some(()))
-        .await
-        .with_context(|| haproxy.said())?;
+    ensure!(one.get_health("/health/live").await?.starts_with("HTTP/1.1 200"));
+    eventually("the check to fail", async || {
+        haproxy.output_text().contains("one is DOWN").then_some(())
+    })
+    .await
+    .with_context(|| haproxy.output_text())?;
     for _ in 0..4 {
-        send(front).await.with_context(|| haproxy.said())?;
+        send(front).await.with_context(|| haproxy.output_text())?;
     }
     received(&other, 8 - before).await?;
-    let metrics = other.ask_health("/metrics").await?;
+    let metrics = other.get_health("/metrics").await?;
     let accepted = format!("convoy_accepted_messages_total {}", 8 - before);
     ensure!(metrics.contains(&accepted), "no {accepted} in\n{metrics}");
-    ensure!(one.ask_health("/metrics").await?.contains("convoy_ready 0"));
+    ensure!(one.get_health("/metrics").await?.contains("convoy_ready 0"));
     one.stop().await?;
     other.stop().await
 }

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::certificates::Authority;
+use convoy_tests::certificates::TestCa;
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::programs::{free_port, run, try_run};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
@@ -45,10 +45,10 @@ async fn the_monitor_serves_the_same_data_as_mtactl() -> Result<()> {
     );
     let node = Node::start(directory.path(), &config).await?;
     for n in 0..3 {
-        node.give(&format!("user{n}@a.example"), "").await?;
+        node.submit(&format!("user{n}@a.example"), "").await?;
     }
     let headers = format!("x-virtual-mta: {HOSTILE}\nx-job: <b>spring</b>\n");
-    node.give("busy@b.example", &headers).await?;
+    node.submit("busy@b.example", &headers).await?;
     let own = eventually("mail to go through", async || {
         let status = status(&node).await.ok()?;
         let delivered = status["data"]["status"]["traffic"]["total"]["out"]["rcp"].as_u64()?;
@@ -96,7 +96,7 @@ async fn is_open(port: u16) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reload_opens_and_closes_the_https_monitor() -> Result<()> {
     let (directory, port) = (TempDir::new()?, free_port()?);
-    let authority = Authority::new("test")?;
+    let authority = TestCa::new("test")?;
     let certificate = directory.path().join("mail.pem");
     authority.issue(&["mta.example", "127.0.0.1"])?.write(&certificate)?;
     let trusted = directory.path().join("ca.pem");
@@ -130,7 +130,7 @@ async fn a_reload_opens_and_closes_the_https_monitor() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_untrusted_client_certificate_is_rejected_and_logged() -> Result<()> {
     let (directory, port) = (TempDir::new()?, free_port()?);
-    let (ours, theirs) = (Authority::new("ours")?, Authority::new("theirs")?);
+    let (ours, theirs) = (TestCa::new("ours")?, TestCa::new("theirs")?);
     let file = |name: &str| directory.path().join(name).display().to_string();
     ours.issue(&["mta.example", "127.0.0.1"])?.write(Path::new(&file("mail.pem")))?;
     ours.issue(&["ann.example"])?.write(Path::new(&file("ann.pem")))?;
@@ -166,7 +166,7 @@ async fn an_untrusted_client_certificate_is_rejected_and_logged() -> Result<()> 
 
 /// Sends an HTTP request with this method and path, with `form` as its body, and returns the
 /// response.
-async fn ask(port: u16, request: &str, form: &str) -> Result<String> {
+async fn http_request(port: u16, request: &str, form: &str) -> Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
     let head = format!("Host: 127.0.0.1:{port}\r\nConnection: close\r\n");
     let content = format!("Content-Length: {}\r\n\r\n{form}", form.len());
@@ -186,18 +186,19 @@ async fn a_browser_pauses_a_queue_and_deletes_its_mail() -> Result<()> {
          <domain *>\n smtp-hosts [127.0.0.1]:1\n retry-after 1h\n</domain>\n"
     );
     let node = Node::start(directory.path(), &config).await?;
-    node.give("one@a.example", "").await?;
-    let page = ask(port, "GET /ui/queueDetail?queue=a.example/*", "").await?;
+    node.submit("one@a.example", "").await?;
+    let page = http_request(port, "GET /ui/queueDetail?queue=a.example/*", "").await?;
     let field = page.split("name=\"CSRFToken\" value=\"").nth(1).context("no token")?;
     let token = field.split('"').next().unwrap_or_default();
     let give = async |command: &str| {
-        ask(port, "POST /ui/command", &format!("CSRFToken={token}&command={command}")).await
+        http_request(port, "POST /ui/command", &format!("CSRFToken={token}&command={command}"))
+            .await
     };
 
     let answer = give("pause+queue+a.example/*").await?;
     ensure!(answer.contains("Queue(s) paused."), "{answer}");
     eventually("the queue to be paused", async || {
-        let page = ask(port, "GET /ui/queues?only=paused", "").await.ok()?;
+        let page = http_request(port, "GET /ui/queues?only=paused", "").await.ok()?;
         page.contains("a.example/{default}</a>").then_some(())
     })
     .await?;

@@ -86,8 +86,8 @@ async fn senders_are_rewritten_and_headers_removed() -> Result<()> {
     let all = text(to("user@y.example"));
     ensure!(all.contains("\r\nX-Customer: 7\r\n and more\r\n.odd: 1\r\n.even: 2\r\n"), "{all}");
     ensure!(all.contains("From: News <news@brand.example>\r\n"), "{all}");
-    let notice = to("news@bounces.example");
-    ensure!(notice.mail.starts_with("<>") && text(notice).contains("gone@x.example"), "{notice:?}");
+    let dsn = to("news@bounces.example");
+    ensure!(dsn.mail.starts_with("<>") && text(dsn).contains("gone@x.example"), "{dsn:?}");
     node.stop().await
 }
 
@@ -137,26 +137,26 @@ async fn a_source_selects_the_virtual_mta_and_adds_a_bcc() -> Result<()> {
 async fn verp_default_applies_to_smtp_and_pickup() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
-    let place = directory.path();
+    let root = directory.path();
     let sections = format!(
         "pickup {0}/in {0}/bad\n<source 127.0.0.1>\n always-allow-relaying yes\n verp-default yes\n\
          </source>\n<source {{pickup}}>\n verp-default yes\n</source>\n",
-        place.display()
+        root.display()
     );
-    let node = node(place, &sink, &sections).await?;
+    let node = node(root, &sink, &sections).await?;
     send(&node, &["a@x.example", "b@x.example"], "NEVER").await?;
     send(&node, &["c@x.example"], "NEVER").await?;
-    eventually("the directories", async || place.join("bad").exists().then_some(())).await?;
+    eventually("the directories", async || root.join("bad").exists().then_some(())).await?;
     let file = "x-sender: news@client.example\nx-receiver: d@x.example\nx-receiver: e@x.example\n\
         Subject: [*to]\n\nhello\n";
-    std::fs::write(place.join("in/.1"), file)?;
-    std::fs::rename(place.join("in/.1"), place.join("in/1"))?;
+    std::fs::write(root.join("in/.1"), file)?;
+    std::fs::rename(root.join("in/.1"), root.join("in/1"))?;
     for to in ["a", "b", "c", "d", "e"] {
         let path = format!("news-{to}=x.example@client.example");
         assert_eq!(node.row("d", &format!("{to}@x.example")).await?["orig"], path);
     }
     eventually("the pickup file to be removed", async || {
-        (!place.join("in/1").exists()).then_some(())
+        (!root.join("in/1").exists()).then_some(())
     })
     .await?;
     let messages = sink.wait_for(5).await;
@@ -206,11 +206,11 @@ async fn bcc_upon_delivery_copies_each_message_once_and_never_a_copy() -> Result
         let found = messages.iter().filter(|m| m.recipients.iter().any(|r| r.contains(to)));
         found.map(|m| (m.mail.starts_with("<>"), text(m))).collect::<Vec<_>>()
     };
-    let (original, notice) = (&sent("a@x.example")[0].1, sent("news@client.example"));
-    ensure!(notice.len() == 1 && notice[0].1.contains("Action: relayed"), "{notice:?}");
+    let (original, dsn) = (&sent("a@x.example")[0].1, sent("news@client.example"));
+    ensure!(dsn.len() == 1 && dsn[0].1.contains("Action: relayed"), "{dsn:?}");
     let copy: Vec<_> = sent("archive@copies.example")
         .into_iter()
-        .filter(|(from_nobody, _)| *from_nobody)
+        .filter(|(has_null_sender, _)| *has_null_sender)
         .collect();
     assert_eq!(copy, [(true, original.clone())]);
     node.stop().await
@@ -227,9 +227,9 @@ async fn a_delay_dsn_is_sent_only_when_requested() -> Result<()> {
     send(&node, &["a@down.example"], "DELAY").await?;
     send(&node, &["b@down.example"], "FAILURE").await?;
     let messages = sink.wait_for(2).await;
-    for notice in &messages[..2] {
-        ensure!(notice.recipients[0].contains("news@client.example"), "{notice:?}");
-        let text = text(notice);
+    for dsn in &messages[..2] {
+        ensure!(dsn.recipients[0].contains("news@client.example"), "{dsn:?}");
+        let text = text(dsn);
         for part in ["Action: delayed", "Final-Recipient: rfc822; a@down.example", "X-Customer: 7"]
         {
             ensure!(text.contains(part), "no {part} in {text}");
@@ -256,14 +256,14 @@ async fn dsns_use_the_configured_templates() -> Result<()> {
     );
     let node = node(directory.path(), &sink, &sections).await?;
     send(&node, &["gone@x.example"], "FAILURE").await?;
-    let notice = text(&sink.wait_for(1).await[0]);
+    let dsn = text(&sink.wait_for(1).await[0]);
     for part in [
         "\r\nSubject: Failed: offer\r\n",
         "\r\n\r\nDear news@client.example,\r\n\r\ngone@x.example got nothing: 550 5.1.1 no such user\r\n",
         "\r\nX-Customer: 7\r\n",
     ] {
-        ensure!(notice.contains(part), "no {part:?} in {notice}");
+        ensure!(dsn.contains(part), "no {part:?} in {dsn}");
     }
-    ensure!(!notice.contains("multipart/report"), "{notice}");
+    ensure!(!dsn.contains("multipart/report"), "{dsn}");
     node.stop().await
 }

@@ -41,18 +41,18 @@ fn names(directory: &Path) -> BTreeSet<String> {
 async fn pickup_files_are_submitted_and_invalid_ones_moved_aside() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
-    let place = directory.path();
-    let node = Node::start(place, &config(place, &to_sink(&sink))).await?;
-    eventually("the directories", async || place.join("bad").exists().then_some(())).await?;
-    let letter =
+    let root = directory.path();
+    let node = Node::start(root, &config(root, &to_sink(&sink))).await?;
+    eventually("the directories", async || root.join("bad").exists().then_some(())).await?;
+    let single =
         "x-sender: a@client.example\nx-receiver: b@x.example\nx-job: j7\nSubject: one\n\n.\n";
     let batch =
         "MAIL FROM:<a@client.example>\nRCPT TO:<c@x.example>\nDATA\nSubject: two\n\n..\n.\n";
     let merge = "XMRG FROM:<a@client.example>\nXDFN name=Dora\nRCPT TO:<d@x.example>\n\
         XDFN name=Emil\nRCPT TO:<e@x.example>\nXPRT 1 LAST\nSubject: [name]\n\n..\n.\n";
     let broken = "Subject: three\n\nto nobody\n";
-    for (name, text) in [("1", letter), ("2", batch), ("3", broken), ("4", merge)] {
-        drop_in(place, name, text)?;
+    for (name, text) in [("1", single), ("2", batch), ("3", broken), ("4", merge)] {
+        drop_in(root, name, text)?;
     }
     let received = node.row("r", "b@x.example").await?;
     assert_eq!((received["srcType"].as_str(), received["jobId"].as_str()), ("api", "j7"));
@@ -69,10 +69,10 @@ async fn pickup_files_are_submitted_and_invalid_ones_moved_aside() -> Result<()>
         ensure!(named, "{text}");
         ensure!(text.ends_with("\r\n\r\n.\r\n") && !text.contains("x-"), "{text}");
     }
-    eventually("the broken file", async || names(&place.join("bad")).contains("3").then_some(()))
+    eventually("the broken file", async || names(&root.join("bad")).contains("3").then_some(()))
         .await?;
     eventually("the other files to be removed", async || {
-        names(&place.join("in")).is_empty().then_some(())
+        names(&root.join("in")).is_empty().then_some(())
     })
     .await?;
     let log = node.log();
@@ -86,17 +86,17 @@ const FILES: usize = 1500;
 async fn kills_during_pickup_lose_and_duplicate_no_message() -> Result<()> {
     let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let directory = TempDir::new()?;
-    let place = directory.path();
-    std::fs::create_dir(place.join("in"))?;
+    let root = directory.path();
+    std::fs::create_dir(root.join("in"))?;
     for n in 0..FILES {
         let text = format!("x-sender:\nx-receiver: u{n}@x.example\nx-envid: {n}\n\nnumber {n}\n");
-        drop_in(place, &n.to_string(), &text)?;
+        drop_in(root, &n.to_string(), &text)?;
     }
-    let mut node = Node::start(place, &config(place, &to_sink(&sink))).await?;
+    let mut node = Node::start(root, &config(root, &to_sink(&sink))).await?;
     for left in [1300, 900, 500] {
         // At any moment, some files are committed but not yet removed.
         let waiting = async {
-            while names(&place.join("in")).len() > left {
+            while names(&root.join("in")).len() > left {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
@@ -104,15 +104,15 @@ async fn kills_during_pickup_lose_and_duplicate_no_message() -> Result<()> {
             .await
             .context("no files are being picked up")?;
         node.kill().await?;
-        node = Node::restart(place).await?;
+        node = Node::restart(root).await?;
     }
     let counts = eventually("a row for every file", async || {
         let mut counts: BTreeMap<(String, String), u32> = BTreeMap::new();
-        for row in rows::read(place, "acct").ok()? {
+        for row in rows::read(root, "acct").ok()? {
             *counts.entry((row["type"].clone(), row["envId"].clone())).or_default() += 1;
         }
         let delivered = counts.keys().filter(|(kind, _)| kind == "d").count();
-        (delivered == FILES && names(&place.join("in")).is_empty()).then_some(counts)
+        (delivered == FILES && names(&root.join("in")).is_empty()).then_some(counts)
     })
     .await
     .with_context(|| format!("the node's log:\n{}", node.log()))?;
@@ -128,16 +128,16 @@ async fn kills_during_pickup_lose_and_duplicate_no_message() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn pipe_delivery_passes_the_message_and_uses_the_exit_code() -> Result<()> {
     let directory = TempDir::new()?;
-    let place = directory.path();
+    let root = directory.path();
     let script = "cat > \"$0.$1\"\ncase $1 in\nlate) echo come back >&2; exit 75 ;;\n\
                   gone) echo nobody here; exit 67 ;;\nesac\n";
-    std::fs::write(place.join("script"), script)?;
-    let domain = format!(" type pipe\n command \"/bin/sh {}/script $user\"", place.display());
-    let node = Node::start(place, &config(place, &domain)).await?;
-    eventually("the directories", async || place.join("bad").exists().then_some(())).await?;
+    std::fs::write(root.join("script"), script)?;
+    let domain = format!(" type pipe\n command \"/bin/sh {}/script $user\"", root.display());
+    let node = Node::start(root, &config(root, &domain)).await?;
+    eventually("the directories", async || root.join("bad").exists().then_some(())).await?;
     let text = "x-sender:\nx-receiver: good@x.example\nx-receiver: late@x.example\n\
                 x-receiver: gone@x.example\nSubject: s\n\nhello\n";
-    drop_in(place, "all", text)?;
+    drop_in(root, "all", text)?;
     for (kind, to, status, said) in [
         ("d", "good", "2.0.0 (success)", "exit status: 0"),
         ("t", "late", "4.0.0 (transient failure)", "exit status: 75: come back"),
@@ -146,7 +146,7 @@ async fn pipe_delivery_passes_the_message_and_uses_the_exit_code() -> Result<()>
         let row = node.row(kind, &format!("{to}@x.example")).await?;
         assert_eq!((row["dlvType"].as_str(), row["dsnStatus"].as_str()), ("pipe", status));
         ensure!(row["dsnDiag"].ends_with(said), "{row:?}");
-        let given = std::fs::read_to_string(place.join(format!("script.{to}")))?;
+        let given = std::fs::read_to_string(root.join(format!("script.{to}")))?;
         ensure!(given.ends_with("\nSubject: s\n\nhello\n") && !given.contains('\r'), "{given}");
     }
     node.stop().await

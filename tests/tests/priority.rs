@@ -15,7 +15,7 @@ const BASE: &str = "smtp-listener 127.0.0.1:0\n\
     <acct-file acct.csv>\n records d, b, t\n</acct-file>\n\
     total-max-smtp-out 2\n";
 
-const LETTERS: usize = 100;
+const NEWSLETTER_RECIPIENTS: usize = 100;
 
 /// A server that takes a moment for each message, and records the recipients in order of arrival.
 #[derive(Default)]
@@ -26,7 +26,7 @@ impl Provider {
         self.0.lock().expect("the lock is not poisoned").clone()
     }
 
-    async fn arrive(&self, count: usize, node: &Node) -> Result<()> {
+    async fn wait_for_messages(&self, count: usize, node: &Node) -> Result<()> {
         let waiting = eventually("mail at the provider", async || {
             (self.recipients().len() >= count).then_some(())
         });
@@ -54,28 +54,33 @@ async fn a_password_reset_overtakes_a_newsletter() -> Result<()> {
          </domain>\n<domain news.example>\n queue-priority 10\n</domain>\n"
     );
     let node = Node::start(directory.path(), &config).await?;
-    let to: Vec<String> = (0..LETTERS).map(|n| format!("u{n}@news.example")).collect();
+    let to: Vec<String> =
+        (0..NEWSLETTER_RECIPIENTS).map(|n| format!("u{n}@news.example")).collect();
     let to: Vec<&str> = to.iter().map(String::as_str).collect();
     submit(node.listeners[0], &to, "Subject: test\n\nhello").await?;
-    provider.arrive(5, &node).await?;
-    node.give("ann@reset.example", "").await?;
+    provider.wait_for_messages(5, &node).await?;
+    node.submit("ann@reset.example", "").await?;
     let shown = node.json(&["show", "queues", "news.example"]).await?;
     assert_eq!(shown["queue"][0]["priority"], 10, "{shown}");
     node.row("d", "ann@reset.example").await?;
 
-    provider.arrive(LETTERS + 1, &node).await?;
+    provider.wait_for_messages(NEWSLETTER_RECIPIENTS + 1, &node).await?;
     let mut recipients = provider.recipients();
     let place = recipients
         .iter()
         .position(|to| to.contains("ann@"))
         .context("the password reset did not arrive")?;
     ensure!(
-        place < LETTERS / 2,
+        place < NEWSLETTER_RECIPIENTS / 2,
         "{place} newsletter messages were delivered before the password reset"
     );
     recipients.sort();
     recipients.dedup();
-    assert_eq!(recipients.len(), LETTERS + 1, "each recipient must be delivered exactly once");
+    assert_eq!(
+        recipients.len(),
+        NEWSLETTER_RECIPIENTS + 1,
+        "each recipient must be delivered exactly once"
+    );
     drop(sink);
     node.stop().await
 }

@@ -22,9 +22,9 @@ async fn recipients_are_hashed_and_moved_records_are_counted() -> Result<()> {
     );
     std::fs::create_dir(directory.path().join("done"))?;
     let node = Node::start(directory.path(), &config).await?;
-    node.give("ann@b.example", "").await?;
+    node.submit("ann@b.example", "").await?;
     node.row("d", "ann@b.example").await?;
-    node.give("gone@b.example", "").await?;
+    node.submit("gone@b.example", "").await?;
     node.row("b", "gone@b.example").await?;
     // The DSN for the bounce.
     node.row("d", "sender@client.example").await?;
@@ -40,8 +40,8 @@ async fn recipients_are_hashed_and_moved_records_are_counted() -> Result<()> {
     for row in hidden {
         let (local, _) = row["rcpt"].split_once('@').unwrap_or_default();
         ensure!(local.len() == 16, "{row:?}");
-        let tells = row.values().any(|value| value.contains("gone") || value.contains("ann@"));
-        ensure!(!tells, "{row:?}");
+        let leaks = row.values().any(|value| value.contains("gone") || value.contains("ann@"));
+        ensure!(!leaks, "{row:?}");
     }
     node.stop().await
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::certificates::Authority;
+use convoy_tests::certificates::TestCa;
 use convoy_tests::dns::{self, Entry};
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::programs::{Haproxy, free_port};
@@ -46,7 +46,7 @@ fn front() -> Result<SocketAddr> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn receivers_see_the_proxy_address_and_tls_is_verified_through_the_proxy() -> Result<()> {
-    let authority = Authority::new("test")?;
+    let authority = TestCa::new("test")?;
     let tls = authority.issue(&["mx.example"])?.server_config(None)?;
     let sink = Sink::start(Behaviour::new(Tls::Offered(tls))).await?;
     let zone = HashMap::from([
@@ -79,8 +79,8 @@ async fn receivers_see_the_proxy_address_and_tls_is_verified_through_the_proxy()
         [("listed", clients[0], "one.example"), ("line", clients[1], "two.example")]
     {
         let to = format!("{vmta}@sink.example");
-        node.give(&to, &format!("x-virtual-mta: {vmta}\n")).await?;
-        let row = node.row("d", &to).await.with_context(|| haproxy.said())?;
+        node.submit(&to, &format!("x-virtual-mta: {vmta}\n")).await?;
+        let row = node.row("d", &to).await.with_context(|| haproxy.output_text())?;
         ensure!(row["dlvSourceIp"] == client && row["dlvDestinationIp"] == "127.0.0.1", "{row:?}");
         ensure!(row["dlvTlsProtocol"].starts_with("TLS"), "{row:?}");
         let messages = sink.messages();
@@ -97,16 +97,16 @@ async fn receivers_see_the_proxy_address_and_tls_is_verified_through_the_proxy()
 
 /// Records the address of each client that connects.
 #[derive(Default)]
-struct Visitors(Mutex<Vec<IpAddr>>);
+struct PeerRecorder(Mutex<Vec<IpAddr>>);
 
-impl Visitors {
+impl PeerRecorder {
     fn peers(&self) -> Vec<String> {
         let peers = self.0.lock().expect("the lock is not poisoned");
         peers.iter().map(ToString::to_string).collect()
     }
 }
 
-impl Observer for Visitors {
+impl Observer for PeerRecorder {
     fn opened(&self, peer: SocketAddr) -> Result<u32, String> {
         self.0.lock().expect("the lock is not poisoned").push(peer.ip());
         Ok(0)
@@ -115,8 +115,8 @@ impl Observer for Visitors {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn proxies_fail_over_and_mail_waits_when_all_are_down() -> Result<()> {
-    let visitors = Arc::new(Visitors::default());
-    let observer = Arc::clone(&visitors) as Arc<dyn Observer>;
+    let recorder = Arc::new(PeerRecorder::default());
+    let observer = Arc::clone(&recorder) as Arc<dyn Observer>;
     let behaviour = Behaviour { observer: Some(observer), ..Behaviour::new(Tls::NotOffered) };
     let sink = Sink::start(behaviour).await?;
     let port = sink.address.port();
@@ -137,11 +137,11 @@ async fn proxies_fail_over_and_mail_waits_when_all_are_down() -> Result<()> {
     let proxy = haproxy(&at("second"), second, "127.0.0.1", clients, port).await?;
     let node = Node::start(directory.path(), &config).await?;
     for to in ["a@one.example", "a@two.example"] {
-        node.give(to, "").await?;
-        let row = node.row("d", to).await.with_context(|| proxy.said())?;
+        node.submit(to, "").await?;
+        let row = node.row("d", to).await.with_context(|| proxy.output_text())?;
         ensure!(clients.contains(&row["dlvSourceIp"].as_str()), "{row:?}");
     }
-    let mut peers = visitors.peers();
+    let mut peers = recorder.peers();
     peers.sort();
     ensure!(peers == clients, "a proxy's addresses must be used round-robin: {peers:?}");
     ensure!(node.log().contains(&format!("proxy {first} cannot be reached")), "{}", node.log());
@@ -150,31 +150,31 @@ async fn proxies_fail_over_and_mail_waits_when_all_are_down() -> Result<()> {
     drop(proxy);
     let gone = async || tokio::net::TcpStream::connect(second).await.err();
     eventually("the second proxy to stop", gone).await?;
-    node.give("b@one.example", "").await?;
+    node.submit("b@one.example", "").await?;
     let row = node.row("t", "b@one.example").await?;
     for proxy in [first, second] {
         let reason = format!("proxy {proxy} cannot be reached: connection refused");
         ensure!(row["dsnDiag"].contains(&reason), "{row:?}");
     }
     // Mail submitted later also gets a `t` row.
-    node.give("c@one.example", "").await?;
+    node.submit("c@one.example", "").await?;
     node.row("t", "c@one.example").await?;
-    ensure!(visitors.peers().len() == 2, "{:?}", visitors.peers());
+    ensure!(recorder.peers().len() == 2, "{:?}", recorder.peers());
 
     // The mail is delivered as soon as a proxy is back, long before its next scheduled retry.
     let proxy = haproxy(&at("first"), first, "127.0.0.1", ["127.0.0.5", "127.0.0.6"], port).await?;
-    let row = node.row("d", "b@one.example").await.with_context(|| proxy.said())?;
+    let row = node.row("d", "b@one.example").await.with_context(|| proxy.output_text())?;
     ensure!(row["dlvSourceIp"] == "127.0.0.5", "{row:?}");
-    ensure!(visitors.peers()[2] == "127.0.0.5", "{:?}", visitors.peers());
+    ensure!(recorder.peers()[2] == "127.0.0.5", "{:?}", recorder.peers());
     node.row("d", "c@one.example").await?;
 
     // An unreachable server is not treated as a failure of the proxy.
     drop(sink);
     let gone = async || tokio::net::TcpStream::connect(("127.0.0.1", port)).await.err();
     eventually("the server to stop", gone).await?;
-    node.give("c@two.example", "").await?;
+    node.submit("c@two.example", "").await?;
     let reason = format!("proxy {first} closed the connection before a greeting");
-    let tells = |row: &Row| row["type"] == "tq" && row["dsnDiag"].contains(&reason);
-    node.find_row("a row with the server's failure", tells).await?;
+    let has_reason = |row: &Row| row["type"] == "tq" && row["dsnDiag"].contains(&reason);
+    node.find_row("a row with the server's failure", has_reason).await?;
     node.stop().await
 }

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::certificates::Authority;
+use convoy_tests::certificates::TestCa;
 use convoy_tests::client::submit;
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::programs::{Postfix, free_port, run};
@@ -35,7 +35,7 @@ async fn rows_of(node: &Node, count: usize) -> Result<Vec<Row>> {
 #[tokio::test(flavor = "multi_thread")]
 async fn postfix_receives_over_tls_and_rejected_recipients_bounce() -> Result<()> {
     let directory = TempDir::new()?;
-    let authority = Authority::new("test")?;
+    let authority = TestCa::new("test")?;
     let certificate = directory.path().join("postfix.pem");
     authority.issue(&["127.0.0.1"])?.write(&certificate)?;
     let port = free_port()?;

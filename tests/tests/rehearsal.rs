@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::TcpStream;
 
 /// Sends a message to the sink. Returns the advertised extensions and the reply to the message.
-async fn ask(port: u16) -> Result<(Vec<String>, String)> {
+async fn probe_sink(port: u16) -> Result<(Vec<String>, String)> {
     let mut session = Client::connect(([127, 0, 0, 1], port).into()).await?;
     let offers = session.ehlo().await?;
     let reply =
@@ -40,10 +40,10 @@ async fn the_sink_discards_or_rejects_mail_as_configured() -> Result<()> {
         "{greeting}"
     );
 
-    node.give("ann@b.example", "").await?;
+    node.submit("ann@b.example", "").await?;
     let delivered = node.row("d", "ann@b.example").await?;
     ensure!(delivered["dsnDiag"].contains("message thrown away"), "{delivered:?}");
-    let (offers, _) = ask(port).await?;
+    let (offers, _) = probe_sink(port).await?;
     ensure!(["PIPELINING", "VERP"].iter().all(|it| offers.iter().any(|offer| offer == it)));
     ensure!(!offers.iter().any(|offer| offer == "CHUNKING"), "{offers:?}");
 
@@ -58,11 +58,11 @@ async fn the_sink_discards_or_rejects_mail_as_configured() -> Result<()> {
     std::fs::write(&path, refusing)?;
     node.mtactl(&["reload"]).await?;
     eventually("the sink to reject mail", async || {
-        let (_, reply) = ask(port).await.ok()?;
+        let (_, reply) = probe_sink(port).await.ok()?;
         (reply == "550 5.1.1 <ann@b.example>: gone").then_some(())
     })
     .await?;
-    node.give("bob@b.example", "").await?;
+    node.submit("bob@b.example", "").await?;
     let bounced = node.row("b", "bob@b.example").await?;
     ensure!(bounced["dsnDiag"].contains("<bob@b.example>: gone"), "{bounced:?}");
 
@@ -84,7 +84,7 @@ async fn the_sink_listens_before_queued_mail_is_delivered_at_startup() -> Result
          <domain *>\n smtp-hosts [127.0.0.1]:{port}\n</domain>\n"
     );
     let node = Node::start(directory.path(), &config).await?;
-    node.give("ann@b.example", "").await?;
+    node.submit("ann@b.example", "").await?;
     node.kill().await?;
     let path = directory.path().join("config");
     let before = std::fs::read_to_string(&path)?;

@@ -11,16 +11,16 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use convoy_base::clock::Timestamp;
 use convoy_tests::client::submit;
-use convoy_tests::history::{Answer, Transaction};
-use convoy_tests::invariants::{Tolerance, judge};
+use convoy_tests::history::{SubmitResult, Transaction};
+use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::{Load, Pace, Source};
 use convoy_tests::node::{Launch, Node, eventually, mtactl_as};
-use convoy_tests::place::Place;
+use convoy_tests::place::Topology;
 use convoy_tests::programs::{free_port, run};
-use convoy_tests::receiver::Manner;
+use convoy_tests::receiver::ReceiverPolicy;
 use convoy_tests::shim::{Control, Shim};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
-use convoy_tests::test_run::{Setting, Target, Trial};
+use convoy_tests::test_run::{RunSpec, Target, TestRun};
 use convoy_tests::{rows, test_message};
 use tempfile::TempDir;
 
@@ -44,7 +44,7 @@ fn released(program: &str) -> Result<PathBuf> {
 
 /// The state of a message when the fixture was archived.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum MessageState {
     Delivered,
     InPausedQueue,
     InPausedJob,
@@ -52,7 +52,7 @@ enum Fate {
     Deferred,
 }
 
-impl Fate {
+impl MessageState {
     const fn of(id: u32) -> Self {
         [Self::Delivered, Self::InPausedQueue, Self::InPausedJob, Self::Held, Self::Deferred]
             [id as usize % 5]
@@ -60,18 +60,18 @@ impl Fate {
 }
 
 fn recipient(id: u32) -> String {
-    let domain = match Fate::of(id) {
-        Fate::Delivered => "delivered",
-        Fate::InPausedQueue => "paused",
-        Fate::InPausedJob => "job",
-        Fate::Held => "held",
-        Fate::Deferred => "deferred",
+    let domain = match MessageState::of(id) {
+        MessageState::Delivered => "delivered",
+        MessageState::InPausedQueue => "paused",
+        MessageState::InPausedJob => "job",
+        MessageState::Held => "held",
+        MessageState::Deferred => "deferred",
     };
     format!("user{id}@{domain}.example")
 }
 
-fn recipients(fates: &[Fate]) -> BTreeSet<String> {
-    (0..MESSAGES).filter(|id| fates.contains(&Fate::of(*id))).map(recipient).collect()
+fn recipients(states: &[MessageState]) -> BTreeSet<String> {
+    (0..MESSAGES).filter(|id| states.contains(&MessageState::of(*id))).map(recipient).collect()
 }
 
 fn text(id: u32) -> String {
@@ -140,13 +140,17 @@ async fn write_the_released_spool() -> Result<()> {
             node.stop().await?;
             node = Node::launch(&launch).await?;
         }
-        let job = if Fate::of(id) == Fate::InPausedJob { "x-job: spring\r\n" } else { "" };
+        let job = if MessageState::of(id) == MessageState::InPausedJob {
+            "x-job: spring\r\n"
+        } else {
+            ""
+        };
         submit(node.listeners[0], &[&recipient(id)], &format!("{job}{}", text(id))).await?;
     }
     ask(&["list", "--queue", "held.example/*", "--hold"]).await?;
     ask(&["resume", "queue", "held.example/*"]).await?;
-    wait_for_rows(&node, "d", &recipients(&[Fate::Delivered])).await?;
-    wait_for_rows(&node, "t", &recipients(&[Fate::Deferred])).await?;
+    wait_for_rows(&node, "d", &recipients(&[MessageState::Delivered])).await?;
+    wait_for_rows(&node, "t", &recipients(&[MessageState::Deferred])).await?;
     // Unless paused, these queues would later connect to a port that the test reading the fixture
     // does not own.
     for queue in ["deferred.example/*", "job.example/*"] {
@@ -186,23 +190,24 @@ async fn a_released_spool_opens_and_all_its_mail_is_delivered() -> Result<()> {
 
     // Each step must deliver only its own messages, which shows that every pause and hold was
     // preserved.
-    let mut done = vec![Fate::Delivered];
+    let mut done = vec![MessageState::Delivered];
     wait_for_rows(&node, "d", &recipients(&done)).await?;
-    for (fate, command) in [
-        (Fate::InPausedQueue, &["resume", "queue", "paused.example/*"][..]),
-        (Fate::InPausedJob, &["resume", "job", "spring"]),
-        (Fate::Held, &["list", "--queue", "held.example/*", "--release"]),
-        (Fate::Deferred, &["resume", "queue", "deferred.example/*"]),
+    for (state, command) in [
+        (MessageState::InPausedQueue, &["resume", "queue", "paused.example/*"][..]),
+        (MessageState::InPausedJob, &["resume", "job", "spring"]),
+        (MessageState::Held, &["list", "--queue", "held.example/*", "--release"]),
+        (MessageState::Deferred, &["resume", "queue", "deferred.example/*"]),
     ] {
         node.mtactl(command).await?;
-        done.push(fate);
+        done.push(state);
         wait_for_rows(&node, "d", &recipients(&done)).await?;
     }
-    wait_for_rows(&node, "t", &recipients(&[Fate::Deferred])).await?;
+    wait_for_rows(&node, "t", &recipients(&[MessageState::Deferred])).await?;
 
     let messages = sink.messages();
     let by_recipient: BTreeMap<_, _> = messages.iter().map(|m| (&m.recipients[0], m)).collect();
-    let queued: Vec<u32> = (0..MESSAGES).filter(|id| Fate::of(*id) != Fate::Delivered).collect();
+    let queued: Vec<u32> =
+        (0..MESSAGES).filter(|id| MessageState::of(*id) != MessageState::Delivered).collect();
     assert_eq!(messages.len(), queued.len());
     for id in queued {
         let message = by_recipient.get(&format!("<{}>", recipient(id)));
@@ -216,21 +221,22 @@ async fn a_released_spool_opens_and_all_its_mail_is_delivered() -> Result<()> {
 
 /// Starts a cluster of released binaries under load. Mail to `paused.example` stays queued until
 /// the end.
-async fn start_released_cluster(directory: &Path) -> Result<(Trial, Source)> {
+async fn start_released_cluster(directory: &Path) -> Result<(TestRun, Source)> {
     let target = |domain: &str| Target { domain: domain.to_owned(), ..Target::default() };
-    let manner = Manner { defer_messages: 0.05, ..Manner::default() };
+    let policy = ReceiverPolicy { defer_messages: 0.05, ..ReceiverPolicy::default() };
     let targets = vec![
-        Target { manner, ..target("plain.example") },
+        Target { policy, ..target("plain.example") },
         Target { encrypted: true, ..target("tls.example") },
         target("paused.example"),
     ];
-    let mut setting = Setting::new(3, Place::loopback(), directory.to_owned(), targets);
-    (setting.more, setting.program) = ("queue-partitions 3\n".to_owned(), Some(released("mtad")?));
-    let trial = Trial::start(setting).await?;
+    let mut setting = RunSpec::new(3, Topology::loopback(), directory.to_owned(), targets);
+    (setting.extra_config, setting.program) =
+        ("queue-partitions 3\n".to_owned(), Some(released("mtad")?));
+    let trial = TestRun::start(setting).await?;
     let shared = directory.join("cluster.conf");
     std::fs::write(&shared, trial.cluster.shared().replace("queue-partitions 3\n", ""))?;
-    trial.cluster.ask(&["config", "push", &shared.display().to_string()]).await?;
-    trial.cluster.ask(&["pause", "queue", "paused.example/*"]).await?;
+    trial.cluster.mtactl_any(&["config", "push", &shared.display().to_string()]).await?;
+    trial.cluster.mtactl_any(&["pause", "queue", "paused.example/*"]).await?;
     let source = trial.send(Load {
         per_connection: 10,
         recipients: 1..=3,
@@ -239,7 +245,7 @@ async fn start_released_cluster(directory: &Path) -> Result<(Trial, Source)> {
         pace: Pace::Open(15.0),
         // Each connection waits for its own node instead of failing over, so that every node gets
         // mail.
-        moves_on: false,
+        fails_over: false,
         retries: 1000,
         ..trial.load(20_000)
     });
@@ -247,26 +253,28 @@ async fn start_released_cluster(directory: &Path) -> Result<(Trial, Source)> {
 }
 
 /// Makes `leader` the leader of every group, and waits until it delivers and all nodes accept mail.
-async fn check_mail_flows(trial: &Trial, source: &Source, leader: u8) -> Result<()> {
+async fn check_mail_flows(trial: &TestRun, source: &Source, leader: u8) -> Result<()> {
     for group in trial.cluster.status().await?.groups {
         trial.cluster.transfer(&group.name, leader).await?;
     }
     let (since, before) = (trial.now(), source.accepted());
     eventually("all nodes to accept mail", async || {
         let attempts = source.sent().into_iter().flat_map(|sent| sent.attempts);
-        let accepted = attempts.filter(|one| one.answer == Answer::Accepted && one.ended > since);
+        let accepted =
+            attempts.filter(|one| one.result == SubmitResult::Accepted && one.ended > since);
         let nodes: BTreeSet<u8> = accepted.map(|one| one.node).collect();
         (nodes.len() == 3 && source.accepted() > before + 30).then_some(())
     })
     .await?;
     let by_leader = |transaction: &Transaction| transaction.node == Some(leader);
-    eventually("a delivery", async || trial.ledger.first_taken(since, by_leader).map(drop)).await
+    eventually("a delivery", async || trial.receiver_log.first_accepted(since, by_leader).map(drop))
+        .await
 }
 
 /// Replaces a node's binary as `docs/upgrade.md` describes. Then checks that mail flows with that
 /// node as leader, and with another node as leader.
 async fn install(
-    trial: &mut Trial,
+    trial: &mut TestRun,
     source: &Source,
     node: u8,
     mtad: Option<PathBuf>,
@@ -279,7 +287,7 @@ async fn install(
     check_mail_flows(trial, source, (node + 1) % 3).await
 }
 
-async fn upgrade(trial: &mut Trial, source: Source) -> Result<()> {
+async fn upgrade(trial: &mut TestRun, source: Source) -> Result<()> {
     let finish = ["cluster", "upgrade", "--finish"];
     check_mail_flows(trial, &source, 0).await?;
     install(trial, &source, 2, None).await?;
@@ -295,12 +303,12 @@ async fn upgrade(trial: &mut Trial, source: Source) -> Result<()> {
     check_mail_flows(trial, &source, 2).await?;
 
     let sent = source.stop().await;
-    trial.cluster.ask(&["resume", "queue", "paused.example/*"]).await?;
-    let missing = trial.settle(&sent, Duration::from_secs(120)).await;
+    trial.cluster.mtactl_any(&["resume", "queue", "paused.example/*"]).await?;
+    let missing = trial.wait_for_rows(&sent, Duration::from_secs(120)).await;
     ensure!(missing.is_empty(), "neither delivered nor bounced: {missing:?}");
     trial.cluster.wait_audited().await?;
-    let judgement = judge(&trial.history(sent).await?, Tolerance::default());
-    let figures = &judgement.figures;
+    let judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
+    let figures = &judgement.counts;
     println!("{figures:?}");
     ensure!(judgement.violations.is_empty(), "{:?}", judgement.violations);
     ensure!(figures.accepted > 500 && figures.bounced > 0 && figures.duplicates == 0);

@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::client::submit;
-use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::eventually;
 use tempfile::TempDir;
 
@@ -21,7 +21,8 @@ async fn a_message_resubmitted_to_another_node_is_stored_once() -> Result<()> {
     let directory = TempDir::new()?;
     let shared = "queue-partitions 2\n<source 127.0.0.0/8>\n always-allow-relaying yes\n\
                   </source>\n<domain *>\n smtp-hosts [127.0.0.1]:1\n</domain>\n";
-    let cluster = Cluster::found(Plan::new(3, directory.path(), shared.to_owned())).await?;
+    let cluster =
+        Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared.to_owned())).await?;
     // The deduplication key may reach the second node a few milliseconds after the client does, so
     // retry with new messages.
     let mut number = 0;
@@ -32,7 +33,7 @@ async fn a_message_resubmitted_to_another_node_is_stored_once() -> Result<()> {
         (first == second).then_some(first)
     })
     .await?;
-    let story = cluster.mtactl(2, &["show", "message", &id]).await?;
-    ensure!(story.contains("a@b.example"), "{story}");
+    let details = cluster.mtactl(2, &["show", "message", &id]).await?;
+    ensure!(details.contains("a@b.example"), "{details}");
     Ok(())
 }

@@ -78,11 +78,11 @@ async fn an_asynchronous_bounce_from_postfix_becomes_one_row() -> Result<()> {
         let code = send(&node, 0, &from, &format!("{user}@sink.test"), text).await?;
         ensure!(code == 250, "{code}");
     }
-    let told = rows_of(directory.path(), "remote", 1).await;
-    let told = told.with_context(|| format!("{}\n{}", node.log(), postfix.log()))?;
+    let remote_rows = rows_of(directory.path(), "remote", 1).await;
+    let remote_rows = remote_rows.with_context(|| format!("{}\n{}", node.log(), postfix.log()))?;
     settled(&node).await?;
 
-    let row = &told[0];
+    let row = &remote_rows[0];
     for (column, expected) in [
         ("type", "rb"),
         ("orig", "news-gone=sink.test@bounces.test"),
@@ -117,15 +117,15 @@ async fn untrusted_clients_can_send_complaints_but_cannot_relay() -> Result<()> 
     let directory = TempDir::new()?;
     let node = node(directory.path(), "").await?;
     let from = "abusedesk@example.com";
-    let mut stranger = Client::connect(node.listeners[1]).await?;
-    stranger.ehlo().await?;
-    stranger.send(&format!("MAIL FROM:<{from}>")).await?;
-    stranger.expect(250).await?;
+    let mut untrusted = Client::connect(node.listeners[1]).await?;
+    untrusted.ehlo().await?;
+    untrusted.send(&format!("MAIL FROM:<{from}>")).await?;
+    untrusted.expect(250).await?;
     for (to, expected) in
         [("user@elsewhere.test", 550), ("boss@fbl.test", 550), ("Abuse@FBL.test", 250)]
     {
-        stranger.send(&format!("RCPT TO:<{to}>")).await?;
-        stranger.expect(expected).await?;
+        untrusted.send(&format!("RCPT TO:<{to}>")).await?;
+        untrusted.expect(expected).await?;
     }
     let code = send(&node, 1, from, "abuse@fbl.test", &report("arf")?).await?;
     ensure!(code == 250, "{code}");
@@ -135,8 +135,8 @@ async fn untrusted_clients_can_send_complaints_but_cannot_relay() -> Result<()> 
     let node = Node::restart(directory.path()).await?;
     rows_of(directory.path(), "remote", 2).await?;
     settled(&node).await?;
-    let told = rows::read(directory.path(), "remote")?;
-    let rcpts: Vec<_> = told.iter().map(|row| row["rcpt"].as_str()).collect();
+    let remote_rows = rows::read(directory.path(), "remote")?;
+    let rcpts: Vec<_> = remote_rows.iter().map(|row| row["rcpt"].as_str()).collect();
     assert_eq!(rcpts, ["user@example.com", "other@example.com"]);
     for (column, expected) in [
         ("type", "f"),
@@ -150,7 +150,7 @@ async fn untrusted_clients_can_send_complaints_but_cannot_relay() -> Result<()> 
         ("header_Subject", "What is new"),
         ("arf_Version", "1"),
     ] {
-        assert_eq!(told[0][column], expected, "{column}");
+        assert_eq!(remote_rows[0][column], expected, "{column}");
     }
     node.stop().await
 }
@@ -168,8 +168,8 @@ async fn a_free_text_complaint_is_parsed_with_a_custom_pattern() -> Result<()> {
         Email from 192.0.2.4 / Fri, 31 Mar 2017 06:11:38 -0400\n\n[ Offending message ]\n";
     let code = send(&node, 1, "x@reports.spamcop.test", "spam@reports.test", text).await?;
     ensure!(code == 250, "{code}");
-    let told = rows_of(directory.path(), "remote", 1).await?;
-    let row = ["type", "dlvSourceIp", "format"].map(|column| told[0][column].as_str());
+    let remote_rows = rows_of(directory.path(), "remote", 1).await?;
+    let row = ["type", "dlvSourceIp", "format"].map(|column| remote_rows[0][column].as_str());
     assert_eq!(row, ["f", "192.0.2.4", "spamcop"]);
     settled(&node).await?;
     let log = node.log();

@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::client::Client;
-use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::rows;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
@@ -39,7 +39,7 @@ async fn a_result_larger_than_a_raft_entry_is_recorded_and_the_message_is_sent_o
     let directory = TempDir::new()?;
     let shared =
         config(&sink, "records d\nrecord-fields d rcpt, header_To") + "queue-partitions 1\n";
-    let cluster = Cluster::found(Plan::new(3, directory.path(), shared)).await?;
+    let cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
     let reply = submit_long(cluster.member(0).smtp, 1000).await?;
     ensure!(reply.starts_with("552") && reply.contains("logged headers"), "{reply}");
     let reply = submit_long(cluster.member(0).smtp, 200).await?;
@@ -63,7 +63,7 @@ async fn a_large_submission_is_replicated_and_one_larger_than_a_raft_entry_is_re
     let directory = TempDir::new()?;
     let shared =
         config(&sink, "records r\nrecord-fields r rcpt, header_To") + "queue-partitions 1\n";
-    let cluster = Cluster::found(Plan::new(3, directory.path(), shared)).await?;
+    let cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
     // Submit to a follower, so that the command is forwarded to the leader.
     let follower = cluster.member((cluster.leader("p0").await? + 1) % 3).smtp;
     let reply = submit_long(follower, 170).await?;
@@ -85,7 +85,7 @@ async fn crashed(directory: &TempDir, crashes: u32) -> Result<(Node, Sink)> {
     if node.json(&["audit"]).await?["possibleDuplicates"].is_null() {
         node.mtactl(&["cluster", "upgrade", "--finish"]).await?;
     }
-    node.give("twice@a.example", "").await?;
+    node.submit("twice@a.example", "").await?;
     for copies in 1..=crashes {
         sink.wait_for(copies as usize).await;
         node.kill().await?;
@@ -98,7 +98,7 @@ async fn crashed(directory: &TempDir, crashes: u32) -> Result<(Node, Sink)> {
 async fn a_possible_duplicate_stays_visible_in_accounting_and_audit() -> Result<()> {
     let directory = TempDir::new()?;
     let (node, _sink) = crashed(&directory, 1).await?;
-    node.give("once@a.example", "").await?;
+    node.submit("once@a.example", "").await?;
     ensure!(node.row("d", "twice@a.example").await?["possibleDuplicate"] == "yes");
     ensure!(node.row("d", "once@a.example").await?["possibleDuplicate"].is_empty());
     node.stop().await?;
@@ -119,7 +119,7 @@ async fn a_message_whose_result_is_lost_five_times_is_held_until_it_is_released(
     let id = line.rsplit(' ').next().context("no message id")?;
     let shown = node.mtactl(&["show", "message", id]).await?;
     ensure!(shown.contains("could not be recorded") && shown.contains("--release"), "{shown}");
-    ensure!(node.ask_health("/metrics").await?.contains("convoy_unrecorded_recipients_total 1\n"));
+    ensure!(node.get_health("/metrics").await?.contains("convoy_unrecorded_recipients_total 1\n"));
     ensure!(sink.messages().len() == 5);
 
     node.mtactl(&["list", "--queue", "*/*", "--release"]).await?;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::dns::{self, Entry};
 use convoy_tests::node::{Node, base_config, eventually};
 use convoy_tests::sink::{Behaviour, Observer, Received, Sink, Tls};
@@ -23,56 +23,56 @@ struct Provider(Mutex<Seen>);
 #[derive(Clone, Copy, Default)]
 struct Seen {
     open: usize,
-    most: usize,
+    max_open: usize,
     connections: usize,
     messages: usize,
 }
 
 impl Provider {
-    fn look<T>(&self, look: impl FnOnce(&mut Seen) -> T) -> T {
+    fn with_seen<T>(&self, look: impl FnOnce(&mut Seen) -> T) -> T {
         look(&mut self.0.lock().expect("the lock is not poisoned"))
     }
 }
 
 impl Observer for Provider {
     fn opened(&self, _: SocketAddr) -> Result<u32, String> {
-        self.look(|seen| {
+        self.with_seen(|seen| {
             seen.open += 1;
             seen.connections += 1;
-            seen.most = seen.most.max(seen.open);
+            seen.max_open = seen.max_open.max(seen.open);
         });
         Ok(0)
     }
 
     fn arrived(&self, _: u32, _: &Received) -> (Duration, String) {
-        self.look(|seen| seen.messages += 1);
+        self.with_seen(|seen| seen.messages += 1);
         // Slow enough that the node opens further connections.
         (Duration::from_millis(50), "250 2.0.0 taken".to_owned())
     }
 
     fn closed(&self, _: u32) {
-        self.look(|seen| seen.open -= 1);
+        self.with_seen(|seen| seen.open -= 1);
     }
 }
 
 /// The provider's server, the server of a domain that opts out of rollup, and a name server that
 /// gives all domains the provider's MX hosts.
-struct World {
+struct Servers {
     provider: Arc<Provider>,
     sinks: [Sink; 2],
     names: SocketAddr,
 }
 
-impl World {
+impl Servers {
     async fn new() -> Result<Self> {
         let provider = Arc::new(Provider::default());
         let observer: Arc<dyn Observer> = Arc::clone(&provider) as Arc<dyn Observer>;
         let behaviour = Behaviour { observer: Some(observer), ..Behaviour::new(Tls::NotOffered) };
         let alone = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
         let sinks = [Sink::start(behaviour).await?, alone];
-        let exchangers = || Entry::Mx(vec![(20, "alt.big.test"), (10, "mx.big.test")]);
-        let mut zone: HashMap<_, _> = MEMBERS.map(|domain| (domain, exchangers())).into();
-        zone.insert("own.test", exchangers());
+        let mx_records = || Entry::Mx(vec![(20, "alt.big.test"), (10, "mx.big.test")]);
+        let mut zone: HashMap<_, _> = MEMBERS.map(|domain| (domain, mx_records())).into();
+        zone.insert("own.test", mx_records());
         zone.insert("mx.big.test", Entry::Address(Ipv4Addr::LOCALHOST));
         Ok(Self { provider, sinks, names: dns::serve(zone).await? })
     }
@@ -90,25 +90,25 @@ impl World {
     }
 
     fn seen(&self) -> Seen {
-        self.provider.look(|seen| *seen)
+        self.provider.with_seen(|seen| *seen)
     }
 }
 
 /// A node that delivers to those servers.
-struct Trial {
+struct Fixture {
     directory: TempDir,
-    world: World,
+    servers: Servers,
     node: Node,
 }
 
 const LISTENER: &str = "smtp-listener 127.0.0.1:0\n";
 
-impl Trial {
+impl Fixture {
     async fn new() -> Result<Self> {
-        let (directory, world) = (TempDir::new()?, World::new().await?);
-        let config = format!("{LISTENER}{}", world.config(LIST));
+        let (directory, servers) = (TempDir::new()?, Servers::new().await?);
+        let config = format!("{LISTENER}{}", servers.config(LIST));
         let node = Node::start(directory.path(), &config).await?;
-        Ok(Self { directory, world, node })
+        Ok(Self { directory, servers, node })
     }
 
     /// Waits until `show queues` lists this number of recipients for the queue.
@@ -126,43 +126,43 @@ impl Trial {
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_hold_for_all_domains_of_a_rollup_together() -> Result<()> {
     const EACH: usize = 10;
-    let trial = Trial::new().await?;
+    let fixture = Fixture::new().await?;
     let to: Vec<String> = (0..EACH)
         .flat_map(|n| MEMBERS.map(|domain| format!("u{n}@{domain}")))
         .chain(["u@own.test".to_owned()])
         .collect();
     for to in &to {
-        trial.node.give(to, "").await?;
+        fixture.node.submit(to, "").await?;
     }
     for to in &to {
-        let row = trial.node.row("d", to).await?;
+        let row = fixture.node.row("d", to).await?;
         let is_alone = to.ends_with("@own.test");
         let queue = if is_alone { "own.test/{default}" } else { "big.rollup/{default}" };
         ensure!(row["queue"] == queue, "{row:?}");
     }
-    let seen = trial.world.seen();
+    let seen = fixture.servers.seen();
     assert_eq!(seen.messages, EACH * MEMBERS.len());
-    assert_eq!(seen.most, 2, "all domains together must stay within the rollup's limit");
+    assert_eq!(seen.max_open, 2, "all domains together must stay within the rollup's limit");
     ensure!(
         seen.connections < seen.messages / 2,
         "the domains must share connections: {}",
         seen.connections
     );
-    assert_eq!(trial.world.sinks[1].messages().len(), 1);
-    trial.node.stop().await
+    assert_eq!(fixture.servers.sinks[1].messages().len(), 1);
+    fixture.node.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_on_a_rollup_queue_apply_to_its_domains() -> Result<()> {
-    let trial = Trial::new().await?;
-    let node = &trial.node;
+    let fixture = Fixture::new().await?;
+    let node = &fixture.node;
     node.mtactl(&["pause", "queue", "big.rollup/*"]).await?;
     for to in ["u@a.test", "u@b.test", "u@own.test"] {
-        node.give(to, "").await?;
+        node.submit(to, "").await?;
     }
     node.row("d", "u@own.test").await?;
-    trial.waiting("big.rollup/{default}", "2").await?;
-    assert_eq!(trial.world.seen().connections, 0, "the queue is paused");
+    fixture.waiting("big.rollup/{default}", "2").await?;
+    assert_eq!(fixture.servers.seen().connections, 0, "the queue is paused");
     // An operator who knows only the domain can still find its mail.
     let why = node.mtactl(&["why", "a.test"]).await?;
     ensure!(why.starts_with("Mail for a.test is in big.rollup/*"), "{why}");
@@ -174,33 +174,33 @@ async fn commands_on_a_rollup_queue_apply_to_its_domains() -> Result<()> {
 
     // When the rollup list is removed, queued mail returns to its domain's own queue.
     node.mtactl(&["pause", "queue", "big.rollup/*"]).await?;
-    node.give("late@a.test", "").await?;
-    trial.waiting("big.rollup/{default}", "1").await?;
-    let directory = trial.directory.path();
-    let config = format!("{}{LISTENER}{}", base_config(directory), trial.world.config(""));
+    node.submit("late@a.test", "").await?;
+    fixture.waiting("big.rollup/{default}", "1").await?;
+    let directory = fixture.directory.path();
+    let config = format!("{}{LISTENER}{}", base_config(directory), fixture.servers.config(""));
     std::fs::write(directory.join("config"), config)?;
     node.mtactl(&["reload"]).await?;
     node.mtactl(&["resume", "queue", "big.rollup/*"]).await?;
     ensure!(node.row("d", "late@a.test").await?["queue"] == "a.test/{default}");
-    trial.node.stop().await
+    fixture.node.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_hold_for_all_nodes_together() -> Result<()> {
     const EACH: usize = 10;
-    let (directory, world) = (TempDir::new()?, World::new().await?);
-    let shared = format!("queue-partitions 3\n{}", world.config(LIST));
-    let cluster = Cluster::found(Plan::new(3, directory.path(), shared)).await?;
+    let (directory, servers) = (TempDir::new()?, Servers::new().await?);
+    let shared = format!("queue-partitions 3\n{}", servers.config(LIST));
+    let cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
     for n in 0..EACH {
         for (number, domain) in MEMBERS.into_iter().enumerate() {
             let by = u8::try_from((n + number) % 3)?;
-            cluster.give(by, &format!("u{n}@{domain}")).await?;
+            cluster.submit_to(by, &format!("u{n}@{domain}")).await?;
         }
     }
     let all = eventually("all mail at the provider", async || {
-        Some(world.seen()).filter(|seen| seen.messages >= EACH * MEMBERS.len())
+        Some(servers.seen()).filter(|seen| seen.messages >= EACH * MEMBERS.len())
     });
     let seen = all.await.with_context(|| cluster.logs())?;
-    ensure!(seen.most <= 2, "{} concurrent connections", seen.most);
+    ensure!(seen.max_open <= 2, "{} concurrent connections", seen.max_open);
     Ok(())
 }

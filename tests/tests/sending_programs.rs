@@ -2,7 +2,7 @@
 //! mail servers have their own tests.
 
 use anyhow::{Result, ensure};
-use convoy_tests::certificates::Authority;
+use convoy_tests::certificates::TestCa;
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::programs::{run, try_run};
 use convoy_tests::rows;
@@ -15,14 +15,14 @@ struct Site {
     directory: TempDir,
     sink: Sink,
     node: Node,
-    authority: Authority,
+    authority: TestCa,
 }
 
 impl Site {
     async fn start() -> Result<Self> {
         let directory = TempDir::new()?;
         let at = |name: &str| directory.path().join(name);
-        let authority = Authority::new("test")?;
+        let authority = TestCa::new("test")?;
         authority.issue(&["localhost"])?.write(&at("server.pem"))?;
         authority.issue(&["client.example"])?.write(&at("client.pem"))?;
         std::fs::write(at("ca.pem"), authority.pem())?;
@@ -142,10 +142,10 @@ async fn only_the_configured_client_certificate_authenticates_its_user() -> Resu
     run("swaks", &[&base[..], &[&good, "--tls-key", &good]].concat()).await?;
     site.received(1).await?;
 
-    let stranger = site.file("stranger.pem");
-    site.authority.issue(&["client.example"])?.write(stranger.as_ref())?;
+    let untrusted = site.file("stranger.pem");
+    site.authority.issue(&["client.example"])?.write(untrusted.as_ref())?;
     let (accepted, said) =
-        try_run("swaks", &[&base[..], &[&stranger, "--tls-key", &stranger]].concat()).await?;
+        try_run("swaks", &[&base[..], &[&untrusted, "--tls-key", &untrusted]].concat()).await?;
     ensure!(!accepted && said.contains("530 5.7"), "{said}");
     site.node.stop().await
 }
@@ -247,10 +247,10 @@ async fn the_proxy_header_from_swaks_sets_the_client_address() -> Result<()> {
     });
     let rows = received.await?;
     let ends = |row: &rows::Row| [row["rcvSourceIp"].clone(), row["rcvDestinationIp"].clone()];
-    let mut told: Vec<_> = rows.iter().map(ends).collect();
-    told.sort();
+    let mut logged: Vec<_> = rows.iter().map(ends).collect();
+    logged.sort();
     expected.sort();
-    ensure!(told == expected, "{told:?}");
+    ensure!(logged == expected, "{logged:?}");
     for message in site.received(4).await? {
         let text = text(&message);
         let named = text.contains("([192.0.2.7])") || text.contains("([IPv6:2001:db8::7])");
@@ -261,8 +261,8 @@ async fn the_proxy_header_from_swaks_sets_the_client_address() -> Result<()> {
 
     // Another client address gets other source settings, and without a valid PROXY header the
     // server does not even greet.
-    let stranger = proxied("2", "AF_INET", ["203.0.113.7", "198.51.100.1"]);
-    let (good, said) = try_run("swaks", &[&base[..], &stranger].concat()).await?;
+    let untrusted = proxied("2", "AF_INET", ["203.0.113.7", "198.51.100.1"]);
+    let (good, said) = try_run("swaks", &[&base[..], &untrusted].concat()).await?;
     ensure!(!good && said.contains("530 5.7"), "{said}");
     let (good, said) = try_run("swaks", &base).await?;
     ensure!(!good && !said.contains("<-  220"), "{said}");

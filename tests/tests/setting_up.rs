@@ -21,7 +21,7 @@ fn local(port: u16) -> SocketAddr {
 }
 
 /// The node-local configuration.
-fn own(directory: &Path, cluster: SocketAddr) -> String {
+fn local_config(directory: &Path, cluster: SocketAddr) -> String {
     format!(
         "{}queue-partitions 2\ncluster-listener {cluster}\nhealth-listener 127.0.0.1:0\n\
          smtp-listener 127.0.0.1:0\n",
@@ -49,14 +49,14 @@ async fn a_node_that_lost_its_disk_defers_clients_until_it_is_configured() -> Re
     let path = directory.path();
     // The source that this listener refers to is defined in the shared configuration.
     let listener = "<smtp-listener 127.0.0.1:0>\n source customers\n</smtp-listener>\n";
-    std::fs::write(path.join("config"), own(path, local(free_port()?)) + listener)?;
+    std::fs::write(path.join("config"), local_config(path, local(free_port()?)) + listener)?;
     // A standalone node without relay rules, as a member would be after losing its spool.
     let node = Node::restart(path).await?;
     ensure!(
         reply_to_recipient(&node).await? == 421,
         "any reply but 421 would look final to clients"
     );
-    let health = node.ask_health("/health/ready").await?;
+    let health = node.get_health("/health/ready").await?;
     ensure!(health.contains("503") && health.contains("no configuration yet"), "{health}");
     // A new cluster starts from the same state.
     node.mtactl(&["cluster", "init"]).await?;
@@ -74,7 +74,7 @@ async fn a_node_that_lost_its_disk_defers_clients_until_it_is_configured() -> Re
 }
 
 /// Starts a node without waiting for it to become ready.
-fn begin(directory: &Path, join: &[&str]) -> Result<Child> {
+fn spawn_node(directory: &Path, join: &[&str]) -> Result<Child> {
     let errors = std::fs::File::create(directory.join("stderr"))?;
     let child = Command::new(program("mtad"))
         .arg("--config")
@@ -92,28 +92,28 @@ fn begin(directory: &Path, join: &[&str]) -> Result<Child> {
 async fn a_node_that_the_others_cannot_reach_cannot_join() -> Result<()> {
     let (one, two) = (TempDir::new()?, TempDir::new()?);
     let (first_at, second_at) = (local(free_port()?), local(free_port()?));
-    std::fs::write(one.path().join("config"), own(one.path(), first_at) + SHARED)?;
+    std::fs::write(one.path().join("config"), local_config(one.path(), first_at) + SHARED)?;
     let first = Node::restart(one.path()).await?;
     first.mtactl(&["cluster", "init"]).await?;
     let token = first.mtactl(&["cluster", "token"]).await?;
-    let door = first_at.to_string();
-    let join = ["--join", &door, "--token", token.trim()];
+    let contact = first_at.to_string();
+    let join = ["--join", &contact, "--token", token.trim()];
 
     // A copy of the first node's configuration.
-    std::fs::write(two.path().join("config"), own(two.path(), first_at))?;
+    std::fs::write(two.path().join("config"), local_config(two.path(), first_at))?;
     let refused = Node::restart_with(two.path(), &join).await.err().context("the node joined")?;
-    let told = format!("{refused:#}");
-    ensure!(told.contains(&format!("did not join: cluster-listener {first_at}")), "{told}");
+    let printed = format!("{refused:#}");
+    ensure!(printed.contains(&format!("did not join: cluster-listener {first_at}")), "{printed}");
 
     // An advertised address that leads to another node. It might start working soon, so the node
     // waits and logs the reason.
-    let elsewhere = format!("{}cluster-address {first_at}\n", own(two.path(), second_at));
+    let elsewhere = format!("{}cluster-address {first_at}\n", local_config(two.path(), second_at));
     std::fs::write(two.path().join("config"), elsewhere)?;
-    let mut waiting = begin(two.path(), &join)?;
+    let mut waiting = spawn_node(two.path(), &join)?;
     let expected = format!("n1 cannot reach the new node at {first_at}");
     eventually("the node to report what it is waiting for", async || {
-        let told = std::fs::read_to_string(two.path().join("stderr")).ok()?;
-        told.contains(&expected).then_some(())
+        let printed = std::fs::read_to_string(two.path().join("stderr")).ok()?;
+        printed.contains(&expected).then_some(())
     })
     .await?;
     let pid = waiting.id().and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?));
@@ -122,7 +122,7 @@ async fn a_node_that_the_others_cannot_reach_cannot_join() -> Result<()> {
     ensure!(ended.context("the node ignored SIGTERM")??.success());
 
     // Neither attempt used up the token or left a member behind.
-    std::fs::write(two.path().join("config"), own(two.path(), second_at))?;
+    std::fs::write(two.path().join("config"), local_config(two.path(), second_at))?;
     let second = Node::restart_with(two.path(), &join).await?;
     let status = second.mtactl(&["cluster", "status"]).await?;
     ensure!(status.contains("\nn2 ") && !status.contains("\nn3 "), "{status}");
@@ -134,7 +134,7 @@ async fn a_node_that_the_others_cannot_reach_cannot_join() -> Result<()> {
     .await?;
     second.kill().await?;
     eventually("the first node to detect the loss of quorum", async || {
-        let health = first.ask_health("/health/ready").await.ok()?;
+        let health = first.get_health("/health/ready").await.ok()?;
         health.contains("no partition has a leader").then_some(())
     })
     .await?;

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 /// The node-local configuration. It is not valid by itself, because its source is defined in the
 /// shared one.
-fn own(directory: &Path, cluster: SocketAddr) -> String {
+fn local_config(directory: &Path, cluster: SocketAddr) -> String {
     format!(
         "{}queue-partitions 2\ncluster-listener {cluster}\n\
          <smtp-listener 127.0.0.1:0>\n source customers\n</smtp-listener>\n",
@@ -26,14 +26,14 @@ fn shared(limit: u32, more: &str) -> String {
     )
 }
 
-struct Three {
+struct ThreeNodes {
     directories: Vec<TempDir>,
     nodes: Vec<Option<Node>>,
     /// The path of the shared configuration file, in the first node's directory.
     file: String,
 }
 
-impl Three {
+impl ThreeNodes {
     async fn start() -> Result<Self> {
         let directories = vec![TempDir::new()?, TempDir::new()?, TempDir::new()?];
         let address = SocketAddr::from(([127, 0, 0, 1], free_port()?));
@@ -41,17 +41,17 @@ impl Three {
         let file = path.join("cluster.conf");
         std::fs::write(&file, shared(7, ""))?;
         let file = file.display().to_string();
-        std::fs::write(path.join("config"), own(path, address) + &shared(3, ""))?;
+        std::fs::write(path.join("config"), local_config(path, address) + &shared(3, ""))?;
         let first = Node::restart(path).await?;
         first.mtactl(&["cluster", "init"]).await?;
         first.mtactl(&["config", "push", &file]).await?;
-        std::fs::write(path.join("config"), own(path, address))?;
+        std::fs::write(path.join("config"), local_config(path, address))?;
         first.mtactl(&["reload"]).await?;
         let mut nodes = vec![Some(first)];
         for directory in &directories[1..] {
             let (path, port) = (directory.path(), free_port()?);
             let here = SocketAddr::from(([127, 0, 0, 1], port));
-            std::fs::write(path.join("config"), own(path, here))?;
+            std::fs::write(path.join("config"), local_config(path, here))?;
             let first = nodes[0].as_ref().context("the first node is not running")?;
             // The previous join may still be moving leadership, so retry.
             let token =
@@ -88,7 +88,7 @@ impl Three {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_push_applies_to_all_nodes_or_none_and_a_stopped_node_catches_up() -> Result<()> {
-    let mut three = Three::start().await?;
+    let mut three = ThreeNodes::start().await?;
     for n in 0..3 {
         ensure!(three.limit(n).await? == "7", "node {n} did not apply the shared configuration");
     }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::certificates::Authority;
-use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::certificates::TestCa;
+use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::rows;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
@@ -19,12 +19,12 @@ use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-async fn found(directory: &TempDir, nodes: u8, shared: &str) -> Result<Cluster> {
+async fn bootstrap(directory: &TempDir, nodes: u8, shared: &str) -> Result<Cluster> {
     let shared = format!(
         "queue-partitions 3\n\
          <source 127.0.0.0/8>\n always-allow-relaying yes\n allow-starttls yes\n</source>\n{shared}"
     );
-    Cluster::found(Plan::new(nodes, directory.path(), shared)).await
+    Cluster::bootstrap(ClusterSpec::new(nodes, directory.path(), shared)).await
 }
 
 /// Runs a session with `openssl s_client`, and returns whether it resumed an earlier one.
@@ -58,9 +58,9 @@ async fn resumes(node: SocketAddr, words: &[&str], directory: &Path) -> Result<b
 async fn a_session_that_one_node_began_is_resumed_by_another() -> Result<()> {
     let directory = TempDir::new()?;
     let path = directory.path().join("server.pem");
-    Authority::new("test")?.issue(&["localhost"])?.write(&path)?;
+    TestCa::new("test")?.issue(&["localhost"])?.write(&path)?;
     let shared = format!("smtp-server-tls-certificate {}\n", path.display());
-    let cluster = found(&directory, 3, &shared).await?;
+    let cluster = bootstrap(&directory, 3, &shared).await?;
     let [one, other] = [0, 1].map(|number| cluster.member(number).smtp);
     for version in ["-tls1_2", "-tls1_3"] {
         let begin = [version, "-sess_out", "session.pem"];
@@ -81,7 +81,7 @@ async fn a_session_that_one_node_began_is_resumed_by_another() -> Result<()> {
 async fn a_standalone_node_resumes_sessions_after_a_restart() -> Result<()> {
     let directory = TempDir::new()?;
     let path = directory.path().join("server.pem");
-    Authority::new("test")?.issue(&["localhost"])?.write(&path)?;
+    TestCa::new("test")?.issue(&["localhost"])?.write(&path)?;
     let config = format!(
         "smtp-listener 127.0.0.1:0\nsmtp-server-tls-certificate {}\n\
          <source 127.0.0.1>\n allow-starttls yes\n</source>\n",
@@ -113,8 +113,8 @@ async fn all_nodes_skip_tls_for_a_broken_host_until_it_is_forgotten() -> Result<
          max-msg-per-connection 1\n</domain>\n",
         sink.address.port()
     );
-    let cluster = found(&directory, 3, &shared).await?;
-    cluster.give(0, "first@broken.example").await?;
+    let cluster = bootstrap(&directory, 3, &shared).await?;
+    cluster.submit_to(0, "first@broken.example").await?;
     sink.wait_for(1).await;
     for by in 0..3 {
         let known = eventually("all nodes to list the broken host", async || {
@@ -129,7 +129,7 @@ async fn all_nodes_skip_tls_for_a_broken_host_until_it_is_forgotten() -> Result<
         ensure!(host["since"].as_str() < host["until"].as_str(), "{known}");
     }
     for by in 0..3 {
-        cluster.give(by, &format!("user{by}@broken.example")).await?;
+        cluster.submit_to(by, &format!("user{by}@broken.example")).await?;
     }
     sink.wait_for(4).await;
     assert_eq!(sink.handshakes_failed(), 1, "another node attempted a handshake");
@@ -143,7 +143,7 @@ async fn all_nodes_skip_tls_for_a_broken_host_until_it_is_forgotten() -> Result<
         })
         .await?;
     }
-    cluster.give(2, "again@broken.example").await?;
+    cluster.submit_to(2, "again@broken.example").await?;
     sink.wait_for(5).await;
     assert_eq!(sink.handshakes_failed(), 2);
 
@@ -160,7 +160,7 @@ async fn all_nodes_skip_tls_for_a_broken_host_until_it_is_forgotten() -> Result<
 
 /// Starts a node that sends each message over a new connection and verifies the server's
 /// certificate. It resumes sessions only for `resumes.example`.
-async fn sender(directory: &TempDir, authority: &Authority, sink: &Sink) -> Result<Node> {
+async fn sender(directory: &TempDir, authority: &TestCa, sink: &Sink) -> Result<Node> {
     let roots = directory.path().join("roots.pem");
     std::fs::write(&roots, authority.pem())?;
     let config = format!(
@@ -181,7 +181,7 @@ async fn sender(directory: &TempDir, authority: &Authority, sink: &Sink) -> Resu
 async fn send_three(node: &Node, sink: &Sink, domain: &str) -> Result<()> {
     let before = sink.messages().len();
     for n in 0..3 {
-        node.give(&format!("user{n}@{domain}"), "").await?;
+        node.submit(&format!("user{n}@{domain}"), "").await?;
         sink.wait_for(before + n + 1).await;
         eventually("the session to be counted and closed", async || {
             let status = node.json(&["status"]).await.ok()?;
@@ -193,15 +193,15 @@ async fn send_three(node: &Node, sink: &Sink, domain: &str) -> Result<()> {
 }
 
 /// The `show tls` statistics of a domain.
-async fn lately(node: &Node, domain: &str) -> Result<Value> {
+async fn tls_stats(node: &Node, domain: &str) -> Result<Value> {
     Ok(node.json(&["show", "tls", domain]).await?["domain"][0].clone())
 }
 
 /// A server-side session store that panics when a client tries to resume.
 #[derive(Debug, Default)]
-struct Stumbling(AtomicUsize);
+struct PanickingSessionStore(AtomicUsize);
 
-impl StoresServerSessions for Stumbling {
+impl StoresServerSessions for PanickingSessionStore {
     fn put(&self, _: Vec<u8>, _: Vec<u8>) -> bool {
         true
     }
@@ -224,8 +224,8 @@ impl StoresServerSessions for Stumbling {
 /// broken TLS.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_cannot_resume_gets_a_full_handshake_at_once() -> Result<()> {
-    let authority = Authority::new("ours")?;
-    let sessions = Arc::new(Stumbling::default());
+    let authority = TestCa::new("ours")?;
+    let sessions = Arc::new(PanickingSessionStore::default());
     let mut tls = (*authority.issue(&["127.0.0.1"])?.server_config(None)?).clone();
     tls.session_storage = Arc::clone(&sessions) as _;
     let sink = Sink::start(Behaviour::new(Tls::Offered(Arc::new(tls)))).await?;
@@ -237,7 +237,7 @@ async fn a_server_that_cannot_resume_gets_a_full_handshake_at_once() -> Result<(
         "a message was sent in plaintext"
     );
     assert_eq!(sessions.0.load(Ordering::SeqCst), 1, "the node tried to resume again");
-    let domain = lately(&node, "resumes.example").await?;
+    let domain = tls_stats(&node, "resumes.example").await?;
     let counts = [&domain["encrypted"], &domain["resumed"], &domain["failed"]];
     assert_eq!(counts, [3, 0, 0], "{domain}");
     assert_eq!(domain["failure"][0]["kind"], "session not resumed", "{domain}");
@@ -250,7 +250,7 @@ async fn a_server_that_cannot_resume_gets_a_full_handshake_at_once() -> Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resumed_session_keeps_the_verification_result_of_its_full_handshake() -> Result<()> {
-    let authority = Authority::new("ours")?;
+    let authority = TestCa::new("ours")?;
     let tls = authority.issue(&["127.0.0.1"])?.server_config(None)?;
     let sink = Sink::start(Behaviour::new(Tls::Offered(tls))).await?;
     let directory = TempDir::new()?;
@@ -258,13 +258,13 @@ async fn a_resumed_session_keeps_the_verification_result_of_its_full_handshake()
     for domain in ["resumes.example", "full.example"] {
         send_three(&node, &sink, domain).await?;
     }
-    let resumes = lately(&node, "resumes.example").await?;
-    let full = lately(&node, "full.example").await?;
+    let resumes = tls_stats(&node, "resumes.example").await?;
+    let full = tls_stats(&node, "full.example").await?;
     assert_eq!((&resumes["encrypted"], &resumes["resumed"]), (&Value::from(3), &Value::from(2)));
     assert_eq!((&full["encrypted"], &full["resumed"]), (&Value::from(3), &Value::from(0)));
     assert_eq!(resumes["verdict"]["Verified"], 3, "{resumes}");
     assert_eq!(full["verdict"]["Verified"], 3, "{full}");
-    let metrics = node.ask_health("/metrics").await?;
+    let metrics = node.get_health("/metrics").await?;
     ensure!(metrics.contains("\nconvoy_tls_outcomes_total{outcome=\"resumed\"} 2\n"), "{metrics}");
     ensure!(metrics.contains("\nconvoy_tls_sessions_total{protocol=\"TLSv1.3\"} 6\n"), "{metrics}");
     node.stop().await

@@ -5,31 +5,31 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::client::Client;
-use convoy_tests::invariants::{Tolerance, judge};
+use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::Pace;
 use convoy_tests::node::eventually;
-use convoy_tests::place::Place;
-use convoy_tests::receiver::Manner;
-use convoy_tests::test_run::{Setting, Target, Trial};
+use convoy_tests::place::Topology;
+use convoy_tests::receiver::ReceiverPolicy;
+use convoy_tests::test_run::{RunSpec, Target, TestRun};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
 /// The duration of the longest transaction.
 const SLOWEST: Duration = Duration::from_millis(1500);
 /// How long the leadership transfer may take, allowing for a busy machine.
-const HANDED: Duration = Duration::from_secs(10);
-const PATIENCE: Duration = Duration::from_secs(120);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
-async fn three(directory: &TempDir, delay: Duration) -> Result<Trial> {
+async fn three(directory: &TempDir, delay: Duration) -> Result<TestRun> {
     let target = Target {
         domain: "slow.example".to_owned(),
         // A low limit, so that most mail stays queued.
         directives: " max-smtp-out 3".to_owned(),
         encrypted: false,
-        manner: Manner { delay: delay / 2..=delay, ..Manner::default() },
+        policy: ReceiverPolicy { delay: delay / 2..=delay, ..ReceiverPolicy::default() },
     };
     let directory = directory.path().to_owned();
-    Trial::start(Setting::new(3, Place::loopback(), directory, vec![target])).await
+    TestRun::start(RunSpec::new(3, Topology::loopback(), directory, vec![target])).await
 }
 
 /// A stopping node must not wait for its clients, or for deliveries that have not started, before
@@ -65,18 +65,19 @@ async fn a_stopping_node_transfers_leadership_at_once_without_duplicates() -> Re
     })
     .await?;
     let handed = begun.elapsed();
-    ensure!(handed < HANDED + SLOWEST, "the leadership transfer took {handed:?}");
+    ensure!(handed < TRANSFER_TIMEOUT + SLOWEST, "the leadership transfer took {handed:?}");
     drop(lingering);
     trial.cluster.wait_ended(node).await?;
 
     trial.cluster.restart(node).await?;
-    let sent =
-        tokio::time::timeout(PATIENCE, source.finish()).await.context("sending timed out")?;
-    let missing = trial.settle(&sent, PATIENCE).await;
+    let sent = tokio::time::timeout(DELIVERY_TIMEOUT, source.finish())
+        .await
+        .context("sending timed out")?;
+    let missing = trial.wait_for_rows(&sent, DELIVERY_TIMEOUT).await;
     ensure!(missing.is_empty(), "not delivered: {missing:?}");
-    let judgement = judge(&trial.history(sent).await?, Tolerance::default());
-    ensure!(judgement.violations.is_empty(), "{:?}", judgement.figures);
-    ensure!(judgement.figures.duplicates == 0, "{:?}", judgement.figures);
+    let judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
+    ensure!(judgement.violations.is_empty(), "{:?}", judgement.counts);
+    ensure!(judgement.counts.duplicates == 0, "{:?}", judgement.counts);
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 //! or require a client certificate.
 
 use anyhow::{Result, ensure};
-use convoy_tests::certificates::Authority;
+use convoy_tests::certificates::TestCa;
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::rows;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
@@ -32,7 +32,7 @@ fn domain(name: &str, sink: &Sink, rest: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn opportunistic_tls_encrypts_if_possible_and_falls_back_to_plaintext_at_once() -> Result<()>
 {
-    let authority = Authority::new("test")?;
+    let authority = TestCa::new("test")?;
     let tls = authority.issue(&["127.0.0.1"])?.server_config(None)?;
     let offers = Sink::start(Behaviour::new(Tls::Offered(tls))).await?;
     let silent = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
@@ -58,7 +58,7 @@ async fn opportunistic_tls_encrypts_if_possible_and_falls_back_to_plaintext_at_o
     let node = node(&directory, &sections).await?;
     for (name, sink, encrypted) in &cases {
         let to = format!("user@{name}");
-        node.give(&to, "").await?;
+        node.submit(&to, "").await?;
         let row = node.row("d", &to).await?;
         assert_eq!(row["dlvTlsProtocol"].is_empty(), !encrypted, "{name}");
         assert_eq!(row["dlvTlsCipher"].is_empty(), !encrypted, "{name}");
@@ -75,7 +75,7 @@ async fn opportunistic_tls_encrypts_if_possible_and_falls_back_to_plaintext_at_o
     assert_eq!(broken.handshakes_failed(), 1);
 
     // The failed handshake is remembered, so the next message to that host does not try TLS.
-    node.give("again@broken.example", "").await?;
+    node.submit("again@broken.example", "").await?;
     node.row("d", "again@broken.example").await?;
     assert_eq!(broken.handshakes_failed(), 1);
     node.stop().await
@@ -86,7 +86,7 @@ async fn required_tls_never_sends_plaintext_and_reports_the_failed_step() -> Res
     let silent = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
     let refuses = Sink::start(Behaviour::new(Tls::Refused("454 4.7.0 not now".into()))).await?;
     let broken = Sink::start(Behaviour::new(Tls::BrokenHandshake)).await?;
-    let authority = Authority::new("test")?;
+    let authority = TestCa::new("test")?;
     let tls = authority.issue(&["127.0.0.1"])?.server_config(Some(&authority))?;
     let demands = Sink::start(Behaviour::new(Tls::Offered(tls))).await?;
     let directory = TempDir::new()?;
@@ -104,7 +104,7 @@ async fn required_tls_never_sends_plaintext_and_reports_the_failed_step() -> Res
     let node = node(&directory, &sections).await?;
     let mut reasons = Vec::new();
     for (name, sink) in &cases {
-        node.give(&format!("user@{name}"), "").await?;
+        node.submit(&format!("user@{name}"), "").await?;
         let row = node
             .find_row(name, |row| row["type"].starts_with('t') && row["queue"].starts_with(name))
             .await?;
@@ -121,7 +121,7 @@ async fn required_tls_never_sends_plaintext_and_reports_the_failed_step() -> Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_certificate_is_presented_to_a_server_that_requires_one() -> Result<()> {
-    let authority = Authority::new("test")?;
+    let authority = TestCa::new("test")?;
     let config = authority.issue(&["127.0.0.1"])?.server_config(Some(&authority))?;
     let sink = Sink::start(Behaviour::new(Tls::Offered(config))).await?;
     let directory = TempDir::new()?;
@@ -132,7 +132,7 @@ async fn a_client_certificate_is_presented_to_a_server_that_requires_one() -> Re
         certificate.display()
     );
     let node = node(&directory, &domain("secure.example", &sink, &rest)).await?;
-    node.give("user@secure.example", "").await?;
+    node.submit("user@secure.example", "").await?;
     let row = node.row("d", "user@secure.example").await?;
     assert_eq!(row["dlvTlsProtocol"], "TLSv1.3");
     ensure!(sink.messages()[0].client_certificate, "no client certificate was presented");
@@ -141,7 +141,7 @@ async fn a_client_certificate_is_presented_to_a_server_that_requires_one() -> Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ca_file_turns_on_verification_of_chain_and_name() -> Result<()> {
-    let (ours, theirs) = (Authority::new("ours")?, Authority::new("theirs")?);
+    let (ours, theirs) = (TestCa::new("ours")?, TestCa::new("theirs")?);
     let good = ours.issue(&["127.0.0.1"])?.server_config(None)?;
     let wrong_name = ours.issue(&["other.example"])?.server_config(None)?;
     let untrusted = theirs.issue(&["127.0.0.1"])?.server_config(None)?;
@@ -161,12 +161,12 @@ async fn a_ca_file_turns_on_verification_of_chain_and_name() -> Result<()> {
     ];
     let node = node(&directory, &sections.concat()).await?;
 
-    node.give("user@good.example", "").await?;
+    node.submit("user@good.example", "").await?;
     let delivery = node.row("d", "user@good.example").await?;
     ensure!(!delivery["dlvTlsProtocol"].is_empty(), "not encrypted: {delivery:?}");
 
     for name in ["name.example", "untrusted.example"] {
-        node.give(&format!("user@{name}"), "").await?;
+        node.submit(&format!("user@{name}"), "").await?;
         let transient = node
             .find_row(name, |row| row["type"].starts_with('t') && row["queue"].starts_with(name))
             .await?;
@@ -177,7 +177,7 @@ async fn a_ca_file_turns_on_verification_of_chain_and_name() -> Result<()> {
         "mail was sent to an unverified server"
     );
 
-    node.give("user@tolerant.example", "").await?;
+    node.submit("user@tolerant.example", "").await?;
     let delivery = node.row("d", "user@tolerant.example").await?;
     ensure!(
         delivery["dlvTlsProtocol"].is_empty(),

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::certificates::Authority;
-use convoy_tests::cluster::{Cluster, Plan};
-use convoy_tests::dkim::{Kind, Workshop};
+use convoy_tests::certificates::TestCa;
+use convoy_tests::cluster::{Cluster, ClusterSpec};
+use convoy_tests::dkim::{DkimKeys, Kind};
 use convoy_tests::dns::{self, Entry};
 use convoy_tests::node::eventually;
 use convoy_tests::shim::{Control, Shim};
@@ -18,9 +18,9 @@ use tempfile::TempDir;
 /// One day, plus the hours after its end within which reports are sent.
 const LATER_MS: i64 = (24 * 60 + 4 * 60 + 20) * 60_000;
 /// Nodes check for due reports once a minute.
-const PATIENCE: Duration = Duration::from_secs(150);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(150);
 
-async fn found(directory: &TempDir, sink: &Sink, key: &str) -> Result<Cluster> {
+async fn bootstrap(directory: &TempDir, sink: &Sink, key: &str) -> Result<Cluster> {
     let zone = HashMap::from([(
         "_smtp._tls.receiver.test",
         Entry::Text("v=TLSRPTv1; rua=mailto:tls@reports.test"),
@@ -34,9 +34,9 @@ async fn found(directory: &TempDir, sink: &Sink, key: &str) -> Result<Cluster> {
     );
     let library = directory.path().join("library");
     std::fs::create_dir_all(&library)?;
-    Cluster::found(Plan {
+    Cluster::bootstrap(ClusterSpec {
         shim: Some(Shim::build(&library)?),
-        ..Plan::new(3, directory.path(), shared)
+        ..ClusterSpec::new(3, directory.path(), shared)
     })
     .await
 }
@@ -47,20 +47,20 @@ fn is_report(message: &Received) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_counts_of_three_nodes_are_sent_in_one_report() -> Result<()> {
-    let tls = Authority::new("test")?.issue(&["127.0.0.1"])?.server_config(None)?;
+    let tls = TestCa::new("test")?.issue(&["127.0.0.1"])?.server_config(None)?;
     let sink = Sink::start(Behaviour::new(Tls::Offered(tls))).await?;
     let directory = TempDir::new()?;
     // A key that is published only for TLS reports.
-    let mut workshop = Workshop::new()?;
-    let key = workshop.key("reports", "sender.test", "rsa:2048").await?;
+    let mut dkim_keys = DkimKeys::new()?;
+    let key = dkim_keys.key("reports", "sender.test", "rsa:2048").await?;
     let record =
-        workshop.records.get_mut("reports._domainkey.sender.test").context("no DNS record")?;
+        dkim_keys.records.get_mut("reports._domainkey.sender.test").context("no DNS record")?;
     *record = record.replace("v=DKIM1;", "v=DKIM1; s=tlsrpt;");
-    let cluster = found(&directory, &sink, &key).await?;
+    let cluster = bootstrap(&directory, &sink, &key).await?;
     let mut sent = 0;
     for by in 0..3 {
         for number in 0..4 {
-            cluster.give(by, &format!("user{by}{number}@receiver.test")).await?;
+            cluster.submit_to(by, &format!("user{by}{number}@receiver.test")).await?;
             sent += 1;
         }
     }
@@ -82,13 +82,13 @@ async fn the_counts_of_three_nodes_are_sent_in_one_report() -> Result<()> {
     for by in 0..3 {
         Control::of(&cluster.member(by).directory)?.shift_wall(LATER_MS)?;
     }
-    let messages = tokio::time::timeout(PATIENCE, sink.wait_for(sent + 1)).await;
+    let messages = tokio::time::timeout(REPORT_TIMEOUT, sink.wait_for(sent + 1)).await;
     let messages = messages.context("no report arrived")?;
     let message = messages
         .iter()
         .find(|message| is_report(message))
         .context("the new message is not a report")?;
-    let said = workshop.verify_as(Kind::TlsReport, [message.data.as_slice()]).await?;
+    let said = dkim_keys.verify_as(Kind::TlsReport, [message.data.as_slice()]).await?;
     assert_eq!(said, [[true]], "{}", String::from_utf8_lossy(&message.data));
     let report = carry::open(&message.data)?;
     let [policy] = &report.policies[..] else { anyhow::bail!("{report:?}") };

@@ -11,7 +11,7 @@ use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::MessageId;
 use convoy_config::settings::{Config, SmtpUser, SourceSettings, UserMethod};
 use convoy_message::address::Address;
-use convoy_smtp::merge::Terms;
+use convoy_smtp::merge::ExpandOptions;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::sasl;
 use convoy_smtp::server::{
@@ -197,7 +197,7 @@ impl Session {
                     Some(text) => SubmitResult::Refused(Reply::new(451, 3, 0, text)),
                     None => {
                         let expands_undefined = self.config.server.mailmerge_expands_undefined;
-                        let terms = Terms { date: "today".to_owned(), expands_undefined };
+                        let terms = ExpandOptions { date: "today".to_owned(), expands_undefined };
                         for one in &batch.recipients {
                             let body = batch.message(one, &terms, 0).body;
                             self.bodies.push(body[HEADROOM_BYTES..].to_vec());
@@ -249,7 +249,7 @@ impl Session {
         match step {
             Step::Client(bytes) => self.feed(bytes)?,
             Step::Server(text) => self.expect(|line| line == text, text)?,
-            Step::ServerLike(pattern) => {
+            Step::ServerPattern(pattern) => {
                 let pattern = regex::Regex::new(pattern)?;
                 self.expect(|line| pattern.is_match(line), pattern.as_str())?;
             }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use convoy_base::id::MessageId;
 use convoy_smtp::sasl;
-use convoy_tests::certificates::{self, Authority};
+use convoy_tests::certificates::{self, TestCa};
 use convoy_tests::client::Stream;
 use convoy_tests::node::{Node, base_config, eventually};
 use convoy_tests::transcript::{self, Step, Transcript, grouped};
@@ -24,16 +24,16 @@ use tokio_rustls::TlsConnector;
 /// The number of nodes that run concurrently.
 const PARALLEL: usize = 4;
 /// The timeout for a reply. Replies to failed authentications are delayed for seconds.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of attempts for `@early`. The server reads before it greets, and the client's bytes
 /// must have arrived by then.
 const EARLY_ATTEMPTS: usize = 200;
 const ACCEPTED: &str = "250 2.6.0 message received";
 
 /// A node and the messages that it has accepted.
-struct Place {
+struct Fixture {
     node: Node,
-    authority: Authority,
+    authority: TestCa,
     robot: certificates::Identity,
     accepted: usize,
     known: HashSet<PathBuf>,
@@ -47,9 +47,9 @@ struct Session {
     closed: bool,
 }
 
-impl Place {
+impl Fixture {
     async fn start(directory: &Path, config: &str) -> Result<Self> {
-        let authority = Authority::new("transcripts")?;
+        let authority = TestCa::new("transcripts")?;
         let robot = authority.issue(&["robot"])?;
         let robot_path = robot.write(&directory.join("robot.pem"))?;
         let server_path = directory.join("server.pem");
@@ -123,7 +123,7 @@ impl Place {
                 ensure!(line == *text, "got {line:?}; expected {text:?}");
                 Ok(())
             }
-            Step::ServerLike(pattern) => {
+            Step::ServerPattern(pattern) => {
                 let line = session.line().await?;
                 let good = regex::Regex::new(pattern)?.is_match(&line);
                 ensure!(good, "got {line:?}; expected {pattern:?}");
@@ -195,7 +195,7 @@ impl Session {
                 self.stream.write_all(piece).await?;
                 self.stream.flush().await
             };
-            match tokio::time::timeout(PATIENCE, sent)
+            match tokio::time::timeout(REPLY_TIMEOUT, sent)
                 .await
                 .context("timed out writing to the server")?
             {
@@ -209,7 +209,7 @@ impl Session {
     async fn line(&mut self) -> Result<String> {
         let mut line = String::new();
         let read = self.stream.read_line(&mut line);
-        let read = tokio::time::timeout(PATIENCE, read)
+        let read = tokio::time::timeout(REPLY_TIMEOUT, read)
             .await
             .context("timed out waiting for a reply")??;
         ensure!(read > 0, "the connection was closed");
@@ -230,7 +230,7 @@ impl Session {
 
     async fn start_tls(
         &mut self,
-        authority: &Authority,
+        authority: &TestCa,
         identity: Option<&certificates::Identity>,
     ) -> Result<()> {
         ensure!(self.stream.buffer().is_empty(), "unexpected data before the handshake");
@@ -243,7 +243,7 @@ impl Session {
         };
         let name = rustls::pki_types::ServerName::try_from("mx.example")?;
         let handshake = TlsConnector::from(config).connect(name, inner);
-        let stream = tokio::time::timeout(PATIENCE, handshake)
+        let stream = tokio::time::timeout(REPLY_TIMEOUT, handshake)
             .await
             .context("the handshake timed out")??;
         self.stream = BufReader::new(Box::new(stream));
@@ -254,8 +254,9 @@ impl Session {
         let mut rest = Vec::new();
         let read = self.stream.read_to_end(&mut rest);
         // A reset also counts as a close. It happens when the server closes with unread input.
-        let _ =
-            tokio::time::timeout(PATIENCE, read).await.context("the connection is still open")?;
+        let _ = tokio::time::timeout(REPLY_TIMEOUT, read)
+            .await
+            .context("the connection is still open")?;
         ensure!(rest.is_empty(), "unexpected extra replies: {:?}", String::from_utf8_lossy(&rest));
         self.closed = true;
         Ok(())
@@ -282,13 +283,13 @@ fn is_held_back(transcript: &Transcript) -> bool {
 /// Runs all transcripts of one configuration, and returns the failures.
 async fn play(config: String, transcripts: Vec<Transcript>) -> Result<Vec<String>> {
     let directory = TempDir::new()?;
-    let mut place = Place::start(directory.path(), &config).await?;
+    let mut fixture = Fixture::start(directory.path(), &config).await?;
     let mut failures = Vec::new();
     for transcript in transcripts {
         let once = transcript.once || is_held_back(&transcript);
         let cuts: &[usize] = if once { &[usize::MAX] } else { &[usize::MAX, 5] };
         for cut in cuts {
-            if let Err(failure) = place.run(&transcript, *cut).await {
+            if let Err(failure) = fixture.run(&transcript, *cut).await {
                 failures.push(format!("{failure:#}"));
                 break;
             }
@@ -296,8 +297,8 @@ async fn play(config: String, transcripts: Vec<Transcript>) -> Result<Vec<String
     }
     if failures.is_empty() {
         let names = || format!("at the end of {}", config.trim());
-        place.settled(place.accepted).await.with_context(names)?;
-        let Place { node, .. } = place;
+        fixture.settled(fixture.accepted).await.with_context(names)?;
+        let Fixture { node, .. } = fixture;
         node.stop().await?;
     }
     Ok(failures)
@@ -321,7 +322,7 @@ async fn play_all(by_config: BTreeMap<String, Vec<Transcript>>) -> Result<Vec<St
 #[tokio::test]
 async fn a_node_follows_the_transcripts() -> Result<()> {
     let mut transcripts = transcript::all()?;
-    transcripts.retain(|transcript| !transcript.needs_a_double());
+    transcripts.retain(|transcript| !transcript.needs_simulation());
     ensure!(transcripts.len() > 60, "only {} transcripts were found", transcripts.len());
     let mut by_config: BTreeMap<String, Vec<Transcript>> = BTreeMap::new();
     for transcript in transcripts {

@@ -1,7 +1,7 @@
 //! Tests of the HTTP transmissions API, with curl as the client.
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::certificates::Authority;
+use convoy_tests::certificates::TestCa;
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::programs::run;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
@@ -37,7 +37,7 @@ async fn post(node: &Node, key: &str, request: &Value) -> Result<(u16, Value)> {
 }
 
 async fn start(directory: &TempDir, sink: &Sink) -> Result<Node> {
-    let authority = Authority::new("test")?;
+    let authority = TestCa::new("test")?;
     let certificate =
         authority.issue(&["mta.example", "127.0.0.1"])?.write(&directory.path().join("api.pem"))?;
     std::fs::write(directory.path().join("ca.pem"), authority.pem())?;

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::cluster::Cluster;
-use convoy_tests::history::Answer;
-use convoy_tests::invariants::{Tolerance, judge};
+use convoy_tests::history::SubmitResult;
+use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::{Load, Pace, Source};
 use convoy_tests::node::{Launch, Node, base_config, eventually, mtactl, program};
-use convoy_tests::place::Place;
-use convoy_tests::receiver::Manner;
+use convoy_tests::place::Topology;
+use convoy_tests::receiver::ReceiverPolicy;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
-use convoy_tests::test_run::{Setting, Target, Trial};
+use convoy_tests::test_run::{RunSpec, Target, TestRun};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -22,7 +22,7 @@ const OLD: &str = env!("CARGO_PKG_VERSION");
 /// Messages per second.
 const RATE: f64 = 15.0;
 /// The number of accepted messages that shows that mail is flowing.
-const SOME: u32 = 20;
+const MIN_MESSAGES: u32 = 20;
 
 /// The path of the build that is one format version ahead.
 fn next() -> Result<PathBuf> {
@@ -34,11 +34,11 @@ fn next() -> Result<PathBuf> {
 
 async fn json(cluster: &Cluster, arguments: &[&str]) -> Result<Value> {
     let arguments = [&["--json"][..], arguments].concat();
-    Ok(serde_json::from_str(&cluster.ask(&arguments).await?)?)
+    Ok(serde_json::from_str(&cluster.mtactl_any(&arguments).await?)?)
 }
 
 /// Drains and stops a node as an operator would, and restarts it with another binary.
-async fn change(cluster: &mut Cluster, node: u8, program: Option<PathBuf>) -> Result<()> {
+async fn swap_binary(cluster: &mut Cluster, node: u8, program: Option<PathBuf>) -> Result<()> {
     cluster.mtactl(node, &["drain"]).await?;
     cluster.terminate(node).await?;
     cluster.restart_as(node, program).await?;
@@ -46,12 +46,12 @@ async fn change(cluster: &mut Cluster, node: u8, program: Option<PathBuf>) -> Re
 }
 
 /// Transfers all groups that `from` leads to `to`, and waits until `to` leads them.
-async fn hand_over(cluster: &Cluster, from: u8, to: u8) -> Result<()> {
+async fn transfer_groups(cluster: &Cluster, from: u8, to: u8) -> Result<()> {
     let (from, to) = (cluster.member(from).id.clone(), cluster.member(to).id.clone());
     for group in cluster.status().await?.led_by(&from) {
         eventually(&format!("{to} to lead {group}"), async || {
             // Leadership may change during the request, so ignore errors and retry.
-            let _ = cluster.ask(&["cluster", "transfer", &group, &to]).await;
+            let _ = cluster.mtactl_any(&["cluster", "transfer", &group, &to]).await;
             let status = cluster.status().await.ok()?;
             (status.leader(&group) == Some(&to)).then_some(())
         })
@@ -62,37 +62,39 @@ async fn hand_over(cluster: &Cluster, from: u8, to: u8) -> Result<()> {
 
 /// Waits until every node has accepted new messages and one has been delivered, by the node `by` if
 /// given.
-async fn mail_flows(trial: &Trial, source: &Source, by: Option<u8>) -> Result<()> {
+async fn mail_flows(trial: &TestRun, source: &Source, by: Option<u8>) -> Result<()> {
     let since = trial.now();
     let before = source.accepted();
     eventually("mail to be accepted by all nodes", async || {
         let sent = source.sent();
         let attempts = sent.iter().flat_map(|sent| &sent.attempts);
-        let accepted = attempts.filter(|one| one.answer == Answer::Accepted && one.ended > since);
+        let accepted =
+            attempts.filter(|one| one.result == SubmitResult::Accepted && one.ended > since);
         let by: std::collections::BTreeSet<u8> = accepted.map(|one| one.node).collect();
-        (by.len() == 3 && source.accepted() > before + SOME).then_some(())
+        (by.len() == 3 && source.accepted() > before + MIN_MESSAGES).then_some(())
     })
     .await?;
     eventually("mail to be delivered", async || {
         let wanted = |sender: Option<u8>| by.is_none() || sender == by;
-        trial.ledger.first_taken(since, |taken| wanted(taken.node)).map(drop)
+        trial.receiver_log.first_accepted(since, |taken| wanted(taken.node)).map(drop)
     })
     .await
 }
 
-async fn start(directory: &TempDir) -> Result<(Trial, Source)> {
+async fn start(directory: &TempDir) -> Result<(TestRun, Source)> {
     let short = Duration::from_millis(5)..=Duration::from_millis(30);
     let clear = Target {
         domain: "clear.example".to_owned(),
-        manner: Manner { delay: short, defer_messages: 0.05, ..Manner::default() },
+        policy: ReceiverPolicy { delay: short, defer_messages: 0.05, ..ReceiverPolicy::default() },
         ..Target::default()
     };
     let encrypted =
         Target { domain: "tls.example".to_owned(), encrypted: true, ..Target::default() };
-    let place = Place::loopback();
-    let mut setting = Setting::new(3, place, directory.path().to_owned(), vec![clear, encrypted]);
-    setting.more = "queue-partitions 3\n".to_owned();
-    let trial = Trial::start(setting).await?;
+    let topology = Topology::loopback();
+    let mut setting =
+        RunSpec::new(3, topology, directory.path().to_owned(), vec![clear, encrypted]);
+    setting.extra_config = "queue-partitions 3\n".to_owned();
+    let trial = TestRun::start(setting).await?;
     let load = Load {
         connections: 6,
         per_connection: 10,
@@ -101,7 +103,7 @@ async fn start(directory: &TempDir) -> Result<(Trial, Source)> {
         bounces: 0.05,
         pace: Pace::Open(RATE),
         // Each connection waits for its own node to come back, so that all nodes get mail.
-        moves_on: false,
+        fails_over: false,
         retries: 1000,
         seed: 11,
         ..trial.load(u32::MAX)
@@ -112,9 +114,9 @@ async fn start(directory: &TempDir) -> Result<(Trial, Source)> {
 
 /// Checks a mixed cluster with one upgraded node: leadership moves in both directions, the upgrade
 /// cannot be finished, and the node can be rolled back.
-async fn mixed(trial: &mut Trial, source: &Source, next: &Path) -> Result<()> {
+async fn check_mixed_cluster(trial: &mut TestRun, source: &Source, next: &Path) -> Result<()> {
     let (old, new) = (0, 2);
-    change(&mut trial.cluster, new, Some(next.to_owned())).await?;
+    swap_binary(&mut trial.cluster, new, Some(next.to_owned())).await?;
     let status = trial.cluster.mtactl(old, &["cluster", "status"]).await?;
     let warned = format!("members run different programs: {OLD} on n1 n2, {OLD}+next on n3");
     ensure!(status.contains(&warned), "{status}");
@@ -123,10 +125,10 @@ async fn mixed(trial: &mut Trial, source: &Source, next: &Path) -> Result<()> {
         "{status}"
     );
     for from in [old, 1] {
-        hand_over(&trial.cluster, from, new).await?;
+        transfer_groups(&trial.cluster, from, new).await?;
     }
     mail_flows(trial, source, Some(new)).await?;
-    hand_over(&trial.cluster, new, old).await?;
+    transfer_groups(&trial.cluster, new, old).await?;
     mail_flows(trial, source, Some(old)).await?;
 
     let refused = trial.cluster.mtactl(new, &["cluster", "upgrade", "--finish"]).await;
@@ -136,12 +138,12 @@ async fn mixed(trial: &mut Trial, source: &Source, next: &Path) -> Result<()> {
         ensure!(said.contains(expected), "{said}");
     }
 
-    change(&mut trial.cluster, new, None).await?;
+    swap_binary(&mut trial.cluster, new, None).await?;
     mail_flows(trial, source, None).await
 }
 
 /// Checks that the old binary refuses to start once the cluster format version has been raised.
-async fn no_way_back(cluster: &mut Cluster, next: &Path) -> Result<()> {
+async fn check_no_rollback(cluster: &mut Cluster, next: &Path) -> Result<()> {
     cluster.terminate(1).await?;
     let refused = cluster.restart_as(1, None).await;
     let said = format!("{:#}", refused.err().context("the old binary started")?);
@@ -159,9 +161,9 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() -> Result<()> {
     let (directory, next) = (TempDir::new()?, next()?);
     let (mut trial, source) = start(&directory).await?;
     mail_flows(&trial, &source, None).await?;
-    mixed(&mut trial, &source, &next).await?;
+    check_mixed_cluster(&mut trial, &source, &next).await?;
     for node in [2, 1, 0] {
-        change(&mut trial.cluster, node, Some(next.to_owned())).await?;
+        swap_binary(&mut trial.cluster, node, Some(next.to_owned())).await?;
         mail_flows(&trial, &source, None).await?;
     }
 
@@ -176,21 +178,22 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() -> Result<()> {
     mail_flows(&trial, &source, None).await?;
     let status = json(&trial.cluster, &["cluster", "status"]).await?;
     assert_eq!(status["data"]["level"], 3, "{status}");
-    no_way_back(&mut trial.cluster, &next).await?;
+    check_no_rollback(&mut trial.cluster, &next).await?;
     mail_flows(&trial, &source, None).await?;
 
     let sent = source.stop().await;
-    let missing = trial.settle(&sent, Duration::from_secs(60)).await;
+    let missing = trial.wait_for_rows(&sent, Duration::from_secs(60)).await;
     ensure!(
         missing.is_empty(),
         "recipients without a final result: {missing:?}\n{}",
         trial.cluster.logs()
     );
-    eventually("a successful audit", async || trial.cluster.ask(&["audit"]).await.ok()).await?;
-    let judgement = judge(&trial.history(sent).await?, Tolerance::default());
+    eventually("a successful audit", async || trial.cluster.mtactl_any(&["audit"]).await.ok())
+        .await?;
+    let judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
-    ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.figures);
-    let figures = &judgement.figures;
+    ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.counts);
+    let figures = &judgement.counts;
     ensure!(
         figures.accepted > 200 && figures.bounced > 0 && figures.duplicates == 0,
         "{figures:?}"
@@ -204,13 +207,13 @@ async fn a_cluster_under_load_is_upgraded_node_by_node() -> Result<()> {
 }
 
 /// A standalone node that can be started with either binary.
-struct Alone {
+struct Standalone {
     launch: Launch,
     sink: Sink,
     accepted: usize,
 }
 
-impl Alone {
+impl Standalone {
     async fn new(directory: &TempDir) -> Result<Self> {
         let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
         let directory = directory.path().to_owned();
@@ -234,7 +237,7 @@ impl Alone {
     async fn fill(&mut self, node: &Node) -> Result<()> {
         node.mtactl(&["pause", "queue", "*/*"]).await?;
         for _ in 0..3 {
-            node.give(&format!("user{}@a.example", self.accepted), "").await?;
+            node.submit(&format!("user{}@a.example", self.accepted), "").await?;
             self.accepted += 1;
         }
         Ok(())
@@ -256,30 +259,30 @@ impl Alone {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_works_with_both_versions_until_the_format_version_is_raised() -> Result<()> {
     let (directory, next) = (TempDir::new()?, next()?);
-    let mut alone = Alone::new(&directory).await?;
+    let mut standalone = Standalone::new(&directory).await?;
     for program in [None, Some(next.as_path()), None, Some(next.as_path())] {
-        let node = alone.start(program).await?;
-        if alone.accepted > 0 {
-            alone.empty(&node).await?;
+        let node = standalone.start(program).await?;
+        if standalone.accepted > 0 {
+            standalone.empty(&node).await?;
         }
-        alone.fill(&node).await?;
+        standalone.fill(&node).await?;
         // Each version must also read the store that the other leaves after a crash.
         node.kill().await?;
     }
 
-    let node = alone.start(Some(&next)).await?;
+    let node = standalone.start(Some(&next)).await?;
     let done = mtactl(&node.directory, &["cluster", "upgrade", "--finish"]).await?;
     ensure!(done.contains("The level is 3 now."), "{done}");
-    alone.empty(&node).await?;
-    alone.fill(&node).await?;
+    standalone.empty(&node).await?;
+    standalone.fill(&node).await?;
     node.stop().await?;
-    let refused = alone.start(None).await;
+    let refused = standalone.start(None).await;
     let said = format!("{:#}", refused.err().context("the old binary started")?);
     ensure!(
         said.contains(&format!("is in format 3, and mtad {OLD} reads formats 1 to 2")),
         "{said}"
     );
-    let node = alone.start(Some(&next)).await?;
-    alone.empty(&node).await?;
+    let node = standalone.start(Some(&next)).await?;
+    standalone.empty(&node).await?;
     node.stop().await
 }

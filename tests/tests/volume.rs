@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use convoy_tests::client::Client;
-use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::sink::{Behaviour, Observer, Received, Sink, Tls};
 use tempfile::TempDir;
@@ -20,12 +20,12 @@ struct Provider(Mutex<Seen>);
 #[derive(Clone, Default)]
 struct Seen {
     open: usize,
-    most: usize,
+    max_open: usize,
     arrived: Vec<(Instant, usize)>,
 }
 
 impl Provider {
-    fn look<T>(&self, look: impl FnOnce(&mut Seen) -> T) -> T {
+    fn with_seen<T>(&self, look: impl FnOnce(&mut Seen) -> T) -> T {
         look(&mut self.0.lock().expect("the lock is not poisoned"))
     }
 
@@ -37,9 +37,9 @@ impl Provider {
     }
 
     /// Waits until `count` messages have arrived.
-    async fn arrive(&self, count: usize) -> Result<Seen> {
+    async fn wait_for_messages(&self, count: usize) -> Result<Seen> {
         eventually("all mail at the provider", async || {
-            self.look(|seen| (seen.arrived.len() >= count).then(|| seen.clone()))
+            self.with_seen(|seen| (seen.arrived.len() >= count).then(|| seen.clone()))
         })
         .await
     }
@@ -47,21 +47,21 @@ impl Provider {
 
 impl Observer for Provider {
     fn opened(&self, _: SocketAddr) -> Result<u32, String> {
-        self.look(|seen| {
+        self.with_seen(|seen| {
             seen.open += 1;
-            seen.most = seen.most.max(seen.open);
+            seen.max_open = seen.max_open.max(seen.open);
         });
         Ok(0)
     }
 
     fn arrived(&self, _: u32, message: &Received) -> (Duration, String) {
-        self.look(|seen| seen.arrived.push((Instant::now(), message.data.len())));
+        self.with_seen(|seen| seen.arrived.push((Instant::now(), message.data.len())));
         // Slow enough that the node opens further connections.
         (Duration::from_millis(20), "250 2.0.0 taken".to_owned())
     }
 
     fn closed(&self, _: u32) {
-        self.look(|seen| seen.open -= 1);
+        self.with_seen(|seen| seen.open -= 1);
     }
 }
 
@@ -80,7 +80,7 @@ async fn the_data_volume_limit_of_a_domain_holds_across_all_nodes() -> Result<()
         "queue-partitions 3\n{BASE}<domain *>\n smtp-hosts [127.0.0.1]:{port}\n \
          max-rcpt-per-transaction 1\n max-data-volume-rate 100k/s\n</domain>\n"
     );
-    let cluster = Cluster::found(Plan::new(3, directory.path(), shared)).await?;
+    let cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
     let text = format!("Subject: x\n\n{}", "0123456789\n".repeat(125));
     let to: Vec<String> = (0..TOGETHER).map(|n| format!("u{n}@x.example")).collect();
     let to: Vec<&str> = to.iter().map(String::as_str).collect();
@@ -92,7 +92,7 @@ async fn the_data_volume_limit_of_a_domain_holds_across_all_nodes() -> Result<()
             ensure!(reply.code == 250, "{reply:?}");
         }
     }
-    let seen = provider.arrive(MAIL).await.with_context(|| cluster.logs())?;
+    let seen = provider.wait_for_messages(MAIL).await.with_context(|| cluster.logs())?;
     let bytes: usize = seen.arrived.iter().map(|(_, bytes)| bytes).sum();
     let [(first, _), .., (last, _)] = seen.arrived[..] else { bail!("too little mail") };
     let took = last - first;
@@ -118,10 +118,11 @@ async fn the_connection_limit_of_a_host_holds_across_all_queues() -> Result<()> 
     let node = Node::start(directory.path(), &config).await?;
     for n in 0..EACH {
         for domain in DOMAINS {
-            node.give(&format!("u{n}@{domain}"), "").await?;
+            node.submit(&format!("u{n}@{domain}"), "").await?;
         }
     }
-    let seen = provider.arrive(EACH * DOMAINS.len()).await.with_context(|| node.log())?;
-    assert_eq!(seen.most, 2, "concurrent connections");
+    let seen =
+        provider.wait_for_messages(EACH * DOMAINS.len()).await.with_context(|| node.log())?;
+    assert_eq!(seen.max_open, 2, "concurrent connections");
     node.stop().await
 }

@@ -5,9 +5,9 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
-use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::{Node, eventually};
-use convoy_tests::place::Place;
+use convoy_tests::place::Topology;
 use convoy_tests::sink::{Behaviour, Received, Sink, Tls};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -26,7 +26,7 @@ fn configuration(sink: SocketAddr, warm: &str, cold: &str, most: u32) -> String 
 }
 
 /// The `EHLO` name with which the message for this address was delivered.
-fn greeting(messages: &[Received], to: &str) -> Result<String> {
+fn helo_name(messages: &[Received], to: &str) -> Result<String> {
     let found = messages.iter().find(|m| m.recipients.iter().any(|r| r.contains(to)));
     Ok(found.with_context(|| format!("nothing for {to} in {messages:?}"))?.helo.clone())
 }
@@ -51,21 +51,21 @@ async fn the_first_messages_of_a_day_go_out_from_the_cold_address() -> Result<()
     let config = format!("smtp-listener 127.0.0.1:0\n{config}");
     let node = Node::start(directory.path(), &config).await?;
     for to in ["a1@x.example", "a2@x.example"] {
-        node.give(to, "").await?;
+        node.submit(to, "").await?;
         node.row("d", to).await?;
     }
     node.kill().await?;
 
     let node = Node::restart(directory.path()).await?;
     for to in ["a3@x.example", "a4@x.example", "a5@x.example"] {
-        node.give(to, "").await?;
+        node.submit(to, "").await?;
         node.row("d", to).await?;
     }
     // Another domain has its own quota, which is not used up while the cold virtual MTA is paused.
     node.mtactl(&["pause", "queue", "*/new"]).await?;
-    node.give("b1@y.example", "").await?;
+    node.submit("b1@y.example", "").await?;
     node.mtactl(&["resume", "queue", "*/new"]).await?;
-    node.give("b2@y.example", "").await?;
+    node.submit("b2@y.example", "").await?;
     let messages = sink.wait_for(7).await;
 
     let Some(rows) = same_day(&node.mtactl(&["--json", "show", "warmup"]).await?)? else {
@@ -80,7 +80,7 @@ async fn the_first_messages_of_a_day_go_out_from_the_cold_address() -> Result<()
         ("b1@y.example", "known", "127.0.0.7"),
         ("b2@y.example", "new", "127.0.0.8"),
     ] {
-        assert_eq!(greeting(&messages, to)?, format!("{vmta}.example"), "{to}");
+        assert_eq!(helo_name(&messages, to)?, format!("{vmta}.example"), "{to}");
         let (received, delivered) = (node.row("r", to).await?, node.row("d", to).await?);
         assert_eq!((&*received["vmta"], &*delivered["vmta"]), (vmta, vmta), "{to}");
         assert_eq!(delivered["dlvSourceIp"], address, "{to}");
@@ -94,15 +94,15 @@ async fn the_first_messages_of_a_day_go_out_from_the_cold_address() -> Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_quota_is_cluster_wide_and_survives_a_leader_change() -> Result<()> {
-    const MOST: usize = 5;
-    let place = Place::loopback();
+    const QUOTA: usize = 5;
+    let place = Topology::loopback();
     let listener = TcpListener::bind((place.host(), 0)).await?;
     let sink = Sink::on(listener, Behaviour::new(Tls::NotOffered))?;
     let directory = TempDir::new()?;
     let (warm, cold) = (" host-name known.example", " host-name new.example");
-    let shared = configuration(sink.address, warm, cold, u32::try_from(MOST)?);
-    let plan = Plan { place, ..Plan::new(3, directory.path(), shared) };
-    let mut cluster = Cluster::found(plan).await?;
+    let shared = configuration(sink.address, warm, cold, u32::try_from(QUOTA)?);
+    let plan = ClusterSpec { topology: place, ..ClusterSpec::new(3, directory.path(), shared) };
+    let mut cluster = Cluster::bootstrap(plan).await?;
     send_by_each(&cluster, "before").await?;
     // Wait for an empty queue, because a delivery in doubt when a node dies may be repeated.
     eventually("an empty queue", async || {
@@ -115,16 +115,16 @@ async fn the_quota_is_cluster_wide_and_survives_a_leader_change() -> Result<()> 
     cluster.wait_healthy().await?;
     send_by_each(&cluster, "after").await?;
     let messages = sink.wait_for(6).await;
-    if same_day(&cluster.ask(&["--json", "show", "warmup"]).await?)?.is_some() {
+    if same_day(&cluster.mtactl_any(&["--json", "show", "warmup"]).await?)?.is_some() {
         let cold = messages.iter().filter(|message| message.helo == "new.example").count();
-        assert_eq!((cold, messages.len()), (MOST, 6));
+        assert_eq!((cold, messages.len()), (QUOTA, 6));
     }
     Ok(())
 }
 
 async fn send_by_each(cluster: &Cluster, name: &str) -> Result<()> {
     for node in cluster.all_running() {
-        cluster.give(node, &format!("{name}{node}@x.example")).await?;
+        cluster.submit_to(node, &format!("{name}{node}@x.example")).await?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::certificates::Authority;
+use convoy_tests::certificates::TestCa;
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use serde_json::Value;
@@ -66,7 +66,7 @@ fn config(sink: &Sink, file: &str, lines: &str) -> String {
 
 /// Delivers a message, and rotates the accounting file to finish the batch with its record.
 async fn deliver(node: &Node, to: &str) -> Result<()> {
-    node.give(to, "X-Tag: \"quoted\", näh\n").await?;
+    node.submit(to, "X-Tag: \"quoted\", näh\n").await?;
     node.row("d", to).await?;
     node.mtactl(&["rotate", "acct"]).await?;
     Ok(())
@@ -100,7 +100,7 @@ async fn records_are_posted_after_server_failures_and_a_node_restart() -> Result
     let error = failing["error"].as_str().unwrap_or_default();
     ensure!(error.contains("cannot connect to") && !error.contains("secret"), "{error}");
     ensure!(node.log().contains("cannot post accounting records: http://127.0.0.1"));
-    let metrics = node.ask_health("/metrics").await?;
+    let metrics = node.get_health("/metrics").await?;
     ensure!(metrics.contains("convoy_webhook_failing{file=\"hooks/hook.json\"} 1"), "{metrics}");
 
     node.kill().await?;
@@ -135,7 +135,7 @@ async fn webhooks_use_mutual_tls_and_retry_a_rejected_batch() -> Result<()> {
     let directory = TempDir::new()?;
     let place = directory.path();
     let there = place.join("web");
-    let authority = Authority::new("Webhook authority")?;
+    let authority = TestCa::new("Webhook authority")?;
     let authorities = place.join("authority.pem");
     std::fs::write(&authorities, authority.pem())?;
     let certificate = authority.issue(&["127.0.0.1"])?.write(&place.join("server.pem"))?;
@@ -190,7 +190,7 @@ async fn http_delivery_retries_a_down_server_and_bounces_on_422() -> Result<()> 
         place.display()
     );
     let node = Node::start(place, &config).await?;
-    node.give("one@x.example", "X-Tag: näh\n").await?;
+    node.submit("one@x.example", "X-Tag: näh\n").await?;
     eventually("a failure", async || {
         let queues = node.mtactl(&["show", "queues"]).await.ok()?;
         queues.contains("cannot connect").then_some(())
@@ -200,7 +200,7 @@ async fn http_delivery_retries_a_down_server_and_bounces_on_422() -> Result<()> 
     let row = node.row("d", "one@x.example").await?;
     assert_eq!(row["dlvType"], "http-delivery");
     std::fs::write(there.join("status"), "422")?;
-    node.give("two@x.example", "").await?;
+    node.submit("two@x.example", "").await?;
     let row = node.row("b", "two@x.example").await?;
     ensure!(
         row["dsnStatus"].starts_with("5.6.0") && row["dsnDiag"].contains("HTTP 422"),

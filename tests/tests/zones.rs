@@ -5,14 +5,14 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use convoy_tests::cluster::{Cluster, Plan};
+use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::history::Sent;
-use convoy_tests::invariants::{Tolerance, judge};
+use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::{Load, Pace, Source};
 use convoy_tests::node::eventually;
-use convoy_tests::place::Place;
+use convoy_tests::place::Topology;
 use convoy_tests::programs::free_port;
-use convoy_tests::test_run::{Setting, Target, Trial};
+use convoy_tests::test_run::{RunSpec, Target, TestRun};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -30,12 +30,12 @@ fn configure(cluster: &Cluster, node: u8, line: &str) -> Result<()> {
 
 /// Starts one node per letter of `zones` under load, then assigns each node to the zone with that
 /// name.
-async fn start(directory: &TempDir, zones: &str) -> Result<(Trial, Source)> {
+async fn start(directory: &TempDir, zones: &str) -> Result<(TestRun, Source)> {
     let target = Target { domain: "a.example".to_owned(), ..Target::default() };
     let (nodes, directory) = (u8::try_from(zones.len())?, directory.path().to_owned());
-    let mut setting = Setting::new(nodes, Place::loopback(), directory, vec![target]);
-    setting.more = "queue-partitions 4\n".to_owned();
-    let trial = Trial::start(setting).await?;
+    let mut setting = RunSpec::new(nodes, Topology::loopback(), directory, vec![target]);
+    setting.extra_config = "queue-partitions 4\n".to_owned();
+    let trial = TestRun::start(setting).await?;
     let load = Load {
         connections: zones.len(),
         pace: Pace::Open(RATE),
@@ -46,7 +46,7 @@ async fn start(directory: &TempDir, zones: &str) -> Result<(Trial, Source)> {
     for (node, zone) in (0..).zip(zones.chars()) {
         configure(&trial.cluster, node, &format!("cluster-zone {zone}"))?;
     }
-    trial.cluster.ask(&["reload"]).await?;
+    trial.cluster.mtactl_any(&["reload"]).await?;
     Ok((trial, source))
 }
 
@@ -54,7 +54,7 @@ async fn start(directory: &TempDir, zones: &str) -> Result<(Trial, Source)> {
 async fn status_says(cluster: &Cluster, texts: &[&str]) -> Result<()> {
     let mut last = String::new();
     let waited = eventually("the status", async || {
-        last = cluster.ask(&["cluster", "status"]).await.ok()?;
+        last = cluster.mtactl_any(&["cluster", "status"]).await.ok()?;
         let is_settled = !last.contains("replicas are moving to");
         (is_settled && texts.iter().all(|text| last.contains(text))).then_some(())
     })
@@ -63,16 +63,19 @@ async fn status_says(cluster: &Cluster, texts: &[&str]) -> Result<()> {
 }
 
 /// Waits until 20 more messages are accepted, and one is delivered.
-async fn mail_flows(trial: &Trial, source: &Source) -> Result<()> {
+async fn mail_flows(trial: &TestRun, source: &Source) -> Result<()> {
     let (since, before) = (trial.now(), source.accepted());
     eventually("accepted mail", async || (source.accepted() > before + 20).then_some(())).await?;
-    eventually("delivered mail", async || trial.ledger.first_taken(since, |_| true).map(drop)).await
+    eventually("delivered mail", async || {
+        trial.receiver_log.first_accepted(since, |_| true).map(drop)
+    })
+    .await
 }
 
 /// Stops the load, and checks that every accepted recipient has an accounting row.
-async fn settle(trial: &Trial, source: Source) -> Result<Vec<Sent>> {
+async fn settle(trial: &TestRun, source: Source) -> Result<Vec<Sent>> {
     let sent = source.stop().await;
-    let missing = trial.settle(&sent, Duration::from_secs(60)).await;
+    let missing = trial.wait_for_rows(&sent, Duration::from_secs(60)).await;
     ensure!(missing.is_empty(), "not delivered: {missing:?}\n{}", trial.cluster.logs());
     Ok(sent)
 }
@@ -92,7 +95,7 @@ async fn six_nodes_in_three_zones_survive_the_loss_of_a_zone() -> Result<()> {
     mail_flows(&trial, &source).await?;
     // Accounting rows and a write to the meta group show that those groups also work.
     settle(&trial, source).await?;
-    trial.cluster.ask(&["pause", "queue", "other.example/*"]).await?;
+    trial.cluster.mtactl_any(&["pause", "queue", "other.example/*"]).await?;
 
     trial.cluster.restart(0).await?;
     trial.cluster.restart(1).await?;
@@ -103,12 +106,12 @@ async fn six_nodes_in_three_zones_survive_the_loss_of_a_zone() -> Result<()> {
 async fn the_replication_factor_goes_from_three_to_five_and_back_under_load() -> Result<()> {
     let directory = TempDir::new()?;
     let (mut trial, source) = start(&directory, "aabbc").await?;
-    let refused = trial.cluster.ask(&["cluster", "replicas", "4"]).await;
+    let refused = trial.cluster.mtactl_any(&["cluster", "replicas", "4"]).await;
     ensure!(refused.is_err_and(|error| error.to_string().contains("must be 3 or 5")));
-    let same = trial.cluster.ask(&["cluster", "replicas", "3"]).await?;
+    let same = trial.cluster.mtactl_any(&["cluster", "replicas", "3"]).await?;
     ensure!(same.contains("Nothing was changed"), "{same}");
 
-    trial.cluster.ask(&["cluster", "replicas", "5"]).await?;
+    trial.cluster.mtactl_any(&["cluster", "replicas", "5"]).await?;
     let five = ["Replication factor: 5\n", "Can lose: any 2 of", "Can lose: any one zone"];
     status_says(&trial.cluster, &five).await?;
     // Kill two nodes in different zones.
@@ -119,16 +122,17 @@ async fn the_replication_factor_goes_from_three_to_five_and_back_under_load() ->
     trial.cluster.restart(4).await?;
     status_says(&trial.cluster, &five).await?;
 
-    trial.cluster.ask(&["cluster", "replicas", "3"]).await?;
+    trial.cluster.mtactl_any(&["cluster", "replicas", "3"]).await?;
     let three = ["Replication factor: 3\n", "Can lose: any one of", "Can lose: any one zone"];
     status_says(&trial.cluster, &three).await?;
     mail_flows(&trial, &source).await?;
 
     let sent = settle(&trial, source).await?;
-    eventually("a successful audit", async || trial.cluster.ask(&["audit"]).await.ok()).await?;
-    let judgement = judge(&trial.history(sent).await?, Tolerance::default());
+    eventually("a successful audit", async || trial.cluster.mtactl_any(&["audit"]).await.ok())
+        .await?;
+    let judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
     let broken: Vec<_> = judgement.violations.iter().map(ToString::to_string).collect();
-    ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.figures);
+    ensure!(broken.is_empty(), "{}\n{:?}", broken.join("\n"), judgement.counts);
     Ok(())
 }
 
@@ -143,8 +147,8 @@ async fn metrics(port: u16) -> Result<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_that_does_not_commit_is_reported_within_ten_seconds() -> Result<()> {
     let directory = TempDir::new()?;
-    let plan = Plan::new(3, directory.path(), "queue-partitions 1\n".to_owned());
-    let (mut cluster, port) = (Cluster::found(plan).await?, free_port()?);
+    let plan = ClusterSpec::new(3, directory.path(), "queue-partitions 1\n".to_owned());
+    let (mut cluster, port) = (Cluster::bootstrap(plan).await?, free_port()?);
     cluster.terminate(0).await?;
     configure(&cluster, 0, &format!("health-listener 127.0.0.1:{port}"))?;
     cluster.restart(0).await?;

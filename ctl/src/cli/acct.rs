@@ -54,7 +54,7 @@ pub(crate) enum Acct {
 #[derive(Args, Debug)]
 pub(crate) struct Find {
     #[command(flatten)]
-    pub(crate) which: Which,
+    pub(crate) which: RowFilter,
     /// Maximum number of rows to show; 0 shows all. The default is 100, or all with --csv
     #[arg(long, value_name = "N")]
     pub(crate) maxitems: Option<u64>,
@@ -67,10 +67,10 @@ pub(crate) struct Find {
 #[derive(Args, Debug)]
 pub(crate) struct Stats {
     #[command(flatten)]
-    pub(crate) which: Which,
+    pub(crate) which: RowFilter,
     /// Column to group by; separate several with commas to group by their combination
     #[arg(long, value_name = "WHAT", value_delimiter = ',', default_value = "domain")]
-    pub(crate) by: Vec<By>,
+    pub(crate) by: Vec<GroupBy>,
     /// Maximum number of lines to show, those with the most rows or the newest; 0 shows all
     #[arg(long, value_name = "N", default_value_t = 20)]
     pub(crate) maxitems: usize,
@@ -78,13 +78,13 @@ pub(crate) struct Stats {
 
 /// Selects accounting files and filters their rows.
 #[derive(Args, Debug, Default)]
-pub(crate) struct Which {
+pub(crate) struct RowFilter {
     /// Accounting files; - for standard input
     #[arg(value_name = "FILE", required = true)]
     pub(crate) files: Vec<PathBuf>,
     /// Only these record types, separated by commas
     #[arg(long = "type", value_name = "TYPE", value_delimiter = ',')]
-    pub(crate) kinds: Vec<Kind>,
+    pub(crate) kinds: Vec<AcctRecordType>,
     /// Only this recipient; a value without @ matches any part of the address: yahoo
     #[arg(long, alias = "to", value_name = "ADDRESS", value_parser = address)]
     pub(crate) rcpt: Option<String>,
@@ -101,7 +101,7 @@ pub(crate) struct Which {
     #[arg(long, value_name = "NAME")]
     pub(crate) category: Option<String>,
     /// Only rows whose SMTP reply contains this text: spam
-    #[arg(long = "match", value_name = "TEXT", value_parser = part)]
+    #[arg(long = "match", value_name = "TEXT", value_parser = substring_pattern)]
     pub(crate) answer: Option<String>,
     /// Only rows logged at or after this time: 1h (an hour ago), 2026-01-31, '2026-01-31 14:30'
     #[arg(long, value_name = "TIME", value_parser = moment)]
@@ -113,7 +113,7 @@ pub(crate) struct Which {
 
 /// Accounting record types, named as in the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Kind {
+pub(crate) enum AcctRecordType {
     /// Delivered
     #[value(name = "d", alias = "delivery")]
     Delivery,
@@ -140,7 +140,7 @@ pub(crate) enum Kind {
     FeedbackLoop,
 }
 
-impl Kind {
+impl AcctRecordType {
     /// The value of the `type` column for this record type.
     pub(crate) const fn short(self) -> &'static str {
         match self {
@@ -158,7 +158,7 @@ impl Kind {
 
 /// A column by which `acct stats` groups rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum By {
+pub(crate) enum GroupBy {
     /// Domain of the recipient
     Domain,
     /// Virtual MTA
@@ -186,11 +186,11 @@ pub(crate) enum By {
 /// Turns an address option into a pattern. A value without `@` or `*` matches any part of the
 /// address.
 fn address(text: &str) -> Result<String, String> {
-    if text.contains(['@', '*']) { Ok(text.to_owned()) } else { part(text) }
+    if text.contains(['@', '*']) { Ok(text.to_owned()) } else { substring_pattern(text) }
 }
 
 /// Returns a pattern that matches any value containing `text`.
-fn part(text: &str) -> Result<String, String> {
+fn substring_pattern(text: &str) -> Result<String, String> {
     Ok(format!("*{text}*"))
 }
 
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn record_type_options_match_the_names_in_files() {
-        for kind in Kind::value_variants() {
+        for kind in AcctRecordType::value_variants() {
             let name = kind.to_possible_value().unwrap().get_name().to_owned();
             assert_eq!(name, kind.short());
         }

@@ -5,10 +5,10 @@ use clap::{Args, Subcommand};
 use super::Mode;
 
 /// Help for a queue pattern. It warns that a bare domain does not select all mail for that domain.
-pub(super) const WHICH: &str =
+pub(super) const QUEUE_PATTERN_HELP: &str =
     "Queue pattern; a bare domain means DOMAIN/{default}, and 'DOMAIN/*' all queues of the domain";
 /// Help for an argument that names a single queue instead of a pattern.
-pub(super) const WHICH_ONE: &str = "Queue name; a bare domain means DOMAIN/{default}";
+pub(super) const QUEUE_NAME_HELP: &str = "Queue name; a bare domain means DOMAIN/{default}";
 
 const PAUSE_EXAMPLES: &str = "Examples:
   mtactl pause queue 'yahoo.com/*'
@@ -43,7 +43,7 @@ pub(crate) enum Pause {
     /// Pause delivery for queues
     #[command(after_help = PAUSE_EXAMPLES)]
     Queue {
-        #[arg(value_name = "DOMAIN[/VMTA]", help = WHICH)]
+        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
         pattern: String,
     },
     /// Pause delivery for a job
@@ -60,7 +60,7 @@ pub(crate) enum Resume {
     /// Resume delivery for paused queues
     #[command(after_help = RESUME_EXAMPLES)]
     Queue {
-        #[arg(value_name = "DOMAIN[/VMTA]", help = WHICH)]
+        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
         pattern: String,
     },
     /// Resume delivery for a paused job
@@ -80,7 +80,7 @@ pub(crate) enum Set {
         /// New mode
         #[arg(long)]
         mode: Mode,
-        #[arg(value_name = "DOMAIN[/VMTA]", help = WHICH)]
+        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
         pattern: String,
     },
 }
@@ -88,7 +88,7 @@ pub(crate) enum Set {
 /// Options of `schedule`.
 #[derive(Args, Debug)]
 pub(crate) struct Schedule {
-    #[arg(value_name = "DOMAIN[/VMTA]", help = WHICH)]
+    #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
     pub(crate) pattern: String,
     /// Also retry recipients that were deferred individually, for example for a full mailbox
     #[arg(long)]

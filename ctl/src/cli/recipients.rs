@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::queues::WHICH;
+use super::queues::QUEUE_PATTERN_HELP;
 use crate::moment;
 
 pub(super) const LIST_EXAMPLES: &str = "Examples:
@@ -35,7 +35,7 @@ uses the old virtual MTA: set reroute-to-virtual-mta in its <domain> to move tha
 /// Options that select queued recipients.
 #[derive(Args, Debug)]
 pub(crate) struct Filter {
-    #[arg(long, value_name = "DOMAIN[/VMTA]", help = WHICH)]
+    #[arg(long, value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
     pub(crate) queue: Option<String>,
     /// Only this sender; '<>' for the null sender
     #[arg(long, value_name = "ADDRESS")]

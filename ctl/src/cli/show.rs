@@ -3,7 +3,7 @@
 use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::queues::{WHICH, WHICH_ONE};
+use super::queues::{QUEUE_NAME_HELP, QUEUE_PATTERN_HELP};
 
 const QUEUES_EXAMPLES: &str = "Examples:
   mtactl show queues
@@ -106,7 +106,7 @@ pub(crate) enum Show {
     /// Effective settings of a queue, and where each is set
     #[command(after_help = "Examples:\n  mtactl show settings yahoo.com/customer1")]
     Settings {
-        #[arg(value_name = "DOMAIN[/VMTA]", help = WHICH_ONE)]
+        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_NAME_HELP)]
         queue: String,
     },
     /// Settings, source addresses and DKIM keys of a virtual MTA
@@ -132,7 +132,7 @@ pub(crate) enum Disabled {
     /// Source addresses disabled for queues, by `disable source` or by a server's SMTP reply
     #[command(after_help = "Examples:\n  mtactl show disabled sources yahoo.com/customer1")]
     Sources {
-        #[arg(value_name = "DOMAIN[/VMTA]", help = WHICH)]
+        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
         pattern: Option<String>,
     },
 }
@@ -140,7 +140,7 @@ pub(crate) enum Disabled {
 /// Options of `show queues`.
 #[derive(Args, Debug)]
 pub(crate) struct Queues {
-    #[arg(value_name = "DOMAIN[/VMTA]", help = WHICH)]
+    #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
     pub(crate) pattern: Option<String>,
     /// Only queues with open connections; `=no`: only queues without any
     #[arg(long, value_name = "yes|no", num_args = 0..=1, require_equals = true)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 
-use super::queues::WHICH;
+use super::queues::QUEUE_PATTERN_HELP;
 use crate::format::parse_duration;
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -28,7 +28,7 @@ pub(crate) enum Disable {
         reenable_after: Option<Duration>,
         /// Source address
         ip: IpAddr,
-        #[arg(value_name = "DOMAIN[/VMTA]", help = WHICH)]
+        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
         pattern: String,
     },
 }
@@ -41,7 +41,7 @@ pub(crate) enum Enable {
     Source {
         /// Source address
         ip: IpAddr,
-        #[arg(value_name = "DOMAIN[/VMTA]", help = WHICH)]
+        #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
         pattern: String,
     },
 }

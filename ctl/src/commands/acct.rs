@@ -10,33 +10,37 @@ use convoy_proto::admin::{
 };
 use serde_json::{Value, json};
 
-use super::Done;
+use super::CommandStatus;
 use crate::client::Client;
 use crate::format::{kbytes, time, time_zoned};
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
-pub(super) async fn rotate(mut client: Client, output: &Output, file: Option<String>) -> Done {
+pub(super) async fn rotate(
+    mut client: Client,
+    output: &Output,
+    file: Option<String>,
+) -> CommandStatus {
     let request = RotateAcctRequest { file: file.unwrap_or_default() };
     let rotated = client.rotate_acct(request).await?.into_inner().rotated;
-    let said = match rotated {
+    let summary = match rotated {
         0 => "No accounting file to rotate.".to_owned(),
         1 => "Accounting file rotated.".to_owned(),
         n => format!("{n} accounting files rotated."),
     };
-    Ok(output.answer(&Answer {
+    Ok(output.answer(&CommandOutput {
         text: String::new(),
         data: json!({"rotated": rotated}),
-        message: said,
+        message: summary,
     })?)
 }
 
-pub(super) async fn status(mut client: Client, output: &Output) -> Done {
+pub(super) async fn status(mut client: Client, output: &Output) -> CommandStatus {
     let reply = client.acct_status(AcctStatusRequest {}).await?.into_inner();
     Ok(output.answer(&render(&reply))?)
 }
 
-fn render(reply: &AcctStatusReply) -> Answer {
+fn render(reply: &AcctStatusReply) -> CommandOutput {
     let collector = match (reply.collector, reply.here) {
         (0, _) => "no node is collecting rows, so they are kept waiting".to_owned(),
         (_, true) => "this node collects rows".to_owned(),
@@ -56,7 +60,7 @@ fn render(reply: &AcctStatusReply) -> Answer {
         "file": reply.files.iter().map(file_data).collect::<Vec<_>>(),
         "replica": reply.replicas.iter().map(replica_data).collect::<Vec<_>>(),
     });
-    Answer::data(text, data)
+    CommandOutput::data(text, data)
 }
 
 fn replicas(replicas: &[AcctReplica]) -> Table {
@@ -170,7 +174,7 @@ fn replica_data(r: &AcctReplica) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::human;
+    use crate::output::to_text;
 
     #[test]
     fn status_shows_replicas_files_and_the_backlog() {
@@ -216,6 +220,6 @@ node  acct-file  rows  kbytes  last row  current                   directory
 n2    acct.csv      7     2.0            acct-2026-11-23-0000.csv  /var/log/convoy
 node n2 collects rows; 3 row(s) waiting.
 ";
-        assert_eq!(human(&render(&reply)), expected);
+        assert_eq!(to_text(&render(&reply)), expected);
     }
 }

@@ -13,12 +13,12 @@ use convoy_proto::backup::backups_client::BackupsClient;
 use convoy_proto::backup::{Count, RestoreReply, RestoreRequest, SaveRequest};
 use serde_json::{Value, json};
 
-use super::Done;
+use super::CommandStatus;
 use super::config::push;
 use crate::client::Connection;
 use crate::error::Error;
 use crate::format::{plain, time, time_zoned};
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
 /// Allowance, in bytes, for the fields of a reply other than the backup file.
 const REPLY_OVERHEAD: usize = 64 << 10;
@@ -52,7 +52,11 @@ pub(crate) struct Restore {
     skip_unreachable: bool,
 }
 
-pub(super) async fn backup(connection: Connection, output: &Output, options: &Backup) -> Done {
+pub(super) async fn backup(
+    connection: Connection,
+    output: &Output,
+    options: &Backup,
+) -> CommandStatus {
     let path = &options.file;
     let failed = |error| file_error(path, &error);
     let target = replaceable(path).map_err(failed)?;
@@ -68,14 +72,18 @@ pub(super) async fn backup(connection: Connection, output: &Output, options: &Ba
     }
     let data =
         json!({"file": path.to_string_lossy(), "bytes": bytes, "saved": keyed(&reply.saved)});
-    Ok(output.answer(&Answer { text: lines("Saved", &reply.saved), data, message })?)
+    Ok(output.answer(&CommandOutput { text: lines("Saved", &reply.saved), data, message })?)
 }
 
-pub(super) async fn restore(connection: Connection, output: &Output, options: &Restore) -> Done {
+pub(super) async fn restore(
+    connection: Connection,
+    output: &Output,
+    options: &Restore,
+) -> CommandStatus {
     let file = read(&options.file).map_err(|error| file_error(&options.file, &error))?;
     let request = RestoreRequest { file: file.into(), skip_unreachable: options.skip_unreachable };
     let reply = BackupsClient::new(connection).restore(request).await?.into_inner();
-    let verdict = verdict(&reply);
+    let verdict = summary(&reply);
     let data = json!({
         "made": time_zoned(reply.made_at),
         "restored": keyed(&reply.restored),
@@ -83,10 +91,11 @@ pub(super) async fn restore(connection: Connection, output: &Output, options: &R
         "configuration": reply.configuration.as_ref().map(push::data),
         "operatorToRenew": reply.operators_to_renew,
     });
-    let answer = Answer { text: text(&reply), data, message: verdict.clone().unwrap_or_default() };
+    let answer =
+        CommandOutput { text: text(&reply), data, message: verdict.clone().unwrap_or_default() };
     match verdict {
         Ok(_) => Ok(output.answer(&answer)?),
-        Err(message) => Err(output.found(&answer, &message)),
+        Err(message) => Err(output.fail_with(&answer, &message)),
     }
 }
 
@@ -105,7 +114,7 @@ fn text(reply: &RestoreReply) -> String {
 }
 
 /// Summarises the result in a sentence. It is an `Err` unless everything was restored.
-fn verdict(reply: &RestoreReply) -> Result<String, String> {
+fn summary(reply: &RestoreReply) -> Result<String, String> {
     let any = |counts: &[Count]| counts.iter().any(|count| count.items > 0);
     let configuration = match &reply.configuration {
         Some(pushed) if pushed.outcome() == ConfigOutcome::Unreachable => {
@@ -113,7 +122,7 @@ fn verdict(reply: &RestoreReply) -> Result<String, String> {
                  --skip-unreachable to restore without the unreachable nodes."
                 .to_owned());
         }
-        Some(pushed) => format!(" {}", push::verdict(pushed)?),
+        Some(pushed) => format!(" {}", push::summary(pushed)?),
         None => String::new(),
     };
     let made = time(reply.made_at);

@@ -15,10 +15,10 @@ use clap::Subcommand;
 use convoy_proto::admin as proto;
 use serde_json::json;
 
-use super::Done;
+use super::CommandStatus;
 use crate::client::Client;
 use crate::format::{parse_duration, time, time_zoned};
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
 const INIT_EXAMPLES: &str = "Examples:
   mtactl cluster init
@@ -68,7 +68,7 @@ pub(crate) fn parse_node(text: &str) -> Result<u64, String> {
 }
 
 /// Runs a `cluster` command.
-pub(super) async fn run(client: Client, output: &Output, what: Cluster) -> Done {
+pub(super) async fn run(client: Client, output: &Output, what: Cluster) -> CommandStatus {
     match what {
         Cluster::Members(what) => members::run(client, output, what).await,
         Cluster::Init => init(client, output).await,
@@ -78,9 +78,9 @@ pub(super) async fn run(client: Client, output: &Output, what: Cluster) -> Done 
     }
 }
 
-async fn init(mut client: Client, output: &Output) -> Done {
+async fn init(mut client: Client, output: &Output) -> CommandStatus {
     let reply = client.cluster_init(proto::ClusterInitRequest::default()).await?.into_inner();
-    Ok(output.answer(&Answer {
+    Ok(output.answer(&CommandOutput {
         text: String::new(),
         data: json!({"cluster": reply.cluster, "node": reply.node, "address": reply.address}),
         message: format!(
@@ -96,23 +96,23 @@ pub(super) async fn token(
     output: &Output,
     ttl: Duration,
     replaces: Option<u64>,
-) -> Done {
+) -> CommandStatus {
     let request =
         proto::ClusterTokenRequest { ttl_ms: millis(ttl), replaces: replaces.unwrap_or(0) };
     let reply = client.cluster_token(request).await?.into_inner();
     // A script needs the bare token on standard output. On a terminal, print a command line to
     // copy.
-    let copied = io::stdout().is_terminal() && !output.is_for_programs();
-    let token = if copied { &reply.token } else { "TOKEN" };
-    let advice = advice(&reply, token);
-    if copied {
+    let interactive = io::stdout().is_terminal() && !output.is_machine_readable();
+    let token = if interactive { &reply.token } else { "TOKEN" };
+    let advice = join_instructions(&reply, token);
+    if interactive {
         return Ok(output.raw(&advice)?);
     }
     eprint!("{advice}");
-    Ok(output.answer(&shown(&reply))?)
+    Ok(output.answer(&render_token(&reply))?)
 }
 
-fn advice(reply: &proto::ClusterTokenReply, token: &str) -> String {
+fn join_instructions(reply: &proto::ClusterTokenReply, token: &str) -> String {
     format!(
         "Valid for one use, until {}. On the new node, with its own configuration and an empty \
          spool, run:\n  mtad --config FILE --join {} --token {token}\n",
@@ -121,8 +121,8 @@ fn advice(reply: &proto::ClusterTokenReply, token: &str) -> String {
     )
 }
 
-fn shown(reply: &proto::ClusterTokenReply) -> Answer {
-    Answer {
+fn render_token(reply: &proto::ClusterTokenReply) -> CommandOutput {
+    CommandOutput {
         text: format!("{}\n", reply.token),
         data: json!({"token": reply.token, "expires": time_zoned(reply.expires_ms),
                      "address": reply.address}),
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn text_output_is_the_bare_token_and_json_adds_the_address() {
-        let answer = shown(&proto::ClusterTokenReply {
+        let answer = render_token(&proto::ClusterTokenReply {
             token: "cj1-abc".to_owned(),
             expires_ms: 1,
             address: "mx1.example.com:2526".to_owned(),

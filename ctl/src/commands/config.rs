@@ -15,21 +15,21 @@ use convoy_proto::admin::{
 use serde_json::{Value, json};
 
 use self::bundle::LARGEST;
-use super::Done;
+use super::CommandStatus;
 use crate::client::Client;
 use crate::error::Error;
 use crate::format::plain;
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
-pub(super) async fn reload(mut client: Client, output: &Output) -> Done {
+pub(super) async fn reload(mut client: Client, output: &Output) -> CommandStatus {
     let reply = client.reload(ReloadRequest {}).await?.into_inner();
-    let refused = refusing(&reply);
-    let answer = reloaded(&reply);
+    let refused = not_reloaded(&reply);
+    let answer = render_reload(&reply);
     if refused.is_empty() {
         return Ok(output.answer(&answer)?);
     }
-    let said = format!(
+    let message = format!(
         "Configuration not reloaded{}: the running configuration stays in effect.",
         if reply.others.is_empty() && reply.missing.is_empty() {
             String::new()
@@ -37,11 +37,11 @@ pub(super) async fn reload(mut client: Client, output: &Output) -> Done {
             format!(" on {}", refused.join(", "))
         }
     );
-    Err(output.found(&answer, &said))
+    Err(output.fail_with(&answer, &message))
 }
 
 /// Names of the nodes that did not apply the configuration or did not respond.
-fn refusing(reply: &ReloadReply) -> Vec<String> {
+fn not_reloaded(reply: &ReloadReply) -> Vec<String> {
     let asked = (!reply.applied).then(|| "the connected node".to_owned());
     let others = reply.others.iter().filter(|other| !other.applied).map(|other| other.node);
     let missing = reply.missing.iter().map(|gone| gone.node);
@@ -49,7 +49,7 @@ fn refusing(reply: &ReloadReply) -> Vec<String> {
 }
 
 /// Renders the diagnostics of all nodes. Those of other nodes are prefixed with the node's name.
-fn reloaded(reply: &ReloadReply) -> Answer {
+fn render_reload(reply: &ReloadReply) -> CommandOutput {
     let mut answer = render(&reply.diagnostics, Ok("Configuration reloaded."));
     for other in &reply.others {
         let lines = other.diagnostics.iter().map(|f| format!("n{}: {}", other.node, line(f)));
@@ -67,12 +67,16 @@ fn reloaded(reply: &ReloadReply) -> Answer {
     answer
 }
 
-pub(super) async fn check(mut client: Client, output: &Output, file: Option<PathBuf>) -> Done {
+pub(super) async fn check(
+    mut client: Client,
+    output: &Output,
+    file: Option<PathBuf>,
+) -> CommandStatus {
     let request = ConfigCheckRequest { what: Some(source(file)?) };
     let reply = client.config_check(request).await?.into_inner();
     let verdict =
         if reply.valid { Ok("Configuration is valid.") } else { Err("Configuration has errors.") };
-    tell(output, &reply.diagnostics, verdict)
+    print_diagnostics(output, &reply.diagnostics, verdict)
 }
 
 /// Chooses what to send: standard input as text, or a file as a path, so that the node reads it and
@@ -93,17 +97,21 @@ fn source(file: Option<PathBuf>) -> Result<What, Error> {
 }
 
 /// Prints the diagnostics, and fails the command if `verdict` is an `Err`.
-fn tell(output: &Output, findings: &[Diagnostic], verdict: Result<&str, &str>) -> Done {
+fn print_diagnostics(
+    output: &Output,
+    findings: &[Diagnostic],
+    verdict: Result<&str, &str>,
+) -> CommandStatus {
     let answer = render(findings, verdict);
     match verdict {
         Ok(_) => Ok(output.answer(&answer)?),
-        Err(message) => Err(output.found(&answer, message)),
+        Err(message) => Err(output.fail_with(&answer, message)),
     }
 }
 
-fn render(findings: &[Diagnostic], verdict: Result<&str, &str>) -> Answer {
+fn render(findings: &[Diagnostic], verdict: Result<&str, &str>) -> CommandOutput {
     let data: Vec<Value> = findings.iter().map(finding_json).collect();
-    Answer {
+    CommandOutput {
         text: findings.iter().map(line).collect(),
         data: json!({"diagnostic": data}),
         message: verdict.unwrap_or_default().to_owned(),
@@ -169,11 +177,11 @@ mod tests {
             others: vec![other(2, false, vec![broken]), other(3, true, Vec::new())],
             missing: vec![convoy_proto::admin::Missing { node: 4, reason: "gone".into() }],
         };
-        assert_eq!(refusing(&reply), ["n2", "n4"]);
-        let answer = reloaded(&reply);
+        assert_eq!(not_reloaded(&reply), ["n2", "n4"]);
+        let answer = render_reload(&reply);
         assert_eq!(answer.text, "n2: /c:1:3: error: odd\nmissing: n4: gone\n");
         assert_eq!(answer.data["others"][0]["applied"], false);
-        assert!(refusing(&ReloadReply { applied: true, ..ReloadReply::default() }).is_empty());
+        assert!(not_reloaded(&ReloadReply { applied: true, ..ReloadReply::default() }).is_empty());
     }
 
     #[test]

@@ -7,46 +7,53 @@ use convoy_proto::admin::{
 };
 use serde_json::json;
 
-use super::Done;
-use super::cluster::safe_to_stop::{self, Patience};
+use super::CommandStatus;
+use super::cluster::safe_to_stop::{self, Deadline};
 use crate::cli::{Clear, Reset};
 use crate::client::Client;
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
-pub(super) async fn rotate_log(mut client: Client, output: &Output) -> Done {
+pub(super) async fn rotate_log(mut client: Client, output: &Output) -> CommandStatus {
     let reply = client.rotate_log(RotateLogRequest {}).await?.into_inner();
-    missing::told(output, Answer::message("Logging file rotated."), &reply.missing)
+    missing::print_result(output, CommandOutput::message("Logging file rotated."), &reply.missing)
 }
 
-pub(super) async fn clear(mut client: Client, output: &Output, what: Clear) -> Done {
+pub(super) async fn clear(mut client: Client, output: &Output, what: Clear) -> CommandStatus {
     let Clear::Dnscache { domain } = what;
     let request = ClearDnsCacheRequest { domain: domain.unwrap_or_default() };
     let reply = client.clear_dns_cache(request).await?.into_inner();
-    missing::told(output, Answer::message("DNS cache cleared."), &reply.missing)
+    missing::print_result(output, CommandOutput::message("DNS cache cleared."), &reply.missing)
 }
 
-pub(super) async fn reset(mut client: Client, output: &Output, what: Reset) -> Done {
+pub(super) async fn reset(mut client: Client, output: &Output, what: Reset) -> CommandStatus {
     let Reset::Counters = what;
     let reply = client.reset_counters(ResetCountersRequest {}).await?.into_inner();
-    missing::told(output, Answer::message("Traffic counters reset."), &reply.missing)
+    missing::print_result(output, CommandOutput::message("Traffic counters reset."), &reply.missing)
 }
 
 /// How long `drain` waits for the other nodes to catch up. Kubernetes drains the next node as soon
 /// as the previous one accepts mail again, when it may still lag.
-const CATCH_UP: Duration = Duration::from_secs(300);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
 
-pub(super) async fn drain(mut client: Client, output: &Output) -> Done {
+pub(super) async fn drain(mut client: Client, output: &Output) -> CommandStatus {
     let reply = client.drain(DrainRequest {}).await?.into_inner();
-    safe_to_stop::told(&mut client, output, drained(&reply), None, Patience::new(CATCH_UP)).await
+    safe_to_stop::wait_until_safe(
+        &mut client,
+        output,
+        drained(&reply),
+        None,
+        Deadline::new(CATCH_UP_TIMEOUT),
+    )
+    .await
 }
 
-fn drained(reply: &DrainReply) -> Answer {
+fn drained(reply: &DrainReply) -> CommandOutput {
     let kept = match reply.kept {
         0 => String::new(),
         n => format!("; {n} stay here, since no other node can lead them"),
     };
-    Answer {
+    CommandOutput {
         text: String::new(),
         data: json!({"handedOver": reply.handed_over, "kept": reply.kept}),
         message: format!("Drained: {} partition(s) handed over{kept}.", reply.handed_over),

@@ -10,24 +10,24 @@ use convoy_proto::admin::{ResolveRequest, ResolveStep, StepKind, TraceLine, Trac
 use serde_json::{Value, json};
 use tonic::Streaming;
 
-use super::{Done, split_queue};
+use super::{CommandStatus, split_queue};
 use crate::cli::{Resolve, Trace};
 use crate::client::Client;
 use crate::error::Error;
 use crate::format::{plain, time, time_zoned};
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
 /// Prints the SMTP transcript. Machine-readable output is a single document, written incrementally
 /// because a trace can take long.
-pub(super) async fn trace(mut client: Client, output: &Output, options: Trace) -> Done {
+pub(super) async fn trace(mut client: Client, output: &Output, options: Trace) -> CommandStatus {
     let Trace { queue, retry_recipients } = options;
     let request = TraceRequest { queue: queue.clone(), retry_recipients };
     let mut lines = client.trace(request).await?.into_inner();
-    if output.is_for_programs() {
+    if output.is_machine_readable() {
         return trace_data(lines, output).await;
     }
     if io::stderr().is_terminal() {
-        let _closed = writeln!(io::stderr(), "{}", waiting(&queue));
+        let _closed = writeln!(io::stderr(), "{}", waiting_hint(&queue));
     }
     while let Some(line) = lines.message().await? {
         output.raw(&format!("{} {}\n", time(line.at_ms), plain(&line.text)))?;
@@ -37,7 +37,7 @@ pub(super) async fn trace(mut client: Client, output: &Output, options: Trace) -
 
 /// The hint shown while waiting. The queue may never connect if it is empty or the mail uses
 /// another virtual MTA.
-fn waiting(queue: &str) -> String {
+fn waiting_hint(queue: &str) -> String {
     let (domain, vmta) = split_queue(queue);
     let vmta = if vmta.is_empty() { "{default}" } else { &vmta };
     format!(
@@ -46,7 +46,7 @@ fn waiting(queue: &str) -> String {
     )
 }
 
-async fn trace_data(mut lines: Streaming<TraceLine>, output: &Output) -> Done {
+async fn trace_data(mut lines: Streaming<TraceLine>, output: &Output) -> CommandStatus {
     let mut items = output.items("line");
     loop {
         match lines.message().await {
@@ -65,7 +65,11 @@ fn trace_line(line: &TraceLine) -> Value {
     json!({"time": time_zoned(line.at_ms), "text": line.text})
 }
 
-pub(super) async fn resolve(mut client: Client, output: &Output, options: Resolve) -> Done {
+pub(super) async fn resolve(
+    mut client: Client,
+    output: &Output,
+    options: Resolve,
+) -> CommandStatus {
     let (domain, vmta) = split_queue(&options.queue);
     let Resolve { connect, use_dane, use_mta_sts, .. } = options;
     let request = ResolveRequest { domain, vmta, connect, use_dane, use_mta_sts };
@@ -73,16 +77,16 @@ pub(super) async fn resolve(mut client: Client, output: &Output, options: Resolv
     let (mut data, mut problems) = (Vec::new(), 0_u32);
     while let Some(step) = steps.message().await? {
         problems += u32::from(step.kind() == StepKind::Problem);
-        if output.is_for_programs() {
+        if output.is_machine_readable() {
             data.push(step_data(&step));
         } else {
             output.raw(&step_line(&step))?;
         }
     }
-    let answer = Answer::data(String::new(), json!({"step": data, "problems": problems}));
+    let answer = CommandOutput::data(String::new(), json!({"step": data, "problems": problems}));
     match problems {
         0 => Ok(output.answer(&answer)?),
-        n => Err(output.found(&answer, &format!("{n} step(s) failed."))),
+        n => Err(output.fail_with(&answer, &format!("{n} step(s) failed."))),
     }
 }
 
@@ -113,8 +117,8 @@ mod tests {
 
     #[test]
     fn the_waiting_hint_names_the_queue() {
-        assert!(waiting("a.com").contains(" a.com/{default}. "));
-        assert!(waiting("a.com/v").contains(" a.com/v. If there is none, `mtactl why a.com`"));
+        assert!(waiting_hint("a.com").contains(" a.com/{default}. "));
+        assert!(waiting_hint("a.com/v").contains(" a.com/v. If there is none, `mtactl why a.com`"));
     }
 
     #[test]

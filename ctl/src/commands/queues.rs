@@ -15,28 +15,28 @@ use convoy_proto::admin::queue_item::Item;
 use convoy_proto::admin::{EventKind, ListEnd, QueueEvent, QueueMode, QueueRow, QueuesRequest};
 use convoy_proto::tree;
 
-use super::{Done, cut_short, sort};
+use super::{CommandStatus, sort, truncated_reply};
 use crate::cli::{Mode, Queues, Sort};
 use crate::client::Client;
 use crate::error::Error;
 use crate::format::{age, kbytes, plain, time};
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
 /// Number of rows shown without `--maxitems`.
-pub(super) const USUAL_ROWS: u32 = 20;
+pub(super) const DEFAULT_MAX_ROWS: u32 = 20;
 /// Events less than this many milliseconds apart may stem from the same SMTP reply.
-const SAME_MOMENT_MS: u64 = 2000;
+const DUPLICATE_WINDOW_MS: u64 = 2000;
 /// The default `queue-priority`, which is not printed.
-const USUAL_PRIORITY: u32 = 50;
+const DEFAULT_PRIORITY: u32 = 50;
 
 pub(super) async fn queues(
     mut client: Client,
     output: &Output,
     options: Queues,
-    otherwise: Option<Sort>,
-) -> Done {
+    default_sort: Option<Sort>,
+) -> CommandStatus {
     let pattern = options.pattern.unwrap_or_default();
     let request = QueuesRequest {
         pattern: pattern.clone(),
@@ -46,23 +46,23 @@ pub(super) async fn queues(
         running: options.paused == Some(false),
         mode: options.mode.map_or(QueueMode::Unspecified, mode).into(),
         errors: options.failing,
-        sort: sort(options.sorted.sort, otherwise).into(),
-        max_items: options.sorted.maxitems.unwrap_or(USUAL_ROWS),
+        sort: sort(options.sorted.sort, default_sort).into(),
+        max_items: options.sorted.maxitems.unwrap_or(DEFAULT_MAX_ROWS),
         no_recipient_events: options.no_rcpt_events,
         mode_events: options.mode_events,
         unfiltered: false,
         ages: true,
     };
-    let (rows, end) = ask(&mut client, request).await?;
+    let (rows, end) = fetch_queues(&mut client, request).await?;
     output.answer(&render(&rows, &end))?;
     if rows.is_empty() {
-        shared_queue::point_to(&mut client, &pattern, "show queues").await;
+        shared_queue::suggest_shared_queue(&mut client, &pattern, "show queues").await;
     }
     Ok(())
 }
 
 /// Fetches the queues that match the request, and the trailer with their total number.
-pub(super) async fn ask(
+pub(super) async fn fetch_queues(
     client: &mut Client,
     request: QueuesRequest,
 ) -> Result<(Vec<QueueRow>, ListEnd), Error> {
@@ -72,7 +72,7 @@ pub(super) async fn ask(
         match items.message().await?.and_then(|item| item.item) {
             Some(Item::Row(row)) => rows.push(row),
             Some(Item::End(end)) => return Ok((rows, end)),
-            None => return Err(cut_short()),
+            None => return Err(truncated_reply()),
         }
     }
 }
@@ -85,9 +85,12 @@ pub(super) const fn mode(mode: Mode) -> QueueMode {
     }
 }
 
-fn render(rows: &[QueueRow], end: &ListEnd) -> Answer {
+fn render(rows: &[QueueRow], end: &ListEnd) -> CommandOutput {
     let footer = format!("{} of {} queues shown.\n", end.shown, end.total);
-    Answer::data(text(rows) + &footer + &missing::text(&end.missing), tree::queues(rows, end))
+    CommandOutput::data(
+        text(rows) + &footer + &missing::text(&end.missing),
+        tree::queues(rows, end),
+    )
 }
 
 /// Renders one line per queue, with its events indented below it.
@@ -121,13 +124,13 @@ fn text(rows: &[QueueRow]) -> String {
     for (line, row) in lines.zip(rows) {
         text.push_str(&line);
         text.push('\n');
-        if let Some(level) = row.priority.filter(|level| *level != USUAL_PRIORITY) {
+        if let Some(level) = row.priority.filter(|level| *level != DEFAULT_PRIORITY) {
             text.push_str(&format!("    priority {level}\n"));
         }
         if !row.mode_reason.is_empty() {
             text.push_str(&format!("    {}\n", backoff(row)));
         }
-        for event in news(row) {
+        for event in distinct_events(row) {
             text.push_str(&format!("    {} {}\n", time(event.at_ms), plain(&event.text)));
         }
     }
@@ -136,8 +139,8 @@ fn text(rows: &[QueueRow]) -> String {
 
 /// The queue's events without duplicates. One SMTP reply can appear at the same time as the queue's
 /// last error, a connection event and a recipient event, and is shown only once.
-pub(super) fn news(row: &QueueRow) -> Vec<&QueueEvent> {
-    let mut told = vec![(row.last_error_ms, row.last_error.as_str())];
+pub(super) fn distinct_events(row: &QueueRow) -> Vec<&QueueEvent> {
+    let mut seen = vec![(row.last_error_ms, row.last_error.as_str())];
     let mut news = Vec::new();
     for event in row.events.iter().rev() {
         let what = match event.kind() {
@@ -152,12 +155,12 @@ pub(super) fn news(row: &QueueRow) -> Vec<&QueueEvent> {
         let what = what.unwrap_or(&event.text);
         let repeats = |(at_ms, known): &(u64, &str)| {
             let is_same = known.contains(what) || what.contains(known);
-            is_same && !known.is_empty() && at_ms.abs_diff(event.at_ms) < SAME_MOMENT_MS
+            is_same && !known.is_empty() && at_ms.abs_diff(event.at_ms) < DUPLICATE_WINDOW_MS
         };
-        if !told.iter().any(repeats) {
+        if !seen.iter().any(repeats) {
             news.push(event);
         }
-        told.push((event.at_ms, what));
+        seen.push((event.at_ms, what));
     }
     news.reverse();
     news
@@ -190,7 +193,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::output::{human, machine};
+    use crate::output::{to_json, to_text};
 
     fn rows() -> Vec<QueueRow> {
         vec![
@@ -234,7 +237,7 @@ a.io/v1                  1     0.0     0     50s
 2 of 30 queues shown.
 ";
         let answer = render(&rows(), &ListEnd { shown: 2, total: 30, missing: vec![] });
-        assert_eq!(human(&answer), expected);
+        assert_eq!(to_text(&answer), expected);
     }
 
     #[test]
@@ -256,8 +259,9 @@ a.io/v1                  1     0.0     0     50s
             ],
             ..QueueRow::default()
         };
-        let told: Vec<_> = news(&row).into_iter().map(|event| event.text.as_str()).collect();
-        assert_eq!(told, ["421 busy while connecting", "a@b.c: 452 full"]);
+        let seen: Vec<_> =
+            distinct_events(&row).into_iter().map(|event| event.text.as_str()).collect();
+        assert_eq!(seen, ["421 busy while connecting", "a@b.c: 452 full"]);
     }
 
     #[test]
@@ -265,13 +269,13 @@ a.io/v1                  1     0.0     0     50s
         let answer = render(&[], &ListEnd::default());
         let expected = "queue  #rcpt  kbytes  conn  oldest  st  retry  last error\n\
                         0 of 0 queues shown.\n";
-        assert_eq!(human(&answer), expected);
+        assert_eq!(to_text(&answer), expected);
     }
 
     #[test]
     fn json_output_keeps_control_characters() {
         let answer = render(&rows(), &ListEnd { shown: 2, total: 30, missing: vec![] });
-        let json: Value = serde_json::from_str(&machine(&answer)).unwrap();
+        let json: Value = serde_json::from_str(&to_json(&answer)).unwrap();
         let queue = &json["data"]["queue"][0];
         assert_eq!(queue["lastError"], "421 4.7.0 \"busy\"\u{1b}[31m");
         assert_eq!(queue["rcp"], 12_345);

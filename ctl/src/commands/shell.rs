@@ -5,17 +5,17 @@ use std::io;
 use clap::{Command, CommandFactory as _};
 use clap_mangen::Man;
 
-use super::Done;
+use super::CommandStatus;
 use crate::cli::Cli;
 use crate::output::Output;
 
-pub(super) fn completions(shell: clap_complete::Shell, output: &Output) -> Done {
+pub(super) fn completions(shell: clap_complete::Shell, output: &Output) -> CommandStatus {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "mtactl", &mut script);
     Ok(output.document(&String::from_utf8_lossy(&script))?)
 }
 
-pub(super) fn manual(output: &Output) -> Done {
+pub(super) fn manual(output: &Output) -> CommandStatus {
     let mut page = Vec::new();
     render(&mut page)?;
     Ok(output.document(&tidy(&String::from_utf8_lossy(&page)))?)

@@ -10,29 +10,29 @@ use convoy_proto::format::damaged_file;
 use convoy_proto::tree::{self, run_state};
 use serde_json::json;
 
-use super::Done;
+use super::CommandStatus;
 use crate::client::Client;
 use crate::format::{kbytes, plain, time, uptime};
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
-pub(super) async fn status(mut client: Client, output: &Output) -> Done {
-    let mut accountant = client.clone();
+pub(super) async fn status(mut client: Client, output: &Output) -> CommandStatus {
+    let mut acct_client = client.clone();
     let accounting = async {
         // Machine-readable output omits accounting errors: scripts use `acct status` for them.
-        let asks = !output.is_for_programs();
-        if asks { accountant.acct_status(AcctStatusRequest {}).await.ok() } else { None }
+        let asks = !output.is_machine_readable();
+        if asks { acct_client.acct_status(AcctStatusRequest {}).await.ok() } else { None }
     };
     let (reply, accounting) = tokio::join!(client.status(StatusRequest {}), accounting);
     let reply = reply?.into_inner();
     let replicas = accounting.map(|answer| answer.into_inner().replicas).unwrap_or_default();
-    let text = text(&reply) + &unwritten(&replicas, &reply.missing);
-    Ok(output.answer(&Answer::data(text, tree::status(&reply)))?)
+    let text = text(&reply) + &accounting_errors(&replicas, &reply.missing);
+    Ok(output.answer(&CommandOutput::data(text, tree::status(&reply)))?)
 }
 
 /// A line for each node that cannot write accounting rows, except nodes already listed as missing.
-fn unwritten(replicas: &[AcctReplica], missing: &[Missing]) -> String {
+fn accounting_errors(replicas: &[AcctReplica], missing: &[Missing]) -> String {
     let is_there = |replica: &&AcctReplica| missing.iter().all(|gone| gone.node != replica.node);
     let failing = replicas.iter().filter(|replica| !replica.error.is_empty()).filter(is_there);
     let line = |replica: &AcctReplica| {
@@ -42,13 +42,13 @@ fn unwritten(replicas: &[AcctReplica], missing: &[Missing]) -> String {
     failing.map(line).collect()
 }
 
-pub(super) async fn version(mut client: Client, output: &Output) -> Done {
+pub(super) async fn version(mut client: Client, output: &Output) -> CommandStatus {
     let reply = client.version(VersionRequest {}).await?.into_inner();
     Ok(output.answer(&render_version(&reply))?)
 }
 
-fn render_version(reply: &VersionReply) -> Answer {
-    Answer::data(
+fn render_version(reply: &VersionReply) -> CommandOutput {
+    CommandOutput::data(
         format!("Convoy v{}.\n", reply.version),
         json!({"name": "Convoy", "version": reply.version, "api": reply.api}),
     )
@@ -196,7 +196,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::output::machine;
+    use crate::output::to_json;
 
     fn reply() -> StatusReply {
         let traffic = |recipients| Some(Traffic { recipients, messages: 10, bytes: 2048 });
@@ -309,15 +309,15 @@ mod tests {
         let replicas = [replica(1, ""), replica(2, "disk full"), replica(3, "it is down")];
         let gone = Missing { node: 3, reason: "connection refused".into() };
         assert_eq!(
-            unwritten(&replicas, &[gone]),
+            accounting_errors(&replicas, &[gone]),
             "\nAccounting rows are waiting on n2: disk full: mtactl acct status\n"
         );
     }
 
     #[test]
     fn json_output_has_powermtas_keys() {
-        let answer = Answer::data(String::new(), tree::status(&reply()));
-        let json: Value = serde_json::from_str(&machine(&answer)).unwrap();
+        let answer = CommandOutput::data(String::new(), tree::status(&reply()));
+        let json: Value = serde_json::from_str(&to_json(&answer)).unwrap();
         assert_eq!(json["status"], "success");
         assert_eq!(json["data"]["status"]["traffic"]["total"]["in"]["rcp"], 939_437);
         assert_eq!(json["data"]["status"]["queue"]["smtp"]["kb"], 1_048_576.0);

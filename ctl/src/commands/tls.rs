@@ -10,15 +10,15 @@ use convoy_proto::admin::{
 };
 use serde_json::{Value, json};
 
-use super::Done;
+use super::CommandStatus;
 use crate::cli::{ShowTls, Tls};
 use crate::client::Client;
 use crate::format::{plain, time, time_zoned};
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
-pub(super) async fn run(mut client: Client, output: &Output, what: Tls) -> Done {
+pub(super) async fn run(mut client: Client, output: &Output, what: Tls) -> CommandStatus {
     match what {
         Tls::Broken => {
             let reply = client.broken_tls(BrokenTlsRequest {}).await?.into_inner();
@@ -35,13 +35,13 @@ pub(super) async fn run(mut client: Client, output: &Output, what: Tls) -> Done 
                 0 => "No such host is recorded as broken.".to_owned(),
                 count => format!("{} forgotten: TLS is tried again.", hosts(count)),
             };
-            let answer = Answer { text: String::new(), data, message };
-            missing::told(output, answer, &reply.missing)
+            let answer = CommandOutput { text: String::new(), data, message };
+            missing::print_result(output, answer, &reply.missing)
         }
     }
 }
 
-fn broken(reply: &BrokenTlsReply) -> Answer {
+fn broken(reply: &BrokenTlsReply) -> CommandOutput {
     let mut table = Table::new(&[
         ("host", Align::Left),
         ("address", Align::Left),
@@ -70,7 +70,7 @@ fn broken(reply: &BrokenTlsReply) -> Answer {
         "missing": missing::data(&reply.missing),
     });
     let footer = format!("{}.\n", hosts(reply.hosts.len() as u64));
-    Answer::data(table.text() + &footer + &missing::text(&reply.missing), data)
+    CommandOutput::data(table.text() + &footer + &missing::text(&reply.missing), data)
 }
 
 fn hosts(count: u64) -> String {
@@ -89,15 +89,15 @@ fn host(host: &BrokenTlsHost) -> Value {
     })
 }
 
-pub(super) async fn show(mut client: Client, output: &Output, options: ShowTls) -> Done {
+pub(super) async fn show(mut client: Client, output: &Output, options: ShowTls) -> CommandStatus {
     let detailed = options.domain.is_some();
     let domain = options.domain.unwrap_or_default();
     let request = TlsRequest { domain, max_items: options.maxitems };
     let reply = client.tls(request).await?.into_inner();
-    Ok(output.answer(&lately(&reply, detailed))?)
+    Ok(output.answer(&render_stats(&reply, detailed))?)
 }
 
-fn lately(reply: &TlsReply, detailed: bool) -> Answer {
+fn render_stats(reply: &TlsReply, detailed: bool) -> CommandOutput {
     let none = TlsTally::default();
     let total = reply.total.as_ref().unwrap_or(&none);
     let others = reply.others.as_ref().unwrap_or(&none);
@@ -133,7 +133,7 @@ fn lately(reply: &TlsReply, detailed: bool) -> Answer {
         "of": end.total,
         "missing": missing::data(&end.missing),
     });
-    Answer::data(text + &missing::text(&end.missing), json)
+    CommandOutput::data(text + &missing::text(&end.missing), json)
 }
 
 fn table(
@@ -248,7 +248,7 @@ mod tests {
     use convoy_proto::admin::{ListEnd, Missing, TlsDomain};
 
     use super::*;
-    use crate::output::{human, machine};
+    use crate::output::{to_json, to_text};
 
     fn count(name: &str, count: u64) -> Vec<TlsCount> {
         vec![TlsCount { name: name.to_owned(), count }]
@@ -303,13 +303,13 @@ total
 1 of 1 domains shown.
 missing: n3: gone
 ";
-        assert_eq!(human(&lately(&reply(), false)), expected);
-        assert!(human(&lately(&reply(), true)).contains("\nyahoo.com\n  protocol "));
+        assert_eq!(to_text(&render_stats(&reply(), false)), expected);
+        assert!(to_text(&render_stats(&reply(), true)).contains("\nyahoo.com\n  protocol "));
     }
 
     #[test]
     fn json_output_has_every_counter() {
-        let json: Value = serde_json::from_str(&machine(&lately(&reply(), false))).unwrap();
+        let json: Value = serde_json::from_str(&to_json(&render_stats(&reply(), false))).unwrap();
         let domain = &json["data"]["domain"][0];
         assert_eq!(domain["domain"], "yahoo.com");
         assert_eq!(domain["sharePermille"], 999);
@@ -336,6 +336,6 @@ mx1.example  192.0.2.1:25                all       may     timed out
 mx1.example  192.0.2.1:25                n2        may     timed out
 2 hosts.
 ";
-        assert_eq!(human(&broken(&reply)), expected);
+        assert_eq!(to_text(&broken(&reply)), expected);
     }
 }

@@ -24,10 +24,10 @@ use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
 /// Capacity of the channel of lines waiting to be written.
-const LINES_WAITING: usize = 16 * 1024;
+const LINE_CAPACITY: usize = 16 * 1024;
 
 /// Capacity of the command channel. Each command has a caller that waits for its result.
-const COMMANDS_WAITING: usize = 16;
+const COMMAND_CAPACITY: usize = 16;
 
 /// The log's destination and rotation settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ struct Queue {
 /// The minimum level to log for an event's target. `openraft` is silenced because it logs internal
 /// details (a message superseded by an election, or a failed write once for every group); the queue
 /// logs what operators need to know.
-fn least(target: &str) -> LevelFilter {
+fn min_level(target: &str) -> LevelFilter {
     if target.starts_with("convoy") || target.starts_with("mta") {
         LevelFilter::INFO
     } else if target.starts_with("openraft") {
@@ -104,7 +104,7 @@ impl<S: Subscriber> Layer<S> for LogLayer {
 
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let metadata = event.metadata();
-        if *metadata.level() > least(metadata.target()) {
+        if *metadata.level() > min_level(metadata.target()) {
             return;
         }
         let line = Item::Line(Timestamp::now(), text::of(event));
@@ -123,7 +123,7 @@ pub struct Log {
 }
 
 /// The error for a writer thread that has exited.
-fn ended() -> io::Error {
+fn closed_error() -> io::Error {
     io::Error::other("the log has been closed")
 }
 
@@ -134,18 +134,18 @@ impl Log {
     ///
     /// Fails if the file cannot be opened or the thread cannot be started.
     pub fn start(settings: LogSettings) -> io::Result<(Self, LogLayer)> {
-        Self::start_with_room(settings, LINES_WAITING)
+        Self::start_with_capacity(settings, LINE_CAPACITY)
     }
 
-    fn start_with_room(settings: LogSettings, room: usize) -> io::Result<(Self, LogLayer)> {
-        let (lines, waiting): (_, Receiver<Item>) = sync_channel(room);
-        let (commands, orders) = sync_channel(COMMANDS_WAITING);
+    fn start_with_capacity(settings: LogSettings, capacity: usize) -> io::Result<(Self, LogLayer)> {
+        let (lines, waiting): (_, Receiver<Item>) = sync_channel(capacity);
+        let (commands, command_receiver) = sync_channel(COMMAND_CAPACITY);
         let dropped = Arc::new(AtomicU64::new(0));
         let queue = Arc::new(Queue { lines, dropped: Arc::clone(&dropped) });
         let target = file::Target::open(settings, Timestamp::now())?;
         let thread = std::thread::Builder::new()
             .name("log".to_owned())
-            .spawn(move || writer::run(target, &waiting, &orders, &dropped))?;
+            .spawn(move || writer::run(target, &waiting, &command_receiver, &dropped))?;
         let layer = LogLayer { queue: Arc::clone(&queue) };
         Ok((Self { queue, commands, thread: Mutex::new(Some(thread)) }, layer))
     }
@@ -159,7 +159,7 @@ impl Log {
     pub async fn rotate(&self) -> io::Result<()> {
         let (answer, answered) = oneshot::channel();
         self.command(Command::Rotate(answer))?;
-        answered.await.map_err(|_| ended())?
+        answered.await.map_err(|_| closed_error())?
     }
 
     /// Applies new settings.
@@ -170,7 +170,7 @@ impl Log {
     pub async fn configure(&self, settings: LogSettings) -> io::Result<()> {
         let (answer, answered) = oneshot::channel();
         self.command(Command::Configure(settings, answer))?;
-        answered.await.map_err(|_| ended())?
+        answered.await.map_err(|_| closed_error())?
     }
 
     /// Waits until all lines logged so far are written.
@@ -181,7 +181,7 @@ impl Log {
     pub async fn flush(&self) -> io::Result<()> {
         let (answer, answered) = oneshot::channel();
         self.command(Command::Flush(answer))?;
-        answered.await.map_err(|_| ended())
+        answered.await.map_err(|_| closed_error())
     }
 
     /// Writes the pending lines and stops the thread. Blocks until the writes are done.
@@ -197,7 +197,7 @@ impl Log {
     }
 
     fn command(&self, command: Command) -> io::Result<()> {
-        self.commands.try_send(command).map_err(|_| ended())?;
+        self.commands.try_send(command).map_err(|_| closed_error())?;
         // If the channel is full, the thread is already awake.
         let _full = self.queue.lines.try_send(Item::Nudge);
         Ok(())

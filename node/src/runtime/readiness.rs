@@ -20,10 +20,10 @@ use tracing::{info, warn};
 use super::adapters::health;
 use super::cluster::reconciler;
 use super::components::Parts;
-use super::say;
+use super::print_line;
 
 /// How long clients are kept waiting for the greeting. An election takes a second or two.
-const PATIENCE: Duration = Duration::from_secs(5);
+const HOLD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Polling interval while the node is starting.
 const STARTING_STEP: Duration = Duration::from_millis(10);
 /// Polling interval while the node waits for other nodes or for an operator.
@@ -34,22 +34,22 @@ const STATUS_STEP: Duration = Duration::from_secs(1);
 /// Ends the hold on the listeners.
 pub(super) async fn open(parts: Arc<Parts>) {
     let starting = async {
-        leader_known(&parts, STARTING_STEP).await;
+        wait_for_leader(&parts, STARTING_STEP).await;
         let is_alone = parts.queue.cluster().borrow().members.len() < 2;
         while !is_alone && parts.queue.catch_up().await.is_err() {
             sleep(WAITING_STEP).await;
         }
     };
     // Partitions can store mail even while the `meta` group has no quorum.
-    if timeout(PATIENCE, starting).await.is_err() && !health::has_leader(&parts) {
+    if timeout(HOLD_TIMEOUT, starting).await.is_err() && !health::has_leader(&parts) {
         parts.ingress.end_hold(true);
-        leader_known(&parts, WAITING_STEP).await;
-        let _late = timeout(PATIENCE, parts.queue.catch_up()).await;
+        wait_for_leader(&parts, WAITING_STEP).await;
+        let _timed_out = timeout(HOLD_TIMEOUT, parts.queue.catch_up()).await;
     }
     reconciler::open(&parts);
 }
 
-async fn leader_known(parts: &Arc<Parts>, step: Duration) {
+async fn wait_for_leader(parts: &Arc<Parts>, step: Duration) {
     while !health::has_leader(parts) {
         sleep(step).await;
     }
@@ -69,12 +69,12 @@ pub(super) async fn report(parts: Arc<Parts>, node: Arc<dyn RuntimePort>) {
                 print(refusing);
             }
             let status = refusing.map_or("ready".to_owned(), |why| format!("not ready: {why}"));
-            health::tell(NotifyState::Status(&status));
+            health::notify_systemd(NotifyState::Status(&status));
             // Complete systemd's start job even if the node still lacks a quorum or a
             // configuration, because the commands that provide them run after `systemctl start` has
             // returned.
             if reported.is_none() {
-                health::tell(NotifyState::Ready);
+                health::notify_systemd(NotifyState::Ready);
             }
             reported = Some(refusing);
             was_ready |= refusing.is_none();
@@ -87,11 +87,11 @@ fn print(refusing: Option<Unready>) {
     match refusing {
         None => {
             info!("mtad ready");
-            say("mtad: ready");
+            print_line("mtad: ready");
         }
         Some(why) => {
             warn!("mtad is running but not accepting mail yet: {why}");
-            say(format_args!("mtad: not ready: {why}"));
+            print_line(format_args!("mtad: not ready: {why}"));
         }
     }
 }

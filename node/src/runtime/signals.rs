@@ -10,9 +10,9 @@ use super::node::Node;
 
 /// The reason for stopping the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ended {
+pub(super) enum StopReason {
     /// SIGTERM or SIGINT.
-    Asked,
+    Requested,
     /// The store failed, so nothing more may be written.
     Failed,
     /// The store is damaged, and a restart repairs it.
@@ -25,7 +25,7 @@ pub(super) struct Signals {
     interrupt: Signal,
     hangup: Signal,
     failed: mpsc::Receiver<String>,
-    failure: FatalHook,
+    fatal_hook: FatalHook,
 }
 
 impl Signals {
@@ -42,33 +42,33 @@ impl Signals {
             interrupt: listen(SignalKind::interrupt())?,
             hangup: listen(SignalKind::hangup())?,
             failed,
-            failure,
+            fatal_hook: failure,
         })
     }
 
     /// The hook that the store calls on a fatal error.
-    pub(super) fn failure(&self) -> FatalHook {
-        self.failure.clone()
+    pub(super) fn fatal_hook(&self) -> FatalHook {
+        self.fatal_hook.clone()
     }
 
     /// Waits for a reason to stop while the node is still starting.
-    pub(super) async fn ended(&mut self) -> Ended {
+    pub(super) async fn wait_during_startup(&mut self) -> StopReason {
         tokio::select! {
-            _ = self.terminate.recv() => Ended::Asked,
-            _ = self.interrupt.recv() => Ended::Asked,
+            _ = self.terminate.recv() => StopReason::Requested,
+            _ = self.interrupt.recv() => StopReason::Requested,
             Some(reason) = self.failed.recv() => {
                 eprintln!("mtad: stopping after a fatal error: {reason}");
-                Ended::Failed
+                StopReason::Failed
             }
         }
     }
 
     /// Waits for a reason to stop, reloading the configuration on SIGHUP.
-    pub(super) async fn wait(&mut self, node: &Node) -> Ended {
+    pub(super) async fn wait(&mut self, node: &Node) -> StopReason {
         loop {
             tokio::select! {
-                _ = self.terminate.recv() => return Ended::Asked,
-                _ = self.interrupt.recv() => return Ended::Asked,
+                _ = self.terminate.recv() => return StopReason::Requested,
+                _ = self.interrupt.recv() => return StopReason::Requested,
                 _ = self.hangup.recv() => {
                     info!("SIGHUP: reloading the configuration");
                     node.reload_in_background();
@@ -76,7 +76,7 @@ impl Signals {
                 Some(reason) = self.failed.recv() => {
                     error!("stopping after a fatal error: {reason}");
                     eprintln!("mtad: stopping after a fatal error: {reason}");
-                    return Ended::Failed;
+                    return StopReason::Failed;
                 }
             }
         }

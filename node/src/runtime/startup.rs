@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use convoy_accounting::Foundation;
+use convoy_accounting::AccountingSetup;
 use convoy_base::id::NodeId;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_cluster::rpc::dial::transport;
-use convoy_config::{Config, InForce};
+use convoy_config::{ActiveConfigVersion, Config};
 use convoy_state::api::Peers;
 use convoy_state::damage::DamageLog;
 use convoy_store::db::FatalHook;
@@ -19,7 +19,7 @@ use convoy_store::repair::rebuild;
 use convoy_store::{Queue, QueueOptions};
 use tokio::runtime::Handle;
 
-use super::config::versions::{self, Opening};
+use super::config::versions::{self, LocalConfig};
 use super::store::repair;
 
 /// How long a submission waits for its commit before the client gets an error.
@@ -27,21 +27,21 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A node whose queue is open and whose configuration is known, but which does not yet accept or
 /// send mail.
-pub(super) struct Opened {
+pub(super) struct OpenedNode {
     /// The node's own configuration file.
     pub(super) path: PathBuf,
     pub(super) credentials: Arc<Credentials>,
-    pub(super) foundation: Foundation,
+    pub(super) foundation: AccountingSetup,
     pub(super) peers: Arc<dyn Peers>,
     pub(super) queue: Arc<Queue>,
     pub(super) config: Config,
-    pub(super) in_force: InForce,
+    pub(super) in_force: ActiveConfigVersion,
 }
 
-impl Opened {
+impl OpenedNode {
     /// Opens the queue, waiting for other nodes if necessary.
     pub(super) async fn new(
-        opening: Opening,
+        opening: LocalConfig,
         credentials: &Arc<Credentials>,
         runtime: &Handle,
         fatal: FatalHook,
@@ -49,7 +49,7 @@ impl Opened {
     ) -> Result<Self> {
         let base = std::env::current_dir().context("cannot determine the working directory")?;
         let local = &opening.local;
-        let foundation = Foundation::new(base, local.server.spool.join("accounting"))
+        let foundation = AccountingSetup::new(base, local.server.spool.join("accounting"))
             .reporting_to(damage.clone(), credentials.card().is_some());
         let peers: Arc<dyn Peers> = transport(credentials);
         let spool = &local.server.spool;
@@ -61,7 +61,8 @@ impl Opened {
         let queue = open_queue(options, spool, credentials, damage, runtime).await?;
         runtime.spawn(repair::record_peers(spool.clone(), Arc::downgrade(&queue)));
         let path = opening.path.clone();
-        let settled = versions::settle(opening, Arc::clone(credentials), Arc::clone(&queue));
+        let settled =
+            versions::load_full_config(opening, Arc::clone(credentials), Arc::clone(&queue));
         let (config, in_force) =
             runtime.spawn(settled).await.context("the async runtime has shut down")??;
         let credentials = Arc::clone(credentials);
@@ -77,7 +78,7 @@ impl Opened {
 pub(super) fn options(
     config: &Config,
     credentials: &Credentials,
-    foundation: &Foundation,
+    foundation: &AccountingSetup,
     peers: &Arc<dyn Peers>,
     fatal: FatalHook,
     dir: PathBuf,

@@ -8,68 +8,69 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::time::{Instant, sleep};
 
-use super::counters::Tally;
+use super::counters::RecipientCounters;
 use super::flow::{MIB, Workload};
-use super::results::{Curve, Figure, Sample};
+use super::results::{Curve, Metric, Sample};
 use super::source::{Amount, Load, Sent, connect, send};
-use super::stage::Stage;
-use super::systems::End;
+use super::stage::Testbed;
+use super::systems::Shutdown;
 use super::usage::{Usage, memory};
 
 /// The interval between samples of memory use and backlog size.
-const PACE: Duration = Duration::from_millis(500);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between checks for the first delivery after a restart.
-const PAUSE: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Fills the queue while the target is closed, restarts the server twice, and lets the queue drain.
 ///
 /// # Errors
 ///
 /// Fails if a message is rejected or lost, or the server does not restart.
-pub async fn backlog(stage: &mut Stage<'_>, workload: &Workload) -> Result<Sample> {
+pub async fn backlog(stage: &mut Testbed<'_>, workload: &Workload) -> Result<Sample> {
     let load = stage.load(workload)?;
     let idle = memory(&stage.running.processes) as f64 / MIB;
     stage.warm_up(&load).await?;
 
     stage.target.set_closed(true);
-    let watch = Watch::start(stage);
-    let empty = stage.tally.taken();
+    let watch = Sampler::start(stage);
+    let empty = stage.counters.allocated();
     fill(stage, &load, 90).await?;
     let mut sample = last_tenth(stage, workload).await?;
     let [full, mut filling] = watch.end().await;
 
-    let began = stage.running.restart(End::Killed).await?;
+    let began = stage.running.restart(Shutdown::Killed).await?;
     connect(&load, load.to[0]).await?;
     let recovered = began.elapsed().as_secs_f64();
 
-    let (began, before) = (stage.running.restart(End::Orderly).await?, stage.tally.reached());
+    let (began, before) =
+        (stage.running.restart(Shutdown::Graceful).await?, stage.counters.delivered_count());
     // Open the target only after the restart, or deliveries by the old process would be credited to
     // the new one.
     stage.target.set_closed(false);
     connect(&load, load.to[0]).await?;
     let ready = began.elapsed().as_secs_f64();
-    while stage.tally.reached() == before {
+    while stage.counters.delivered_count() == before {
         anyhow::ensure!(
             began.elapsed() < Duration::from_secs(120),
             "nothing was delivered after the restart"
         );
-        sleep(PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
     let (sending, at) = (began.elapsed().as_secs_f64(), Instant::now());
-    let watch = Watch::start(stage);
-    stage.tally.settle().await?;
-    let rate = f64::from(stage.tally.taken() - before) / at.elapsed().as_secs_f64();
+    let watch = Sampler::start(stage);
+    stage.counters.wait_delivered().await?;
+    let rate = f64::from(stage.counters.allocated() - before) / at.elapsed().as_secs_f64();
     let [drain, mut draining] = watch.end().await;
 
-    sample.figures.extend([
-        (Figure::Queued, f64::from(stage.tally.taken() - empty)),
-        (Figure::IdleMemory, idle),
-        (Figure::BacklogMemory, most(&full)),
-        (Figure::DrainMemory, most(&drain)),
-        (Figure::Recovered, recovered),
-        (Figure::Ready, ready),
-        (Figure::Sending, sending),
-        (Figure::DrainRate, rate),
+    sample.metrics.extend([
+        (Metric::Queued, f64::from(stage.counters.allocated() - empty)),
+        (Metric::IdleMemory, idle),
+        (Metric::BacklogMemory, max_value(&full)),
+        (Metric::DrainMemory, max_value(&drain)),
+        (Metric::Recovered, recovered),
+        (Metric::Ready, ready),
+        (Metric::Sending, sending),
+        (Metric::DrainRate, rate),
     ]);
     filling.append(&mut draining);
     sample.curves.insert(Curve::Memory, [full, drain].concat());
@@ -80,8 +81,8 @@ pub async fn backlog(stage: &mut Stage<'_>, workload: &Workload) -> Result<Sampl
 /// Sends the last tenth of the backlog, interleaved with a first tenth to a second, empty server,
 /// and compares the two. The real first tenth was sent minutes ago, when the machine's speed may
 /// have been different.
-async fn last_tenth(full: &Stage<'_>, workload: &Workload) -> Result<Sample> {
-    let play = async |empty: &mut Stage<'_>| {
+async fn last_tenth(full: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
+    let play = async |empty: &mut Testbed<'_>| {
         let stages = [&*empty, full];
         let loads = [empty.load(workload)?, full.load(workload)?];
         empty.warm_up(&loads[0]).await?;
@@ -101,59 +102,63 @@ async fn last_tenth(full: &Stage<'_>, workload: &Workload) -> Result<Sample> {
             used.cpu.as_secs_f64() / messages[at]
         });
         empty.target.set_closed(false);
-        empty.tally.settle().await?;
+        empty.counters.wait_delivered().await?;
         let percent = |[first, last]: [f64; 2]| 100.0 * last / first;
-        let figures = [(Figure::Growth, percent(rate)), (Figure::GrowthCpu, percent(cpu))].into();
-        Ok(Sample { figures, ..Sample::default() })
+        let figures = [(Metric::Growth, percent(rate)), (Metric::GrowthCpu, percent(cpu))].into();
+        Ok(Sample { metrics: figures, ..Sample::default() })
     };
-    full.beside(workload.target.clone(), play).await
+    full.run_second_instance(workload.target.clone(), play).await
 }
 
 /// Sends `percent` percent of a load.
-async fn fill(stage: &Stage<'_>, load: &Load, percent: u32) -> Result<Sent> {
+async fn fill(stage: &Testbed<'_>, load: &Load, percent: u32) -> Result<Sent> {
     let amount = match load.amount {
         Amount::Messages(count) => Amount::Messages(count.div_ceil(100) * percent),
         Amount::Time(time) => Amount::Time(time / 100 * percent),
     };
-    send(Load { amount, ..load.clone() }, &stage.tally).await
+    send(Load { amount, ..load.clone() }, &stage.counters).await
 }
 
 type Points = Vec<(f64, f64)>;
 
-fn most(points: &[(f64, f64)]) -> f64 {
+fn max_value(points: &[(f64, f64)]) -> f64 {
     points.iter().map(|(_, y)| *y).fold(0.0, f64::max)
 }
 
 /// A background task that periodically samples memory use and backlog size.
-struct Watch {
-    over: Arc<AtomicBool>,
-    seen: tokio::task::JoinHandle<[Points; 2]>,
+struct Sampler {
+    stop: Arc<AtomicBool>,
+    task: tokio::task::JoinHandle<[Points; 2]>,
 }
 
-impl Watch {
-    fn start(stage: &Stage<'_>) -> Self {
+impl Sampler {
+    fn start(stage: &Testbed<'_>) -> Self {
         let over = Arc::new(AtomicBool::new(false));
-        let (tally, processes) = (Arc::clone(&stage.tally), stage.running.processes.clone());
-        let seen = tokio::spawn(watch(Arc::clone(&over), tally, processes));
-        Self { over, seen }
+        let (tally, processes) = (Arc::clone(&stage.counters), stage.running.processes.clone());
+        let seen = tokio::spawn(sample_periodically(Arc::clone(&over), tally, processes));
+        Self { stop: over, task: seen }
     }
 
     /// Stops sampling and returns two series: memory use, and queued recipients.
     async fn end(self) -> [Points; 2] {
-        self.over.store(true, Ordering::Relaxed);
-        self.seen.await.unwrap_or_default()
+        self.stop.store(true, Ordering::Relaxed);
+        self.task.await.unwrap_or_default()
     }
 }
 
-async fn watch(over: Arc<AtomicBool>, tally: Arc<Tally>, processes: Vec<u32>) -> [Points; 2] {
+async fn sample_periodically(
+    over: Arc<AtomicBool>,
+    tally: Arc<RecipientCounters>,
+    processes: Vec<u32>,
+) -> [Points; 2] {
     let mut seen = [Points::new(), Points::new()];
     loop {
-        let at = f64::from(tally.moment(Instant::now())) / 1e6;
+        let at = f64::from(tally.micros_since_start(Instant::now())) / 1e6;
         seen[0].push((at, memory(&processes) as f64 / MIB));
-        seen[1].push((at, f64::from(tally.taken() - tally.reached())));
+        seen[1].push((at, f64::from(tally.allocated() - tally.delivered_count())));
         if over.load(Ordering::Relaxed) {
             return seen;
         }
-        sleep(PACE).await;
+        sleep(SAMPLE_INTERVAL).await;
     }
 }

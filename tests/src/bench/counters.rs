@@ -9,13 +9,13 @@ use anyhow::{Result, ensure};
 use tokio::time::{Instant, sleep};
 
 /// If nothing arrives for this long, the remaining recipients count as lost.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval between checks for completion. It does not affect the results.
-const PAUSE: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Timestamps in microseconds since the start; 0 means not yet.
 #[derive(Debug, Default)]
-struct Marks {
+struct Timestamps {
     due: AtomicU32,
     accepted: AtomicU32,
     delivered: AtomicU32,
@@ -23,22 +23,22 @@ struct Marks {
 
 /// Tracks all recipients sent through one instance of a system. Recipients are numbered from 0.
 #[derive(Debug)]
-pub struct Tally {
+pub struct RecipientCounters {
     start: Instant,
-    marks: Box<[Marks]>,
+    marks: Box<[Timestamps]>,
     next: AtomicU32,
     delivered: AtomicU32,
     repeated: AtomicU32,
     unknown: AtomicU32,
 }
 
-impl Tally {
+impl RecipientCounters {
     /// Creates counters for up to `capacity` recipients.
     #[must_use]
-    pub fn new(room: u32) -> Self {
+    pub fn new(capacity: u32) -> Self {
         Self {
             start: Instant::now(),
-            marks: (0..room).map(|_| Marks::default()).collect(),
+            marks: (0..capacity).map(|_| Timestamps::default()).collect(),
             next: AtomicU32::new(0),
             delivered: AtomicU32::new(0),
             repeated: AtomicU32::new(0),
@@ -47,7 +47,7 @@ impl Tally {
     }
 
     /// Allocates recipient numbers for the next message; `None` if the capacity is exhausted.
-    pub fn take(&self, count: u32) -> Option<Range<u32>> {
+    pub fn allocate(&self, count: u32) -> Option<Range<u32>> {
         let end =
             |start: u32| start.checked_add(count).filter(|end| *end as usize <= self.marks.len());
         let start = self.next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, end).ok()?;
@@ -56,7 +56,7 @@ impl Tally {
 
     /// How many recipient numbers have been allocated.
     #[must_use]
-    pub fn taken(&self) -> u32 {
+    pub fn allocated(&self) -> u32 {
         self.next.load(Ordering::Relaxed)
     }
 
@@ -77,10 +77,10 @@ impl Tally {
 
     /// Records the delivery of a message to these recipients.
     pub fn delivered(&self, to: &[u32], now: Instant) {
-        let (now, taken) = (self.stamp(now), self.taken());
+        let (now, taken) = (self.stamp(now), self.allocated());
         for &number in to {
             if number >= taken {
-                self.spoiled();
+                self.record_corrupted();
                 continue;
             }
             let first = self.marks[number as usize].delivered.swap(now, Ordering::Relaxed) == 0;
@@ -90,13 +90,13 @@ impl Tally {
     }
 
     /// Records a delivery that does not match anything that was sent.
-    pub fn spoiled(&self) {
+    pub fn record_corrupted(&self) {
         self.unknown.fetch_add(1, Ordering::Relaxed);
     }
 
     /// How many recipients have been delivered to so far.
     #[must_use]
-    pub fn reached(&self) -> u32 {
+    pub fn delivered_count(&self) -> u32 {
         self.delivered.load(Ordering::Relaxed)
     }
 
@@ -105,10 +105,10 @@ impl Tally {
     /// # Errors
     ///
     /// Fails if nothing arrives for a minute.
-    pub async fn settle(&self) -> Result<()> {
+    pub async fn wait_delivered(&self) -> Result<()> {
         let (mut last, mut at) = (0, Instant::now());
         loop {
-            let (reached, wanted) = (self.reached(), self.taken());
+            let (reached, wanted) = (self.delivered_count(), self.allocated());
             if reached >= wanted {
                 return Ok(());
             }
@@ -116,11 +116,11 @@ impl Tally {
                 (last, at) = (reached, Instant::now());
             }
             ensure!(
-                at.elapsed() < PATIENCE,
+                at.elapsed() < STALL_TIMEOUT,
                 "{} of {wanted} recipients are lost",
                 wanted - reached
             );
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -129,8 +129,8 @@ impl Tally {
     /// # Errors
     ///
     /// Reports the numbers of lost, duplicated and corrupted deliveries.
-    pub fn verdict(&self) -> Result<()> {
-        let lost = self.taken().saturating_sub(self.reached());
+    pub fn check_exactly_once(&self) -> Result<()> {
+        let lost = self.allocated().saturating_sub(self.delivered_count());
         let [repeated, unknown] =
             [&self.repeated, &self.unknown].map(|count| count.load(Ordering::Relaxed));
         let good = lost + repeated + unknown == 0;
@@ -158,7 +158,7 @@ impl Tally {
 
     /// Converts an instant to microseconds since the start, as used in [`Times`].
     #[must_use]
-    pub fn moment(&self, at: Instant) -> u32 {
+    pub fn micros_since_start(&self, at: Instant) -> u32 {
         self.stamp(at)
     }
 }
@@ -182,39 +182,40 @@ mod tests {
 
     #[tokio::test]
     async fn each_recipient_must_arrive_exactly_once() {
-        let (tally, now) = (Tally::new(5), Instant::now());
-        let to = tally.take(2).expect("the capacity suffices");
+        let (tally, now) = (RecipientCounters::new(5), Instant::now());
+        let to = tally.allocate(2).expect("the capacity suffices");
         assert_eq!(to, 0..2);
         tally.accepted(to, now, now);
-        assert!(tally.verdict().is_err(), "nothing was delivered");
+        assert!(tally.check_exactly_once().is_err(), "nothing was delivered");
         tally.delivered(&[0, 1], now);
-        tally.settle().await.expect("everything was delivered");
-        tally.verdict().expect("everything was delivered exactly once");
+        tally.wait_delivered().await.expect("everything was delivered");
+        tally.check_exactly_once().expect("everything was delivered exactly once");
         tally.delivered(&[1], now);
-        let error = tally.verdict().expect_err("one recipient was delivered twice").to_string();
+        let error =
+            tally.check_exactly_once().expect_err("one recipient was delivered twice").to_string();
         assert_eq!(error, "lost 0, duplicated 1, corrupted 0: no result");
     }
 
     #[test]
     fn delivery_to_an_unknown_recipient_fails_the_run() {
-        let tally = Tally::new(9);
+        let tally = RecipientCounters::new(9);
         tally.delivered(&[7], Instant::now());
-        assert!(tally.verdict().is_err());
+        assert!(tally.check_exactly_once().is_err());
     }
 
     #[test]
     fn allocation_is_limited_to_the_capacity() {
-        let tally = Tally::new(5);
-        assert!(tally.take(3).is_some());
-        assert!(tally.take(3).is_none());
-        assert_eq!(tally.taken(), 3, "a failed allocation must not be counted");
+        let tally = RecipientCounters::new(5);
+        assert!(tally.allocate(3).is_some());
+        assert!(tally.allocate(3).is_none());
+        assert_eq!(tally.allocated(), 3, "a failed allocation must not be counted");
     }
 
     #[test]
     fn latency_is_measured_from_the_due_time() {
-        let tally = Tally::new(1);
+        let tally = RecipientCounters::new(1);
         let at = |ms| tally.start + Duration::from_millis(ms);
-        let to = tally.take(1).expect("the capacity suffices");
+        let to = tally.allocate(1).expect("the capacity suffices");
         tally.accepted(to.clone(), at(1), at(4));
         tally.delivered(&[0], at(8));
         let times = tally.times(to);

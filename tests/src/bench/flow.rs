@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::counters::Tally;
-use super::results::{Curve, Figure, Sample};
+use super::counters::RecipientCounters;
+use super::results::{Curve, Metric, Sample};
 use super::source::{Amount, Load, Sent, send};
-use super::stage::Stage;
+use super::stage::Testbed;
 use super::statistics::quantile;
 use super::systems::Running;
 use super::target::Behaviour;
-use super::usage::{Processors, Usage, memory, peak_memory};
+use super::usage::{CpuTimes, Usage, memory, peak_memory};
 
 /// The mail that a run sends.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,7 +44,7 @@ pub(super) const MIB: f64 = (1 << 20) as f64;
 /// # Errors
 ///
 /// Fails if the system rejects or loses a message.
-pub async fn flow(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
+pub async fn flow(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
     let load = stage.load(workload)?;
     stage.warm_up(&load).await?;
     measure(stage, load).await
@@ -57,17 +57,17 @@ pub async fn flow(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
 /// # Errors
 ///
 /// As [`flow`].
-pub async fn domains(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
+pub async fn domains(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
     let one = Workload { domains: 1, ..workload.clone() };
     let before = flow(stage, &one).await?;
     let mut sample = flow(stage, workload).await?;
     let after = flow(stage, &one).await?;
     for (figure, percent) in
-        [(Figure::Rate, Figure::DomainsRate), (Figure::Cpu, Figure::DomainsCpu)]
+        [(Metric::Rate, Metric::DomainsRate), (Metric::Cpu, Metric::DomainsCpu)]
     {
-        let all = [&before, &sample, &after].map(|sample| sample.figures.get(&figure).copied());
+        let all = [&before, &sample, &after].map(|sample| sample.metrics.get(&figure).copied());
         if let [Some(before), Some(many), Some(after)] = all {
-            sample.figures.insert(percent, 100.0 * many / f64::midpoint(before, after));
+            sample.metrics.insert(percent, 100.0 * many / f64::midpoint(before, after));
         }
     }
     Ok(sample)
@@ -80,16 +80,16 @@ pub async fn domains(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
 /// # Errors
 ///
 /// As [`flow`].
-pub async fn nodes(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
+pub async fn nodes(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
     let nodes = u32::from(stage.system.nodes().unwrap_or(1));
     let workload = Workload { sessions: workload.sessions * nodes, ..workload.clone() };
     let mut sample = flow(stage, &workload).await?;
-    let found = [Figure::Rate, Figure::Cpu, Figure::BenchCpu].map(|f| sample.figures.get(&f));
+    let found = [Metric::Rate, Metric::Cpu, Metric::BenchCpu].map(|f| sample.metrics.get(&f));
     if let [Some(rate), Some(cpu), Some(bench)] = found {
         // Assume that each node has all CPUs to itself and keeps them as busy as they were in this
         // run.
         let apart = f64::from(nodes) * rate * (cpu + bench) / cpu;
-        sample.figures.insert(Figure::RateApart, apart);
+        sample.metrics.insert(Metric::ProjectedRate, apart);
     }
     Ok(sample)
 }
@@ -99,11 +99,11 @@ pub async fn nodes(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
 /// # Errors
 ///
 /// As [`flow`].
-pub async fn crowd(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
+pub async fn crowd(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
     let mut sample = measure(stage, stage.load(workload)?).await?;
     let peak = peak_memory(&stage.running.processes);
-    sample.figures.insert(Figure::PeakMemory, peak as f64 / MIB);
-    sample.figures.entry(Figure::PutOff).or_default();
+    sample.metrics.insert(Metric::PeakMemory, peak as f64 / MIB);
+    sample.metrics.entry(Metric::Deferred).or_default();
     Ok(sample)
 }
 
@@ -112,12 +112,12 @@ pub async fn crowd(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
 /// # Errors
 ///
 /// As [`flow`].
-pub async fn measure(stage: &Stage<'_>, load: Load) -> Result<Sample> {
-    let Stage { running, tally, .. } = stage;
+pub async fn measure(stage: &Testbed<'_>, load: Load) -> Result<Sample> {
+    let Testbed { running, counters: tally, .. } = stage;
     let before = Costs::now(running);
     let sent = send(load, tally).await?;
     let memory = memory(&running.processes);
-    tally.settle().await?;
+    tally.wait_delivered().await?;
     let costs = Costs::now(running);
     Ok(sample(&sent, tally, &costs.since(&before), memory))
 }
@@ -126,7 +126,7 @@ pub async fn measure(stage: &Stage<'_>, load: Load) -> Result<Sample> {
 struct Costs {
     system: Usage,
     bench: Usage,
-    processors: Processors,
+    processors: CpuTimes,
 }
 
 impl Costs {
@@ -134,7 +134,7 @@ impl Costs {
         let system = Usage::of(&running.processes);
         // The system's processes are children of this process, so subtract their usage.
         let bench = Usage::of(&[std::process::id()]).since(system);
-        Self { system, bench, processors: Processors::now() }
+        Self { system, bench, processors: CpuTimes::now() }
     }
 
     fn since(&self, earlier: &Self) -> Self {
@@ -146,35 +146,35 @@ impl Costs {
     }
 }
 
-fn sample(sent: &Sent, tally: &Tally, costs: &Costs, memory: u64) -> Sample {
+fn sample(sent: &Sent, tally: &RecipientCounters, costs: &Costs, memory: u64) -> Sample {
     let times = tally.times(sent.recipients.clone());
-    let until = |end: u32| f64::from(end - tally.moment(sent.began)) / 1e6;
+    let until = |end: u32| f64::from(end - tally.micros_since_start(sent.began)) / 1e6;
     let messages = f64::from(sent.messages);
     let each = |cpu: Duration| cpu.as_secs_f64() * 1e6 / messages;
     let mut sample = Sample::default();
-    sample.figures.extend([
-        (Figure::Rate, messages / until(times.last_delivered)),
-        (Figure::AcceptRate, messages / until(times.last_accepted)),
-        (Figure::AcceptMedian, ms(&times.accept, 0.5)),
-        (Figure::AcceptMost, ms(&times.accept, 0.99)),
-        (Figure::BenchCpu, each(costs.bench.cpu)),
-        (Figure::Others, costs.processors.others_percent(costs.system.cpu + costs.bench.cpu)),
-        (Figure::Idle, costs.processors.idle_percent()),
-        (Figure::Stolen, costs.processors.stolen_percent()),
+    sample.metrics.extend([
+        (Metric::Rate, messages / until(times.last_delivered)),
+        (Metric::AcceptRate, messages / until(times.last_accepted)),
+        (Metric::AcceptMedian, ms(&times.accept, 0.5)),
+        (Metric::AcceptP99, ms(&times.accept, 0.99)),
+        (Metric::BenchCpu, each(costs.bench.cpu)),
+        (Metric::Others, costs.processors.others_percent(costs.system.cpu + costs.bench.cpu)),
+        (Metric::Idle, costs.processors.idle_percent()),
+        (Metric::Stolen, costs.processors.stolen_percent()),
     ]);
-    if sent.put_off > 0 {
-        sample.figures.insert(Figure::PutOff, f64::from(sent.put_off));
+    if sent.deferred > 0 {
+        sample.metrics.insert(Metric::Deferred, f64::from(sent.deferred));
     }
     sample.curves.insert(Curve::Accept, curve(&times.accept));
     // When the source sends directly to the target, there are no server processes and no second
     // hop.
     if memory > 0 {
-        sample.figures.extend([
-            (Figure::DeliverMedian, ms(&times.deliver, 0.5)),
-            (Figure::DeliverMost, ms(&times.deliver, 0.99)),
-            (Figure::Cpu, each(costs.system.cpu)),
-            (Figure::Written, costs.system.written as f64 / sent.bytes as f64),
-            (Figure::Memory, memory as f64 / MIB),
+        sample.metrics.extend([
+            (Metric::DeliverMedian, ms(&times.deliver, 0.5)),
+            (Metric::DeliverP99, ms(&times.deliver, 0.99)),
+            (Metric::Cpu, each(costs.system.cpu)),
+            (Metric::Written, costs.system.written as f64 / sent.bytes as f64),
+            (Metric::Memory, memory as f64 / MIB),
         ]);
         sample.curves.insert(Curve::Deliver, curve(&times.deliver));
     }

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use Bound::{Least, Most};
-use Measure::{Itself, PercentOfLimit, TimesPostfix};
+use Bound::{AtLeast, AtMost};
+use Measure::{Absolute, PercentOfLimit, TimesPostfix};
 
 use super::report::Report;
-use super::results::Figure;
+use super::results::Metric;
 use super::statistics::Spread;
 use super::systems::System::{self, Convoy, Convoy3};
 
@@ -27,16 +27,16 @@ pub struct Goal {
 #[derive(Clone, Copy, Debug)]
 pub enum Bound {
     /// The median must be at least this value.
-    Least(f64),
+    AtLeast(f64),
     /// The median must be at most this value.
-    Most(f64),
+    AtMost(f64),
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Measure {
     TimesPostfix,
     PercentOfLimit,
-    Itself(Figure),
+    Absolute(Metric),
 }
 
 type Row = (&'static str, System, Measure, Bound);
@@ -46,56 +46,56 @@ const GOALS: &[(&str, &[Row])] = &[
     (
         "flow",
         &[
-            ("one node, x postfix", Convoy, TimesPostfix, Least(12.0)),
-            ("one node, % of source to target", Convoy, PercentOfLimit, Least(15.0)),
-            ("three nodes, x postfix", Convoy3, TimesPostfix, Least(5.0)),
-            ("one node, written/byte", Convoy, Itself(Figure::Written), Most(1.5)),
-            ("three nodes, written/byte", Convoy3, Itself(Figure::Written), Most(4.5)),
+            ("one node, x postfix", Convoy, TimesPostfix, AtLeast(12.0)),
+            ("one node, % of source to target", Convoy, PercentOfLimit, AtLeast(15.0)),
+            ("three nodes, x postfix", Convoy3, TimesPostfix, AtLeast(5.0)),
+            ("one node, written/byte", Convoy, Absolute(Metric::Written), AtMost(1.5)),
+            ("three nodes, written/byte", Convoy3, Absolute(Metric::Written), AtMost(4.5)),
         ],
     ),
     (
         "latency",
         &[
-            ("one node, p99 in fsyncs", Convoy, Itself(Figure::AcceptSyncs), Most(5.0)),
-            ("three nodes, p99 in fsyncs", Convoy3, Itself(Figure::AcceptSyncs), Most(10.0)),
+            ("one node, p99 in fsyncs", Convoy, Absolute(Metric::AcceptSyncs), AtMost(5.0)),
+            ("three nodes, p99 in fsyncs", Convoy3, Absolute(Metric::AcceptSyncs), AtMost(10.0)),
         ],
     ),
-    ("handshakes", &[("% of a bare server", Convoy, PercentOfLimit, Least(70.0))]),
+    ("handshakes", &[("% of a bare server", Convoy, PercentOfLimit, AtLeast(70.0))]),
     (
         "domains-1000",
         &[
-            ("rate, % of one domain", Convoy, Itself(Figure::DomainsRate), Least(80.0)),
-            ("CPU, % of one domain", Convoy, Itself(Figure::DomainsCpu), Most(110.0)),
+            ("rate, % of one domain", Convoy, Absolute(Metric::DomainsRate), AtLeast(80.0)),
+            ("CPU, % of one domain", Convoy, Absolute(Metric::DomainsCpu), AtMost(110.0)),
         ],
     ),
     (
         "crowd",
         &[
-            ("messages deferred", Convoy, Itself(Figure::PutOff), Most(0.0)),
+            ("messages deferred", Convoy, Absolute(Metric::Deferred), AtMost(0.0)),
             // `max-bytes-in-flight`, applied to the memory of the whole process.
-            ("peak, MiB", Convoy, Itself(Figure::PeakMemory), Most(256.0)),
+            ("peak, MiB", Convoy, Absolute(Metric::PeakMemory), AtMost(256.0)),
         ],
     ),
     ("backlog", BACKLOG),
     ("backlog-single", BACKLOG),
     // Twice `max-bytes-in-delivery`.
-    ("backlog-5m", &[("draining, MiB", Convoy, Itself(Figure::DrainMemory), Most(512.0))]),
+    ("backlog-5m", &[("draining, MiB", Convoy, Absolute(Metric::DrainMemory), AtMost(512.0))]),
 ];
 
 const BACKLOG: &[Row] = &[
-    ("idle, MiB", Convoy, Itself(Figure::IdleMemory), Most(60.0)),
-    ("queued, MiB", Convoy, Itself(Figure::BacklogMemory), Most(400.0)),
-    ("draining, MiB", Convoy, Itself(Figure::DrainMemory), Most(400.0)),
-    ("rate of the last tenth, % of the first", Convoy, Itself(Figure::Growth), Least(80.0)),
-    ("CPU of the last tenth, % of the first", Convoy, Itself(Figure::GrowthCpu), Most(110.0)),
-    ("accepting after a kill, s", Convoy, Itself(Figure::Recovered), Most(2.0)),
-    ("accepting after a restart, s", Convoy, Itself(Figure::Ready), Most(2.0)),
-    ("sending after a restart, s", Convoy, Itself(Figure::Sending), Most(5.0)),
+    ("idle, MiB", Convoy, Absolute(Metric::IdleMemory), AtMost(60.0)),
+    ("queued, MiB", Convoy, Absolute(Metric::BacklogMemory), AtMost(400.0)),
+    ("draining, MiB", Convoy, Absolute(Metric::DrainMemory), AtMost(400.0)),
+    ("rate of the last tenth, % of the first", Convoy, Absolute(Metric::Growth), AtLeast(80.0)),
+    ("CPU of the last tenth, % of the first", Convoy, Absolute(Metric::GrowthCpu), AtMost(110.0)),
+    ("accepting after a kill, s", Convoy, Absolute(Metric::Recovered), AtMost(2.0)),
+    ("accepting after a restart, s", Convoy, Absolute(Metric::Ready), AtMost(2.0)),
+    ("sending after a restart, s", Convoy, Absolute(Metric::Sending), AtMost(5.0)),
 ];
 
 /// Returns each goal that was measured, with its measurement.
 pub fn measured(report: &Report) -> impl Iterator<Item = (Goal, Spread)> {
-    all().filter_map(|goal| Some((goal, goal.figure(report)?)))
+    all().filter_map(|goal| Some((goal, goal.measurement(report)?)))
 }
 
 fn all() -> impl Iterator<Item = Goal> {
@@ -113,14 +113,14 @@ fn all() -> impl Iterator<Item = Goal> {
 impl Goal {
     /// The measurement for this goal; `None` if there is none or the workload differed from the
     /// scenario's default.
-    fn figure(&self, report: &Report) -> Option<Spread> {
+    fn measurement(&self, report: &Report) -> Option<Spread> {
         let scenario = report.scenarios.iter().find(|scenario| scenario.name == self.scenario);
-        let scenario = scenario.filter(|scenario| scenario.is_as_listed())?;
+        let scenario = scenario.filter(|scenario| scenario.has_default_workload())?;
         let ratio = |to| report.ratio(scenario, self.system, to);
         match self.measure {
             TimesPostfix => ratio(System::Postfix),
             PercentOfLimit => ratio(System::Straight).map(|ratio| ratio.times(100.0)),
-            Itself(figure) => report.spread(self.scenario, self.system, figure),
+            Absolute(figure) => report.spread(self.scenario, self.system, figure),
         }
     }
 }
@@ -130,8 +130,8 @@ impl Bound {
     #[must_use]
     pub fn is_met(self, by: Spread) -> bool {
         match self {
-            Least(least) => by.median >= least,
-            Most(most) => by.median <= most,
+            AtLeast(least) => by.median >= least,
+            AtMost(most) => by.median <= most,
         }
     }
 }
@@ -139,8 +139,8 @@ impl Bound {
 impl fmt::Display for Bound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Least(least) => write!(f, ">= {least}"),
-            Most(most) => write!(f, "<= {most}"),
+            AtLeast(least) => write!(f, ">= {least}"),
+            AtMost(most) => write!(f, "<= {most}"),
         }
     }
 }

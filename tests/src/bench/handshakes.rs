@@ -17,19 +17,19 @@ use tokio::time::Instant;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::flow::{Workload, measure};
-use super::results::{Figure, Sample};
+use super::results::{Metric, Sample};
 use super::source::{Amount, Load, SERVER_NAME};
-use super::stage::Stage;
+use super::stage::Testbed;
 use super::wire::Wire;
 
 /// The duration of the measurement if the workload does not specify one.
-const TIME: Duration = Duration::from_secs(3);
+const DEFAULT_DURATION: Duration = Duration::from_secs(3);
 const QUIT: &[u8] = b"QUIT\r\n";
 const BYE: &[u8] = b"221 2.0.0 bye\r\n";
 
 /// The server to connect to.
 #[derive(Clone)]
-struct Aim {
+struct Endpoint {
     to: Vec<SocketAddr>,
     tls: TlsConnector,
     /// Whether the server sends a greeting.
@@ -42,24 +42,24 @@ struct Aim {
 /// # Errors
 ///
 /// Fails if a handshake fails.
-pub async fn handshakes(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
+pub async fn handshakes(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
     let tls = TlsConnector::from(without_tickets(&stage.bench.client));
     let Workload { sessions, amount, .. } = *workload;
-    let time = if let Amount::Time(time) = amount { time } else { TIME };
+    let time = if let Amount::Time(time) = amount { time } else { DEFAULT_DURATION };
     let rate = if stage.running.processes.is_empty() {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let aim = Aim { to: vec![listener.local_addr()?], tls, greets: false };
+        let endpoint = Endpoint { to: vec![listener.local_addr()?], tls, greets: false };
         let acceptor = TlsAcceptor::from(Arc::clone(&stage.bench.server));
         // The server task is aborted when this set is dropped.
         let mut server = JoinSet::new();
         server.spawn(serve(listener, acceptor));
-        rate(&aim, sessions, time).await?
+        rate(&endpoint, sessions, time).await?
     } else {
         let load = stage.load(workload)?;
         stage.warm_up(&load).await?;
-        rate(&Aim { to: load.to, tls, greets: true }, sessions, time).await?
+        rate(&Endpoint { to: load.to, tls, greets: true }, sessions, time).await?
     };
-    Ok(Sample { figures: [(Figure::Handshakes, rate)].into(), ..Sample::default() })
+    Ok(Sample { metrics: [(Metric::Handshakes, rate)].into(), ..Sample::default() })
 }
 
 /// Sends each message over a new connection, without session resumption.
@@ -67,7 +67,7 @@ pub async fn handshakes(stage: &Stage<'_>, workload: &Workload) -> Result<Sample
 /// # Errors
 ///
 /// Fails if the system rejects or loses a message.
-pub async fn connections(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
+pub async fn connections(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
     let load = Load { tls: without_tickets(&stage.bench.client), ..stage.load(workload)? };
     stage.warm_up(&load).await?;
     measure(stage, load).await
@@ -80,15 +80,15 @@ fn without_tickets(tls: &ClientConfig) -> Arc<ClientConfig> {
 }
 
 /// Measures connections per second.
-async fn rate(aim: &Aim, sessions: u32, time: Duration) -> Result<f64> {
+async fn rate(endpoint: &Endpoint, sessions: u32, time: Duration) -> Result<f64> {
     let (count, began) = (Arc::new(AtomicU32::new(0)), Instant::now());
     let mut clients = JoinSet::new();
     for number in 0..sessions as usize {
-        let (aim, count) = (aim.clone(), Arc::clone(&count));
+        let (endpoint, count) = (endpoint.clone(), Arc::clone(&count));
         clients.spawn(async move {
-            let to = aim.to[number % aim.to.len()];
+            let to = endpoint.to[number % endpoint.to.len()];
             while began.elapsed() < time {
-                aim.connect(to).await?;
+                endpoint.connect(to).await?;
                 count.fetch_add(1, Ordering::Relaxed);
             }
             anyhow::Ok(())
@@ -100,12 +100,12 @@ async fn rate(aim: &Aim, sessions: u32, time: Duration) -> Result<f64> {
     Ok(f64::from(count.load(Ordering::Relaxed)) / began.elapsed().as_secs_f64())
 }
 
-impl Aim {
+impl Endpoint {
     async fn connect(&self, to: SocketAddr) -> Result<()> {
         let stream = TcpStream::connect(to).await?;
         stream.set_nodelay(true)?;
         let stream = self.tls.connect(ServerName::try_from(SERVER_NAME)?, stream).await?;
-        let mut wire = Wire::of_client(stream);
+        let mut wire = Wire::for_client(stream);
         if self.greets {
             wire.expect(220).await?;
         }

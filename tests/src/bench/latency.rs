@@ -15,9 +15,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::flow::{Workload, curve, flow, measure, ms};
-use super::results::{Curve, Figure, Sample};
+use super::results::{Curve, Metric, Sample};
 use super::source::Load;
-use super::stage::Stage;
+use super::stage::Testbed;
 use super::statistics::quantile;
 
 /// The number of fsyncs to time.
@@ -28,26 +28,26 @@ const SYNCS: usize = 200;
 /// # Errors
 ///
 /// Fails if the system rejects or loses a message.
-pub async fn latency(stage: &Stage<'_>, workload: &Workload) -> Result<Sample> {
+pub async fn latency(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
     let highest = flow(stage, workload).await?;
     let rate =
-        highest.figures.get(&Figure::Rate).copied().context("the run measured no rate")? / 2.0;
+        highest.metrics.get(&Metric::Rate).copied().context("the run measured no rate")? / 2.0;
     let directory = stage.directory.clone();
     let sync = spawn_blocking(move || sync(&directory)).await??;
     let load = Load { rate: Some(rate), ..stage.load(workload)? };
-    let (stationery, first) = (Arc::clone(&load.stationery), stage.tally.taken());
+    let (stationery, first) = (Arc::clone(&load.generator), stage.counters.allocated());
     let mut sample = measure(stage, load).await?;
-    let sent = (first..stage.tally.taken()).step_by(workload.recipients as usize);
+    let sent = (first..stage.counters.allocated()).step_by(workload.recipients as usize);
     let sizes: Vec<usize> = sent.map(|number| stationery.size(number)).collect();
     let directory = stage.directory.clone();
     let log = spawn_blocking(move || bare_log(&directory, &sizes, rate)).await??;
-    let most = sample.figures.get(&Figure::AcceptMost).copied().unwrap_or_default();
-    sample.figures.extend([
-        (Figure::Sync, sync),
-        (Figure::AcceptSyncs, most / sync),
-        (Figure::LogMedian, ms(&log, 0.5)),
-        (Figure::LogMost, ms(&log, 0.99)),
-        (Figure::AcceptLogs, most / ms(&log, 0.99)),
+    let most = sample.metrics.get(&Metric::AcceptP99).copied().unwrap_or_default();
+    sample.metrics.extend([
+        (Metric::Sync, sync),
+        (Metric::AcceptSyncs, most / sync),
+        (Metric::LogMedian, ms(&log, 0.5)),
+        (Metric::LogP99, ms(&log, 0.99)),
+        (Metric::AcceptLogs, most / ms(&log, 0.99)),
     ]);
     sample.curves.insert(Curve::Log, curve(&log));
     Ok(sample)

@@ -18,7 +18,7 @@ const LONG: usize = 48 << 10;
 
 /// Generates the envelopes and contents of benchmark messages.
 #[derive(Debug)]
-pub struct Stationery {
+pub struct MessageGenerator {
     /// Lines of random base64, so that compression cannot shrink what is written to disk.
     pool: Vec<u8>,
     sizes: Vec<usize>,
@@ -26,7 +26,7 @@ pub struct Stationery {
     seed: u32,
 }
 
-impl Stationery {
+impl MessageGenerator {
     /// Creates a generator for messages of `sizes`, chosen with equal probability, to `domains`
     /// domains. The seed determines the contents and the size of each message.
     #[must_use]
@@ -51,7 +51,7 @@ impl Stationery {
     /// The size of the message whose first recipient is `first`.
     #[must_use]
     pub fn size(&self, first: u32) -> usize {
-        self.sizes[mixed(first ^ self.seed) % self.sizes.len()]
+        self.sizes[scramble(first ^ self.seed) % self.sizes.len()]
     }
 
     /// The domain of a message. All its recipients share one domain, and messages use the domains
@@ -84,25 +84,25 @@ impl Stationery {
              Message-ID: <{start}@client.example>\r\n\r\n"
         );
         let lines = self.size(start).saturating_sub(out.len()) / LINE;
-        let from = mixed(start) % SHIFT * LINE;
+        let from = scramble(start) % SHIFT * LINE;
         let body = &self.pool[from..from + lines * LINE];
         let long = body.len() > LONG;
         if !long {
             out.extend_from_slice(body);
         }
         let head = out.len();
-        let _infallible = write!(out, "{MARK}{start} {end}\r\n.\r\n");
+        let _infallible = write!(out, "{LAST_LINE_PREFIX}{start} {end}\r\n.\r\n");
         if long { [&out[..head], body, &out[head..]] } else { [&out[..], &[], &[]] }
     }
 }
 
 const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
-const MARK: &str = "for ";
+const LAST_LINE_PREFIX: &str = "for ";
 /// The maximum length of a message's last line, including line endings.
-pub const LAST_LINE: usize = 64;
+pub const MAX_LAST_LINE: usize = 64;
 
-fn mixed(number: u32) -> usize {
+fn scramble(number: u32) -> usize {
     (number.wrapping_mul(0x9e37_79b9) >> 8) as usize
 }
 
@@ -118,7 +118,7 @@ pub fn recipient(argument: &[u8]) -> Option<u32> {
 #[must_use]
 pub fn addressees(text: &[u8]) -> Option<Range<u32>> {
     let start = text.iter().rposition(|&byte| byte == b'\n')? + 1;
-    let numbers = text[start..].strip_prefix(MARK.as_bytes())?;
+    let numbers = text[start..].strip_prefix(LAST_LINE_PREFIX.as_bytes())?;
     let space = numbers.iter().position(|&byte| byte == b' ')?;
     Some(number(&numbers[..space])?..number(&numbers[space + 1..])?)
 }
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn messages_have_the_expected_size_and_list_their_recipients() {
-        let stationery = Stationery::new(&[4096, 100_000], 3, 1);
+        let stationery = MessageGenerator::new(&[4096, 100_000], 3, 1);
         let mut seen = Vec::new();
         for start in 0..20 {
             let to = start * 2..start * 2 + 2;
@@ -143,7 +143,7 @@ mod tests {
             assert!(text.len().abs_diff(size) < LINE, "{} bytes, not {size}", text.len());
             let end = text.strip_suffix(b"\r\n.\r\n").expect("the message ends with the final dot");
             assert_eq!(addressees(end), Some(to));
-            assert!(end[end.len() - LAST_LINE..].contains(&b'\n'), "the last line is too long");
+            assert!(end[end.len() - MAX_LAST_LINE..].contains(&b'\n'), "the last line is too long");
             seen.push(size);
         }
         assert!(seen.contains(&4096) && seen.contains(&100_000), "{seen:?}");
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn recipient_numbers_can_be_parsed_from_the_envelope() {
         let mut out = Vec::new();
-        Stationery::new(&[100], 2, 1).envelope(7..9, &mut out);
+        MessageGenerator::new(&[100], 2, 1).envelope(7..9, &mut out);
         let text = String::from_utf8(out).expect("ASCII");
         let arguments = text.lines().filter_map(|line| line.strip_prefix("RCPT TO:"));
         let numbers: Vec<_> = arguments.map(|text| recipient(text.as_bytes())).collect();

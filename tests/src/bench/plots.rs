@@ -58,12 +58,12 @@ const fn colour(system: System) -> &'static str {
 /// A bar chart of the scenario's headline metric: one bar per system, with a line from the minimum
 /// to the maximum.
 fn bars(report: &Report, scenario: &Scenario) -> String {
-    let Some(figure) = scenario.play.headline() else { return String::new() };
+    let Some(figure) = scenario.method.headline() else { return String::new() };
     let systems = report.systems(scenario.name).into_iter();
     let found =
         systems.filter_map(|system| Some((system, report.spread(scenario.name, system, figure)?)));
     let found: Vec<_> = found.collect();
-    let most = found.iter().map(|(_, spread)| spread.most).fold(1.0, f64::max);
+    let most = found.iter().map(|(_, spread)| spread.max).fold(1.0, f64::max);
     let x = |value: f64| 130.0 + value / most * (WIDTH - 200.0);
     let mut svg = format!("<svg width=\"{WIDTH}\" height=\"{}\">", found.len() * 26 + 24);
     for (n, (system, spread)) in found.iter().enumerate() {
@@ -77,9 +77,9 @@ fn bars(report: &Report, scenario: &Scenario) -> String {
             system.name(),
             x(spread.median) - 130.0,
             colour(*system),
-            x(spread.least),
-            x(spread.most),
-            x(spread.most) + 6.0,
+            x(spread.min),
+            x(spread.max),
+            x(spread.max) + 6.0,
             spread.median,
             text = y + 15.0,
             middle = y + 10.0,

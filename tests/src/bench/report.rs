@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Map, Value, json};
 
 use super::goals::{self, Goal};
-use super::results::{Figure, Sample};
+use super::results::{Metric, Sample};
 use super::scenarios::Scenario;
 use super::statistics::Spread;
 use super::systems::System;
@@ -73,18 +73,18 @@ impl Report {
 
     /// The median and range of a metric over all rounds.
     #[must_use]
-    pub fn spread(&self, scenario: &str, system: System, figure: Figure) -> Option<Spread> {
+    pub fn spread(&self, scenario: &str, system: System, figure: Metric) -> Option<Spread> {
         let runs = self.of(scenario, system).filter_map(|run| run.result.as_ref().ok());
         Spread::of(
-            &runs.filter_map(|sample| sample.figures.get(&figure).copied()).collect::<Vec<_>>(),
+            &runs.filter_map(|sample| sample.metrics.get(&figure).copied()).collect::<Vec<_>>(),
         )
     }
 
     /// The headline metric of `system` divided by that of `to`, computed within each round.
     #[must_use]
     pub fn ratio(&self, scenario: &Scenario, system: System, to: System) -> Option<Spread> {
-        let figure = scenario.play.headline()?;
-        let rate = |run: &Run| run.result.as_ref().ok()?.figures.get(&figure).copied();
+        let figure = scenario.method.headline()?;
+        let rate = |run: &Run| run.result.as_ref().ok()?.metrics.get(&figure).copied();
         let pair = |run: &Run| {
             let other = self.of(scenario.name, to).find(|other| other.round == run.round)?;
             Some(rate(run)? / rate(other)?)
@@ -94,7 +94,7 @@ impl Report {
 
     /// Whether every run produced a result.
     #[must_use]
-    pub fn is_good(&self) -> bool {
+    pub fn all_succeeded(&self) -> bool {
         self.runs.iter().all(|run| run.result.is_ok())
     }
 
@@ -103,7 +103,7 @@ impl Report {
     pub fn machine(&self) -> String {
         let slowed = self.sync_delay.map(|delay| format!(", each fsync delayed by {delay:?}"));
         let samples = self.runs.iter().filter_map(|run| run.result.as_ref().ok());
-        let stolen = samples.filter_map(|sample| sample.figures.get(&Figure::Stolen).copied());
+        let stolen = samples.filter_map(|sample| sample.metrics.get(&Metric::Stolen).copied());
         let stolen = stolen.fold(0.0, f64::max);
         let shared = (stolen >= STOLEN_PERCENT).then(|| {
             format!("; CPU steal time reached {stolen:.0} %, which also distorts the ratios")
@@ -140,7 +140,7 @@ impl Report {
     pub fn goals(&self) -> Option<Vec<Vec<String>>> {
         let row = |(Goal { scenario, about, bound, .. }, found): (Goal, Spread)| {
             let verdict = if bound.is_met(found) { "reached" } else { "MISSED" };
-            let found = shown(Some(found), if found.median < 10.0 { 2 } else { 1 });
+            let found = format_spread(Some(found), if found.median < 10.0 { 2 } else { 1 });
             vec![format!("{scenario}: {about}"), found, bound.to_string(), verdict.to_owned()]
         };
         let mut rows = vec![["", "measured", "goal", ""].map(str::to_owned).to_vec()];
@@ -152,11 +152,11 @@ impl Report {
     #[must_use]
     pub fn rows(&self, scenario: &Scenario) -> Vec<Vec<String>> {
         let (name, systems) = (scenario.name, self.systems(scenario.name));
-        let headline = scenario.play.headline();
-        let has = |figure: &&Figure| {
+        let headline = scenario.method.headline();
+        let has = |figure: &&Metric| {
             systems.iter().any(|system| self.spread(name, *system, **figure).is_some())
         };
-        let columns: Vec<Figure> = Figure::ALL.iter().filter(has).copied().collect();
+        let columns: Vec<Metric> = Metric::ALL.iter().filter(has).copied().collect();
         let mut head = vec![String::new()];
         if headline.is_some() {
             head.extend(["x postfix", "% of limit"].map(str::to_owned));
@@ -166,12 +166,18 @@ impl Report {
             let mut row = vec![system.name().to_owned()];
             if headline.is_some() {
                 let percent = self.ratio(scenario, *system, LIMIT).map(|ratio| ratio.times(100.0));
-                row.extend([shown(self.ratio(scenario, *system, PEER), 1), shown(percent, 0)]);
+                row.extend([
+                    format_spread(self.ratio(scenario, *system, PEER), 1),
+                    format_spread(percent, 0),
+                ]);
             }
             row.extend(columns.iter().map(|figure| {
                 let spread = self.spread(name, *system, *figure);
                 let whole = headline == Some(*figure);
-                shown(if whole { spread } else { spread.map(Spread::alone) }, figure.digits())
+                format_spread(
+                    if whole { spread } else { spread.map(Spread::median_only) },
+                    figure.digits(),
+                )
             }));
             row
         };
@@ -209,9 +215,9 @@ impl Report {
 
     fn system(&self, scenario: &Scenario, system: System) -> Value {
         let spread = |spread: Option<Spread>| {
-            spread.map(|s| json!({"median": s.median, "least": s.least, "most": s.most}))
+            spread.map(|s| json!({"median": s.median, "least": s.min, "most": s.max}))
         };
-        let figures: Map<String, Value> = Figure::ALL
+        let figures: Map<String, Value> = Metric::ALL
             .iter()
             .filter_map(|figure| {
                 let found = spread(self.spread(scenario.name, system, *figure))?;
@@ -221,7 +227,7 @@ impl Report {
         let runs = self.of(scenario.name, system).map(|run| match &run.result {
             Ok(sample) => {
                 let figures = sample
-                    .figures
+                    .metrics
                     .iter()
                     .map(|(figure, value)| (figure.key().to_owned(), Value::from(*value)));
                 let curves = sample.curves.iter().map(|(curve, points)| {
@@ -248,7 +254,7 @@ impl Report {
     }
 }
 
-fn shown(spread: Option<Spread>, digits: usize) -> String {
+fn format_spread(spread: Option<Spread>, digits: usize) -> String {
     spread.map_or_else(|| "-".to_owned(), |spread| format!("{spread:.digits$}"))
 }
 
@@ -274,8 +280,8 @@ mod tests {
     use crate::bench::scenarios::scenarios;
 
     fn run(system: System, round: u32, rate: f64) -> Run {
-        let figures = [(Figure::Rate, rate)].into();
-        let result = Ok(Sample { figures, ..Sample::default() });
+        let figures = [(Metric::Rate, rate)].into();
+        let result = Ok(Sample { metrics: figures, ..Sample::default() });
         Run { scenario: "flow", system, round, result }
     }
 
@@ -300,8 +306,8 @@ mod tests {
         let ratio = report
             .ratio(&scenario, System::Convoy, System::Postfix)
             .expect("two rounds have both results");
-        assert_eq!((ratio.median, ratio.least, ratio.most), (7.5, 5.0, 10.0));
-        assert!(!report.is_good());
+        assert_eq!((ratio.median, ratio.min, ratio.max), (7.5, 5.0, 10.0));
+        assert!(!report.all_succeeded());
         let table = report.table();
         assert!(table.contains("7.5 (5.0-10.0)"), "{table}");
         assert!(table.contains("postfix, round 3: lost 1"), "{table}");
@@ -310,8 +316,8 @@ mod tests {
     #[test]
     fn high_cpu_steal_time_is_reported() {
         for (stolen, is_named) in [(1.0, false), (12.0, true)] {
-            let figures = [(Figure::Stolen, stolen)].into();
-            let result = Ok(Sample { figures, ..Sample::default() });
+            let figures = [(Metric::Stolen, stolen)].into();
+            let result = Ok(Sample { metrics: figures, ..Sample::default() });
             let runs = vec![Run { result, ..run(System::Convoy, 1, 0.0) }];
             let report = Report { runs, ..Report::default() };
             assert_eq!(report.machine().contains("CPU steal time"), is_named, "{stolen}");

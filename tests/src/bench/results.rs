@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 
 /// A scalar result of a benchmark run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Figure {
+pub enum Metric {
     /// Messages per second, from the first byte sent until the last delivery.
     Rate,
     /// Messages per second, from the first byte sent until the last message is accepted.
     AcceptRate,
     /// Messages per second if each node had a machine like this one to itself. Extrapolated, not
     /// measured.
-    RateApart,
+    ProjectedRate,
     /// Connections per second that complete a TLS handshake and close.
     Handshakes,
     /// Median latency until the `250` reply.
     AcceptMedian,
     /// 99th percentile of the latency until the `250` reply.
-    AcceptMost,
+    AcceptP99,
     /// Median latency from the `250` reply to delivery.
     DeliverMedian,
     /// 99th percentile of the latency from the `250` reply to delivery.
-    DeliverMost,
+    DeliverP99,
     /// CPU time of the system under test per message.
     Cpu,
     /// CPU time of the source and the target per message.
@@ -39,7 +39,7 @@ pub enum Figure {
     /// Peak memory use.
     PeakMemory,
     /// How often a message was deferred and had to be resubmitted.
-    PutOff,
+    Deferred,
     /// The message rate as a percentage of the rate with a single recipient domain.
     DomainsRate,
     /// CPU time per message as a percentage of that with a single recipient domain.
@@ -51,7 +51,7 @@ pub enum Figure {
     /// Median latency until a bare write-ahead log has a message on disk.
     LogMedian,
     /// 99th percentile of the latency until a bare write-ahead log has a message on disk.
-    LogMost,
+    LogP99,
     /// 99th percentile of the latency until the `250` reply, as a multiple of the bare log's.
     AcceptLogs,
     /// The number of recipients in the backlog.
@@ -98,7 +98,7 @@ pub enum Curve {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Sample {
     /// The scalar results.
-    pub figures: BTreeMap<Figure, f64>,
+    pub metrics: BTreeMap<Metric, f64>,
     /// The series to plot, as (x, y) points.
     pub curves: BTreeMap<Curve, Vec<(f64, f64)>>,
 }
@@ -138,17 +138,17 @@ impl Curve {
     }
 }
 
-impl Figure {
+impl Metric {
     /// All metrics, in column order.
     pub const ALL: &[Self] = &[
         Self::Rate,
         Self::AcceptRate,
-        Self::RateApart,
+        Self::ProjectedRate,
         Self::Handshakes,
         Self::AcceptMedian,
-        Self::AcceptMost,
+        Self::AcceptP99,
         Self::DeliverMedian,
-        Self::DeliverMost,
+        Self::DeliverP99,
         Self::Cpu,
         Self::BenchCpu,
         Self::Others,
@@ -157,13 +157,13 @@ impl Figure {
         Self::Written,
         Self::Memory,
         Self::PeakMemory,
-        Self::PutOff,
+        Self::Deferred,
         Self::DomainsRate,
         Self::DomainsCpu,
         Self::Sync,
         Self::AcceptSyncs,
         Self::LogMedian,
-        Self::LogMost,
+        Self::LogP99,
         Self::AcceptLogs,
         Self::Queued,
         Self::IdleMemory,
@@ -181,12 +181,12 @@ impl Figure {
         match self {
             Self::Rate => ("messages_per_second", "messages/s", 0),
             Self::AcceptRate => ("accepted_per_second", "accepted/s", 0),
-            Self::RateApart => ("expected_apart_per_second", "expected apart", 0),
+            Self::ProjectedRate => ("expected_apart_per_second", "expected apart", 0),
             Self::Handshakes => ("handshakes_per_second", "handshakes/s", 0),
             Self::AcceptMedian => ("accept_ms_p50", "250 p50 ms", 1),
-            Self::AcceptMost => ("accept_ms_p99", "p99", 1),
+            Self::AcceptP99 => ("accept_ms_p99", "p99", 1),
             Self::DeliverMedian => ("deliver_ms_p50", "delivered p50 ms", 1),
-            Self::DeliverMost => ("deliver_ms_p99", "p99", 1),
+            Self::DeliverP99 => ("deliver_ms_p99", "p99", 1),
             Self::Cpu => ("cpu_us_per_message", "CPU us/message", 0),
             Self::BenchCpu => ("bench_cpu_us_per_message", "of bench", 0),
             Self::Others => ("others_percent", "others %", 0),
@@ -195,13 +195,13 @@ impl Figure {
             Self::Written => ("written_per_byte", "written/byte", 2),
             Self::Memory => ("memory_mib", "MiB", 0),
             Self::PeakMemory => ("peak_mib", "peak MiB", 0),
-            Self::PutOff => ("put_off", "deferred", 0),
+            Self::Deferred => ("put_off", "deferred", 0),
             Self::DomainsRate => ("percent_of_one_domain", "% of one domain", 0),
             Self::DomainsCpu => ("cpu_percent_of_one_domain", "its CPU %", 0),
             Self::Sync => ("sync_ms", "fsync ms", 2),
             Self::AcceptSyncs => ("accept_p99_in_syncs", "p99 in fsyncs", 1),
             Self::LogMedian => ("log_ms_p50", "log p50 ms", 2),
-            Self::LogMost => ("log_ms_p99", "log p99", 1),
+            Self::LogP99 => ("log_ms_p99", "log p99", 1),
             Self::AcceptLogs => ("accept_p99_to_log", "p99 x log", 1),
             Self::Queued => ("queued", "recipients", 0),
             Self::IdleMemory => ("idle_mib", "idle MiB", 0),

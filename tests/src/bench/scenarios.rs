@@ -8,12 +8,12 @@ use super::backlog::backlog;
 use super::flow::{Workload, crowd, domains, flow, nodes};
 use super::handshakes::{connections, handshakes};
 use super::latency::latency;
-use super::results::{Figure, Sample};
+use super::results::{Metric, Sample};
 use super::source::Amount;
-use super::stage::{Bench, Stage};
+use super::stage::{Bench, Testbed};
 use super::systems::System;
 use super::target::Behaviour;
-use crate::receiver::Manner;
+use crate::receiver::ReceiverPolicy;
 
 /// A workload and the systems that are compared under it.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ pub struct Scenario {
     /// A one-line description.
     pub about: &'static str,
     /// The measurement method.
-    pub play: Play,
+    pub method: Method,
     /// The systems to compare, unless the command line overrides them.
     pub systems: &'static [System],
     /// The mail to send.
@@ -36,7 +36,7 @@ pub struct Scenario {
 
 /// A measurement method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Play {
+pub enum Method {
     /// Maximum throughput.
     Flow,
     /// Maximum throughput, alternating with a single-domain baseline.
@@ -55,13 +55,13 @@ pub enum Play {
     Backlog,
 }
 
-impl Play {
+impl Method {
     /// The metric by which systems are compared.
     #[must_use]
-    pub const fn headline(self) -> Option<Figure> {
+    pub const fn headline(self) -> Option<Metric> {
         match self {
-            Self::Flow | Self::Domains | Self::Connections => Some(Figure::Rate),
-            Self::Handshakes => Some(Figure::Handshakes),
+            Self::Flow | Self::Domains | Self::Connections => Some(Metric::Rate),
+            Self::Handshakes => Some(Metric::Handshakes),
             Self::Nodes | Self::Crowd | Self::Latency | Self::Backlog => None,
         }
     }
@@ -72,7 +72,7 @@ impl Play {
     ///
     /// Fails if the system fails, or loses or duplicates a message.
     pub async fn run(self, bench: &Bench, system: System, workload: &Workload) -> Result<Sample> {
-        let play = async |stage: &mut Stage<'_>| match self {
+        let method = async |stage: &mut Testbed<'_>| match self {
             Self::Flow => flow(stage, workload).await,
             Self::Domains => domains(stage, workload).await,
             Self::Nodes => nodes(stage, workload).await,
@@ -82,7 +82,7 @@ impl Play {
             Self::Connections => connections(stage, workload).await,
             Self::Backlog => backlog(stage, workload).await,
         };
-        bench.run(system, workload.target.clone(), play).await
+        bench.run(system, workload.target.clone(), method).await
     }
 }
 
@@ -105,7 +105,7 @@ const fn seconds(seconds: u64) -> Amount {
 }
 
 /// The default workload, which the scenarios modify.
-fn usual() -> Workload {
+fn default_workload() -> Workload {
     Workload {
         sizes: vec![4 * KIB],
         domains: 1,
@@ -121,12 +121,20 @@ fn usual() -> Workload {
 
 impl Scenario {
     const fn new(name: &'static str, about: &'static str, workload: Workload) -> Self {
-        Self { name, about, play: Play::Flow, systems: ONE_NODE, workload, rounds: 1, quick: None }
+        Self {
+            name,
+            about,
+            method: Method::Flow,
+            systems: ONE_NODE,
+            workload,
+            rounds: 1,
+            quick: None,
+        }
     }
 
     /// Whether the workload is still the one defined in [`scenarios`], ignoring its duration.
     #[must_use]
-    pub fn is_as_listed(&self) -> bool {
+    pub fn has_default_workload(&self) -> bool {
         scenarios().into_iter().filter(|listed| listed.name == self.name).any(|mut listed| {
             if let (Amount::Time(_), Amount::Time(_)) =
                 (listed.workload.amount, self.workload.amount)
@@ -141,12 +149,12 @@ impl Scenario {
 /// All scenarios.
 #[must_use]
 pub fn scenarios() -> Vec<Scenario> {
-    [of_mail(), of_clients(), of_targets(), of_backlogs()].concat()
+    [mail_scenarios(), client_scenarios(), target_scenarios(), backlog_scenarios()].concat()
 }
 
-fn of_mail() -> Vec<Scenario> {
-    let sized = |size| Workload { sizes: vec![size], ..usual() };
-    let longer = || Workload { amount: seconds(5), ..usual() };
+fn mail_scenarios() -> Vec<Scenario> {
+    let sized = |size| Workload { sizes: vec![size], ..default_workload() };
+    let longer = || Workload { amount: seconds(5), ..default_workload() };
     vec![
         Scenario {
             systems: ALL,
@@ -155,7 +163,7 @@ fn of_mail() -> Vec<Scenario> {
             ..Scenario::new("flow", "4 KiB, 20 sessions, one domain", longer())
         },
         Scenario {
-            play: Play::Nodes,
+            method: Method::Nodes,
             systems: &[System::Convoy, System::Convoy3, System::Convoy5, System::Convoy9],
             ..Scenario::new("nodes", "clusters on this machine, 20 sessions per node", longer())
         },
@@ -163,40 +171,40 @@ fn of_mail() -> Vec<Scenario> {
         Scenario::new("size-100k", "messages of 100 KiB", sized(100 * KIB)),
         Scenario::new("size-5m", "messages of 5 MiB", sized(5 * KIB * KIB)),
         Scenario {
-            play: Play::Domains,
+            method: Method::Domains,
             ..Scenario::new(
                 "domains-1000",
                 "to 1,000 domains",
-                Workload { domains: 1000, ..usual() },
+                Workload { domains: 1000, ..default_workload() },
             )
         },
     ]
 }
 
-fn of_clients() -> Vec<Scenario> {
-    let sessions = |sessions| Workload { sessions, ..usual() };
+fn client_scenarios() -> Vec<Scenario> {
+    let sessions = |sessions| Workload { sessions, ..default_workload() };
     let long =
         Workload { sizes: vec![5 * KIB * KIB], amount: Amount::Messages(400), ..sessions(200) };
     vec![
         Scenario::new("sessions-1", "one session", sessions(1)),
         Scenario::new("sessions-200", "200 sessions", sessions(200)),
         Scenario {
-            play: Play::Crowd,
+            method: Method::Crowd,
             systems: &[System::Convoy],
             ..Scenario::new("crowd", "200 sessions with messages of 5 MiB", long)
         },
         Scenario {
-            play: Play::Latency,
+            method: Method::Latency,
             systems: SERVERS,
             quick: Some(seconds(2)),
             ..Scenario::new(
                 "latency",
                 "latency at half of each server's maximum rate",
-                Workload { amount: seconds(8), ..usual() },
+                Workload { amount: seconds(8), ..default_workload() },
             )
         },
         Scenario {
-            play: Play::Handshakes,
+            method: Method::Handshakes,
             quick: Some(seconds(2)),
             ..Scenario::new(
                 "handshakes",
@@ -205,7 +213,7 @@ fn of_clients() -> Vec<Scenario> {
             )
         },
         Scenario {
-            play: Play::Connections,
+            method: Method::Connections,
             ..Scenario::new(
                 "connections",
                 "one message of 1 KiB per connection",
@@ -215,38 +223,43 @@ fn of_clients() -> Vec<Scenario> {
     ]
 }
 
-fn of_targets() -> Vec<Scenario> {
+fn target_scenarios() -> Vec<Scenario> {
     let one = |name, about, target| Scenario {
         systems: &[System::Convoy, System::Postfix],
-        ..Scenario::new(name, about, Workload { target, amount: Amount::Messages(3000), ..usual() })
+        ..Scenario::new(
+            name,
+            about,
+            Workload { target, amount: Amount::Messages(3000), ..default_workload() },
+        )
     };
     let ms = Duration::from_millis;
-    let slow = Manner { delay: ms(10)..=ms(30), most_connections: 10, ..Manner::default() };
-    let deferring = Manner { defer_messages: 0.1, ..Manner::default() };
+    let slow =
+        ReceiverPolicy { delay: ms(10)..=ms(30), max_connections: 10, ..ReceiverPolicy::default() };
+    let deferring = ReceiverPolicy { defer_messages: 0.1, ..ReceiverPolicy::default() };
     vec![
         one(
             "slow-target",
             "a target that allows ten connections and takes 300 ms to greet and 20 ms per message",
-            Behaviour { manner: slow, greeting_delay: ms(300) },
+            Behaviour { policy: slow, greeting_delay: ms(300) },
         ),
         one(
             "deferrals",
             "a target that replies 451 to one message in ten",
-            Behaviour { manner: deferring, ..Behaviour::default() },
+            Behaviour { policy: deferring, ..Behaviour::default() },
         ),
     ]
 }
 
-fn of_backlogs() -> Vec<Scenario> {
+fn backlog_scenarios() -> Vec<Scenario> {
     let one = |name, about, recipients, size| {
         let amount = Amount::Messages(1_000_000 / recipients);
         Scenario {
-            play: Play::Backlog,
+            method: Method::Backlog,
             systems: &[System::Convoy],
             ..Scenario::new(
                 name,
                 about,
-                Workload { recipients, sizes: vec![size], amount, ..usual() },
+                Workload { recipients, sizes: vec![size], amount, ..default_workload() },
             )
         }
     };
@@ -255,7 +268,7 @@ fn of_backlogs() -> Vec<Scenario> {
         one("backlog-5m", "400 messages of 5 MiB for 200 slow domains", 1, 5 * KIB * KIB);
     long.workload.amount = Amount::Messages(400);
     long.workload.domains = 200;
-    long.workload.target.manner.delay = Duration::from_secs(1)..=Duration::from_secs(1);
+    long.workload.target.policy.delay = Duration::from_secs(1)..=Duration::from_secs(1);
     vec![
         Scenario { quick: Some(Amount::Messages(10_000)), ..one("backlog", about, 10, 4 * KIB) },
         one(

@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::counters::Tally;
-use super::message::Stationery;
+use super::counters::RecipientCounters;
+use super::message::MessageGenerator;
 use super::wire::{Socket, Wire, for_tls};
 
 /// How much mail to send.
@@ -45,7 +45,7 @@ pub struct Load {
     /// Recipients per message.
     pub recipients: u32,
     /// Generates the messages, and determines their sizes and domains.
-    pub stationery: Arc<Stationery>,
+    pub generator: Arc<MessageGenerator>,
     /// Messages per second over all sessions. With `None`, each session sends as fast as the server
     /// replies.
     pub rate: Option<f64>,
@@ -63,7 +63,7 @@ pub struct Sent {
     /// When the first session began.
     pub began: Instant,
     /// How often a message was deferred and had to be resubmitted.
-    pub put_off: u32,
+    pub deferred: u32,
     /// The total size of all messages, in bytes.
     pub bytes: u64,
 }
@@ -71,26 +71,26 @@ pub struct Sent {
 /// The host name in the servers' certificates.
 pub const SERVER_NAME: &str = "localhost";
 /// The timeout for one step of a session.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The delay before a deferred message is resubmitted.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The maximum number of attempts per message.
-const TRIES: u32 = 500;
+const MAX_ATTEMPTS: u32 = 500;
 
 /// A connection over which a message can be sent.
 pub type Session = Wire<TlsStream<Socket>>;
 
 struct Shared {
     load: Load,
-    tally: Arc<Tally>,
+    tally: Arc<RecipientCounters>,
     began: Instant,
     /// The number of messages that the sessions have claimed so far.
     sent: AtomicU32,
-    put_off: AtomicU32,
+    deferred: AtomicU32,
 }
 
 /// A message to be sent.
-struct Ticket {
+struct PendingMessage {
     to: Range<u32>,
     due: Instant,
 }
@@ -100,20 +100,20 @@ struct Ticket {
 /// # Errors
 ///
 /// Fails if a server rejects a message permanently, times out or drops a session.
-pub async fn send(load: Load, tally: &Arc<Tally>) -> Result<Sent> {
-    let first = tally.taken();
+pub async fn send(load: Load, tally: &Arc<RecipientCounters>) -> Result<Sent> {
+    let first = tally.allocated();
     let addresses: Vec<_> = load.to.iter().copied().cycle().take(load.sessions as usize).collect();
     let mut open = Vec::new();
     if load.rate.is_some() && load.per_connection.is_none() {
         // Connect in advance, or the messages due during the handshakes would dominate the tail
         // latency.
         for address in &addresses {
-            open.push(timeout(PATIENCE, connect(&load, *address)).await??);
+            open.push(timeout(STEP_TIMEOUT, connect(&load, *address)).await??);
         }
     }
     let (mut open, began) = (open.into_iter(), Instant::now());
-    let (sent, put_off) = (AtomicU32::new(0), AtomicU32::new(0));
-    let shared = Arc::new(Shared { load, tally: Arc::clone(tally), began, sent, put_off });
+    let (sent, deferred) = (AtomicU32::new(0), AtomicU32::new(0));
+    let shared = Arc::new(Shared { load, tally: Arc::clone(tally), began, sent, deferred });
     let mut sessions = JoinSet::new();
     for address in addresses {
         sessions.spawn(session(Arc::clone(&shared), address, open.next()));
@@ -121,17 +121,23 @@ pub async fn send(load: Load, tally: &Arc<Tally>) -> Result<Sent> {
     while let Some(ended) = sessions.join_next().await {
         ended??;
     }
-    let recipients = first..tally.taken();
+    let recipients = first..tally.allocated();
     let each = shared.load.recipients;
     let texts = recipients.clone().step_by(each as usize);
-    let bytes = texts.map(|first| shared.load.stationery.size(first) as u64).sum();
+    let bytes = texts.map(|first| shared.load.generator.size(first) as u64).sum();
     let messages = u32::try_from(recipients.len())? / each;
-    Ok(Sent { recipients, messages, began, put_off: shared.put_off.load(Ordering::Relaxed), bytes })
+    Ok(Sent {
+        recipients,
+        messages,
+        began,
+        deferred: shared.deferred.load(Ordering::Relaxed),
+        bytes,
+    })
 }
 
 impl Shared {
     /// Waits until the next message is due and returns it; `None` when everything is sent.
-    async fn next(&self) -> Option<Ticket> {
+    async fn next(&self) -> Option<PendingMessage> {
         let number = self.sent.fetch_add(1, Ordering::Relaxed);
         let enough = match (self.load.amount, self.load.rate) {
             (Amount::Messages(count), _) => number >= count,
@@ -141,17 +147,17 @@ impl Shared {
         if enough {
             return None;
         }
-        let to = self.tally.take(self.load.recipients)?;
+        let to = self.tally.allocate(self.load.recipients)?;
         let now = Instant::now();
-        let Some(rate) = self.load.rate else { return Some(Ticket { to, due: now }) };
+        let Some(rate) = self.load.rate else { return Some(PendingMessage { to, due: now }) };
         let due = self.began + Duration::from_secs_f64(f64::from(number) / rate);
         if due <= now {
             // All sessions were busy at the due time. That wait counts as latency.
-            return Some(Ticket { to, due });
+            return Some(PendingMessage { to, due });
         }
         sleep_until(due).await;
         // Timer lateness does not count as latency.
-        Some(Ticket { to, due: Instant::now() })
+        Some(PendingMessage { to, due: Instant::now() })
     }
 }
 
@@ -173,11 +179,11 @@ async fn connection(
     shared: &Shared,
     address: SocketAddr,
     open: Option<Session>,
-    mut ticket: Ticket,
-) -> Result<Option<Ticket>> {
+    mut ticket: PendingMessage,
+) -> Result<Option<PendingMessage>> {
     let mut wire = match open {
         Some(wire) => wire,
-        None => timeout(PATIENCE, connect(&shared.load, address)).await??,
+        None => timeout(STEP_TIMEOUT, connect(&shared.load, address)).await??,
     };
     let mut scratch = Vec::with_capacity(64 << 10);
     let mut sent = 0;
@@ -192,7 +198,7 @@ async fn connection(
             next => {
                 wire.write(b"QUIT\r\n").await?;
                 // A server may close the connection without replying to QUIT.
-                let _ = timeout(PATIENCE, wire.reply()).await;
+                let _ = timeout(STEP_TIMEOUT, wire.reply()).await;
                 return Ok(next);
             }
         }
@@ -210,17 +216,17 @@ pub async fn connect(load: &Load, address: SocketAddr) -> Result<Session> {
     let name = ServerName::try_from(SERVER_NAME)?;
     let tls = TlsConnector::from(Arc::clone(&load.tls));
     let mut wire = if load.implicit {
-        let mut wire = Wire::of_client(tls.connect(name, for_tls(stream)).await?);
+        let mut wire = Wire::for_client(tls.connect(name, for_tls(stream)).await?);
         wire.expect(220).await?;
         wire
     } else {
-        let mut clear = Wire::of_client(stream);
+        let mut clear = Wire::for_client(stream);
         clear.expect(220).await?;
         clear.write(EHLO).await?;
         clear.expect(250).await?;
         clear.write(b"STARTTLS\r\n").await?;
         clear.expect(220).await?;
-        Wire::of_client(tls.connect(name, for_tls(clear.into_inner()?)).await?)
+        Wire::for_client(tls.connect(name, for_tls(clear.into_inner()?)).await?)
     };
     wire.write(EHLO).await?;
     wire.expect(250).await?;
@@ -232,29 +238,29 @@ const EHLO: &[u8] = b"EHLO client.example\r\n";
 async fn transaction<S: AsyncRead + AsyncWrite + Unpin>(
     shared: &Shared,
     wire: &mut Wire<S>,
-    ticket: &Ticket,
+    ticket: &PendingMessage,
     scratch: &mut Vec<u8>,
 ) -> Result<()> {
-    for _ in 0..TRIES {
-        let offered = offer(&shared.load.stationery, wire, ticket.to.clone(), scratch);
-        if timeout(PATIENCE, offered).await.context("timed out waiting for a reply")?? {
+    for _ in 0..MAX_ATTEMPTS {
+        let offered = try_submit(&shared.load.generator, wire, ticket.to.clone(), scratch);
+        if timeout(STEP_TIMEOUT, offered).await.context("timed out waiting for a reply")?? {
             return Ok(());
         }
-        shared.put_off.fetch_add(1, Ordering::Relaxed);
-        sleep(PAUSE).await;
+        shared.deferred.fetch_add(1, Ordering::Relaxed);
+        sleep(RETRY_DELAY).await;
     }
     Err(anyhow!("deferred too often: {}", String::from_utf8_lossy(wire.line())))
 }
 
 /// Makes one attempt to submit a message. Returns false if it was deferred.
-async fn offer<S: AsyncRead + AsyncWrite + Unpin>(
-    stationery: &Stationery,
+async fn try_submit<S: AsyncRead + AsyncWrite + Unpin>(
+    generator: &MessageGenerator,
     wire: &mut Wire<S>,
     to: Range<u32>,
     scratch: &mut Vec<u8>,
 ) -> Result<bool> {
     scratch.clear();
-    stationery.envelope(to.clone(), scratch);
+    generator.envelope(to.clone(), scratch);
     wire.write(scratch).await?;
     let mut refused = None;
     // Read the replies to MAIL and to each RCPT, which are pipelined together with DATA.
@@ -272,7 +278,7 @@ async fn offer<S: AsyncRead + AsyncWrite + Unpin>(
     if !go {
         return Err(wire.unexpected().into());
     }
-    for piece in stationery.text(to, scratch) {
+    for piece in generator.text(to, scratch) {
         if !piece.is_empty() {
             wire.write(piece).await?;
         }

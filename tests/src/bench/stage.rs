@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::counters::Tally;
+use super::counters::RecipientCounters;
 use super::flow::Workload;
-use super::message::Stationery;
+use super::message::MessageGenerator;
 use super::results::Sample;
 use super::source::{Amount, Load, send};
-use super::systems::{Running, Setting, System};
+use super::systems::{Running, System, SystemSetup};
 use super::target::{Behaviour, Target};
-use crate::certificates::{Authority, client_config};
+use crate::certificates::{TestCa, client_config};
 use crate::cluster::fresh_directory;
 
 /// The settings and certificates that all runs share.
@@ -36,7 +36,7 @@ pub struct Bench {
 }
 
 /// A running system under test, with its target and counters.
-pub struct Stage<'a> {
+pub struct Testbed<'a> {
     /// The settings that all runs share.
     pub bench: &'a Bench,
     /// The system under test.
@@ -48,15 +48,15 @@ pub struct Stage<'a> {
     /// The server to which the system delivers.
     pub target: Target,
     /// The timestamps and delivery counts of all recipients.
-    pub tally: Arc<Tally>,
+    pub counters: Arc<RecipientCounters>,
 }
 
 /// The maximum number of recipients in one run.
-const ROOM: u32 = 4_000_000;
+const MAX_RECIPIENTS: u32 = 4_000_000;
 /// The number of unmeasured messages sent first, to open connections and files and to fill caches.
 const WARM_UP: u32 = 500;
 /// The timeout for a whole run.
-const PATIENCE: Duration = Duration::from_secs(1200);
+const RUN_TIMEOUT: Duration = Duration::from_secs(1200);
 
 impl Bench {
     /// Empties the directory and creates certificates in it.
@@ -66,7 +66,7 @@ impl Bench {
     /// Fails if the directory is not writable.
     pub fn new(directory: &Path) -> Result<Self> {
         let directory = fresh_directory(&directory.display().to_string())?;
-        let authority = Authority::new("bench")?;
+        let authority = TestCa::new("bench")?;
         let identity = authority.issue(&["localhost", "127.0.0.1"])?;
         Ok(Self {
             certificate: identity.write(&directory.join("server.pem"))?,
@@ -90,7 +90,7 @@ impl Bench {
         &self,
         system: System,
         behaviour: Behaviour,
-        play: impl AsyncFnOnce(&mut Stage<'_>) -> Result<Sample>,
+        play: impl AsyncFnOnce(&mut Testbed<'_>) -> Result<Sample>,
     ) -> Result<Sample> {
         self.run_in("system", system, behaviour, play).await
     }
@@ -100,12 +100,12 @@ impl Bench {
         directory: &str,
         system: System,
         behaviour: Behaviour,
-        play: impl AsyncFnOnce(&mut Stage<'_>) -> Result<Sample>,
+        play: impl AsyncFnOnce(&mut Testbed<'_>) -> Result<Sample>,
     ) -> Result<Sample> {
-        let tally = Arc::new(Tally::new(ROOM));
-        let target = Target::start(&tally, Arc::clone(&self.server), behaviour).await?;
+        let counters = Arc::new(RecipientCounters::new(MAX_RECIPIENTS));
+        let target = Target::start(&counters, Arc::clone(&self.server), behaviour).await?;
         let directory = fresh_directory(&self.directory.join(directory).display().to_string())?;
-        let setting = Setting {
+        let setting = SystemSetup {
             directory: directory.clone(),
             certificate: self.certificate.clone(),
             target: target.address,
@@ -114,15 +114,15 @@ impl Bench {
             lines: self.lines.clone(),
         };
         let running = system.start(&setting).await?;
-        let mut stage = Stage { bench: self, system, directory, running, target, tally };
-        let played = tokio::time::timeout(PATIENCE, play(&mut stage)).await;
+        let mut stage = Testbed { bench: self, system, directory, running, target, counters };
+        let played = tokio::time::timeout(RUN_TIMEOUT, play(&mut stage)).await;
         let played = played.context("the run timed out").flatten();
         if played.is_err() {
             eprintln!("{}", stage.running.log());
         }
         stage.running.stop().await?;
         let sample = played?;
-        stage.tally.verdict()?;
+        stage.counters.check_exactly_once()?;
         if !self.keep {
             std::fs::remove_dir_all(stage.directory)?;
         }
@@ -130,17 +130,17 @@ impl Bench {
     }
 }
 
-impl Stage<'_> {
+impl Testbed<'_> {
     /// Runs a second instance of the same system, with its own target, while this one keeps
     /// running.
     ///
     /// # Errors
     ///
     /// As [`Bench::run`].
-    pub async fn beside(
+    pub async fn run_second_instance(
         &self,
         behaviour: Behaviour,
-        play: impl AsyncFnOnce(&mut Stage<'_>) -> Result<Sample>,
+        play: impl AsyncFnOnce(&mut Testbed<'_>) -> Result<Sample>,
     ) -> Result<Sample> {
         self.bench.run_in("second", self.system, behaviour, play).await
     }
@@ -161,7 +161,7 @@ impl Stage<'_> {
             sessions: workload.sessions,
             per_connection: workload.per_connection,
             recipients: workload.recipients,
-            stationery: Arc::new(Stationery::new(
+            generator: Arc::new(MessageGenerator::new(
                 &workload.sizes,
                 workload.domains,
                 self.bench.seed,
@@ -177,9 +177,9 @@ impl Stage<'_> {
     ///
     /// Fails if not all of it is delivered.
     pub async fn warm_up(&self, load: &Load) -> Result<()> {
-        let amount = Amount::Messages(WARM_UP.max(load.stationery.domains()));
+        let amount = Amount::Messages(WARM_UP.max(load.generator.domains()));
         let load = Load { amount, rate: None, recipients: 1, ..load.clone() };
-        send(load, &self.tally).await.context("warming up")?;
-        self.tally.settle().await.context("warming up")
+        send(load, &self.counters).await.context("warming up")?;
+        self.counters.wait_delivered().await.context("warming up")
     }
 }

@@ -8,9 +8,9 @@ pub struct Spread {
     /// The median.
     pub median: f64,
     /// The minimum.
-    pub least: f64,
+    pub min: f64,
     /// The maximum.
-    pub most: f64,
+    pub max: f64,
 }
 
 impl Spread {
@@ -19,28 +19,27 @@ impl Spread {
     pub fn of(figures: &[f64]) -> Option<Self> {
         let mut sorted = figures.to_vec();
         sorted.sort_by(f64::total_cmp);
-        let (least, most) = (*sorted.first()?, *sorted.last()?);
+        let (min, max) = (*sorted.first()?, *sorted.last()?);
         let middle = sorted.len() / 2;
         let median = if sorted.len() % 2 == 1 {
             sorted[middle]
         } else {
             f64::midpoint(sorted[middle - 1], sorted[middle])
         };
-        Some(Self { median, least, most })
+        Some(Self { median, min, max })
     }
 
     /// Multiplies the median and the range by a factor.
     #[must_use]
     pub fn times(self, factor: f64) -> Self {
-        let [median, least, most] =
-            [self.median, self.least, self.most].map(|figure| figure * factor);
-        Self { median, least, most }
+        let [median, min, max] = [self.median, self.min, self.max].map(|figure| figure * factor);
+        Self { median, min, max }
     }
 
     /// Collapses the range, so that only the median is printed.
     #[must_use]
-    pub const fn alone(self) -> Self {
-        Self { median: self.median, least: self.median, most: self.median }
+    pub const fn median_only(self) -> Self {
+        Self { median: self.median, min: self.median, max: self.median }
     }
 }
 
@@ -48,12 +47,12 @@ impl Spread {
 impl fmt::Display for Spread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = f.precision().unwrap_or(1);
-        let [median, least, most] =
-            [self.median, self.least, self.most].map(|figure| format!("{figure:.digits$}"));
-        if least == most {
+        let [median, min, max] =
+            [self.median, self.min, self.max].map(|figure| format!("{figure:.digits$}"));
+        if min == max {
             return f.write_str(&median);
         }
-        write!(f, "{median} ({least}-{most})")
+        write!(f, "{median} ({min}-{max})")
     }
 }
 
@@ -72,7 +71,7 @@ mod tests {
     fn median_and_range_are_computed_and_formatted() {
         assert_eq!(Spread::of(&[]), None);
         let spread = Spread::of(&[3.0, 1.0, 2.0]).expect("the input is not empty");
-        assert_eq!((spread.median, spread.least, spread.most), (2.0, 1.0, 3.0));
+        assert_eq!((spread.median, spread.min, spread.max), (2.0, 1.0, 3.0));
         assert_eq!(format!("{spread:.0}"), "2 (1-3)");
         let spread = Spread::of(&[4.0, 1.0]).expect("the input is not empty");
         assert_eq!(spread.median, 2.5);

@@ -15,7 +15,7 @@ use anyhow::{Context, Result, bail};
 use tokio::process::Command;
 use tokio::time::Instant;
 
-use self::program::Program;
+use self::program::ServerProcess;
 use crate::cluster::Cluster;
 use crate::programs::Postfix;
 
@@ -49,7 +49,7 @@ const KUMOD: &str = "/opt/kumomta/sbin/kumod";
 
 /// The settings with which a system is started.
 #[derive(Clone, Debug)]
-pub struct Setting {
+pub struct SystemSetup {
     /// An empty working directory for the system.
     pub directory: PathBuf,
     /// The PEM file with the server's key and certificate.
@@ -77,9 +77,9 @@ pub struct Running {
 
 /// How a system is stopped before a restart.
 #[derive(Clone, Copy, Debug)]
-pub enum End {
+pub enum Shutdown {
     /// A graceful shutdown with `SIGTERM`.
-    Orderly,
+    Graceful,
     /// A crash, with `SIGKILL`.
     Killed,
 }
@@ -88,7 +88,7 @@ enum Kind {
     Straight,
     Convoy(Box<Cluster>),
     Postfix(Postfix),
-    Program(Program),
+    Program(ServerProcess),
 }
 
 impl System {
@@ -142,7 +142,7 @@ impl System {
     /// # Errors
     ///
     /// Fails if it is not installed or does not start.
-    pub async fn start(self, setting: &Setting) -> Result<Running> {
+    pub async fn start(self, setting: &SystemSetup) -> Result<Running> {
         match self {
             Self::Straight => {
                 let listeners = vec![setting.target];
@@ -164,7 +164,7 @@ impl System {
 impl Running {
     /// Starts a server that stays in the foreground and has one listener.
     async fn of_program(command: Command, directory: &Path, listener: SocketAddr) -> Result<Self> {
-        let program = Program::start(command, directory, listener).await?;
+        let program = ServerProcess::start(command, directory, listener).await?;
         let process = program.pid().context("the server has exited")?;
         Ok(Self {
             listeners: vec![listener],
@@ -193,7 +193,7 @@ impl Running {
     /// # Errors
     ///
     /// Fails if it does not stop or start, or does not support restarts.
-    pub async fn restart(&mut self, end: End) -> Result<Instant> {
+    pub async fn restart(&mut self, end: Shutdown) -> Result<Instant> {
         let Kind::Convoy(cluster) = &mut self.kind else { bail!("only Convoy can be restarted") };
         let (began, processes) = convoy::restart(cluster, end).await?;
         self.processes = processes;
@@ -206,13 +206,13 @@ impl Running {
         match &self.kind {
             Kind::Straight => String::new(),
             Kind::Convoy(cluster) => cluster.logs(),
-            Kind::Postfix(postfix) => last(&postfix.log()),
-            Kind::Program(program) => last(&program.said()),
+            Kind::Postfix(postfix) => log_tail(&postfix.log()),
+            Kind::Program(program) => log_tail(&program.output_text()),
         }
     }
 }
 
-fn last(log: &str) -> String {
+fn log_tail(log: &str) -> String {
     let lines: Vec<&str> = log.lines().collect();
     lines[lines.len().saturating_sub(20)..].join("\n")
 }

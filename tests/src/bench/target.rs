@@ -15,16 +15,16 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_rustls::TlsAcceptor;
 
-use super::counters::Tally;
-use super::message::{LAST_LINE, addressees, recipient};
+use super::counters::RecipientCounters;
+use super::message::{MAX_LAST_LINE, addressees, recipient};
 use super::wire::{Wire, for_tls};
-use crate::receiver::Manner;
+use crate::receiver::ReceiverPolicy;
 
 /// How the target treats its clients.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Behaviour {
     /// Its limits, delays and deferral rates.
-    pub manner: Manner,
+    pub policy: ReceiverPolicy,
     /// The delay before the greeting.
     pub greeting_delay: Duration,
 }
@@ -35,12 +35,12 @@ pub struct Target {
     pub address: SocketAddr,
     /// Its address for implicit TLS.
     pub encrypted: SocketAddr,
-    desk: Arc<Desk>,
+    state: Arc<ServerState>,
     _stop: watch::Sender<()>,
 }
 
-struct Desk {
-    tally: Arc<Tally>,
+struct ServerState {
+    tally: Arc<RecipientCounters>,
     tls: TlsAcceptor,
     behaviour: Behaviour,
     closed: AtomicBool,
@@ -55,11 +55,11 @@ impl Target {
     ///
     /// Fails if no port can be bound.
     pub async fn start(
-        tally: &Arc<Tally>,
+        tally: &Arc<RecipientCounters>,
         tls: Arc<rustls::ServerConfig>,
         behaviour: Behaviour,
     ) -> Result<Self> {
-        let desk = Arc::new(Desk {
+        let state = Arc::new(ServerState {
             tally: Arc::clone(tally),
             tls: tls.into(),
             behaviour,
@@ -75,21 +75,21 @@ impl Target {
             tokio::spawn(listen(
                 socket.listen(4096)?,
                 implicit,
-                Arc::clone(&desk),
+                Arc::clone(&state),
                 stopped.clone(),
             ));
             Ok(address)
         };
-        Ok(Self { address: open(false)?, encrypted: open(true)?, desk, _stop: stop })
+        Ok(Self { address: open(false)?, encrypted: open(true)?, state, _stop: stop })
     }
 
     /// Stops or resumes accepting mail. When closed, open connections end at their next command.
     pub fn set_closed(&self, closed: bool) {
-        self.desk.closed.store(closed, Ordering::Relaxed);
+        self.state.closed.store(closed, Ordering::Relaxed);
     }
 }
 
-impl Desk {
+impl ServerState {
     fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
     }
@@ -98,7 +98,7 @@ impl Desk {
 async fn listen(
     listener: TcpListener,
     implicit: bool,
-    desk: Arc<Desk>,
+    state: Arc<ServerState>,
     mut stopped: watch::Receiver<()>,
 ) {
     loop {
@@ -108,47 +108,52 @@ async fn listen(
             _ = stopped.changed() => return,
         };
         let Ok((stream, _)) = accepted else { continue };
-        let desk = Arc::clone(&desk);
+        let state = Arc::clone(&state);
         tokio::spawn(async move {
-            let others = desk.open.fetch_add(1, Ordering::Relaxed);
-            let full = others >= desk.behaviour.manner.most_connections || desk.is_closed();
+            let others = state.open.fetch_add(1, Ordering::Relaxed);
+            let full = others >= state.behaviour.policy.max_connections || state.is_closed();
             // Connection errors are ignored; the counters reveal any lost mail.
-            let _ = connection(stream, &desk, implicit, full).await;
-            desk.open.fetch_sub(1, Ordering::Relaxed);
+            let _ = connection(stream, &state, implicit, full).await;
+            state.open.fetch_sub(1, Ordering::Relaxed);
         });
     }
 }
 
-async fn connection(stream: TcpStream, desk: &Desk, implicit: bool, full: bool) -> Result<()> {
+async fn connection(
+    stream: TcpStream,
+    state: &ServerState,
+    implicit: bool,
+    full: bool,
+) -> Result<()> {
     stream.set_nodelay(true)?;
     if implicit {
-        let mut wire = Wire::new(desk.tls.accept(for_tls(stream)).await?);
-        return greet(&mut wire, desk, full, true).await.map(drop);
+        let mut wire = Wire::new(state.tls.accept(for_tls(stream)).await?);
+        return greet(&mut wire, state, full, true).await.map(drop);
     }
     let mut clear = Wire::new(stream);
-    if let End::Closed = greet(&mut clear, desk, full, false).await? {
+    if let End::Closed = greet(&mut clear, state, full, false).await? {
         return Ok(());
     }
-    let stream = desk.tls.accept(for_tls(clear.into_inner()?)).await?;
-    session(&mut Wire::new(stream), desk, true).await?;
+    let stream = state.tls.accept(for_tls(clear.into_inner()?)).await?;
+    session(&mut Wire::new(stream), state, true).await?;
     Ok(())
 }
 
 /// Greets the client and runs the session, or replies 421 if the server is full.
 async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
-    desk: &Desk,
+    state: &ServerState,
     full: bool,
     encrypted: bool,
 ) -> Result<End> {
     if full {
         return wire.write(b"421 4.3.2 too many connections\r\n").await.map(|()| End::Closed);
     }
-    if desk.behaviour.greeting_delay > Duration::ZERO {
-        sleep(desk.behaviour.greeting_delay).await;
+    if state.behaviour.greeting_delay > Duration::ZERO {
+        sleep(state.behaviour.greeting_delay).await;
     }
     wire.write(b"220 target.example ESMTP\r\n").await?;
-    session(wire, desk, encrypted).await
+    session(wire, state, encrypted).await
 }
 
 enum End {
@@ -159,25 +164,25 @@ enum End {
 /// What the session does after replying to a command.
 enum Next {
     Command,
-    Text,
+    Data,
     StartTls,
     Close,
 }
 
 async fn session<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
-    desk: &Desk,
+    state: &ServerState,
     encrypted: bool,
 ) -> Result<End> {
-    let manner = &desk.behaviour.manner;
+    let policy = &state.behaviour.policy;
     let mut replies = Vec::with_capacity(512);
     let mut recipients = Vec::new();
     loop {
         while wire.take_line() {
-            if desk.is_closed() {
+            if state.is_closed() {
                 return wire.write(b"421 4.3.2 closing\r\n").await.map(|()| End::Closed);
             }
-            let (reply, next) = command(wire.line(), encrypted, manner, &mut recipients);
+            let (reply, next) = command(wire.line(), encrypted, policy, &mut recipients);
             replies.extend_from_slice(reply);
             if let Next::Command = next {
                 continue;
@@ -188,8 +193,8 @@ async fn session<S: AsyncRead + AsyncWrite + Unpin>(
                 Next::Command => {}
                 Next::StartTls => return Ok(End::StartTls),
                 Next::Close => return Ok(End::Closed),
-                Next::Text => {
-                    let reply = take_text(wire, desk, manner, &recipients).await?;
+                Next::Data => {
+                    let reply = receive_data(wire, state, policy, &recipients).await?;
                     replies.extend_from_slice(reply);
                 }
             }
@@ -206,13 +211,13 @@ async fn session<S: AsyncRead + AsyncWrite + Unpin>(
 fn command(
     line: &[u8],
     encrypted: bool,
-    manner: &Manner,
+    policy: &ReceiverPolicy,
     recipients: &mut Vec<u32>,
 ) -> (&'static [u8], Next) {
     let is =
         |verb: &[u8]| line.len() >= verb.len() && line[..verb.len()].eq_ignore_ascii_case(verb);
     if is(b"RCPT TO:") {
-        if happens(manner.defer_recipients) {
+        if happens(policy.defer_recipients) {
             return (b"452 4.2.2 not now\r\n", Next::Command);
         }
         // An unknown address is detected later, when the message data arrives.
@@ -228,10 +233,10 @@ fn command(
         if recipients.is_empty() {
             return (b"503 5.5.1 no recipients\r\n", Next::Command);
         }
-        return (b"354 go ahead\r\n", Next::Text);
+        return (b"354 go ahead\r\n", Next::Data);
     }
     if is(b"EHLO") {
-        return (if encrypted { EHLO_TLS } else { EHLO_CLEAR }, Next::Command);
+        return (if encrypted { EHLO_TLS } else { EHLO_PLAINTEXT }, Next::Command);
     }
     if is(b"STARTTLS") && !encrypted {
         return (b"220 2.0.0 go ahead\r\n", Next::StartTls);
@@ -246,7 +251,7 @@ fn command(
     (b"502 5.5.1 unknown\r\n", Next::Command)
 }
 
-const EHLO_CLEAR: &[u8] =
+const EHLO_PLAINTEXT: &[u8] =
     b"250-target.example\r\n250-PIPELINING\r\n250-8BITMIME\r\n250-SIZE 100000000\r\n\
       250-ENHANCEDSTATUSCODES\r\n250 STARTTLS\r\n";
 const EHLO_TLS: &[u8] =
@@ -257,37 +262,37 @@ fn happens(share: f64) -> bool {
     share > 0.0 && rand::rng().random_bool(share.min(1.0))
 }
 
-async fn take_text<S: AsyncRead + AsyncWrite + Unpin>(
+async fn receive_data<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
-    desk: &Desk,
-    manner: &Manner,
+    state: &ServerState,
+    policy: &ReceiverPolicy,
     recipients: &[u32],
 ) -> Result<&'static [u8]> {
     let addressees = loop {
         let text = wire.ahead();
-        if let Some(at) = desk.dot.find(text) {
+        if let Some(at) = state.dot.find(text) {
             let addressees = addressees(&text[..at]);
-            wire.take(at + desk.dot.needle().len());
+            wire.take(at + state.dot.needle().len());
             break addressees;
         }
-        wire.take(text.len().saturating_sub(LAST_LINE));
+        wire.take(text.len().saturating_sub(MAX_LAST_LINE));
         wire.fill().await?;
     };
-    let within = manner.delay.end().saturating_sub(*manner.delay.start());
-    let delay = *manner.delay.start() + within.mul_f64(rand::rng().random());
+    let within = policy.delay.end().saturating_sub(*policy.delay.start());
+    let delay = *policy.delay.start() + within.mul_f64(rand::rng().random());
     if delay > Duration::ZERO {
         sleep(delay).await;
     }
-    if happens(manner.defer_messages) {
+    if happens(policy.defer_messages) {
         return Ok(b"451 4.3.0 not now\r\n");
     }
     match addressees {
         Some(to) if recipients.iter().all(|number| to.contains(number)) => {
-            desk.tally.delivered(recipients, Instant::now());
+            state.tally.delivered(recipients, Instant::now());
             Ok(b"250 2.0.0 taken\r\n")
         }
         _ => {
-            desk.tally.spoiled();
+            state.tally.record_corrupted();
             Err(Error::other("the message does not match its envelope recipients"))
         }
     }

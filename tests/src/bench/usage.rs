@@ -38,7 +38,7 @@ impl Usage {
 
 /// The CPU time of the whole machine since boot, in clock ticks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Processors {
+pub struct CpuTimes {
     all: u64,
     /// Time spent idle or in I/O wait.
     idle: u64,
@@ -46,7 +46,7 @@ pub struct Processors {
     stolen: u64,
 }
 
-impl Processors {
+impl CpuTimes {
     /// Reads the current values; all zero if the system does not provide them.
     #[must_use]
     pub fn now() -> Self {
@@ -176,13 +176,13 @@ mod tests {
 
     #[test]
     fn steal_time_is_not_counted_as_idle() {
-        let earlier = Processors::of("cpu  10 0 10 10 10 0 0 10 7 0\ncpu0 1 2 3\n").unwrap();
-        let later = Processors::of("cpu  90 5 50 40 20 5 10 30 9 0\ncpu0 1 2 3\n").unwrap();
+        let earlier = CpuTimes::of("cpu  10 0 10 10 10 0 0 10 7 0\ncpu0 1 2 3\n").unwrap();
+        let later = CpuTimes::of("cpu  90 5 50 40 20 5 10 30 9 0\ncpu0 1 2 3\n").unwrap();
         let between = later.since(earlier);
         assert_eq!((between.idle_percent(), between.stolen_percent()), (20.0, 10.0));
         let others = |own| between.others_percent(Duration::from_secs(own));
         assert_eq!((others(0), others(60)), (70.0, 0.0));
-        assert_eq!(Processors::of("cpu  1 2 3\ncpu0 1 2 3 4 5 6\n"), None);
+        assert_eq!(CpuTimes::of("cpu  1 2 3\ncpu0 1 2 3 4 5 6\n"), None);
     }
 
     #[test]

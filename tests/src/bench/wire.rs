@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Bu
 use tokio::net::TcpStream;
 
 /// The buffer size: enough for a whole TLS record and several small messages.
-const ROOM: usize = 64 << 10;
+const BUFFER_SIZE: usize = 64 << 10;
 
 /// The socket under rustls. rustls reads 4 KiB at a time, and the buffer combines several such
 /// reads into one system call.
@@ -18,12 +18,12 @@ pub type Socket = BufReader<TcpStream>;
 /// Wraps a socket in a read buffer for use under TLS.
 #[must_use]
 pub fn for_tls(stream: TcpStream) -> Socket {
-    BufReader::with_capacity(ROOM, stream)
+    BufReader::with_capacity(BUFFER_SIZE, stream)
 }
 
 /// The buffer size for replies. It is small, so that a client that connects often spends little
 /// time allocating.
-const REPLIES: usize = 4 << 10;
+const REPLY_BUFFER_SIZE: usize = 4 << 10;
 
 /// A stream with its read buffer.
 #[derive(Debug)]
@@ -38,16 +38,16 @@ pub struct Wire<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     /// Wraps a stream with a buffer large enough for message data.
     pub fn new(stream: S) -> Self {
-        Self::with_room(stream, ROOM)
+        Self::with_capacity(stream, BUFFER_SIZE)
     }
 
     /// Wraps a stream with a small buffer, for a client that reads only replies.
-    pub fn of_client(stream: S) -> Self {
-        Self::with_room(stream, REPLIES)
+    pub fn for_client(stream: S) -> Self {
+        Self::with_capacity(stream, REPLY_BUFFER_SIZE)
     }
 
-    fn with_room(stream: S, room: usize) -> Self {
-        Self { stream, buffer: vec![0; room], ahead: 0..0, line: 0..0 }
+    fn with_capacity(stream: S, capacity: usize) -> Self {
+        Self { stream, buffer: vec![0; capacity], ahead: 0..0, line: 0..0 }
     }
 
     /// Returns the underlying stream.

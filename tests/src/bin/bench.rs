@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use convoy_tests::bench::flow::Workload;
 use convoy_tests::bench::report::{Report, Run};
-use convoy_tests::bench::results::{Figure, Sample};
+use convoy_tests::bench::results::{Metric, Sample};
 use convoy_tests::bench::scenarios::{Scenario, scenarios};
 use convoy_tests::bench::source::Amount;
 use convoy_tests::bench::stage::Bench;
@@ -164,7 +164,7 @@ async fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let done = tokio::select! {
-        done = all(&arguments) => done,
+        done = run_all(&arguments) => done,
         _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
     };
     match done {
@@ -178,7 +178,7 @@ async fn main() -> ExitCode {
 }
 
 /// Applies the command-line overrides to a scenario's workload.
-fn adapted(arguments: &Arguments, workload: Workload) -> Workload {
+fn apply_overrides(arguments: &Arguments, workload: Workload) -> Workload {
     let seconds = arguments.seconds.map(|seconds| Amount::Time(Duration::from_secs_f64(seconds)));
     let sizes = if arguments.size.is_empty() { workload.sizes } else { arguments.size.clone() };
     Workload {
@@ -196,21 +196,21 @@ fn adapted(arguments: &Arguments, workload: Workload) -> Workload {
 
 fn behaviour(arguments: &Arguments, mut target: Behaviour) -> Behaviour {
     if let Some(delay) = arguments.reply_delay.map(Duration::from_millis) {
-        target.manner.delay = delay..=delay;
+        target.policy.delay = delay..=delay;
     }
     if let Some(delay) = arguments.greeting_delay {
         target.greeting_delay = Duration::from_millis(delay);
     }
     if let Some(percent) = arguments.defer {
-        target.manner.defer_messages = f64::from(percent) / 100.0;
+        target.policy.defer_messages = f64::from(percent) / 100.0;
     }
     if let Some(most) = arguments.target_connections {
-        target.manner.most_connections = most;
+        target.policy.max_connections = most;
     }
     target
 }
 
-async fn all(arguments: &Arguments) -> Result<bool> {
+async fn run_all(arguments: &Arguments) -> Result<bool> {
     if let Some(delay) = arguments.sync_delay.filter(|_| !slow_disk::is_slowed()) {
         return Ok(slow_disk::run_slowed(delay).await?.success());
     }
@@ -232,7 +232,7 @@ async fn all(arguments: &Arguments) -> Result<bool> {
     let chosen: Vec<Scenario> = scenarios().into_iter().filter(wanted).collect();
     ensure!(!chosen.is_empty(), "no scenario has that name; --list shows the names");
     for scenario in chosen {
-        compare(arguments, &bench, &mut report, scenario).await?;
+        run_scenario(arguments, &bench, &mut report, scenario).await?;
         write(&arguments.report, &format!("{:#}\n", report.json()))?;
         write(&arguments.report.with_extension("html"), &plots::page(&report))?;
     }
@@ -243,7 +243,7 @@ async fn all(arguments: &Arguments) -> Result<bool> {
         let path = arguments.report.display();
         println!("\nbench: the report is in {path}, with plots in an HTML file next to it");
     }
-    Ok(report.is_good())
+    Ok(report.all_succeeded())
 }
 
 fn write(path: &Path, text: &str) -> Result<()> {
@@ -251,7 +251,7 @@ fn write(path: &Path, text: &str) -> Result<()> {
 }
 
 /// Runs all rounds of one scenario.
-async fn compare(
+async fn run_scenario(
     arguments: &Arguments,
     bench: &Bench,
     report: &mut Report,
@@ -260,31 +260,31 @@ async fn compare(
     let quick = scenario.quick.filter(|_| arguments.quick);
     let workload =
         Workload { amount: quick.unwrap_or(scenario.workload.amount), ..scenario.workload.clone() };
-    let workload = adapted(arguments, workload);
+    let workload = apply_overrides(arguments, workload);
     let rounds = arguments.repeat.unwrap_or(if arguments.quick { 1 } else { scenario.rounds });
     let systems = if arguments.system.is_empty() { scenario.systems } else { &arguments.system };
     let (systems, missing): (Vec<System>, Vec<System>) =
         systems.iter().partition(|system| system.missing(&bench.peers).is_none());
     report.skip(&missing, &bench.peers);
-    let (name, play) = (scenario.name, scenario.play);
+    let (name, play) = (scenario.name, scenario.method);
     report.scenarios.push(Scenario { workload: workload.clone(), ..scenario });
     for round in 1..=rounds {
         for at in 0..systems.len() {
             // Rotate the order in each round, so that no system always runs last.
             let system = systems[(at + round as usize - 1) % systems.len()];
             let result = play.run(bench, system, &workload).await.map_err(|e| format!("{e:#}"));
-            tell(name, round, system, &result);
+            print_progress(name, round, system, &result);
             report.runs.push(Run { scenario: name, system, round, result });
         }
     }
     Ok(())
 }
 
-fn tell(scenario: &str, round: u32, system: System, result: &Result<Sample, String>) {
+fn print_progress(scenario: &str, round: u32, system: System, result: &Result<Sample, String>) {
     let shown = match result {
         Ok(sample) => {
             // The first metric in column order is the most important one.
-            let first = Figure::ALL.iter().find_map(|f| Some((f, sample.figures.get(f)?)));
+            let first = Metric::ALL.iter().find_map(|f| Some((f, sample.metrics.get(f)?)));
             let shown = first.map(|(f, value)| format!("{value:.*} {}", f.digits(), f.title()));
             shown.unwrap_or_default()
         }

@@ -54,7 +54,7 @@ enum Run {
 }
 
 impl Run {
-    fn all() -> impl Iterator<Item = Self> {
+    fn run_all() -> impl Iterator<Item = Self> {
         SCENARIOS.iter().map(Self::Steps).chain(Cell::all().into_iter().map(Self::Storage))
     }
 
@@ -87,13 +87,13 @@ impl Run {
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if arguments.list {
-        for run in Run::all() {
+        for run in Run::run_all() {
             println!("{:40} {}", run.name(), run.about());
         }
         return ExitCode::SUCCESS;
     }
     let done = tokio::select! {
-        done = all(&arguments) => done,
+        done = run_all(&arguments) => done,
         why = interrupted() => why.and_then(|name| anyhow::bail!("interrupted by {name}")),
     };
     // Remove any network namespaces that a run left behind.
@@ -116,14 +116,14 @@ async fn interrupted() -> Result<&'static str> {
     }
 }
 
-async fn all(arguments: &Arguments) -> Result<bool> {
+async fn run_all(arguments: &Arguments) -> Result<bool> {
     let seed = arguments.seed.unwrap_or_else(|| u64::from(rand::random::<u32>()));
     println!("chaos: seed {seed}");
     let wanted = |scenario: &Run| {
         let mut only = arguments.only.iter();
         arguments.only.is_empty() || only.any(|part| scenario.name().contains(part.as_str()))
     };
-    let chosen: Vec<Run> = Run::all().filter(wanted).collect();
+    let chosen: Vec<Run> = Run::run_all().filter(wanted).collect();
     ensure!(!chosen.is_empty(), "no scenario has that name; --list shows the names");
     let end = arguments.minutes.map(|minutes| Instant::now() + Duration::from_secs(minutes * 60));
     let mut report = Report { seed, ..Report::default() };
@@ -160,5 +160,5 @@ fn write(arguments: &Arguments, report: &Report) -> Result<()> {
 fn finish(arguments: &Arguments, report: &Report) -> Result<bool> {
     print!("\n{}", report.table());
     println!("chaos: the report is in {}", arguments.report.display());
-    Ok(report.is_good())
+    Ok(report.passed())
 }

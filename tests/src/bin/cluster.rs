@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::cluster::{Status, fresh_directory};
-use convoy_tests::invariants::{Judgement, Tolerance, judge};
+use convoy_tests::invariants::{CheckResult, Tolerance, check_invariants};
 use convoy_tests::load::{Pace, Source};
-use convoy_tests::place::Place;
-use convoy_tests::receiver::Manner;
-use convoy_tests::test_run::{Setting, Target, Trial};
+use convoy_tests::place::Topology;
+use convoy_tests::receiver::ReceiverPolicy;
+use convoy_tests::test_run::{RunSpec, Target, TestRun};
 use tokio::time::sleep;
 
 const NODES: u8 = 3;
@@ -19,9 +19,9 @@ const MESSAGES: u32 = 900;
 /// node dies.
 const RATE: f64 = 60.0;
 /// Messages accepted before the kill.
-const BEFORE: u32 = 400;
+const MESSAGES_BEFORE_KILL: u32 = 400;
 /// The timeout for each phase of the demonstration.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PHASE_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -45,7 +45,7 @@ fn target(domain: &str, encrypted: bool) -> Target {
         domain: domain.to_owned(),
         directives: String::new(),
         encrypted,
-        manner: Manner { delay, ..Manner::default() },
+        policy: ReceiverPolicy { delay, ..ReceiverPolicy::default() },
     }
 }
 
@@ -53,8 +53,8 @@ async fn demonstrate() -> Result<bool> {
     let directory = fresh_directory("convoy-cluster")?;
     println!("Starting {NODES} nodes in {}", directory.display());
     let targets = vec![target("clear.example", false), target("tls.example", true)];
-    let setting = Setting::new(NODES, Place::loopback(), directory, targets);
-    let mut trial = Trial::start(setting).await?;
+    let setting = RunSpec::new(NODES, Topology::loopback(), directory, targets);
+    let mut trial = TestRun::start(setting).await?;
     let result = run(&mut trial).await;
     if result.is_err() {
         eprintln!("{}", trial.cluster.logs());
@@ -62,8 +62,8 @@ async fn demonstrate() -> Result<bool> {
     result
 }
 
-async fn run(trial: &mut Trial) -> Result<bool> {
-    show(&trial.cluster.status().await?);
+async fn run(trial: &mut TestRun) -> Result<bool> {
+    print_status(&trial.cluster.status().await?);
     let mut load = trial.load(MESSAGES);
     load.pace = Pace::Open(RATE);
     load.connections = 12;
@@ -71,7 +71,7 @@ async fn run(trial: &mut Trial) -> Result<bool> {
     load.retries = 20;
     println!("\nSending {MESSAGES} messages through all nodes, {RATE} per second");
     let source = trial.send(load);
-    wait_accepted(&source, BEFORE).await?;
+    wait_accepted(&source, MESSAGES_BEFORE_KILL).await?;
 
     let victim = victim(trial).await?;
     let member = trial.cluster.member(victim);
@@ -80,19 +80,19 @@ async fn run(trial: &mut Trial) -> Result<bool> {
     let takeover = trial.takeover(&source.sent(), victim, killed).await?;
     let takeover = takeover.context("the killed node had nothing to send")?;
     println!("After {} ms the other nodes have taken over its deliveries", takeover.as_millis());
-    show(&trial.cluster.status().await?);
+    print_status(&trial.cluster.status().await?);
 
     trial.cluster.restart(victim).await?;
     trial.cluster.wait_healthy().await?;
     println!("\nThe killed node is back; waiting until everything is delivered");
     let sent =
-        tokio::time::timeout(PATIENCE, source.finish()).await.context("sending timed out")?;
-    let missing = trial.settle(&sent, PATIENCE).await;
+        tokio::time::timeout(PHASE_TIMEOUT, source.finish()).await.context("sending timed out")?;
+    let missing = trial.wait_for_rows(&sent, PHASE_TIMEOUT).await;
     if !missing.is_empty() {
-        println!("{} recipients have no final result after {PATIENCE:?}", missing.len());
+        println!("{} recipients have no final result after {PHASE_TIMEOUT:?}", missing.len());
     }
-    let judgement = judge(&trial.history(sent).await?, Tolerance::default());
-    Ok(tell(&judgement, takeover))
+    let judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
+    Ok(print_summary(&judgement, takeover))
 }
 
 async fn wait_accepted(source: &Source, count: u32) -> Result<()> {
@@ -101,12 +101,12 @@ async fn wait_accepted(source: &Source, count: u32) -> Result<()> {
             sleep(Duration::from_millis(50)).await;
         }
     };
-    let waited = tokio::time::timeout(PATIENCE, reached).await;
+    let waited = tokio::time::timeout(PHASE_TIMEOUT, reached).await;
     waited.with_context(|| format!("only {} messages were accepted", source.accepted()))
 }
 
 /// The node that leads the most partitions.
-async fn victim(trial: &Trial) -> Result<u8> {
+async fn victim(trial: &TestRun) -> Result<u8> {
     let status = trial.cluster.status().await?;
     let leads = |node: &u8| {
         let led = status.led_by(&trial.cluster.member(*node).id);
@@ -118,7 +118,7 @@ async fn victim(trial: &Trial) -> Result<u8> {
     Ok(victim)
 }
 
-fn show(status: &Status) {
+fn print_status(status: &Status) {
     for member in &status.members {
         let led = status.led_by(&member.id).join(" ");
         let reached = if member.reachable { "reached" } else { "not reached" };
@@ -128,8 +128,8 @@ fn show(status: &Status) {
     }
 }
 
-fn tell(judgement: &Judgement, takeover: Duration) -> bool {
-    let figures = &judgement.figures;
+fn print_summary(judgement: &CheckResult, takeover: Duration) -> bool {
+    let figures = &judgement.counts;
     for violation in &judgement.violations {
         println!("violated: {violation}");
     }

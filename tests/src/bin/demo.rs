@@ -7,13 +7,13 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use convoy_tests::certificates::{Authority, client_config};
+use convoy_tests::certificates::{TestCa, client_config};
 use convoy_tests::client::Client;
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 
 /// Messages to each receiving server per submission method.
-const PER_WAY: usize = 2;
+const MESSAGES_PER_METHOD: usize = 2;
 
 const DOMAINS: [&str; 3] = ["encrypts.example", "plain.example", "broken.example"];
 
@@ -37,7 +37,7 @@ struct Receivers {
 
 async fn demonstrate() -> Result<()> {
     let directory = fresh_directory()?;
-    let authority = Authority::new("Convoy demonstration")?;
+    let authority = TestCa::new("Convoy demonstration")?;
     authority
         .issue(&["localhost", "mta.example"])?
         .write(&directory.join("server.pem"))
@@ -82,7 +82,7 @@ fn fresh_directory() -> Result<PathBuf> {
     Ok(directory)
 }
 
-async fn receivers(authority: &Authority) -> Result<Receivers> {
+async fn receivers(authority: &TestCa) -> Result<Receivers> {
     let tls = authority.issue(&["encrypts.example", "127.0.0.1"])?.server_config(None)?;
     Ok(Receivers {
         encrypts: Sink::start(Behaviour::new(Tls::Offered(tls))).await?,
@@ -128,20 +128,20 @@ async fn send_all(clear: SocketAddr, implicit: SocketAddr, authority: &str) -> R
     Ok(accepted)
 }
 
-async fn send(session: &mut Client, way: &str) -> Result<usize> {
+async fn send(session: &mut Client, method: &str) -> Result<usize> {
     let mut accepted = 0;
     for domain in DOMAINS {
-        for n in 1..=PER_WAY {
+        for n in 1..=MESSAGES_PER_METHOD {
             let text = format!(
                 "From: sender@client.example\nTo: user{n}@{domain}\n\
-                 Subject: {way} to {domain}, {n}\n\nHello over {way}.\n.dots stay\n"
+                 Subject: {method} to {domain}, {n}\n\nHello over {method}.\n.dots stay\n"
             );
             let to = format!("user{n}@{domain}");
             let reply = session.message("sender@client.example", &[&to], &text).await?;
-            ensure!(reply.code == 250, "{to} over {way}: {} {:?}", reply.code, reply.lines);
+            ensure!(reply.code == 250, "{to} over {method}: {} {:?}", reply.code, reply.lines);
             accepted += 1;
         }
-        println!("sent {PER_WAY} messages over {way} to {domain}: 250");
+        println!("sent {MESSAGES_PER_METHOD} messages over {method} to {domain}: 250");
     }
     session.send("QUIT").await?;
     session.expect(221).await?;
@@ -212,14 +212,14 @@ fn check_rows(text: &str, accepted: usize) -> Result<usize> {
         let row = row?;
         ensure!(&row[kind] == "d", "a message was not delivered: {row:?}");
         let expected = row[rcpt].ends_with("@encrypts.example");
-        let tells = row[protocol].starts_with("TLSv1.") && !row[cipher].is_empty();
-        ensure!(tells == expected, "the TLS columns are wrong: {row:?}");
+        let has_tls = row[protocol].starts_with("TLSv1.") && !row[cipher].is_empty();
+        ensure!(has_tls == expected, "the TLS columns are wrong: {row:?}");
         ensure!(
-            tells || (row[protocol].is_empty() && row[cipher].is_empty()),
+            has_tls || (row[protocol].is_empty() && row[cipher].is_empty()),
             "the TLS columns are only partly filled: {row:?}"
         );
         rows += 1;
-        encrypted += usize::from(tells);
+        encrypted += usize::from(has_tls);
     }
     ensure!(rows == accepted, "{rows} rows for {accepted} messages");
     Ok(encrypted)

@@ -13,17 +13,17 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::idle::idle;
-use super::report::{Idle, Outcome};
-use super::{AFTERWARDS, Needs, Scenario, Step, Who};
-use crate::history::{Answer, At, Limit, Rule, Sent};
-use crate::invariants::{Judgement, Law, Tolerance, Violation, judge};
+use super::report::{IdleUsage, Outcome};
+use super::{LOAD_AFTER_LAST_STEP, Needs, NodeSelector, Scenario, Step};
+use crate::history::{At, Limit, Rule, Sent, SubmitResult};
+use crate::invariants::{CheckResult, Invariant, Tolerance, Violation, check_invariants};
 use crate::load::{Load, Pace, Source};
 use crate::network::Network;
-use crate::place::Place;
-use crate::proxy::Way;
-use crate::receiver::Manner;
+use crate::place::Topology;
+use crate::proxy::LinkConditions;
+use crate::receiver::ReceiverPolicy;
 use crate::shim::{self, Control, Shim};
-use crate::test_run::{Setting, Target, Trial};
+use crate::test_run::{RunSpec, Target, TestRun};
 
 /// The maximum number of messages in one scenario.
 const MESSAGES: u32 = 20_000;
@@ -34,9 +34,9 @@ const CONNECTIONS: u32 = 5;
 /// The cluster-wide limit of recipients per minute for `rate.example`.
 const PER_MINUTE: u32 = 900;
 /// A scenario fails if it takes longer than this.
-const MOST: Duration = Duration::from_secs(600);
+const SCENARIO_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long to wait for all accepted mail to reach a final result.
-const SETTLE: Duration = Duration::from_secs(180);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(180);
 const DISK_MIB: u32 = 192;
 
 /// The options of a chaos run.
@@ -67,26 +67,26 @@ pub async fn run(scenario: &Scenario, options: Options) -> Result<Outcome, Strin
     let started = Instant::now();
     let setting = setting(scenario).map_err(|error| format!("{error:#}"))?;
     let mut outcome = Outcome::new(scenario.name);
-    let tried = timeout(MOST, attempt(scenario, setting, options, &mut outcome)).await;
-    outcome.judgement = match tried {
+    let tried = timeout(SCENARIO_TIMEOUT, attempt(scenario, setting, options, &mut outcome)).await;
+    outcome.check = match tried {
         Ok(Ok(judgement)) => Ok(judgement),
         Ok(Err(error)) => Err(format!("{error:#}")),
-        Err(_) => Err(format!("timed out after {MOST:?}")),
+        Err(_) => Err(format!("timed out after {SCENARIO_TIMEOUT:?}")),
     };
     outcome.took = started.elapsed();
     Ok(outcome)
 }
 
-fn setting(scenario: &Scenario) -> Result<Setting> {
+fn setting(scenario: &Scenario) -> Result<RunSpec> {
     let root = || rustix::process::geteuid().is_root();
     let directory = super::directory(scenario.name)?;
     let place = if scenario.needs == Needs::Namespaces {
         Network::available().map_err(anyhow::Error::msg)?;
-        Place::namespaces()?
+        Topology::namespaces()?
     } else {
-        Place::loopback()
+        Topology::loopback()
     };
-    let mut setting = Setting::new(NODES, place, directory.clone(), targets());
+    let mut setting = RunSpec::new(NODES, place, directory.clone(), targets());
     match scenario.needs {
         Needs::Nothing | Needs::Namespaces => {}
         Needs::Shim => setting.shim = Some(Shim::build(&directory)?),
@@ -100,22 +100,22 @@ fn setting(scenario: &Scenario) -> Result<Setting> {
 }
 
 fn targets() -> Vec<Target> {
-    let manner = |low, high| Manner {
+    let manner = |low, high| ReceiverPolicy {
         delay: Duration::from_millis(low)..=Duration::from_millis(high),
-        ..Manner::default()
+        ..ReceiverPolicy::default()
     };
     let target = |domain: &str, directives: String, encrypted, manner| Target {
         domain: domain.to_owned(),
         directives,
         encrypted,
-        manner,
+        policy: manner,
     };
-    let moody = Manner { defer_recipients: 0.05, defer_messages: 0.05, ..manner(5, 20) };
+    let flaky = ReceiverPolicy { defer_recipients: 0.05, defer_messages: 0.05, ..manner(5, 20) };
     vec![
         // Slow, so that every node always has a message between the final dot and the reply.
         target("slow.example", String::new(), false, manner(300, 600)),
         target("limited.example", format!(" max-smtp-out {CONNECTIONS}"), false, manner(150, 350)),
-        target("tls.example", String::new(), true, moody),
+        target("tls.example", String::new(), true, flaky),
         target("rate.example", format!(" max-msg-rate {PER_MINUTE}/m"), false, manner(5, 20)),
     ]
 }
@@ -126,7 +126,7 @@ fn limits() -> Vec<Limit> {
     vec![limit(1, Rule::Connections(CONNECTIONS)), limit(3, Rule::Recipients(PER_MINUTE, minute))]
 }
 
-fn load(trial: &Trial, options: Options) -> Load {
+fn load(trial: &TestRun, options: Options) -> Load {
     let mut load = trial.load(MESSAGES);
     load.pace = Pace::Open(options.rate);
     load.connections = 12;
@@ -141,12 +141,12 @@ fn load(trial: &Trial, options: Options) -> Load {
 
 async fn attempt(
     scenario: &Scenario,
-    setting: Setting,
+    setting: RunSpec,
     options: Options,
     outcome: &mut Outcome,
-) -> Result<Judgement> {
+) -> Result<CheckResult> {
     let directory = setting.directory.clone();
-    let mut trial = Trial::start(setting).await?;
+    let mut trial = TestRun::start(setting).await?;
     trial.limits = limits();
     let tried = attempt_on(&mut trial, scenario, options, outcome).await;
     if tried.as_ref().is_ok_and(|judgement| judgement.violations.is_empty()) {
@@ -160,42 +160,50 @@ async fn attempt(
 }
 
 async fn attempt_on(
-    trial: &mut Trial,
+    trial: &mut TestRun,
     scenario: &Scenario,
     options: Options,
     outcome: &mut Outcome,
-) -> Result<Judgement> {
+) -> Result<CheckResult> {
     outcome.idle = idle(trial, options.idle).await?;
     let source = trial.send(load(trial, options));
     let rng = StdRng::seed_from_u64(options.seed);
     let (last, found) = (Vec::new(), Vec::new());
-    let mut engine =
-        Engine { trial, source: &source, outcome, rng, last, found, since: At::ZERO, pushes: 0 };
+    let mut engine = Engine {
+        trial,
+        source: &source,
+        outcome,
+        rng,
+        selected: last,
+        violations: found,
+        since: At::ZERO,
+        pushes: 0,
+    };
     for _ in 0..scenario.times {
         for step in scenario.steps {
             engine.step(*step).await.with_context(|| format!("{step:?}"))?;
         }
     }
-    let found = engine.found;
-    sleep(AFTERWARDS).await;
+    let found = engine.violations;
+    sleep(LOAD_AFTER_LAST_STEP).await;
     let sent = source.stop().await;
-    trial.settle(&sent, SETTLE).await;
-    let mut judgement = judge(&trial.history(sent).await?, Tolerance::default());
+    trial.wait_for_rows(&sent, DELIVERY_TIMEOUT).await;
+    let mut judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
     judgement.violations.extend(found);
     Ok(judgement)
 }
 
 struct Engine<'a> {
-    trial: &'a mut Trial,
+    trial: &'a mut TestRun,
     source: &'a Source,
     outcome: &'a mut Outcome,
     rng: StdRng,
     /// The nodes selected by the most recent step that selected any.
-    last: Vec<u8>,
+    selected: Vec<u8>,
     /// When the current fault began.
     since: At,
     /// Violations that the steps themselves detected.
-    found: Vec<Violation>,
+    violations: Vec<Violation>,
     pushes: u32,
 }
 
@@ -220,19 +228,23 @@ impl Engine<'_> {
             Step::Heal => self.heal(),
             Step::Delay(delay, jitter) => {
                 let (delay, jitter) = (Duration::from_millis(delay), Duration::from_millis(jitter));
-                self.trial.cluster.set_way(Way { delay, jitter, ..Way::default() })
+                self.trial.cluster.set_conditions(LinkConditions {
+                    delay,
+                    jitter,
+                    ..LinkConditions::default()
+                })
             }
             Step::Drain(who) => self.drain(who).await,
             Step::Undrain => {
                 let id = self.id(self.chosen()?);
-                self.trial.cluster.ask(&["cluster", "undrain", &id]).await.map(drop)
+                self.trial.cluster.mtactl_any(&["cluster", "undrain", &id]).await.map(drop)
             }
             Step::Replace(who) => self.replace(who).await,
             Step::Join => {
                 let running = self.trial.cluster.all_running().into_iter();
                 // Join through a node that is not affected by the current fault.
-                let door = running.filter(|node| !self.last.contains(node)).min();
-                self.trial.cluster.join_at(door.context("no node is running")?).await.map(drop)
+                let contact = running.filter(|node| !self.selected.contains(node)).min();
+                self.trial.cluster.join_at(contact.context("no node is running")?).await.map(drop)
             }
             Step::Remove(who) => self.remove(who).await,
             Step::Push => self.push().await,
@@ -250,18 +262,18 @@ impl Engine<'_> {
     }
 
     fn chosen(&self) -> Result<u8> {
-        self.last.first().copied().context("no earlier step has selected a node")
+        self.selected.first().copied().context("no earlier step has selected a node")
     }
 
-    async fn choose(&mut self, who: Who) -> Result<u8> {
+    async fn choose(&mut self, who: NodeSelector) -> Result<u8> {
         let cluster = &self.trial.cluster;
         let node = match who {
-            Who::Collector => cluster.wait_leader("accounting").await?,
-            Who::Meta => cluster.wait_leader("meta").await?,
+            NodeSelector::Collector => cluster.wait_leader("accounting").await?,
+            NodeSelector::Meta => cluster.wait_leader("meta").await?,
             // Partition leaders grant the shares of limits, and the leader of the first partition
             // grants as many as any other.
-            Who::Granting => cluster.wait_leader("p0").await?,
-            Who::Leader | Who::Follower => {
+            NodeSelector::Granting => cluster.wait_leader("p0").await?,
+            NodeSelector::Leader | NodeSelector::Follower => {
                 let status = cluster.status().await?;
                 let leads = |node: &u8| {
                     let led = status.led_by(&cluster.member(*node).id);
@@ -269,25 +281,25 @@ impl Engine<'_> {
                 };
                 let running = cluster.all_running().into_iter();
                 let found = match who {
-                    Who::Follower => running.min_by_key(leads),
+                    NodeSelector::Follower => running.min_by_key(leads),
                     _ => running.max_by_key(leads),
                 };
                 found.context("no node is running")?
             }
         };
-        self.last = vec![node];
+        self.selected = vec![node];
         Ok(node)
     }
 
     /// The node that an earlier step selected, or else a newly selected one.
-    async fn choose_again(&mut self, who: Who) -> Result<u8> {
-        match self.last.first() {
+    async fn choose_again(&mut self, who: NodeSelector) -> Result<u8> {
+        match self.selected.first() {
             Some(node) => Ok(*node),
             None => self.choose(who).await,
         }
     }
 
-    async fn gather(&mut self, who: Who) -> Result<()> {
+    async fn gather(&mut self, who: NodeSelector) -> Result<()> {
         let node = self.choose(who).await?;
         let id = self.id(node);
         let cluster = &self.trial.cluster;
@@ -312,7 +324,8 @@ impl Engine<'_> {
             Step::PowerCut => return self.power_cut().await,
             _ => return self.kill_all().await,
         };
-        let leads = matches!(step, Step::Kill(Who::Leader) | Step::FailSync(Who::Leader));
+        let leads =
+            matches!(step, Step::Kill(NodeSelector::Leader) | Step::FailSync(NodeSelector::Leader));
         if leads {
             let takeover = self.trial.takeover(&self.source.sent(), node, killed).await?;
             self.outcome.takeovers.extend(takeover);
@@ -328,24 +341,24 @@ impl Engine<'_> {
         control.fail(u64::MAX)?;
         let status = self.trial.cluster.wait_ended(node).await?;
         control.fail(0)?;
-        self.trial.note("sync error", Some(node), from);
+        self.trial.record_fault("sync error", Some(node), from);
         ensure!(!status.success(), "the node exited with status 0 although its fsync failed");
         Ok(from)
     }
 
     async fn kill_all(&mut self) -> Result<()> {
         let from = self.trial.now();
-        self.last = self.trial.cluster.all_running();
-        for node in self.last.clone() {
+        self.selected = self.trial.cluster.all_running();
+        for node in self.selected.clone() {
             self.trial.cluster.kill(node).await?;
         }
-        self.trial.note("kill -9 of all", None, from);
+        self.trial.record_fault("kill -9 of all", None, from);
         Ok(())
     }
 
     async fn power_cut(&mut self) -> Result<()> {
         self.kill_all().await?;
-        for node in &self.last {
+        for node in &self.selected {
             shim::cut_power(&self.trial.cluster.member(*node).directory)?;
         }
         Ok(())
@@ -358,78 +371,80 @@ impl Engine<'_> {
         Ok(())
     }
 
-    async fn terminate(&mut self, who: Who) -> Result<()> {
+    async fn terminate(&mut self, who: NodeSelector) -> Result<()> {
         let node = self.choose(who).await?;
         self.trial.cluster.terminate(node).await
     }
 
-    async fn pause(&mut self, who: Who) -> Result<()> {
+    async fn pause(&mut self, who: NodeSelector) -> Result<()> {
         let node = self.choose(who).await?;
-        self.trial.begin("SIGSTOP", Some(node), true);
+        self.trial.begin_fault("SIGSTOP", Some(node), true);
         self.trial.cluster.pause(node).map(drop)
     }
 
     fn resume(&mut self) -> Result<()> {
         self.trial.cluster.resume(self.chosen()?)?;
-        self.trial.over();
+        self.trial.end_faults();
         Ok(())
     }
 
-    async fn cut(&mut self, step: Step, who: Who) -> Result<()> {
+    async fn cut(&mut self, step: Step, who: NodeSelector) -> Result<()> {
         let node = self.choose(who).await?;
         let others: Vec<u8> =
             self.trial.cluster.all().into_iter().filter(|other| *other != node).collect();
         let next = *others.first().context("there is no other node")?;
-        let network = self.trial.cluster.place.network()?;
+        let network = self.trial.cluster.topology.network()?;
         match step {
-            Step::Isolate(_) => network.part(&[node], &others)?,
-            Step::Bridge(_) => network.part(&[node], &[next])?,
+            Step::Isolate(_) => network.partition(&[node], &others)?,
+            Step::Bridge(_) => network.partition(&[node], &[next])?,
             _ => others.iter().try_for_each(|other| network.cut(node, *other))?,
         }
         self.since = self.trial.now();
         // Any partition can change leadership, so results may go unrecorded on any node.
-        self.trial.begin("cut", None, false);
-        self.last = if matches!(step, Step::Isolate(_)) { vec![node] } else { Vec::new() };
+        self.trial.begin_fault("cut", None, false);
+        self.selected = if matches!(step, Step::Isolate(_)) { vec![node] } else { Vec::new() };
         Ok(())
     }
 
     fn heal(&mut self) -> Result<()> {
         if let Ok(node) = self.chosen() {
-            self.trial.note_minority(node, self.since);
+            self.trial.record_minority(node, self.since);
         }
-        self.trial.over();
-        self.trial.cluster.place.network()?.heal()
+        self.trial.end_faults();
+        self.trial.cluster.topology.network()?.heal()
     }
 
     /// Drains a node and waits until it leads no group.
-    async fn drain(&mut self, who: Who) -> Result<()> {
+    async fn drain(&mut self, who: NodeSelector) -> Result<()> {
         let node = self.choose(who).await?;
         let (id, from) = (self.id(node), self.trial.now());
-        self.trial.cluster.ask(&["cluster", "drain", &id]).await?;
+        self.trial.cluster.mtactl_any(&["cluster", "drain", &id]).await?;
         let leads_nothing = async {
             while !self.trial.cluster.status().await?.led_by(&id).is_empty() {
                 sleep(Duration::from_millis(50)).await;
             }
             anyhow::Ok(())
         };
-        timeout(SETTLE, leads_nothing).await.context("the drained node still leads a group")??;
+        timeout(DELIVERY_TIMEOUT, leads_nothing)
+            .await
+            .context("the drained node still leads a group")??;
         self.outcome.drains.push(self.trial.now() - from);
-        self.found.extend(refusals(&self.source.sent(), node, from));
+        self.violations.extend(check_drain_replies(&self.source.sent(), node, from));
         Ok(())
     }
 
-    async fn replace(&mut self, who: Who) -> Result<()> {
+    async fn replace(&mut self, who: NodeSelector) -> Result<()> {
         let node = self.choose(who).await?;
         self.trial.kill(node).await?;
         self.trial.cluster.wipe(node)?;
         self.trial.cluster.replace(node).await.map(drop)
     }
 
-    async fn remove(&mut self, who: Who) -> Result<()> {
+    async fn remove(&mut self, who: NodeSelector) -> Result<()> {
         self.drain(who).await?;
         let node = self.chosen()?;
         let id = self.id(node);
-        self.trial.cluster.ask(&["cluster", "remove", &id]).await?;
+        self.trial.cluster.mtactl_any(&["cluster", "remove", &id]).await?;
         // The removed node is never notified of its removal, so query another node.
         let running = self.trial.cluster.all_running().into_iter();
         let other =
@@ -443,7 +458,7 @@ impl Engine<'_> {
                 sleep(Duration::from_millis(200)).await;
             }
         };
-        timeout(SETTLE, gone).await.context("the removed node is still a member")??;
+        timeout(DELIVERY_TIMEOUT, gone).await.context("the removed node is still a member")??;
         self.trial.cluster.retire(node).await
     }
 
@@ -458,21 +473,25 @@ impl Engine<'_> {
         std::fs::write(&path, text)?;
         let path = path.display().to_string();
         // Unreachable nodes receive the configuration later.
-        self.trial.cluster.ask(&["config", "push", "--skip-unreachable", &path]).await.map(drop)
+        self.trial
+            .cluster
+            .mtactl_any(&["config", "push", "--skip-unreachable", &path])
+            .await
+            .map(drop)
     }
 }
 
 /// Reports a violation if a draining node replied with anything other than `250` or `421`.
-fn refusals(sent: &[Sent], node: u8, from: At) -> Option<Violation> {
+fn check_drain_replies(sent: &[Sent], node: u8, from: At) -> Option<Violation> {
     let refused = |sent: &&Sent| {
         sent.attempts.iter().any(|attempt| {
-            let other = match attempt.answer {
-                Answer::Refused(code) | Answer::Deferred(code) => code != 421,
-                Answer::Accepted | Answer::Unknown | Answer::Unsent => false,
+            let other = match attempt.result {
+                SubmitResult::Refused(code) | SubmitResult::Deferred(code) => code != 421,
+                SubmitResult::Accepted | SubmitResult::Unknown | SubmitResult::Unsent => false,
             };
             other && attempt.node == node && attempt.ended >= from
         })
     };
     let recipients: Vec<_> = sent.iter().filter(refused).flat_map(Sent::recipients).collect();
-    Violation::about(Law::Drain, "rejected by the draining node", &recipients)
+    Violation::about(Invariant::Drain, "rejected by the draining node", &recipients)
 }

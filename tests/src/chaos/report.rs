@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::stats::{Figure, figures as all_figures};
+use super::stats::{TargetCheck, figures as all_figures};
 use crate::history::Rule;
-use crate::invariants::Judgement;
+use crate::invariants::CheckResult;
 
 /// The resource usage of an idle cluster: the maximum over its nodes.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Idle {
+pub struct IdleUsage {
     /// CPU use as a percentage of one core.
     pub cpu_percent: f64,
     /// Resident memory in MiB.
@@ -23,7 +23,7 @@ pub struct Outcome {
     /// The name of the scenario.
     pub name: String,
     /// The result of the invariant check, or the error that made the run itself fail.
-    pub judgement: Result<Judgement, String>,
+    pub check: Result<CheckResult, String>,
     /// For each kill, the time until the killed node's mail was delivered again.
     pub takeovers: Vec<Duration>,
     /// How long each drain took.
@@ -32,7 +32,7 @@ pub struct Outcome {
     /// redundant.
     pub recovery: Option<Duration>,
     /// The resource usage before the load started.
-    pub idle: Idle,
+    pub idle: IdleUsage,
     /// The duration of the whole scenario.
     pub took: Duration,
 }
@@ -42,19 +42,19 @@ impl Outcome {
     pub(super) fn new(name: &str) -> Self {
         Self {
             name: name.to_owned(),
-            judgement: Err(String::new()),
+            check: Err(String::new()),
             takeovers: Vec::new(),
             drains: Vec::new(),
             recovery: None,
-            idle: Idle::default(),
+            idle: IdleUsage::default(),
             took: Duration::ZERO,
         }
     }
 
     /// Whether the run completed without violating an invariant.
     #[must_use]
-    pub fn is_good(&self) -> bool {
-        self.judgement.as_ref().is_ok_and(|judgement| judgement.violations.is_empty())
+    pub fn passed(&self) -> bool {
+        self.check.as_ref().is_ok_and(|judgement| judgement.violations.is_empty())
     }
 }
 
@@ -74,8 +74,8 @@ pub struct Report {
 impl Report {
     /// Whether every scenario passed.
     #[must_use]
-    pub fn is_good(&self) -> bool {
-        self.outcomes.iter().all(Outcome::is_good)
+    pub fn passed(&self) -> bool {
+        self.outcomes.iter().all(Outcome::passed)
     }
 
     fn sorted(&self, of: impl Fn(&Outcome) -> &Vec<Duration>) -> Vec<Duration> {
@@ -87,7 +87,7 @@ impl Report {
 
     /// The targets, and whether they were met.
     #[must_use]
-    pub fn figures(&self) -> Vec<Figure> {
+    pub fn figures(&self) -> Vec<TargetCheck> {
         let takeovers = self.sorted(|outcome| &outcome.takeovers);
         let drains = self.sorted(|outcome| &outcome.drains);
         all_figures(&self.outcomes, &takeovers, &drains, self.idle())
@@ -101,8 +101,8 @@ impl Report {
         let idle = self.idle();
         json!({
             "seed": self.seed,
-            "good": self.is_good(),
-            "figures": self.figures().iter().map(Figure::json).collect::<Vec<_>>(),
+            "good": self.passed(),
+            "figures": self.figures().iter().map(TargetCheck::json).collect::<Vec<_>>(),
             "takeover_ms": quantiles(&takeovers),
             "drain_ms": quantiles(&drains),
             "idle": {"cpu_percent": idle.cpu_percent, "rss_mib": idle.rss_mib},
@@ -138,7 +138,7 @@ impl Report {
             text += &format!("{name:40} skipped: {why}\n");
         }
         text += &format!("\n{:42} {:>12} {:>12}\n", "figure", "target", "measured");
-        text.extend(self.figures().iter().map(Figure::line));
+        text.extend(self.figures().iter().map(TargetCheck::line));
         let (takeovers, drains) = (self.sorted(|o| &o.takeovers), self.sorted(|o| &o.drains));
         text += &format!(
             "\n{} takeovers, {} drains; load average of this machine at the end: {:.1}\n",
@@ -150,21 +150,21 @@ impl Report {
     }
 
     /// The highest idle usage of any node in any scenario.
-    fn idle(&self) -> Idle {
-        let most = |of: fn(&Idle) -> f64| {
+    fn idle(&self) -> IdleUsage {
+        let most = |of: fn(&IdleUsage) -> f64| {
             self.outcomes.iter().map(|outcome| of(&outcome.idle)).fold(0.0, f64::max)
         };
-        Idle { cpu_percent: most(|idle| idle.cpu_percent), rss_mib: most(|idle| idle.rss_mib) }
+        IdleUsage { cpu_percent: most(|idle| idle.cpu_percent), rss_mib: most(|idle| idle.rss_mib) }
     }
 }
 
 fn row(outcome: &Outcome) -> String {
     let name = &outcome.name;
-    let judgement = match &outcome.judgement {
+    let judgement = match &outcome.check {
         Ok(judgement) => judgement,
         Err(why) => return format!("{name:40} FAILED {why}\n"),
     };
-    let (figures, good) = (&judgement.figures, judgement.violations.is_empty());
+    let (figures, good) = (&judgement.counts, judgement.violations.is_empty());
     let takeover = outcome
         .takeovers
         .iter()
@@ -196,14 +196,14 @@ fn outcome(outcome: &Outcome) -> Value {
     let ms = |all: &[Duration]| all.iter().map(|d| millis(*d)).collect::<Vec<_>>();
     let mut value = json!({
         "name": outcome.name,
-        "good": outcome.is_good(),
+        "good": outcome.passed(),
         "took_ms": millis(outcome.took),
         "takeover_ms": ms(&outcome.takeovers),
         "drain_ms": ms(&outcome.drains),
         "recovery_ms": outcome.recovery.map(millis),
         "idle": {"cpu_percent": outcome.idle.cpu_percent, "rss_mib": outcome.idle.rss_mib},
     });
-    match &outcome.judgement {
+    match &outcome.check {
         Err(why) => value["failed"] = why.clone().into(),
         Ok(judgement) => {
             value["figures"] = figures(judgement);
@@ -214,15 +214,15 @@ fn outcome(outcome: &Outcome) -> Value {
     value
 }
 
-fn figures(judgement: &Judgement) -> Value {
-    let figures = &judgement.figures;
+fn figures(judgement: &CheckResult) -> Value {
+    let figures = &judgement.counts;
     let peaks = figures.peaks.iter().map(|peak| {
         let (what, allowed) = match peak.rule {
             Rule::Connections(allowed) => ("connections", allowed),
             Rule::Recipients(allowed, _) => ("recipients", allowed),
             Rule::Connects(allowed, _) => ("connects", allowed),
         };
-        json!({"receiver": peak.receiver, "what": what, "allowed": allowed, "most": peak.most})
+        json!({"receiver": peak.receiver, "what": what, "allowed": allowed, "most": peak.max})
     });
     json!({
         "accepted": figures.accepted,

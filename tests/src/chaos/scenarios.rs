@@ -1,6 +1,6 @@
 //! The table of scenarios that `make chaos` runs.
 
-use super::{Needs, Scenario, Step, Who};
+use super::{Needs, NodeSelector, Scenario, Step};
 
 use Step::{
     Bridge, Clock, Delay, Drain, FailSync, Fill, Free, Gather, Heal, Healthy, Isolate, Join, Kill,
@@ -14,7 +14,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "kill-leader",
         "repeated kill -9 of the node that leads the most partitions",
-        &[Wait(3_000), Kill(Who::Leader), Wait(1_500), Restart, Healthy],
+        &[Wait(3_000), Kill(NodeSelector::Leader), Wait(1_500), Restart, Healthy],
     )
     .times(8),
     Scenario::new(
@@ -22,9 +22,9 @@ pub const SCENARIOS: &[Scenario] = &[
         "kill -9 of a node that leads every partition and uses the whole of every limit",
         &[
             Wait(1_000),
-            Gather(Who::Leader),
+            Gather(NodeSelector::Leader),
             Wait(4_000),
-            Kill(Who::Leader),
+            Kill(NodeSelector::Leader),
             Wait(1_500),
             Restart,
             Healthy,
@@ -34,19 +34,19 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "kill-follower",
         "kill -9 of the node that leads the fewest partitions",
-        &[Wait(2_000), Kill(Who::Follower), Wait(3_000), Restart, Healthy],
+        &[Wait(2_000), Kill(NodeSelector::Follower), Wait(3_000), Restart, Healthy],
     )
     .times(2),
     Scenario::new(
         "kill-collector",
         "kill -9 of the node that writes accounting rows",
-        &[Wait(2_000), Kill(Who::Collector), Wait(3_000), Restart, Healthy],
+        &[Wait(2_000), Kill(NodeSelector::Collector), Wait(3_000), Restart, Healthy],
     )
     .times(3),
     Scenario::new(
         "kill-granting",
         "kill -9 of the node that grants shares of limits",
-        &[Wait(4_000), Kill(Who::Granting), Wait(8_000), Restart, Healthy],
+        &[Wait(4_000), Kill(NodeSelector::Granting), Wait(8_000), Restart, Healthy],
     )
     .times(2),
     Scenario::new(
@@ -58,27 +58,27 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "pause",
         "SIGSTOP of a leader for longer than its lease, then SIGCONT",
-        &[Wait(3_000), Pause(Who::Leader), Wait(8_000), Resume, Healthy],
+        &[Wait(3_000), Pause(NodeSelector::Leader), Wait(8_000), Resume, Healthy],
     )
     .times(2),
     Scenario::new(
         "minority",
         "a leader is partitioned from the other nodes",
-        &[Wait(3_000), Isolate(Who::Leader), Wait(8_000), Heal, Healthy],
+        &[Wait(3_000), Isolate(NodeSelector::Leader), Wait(8_000), Heal, Healthy],
     )
     .needs(Needs::Namespaces)
     .times(2),
     Scenario::new(
         "bridge",
         "a partial partition: two nodes reach the third but not each other",
-        &[Wait(3_000), Bridge(Who::Leader), Wait(8_000), Heal, Healthy],
+        &[Wait(3_000), Bridge(NodeSelector::Leader), Wait(8_000), Heal, Healthy],
     )
     .needs(Needs::Namespaces)
     .times(2),
     Scenario::new(
         "one-way",
         "a one-way partition: a leader receives packets but its own are dropped",
-        &[Wait(3_000), Mute(Who::Leader), Wait(8_000), Heal, Healthy],
+        &[Wait(3_000), Mute(NodeSelector::Leader), Wait(8_000), Heal, Healthy],
     )
     .needs(Needs::Namespaces)
     .times(2),
@@ -88,7 +88,7 @@ pub const SCENARIOS: &[Scenario] = &[
         &[
             Delay(20, 40),
             Wait(4_000),
-            Kill(Who::Leader),
+            Kill(NodeSelector::Leader),
             Wait(3_000),
             Restart,
             Healthy,
@@ -101,11 +101,11 @@ pub const SCENARIOS: &[Scenario] = &[
         "drain and undrain under load, then a graceful stop",
         &[
             Wait(3_000),
-            Drain(Who::Leader),
+            Drain(NodeSelector::Leader),
             Wait(3_000),
             Undrain,
             Healthy,
-            Terminate(Who::Leader),
+            Terminate(NodeSelector::Leader),
             Wait(1_000),
             Restart,
             Healthy,
@@ -114,7 +114,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "replace",
         "a node and its disk are lost, and a new node replaces it",
-        &[Wait(3_000), Replace(Who::Leader), Healthy, Wait(2_000)],
+        &[Wait(3_000), Replace(NodeSelector::Leader), Healthy, Wait(2_000)],
     ),
     Scenario::new(
         "grow-and-shrink",
@@ -123,11 +123,11 @@ pub const SCENARIOS: &[Scenario] = &[
             Wait(2_000),
             Join,
             Push,
-            Kill(Who::Leader),
+            Kill(NodeSelector::Leader),
             Wait(1_000),
             Restart,
             Healthy,
-            Remove(Who::Follower),
+            Remove(NodeSelector::Follower),
             Push,
             Healthy,
         ],
@@ -135,12 +135,30 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "change-paused",
         "a node joins and a configuration is pushed while another node is paused",
-        &[Wait(2_000), Pause(Who::Leader), Wait(2_000), Push, Join, Wait(1_000), Resume, Healthy],
+        &[
+            Wait(2_000),
+            Pause(NodeSelector::Leader),
+            Wait(2_000),
+            Push,
+            Join,
+            Wait(1_000),
+            Resume,
+            Healthy,
+        ],
     ),
     Scenario::new(
         "change-parted",
         "a node joins and a configuration is pushed while a leader is partitioned",
-        &[Wait(2_000), Isolate(Who::Leader), Wait(2_000), Push, Join, Wait(1_000), Heal, Healthy],
+        &[
+            Wait(2_000),
+            Isolate(NodeSelector::Leader),
+            Wait(2_000),
+            Push,
+            Join,
+            Wait(1_000),
+            Heal,
+            Healthy,
+        ],
     )
     .needs(Needs::Namespaces),
     Scenario::new(
@@ -148,11 +166,11 @@ pub const SCENARIOS: &[Scenario] = &[
         "a node joins and a configuration is pushed while a leader's disk is slow",
         &[
             Wait(2_000),
-            SlowDisk(Who::Leader, 150),
+            SlowDisk(NodeSelector::Leader, 150),
             Push,
             Join,
             Wait(1_000),
-            SlowDisk(Who::Leader, 0),
+            SlowDisk(NodeSelector::Leader, 0),
             Healthy,
         ],
     )
@@ -160,13 +178,13 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "change-sync-error",
         "a node joins and a configuration is pushed after a leader exited on an fsync error",
-        &[Wait(2_000), FailSync(Who::Leader), Push, Join, Restart, Healthy],
+        &[Wait(2_000), FailSync(NodeSelector::Leader), Push, Join, Restart, Healthy],
     )
     .needs(Needs::Shim),
     Scenario::new(
         "change-disk-full",
         "a node joins and a configuration is pushed while a leader's disk is full",
-        &[Wait(2_000), Fill(Who::Leader), Wait(1_000), Push, Join, Free, Healthy],
+        &[Wait(2_000), Fill(NodeSelector::Leader), Wait(1_000), Push, Join, Free, Healthy],
     )
     .needs(Needs::SmallDisks),
     Scenario::new(
@@ -180,13 +198,13 @@ pub const SCENARIOS: &[Scenario] = &[
         "a node joins and a configuration is pushed while a leader's clock is skewed",
         &[
             Wait(2_000),
-            Clock(Who::Leader, 60_000),
+            Clock(NodeSelector::Leader, 60_000),
             Push,
             Join,
-            Clock(Who::Leader, -60_000),
+            Clock(NodeSelector::Leader, -60_000),
             Push,
             Wait(1_000),
-            Clock(Who::Leader, 0),
+            Clock(NodeSelector::Leader, 0),
             Healthy,
         ],
     )
@@ -194,23 +212,23 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "change-replace",
         "a configuration is pushed while a lost node is replaced",
-        &[Wait(2_000), Replace(Who::Collector), Push, Healthy],
+        &[Wait(2_000), Replace(NodeSelector::Collector), Push, Healthy],
     ),
     Scenario::new(
         "push",
         "config push during load and while a node is down",
-        &[Wait(2_000), Push, Wait(1_000), Kill(Who::Meta), Push, Restart, Healthy, Push],
+        &[Wait(2_000), Push, Wait(1_000), Kill(NodeSelector::Meta), Push, Restart, Healthy, Push],
     ),
     Scenario::new(
         "disk-full",
         "a leader's disk fills up, then space is freed",
-        &[Wait(3_000), Fill(Who::Leader), Wait(8_000), Free, Healthy],
+        &[Wait(3_000), Fill(NodeSelector::Leader), Wait(8_000), Free, Healthy],
     )
     .needs(Needs::SmallDisks),
     Scenario::new(
         "sync-error",
         "a leader's fsync fails: the node exits and the others take over",
-        &[Wait(3_000), FailSync(Who::Leader), Wait(2_000), Restart, Healthy],
+        &[Wait(3_000), FailSync(NodeSelector::Leader), Wait(2_000), Restart, Healthy],
     )
     .needs(Needs::Shim)
     .times(2),
@@ -224,7 +242,13 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario::new(
         "slow-disk",
         "every fsync of a leader takes 150 ms longer",
-        &[Wait(2_000), SlowDisk(Who::Leader, 150), Wait(8_000), SlowDisk(Who::Leader, 0), Healthy],
+        &[
+            Wait(2_000),
+            SlowDisk(NodeSelector::Leader, 150),
+            Wait(8_000),
+            SlowDisk(NodeSelector::Leader, 0),
+            Healthy,
+        ],
     )
     .needs(Needs::Shim),
     Scenario::new(
@@ -232,11 +256,11 @@ pub const SCENARIOS: &[Scenario] = &[
         "wall clocks jump a minute ahead and back",
         &[
             Wait(2_000),
-            Clock(Who::Leader, 60_000),
+            Clock(NodeSelector::Leader, 60_000),
             Wait(3_000),
-            Clock(Who::Leader, -60_000),
+            Clock(NodeSelector::Leader, -60_000),
             Wait(3_000),
-            Clock(Who::Leader, 0),
+            Clock(NodeSelector::Leader, 0),
             Wait(1_000),
         ],
     )

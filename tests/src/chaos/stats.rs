@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::report::{Idle, Outcome, quantile};
+use super::report::{IdleUsage, Outcome, quantile};
 use super::storage::Cell;
-use crate::invariants::{Figures, Judgement, Law};
+use crate::invariants::{CheckResult, Invariant, RunCounts};
 
 /// The target for the median time from killing a leader until its mail is delivered again.
 const TAKEOVER_P50: Duration = Duration::from_millis(1500);
@@ -21,7 +21,7 @@ const IDLE_RSS_MIB: f64 = 150.0;
 
 /// A measured value and its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Figure {
+pub struct TargetCheck {
     /// The name of the measured quantity.
     pub name: &'static str,
     /// The target, formatted for display.
@@ -32,7 +32,7 @@ pub struct Figure {
     pub met: Option<bool>,
 }
 
-impl Figure {
+impl TargetCheck {
     /// The entry for the JSON report.
     #[must_use]
     pub fn json(&self) -> Value {
@@ -53,11 +53,11 @@ impl Figure {
     }
 }
 
-fn time(name: &'static str, sorted: &[Duration], part: f64, most: Duration) -> Figure {
+fn time(name: &'static str, sorted: &[Duration], part: f64, most: Duration) -> TargetCheck {
     let ms = |time: Duration| format!("{} ms", time.as_millis());
     let value = quantile(sorted, part);
     let measured = !sorted.is_empty();
-    Figure {
+    TargetCheck {
         name,
         target: format!("<= {}", ms(most)),
         measured: if measured { ms(value) } else { "-".to_owned() },
@@ -65,14 +65,14 @@ fn time(name: &'static str, sorted: &[Duration], part: f64, most: Duration) -> F
     }
 }
 
-fn count(name: &'static str, judged: bool, value: usize, most: usize) -> Figure {
+fn count(name: &'static str, judged: bool, value: usize, most: usize) -> TargetCheck {
     let (target, measured) = (format!("<= {most}"), value.to_string());
-    Figure { name, target, measured, met: judged.then_some(value <= most) }
+    TargetCheck { name, target, measured, met: judged.then_some(value <= most) }
 }
 
-fn share(name: &'static str, unit: &str, value: f64, most: f64) -> Figure {
+fn share(name: &'static str, unit: &str, value: f64, most: f64) -> TargetCheck {
     let measured = value > 0.0;
-    Figure {
+    TargetCheck {
         name,
         target: format!("<= {most} {unit}"),
         measured: if measured { format!("{value:.1} {unit}") } else { "-".to_owned() },
@@ -85,15 +85,15 @@ pub(super) fn figures(
     outcomes: &[Outcome],
     takeovers: &[Duration],
     drains: &[Duration],
-    idle: Idle,
-) -> Vec<Figure> {
-    let judged: Vec<&Judgement> =
-        outcomes.iter().filter_map(|outcome| outcome.judgement.as_ref().ok()).collect();
+    idle: IdleUsage,
+) -> Vec<TargetCheck> {
+    let judged: Vec<&CheckResult> =
+        outcomes.iter().filter_map(|outcome| outcome.check.as_ref().ok()).collect();
     let any = !judged.is_empty();
-    let sum = |of: fn(&Figures) -> usize| judged.iter().map(|judged| of(&judged.figures)).sum();
-    let broken = |law: Law| {
+    let sum = |of: fn(&RunCounts) -> usize| judged.iter().map(|judged| of(&judged.counts)).sum();
+    let broken = |law: Invariant| {
         let all = judged.iter().flat_map(|judged| &judged.violations);
-        all.filter(|violation| violation.law == law).count()
+        all.filter(|violation| violation.invariant == law).count()
     };
     let drained = !drains.is_empty();
     let recoveries = |of_backlog: bool| {
@@ -109,7 +109,7 @@ pub(super) fn figures(
         time("drain under load", drains, 1.0, DRAIN),
         time("full redundancy after a storage fault", &recoveries(false), 1.0, RECOVERY),
         time("full redundancy, 100,000 queued messages", &recoveries(true), 1.0, RECOVERY),
-        count("drains that refused mail beyond 421", drained, broken(Law::Drain), 0),
+        count("drains that refused mail beyond 421", drained, broken(Invariant::Drain), 0),
         count("accepted recipients lost", any, sum(|figures| figures.lost), 0),
         count(
             "duplicates, of transactions in flight",
@@ -117,10 +117,10 @@ pub(super) fn figures(
             sum(|figures| figures.duplicates),
             sum(|figures| figures.in_flight),
         ),
-        count("duplicates that no fault explains", any, broken(Law::NoDuplicates), 0),
+        count("duplicates that no fault explains", any, broken(Invariant::NoDuplicates), 0),
         count("accounting rows missing", any, sum(|figures| figures.rows_missing), 0),
         count("accounting rows twice", any, sum(|figures| figures.rows_twice), 0),
-        count("limits exceeded", any, broken(Law::Limits), 0),
+        count("limits exceeded", any, broken(Invariant::Limits), 0),
         share("idle node, of one core", "%", idle.cpu_percent, IDLE_CPU_PERCENT),
         share("idle node, memory", "MiB", idle.rss_mib, IDLE_RSS_MIB),
     ]
@@ -139,7 +139,7 @@ mod tests {
             (Some(true), Some(false), None)
         );
         assert_eq!(count("lost", true, 1, 0).met, Some(false));
-        let none = figures(&[], &[], &[], Idle::default());
+        let none = figures(&[], &[], &[], IdleUsage::default());
         assert!(none.iter().all(|figure| figure.met.is_none()));
         assert!(none[0].line().ends_with("not measured\n"));
     }

@@ -13,11 +13,11 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use tokio::time::{Instant, timeout};
 
-pub use self::files::{Fault, File};
+pub use self::files::{Corruption, File};
 pub use self::snapshot::{Interruption, Phase, Role, Signal};
-use self::stage::Stage;
+use self::stage::CellFixture;
 use super::Outcome;
-use crate::invariants::Judgement;
+use crate::invariants::CheckResult;
 
 /// The number of messages in a cell that damages a file. Half of them are delivered before the
 /// damage.
@@ -31,9 +31,9 @@ const TIME_LIMIT: Duration = Duration::from_secs(3600);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cell {
     /// A file of a single node is damaged.
-    Single(File, Fault),
+    Single(File, Corruption),
     /// A file is damaged on one of three nodes.
-    Replicated(File, Fault),
+    Replicated(File, Corruption),
     /// A node is stopped or killed while a snapshot is sent or installed.
     Snapshot(Interruption),
     /// One of three nodes must be rebuilt from its peers, with 100,000 queued messages.
@@ -44,7 +44,8 @@ impl Cell {
     /// All cells, in the order in which they run.
     #[must_use]
     pub fn all() -> Vec<Self> {
-        let damage = File::ALL.into_iter().flat_map(|file| Fault::ALL.map(|fault| (file, fault)));
+        let damage =
+            File::ALL.into_iter().flat_map(|file| Corruption::ALL.map(|fault| (file, fault)));
         let damage = damage.flat_map(|(f, d)| [Self::Single(f, d), Self::Replicated(f, d)]);
         damage.chain(Interruption::all().map(Self::Snapshot)).chain([Self::Backlog]).collect()
     }
@@ -82,7 +83,7 @@ impl Cell {
     pub async fn run(self, seed: u64) -> Outcome {
         let (started, mut outcome) = (Instant::now(), Outcome::new(&self.name()));
         let judged = Box::pin(self.run_in_directory(seed, &mut outcome.recovery)).await;
-        outcome.judgement = judged.map_err(|error| format!("{error:#}"));
+        outcome.check = judged.map_err(|error| format!("{error:#}"));
         outcome.took = started.elapsed();
         outcome
     }
@@ -91,10 +92,10 @@ impl Cell {
         self,
         seed: u64,
         recovery: &mut Option<Duration>,
-    ) -> Result<Judgement> {
+    ) -> Result<CheckResult> {
         let directory = super::directory(&self.name())?;
         let see = || format!("see {}", directory.display());
-        let mut stage = Stage::start(self, &directory, seed).await.with_context(see)?;
+        let mut stage = CellFixture::start(self, &directory, seed).await.with_context(see)?;
         let judged = timeout(TIME_LIMIT, self.inject(&mut stage)).await;
         *recovery = stage.recovery;
         drop(stage);
@@ -105,7 +106,7 @@ impl Cell {
         Ok(judgement)
     }
 
-    async fn inject(self, stage: &mut Stage) -> Result<Judgement> {
+    async fn inject(self, stage: &mut CellFixture) -> Result<CheckResult> {
         match self {
             Self::Single(file, fault) => {
                 stage.fill_half_delivered(MESSAGES).await?;
@@ -118,7 +119,7 @@ impl Cell {
             Self::Snapshot(interruption) => snapshot::run(stage, interruption).await,
             Self::Backlog => {
                 stage.fill(BACKLOG, 2_000, 96).await?;
-                replicated::run(stage, File::Manifest, Fault::Delete).await
+                replicated::run(stage, File::Manifest, Corruption::Delete).await
             }
         }
     }

@@ -4,13 +4,13 @@ use super::*;
 use crate::node::eventually;
 
 /// A replica counts as up to date if it lags by at most this many entries.
-const LAG: u64 = 100;
+const MAX_LAG: u64 = 100;
 
 impl Cluster {
     /// Why the cluster is unhealthy, or `None` if it is healthy. Healthy means that all running
     /// members are reachable and have the latest configuration, every group has a leader and all
     /// its replicas, and no replica lags.
-    pub async fn ailment(&self) -> Option<String> {
+    pub async fn health_problem(&self) -> Option<String> {
         if !self.plan.clustered {
             return None;
         }
@@ -34,7 +34,7 @@ impl Cluster {
             return Some(format!("{id} runs with configuration {version}, not {newest}"));
         }
         let wanted = running.len().min(3);
-        status.groups.iter().find_map(|group| ailing(group, &running, wanted))
+        status.groups.iter().find_map(|group| group_problem(group, &running, wanted))
     }
 
     /// Waits until the cluster is healthy.
@@ -43,12 +43,12 @@ impl Cluster {
     ///
     /// Fails after two minutes, with the reason why it is unhealthy.
     pub async fn wait_healthy(&self) -> Result<()> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + HEALTH_TIMEOUT;
         loop {
-            match self.ailment().await {
+            match self.health_problem().await {
                 None => return Ok(()),
                 Some(why) if Instant::now() > end => bail!("the cluster is not healthy: {why}"),
-                Some(_) => sleep(PAUSE).await,
+                Some(_) => sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -60,20 +60,20 @@ impl Cluster {
     ///
     /// Fails after two minutes, with the condition that is not met.
     pub async fn wait_redundant(&self) -> Result<()> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + HEALTH_TIMEOUT;
         loop {
             match self.check_redundant().await {
                 Ok(()) => return Ok(()),
                 Err(why) if Instant::now() > end => {
                     return Err(why.context("the cluster is not fully redundant"));
                 }
-                Err(_) => sleep(PAUSE).await,
+                Err(_) => sleep(POLL_INTERVAL).await,
             }
         }
     }
 
     async fn check_redundant(&self) -> Result<()> {
-        if let Some(why) = self.ailment().await {
+        if let Some(why) = self.health_problem().await {
             bail!(why);
         }
         let status = self.status().await?;
@@ -93,7 +93,7 @@ impl Cluster {
         let id = &self.member(to).id;
         eventually(&format!("{id} to lead {group}"), async || {
             // A transfer is refused during an election, and while the node catches up.
-            let _ = self.ask(&["cluster", "transfer", group, id]).await;
+            let _ = self.mtactl_any(&["cluster", "transfer", group, id]).await;
             (self.leader(group).await.ok()? == to).then_some(())
         })
         .await
@@ -116,15 +116,15 @@ impl Cluster {
     ///
     /// Fails after a minute, with the audit's last output.
     pub async fn wait_audited(&self) -> Result<()> {
-        let adds_up = async || self.ask(&["audit"]).await.ok();
+        let adds_up = async || self.mtactl_any(&["audit"]).await.ok();
         if eventually("the audit", adds_up).await.is_err() {
-            self.ask(&["audit"]).await.context("the audit failed")?;
+            self.mtactl_any(&["audit"]).await.context("the audit failed")?;
         }
         Ok(())
     }
 }
 
-fn ailing(group: &GroupStatus, running: &[&str], wanted: usize) -> Option<String> {
+fn group_problem(group: &GroupStatus, running: &[&str], wanted: usize) -> Option<String> {
     let GroupStatus { name, leader, voters, lag, .. } = group;
     let Some(leader) = leader else { return Some(format!("{name} has no leader")) };
     if !running.contains(&leader.as_str()) {
@@ -134,5 +134,5 @@ fn ailing(group: &GroupStatus, running: &[&str], wanted: usize) -> Option<String
     if present < wanted {
         return Some(format!("{name} has {present} running voters, expected {wanted}"));
     }
-    (*lag > LAG).then(|| format!("a replica of {name} lags by {lag}"))
+    (*lag > MAX_LAG).then(|| format!("a replica of {name} lags by {lag}"))
 }

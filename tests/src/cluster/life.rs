@@ -125,7 +125,7 @@ impl Cluster {
             if let Some(status) = node.ended()? {
                 return Ok(status);
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
         self.member_mut(number).state = State::Running(node);
         bail!("node {number} is still running")
@@ -160,10 +160,10 @@ impl Cluster {
     /// # Errors
     ///
     /// Fails if the cluster has no proxies.
-    pub fn set_way(&self, way: Way) -> Result<()> {
+    pub fn set_conditions(&self, conditions: LinkConditions) -> Result<()> {
         ensure!(self.plan.proxies, "there are no proxies between the nodes");
         let proxies = self.members.iter().filter_map(|member| member.proxy.as_ref());
-        proxies.for_each(|proxy| proxy.set(way));
+        proxies.for_each(|proxy| proxy.set(conditions));
         Ok(())
     }
 
@@ -254,10 +254,10 @@ impl Cluster {
     /// Fails if no replacement token is issued or the node does not become ready.
     pub async fn replace(&mut self, gone: u8) -> Result<u8> {
         let id = self.member(gone).id.clone();
-        let token = self.ask(&["cluster", "replace", &id]).await?;
+        let token = self.mtactl_any(&["cluster", "replace", &id]).await?;
         let token = token.lines().last().context("no token for the new node")?.trim().to_owned();
-        let door = self.running().context("no node is running")?;
-        self.join_with(door, &token).await
+        let contact = self.running().context("no node is running")?;
+        self.join_with(contact, &token).await
     }
 
     /// The last lines of all nodes' logs, for failure reports.

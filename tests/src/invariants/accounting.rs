@@ -2,20 +2,20 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::mail::repeats;
-use super::{Figures, Law, Violation};
+use super::mail::resubmissions;
+use super::{Invariant, RunCounts, Violation};
 use crate::history::{History, Recipient, Replica, Row, Sent};
 
-pub(super) fn judge(history: &History, figures: &mut Figures) -> Vec<Violation> {
+pub(super) fn check(history: &History, counts: &mut RunCounts) -> Vec<Violation> {
     let mut rows: HashMap<Recipient, Vec<bool>> = HashMap::new();
     for Row { recipient, delivered } in &history.rows {
         rows.entry(*recipient).or_default().push(*delivered);
     }
-    figures.rows = history.rows.len();
+    counts.rows = history.rows.len();
     let mut found = Vec::new();
-    found.extend(missing(history, &rows, figures));
-    found.extend(twice(history, &rows, figures));
-    found.extend(untrue(history, &rows));
+    found.extend(missing(history, &rows, counts));
+    found.extend(twice(history, &rows, counts));
+    found.extend(phantom_deliveries(history, &rows));
     found.extend(differing(&history.replicas));
     found
 }
@@ -24,39 +24,42 @@ pub(super) fn judge(history: &History, figures: &mut Figures) -> Vec<Violation> 
 fn missing(
     history: &History,
     rows: &HashMap<Recipient, Vec<bool>>,
-    figures: &mut Figures,
+    counts: &mut RunCounts,
 ) -> Option<Violation> {
     let accepted = history.sent.iter().filter(|sent| sent.is_accepted());
     let all = accepted.flat_map(Sent::recipients);
     let missing: Vec<_> = all.filter(|recipient| !rows.contains_key(recipient)).collect();
-    figures.rows_missing = missing.len().saturating_sub(history.queued);
-    let wrong = if figures.rows_missing == 0 { &[][..] } else { &missing };
-    Violation::about(Law::RowsOnce, "accepted recipients have no row", wrong)
+    counts.rows_missing = missing.len().saturating_sub(history.queued);
+    let wrong = if counts.rows_missing == 0 { &[][..] } else { &missing };
+    Violation::about(Invariant::RowsOnce, "accepted recipients have no row", wrong)
 }
 
 fn twice(
     history: &History,
     rows: &HashMap<Recipient, Vec<bool>>,
-    figures: &mut Figures,
+    counts: &mut RunCounts,
 ) -> Option<Violation> {
-    let repeats = repeats(history);
+    let repeats = resubmissions(history);
     let allowed = |recipient: &Recipient| 1 + repeats.get(&recipient.id).copied().unwrap_or(0);
     let over = rows.iter().filter(|(recipient, found)| found.len() > allowed(recipient));
     let mut wrong: Vec<_> = over.map(|(recipient, _)| *recipient).collect();
     wrong.sort();
-    figures.rows_twice = wrong.len();
-    Violation::about(Law::RowsOnce, "recipients have more than one terminal row", &wrong)
+    counts.rows_twice = wrong.len();
+    Violation::about(Invariant::RowsOnce, "recipients have more than one terminal row", &wrong)
 }
 
 /// Finds delivery rows for deliveries that no receiver saw.
-fn untrue(history: &History, rows: &HashMap<Recipient, Vec<bool>>) -> Option<Violation> {
-    let taken = history.transactions.iter().filter(|transaction| transaction.taken);
+fn phantom_deliveries(
+    history: &History,
+    rows: &HashMap<Recipient, Vec<bool>>,
+) -> Option<Violation> {
+    let taken = history.transactions.iter().filter(|transaction| transaction.accepted);
     let came: HashSet<Recipient> = taken.flat_map(|t| t.recipients.iter().copied()).collect();
     let claims = rows.iter().filter(|(_, found)| found.contains(&true));
     let mut wrong: Vec<_> =
         claims.map(|(recipient, _)| *recipient).filter(|r| !came.contains(r)).collect();
     wrong.sort();
-    Violation::about(Law::RowsOnce, "rows record deliveries that no receiver saw", &wrong)
+    Violation::about(Invariant::RowsOnce, "rows record deliveries that no receiver saw", &wrong)
 }
 
 fn differing(replicas: &[Replica]) -> Vec<Violation> {
@@ -65,7 +68,7 @@ fn differing(replicas: &[Replica]) -> Vec<Violation> {
     for other in others {
         if let Some(what) = difference(first, other) {
             let nodes = format!("files of nodes {} and {}", first.node, other.node);
-            found.push(Violation::new(Law::RowsOnce, format!("{nodes} differ: {what}")));
+            found.push(Violation::new(Invariant::RowsOnce, format!("{nodes} differ: {what}")));
         }
     }
     found

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::{Figures, Law, Tolerance, Violation};
-use crate::history::{At, Connection, History, Limit, Rule, Tried};
+use super::{Invariant, RunCounts, Tolerance, Violation};
+use crate::history::{At, Connection, History, Limit, RcptAttempt, Rule};
 
 /// The peak value observed for a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,20 +13,20 @@ pub struct Peak {
     /// The limited quantity and its maximum.
     pub rule: Rule,
     /// The highest value at any instant, or in any window of the rule's length.
-    pub most: u32,
+    pub max: u32,
 }
 
-pub(super) fn judge(
+pub(super) fn check(
     history: &History,
     tolerance: Tolerance,
-    figures: &mut Figures,
+    counts: &mut RunCounts,
 ) -> Vec<Violation> {
     let mut found = Vec::new();
     for limit in &history.limits {
         let (most, violation) = match limit.rule {
             Rule::Connections(allowed) => connections(history, limit, allowed, tolerance),
             Rule::Recipients(allowed, per) => {
-                let of = |n: &&Tried| applies(limit, n.receiver, n.source);
+                let of = |n: &&RcptAttempt| applies(limit, n.receiver, n.source);
                 let tried = history.tried.iter().filter(of).map(|n| n.at).collect();
                 rate(tried, limit, allowed, per.saturating_sub(tolerance.skew))
             }
@@ -36,7 +36,7 @@ pub(super) fn judge(
                 rate(opened, limit, allowed, per.saturating_sub(tolerance.skew))
             }
         };
-        figures.peaks.push(Peak { receiver: limit.receiver, rule: limit.rule, most });
+        counts.peaks.push(Peak { receiver: limit.receiver, rule: limit.rule, max: most });
         found.extend(violation);
     }
     found
@@ -96,15 +96,15 @@ fn connections(
         let what = format!(
             "receiver {} had {most} connections (limit {allowed}) for {long:?} at {when:?}: {}",
             limit.receiver,
-            whose(history, limit, when)
+            describe_open_connections(history, limit, when)
         );
-        Violation::new(Law::Limits, what)
+        Violation::new(Invariant::Limits, what)
     });
     (most, violation)
 }
 
 /// Lists the connections open at `at`, each with its node, start and end.
-fn whose(history: &History, limit: &Limit, at: At) -> String {
+fn describe_open_connections(history: &History, limit: &Limit, at: At) -> String {
     let open = history.connections.iter().filter(|connection| {
         let until = end(history, connection).unwrap_or(At::MAX);
         applies(limit, connection.receiver, connection.source)
@@ -140,7 +140,7 @@ fn rate(
     let violation = (most > allowed).then(|| {
         let receiver = limit.receiver;
         let what = format!("receiver {receiver} saw {most} within {per:?} starting at {when:?}");
-        Violation::new(Law::Limits, format!("{what}, the limit is {:?}", limit.rule))
+        Violation::new(Invariant::Limits, format!("{what}, the limit is {:?}", limit.rule))
     });
     (most, violation)
 }

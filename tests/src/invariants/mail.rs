@@ -3,31 +3,31 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::{Figures, Law, Tolerance, Violation, is_in_flight};
+use super::{Invariant, RunCounts, Tolerance, Violation, is_in_flight};
 use crate::history::{Fault, History, Recipient, Sent, Transaction};
 
 /// Every copy that a receiver accepted, by recipient, ordered by the time of the final dot.
 type Copies<'a> = HashMap<Recipient, Vec<&'a Transaction>>;
 
-pub(super) fn judge(
+pub(super) fn check(
     history: &History,
     tolerance: Tolerance,
-    figures: &mut Figures,
+    counts: &mut RunCounts,
 ) -> Vec<Violation> {
     let copies = copies(history);
     let bounced: HashSet<Recipient> =
         history.rows.iter().filter(|row| !row.delivered).map(|row| row.recipient).collect();
-    let mut violations = lost(history, &copies, &bounced, figures);
+    let mut violations = lost(history, &copies, &bounced, counts);
     violations.extend(changed(history));
     violations.extend(refused(history, &copies));
-    violations.extend(duplicates(history, &copies, tolerance, figures));
-    figures.in_flight = in_flight(history, tolerance);
+    violations.extend(duplicates(history, &copies, tolerance, counts));
+    counts.in_flight = in_flight(history, tolerance);
     violations
 }
 
 fn copies(history: &History) -> Copies<'_> {
     let mut copies: Copies<'_> = HashMap::new();
-    for transaction in history.transactions.iter().filter(|t| t.taken) {
+    for transaction in history.transactions.iter().filter(|t| t.accepted) {
         for recipient in &transaction.recipients {
             copies.entry(*recipient).or_default().push(transaction);
         }
@@ -51,56 +51,56 @@ fn lost(
     history: &History,
     copies: &Copies<'_>,
     bounced: &HashSet<Recipient>,
-    figures: &mut Figures,
+    counts: &mut RunCounts,
 ) -> Vec<Violation> {
     let mut unaccounted = Vec::new();
     for sent in &history.sent {
         if !sent.is_accepted() {
-            let doubt = sent.attempts.iter().any(|attempt| attempt.answer.is_in_doubt());
-            figures.in_doubt += if doubt { usize::from(sent.recipients) } else { 0 };
+            let doubt = sent.attempts.iter().any(|attempt| attempt.result.is_in_doubt());
+            counts.in_doubt += if doubt { usize::from(sent.recipients) } else { 0 };
             continue;
         }
         for recipient in sent.recipients() {
-            figures.accepted += 1;
+            counts.accepted += 1;
             if copies.contains_key(&recipient) {
-                figures.delivered += 1;
+                counts.delivered += 1;
             } else if bounced.contains(&recipient) {
-                figures.bounced += 1;
+                counts.bounced += 1;
             } else {
                 unaccounted.push(recipient);
             }
         }
     }
-    figures.queued = history.queued;
-    figures.lost = unaccounted.len().saturating_sub(history.queued);
-    if figures.lost == 0 {
+    counts.queued = history.queued;
+    counts.lost = unaccounted.len().saturating_sub(history.queued);
+    if counts.lost == 0 {
         return Vec::new();
     }
     let what = format!("accepted, and neither delivered nor bounced; {} queued", history.queued);
-    Violation::about(Law::NothingLost, &what, &unaccounted).into_iter().collect()
+    Violation::about(Invariant::NothingLost, &what, &unaccounted).into_iter().collect()
 }
 
 fn changed(history: &History) -> Option<Violation> {
-    let changed = history.transactions.iter().filter(|t| t.taken && !t.intact);
+    let changed = history.transactions.iter().filter(|t| t.accepted && !t.intact);
     let recipients: Vec<_> = changed.flat_map(|t| t.recipients.iter().copied()).collect();
-    Violation::about(Law::NothingLost, "arrived corrupted", &recipients)
+    Violation::about(Invariant::NothingLost, "arrived corrupted", &recipients)
 }
 
 fn refused(history: &History, copies: &Copies<'_>) -> Option<Violation> {
     let surely = |sent: &&Sent| {
-        !sent.is_accepted() && !sent.attempts.iter().any(|attempt| attempt.answer.is_in_doubt())
+        !sent.is_accepted() && !sent.attempts.iter().any(|attempt| attempt.result.is_in_doubt())
     };
     let refused = history.sent.iter().filter(surely).flat_map(Sent::recipients);
     let came: Vec<_> = refused.filter(|recipient| copies.contains_key(recipient)).collect();
-    Violation::about(Law::RefusedStaysOut, "rejected, but delivered to a receiver", &came)
+    Violation::about(Invariant::RefusedStaysOut, "rejected, but delivered to a receiver", &came)
 }
 
 /// For each message, how many extra copies the load generator may have stored in the cluster by
 /// resubmitting it.
-pub(super) fn repeats(history: &History) -> HashMap<u32, usize> {
+pub(super) fn resubmissions(history: &History) -> HashMap<u32, usize> {
     let again = |sent: &Sent| {
         let stored = |n: &crate::history::Attempt| {
-            n.answer.is_in_doubt() || n.answer == crate::history::Answer::Accepted
+            n.result.is_in_doubt() || n.result == crate::history::SubmitResult::Accepted
         };
         sent.attempts.iter().filter(|attempt| stored(attempt)).count().saturating_sub(1)
     };
@@ -111,9 +111,9 @@ fn duplicates(
     history: &History,
     copies: &Copies<'_>,
     tolerance: Tolerance,
-    figures: &mut Figures,
+    counts: &mut RunCounts,
 ) -> Option<Violation> {
-    let repeats = repeats(history);
+    let repeats = resubmissions(history);
     let mut wrong = Vec::new();
     for (recipient, found) in copies {
         let mut by_source = repeats.get(&recipient.id).copied().unwrap_or(0);
@@ -124,16 +124,16 @@ fn duplicates(
                     fault.from <= later.dot && is_in_flight(earlier, fault, tolerance)
                 });
             if explained {
-                figures.duplicates += 1;
+                counts.duplicates += 1;
             } else if by_source > 0 {
                 by_source -= 1;
-                figures.repeated += 1;
+                counts.repeated += 1;
             } else {
-                figures.duplicates += 1;
+                counts.duplicates += 1;
                 wrong.push(*recipient);
             }
         }
     }
     wrong.sort();
-    Violation::about(Law::NoDuplicates, "delivered again, and no fault explains it", &wrong)
+    Violation::about(Invariant::NoDuplicates, "delivered again, and no fault explains it", &wrong)
 }

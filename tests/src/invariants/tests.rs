@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::history::{
-    Answer, Attempt, Connection, Limit, Minority, Replica, Row, Rule, Sent, Tried,
+    Attempt, Connection, Limit, Minority, RcptAttempt, Replica, Row, Rule, Sent, SubmitResult,
 };
 
 const fn s(seconds: u64) -> At {
@@ -14,12 +14,12 @@ const fn to(id: u32) -> Recipient {
     Recipient { id, n: 0 }
 }
 
-fn sent(id: u32, answers: &[Answer]) -> Sent {
-    let attempt = |(n, answer): (usize, &Answer)| Attempt {
+fn sent(id: u32, answers: &[SubmitResult]) -> Sent {
+    let attempt = |(n, answer): (usize, &SubmitResult)| Attempt {
         node: 0,
         dot: Some(s(n as u64)),
         ended: s(n as u64 + 1),
-        answer: *answer,
+        result: *answer,
     };
     let attempts = answers.iter().enumerate().map(attempt).collect();
     Sent { id, recipients: 1, refused: Vec::new(), attempts }
@@ -27,7 +27,7 @@ fn sent(id: u32, answers: &[Answer]) -> Sent {
 
 /// A delivery by node 0 whose final dot arrives at `dot`. The reply is sent one second later, and
 /// the result is known to be committed after another second.
-fn came(id: u32, dot: u64) -> Transaction {
+fn delivery(id: u32, dot: u64) -> Transaction {
     Transaction {
         receiver: 0,
         node: Some(0),
@@ -36,7 +36,7 @@ fn came(id: u32, dot: u64) -> Transaction {
         began: s(dot),
         dot: s(dot),
         replied: Some(s(dot + 1)),
-        taken: true,
+        accepted: true,
         recorded: Some(s(dot + 2)),
         intact: true,
         encrypted: false,
@@ -54,59 +54,62 @@ const fn row(id: u32, delivered: bool) -> Row {
 /// A history in which one message is accepted, delivered and accounted for.
 fn good() -> History {
     History {
-        sent: vec![sent(1, &[Answer::Accepted])],
-        transactions: vec![came(1, 10)],
+        sent: vec![sent(1, &[SubmitResult::Accepted])],
+        transactions: vec![delivery(1, 10)],
         rows: vec![row(1, true)],
         ..History::default()
     }
 }
 
-fn broken(history: &History) -> Vec<Law> {
-    let mut laws: Vec<_> =
-        judge(history, Tolerance::default()).violations.iter().map(|v| v.law).collect();
+fn violated(history: &History) -> Vec<Invariant> {
+    let mut laws: Vec<_> = check_invariants(history, Tolerance::default())
+        .violations
+        .iter()
+        .map(|v| v.invariant)
+        .collect();
     laws.dedup();
     laws
 }
 
 #[test]
 fn a_correct_run_has_no_violations() {
-    let judgement = judge(&good(), Tolerance::default());
+    let judgement = check_invariants(&good(), Tolerance::default());
     assert_eq!(judgement.violations, []);
-    let expected = Figures { accepted: 1, delivered: 1, rows: 1, ..Figures::default() };
-    assert_eq!(judgement.figures, expected);
+    let expected = RunCounts { accepted: 1, delivered: 1, rows: 1, ..RunCounts::default() };
+    assert_eq!(judgement.counts, expected);
 }
 
 #[test]
 fn accepted_mail_must_be_delivered_bounced_or_queued() {
     let lost = History { transactions: vec![], rows: vec![], ..good() };
-    assert_eq!(broken(&lost), [Law::NothingLost, Law::RowsOnce]);
-    assert_eq!(judge(&lost, Tolerance::default()).violations[0].recipients, [to(1)]);
+    assert_eq!(violated(&lost), [Invariant::NothingLost, Invariant::RowsOnce]);
+    assert_eq!(check_invariants(&lost, Tolerance::default()).violations[0].recipients, [to(1)]);
     let queued = History { queued: 1, ..lost.clone() };
-    assert_eq!(broken(&queued), []);
+    assert_eq!(violated(&queued), []);
     let bounced = History { rows: vec![row(1, false)], ..lost };
-    assert_eq!(broken(&bounced), []);
+    assert_eq!(violated(&bounced), []);
     let mut changed = good();
     changed.transactions[0].intact = false;
-    assert_eq!(broken(&changed), [Law::NothingLost]);
+    assert_eq!(violated(&changed), [Invariant::NothingLost]);
 }
 
 #[test]
 fn rejected_mail_must_not_arrive_but_in_doubt_mail_may() {
     let cases = [
-        (Answer::Refused(550), vec![Law::RefusedStaysOut]),
-        (Answer::Unsent, vec![Law::RefusedStaysOut]),
-        (Answer::Unknown, vec![]),
-        (Answer::Deferred(451), vec![]),
+        (SubmitResult::Refused(550), vec![Invariant::RefusedStaysOut]),
+        (SubmitResult::Unsent, vec![Invariant::RefusedStaysOut]),
+        (SubmitResult::Unknown, vec![]),
+        (SubmitResult::Deferred(451), vec![]),
     ];
     for (answer, expected) in cases {
         let history = History { sent: vec![sent(1, &[answer])], ..good() };
-        assert_eq!(broken(&history), expected, "{answer:?}");
+        assert_eq!(violated(&history), expected, "{answer:?}");
     }
 }
 
 #[test]
 fn only_mail_in_flight_during_a_fault_may_be_duplicated() {
-    let twice = History { transactions: vec![came(1, 10), came(1, 20)], ..good() };
+    let twice = History { transactions: vec![delivery(1, 10), delivery(1, 20)], ..good() };
     // The final dot is at 10 s, the reply at 11 s and the commit at 12 s.
     let cases = [
         ("no fault", None, false),
@@ -119,60 +122,63 @@ fn only_mail_in_flight_during_a_fault_may_be_duplicated() {
     ];
     for (name, fault, allowed) in cases {
         let history = History { faults: fault.into_iter().collect(), ..twice.clone() };
-        let expected = if allowed { vec![] } else { vec![Law::NoDuplicates] };
-        assert_eq!(broken(&history), expected, "{name}");
-        assert_eq!(judge(&history, Tolerance::default()).figures.duplicates, 1, "{name}");
+        let expected = if allowed { vec![] } else { vec![Invariant::NoDuplicates] };
+        assert_eq!(violated(&history), expected, "{name}");
+        assert_eq!(check_invariants(&history, Tolerance::default()).counts.duplicates, 1, "{name}");
     }
 }
 
 #[test]
 fn an_idle_session_is_assumed_to_commit_within_the_tolerance() {
-    let mut first = came(1, 10);
+    let mut first = delivery(1, 10);
     first.recorded = None;
     for (at, allowed) in [(13, true), (14, false)] {
         let history = History {
-            transactions: vec![first.clone(), came(1, 20)],
+            transactions: vec![first.clone(), delivery(1, 20)],
             faults: vec![fault(0, at)],
             ..good()
         };
-        assert_eq!(broken(&history).is_empty(), allowed, "{at}");
+        assert_eq!(violated(&history).is_empty(), allowed, "{at}");
     }
 }
 
 #[test]
 fn a_reply_that_was_never_written_explains_a_duplicate() {
-    let mut first = came(1, 10);
+    let mut first = delivery(1, 10);
     first.replied = None;
     first.recorded = None;
-    let history = History { transactions: vec![first, came(1, 20)], ..good() };
-    assert_eq!(broken(&history), []);
+    let history = History { transactions: vec![first, delivery(1, 20)], ..good() };
+    assert_eq!(violated(&history), []);
 }
 
 #[test]
 fn resubmission_after_a_missing_reply_is_not_a_duplicate() {
     let history = History {
-        sent: vec![sent(1, &[Answer::Unknown, Answer::Accepted])],
-        transactions: vec![came(1, 10), came(1, 20)],
+        sent: vec![sent(1, &[SubmitResult::Unknown, SubmitResult::Accepted])],
+        transactions: vec![delivery(1, 10), delivery(1, 20)],
         rows: vec![row(1, true), row(1, true)],
         ..good()
     };
-    let judgement = judge(&history, Tolerance::default());
+    let judgement = check_invariants(&history, Tolerance::default());
     assert_eq!(judgement.violations, []);
-    assert_eq!((judgement.figures.duplicates, judgement.figures.repeated), (0, 1));
-    let thrice = History { transactions: vec![came(1, 10), came(1, 20), came(1, 30)], ..history };
-    assert_eq!(broken(&thrice), [Law::NoDuplicates]);
+    assert_eq!((judgement.counts.duplicates, judgement.counts.repeated), (0, 1));
+    let thrice = History {
+        transactions: vec![delivery(1, 10), delivery(1, 20), delivery(1, 30)],
+        ..history
+    };
+    assert_eq!(violated(&thrice), [Invariant::NoDuplicates]);
 }
 
 #[test]
 fn each_result_needs_exactly_one_accurate_row() {
     let twice = History { rows: vec![row(1, true), row(1, true)], ..good() };
-    assert_eq!(broken(&twice), [Law::RowsOnce]);
+    assert_eq!(violated(&twice), [Invariant::RowsOnce]);
     let both = History { rows: vec![row(1, true), row(1, false)], ..good() };
-    assert_eq!(broken(&both), [Law::RowsOnce]);
+    assert_eq!(violated(&both), [Invariant::RowsOnce]);
     let missing = History { rows: vec![], ..good() };
-    assert_eq!(broken(&missing), [Law::RowsOnce]);
+    assert_eq!(violated(&missing), [Invariant::RowsOnce]);
     let untrue = History { rows: vec![row(1, true), row(2, true)], ..good() };
-    assert_eq!(broken(&untrue), [Law::RowsOnce]);
+    assert_eq!(violated(&untrue), [Invariant::RowsOnce]);
 }
 
 #[test]
@@ -190,7 +196,7 @@ fn accounting_replicas_must_be_identical() {
     for (files, same) in cases {
         let replicas = vec![replica(0, &[("a.csv", "x\ny\n")]), replica(1, files)];
         let history = History { replicas, ..good() };
-        assert_eq!(broken(&history).is_empty(), same, "{files:?}");
+        assert_eq!(violated(&history).is_empty(), same, "{files:?}");
     }
 }
 
@@ -201,7 +207,7 @@ fn connection(node: u8, opened: u64, ended: Option<u64>) -> Connection {
         source: IpAddr::V4(Ipv4Addr::new(127, 0, 0, 1 + node)),
         opened: s(opened),
         ended: ended.map(s),
-        mails_in_clear: 0,
+        plaintext_mails: 0,
     }
 }
 
@@ -217,20 +223,20 @@ fn connections_are_counted_over_all_nodes() {
     };
     let within = open(&[(0, 1, Some(5)), (1, 2, Some(6)), (2, 5, Some(8)), (0, 6, None)]);
     let history = limited(Rule::Connections(2), within);
-    assert_eq!(broken(&history), []);
-    assert_eq!(judge(&history, Tolerance::default()).figures.peaks[0].most, 2);
+    assert_eq!(violated(&history), []);
+    assert_eq!(check_invariants(&history, Tolerance::default()).counts.peaks[0].max, 2);
     let over = open(&[(0, 1, Some(5)), (1, 2, Some(6)), (2, 4, Some(8))]);
-    assert_eq!(broken(&limited(Rule::Connections(2), over.clone())), [Law::Limits]);
+    assert_eq!(violated(&limited(Rule::Connections(2), over.clone())), [Invariant::Limits]);
     let never_ended = open(&[(0, 1, None), (1, 2, None)]);
-    assert_eq!(broken(&limited(Rule::Connections(1), never_ended)), [Law::Limits]);
+    assert_eq!(violated(&limited(Rule::Connections(1), never_ended)), [Invariant::Limits]);
 
     let mut frozen = limited(Rule::Connections(2), over);
     frozen.faults = vec![Fault { frozen: true, ..fault(0, 3) }];
-    assert_eq!(broken(&frozen), [], "a frozen node cannot close its connections");
+    assert_eq!(violated(&frozen), [], "a frozen node cannot close its connections");
 
     let mut elsewhere = limited(Rule::Connections(0), open(&[(0, 1, Some(5))]));
     elsewhere.limits[0].source = Some(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 9)));
-    assert_eq!(broken(&elsewhere), []);
+    assert_eq!(violated(&elsewhere), []);
 }
 
 #[test]
@@ -238,26 +244,26 @@ fn rates_hold_in_every_window() {
     let three = vec![connection(0, 1, None), connection(1, 2, None), connection(2, 4, None)];
     for (allowed, per, holds) in [(2, 3, true), (2, 4, false), (3, 4, true), (1, 2, false)] {
         let history = limited(Rule::Connects(allowed, s(per)), three.clone());
-        assert_eq!(broken(&history).is_empty(), holds, "{allowed} in {per}s");
+        assert_eq!(violated(&history).is_empty(), holds, "{allowed} in {per}s");
     }
-    let tried = |n| Tried { receiver: 0, source: IpAddr::V4(Ipv4Addr::LOCALHOST), at: s(n) };
+    let tried = |n| RcptAttempt { receiver: 0, source: IpAddr::V4(Ipv4Addr::LOCALHOST), at: s(n) };
     let mut history = limited(Rule::Recipients(2, s(5)), vec![]);
     history.tried = vec![tried(1), tried(2), tried(7)];
-    assert_eq!(broken(&history), []);
+    assert_eq!(violated(&history), []);
     history.limits[0].rule = Rule::Recipients(1, s(5));
-    assert_eq!(broken(&history), [Law::Limits]);
+    assert_eq!(violated(&history), [Invariant::Limits]);
 }
 
 #[test]
 fn required_encryption_covers_envelopes_too() {
     let history = History { encrypted_only: vec![0], ..good() };
-    assert_eq!(broken(&history), [Law::Encrypted]);
-    assert_eq!(broken(&History { encrypted_only: vec![1], ..good() }), []);
+    assert_eq!(violated(&history), [Invariant::Encrypted]);
+    assert_eq!(violated(&History { encrypted_only: vec![1], ..good() }), []);
     let mut encrypted = history;
     encrypted.transactions[0].encrypted = true;
-    assert_eq!(broken(&encrypted), []);
-    encrypted.connections = vec![Connection { mails_in_clear: 1, ..connection(0, 1, None) }];
-    assert_eq!(broken(&encrypted), [Law::Encrypted]);
+    assert_eq!(violated(&encrypted), []);
+    encrypted.connections = vec![Connection { plaintext_mails: 1, ..connection(0, 1, None) }];
+    assert_eq!(violated(&encrypted), [Invariant::Encrypted]);
 }
 
 #[test]
@@ -267,6 +273,6 @@ fn nothing_may_be_accepted_without_a_quorum() {
     for (node, from, until, holds) in cases {
         let minorities = vec![Minority { node, from: s(from), until: s(until) }];
         let history = History { minorities, ..good() };
-        assert_eq!(broken(&history).is_empty(), holds, "{node} {from} {until}");
+        assert_eq!(violated(&history).is_empty(), holds, "{node} {from} {until}");
     }
 }

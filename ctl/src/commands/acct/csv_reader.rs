@@ -10,7 +10,7 @@ use std::path::Path;
 use convoy_proto::wildcard::matches;
 use csv::ByteRecord;
 
-use crate::cli::{Kind, Which};
+use crate::cli::{AcctRecordType, RowFilter};
 use crate::error::Error;
 use crate::moment::{Moment, second};
 
@@ -62,14 +62,14 @@ impl Column {
 /// A header line, and the position of each known column in it.
 struct Header {
     line: ByteRecord,
-    places: [Option<usize>; NAMES.len()],
+    positions: [Option<usize>; NAMES.len()],
 }
 
 impl Header {
     fn new(line: &ByteRecord) -> Self {
         let is_named = |title: &[u8], name: &str| title.eq_ignore_ascii_case(name.as_bytes());
         let place = |name: &str| line.iter().position(|title| is_named(title, name));
-        Self { line: line.clone(), places: NAMES.map(place) }
+        Self { line: line.clone(), positions: NAMES.map(place) }
     }
 }
 
@@ -91,13 +91,13 @@ impl Row<'_> {
     }
 
     fn value(&self, column: Column) -> &[u8] {
-        let place = self.header.places[column as usize];
+        let place = self.header.positions[column as usize];
         place.and_then(|place| self.values.get(place)).unwrap_or_default()
     }
 
     /// Whether the row's file has this column.
     pub(crate) fn has(&self, column: Column) -> bool {
-        let has = |column: Column| self.header.places[column as usize].is_some();
+        let has = |column: Column| self.header.positions[column as usize].is_some();
         has(column) || column == Column::Job && has(Column::JobHeader)
     }
 
@@ -110,19 +110,19 @@ impl Row<'_> {
 /// The files and rows that were skipped. They are reported so that a partial result is not mistaken
 /// for a complete one.
 #[derive(Debug, Default)]
-pub(crate) struct Gaps {
-    files: Gap,
-    rows: Gap,
+pub(crate) struct Skipped {
+    files: SkipCount,
+    rows: SkipCount,
 }
 
 /// The number of skipped items of one kind, and the location of the first.
 #[derive(Debug, Default)]
-struct Gap {
+struct SkipCount {
     count: u64,
     first: String,
 }
 
-impl Gap {
+impl SkipCount {
     fn note(&mut self, place: impl FnOnce() -> String) {
         if self.count == 0 {
             self.first = place();
@@ -131,35 +131,35 @@ impl Gap {
     }
 }
 
-impl Gaps {
+impl Skipped {
     /// The error message with which the command fails, or `None` if nothing was skipped.
-    pub(crate) fn fault(&self) -> Option<String> {
-        let one = |gap: &Gap, what: &str| {
+    pub(crate) fn error_message(&self) -> Option<String> {
+        let one = |gap: &SkipCount, what: &str| {
             (gap.count > 0).then(|| format!("{} {what}, the first: {}", gap.count, gap.first))
         };
         let files = one(&self.files, "file(s) could not be read");
         let rows = one(&self.rows, "damaged row(s) left out");
-        let said: Vec<String> = files.into_iter().chain(rows).collect();
-        (!said.is_empty()).then(|| said.join("; "))
+        let message: Vec<String> = files.into_iter().chain(rows).collect();
+        (!message.is_empty()).then(|| message.join("; "))
     }
 }
 
 /// Passes each matching row to `take` until it returns `false`. An unreadable file is skipped and
 /// the remaining files are still read.
 pub(crate) fn read(
-    which: &Which,
+    which: &RowFilter,
     mut take: impl FnMut(&Row<'_>) -> Result<bool, Error>,
-) -> Result<Gaps, Error> {
-    let mut gaps = Gaps::default();
+) -> Result<Skipped, Error> {
+    let mut gaps = Skipped::default();
     for path in &which.files {
         let name = path.display();
         let mut damaged = |line: u64| gaps.rows.note(|| format!("{name}, line {line}"));
-        let input = open(path).map_err(|error| Stop::File(error.to_string()));
+        let input = open(path).map_err(|error| ReadError::File(error.to_string()));
         match input.and_then(|input| read_file(input, which, &mut take, &mut damaged)) {
             Ok(true) => {}
             Ok(false) => break,
-            Err(Stop::File(reason)) => gaps.files.note(|| format!("{name}: {reason}")),
-            Err(Stop::Taker(error)) => return Err(error),
+            Err(ReadError::File(reason)) => gaps.files.note(|| format!("{name}: {reason}")),
+            Err(ReadError::Callback(error)) => return Err(error),
         }
     }
     Ok(gaps)
@@ -173,11 +173,11 @@ fn open(path: &Path) -> io::Result<Box<dyn Read>> {
 }
 
 /// Why a file was not read to the end.
-enum Stop {
+enum ReadError {
     /// The file cannot be read, or is not an accounting file.
     File(String),
     /// The row callback returned an error.
-    Taker(Error),
+    Callback(Error),
 }
 
 /// Reads one file, and returns whether more rows are wanted. Concatenated files have several header
@@ -185,10 +185,10 @@ enum Stop {
 /// the header's.
 fn read_file(
     input: impl Read,
-    which: &Which,
+    which: &RowFilter,
     take: &mut impl FnMut(&Row<'_>) -> Result<bool, Error>,
     damaged: &mut impl FnMut(u64),
-) -> Result<bool, Stop> {
+) -> Result<bool, ReadError> {
     let mut rows = csv::ReaderBuilder::new()
         .has_headers(false)
         .flexible(true)
@@ -197,32 +197,32 @@ fn read_file(
     let mut header: Option<Header> = None;
     // The last row of a file that is being written may be incomplete, so a row counts as damaged
     // only if another row follows it.
-    let mut odd: Option<u64> = None;
-    let mut behind = 0;
-    while rows.read_byte_record(&mut values).map_err(|error| Stop::File(error.to_string()))? {
-        if let Some(line) = odd.take() {
+    let mut malformed_line: Option<u64> = None;
+    let mut line_offset = 0;
+    while rows.read_byte_record(&mut values).map_err(|error| ReadError::File(error.to_string()))? {
+        if let Some(line) = malformed_line.take() {
             damaged(line);
         }
         if values.get(0) == Some(NAMES[0].as_bytes()) {
             if header.is_none() {
                 // With CRLF line ends, the reader counts the LF as part of the next row, so its
                 // line numbers lag by one.
-                behind = u64::from(rows.position().line() == 1);
+                line_offset = u64::from(rows.position().line() == 1);
             }
             header = Some(Header::new(&values));
             continue;
         }
         let Some(header) = &header else {
-            return Err(Stop::File(
+            return Err(ReadError::File(
                 "not an accounting file: the first line does not begin with `type`".to_owned(),
             ));
         };
         if values.len() != header.line.len() {
-            odd = Some(values.position().map_or(0, |at| at.line() + behind));
+            malformed_line = Some(values.position().map_or(0, |at| at.line() + line_offset));
             continue;
         }
         let row = Row { header, values: &values };
-        if wants(which, &row) && !take(&row).map_err(Stop::Taker)? {
+        if matches_filter(which, &row) && !take(&row).map_err(ReadError::Callback)? {
             return Ok(false);
         }
     }
@@ -230,11 +230,11 @@ fn read_file(
 }
 
 /// Whether a row matches all conditions of the filter.
-fn wants(which: &Which, row: &Row<'_>) -> bool {
+fn matches_filter(which: &RowFilter, row: &Row<'_>) -> bool {
     let fits = |pattern: &Option<String>, column| {
         pattern.as_ref().is_none_or(|pattern| matches(pattern, &row.get(column)))
     };
-    let kind = |kind: &Kind| kind.short() == row.get(Column::Kind);
+    let kind = |kind: &AcctRecordType| kind.short() == row.get(Column::Kind);
     (which.kinds.is_empty() || which.kinds.iter().any(kind))
         && in_time(which, &row.get(Column::Logged))
         && fits(&which.rcpt, Column::Rcpt)
@@ -245,7 +245,7 @@ fn wants(which: &Which, row: &Row<'_>) -> bool {
         && fits(&which.answer, Column::Answer)
 }
 
-fn in_time(which: &Which, logged: &str) -> bool {
+fn in_time(which: &RowFilter, logged: &str) -> bool {
     let fits = |given: &Option<Moment>, wrong: Ordering| {
         let is_there = |given| compare(logged, given).is_some_and(|order| order != wrong);
         given.as_ref().is_none_or(is_there)
@@ -286,7 +286,7 @@ type,rcpt,timeLogged\r
 d,cy@gmail.com,2026-02-01 12:00:00+0000\r
 d,dan@gma";
 
-    fn rcpts(which: &Which) -> Vec<String> {
+    fn rcpts(which: &RowFilter) -> Vec<String> {
         let mut found = Vec::new();
         let mut take = |row: &Row<'_>| {
             found.push(row.get(Column::Rcpt).into_owned());
@@ -303,20 +303,23 @@ d,dan@gma";
     fn rows_are_filtered_by_column_values() {
         let given = |text: &str| Some(text.to_owned());
         let at = |text: &str| moment(text).ok();
-        let none = Which::default;
+        let none = RowFilter::default;
         for (which, expected) in [
             (none(), &["ann@yahoo.com", "bob@Yahoo.com", "cy@gmail.com"][..]),
-            (Which { kinds: vec![Kind::Bounce], ..none() }, &["bob@Yahoo.com"]),
-            (Which { rcpt: given("*@yahoo.com"), ..none() }, &["ann@yahoo.com", "bob@Yahoo.com"]),
-            (Which { answer: given("*spam*"), ..none() }, &["bob@Yahoo.com"]),
+            (RowFilter { kinds: vec![AcctRecordType::Bounce], ..none() }, &["bob@Yahoo.com"]),
+            (
+                RowFilter { rcpt: given("*@yahoo.com"), ..none() },
+                &["ann@yahoo.com", "bob@Yahoo.com"],
+            ),
+            (RowFilter { answer: given("*spam*"), ..none() }, &["bob@Yahoo.com"]),
             // The second header line has no `vmta` column.
-            (Which { vmta: given("v1"), ..none() }, &["ann@yahoo.com", "bob@Yahoo.com"]),
-            (Which { since: at("2026-01-31"), ..none() }, &["bob@Yahoo.com", "cy@gmail.com"]),
-            (Which { until: at("2026-01-31"), ..none() }, &["ann@yahoo.com", "bob@Yahoo.com"]),
-            (Which { until: at("2026-01-30 23"), ..none() }, &["ann@yahoo.com"]),
+            (RowFilter { vmta: given("v1"), ..none() }, &["ann@yahoo.com", "bob@Yahoo.com"]),
+            (RowFilter { since: at("2026-01-31"), ..none() }, &["bob@Yahoo.com", "cy@gmail.com"]),
+            (RowFilter { until: at("2026-01-31"), ..none() }, &["ann@yahoo.com", "bob@Yahoo.com"]),
+            (RowFilter { until: at("2026-01-30 23"), ..none() }, &["ann@yahoo.com"]),
             // A timestamp, as produced from an age like `1h`: 2026-01-31 00:00:00 UTC.
-            (Which { since: at("1769817600"), ..none() }, &["bob@Yahoo.com", "cy@gmail.com"]),
-            (Which { until: at("1769817599"), ..none() }, &["ann@yahoo.com"]),
+            (RowFilter { since: at("1769817600"), ..none() }, &["bob@Yahoo.com", "cy@gmail.com"]),
+            (RowFilter { until: at("1769817599"), ..none() }, &["ann@yahoo.com"]),
         ] {
             assert_eq!(rcpts(&which), expected, "{which:?}");
         }
@@ -325,7 +328,7 @@ d,dan@gma";
     #[test]
     fn complaints_belong_to_the_job_of_their_message() {
         let file = "type,jobId,header_X-Job\nd,spring,\nf,,spring\nf,,\nd,summer,\n";
-        let which = Which { jobid: Some("spring".to_owned()), ..Which::default() };
+        let which = RowFilter { jobid: Some("spring".to_owned()), ..RowFilter::default() };
         let mut found = Vec::new();
         let mut take = |row: &Row<'_>| {
             found.push(row.get(Column::Kind).into_owned());
@@ -347,7 +350,7 @@ d,dan@gma";
             ("1768046401", "2027", false),
         ] {
             let [since_then, until_then] = [since, until].map(|text| moment(text).ok());
-            let which = Which { since: since_then, until: until_then, ..Which::default() };
+            let which = RowFilter { since: since_then, until: until_then, ..RowFilter::default() };
             assert_eq!(in_time(&which, noon), expected, "{since} {until}");
         }
     }
@@ -356,9 +359,9 @@ d,dan@gma";
     fn a_file_of_another_format_is_rejected() {
         let taker = &mut |_: &Row<'_>| Ok(true);
         let file = "{\"type\":\"d\"}\n".as_bytes();
-        let stopped = read_file(file, &Which::default(), taker, &mut |_| {});
+        let stopped = read_file(file, &RowFilter::default(), taker, &mut |_| {});
         assert!(
-            matches!(stopped, Err(Stop::File(reason)) if reason.contains("not an accounting file"))
+            matches!(stopped, Err(ReadError::File(reason)) if reason.contains("not an accounting file"))
         );
     }
 
@@ -373,22 +376,22 @@ d,dan@gma";
             std::fs::write(&damaged, lines.join(end)).unwrap();
             std::fs::write(&whole, ["type,rcpt", "d,g@h", ""].join(end)).unwrap();
             let files = vec![damaged.clone(), gone.clone(), whole.clone()];
-            let which = Which { files, ..Which::default() };
+            let which = RowFilter { files, ..RowFilter::default() };
             let mut found = 0;
             let gaps = read(&which, |_| {
                 found += 1;
                 Ok(true)
             });
-            let said = gaps.unwrap().fault().unwrap();
-            assert_eq!(found, 2, "{said}");
-            assert!(said.starts_with("1 file(s) could not be read, the first: "), "{said}");
+            let message = gaps.unwrap().error_message().unwrap();
+            assert_eq!(found, 2, "{message}");
+            assert!(message.starts_with("1 file(s) could not be read, the first: "), "{message}");
             let rows =
                 format!("3 damaged row(s) left out, the first: {}, line 3", damaged.display());
-            assert!(said.ends_with(&rows), "{said}");
+            assert!(message.ends_with(&rows), "{message}");
         }
         std::fs::remove_file(&damaged).unwrap();
         std::fs::remove_file(&whole).unwrap();
-        assert_eq!(Gaps::default().fault(), None);
+        assert_eq!(Skipped::default().error_message(), None);
     }
 
     #[test]

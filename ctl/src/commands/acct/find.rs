@@ -4,20 +4,20 @@ use serde_json::{Map, Value, json};
 
 use super::csv_reader::{self, Column, Row};
 use crate::cli::Find;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::error::Error;
-use crate::output::{Items, Output};
+use crate::output::{ListWriter, Output};
 use crate::table::{Align, Table};
 
 /// Number of rows shown without `--maxitems`.
-const USUAL: u64 = 100;
+const DEFAULT_MAX_ROWS: u64 = 100;
 /// Rows per printed table. Column widths are computed separately for each table.
 const ROWS_PER_TABLE: usize = 1000;
 /// Output is buffered until it reaches this many bytes.
-const CHUNK: usize = 64 * 1024;
+const FLUSH_BYTES: usize = 64 * 1024;
 
 /// The columns of the text table, with their headings.
-const SHOWN: [(&str, Column); 7] = [
+const COLUMNS: [(&str, Column); 7] = [
     ("time", Column::Logged),
     ("type", Column::Kind),
     ("rcpt", Column::Rcpt),
@@ -27,30 +27,30 @@ const SHOWN: [(&str, Column); 7] = [
     ("answer", Column::Answer),
 ];
 
-pub(crate) fn find(output: &Output, options: &Find) -> Done {
-    let most = match options.maxitems {
+pub(crate) fn find(output: &Output, options: &Find) -> CommandStatus {
+    let max_rows = match options.maxitems {
         Some(0) => u64::MAX,
-        Some(most) => most,
+        Some(max_rows) => max_rows,
         None if options.csv => u64::MAX,
-        None => USUAL,
+        None => DEFAULT_MAX_ROWS,
     };
     let mut printer = Printer::new(output, options.csv);
     let mut more = false;
     let (mut shown, mut text) = (0, String::new());
     let gaps = csv_reader::read(&options.which, |row| {
-        if shown == most {
+        if shown == max_rows {
             more = true;
             return Ok(false);
         }
         shown += 1;
         printer.add(row, &mut text)?;
-        if text.len() >= CHUNK {
+        if text.len() >= FLUSH_BYTES {
             output.raw(&text)?;
             text.clear();
         }
         Ok(true)
     })?;
-    let fault = gaps.fault();
+    let fault = gaps.error_message();
     text.push_str(&printer.end(shown, more, fault.as_deref()));
     output.raw(&text)?;
     fault.map_or(Ok(()), |fault| Err(Error::Found(fault)))
@@ -59,15 +59,15 @@ pub(crate) fn find(output: &Output, options: &Find) -> Done {
 /// Formats rows in the selected output format.
 enum Printer {
     /// Text tables. Holds the rows of the table that is not yet printed.
-    Tables(Vec<[String; SHOWN.len()]>),
+    Tables(Vec<[String; COLUMNS.len()]>),
     /// CSV. Holds the header line that was printed last.
     Csv(csv::ByteRecord),
-    Items(Items),
+    Items(ListWriter),
 }
 
 impl Printer {
     fn new(output: &Output, as_csv: bool) -> Self {
-        match (as_csv, output.is_for_programs()) {
+        match (as_csv, output.is_machine_readable()) {
             (true, _) => Self::Csv(csv::ByteRecord::new()),
             (false, true) => Self::Items(output.items("record")),
             (false, false) => Self::Tables(Vec::new()),
@@ -78,7 +78,7 @@ impl Printer {
     fn add(&mut self, row: &Row<'_>, text: &mut String) -> Result<(), Error> {
         match self {
             Self::Tables(rows) => {
-                rows.push(SHOWN.map(|(_, column)| row.get(column).into_owned()));
+                rows.push(COLUMNS.map(|(_, column)| row.get(column).into_owned()));
                 if rows.len() == ROWS_PER_TABLE {
                     text.push_str(&table(&std::mem::take(rows)));
                 }
@@ -109,8 +109,8 @@ impl Printer {
     }
 }
 
-fn table(rows: &[[String; SHOWN.len()]]) -> String {
-    let mut table = Table::new(&SHOWN.map(|(title, _)| (title, Align::Left)));
+fn table(rows: &[[String; COLUMNS.len()]]) -> String {
+    let mut table = Table::new(&COLUMNS.map(|(title, _)| (title, Align::Left)));
     for row in rows {
         table.row(row.clone());
     }
@@ -138,16 +138,16 @@ fn data(row: &Row<'_>) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::Which;
+    use crate::cli::RowFilter;
     use crate::commands::acct::csv_reader;
-    use crate::output::Form;
+    use crate::output::OutputFormat;
 
     /// Returns the output for an accounting file with the content `file`, in the given format.
-    fn printed(form: Form, as_csv: bool, file: &str) -> String {
+    fn printed(form: OutputFormat, as_csv: bool, file: &str) -> String {
         let name = format!("mtactl-find-{}-{as_csv}-{form:?}", std::process::id());
         let path = std::env::temp_dir().join(name);
         std::fs::write(&path, file).unwrap();
-        let which = Which { files: vec![path.clone()], ..Which::default() };
+        let which = RowFilter { files: vec![path.clone()], ..RowFilter::default() };
         let mut printer = Printer::new(&Output::new(form), as_csv);
         let (mut text, mut shown) = (String::new(), 0);
         csv_reader::read(&which, |row| {
@@ -164,16 +164,16 @@ mod tests {
     fn rows_are_printed_in_each_output_format() {
         let file =
             "type,timeLogged,rcpt,dsnDiag\r\nb,2026-01-31,a@b.example,\"550 no, \"\"spam\"\"\"\r\n";
-        assert_eq!(printed(Form::Text, true, file), file);
+        assert_eq!(printed(OutputFormat::Text, true, file), file);
         let expected = "\
 time        type  rcpt         vmta  category  status  answer
 2026-01-31  b     a@b.example                          550 no, \"spam\"
 1 row(s) shown.
 ";
-        assert_eq!(printed(Form::Text, false, file), expected);
-        let json: Value = serde_json::from_str(&printed(Form::Json, false, file)).unwrap();
+        assert_eq!(printed(OutputFormat::Text, false, file), expected);
+        let json: Value = serde_json::from_str(&printed(OutputFormat::Json, false, file)).unwrap();
         assert_eq!(json["data"]["record"][0]["dsnDiag"], "550 no, \"spam\"");
         assert_eq!(json["data"]["shown"], 1);
-        assert!(printed(Form::Dom, false, file).starts_with("record[0].dsnDiag=\"550 no,"));
+        assert!(printed(OutputFormat::Dom, false, file).starts_with("record[0].dsnDiag=\"550 no,"));
     }
 }

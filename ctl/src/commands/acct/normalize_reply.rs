@@ -4,46 +4,46 @@
 use std::net::IpAddr;
 
 /// Maximum number of characters kept of a reply.
-const LONGEST: usize = 200;
+const MAX_CHARS: usize = 200;
 /// A word of letters and digits of at least this length is taken to be an id or the name of one of
 /// many hosts.
-const LONG_WORD: usize = 10;
+const MIN_ID_WORD_LEN: usize = 10;
 /// A number with at least this many digits is taken to be an id. Status codes and the like are
 /// shorter.
-const LONG_NUMBER: usize = 5;
+const MIN_ID_DIGITS: usize = 5;
 
 /// Replaces addresses and ids in an SMTP reply about `rcpt` with `*`, so that equivalent replies
 /// become equal.
-pub(crate) fn gist(answer: &str, rcpt: &str) -> String {
+pub(crate) fn normalize_reply(reply: &str, rcpt: &str) -> String {
     let mailbox = rcpt.rsplit_once('@').map_or(rcpt, |(mailbox, _)| mailbox);
     let mut gist = String::new();
-    let answer = answer.strip_prefix("smtp;").unwrap_or(answer);
-    for piece in answer.split_inclusive(|c: char| !is_of_word(c)) {
-        let word = piece.trim_end_matches(|c: char| !is_of_word(c) || ".:-".contains(c));
-        gist.push_str(if differs(word, mailbox) { "*" } else { word });
+    let reply = reply.strip_prefix("smtp;").unwrap_or(reply);
+    for piece in reply.split_inclusive(|c: char| !is_word_char(c)) {
+        let word = piece.trim_end_matches(|c: char| !is_word_char(c) || ".:-".contains(c));
+        gist.push_str(if is_variable(word, mailbox) { "*" } else { word });
         gist.push_str(&piece[word.len()..]);
     }
-    if let Some((end, _)) = gist.char_indices().nth(LONGEST) {
+    if let Some((end, _)) = gist.char_indices().nth(MAX_CHARS) {
         gist.truncate(end);
     }
     gist
 }
 
 /// Whether the character can be part of an address or an id.
-fn is_of_word(c: char) -> bool {
+fn is_word_char(c: char) -> bool {
     c.is_alphanumeric() || "@.:-_+".contains(c)
 }
 
 /// Whether the word is likely to vary from message to message.
-fn differs(word: &str, mailbox: &str) -> bool {
+fn is_variable(word: &str, mailbox: &str) -> bool {
     let has = |is: fn(&char) -> bool| word.chars().any(|c| is(&c));
     let is_number = !word.is_empty() && word.chars().all(|c| c.is_ascii_digit());
     let is_mixed = has(char::is_ascii_digit) && has(char::is_ascii_alphabetic);
     word.contains('@')
         || word.len() > 2 && word.eq_ignore_ascii_case(mailbox)
         || word.parse::<IpAddr>().is_ok()
-        || is_number && word.len() >= LONG_NUMBER
-        || is_mixed && word.len() >= LONG_WORD
+        || is_number && word.len() >= MIN_ID_DIGITS
+        || is_mixed && word.len() >= MIN_ID_WORD_LEN
 }
 
 #[cfg(test)]
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn addresses_and_ids_in_replies_are_masked() {
-        for (answer, expected) in [
+        for (reply, expected) in [
             ("smtp;250 2.0.0 OK: queued as 4X1Yz25kQSz9rxj", "250 2.0.0 OK: queued as *"),
             ("smtp;550 5.1.1 <ann@example.com>: User ann unknown", "550 5.1.1 <*>: User * unknown"),
             (
@@ -69,12 +69,12 @@ mod tests {
             ("smtp;451 try again, session 1234567.", "451 try again, session *."),
             ("", ""),
         ] {
-            assert_eq!(gist(answer, "Ann@example.com"), expected);
+            assert_eq!(normalize_reply(reply, "Ann@example.com"), expected);
         }
     }
 
     #[test]
     fn long_replies_are_truncated() {
-        assert_eq!(gist(&"ü ".repeat(LONGEST), "").chars().count(), LONGEST);
+        assert_eq!(normalize_reply(&"ü ".repeat(MAX_CHARS), "").chars().count(), MAX_CHARS);
     }
 }

@@ -6,17 +6,17 @@ use std::collections::HashMap;
 use convoy_proto::format::percent;
 use serde_json::{Value, json};
 
-use super::csv_reader::{self, Column, Gaps, Row};
-use super::normalize_reply::gist;
-use crate::cli::{By, Stats};
-use crate::commands::Done;
+use super::csv_reader::{self, Column, Row, Skipped};
+use super::normalize_reply::normalize_reply;
+use crate::cli::{GroupBy, Stats};
+use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::moment::second;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
 /// Maximum number of distinct groups. Further ones are combined into one.
-const MOST: usize = 100_000;
+const MAX_GROUPS: usize = 100_000;
 /// Name of the group that combines all groups beyond the maximum.
 const OTHERS: &str = "(others)";
 /// Separates the values in the key of a group by several columns. It does not occur in any text.
@@ -24,13 +24,13 @@ const SEPARATOR: &str = "\u{1f}";
 
 /// The counters of one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Tally {
+struct StatsCounters {
     delivered: u64,
     bounced: u64,
     /// Attempts that failed temporarily.
     deferred: u64,
     /// Asynchronous bounces, which came back by mail.
-    later: u64,
+    async_bounces: u64,
     complaints: u64,
     /// Total seconds from receipt to delivery, over the `timed` deliveries for which both times are
     /// known.
@@ -38,19 +38,21 @@ struct Tally {
     timed: u64,
 }
 
-impl Tally {
+impl StatsCounters {
     fn count(&mut self, row: &Row<'_>) {
         match &*row.get(Column::Kind) {
             "d" => {
                 self.delivered += 1;
-                if let Some(seconds) = waited(&row.get(Column::Queued), &row.get(Column::Logged)) {
+                if let Some(seconds) =
+                    seconds_between(&row.get(Column::Queued), &row.get(Column::Logged))
+                {
                     self.seconds += seconds;
                     self.timed += 1;
                 }
             }
             "b" => self.bounced += 1,
             "t" => self.deferred += 1,
-            "rb" => self.later += 1,
+            "rb" => self.async_bounces += 1,
             "f" => self.complaints += 1,
             _ => {}
         }
@@ -60,7 +62,7 @@ impl Tally {
         self.delivered += other.delivered;
         self.bounced += other.bounced;
         self.deferred += other.deferred;
-        self.later += other.later;
+        self.async_bounces += other.async_bounces;
         self.complaints += other.complaints;
         self.seconds += other.seconds;
         self.timed += other.timed;
@@ -68,12 +70,12 @@ impl Tally {
 
     /// Total number of rows counted.
     const fn rows(&self) -> u64 {
-        self.delivered + self.bounced + self.deferred + self.later + self.complaints
+        self.delivered + self.bounced + self.deferred + self.async_bounces + self.complaints
     }
 }
 
 /// Seconds between two timestamps of an accounting file.
-fn waited(from: &str, to: &str) -> Option<u64> {
+fn seconds_between(from: &str, to: &str) -> Option<u64> {
     // Fast path: most mail is logged in the same second in which it was received.
     if from == to && !from.is_empty() {
         return Some(0);
@@ -82,24 +84,24 @@ fn waited(from: &str, to: &str) -> Option<u64> {
 }
 
 /// The counters of all groups, by key.
-struct Counted {
+struct StatsGroups {
     /// The columns to group by.
-    by: Vec<By>,
-    lines: HashMap<String, Tally>,
+    by: Vec<GroupBy>,
+    lines: HashMap<String, StatsCounters>,
     /// The entries of `by` whose column has not appeared in any file so far.
-    unnamed: Vec<By>,
+    missing_columns: Vec<GroupBy>,
 }
 
-impl Counted {
-    fn new(by: &[By]) -> Self {
+impl StatsGroups {
+    fn new(by: &[GroupBy]) -> Self {
         let mut by = by.to_vec();
         // SMTP replies are long, so their column comes last.
-        by.sort_by_key(|by| *by == By::Answer);
-        Self { unnamed: by.clone(), by, lines: HashMap::new() }
+        by.sort_by_key(|by| *by == GroupBy::Answer);
+        Self { missing_columns: by.clone(), by, lines: HashMap::new() }
     }
 
     fn count(&mut self, row: &Row<'_>) {
-        self.unnamed.retain(|by| !row.has(column(*by)));
+        self.missing_columns.retain(|by| !row.has(column(*by)));
         // Receipt, queue and remote status records are not counted.
         if !matches!(&*row.get(Column::Kind), "d" | "b" | "t" | "rb" | "f") {
             return;
@@ -115,62 +117,68 @@ impl Counted {
             tally.count(row);
         } else {
             let others = || vec![OTHERS; self.by.len()].join(SEPARATOR);
-            let name = if self.lines.len() < MOST { key.into_owned() } else { others() };
+            let name = if self.lines.len() < MAX_GROUPS { key.into_owned() } else { others() };
             self.lines.entry(name).or_default().count(row);
         }
     }
 }
 
 /// The accounting column from which a grouping takes its key.
-const fn column(by: By) -> Column {
+const fn column(by: GroupBy) -> Column {
     match by {
-        By::Domain => Column::Rcpt,
-        By::Vmta => Column::Vmta,
-        By::Job => Column::Job,
-        By::Queue => Column::Queue,
-        By::Category => Column::Category,
-        By::Status => Column::Status,
-        By::Answer => Column::Answer,
-        By::Source => Column::SourceIp,
-        By::Tls => Column::Tls,
-        By::Day | By::Hour => Column::Logged,
+        GroupBy::Domain => Column::Rcpt,
+        GroupBy::Vmta => Column::Vmta,
+        GroupBy::Job => Column::Job,
+        GroupBy::Queue => Column::Queue,
+        GroupBy::Category => Column::Category,
+        GroupBy::Status => Column::Status,
+        GroupBy::Answer => Column::Answer,
+        GroupBy::Source => Column::SourceIp,
+        GroupBy::Tls => Column::Tls,
+        GroupBy::Day | GroupBy::Hour => Column::Logged,
     }
 }
 
 /// The row's key for one grouping.
-fn key<'a>(row: &'a Row<'_>, by: By) -> Cow<'a, str> {
+fn key<'a>(row: &'a Row<'_>, by: GroupBy) -> Cow<'a, str> {
     let value = row.get(column(by));
     match by {
-        By::Domain => {
+        GroupBy::Domain => {
             value.rsplit_once('@').map_or("", |(_, domain)| domain).to_ascii_lowercase().into()
         }
-        By::Answer => gist(&value, &row.get(Column::Rcpt)).into(),
-        By::Day => beginning(&value, "2026-01-31".len()).into(),
-        By::Hour => beginning(&value, "2026-01-31 14".len()).into(),
-        By::Vmta | By::Job | By::Queue | By::Category | By::Status | By::Source | By::Tls => value,
+        GroupBy::Answer => normalize_reply(&value, &row.get(Column::Rcpt)).into(),
+        GroupBy::Day => date_prefix(&value, "2026-01-31".len()).into(),
+        GroupBy::Hour => date_prefix(&value, "2026-01-31 14".len()).into(),
+        GroupBy::Vmta
+        | GroupBy::Job
+        | GroupBy::Queue
+        | GroupBy::Category
+        | GroupBy::Status
+        | GroupBy::Source
+        | GroupBy::Tls => value,
     }
 }
 
-fn beginning(time: &str, length: usize) -> String {
+fn date_prefix(time: &str, length: usize) -> String {
     let time = csv_reader::date(time);
     time.get(..length).unwrap_or(&time).to_owned()
 }
 
-pub(crate) fn stats(output: &Output, options: &Stats) -> Done {
+pub(crate) fn stats(output: &Output, options: &Stats) -> CommandStatus {
     let (answer, gaps) = count(options)?;
-    match gaps.fault() {
+    match gaps.error_message() {
         None => Ok(output.answer(&answer)?),
-        Some(fault) => Err(output.found(&answer, &fault)),
+        Some(fault) => Err(output.fail_with(&answer, &fault)),
     }
 }
 
-fn count(options: &Stats) -> Result<(Answer, Gaps), Error> {
-    let mut counted = Counted::new(&options.by);
+fn count(options: &Stats) -> Result<(CommandOutput, Skipped), Error> {
+    let mut counted = StatsGroups::new(&options.by);
     let gaps = csv_reader::read(&options.which, |row| {
         counted.count(row);
         Ok(true)
     })?;
-    if let Some(by) = counted.unnamed.first()
+    if let Some(by) = counted.missing_columns.first()
         && !counted.lines.is_empty()
     {
         let name = column(*by).name();
@@ -181,38 +189,42 @@ fn count(options: &Stats) -> Result<(Answer, Gaps), Error> {
     Ok((render(counted, options.maxitems), gaps))
 }
 
-fn render(counted: Counted, most: usize) -> Answer {
-    let Counted { by, lines, .. } = counted;
-    let mut lines: Vec<(String, Tally)> = lines.into_iter().collect();
-    let mut total = Tally::default();
+fn render(counted: StatsGroups, max_lines: usize) -> CommandOutput {
+    let StatsGroups { by, lines, .. } = counted;
+    let mut lines: Vec<(String, StatsCounters)> = lines.into_iter().collect();
+    let mut total = StatsCounters::default();
     lines.iter().for_each(|(_, tally)| total.add(tally));
-    let by_time = matches!(by.first(), Some(By::Day | By::Hour));
+    let by_time = matches!(by.first(), Some(GroupBy::Day | GroupBy::Hour));
     lines.sort_by(|(a, one), (b, two)| match by_time {
         true => a.cmp(b),
         false => two.rows().cmp(&one.rows()).then_with(|| a.cmp(b)),
     });
     let all = lines.len();
-    match most {
+    match max_lines {
         0 => {}
-        most if by_time => drop(lines.drain(..all.saturating_sub(most))),
-        most => lines.truncate(most),
+        max_lines if by_time => drop(lines.drain(..all.saturating_sub(max_lines))),
+        max_lines => lines.truncate(max_lines),
     }
     let titles: Vec<&str> = by.iter().map(|by| title(*by)).collect();
     let headings: Vec<_> = titles.iter().map(|title| (*title, Align::Left)).collect();
-    let mut table = Table::new(&around(&by, &headings, &FIGURES.map(|name| (name, Align::Right))));
+    let mut table = Table::new(&order_cells(
+        &by,
+        &headings,
+        &COUNTER_HEADINGS.map(|name| (name, Align::Right)),
+    ));
     for (name, tally) in &lines {
         let shown = |name: &str| match name.is_empty() {
             true => "(none)".to_owned(),
             false => name.to_owned(),
         };
         let names: Vec<String> = name.split(SEPARATOR).map(shown).collect();
-        table.cells(&around(&by, &names, &figures(tally)));
+        table.cells(&order_cells(&by, &names, &counter_cells(tally)));
     }
     let mut names = vec!["total".to_owned()];
     names.resize(by.len(), String::new());
-    table.cells(&around(&by, &names, &figures(&total)));
+    table.cells(&order_cells(&by, &names, &counter_cells(&total)));
     let text = format!("{}{} of {all} lines shown.\n", table.text(), lines.len());
-    let line = |(name, tally): &(String, Tally)| {
+    let line = |(name, tally): &(String, StatsCounters)| {
         let mut line = data(&name.replace(SEPARATOR, ", "), tally);
         for (title, name) in titles.iter().zip(name.split(SEPARATOR)) {
             line[*title] = Value::from(name);
@@ -226,11 +238,11 @@ fn render(counted: Counted, most: usize) -> Answer {
         "shown": lines.len(),
         "total": all,
     });
-    Answer::data(text, data)
+    CommandOutput::data(text, data)
 }
 
 /// Headings of the counter columns.
-const FIGURES: [&str; 8] = [
+const COUNTER_HEADINGS: [&str; 8] = [
     "delivered",
     "bounced",
     "bounced %",
@@ -242,35 +254,35 @@ const FIGURES: [&str; 8] = [
 ];
 
 /// Orders the cells of a table row: the keys, then the counters, and an SMTP reply last.
-fn around<T: Clone>(by: &[By], names: &[T], figures: &[T]) -> Vec<T> {
-    let answers = by.iter().filter(|by| **by == By::Answer).count();
+fn order_cells<T: Clone>(by: &[GroupBy], names: &[T], figures: &[T]) -> Vec<T> {
+    let answers = by.iter().filter(|by| **by == GroupBy::Answer).count();
     let (before, behind) = names.split_at(names.len().saturating_sub(answers));
     [before, figures, behind].concat()
 }
 
-const fn title(by: By) -> &'static str {
+const fn title(by: GroupBy) -> &'static str {
     match by {
-        By::Domain => "domain",
-        By::Vmta => "vmta",
-        By::Job => "job",
-        By::Queue => "queue",
-        By::Category => "category",
-        By::Status => "status",
-        By::Answer => "answer",
-        By::Source => "source",
-        By::Tls => "tls",
-        By::Day => "day",
-        By::Hour => "hour",
+        GroupBy::Domain => "domain",
+        GroupBy::Vmta => "vmta",
+        GroupBy::Job => "job",
+        GroupBy::Queue => "queue",
+        GroupBy::Category => "category",
+        GroupBy::Status => "status",
+        GroupBy::Answer => "answer",
+        GroupBy::Source => "source",
+        GroupBy::Tls => "tls",
+        GroupBy::Day => "day",
+        GroupBy::Hour => "hour",
     }
 }
 
-fn figures(tally: &Tally) -> [String; FIGURES.len()] {
+fn counter_cells(tally: &StatsCounters) -> [String; COUNTER_HEADINGS.len()] {
     [
         tally.delivered.to_string(),
         tally.bounced.to_string(),
         percent(tally.bounced, tally.delivered + tally.bounced),
         tally.deferred.to_string(),
-        tally.later.to_string(),
+        tally.async_bounces.to_string(),
         tally.complaints.to_string(),
         hundredths(tally.complaints, tally.delivered),
         tally.seconds.checked_div(tally.timed).map(|s| s.to_string()).unwrap_or_default(),
@@ -284,13 +296,13 @@ fn hundredths(part: u64, whole: u64) -> String {
     rate.map(|rate| format!("{}.{:02}", rate / 100, rate % 100)).unwrap_or_default()
 }
 
-fn data(name: &str, tally: &Tally) -> Value {
+fn data(name: &str, tally: &StatsCounters) -> Value {
     json!({
         "name": name,
         "delivered": tally.delivered,
         "bounced": tally.bounced,
         "deferred": tally.deferred,
-        "bouncedLater": tally.later,
+        "bouncedLater": tally.async_bounces,
         "complaints": tally.complaints,
         "secondsQueued": tally.seconds.checked_div(tally.timed),
     })
@@ -299,8 +311,8 @@ fn data(name: &str, tally: &Tally) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::Which;
-    use crate::output::{human, machine};
+    use crate::cli::RowFilter;
+    use crate::output::{to_json, to_text};
 
     const FILE: &str = "\
 type,timeLogged,timeQueued,rcpt,bounceCat,dsnDiag
@@ -312,11 +324,11 @@ t,2026-01-31 10:00:00+0000,2026-01-31 10:00:00+0000,d@gmail.com,,smtp;421 busy
 r,2026-01-31 10:00:00+0000,,d@gmail.com,,
 ";
 
-    fn counted(by: &[By], test: &str) -> Result<Answer, Error> {
+    fn counted(by: &[GroupBy], test: &str) -> Result<CommandOutput, Error> {
         let name = format!("mtactl-stats-{}-{test}", std::process::id());
         let path = std::env::temp_dir().join(name);
         std::fs::write(&path, FILE).unwrap();
-        let which = Which { files: vec![path.clone()], ..Which::default() };
+        let which = RowFilter { files: vec![path.clone()], ..RowFilter::default() };
         let options = Stats { which, by: by.to_vec(), maxitems: 1 };
         let answer = count(&options);
         std::fs::remove_file(&path).unwrap();
@@ -331,9 +343,9 @@ yahoo.com          2        1       33.3         0      0           1         50
 total              2        1       33.3         1      0           1         50.00    15
 1 of 2 lines shown.
 ";
-        let answer = counted(&[By::Domain], "domain").unwrap();
-        assert_eq!(human(&answer), expected);
-        let json: Value = serde_json::from_str(&machine(&answer)).unwrap();
+        let answer = counted(&[GroupBy::Domain], "domain").unwrap();
+        assert_eq!(to_text(&answer), expected);
+        let json: Value = serde_json::from_str(&to_json(&answer)).unwrap();
         assert_eq!(json["data"]["line"][0]["complaints"], 1);
         assert_eq!(json["data"]["all"]["deferred"], 1);
     }
@@ -346,8 +358,8 @@ yahoo.com          2        0        0.0         0      0           0          0
 total              2        1       33.3         1      0           1         50.00    15
 1 of 4 lines shown.
 ";
-        let answer = counted(&[By::Answer, By::Domain], "several").unwrap();
-        assert_eq!(human(&answer), expected);
+        let answer = counted(&[GroupBy::Answer, GroupBy::Domain], "several").unwrap();
+        assert_eq!(to_text(&answer), expected);
         assert_eq!(answer.data["by"], "domain,answer");
         let line = &answer.data["line"][0];
         assert_eq!((&line["domain"], &line["answer"]), (&json!("yahoo.com"), &json!("250 ok")));
@@ -367,10 +379,10 @@ total              2        1       33.3         1      0           1         50
             let data = counted(&[by], test).unwrap().data;
             data["line"][0]["name"].as_str().unwrap().to_owned()
         };
-        assert_eq!(names(By::Day, "day"), "2026-02-01");
-        assert_eq!(names(By::Hour, "hour"), "2026-02-01 11");
-        assert_eq!(names(By::Category, "category"), "");
-        let refused = counted(&[By::Domain, By::Vmta], "vmta").unwrap_err().to_string();
+        assert_eq!(names(GroupBy::Day, "day"), "2026-02-01");
+        assert_eq!(names(GroupBy::Hour, "hour"), "2026-02-01 11");
+        assert_eq!(names(GroupBy::Category, "category"), "");
+        let refused = counted(&[GroupBy::Domain, GroupBy::Vmta], "vmta").unwrap_err().to_string();
         assert!(refused.contains("no column vmta"), "{refused}");
     }
 
@@ -382,7 +394,7 @@ total              2        1       33.3         1      0           1         50
             ("1768046400", 13, "2026-01-10 12"),
             ("", 10, ""),
         ] {
-            assert_eq!(beginning(time, length), expected);
+            assert_eq!(date_prefix(time, length), expected);
         }
     }
 
@@ -395,7 +407,7 @@ total              2        1       33.3         1      0           1         50
             ("", "2026-01-31 12:00:05+0200", None),
             ("", "", None),
         ] {
-            assert_eq!(waited(from, to), expected, "{from} {to}");
+            assert_eq!(seconds_between(from, to), expected, "{from} {to}");
         }
     }
 }

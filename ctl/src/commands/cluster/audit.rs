@@ -10,11 +10,11 @@ use convoy_proto::tree;
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::commands::status::damage_text;
 use crate::format::{parse_duration, plain};
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -47,7 +47,7 @@ pub(crate) struct Audit {
     timeout: Duration,
 }
 
-pub(crate) async fn audit(mut client: Client, output: &Output, options: Audit) -> Done {
+pub(crate) async fn audit(mut client: Client, output: &Output, options: Audit) -> CommandStatus {
     let request = AuditRequest {
         no_bodies: options.no_bodies,
         most_ms: u64::try_from(options.timeout.as_millis()).unwrap_or(u64::MAX),
@@ -57,21 +57,22 @@ pub(crate) async fn audit(mut client: Client, output: &Output, options: Audit) -
     // Fetch the status after the audit, because the audit itself may detect damage.
     let status = client.status(StatusRequest {}).await?.into_inner();
     let unrepaired = status.damage.iter().filter(|file| file.repair != "repaired").count();
-    let mut answer = Answer::data(text(&reply) + &damage_text(&status.damage), data(&reply));
+    let mut answer = CommandOutput::data(text(&reply) + &damage_text(&status.damage), data(&reply));
     answer.data["damage"] = tree::damage(&status.damage);
     match (findings(&reply), reply.missing.is_empty() && status.missing.is_empty()) {
         (0, true) if unrepaired > 0 => {
-            Err(output.found(&answer, &format!("{unrepaired} damaged file(s) are not repaired.")))
+            Err(output
+                .fail_with(&answer, &format!("{unrepaired} damaged file(s) are not repaired.")))
         }
         (0, true) => Ok(output.answer(&answer)?),
-        (0, false) => Err(output.found(&answer, "Not all nodes were audited.")),
-        (n, true) => Err(output.found(&answer, &format!("{n} finding(s): the audit failed."))),
+        (0, false) => Err(output.fail_with(&answer, "Not all nodes were audited.")),
+        (n, true) => Err(output.fail_with(&answer, &format!("{n} finding(s): the audit failed."))),
         (n, false) => {
             let text = format!(
                 "{n} finding(s), and some nodes did not respond: run the audit again when they \
                  are back."
             );
-            Err(output.found(&answer, &text))
+            Err(output.fail_with(&answer, &text))
         }
     }
 }
@@ -88,7 +89,7 @@ fn difference(f: &AuditFigures) -> i128 {
 }
 
 /// Combines the partition's lifetime counters with the queue contents that the audit found.
-fn figures(p: &AuditedPartition) -> AuditFigures {
+fn partition_counts(p: &AuditedPartition) -> AuditFigures {
     let (counted, found) = (p.counted.unwrap_or_default(), p.found.unwrap_or_default());
     AuditFigures {
         rows_acknowledged: counted.rows_acknowledged,
@@ -104,7 +105,7 @@ fn figures(p: &AuditedPartition) -> AuditFigures {
 
 fn total(reply: &AuditReply) -> AuditFigures {
     let mut sum = AuditFigures::default();
-    for f in reply.partitions.iter().map(figures) {
+    for f in reply.partitions.iter().map(partition_counts) {
         sum.accepted += f.accepted;
         sum.delivered += f.delivered;
         sum.bounced += f.bounced;
@@ -172,7 +173,7 @@ fn text(reply: &AuditReply) -> String {
         nodes.extend(&p.agreeing);
         nodes.sort_unstable();
         let names: Vec<String> = nodes.iter().map(|node| format!("n{node}")).collect();
-        row(&p.name, &figures(p), names.join(" "));
+        row(&p.name, &partition_counts(p), names.join(" "));
     }
     row("total", &total(reply), String::new());
     let duplicates = possible_duplicates(reply, &total(reply))
@@ -195,8 +196,8 @@ fn data(reply: &AuditReply) -> Value {
             "name": p.name, "node": p.node, "led": p.led, "applied": p.applied,
             "counted": numbers(&p.counted.unwrap_or_default()),
             "found": numbers(&p.found.unwrap_or_default()),
-            "difference": i64::try_from(difference(&figures(p))).unwrap_or(i64::MAX),
-            "possibleDuplicates": possible_duplicates(reply, &figures(p)),
+            "difference": i64::try_from(difference(&partition_counts(p))).unwrap_or(i64::MAX),
+            "possibleDuplicates": possible_duplicates(reply, &partition_counts(p)),
             "checksum": p.checksum, "equalReplicas": p.agreeing, "unfinished": p.unfinished,
             "finding": p.findings, "moreFindings": p.more_findings,
         })

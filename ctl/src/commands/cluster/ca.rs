@@ -6,10 +6,10 @@ use convoy_proto::admin::cluster_authority_request::Step;
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::format::{plain, time, time_zoned};
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   mtactl cluster authority
@@ -26,11 +26,11 @@ any operator has only old credentials, `forget` requires --yes.";
 #[derive(Args, Debug)]
 pub(crate) struct Authority {
     #[command(subcommand)]
-    what: Option<What>,
+    what: Option<AuthorityCommand>,
 }
 
 #[derive(Clone, Copy, Debug, Subcommand)]
-enum What {
+enum AuthorityCommand {
     /// Create a new CA and reissue all node certificates from it
     #[command(after_help = "Examples:\n  mtactl cluster authority replace")]
     Replace,
@@ -45,28 +45,31 @@ enum What {
 }
 
 /// Runs a `cluster authority` command.
-pub(crate) async fn run(mut client: Client, output: &Output, what: Authority) -> Done {
+pub(crate) async fn run(mut client: Client, output: &Output, what: Authority) -> CommandStatus {
     let step = match what.what {
         None => Step::Show,
-        Some(What::Replace) => Step::Replace,
-        Some(What::Forget { yes: true }) => Step::Forget,
-        Some(What::Forget { yes: false }) => {
-            let reply = ask(&mut client, Step::Show).await?;
+        Some(AuthorityCommand::Replace) => Step::Replace,
+        Some(AuthorityCommand::Forget { yes: true }) => Step::Forget,
+        Some(AuthorityCommand::Forget { yes: false }) => {
+            let reply = request_step(&mut client, Step::Show).await?;
             if !reply.operators.is_empty() {
-                let answer = Answer::data(text(&reply), data(&reply));
-                return Err(output.found(&answer, LOCKED_OUT));
+                let answer = CommandOutput::data(text(&reply), data(&reply));
+                return Err(output.fail_with(&answer, LOCKED_OUT));
             }
             Step::Forget
         }
     };
-    let reply = ask(&mut client, step).await?;
-    Ok(output.answer(&Answer::data(text(&reply), data(&reply)))?)
+    let reply = request_step(&mut client, step).await?;
+    Ok(output.answer(&CommandOutput::data(text(&reply), data(&reply)))?)
 }
 
 const LOCKED_OUT: &str = "Nothing was done: these operators would be locked out. To forget the previous CA anyway, \
      add --yes.";
 
-async fn ask(client: &mut Client, step: Step) -> Result<proto::ClusterAuthorityReply, Error> {
+async fn request_step(
+    client: &mut Client,
+    step: Step,
+) -> Result<proto::ClusterAuthorityReply, Error> {
     let request = proto::ClusterAuthorityRequest { step: step.into() };
     Ok(client.cluster_authority(request).await?.into_inner())
 }

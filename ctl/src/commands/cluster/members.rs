@@ -13,14 +13,14 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super as cluster;
-use super::safe_to_stop::{self, Patience};
+use super::safe_to_stop::{self, Deadline};
 use super::{parse_node, upgrade};
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::format::{parse_duration, plain};
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
 const STATUS_EXAMPLES: &str = "Examples:
@@ -129,46 +129,49 @@ pub(crate) enum Members {
 }
 
 /// Runs a membership or leadership command.
-pub(crate) async fn run(mut client: Client, output: &Output, what: Members) -> Done {
+pub(crate) async fn run(mut client: Client, output: &Output, what: Members) -> CommandStatus {
     match what {
         Members::Status => {
-            let reply = ask(&mut client).await?;
-            Ok(output.answer(&Answer::data(text(&reply), data(&reply)))?)
+            let reply = fetch_status(&mut client).await?;
+            Ok(output.answer(&CommandOutput::data(text(&reply), data(&reply)))?)
         }
         Members::Drain { node, timeout } => drain(client, output, node, timeout).await,
         Members::Undrain { node } => {
-            stand(&mut client, node, MemberStanding::MemberActive, false).await?;
-            let reply = ask(&mut client).await?;
-            Ok(output.answer(&Answer::message(undrained(&Draining::of(&reply, node), node)))?)
+            set_member_state(&mut client, node, MemberStanding::MemberActive, false).await?;
+            let reply = fetch_status(&mut client).await?;
+            Ok(output.answer(&CommandOutput::message(undrain_message(
+                &DrainState::of(&reply, node),
+                node,
+            )))?)
         }
         Members::Remove { node, yes } => remove(client, output, node, yes).await,
         Members::Replace { node, ttl } => cluster::token(client, output, ttl, Some(node)).await,
         Members::Transfer { group, node } => {
             let request = proto::TransferGroupRequest { group: group.clone(), node };
             client.transfer_group(request).await?;
-            Ok(output.answer(&Answer::message(format!("n{node} leads {group}.")))?)
+            Ok(output.answer(&CommandOutput::message(format!("n{node} leads {group}.")))?)
         }
         Members::Replicas { factor: None } => replicas::show(client, output).await,
         Members::Replicas { factor: Some(factor) } => replicas::set(client, output, factor).await,
         Members::Upgrade { finish, dry_run } => upgrade::run(client, output, finish, dry_run).await,
         Members::Balance => {
             let reply = client.balance(proto::BalanceRequest {}).await?.into_inner();
-            let answer = Answer {
+            let answer = CommandOutput {
                 text: String::new(),
                 data: json!({"moved": reply.moved, "missing": missing::data(&reply.missing)}),
                 message: format!("{} group(s) have a new leader.", reply.moved),
             };
-            missing::told(output, answer, &reply.missing)
+            missing::print_result(output, answer, &reply.missing)
         }
     }
 }
 
 /// Fetches the cluster status from the node.
-pub(crate) async fn ask(client: &mut Client) -> Result<ClusterStatusReply, Error> {
+pub(crate) async fn fetch_status(client: &mut Client) -> Result<ClusterStatusReply, Error> {
     Ok(client.cluster_status(proto::ClusterStatusRequest {}).await?.into_inner())
 }
 
-async fn stand(
+async fn set_member_state(
     client: &mut Client,
     node: u64,
     standing: MemberStanding,
@@ -179,37 +182,37 @@ async fn stand(
 }
 
 /// Interval between polls of the groups that a draining node still leads.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// `cluster drain` gives up on a node that has not responded for this long.
-const SILENCE: Duration = Duration::from_secs(10);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of a node that is being drained.
 #[derive(Debug, PartialEq, Eq)]
-enum Draining<'a> {
+enum DrainState<'a> {
     /// The node responds, and still leads these groups.
     Leads(Vec<&'a str>),
     /// The node does not respond, for this reason. It may be down, or it may be partitioned from
     /// the cluster and still lead groups and accept mail from clients.
-    Silent(&'a str),
+    Unreachable(&'a str),
 }
 
-impl<'a> Draining<'a> {
+impl<'a> DrainState<'a> {
     fn of(reply: &'a ClusterStatusReply, node: u64) -> Self {
         let silent = reply.members.iter().find(|member| member.node == node && !member.reachable);
         if let Some(member) = silent {
-            return Self::Silent(&member.unreachable);
+            return Self::Unreachable(&member.unreachable);
         }
         let led = reply.groups.iter().filter(|group| group.leader == node);
         Self::Leads(led.map(|group| group.name.as_str()).collect())
     }
 
     /// The error message for a drain that has timed out in this state.
-    fn fault(&self, node: u64) -> String {
+    fn timeout_message(&self, node: u64) -> String {
         match self {
             Self::Leads(groups) => {
                 format!("n{node} still leads {}: see cluster status.", groups.join(" "))
             }
-            Self::Silent(reason) => format!(
+            Self::Unreachable(reason) => format!(
                 "n{node} does not answer: {}. If it is running, it may keep accepting mail and \
                  leading groups until it learns of the drain.",
                 plain(reason)
@@ -220,17 +223,17 @@ impl<'a> Draining<'a> {
     fn data(&self, node: u64) -> Value {
         match self {
             Self::Leads(groups) => json!({"node": node, "reachable": true, "leads": groups}),
-            Self::Silent(reason) => {
+            Self::Unreachable(reason) => {
                 json!({"node": node, "reachable": false, "unreachable": reason})
             }
         }
     }
 }
 
-fn undrained(now: &Draining<'_>, node: u64) -> String {
+fn undrain_message(now: &DrainState<'_>, node: u64) -> String {
     match now {
-        Draining::Leads(_) => format!("n{node} accepts mail and leads groups again."),
-        Draining::Silent(reason) => format!(
+        DrainState::Leads(_) => format!("n{node} accepts mail and leads groups again."),
+        DrainState::Unreachable(reason) => format!(
             "n{node} will accept mail and lead groups again when it is back: it does not answer \
              ({}).",
             plain(reason)
@@ -238,55 +241,63 @@ fn undrained(now: &Draining<'_>, node: u64) -> String {
     }
 }
 
-async fn drain(mut client: Client, output: &Output, node: u64, most: Duration) -> Done {
-    let patience = Patience::new(most);
-    if ask(&mut client).await?.members.is_empty() {
+async fn drain(mut client: Client, output: &Output, node: u64, timeout: Duration) -> CommandStatus {
+    let deadline = Deadline::new(timeout);
+    if fetch_status(&mut client).await?.members.is_empty() {
         let said =
             "checking that a node is drained needs the status of all nodes: leave out --local";
         return Err(Error::Local(said.to_owned()));
     }
-    stand(&mut client, node, MemberStanding::MemberDraining, false).await?;
-    let (mut heard, watched) = (Instant::now(), io::stderr().is_terminal());
+    set_member_state(&mut client, node, MemberStanding::MemberDraining, false).await?;
+    let (mut last_reply, is_terminal) = (Instant::now(), io::stderr().is_terminal());
     loop {
-        let reply = ask(&mut client).await?;
-        let (now, draining) = (Instant::now(), Draining::of(&reply, node));
+        let reply = fetch_status(&mut client).await?;
+        let (now, draining) = (Instant::now(), DrainState::of(&reply, node));
         let (said, is_drained) = match &draining {
-            Draining::Leads(groups) => {
-                heard = now;
+            DrainState::Leads(groups) => {
+                last_reply = now;
                 (format!("leads {} group(s)", groups.len()), groups.is_empty())
             }
-            Draining::Silent(_) => ("does not answer".to_owned(), false),
+            DrainState::Unreachable(_) => ("does not answer".to_owned(), false),
         };
-        let is_late = patience.is_over(now) || now >= heard + SILENCE;
-        if watched {
+        let is_late = deadline.is_over(now) || now >= last_reply + UNREACHABLE_TIMEOUT;
+        if is_terminal {
             let end = if is_drained || is_late { "\n" } else { "" };
             let _closed = write!(io::stderr(), "\rn{node} {said:<20}{end}");
         }
         let data = draining.data(node);
         if is_drained {
             let message = format!("n{node} is drained: it leads no group and accepts no mail.");
-            let answer = Answer { text: String::new(), data, message };
-            return safe_to_stop::told(&mut client, output, answer, Some(node), patience).await;
+            let answer = CommandOutput { text: String::new(), data, message };
+            return safe_to_stop::wait_until_safe(
+                &mut client,
+                output,
+                answer,
+                Some(node),
+                deadline,
+            )
+            .await;
         }
         if is_late {
-            let answer = Answer::data(String::new(), data);
-            return Err(output.found(&answer, &draining.fault(node)));
+            let answer = CommandOutput::data(String::new(), data);
+            return Err(output.fail_with(&answer, &draining.timeout_message(node)));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn remove(mut client: Client, output: &Output, node: u64, yes: bool) -> Done {
-    let objections = stand(&mut client, node, MemberStanding::MemberRemoving, yes).await?;
+async fn remove(mut client: Client, output: &Output, node: u64, yes: bool) -> CommandStatus {
+    let objections =
+        set_member_state(&mut client, node, MemberStanding::MemberRemoving, yes).await?;
     if objections.is_empty() {
-        return Ok(output.answer(&Answer::message(format!(
+        return Ok(output.answer(&CommandOutput::message(format!(
             "The replicas of n{node} are moving to the other nodes; then it is removed: see \
              cluster status."
         )))?);
     }
     let text: String = objections.iter().map(|o| format!("{}\n", plain(o))).collect();
-    let answer = Answer::data(text, json!({"node": node, "objections": objections}));
-    Err(output.found(&answer, "Nothing was done. To remove the node anyway, add --yes."))
+    let answer = CommandOutput::data(text, json!({"node": node, "objections": objections}));
+    Err(output.fail_with(&answer, "Nothing was done. To remove the node anyway, add --yes."))
 }
 
 fn text(reply: &ClusterStatusReply) -> String {
@@ -307,11 +318,11 @@ fn text(reply: &ClusterStatusReply) -> String {
         groups(&reply.groups),
         upgrade::line(reply),
         replicas::line(reply),
-        survival(reply),
-        zones::survival(reply),
+        fault_tolerance(reply),
+        zones::fault_tolerance(reply),
         missing::text(&reply.missing),
         next_step(reply),
-        removed(reply)
+        removal_hint(reply)
     )
 }
 
@@ -334,7 +345,7 @@ fn next_step(reply: &ClusterStatusReply) -> String {
 
 /// A hint for when the connected node is being removed: only the other nodes can confirm the
 /// removal.
-fn removed(reply: &ClusterStatusReply) -> String {
+fn removal_hint(reply: &ClusterStatusReply) -> String {
     let me = reply.members.iter().find(|member| member.node == reply.me);
     match me.map(ClusterMember::standing) {
         Some(MemberStanding::MemberRemoving) => format!(
@@ -351,7 +362,7 @@ fn names(nodes: &[u64]) -> String {
 }
 
 /// The `Can lose` line: which nodes could fail right now without the loss of a quorum.
-fn survival(reply: &ClusterStatusReply) -> String {
+fn fault_tolerance(reply: &ClusterStatusReply) -> String {
     let reachable: Vec<u64> =
         reply.members.iter().filter(|m| m.reachable).map(|m| m.node).collect();
     let risky: Vec<u64> =
@@ -364,7 +375,7 @@ fn survival(reply: &ClusterStatusReply) -> String {
     }
 }
 
-fn standing(member: &ClusterMember) -> &'static str {
+fn member_state(member: &ClusterMember) -> &'static str {
     match member.standing() {
         MemberStanding::Unspecified => "unknown",
         // The node drained itself, which lasts until it restarts.
@@ -404,7 +415,7 @@ fn members(reply: &ClusterStatusReply) -> String {
             format!("n{}", m.node),
             m.name.clone(),
             m.address.clone(),
-            format!("{}{replaces}", standing(m)),
+            format!("{}{replaces}", member_state(m)),
             m.version.clone(),
             m.level.to_string(),
             m.leads.to_string(),
@@ -453,7 +464,7 @@ fn groups(groups: &[ClusterGroup]) -> String {
 fn data(reply: &ClusterStatusReply) -> Value {
     let member = |m: &ClusterMember| {
         json!({
-            "node": m.node, "name": m.name, "address": m.address, "standing": standing(m),
+            "node": m.node, "name": m.name, "address": m.address, "standing": member_state(m),
             "version": m.version, "level": m.level, "oldestLevel": m.oldest_level,
             "reachable": m.reachable,
             "unreachable": m.unreachable, "configurationVersion": m.configuration_version,

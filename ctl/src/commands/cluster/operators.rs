@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use super::millis;
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::format::{parse_duration, plain, time, time_zoned};
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -28,7 +28,7 @@ The output contains a private key: keep the file secret (chmod 600). Then, on an
 #[command(subcommand_negates_reqs = true, args_conflicts_with_subcommands = true)]
 pub(crate) struct Operator {
     #[command(subcommand)]
-    what: Option<What>,
+    what: Option<OperatorCommand>,
     /// Name of the operator
     #[arg(required = true)]
     name: Option<String>,
@@ -41,7 +41,7 @@ pub(crate) struct Operator {
 }
 
 #[derive(Debug, Subcommand)]
-enum What {
+enum OperatorCommand {
     /// List issued credentials that have not expired
     #[command(after_help = "Examples:\n  mtactl cluster operator list")]
     List,
@@ -84,12 +84,14 @@ impl From<Role> for proto::Role {
 }
 
 /// Runs a `cluster operator` command.
-pub(crate) async fn run(client: Client, output: &Output, what: Operator) -> Done {
+pub(crate) async fn run(client: Client, output: &Output, what: Operator) -> CommandStatus {
     match what {
-        Operator { what: Some(What::List), .. } => list(client, output).await,
-        Operator { what: Some(What::Revoke(which)), .. } => revoke(client, output, which).await,
+        Operator { what: Some(OperatorCommand::List), .. } => list(client, output).await,
+        Operator { what: Some(OperatorCommand::Revoke(which)), .. } => {
+            revoke(client, output, which).await
+        }
         Operator { what: None, name: Some(name), role: Some(role), ttl } => {
-            make(client, output, name, role, ttl).await
+            issue(client, output, name, role, ttl).await
         }
         // Unreachable in practice: clap requires both the name and the role.
         Operator { what: None, .. } => {
@@ -98,27 +100,27 @@ pub(crate) async fn run(client: Client, output: &Output, what: Operator) -> Done
     }
 }
 
-async fn make(
+async fn issue(
     mut client: Client,
     output: &Output,
     name: String,
     role: Role,
     ttl: Duration,
-) -> Done {
+) -> CommandStatus {
     let role = proto::Role::from(role).into();
     let request = proto::ClusterOperatorRequest { name, role, ttl_ms: millis(ttl) };
     let reply = client.cluster_operator(request).await?.into_inner();
     let expires = time_zoned(reply.expires_ms);
     let data = json!({"credentials": reply.credentials, "expires": expires});
-    Ok(output.answer(&Answer::data(reply.credentials, data))?)
+    Ok(output.answer(&CommandOutput::data(reply.credentials, data))?)
 }
 
-async fn list(mut client: Client, output: &Output) -> Done {
+async fn list(mut client: Client, output: &Output) -> CommandStatus {
     let reply = client.operator_list(proto::OperatorListRequest {}).await?.into_inner();
-    Ok(output.answer(&listed(&reply.passes))?)
+    Ok(output.answer(&render_list(&reply.passes))?)
 }
 
-fn listed(passes: &[proto::OperatorPass]) -> Answer {
+fn render_list(passes: &[proto::OperatorPass]) -> CommandOutput {
     let columns = ["operator", "role", "made", "good until", "serial"];
     let mut table = Table::new(&columns.map(|title| (title, Align::Left)));
     for pass in passes {
@@ -140,16 +142,16 @@ fn listed(passes: &[proto::OperatorPass]) -> Answer {
         })
     };
     let data = json!({"operator": passes.iter().map(one).collect::<Vec<_>>()});
-    Answer::data(table.text(), data)
+    CommandOutput::data(table.text(), data)
 }
 
-async fn revoke(mut client: Client, output: &Output, which: Revoke) -> Done {
+async fn revoke(mut client: Client, output: &Output, which: Revoke) -> CommandStatus {
     let request = proto::OperatorRevokeRequest {
         name: which.name.unwrap_or_default(),
         serial: which.serial.unwrap_or_default(),
     };
     let reply = client.operator_revoke(request).await?.into_inner();
-    Ok(output.answer(&Answer {
+    Ok(output.answer(&CommandOutput {
         text: String::new(),
         data: json!({"revoked": reply.revoked}),
         message: format!("{} credential(s) revoked.", reply.revoked),
@@ -170,7 +172,7 @@ mod tests {
             expires_ms: 2,
             revoked_ms,
         };
-        let answer = listed(&[pass("anna", 0), pass("ben", 1_000_000)]);
+        let answer = render_list(&[pass("anna", 0), pass("ben", 1_000_000)]);
         let lines: Vec<&str> = answer.text.lines().collect();
         assert!(lines[1].starts_with("anna") && !lines[1].contains("revoked"), "{}", answer.text);
         assert!(lines[2].starts_with("ben") && lines[2].contains("revoked"), "{}", answer.text);

@@ -8,91 +8,91 @@ use tokio::time::Instant;
 
 use super::members;
 use crate::client::Client;
-use crate::commands::Done;
-use crate::output::{Answer, Output};
+use crate::commands::CommandStatus;
+use crate::output::{CommandOutput, Output};
 
 /// Interval between polls of the cluster status.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long to wait for unreachable nodes when no node is catching up.
-const SILENCE: Duration = Duration::from_secs(10);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An overall timeout for a command, shared by all its consecutive waits.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct Deadline {
     since: Instant,
-    most: Duration,
+    timeout: Duration,
 }
 
-impl Patience {
+impl Deadline {
     /// Starts the timeout now.
     pub(crate) fn new(most: Duration) -> Self {
-        Self { since: Instant::now(), most }
+        Self { since: Instant::now(), timeout: most }
     }
 
     pub(crate) fn is_over(&self, now: Instant) -> bool {
-        now.duration_since(self.since) >= self.most
+        now.duration_since(self.since) >= self.timeout
     }
 }
 
 /// What would happen to the cluster if the node were stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Others {
+enum StopImpact {
     /// The cluster keeps working.
-    Work,
+    Safe,
     /// The cluster stalls until another node has caught up.
-    CatchUp,
+    StallsUntilCaughtUp,
     /// The cluster stalls until the stopped node is back.
-    Stand,
+    StallsUntilBack,
 }
 
-impl Others {
+impl StopImpact {
     fn of(reply: &ClusterStatusReply, node: u64) -> Self {
         let is_alone = reply.members.len() < 2;
         if is_alone || reply.can_lose.contains(&node) {
-            return Self::Work;
+            return Self::Safe;
         }
         // Ignore members that are being removed: other nodes take over their replicas.
         let stays = |member: &&ClusterMember| member.standing() != MemberStanding::MemberRemoving;
         let staying = || reply.members.iter().filter(stays);
         if staying().count() > 2 && staying().all(|member| member.reachable) {
-            Self::CatchUp
+            Self::StallsUntilCaughtUp
         } else {
-            Self::Stand
+            Self::StallsUntilBack
         }
     }
 }
 
 /// Prints `answer` as soon as the drained node can safely be stopped, or fails after a timeout. If
 /// `node` is `None`, it is the connected node.
-pub(crate) async fn told(
+pub(crate) async fn wait_until_safe(
     client: &mut Client,
     output: &Output,
-    answer: Answer,
+    answer: CommandOutput,
     node: Option<u64>,
-    patience: Patience,
-) -> Done {
-    let (mut hopeful, mut watched) = (Instant::now(), io::stderr().is_terminal());
+    deadline: Deadline,
+) -> CommandStatus {
+    let (mut last_catching_up, mut show_progress) = (Instant::now(), io::stderr().is_terminal());
     loop {
-        let reply = members::ask(client).await?;
+        let reply = members::fetch_status(client).await?;
         let (now, node) = (Instant::now(), node.unwrap_or(reply.me));
-        match Others::of(&reply, node) {
-            Others::Work => return Ok(output.answer(&answer)?),
-            Others::CatchUp => hopeful = now,
-            Others::Stand => {}
+        match StopImpact::of(&reply, node) {
+            StopImpact::Safe => return Ok(output.answer(&answer)?),
+            StopImpact::StallsUntilCaughtUp => last_catching_up = now,
+            StopImpact::StallsUntilBack => {}
         }
-        if patience.is_over(now) || now >= hopeful + SILENCE {
+        if deadline.is_over(now) || now >= last_catching_up + UNREACHABLE_TIMEOUT {
             let fault = format!(
                 "n{node} is drained, but do not stop it yet: too few other nodes are reachable \
                  and up to date, so mail would wait until it is back. See mtactl cluster status; \
                  mtactl cluster undrain n{node} returns it to service."
             );
-            return Err(output.found(&Answer::data(String::new(), answer.data), &fault));
+            return Err(output.fail_with(&CommandOutput::data(String::new(), answer.data), &fault));
         }
-        if std::mem::take(&mut watched) {
+        if std::mem::take(&mut show_progress) {
             let waiting = "waiting until it is safe to stop";
             let _closed = writeln!(io::stderr(), "n{node} is drained; {waiting}");
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -102,10 +102,10 @@ mod tests {
 
     #[test]
     fn the_deadline_is_measured_from_its_creation() {
-        let patience = Patience::new(Duration::from_secs(120));
-        let after = |seconds| patience.since + Duration::from_secs(seconds);
+        let deadline = Deadline::new(Duration::from_secs(120));
+        let after = |seconds| deadline.since + Duration::from_secs(seconds);
         assert_eq!(
-            [0, 119, 120, 240].map(|s| patience.is_over(after(s))),
+            [0, 119, 120, 240].map(|s| deadline.is_over(after(s))),
             [false, false, true, true]
         );
     }
@@ -123,14 +123,14 @@ mod tests {
         let mut replaced = reply(&[true, true, true, false], vec![]);
         replaced.members[3].set_standing(MemberStanding::MemberRemoving);
         for (reply, expected) in [
-            (reply(&[true; 3], vec![1, 2, 3]), Others::Work),
-            (reply(&[true; 3], vec![3]), Others::CatchUp),
-            (replaced, Others::CatchUp),
-            (reply(&[true, true, false], vec![]), Others::Stand),
-            (reply(&[true; 2], vec![]), Others::Stand),
-            (ClusterStatusReply::default(), Others::Work),
+            (reply(&[true; 3], vec![1, 2, 3]), StopImpact::Safe),
+            (reply(&[true; 3], vec![3]), StopImpact::StallsUntilCaughtUp),
+            (replaced, StopImpact::StallsUntilCaughtUp),
+            (reply(&[true, true, false], vec![]), StopImpact::StallsUntilBack),
+            (reply(&[true; 2], vec![]), StopImpact::StallsUntilBack),
+            (ClusterStatusReply::default(), StopImpact::Safe),
         ] {
-            assert_eq!(Others::of(&reply, 2), expected, "{reply:?}");
+            assert_eq!(StopImpact::of(&reply, 2), expected, "{reply:?}");
         }
     }
 }

@@ -5,9 +5,9 @@ use convoy_proto::admin::{ClusterStatusReply, ClusterUpgradeReply, UpgradeMember
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::format::plain;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -23,24 +23,33 @@ rejoin. --finish fails while a member is too old or unreachable.";
 
 /// Shows the members' versions and formats. With `finish`, raises the cluster's level (its format
 /// version).
-pub(crate) async fn run(mut client: Client, output: &Output, finish: bool, dry_run: bool) -> Done {
+pub(crate) async fn run(
+    mut client: Client,
+    output: &Output,
+    finish: bool,
+    dry_run: bool,
+) -> CommandStatus {
     let request = proto::ClusterUpgradeRequest { finish, dry_run };
     let reply = client.cluster_upgrade(request).await?.into_inner();
     let data = data(&reply);
     if !finish {
-        let text = format!("{}\n{}\n", members(&reply.members), verdict(&reply));
-        return Ok(output.answer(&Answer::data(text, data))?);
+        let text = format!("{}\n{}\n", members(&reply.members), progress_summary(&reply));
+        return Ok(output.answer(&CommandOutput::data(text, data))?);
     }
     let text = members(&reply.members);
     if reply.objections.is_empty() {
-        return Ok(output.answer(&Answer { text, data, message: done(&reply, dry_run) })?);
+        return Ok(output.answer(&CommandOutput {
+            text,
+            data,
+            message: finish_message(&reply, dry_run),
+        })?);
     }
-    let text = format!("{text}\n{}", objections(&reply));
+    let text = format!("{text}\n{}", blockers(&reply));
     let message = format!("Nothing was done: the level stays {}.", reply.level);
-    Err(output.found(&Answer::data(text, data), &message))
+    Err(output.fail_with(&CommandOutput::data(text, data), &message))
 }
 
-fn done(reply: &ClusterUpgradeReply, dry_run: bool) -> String {
+fn finish_message(reply: &ClusterUpgradeReply, dry_run: bool) -> String {
     let ClusterUpgradeReply { level, target, .. } = reply;
     match (reply.raised, target > level) {
         (true, _) => format!(
@@ -57,7 +66,7 @@ fn done(reply: &ClusterUpgradeReply, dry_run: bool) -> String {
 }
 
 /// Summarises the progress of the upgrade and the next step.
-fn verdict(reply: &ClusterUpgradeReply) -> String {
+fn progress_summary(reply: &ClusterUpgradeReply) -> String {
     let ClusterUpgradeReply { level, target, .. } = reply;
     if target <= level {
         return format!("Level: {level}, the newest that any member supports.");
@@ -68,11 +77,11 @@ fn verdict(reply: &ClusterUpgradeReply) -> String {
              raises it."
         );
     }
-    let objections = objections(reply);
+    let objections = blockers(reply);
     format!("Level: {level}. It cannot be raised to {target} yet:\n{}", objections.trim_end())
 }
 
-fn objections(reply: &ClusterUpgradeReply) -> String {
+fn blockers(reply: &ClusterUpgradeReply) -> String {
     reply.objections.iter().map(|objection| format!("{}\n", plain(objection))).collect()
 }
 

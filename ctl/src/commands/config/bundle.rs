@@ -13,26 +13,26 @@ use crate::error::Error;
 pub(crate) const LARGEST: u64 = 2 * 1024 * 1024;
 
 /// Collects the files of a configuration bundle.
-pub(crate) struct Gathered {
+pub(crate) struct BundleBuilder {
     /// Directory of the main file.
     root: PathBuf,
     bundle: ConfigBundle,
-    left: u64,
+    remaining_bytes: u64,
 }
 
-impl Gathered {
+impl BundleBuilder {
     /// Starts a bundle with the main file; `-` is standard input.
     pub(crate) fn begin(file: &Path) -> Result<Self, Error> {
         let root = match file.parent() {
             Some(parent) if parent != Path::new("") => parent.to_owned(),
             Some(_) | None => PathBuf::from("."),
         };
-        let mut gathered = Self { root, bundle: ConfigBundle::default(), left: LARGEST };
+        let mut gathered = Self { root, bundle: ConfigBundle::default(), remaining_bytes: LARGEST };
         let name = match file.file_name() {
             Some(name) if file != Path::new("-") => name.to_string_lossy().into_owned(),
             Some(_) | None => "stdin".to_owned(),
         };
-        let text = gathered.text(file)?.ok_or_else(|| not_there(file))?;
+        let text = gathered.text(file)?.ok_or_else(|| not_found(file))?;
         gathered.bundle.files.push(ConfigFile { name, text });
         Ok(gathered)
     }
@@ -91,7 +91,7 @@ impl Gathered {
         let local =
             |error: &dyn std::fmt::Display| Error::Local(format!("{}: {error}", path.display()));
         let mut bytes = Vec::new();
-        let limit = self.left + 1;
+        let limit = self.remaining_bytes + 1;
         if path == Path::new("-") {
             std::io::stdin().take(limit).read_to_end(&mut bytes).map_err(|e| local(&e))?;
         } else {
@@ -101,14 +101,15 @@ impl Gathered {
                 Err(error) => return Err(local(&error)),
             };
         }
-        self.left = self.left.checked_sub(bytes.len() as u64).ok_or_else(|| {
-            Error::Local(format!("the configuration is larger than {LARGEST} bytes"))
-        })?;
+        self.remaining_bytes =
+            self.remaining_bytes.checked_sub(bytes.len() as u64).ok_or_else(|| {
+                Error::Local(format!("the configuration is larger than {LARGEST} bytes"))
+            })?;
         String::from_utf8(bytes).map(Some).map_err(|_| local(&"this file is not UTF-8"))
     }
 }
 
-fn not_there(file: &Path) -> Error {
+fn not_found(file: &Path) -> Error {
     Error::Local(format!("{}: there is no such file", file.display()))
 }
 
@@ -123,7 +124,7 @@ mod tests {
         for name in ["main.conf", "a.conf", "d[1]/x.conf", "d[1]/y.txt"] {
             std::fs::write(root.join(name), name).unwrap();
         }
-        let mut gathered = Gathered::begin(&root.join("main.conf")).unwrap();
+        let mut gathered = BundleBuilder::begin(&root.join("main.conf")).unwrap();
         let missing = ["a.conf", "d[[]1]/*.conf", "none.conf", "../none/*"].map(str::to_owned);
         gathered.add(&missing).unwrap();
         let bundle = gathered.bundle();
@@ -131,7 +132,7 @@ mod tests {
         assert_eq!(names, ["main.conf", "a.conf", "d[1]/x.conf"]);
         assert_eq!(bundle.files[2].text, "d[1]/x.conf");
         assert_eq!(bundle.asked, missing);
-        assert!(Gathered::begin(&root.join("none.conf")).is_err());
+        assert!(BundleBuilder::begin(&root.join("none.conf")).is_err());
         std::fs::remove_dir_all(&root).unwrap();
     }
 }

@@ -8,21 +8,21 @@ use convoy_proto::admin::{
 };
 use serde_json::{Value, json};
 
-use super::bundle::Gathered;
+use super::bundle::BundleBuilder;
 use super::{finding_json, line};
 use crate::cli::PushOptions;
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::format::plain;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
 pub(crate) async fn push(
     mut client: Client,
     output: &Output,
     file: PathBuf,
     options: PushOptions,
-) -> Done {
-    let mut gathered = Gathered::begin(&file)?;
+) -> CommandStatus {
+    let mut gathered = BundleBuilder::begin(&file)?;
     let reply = loop {
         let request = ConfigPushRequest {
             bundle: Some(gathered.bundle()),
@@ -36,7 +36,7 @@ pub(crate) async fn push(
         }
         gathered.add(&reply.missing)?;
     };
-    tell(output, &reply)
+    print_result(output, &reply)
 }
 
 pub(crate) async fn rollback(
@@ -44,7 +44,7 @@ pub(crate) async fn rollback(
     output: &Output,
     version: u64,
     options: PushOptions,
-) -> Done {
+) -> CommandStatus {
     let request = ConfigRollbackRequest {
         version,
         comment: options.comment.unwrap_or_default(),
@@ -52,19 +52,19 @@ pub(crate) async fn rollback(
         skip_unreachable: options.skip_unreachable,
     };
     let reply = client.config_rollback(request).await?.into_inner();
-    tell(output, &reply)
+    print_result(output, &reply)
 }
 
-fn tell(output: &Output, reply: &ConfigPushReply) -> Done {
-    let verdict = verdict(reply);
-    let answer = Answer {
+fn print_result(output: &Output, reply: &ConfigPushReply) -> CommandStatus {
+    let verdict = summary(reply);
+    let answer = CommandOutput {
         text: text(reply),
         data: data(reply),
         message: verdict.clone().unwrap_or_default(),
     };
     match verdict {
         Ok(_) => Ok(output.answer(&answer)?),
-        Err(message) => Err(output.found(&answer, &message)),
+        Err(message) => Err(output.fail_with(&answer, &message)),
     }
 }
 
@@ -78,7 +78,7 @@ pub(crate) fn data(reply: &ConfigPushReply) -> Value {
 
 /// Summarises the outcome in a sentence. It is an `Err` if the push did not achieve what was
 /// requested.
-pub(crate) fn verdict(reply: &ConfigPushReply) -> Result<String, String> {
+pub(crate) fn summary(reply: &ConfigPushReply) -> Result<String, String> {
     let version = reply.version;
     match reply.outcome() {
         ConfigOutcome::Pushed => running(reply),
@@ -265,11 +265,11 @@ mod tests {
                 Err("Nothing was changed: the configuration has errors."),
             ),
         ] {
-            let said = verdict(&given);
+            let said = summary(&given);
             assert_eq!(said.as_deref().map_err(String::as_str), expected);
         }
         for refused in [ConfigOutcome::Unreachable, ConfigOutcome::Overtaken] {
-            assert!(verdict(&reply(refused, vec![member(1, 7)])).is_err());
+            assert!(summary(&reply(refused, vec![member(1, 7)])).is_err());
         }
     }
 

@@ -4,11 +4,11 @@ use convoy_proto::admin::{Setting, SettingsReply, SettingsRequest};
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::commands::{Done, split_queue};
+use crate::commands::{CommandStatus, split_queue};
 use crate::format::plain;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
-pub(crate) async fn settings(mut client: Client, output: &Output, queue: &str) -> Done {
+pub(crate) async fn settings(mut client: Client, output: &Output, queue: &str) -> CommandStatus {
     let (domain, vmta) = split_queue(queue);
     let request = SettingsRequest { domain: domain.clone(), vmta };
     let reply = client.settings(request).await?.into_inner();
@@ -17,16 +17,16 @@ pub(crate) async fn settings(mut client: Client, output: &Output, queue: &str) -
 
 /// Shows the settings of a virtual MTA. They are the same for every domain, so the request uses
 /// `*`.
-pub(crate) async fn of_vmta(mut client: Client, output: &Output, vmta: String) -> Done {
+pub(crate) async fn of_vmta(mut client: Client, output: &Output, vmta: String) -> CommandStatus {
     let request = SettingsRequest { domain: "*".to_owned(), vmta };
     let reply = client.settings(request).await?.into_inner();
     let mut text = String::new();
     section(&mut text, "Virtual MTA Settings", &reply.vmta);
-    Ok(output.answer(&Answer::data(text, json!({"vmta": data(&reply.vmta)})))?)
+    Ok(output.answer(&CommandOutput::data(text, json!({"vmta": data(&reply.vmta)})))?)
 }
 
 /// Renders one `name value` line per setting in configuration syntax, with its origin as a comment.
-fn render(domain: &str, reply: &SettingsReply) -> Answer {
+fn render(domain: &str, reply: &SettingsReply) -> CommandOutput {
     let mut text = String::new();
     let (of, _) = split_queue(&reply.name);
     // An older node does not send the queue's name.
@@ -40,7 +40,7 @@ fn render(domain: &str, reply: &SettingsReply) -> Answer {
     text.push('\n');
     section(&mut text, "Queue Settings", &reply.queue);
     let (vmta, queue) = (data(&reply.vmta), data(&reply.queue));
-    Answer::data(text, json!({"name": reply.name, "vmta": vmta, "queue": queue}))
+    CommandOutput::data(text, json!({"name": reply.name, "vmta": vmta, "queue": queue}))
 }
 
 fn data(settings: &[Setting]) -> Value {
@@ -65,7 +65,7 @@ fn section(text: &mut String, heading: &str, settings: &[Setting]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::{human, machine};
+    use crate::output::{to_json, to_text};
 
     #[test]
     fn settings_are_shown_in_configuration_syntax() {
@@ -89,9 +89,9 @@ Queue Settings
   max-smtp-out 20  # /etc/convoy/config:14
 ";
         let answer = render("a.example", &reply);
-        assert_eq!(human(&answer), expected);
-        assert!(human(&render("big.rollup", &reply)).starts_with("Virtual MTA Settings"));
-        let json: Value = serde_json::from_str(&machine(&answer)).unwrap();
+        assert_eq!(to_text(&answer), expected);
+        assert!(to_text(&render("big.rollup", &reply)).starts_with("Virtual MTA Settings"));
+        let json: Value = serde_json::from_str(&to_json(&answer)).unwrap();
         assert_eq!(json["data"]["queue"][0]["value"], "20");
     }
 }

@@ -9,20 +9,20 @@ use convoy_proto::admin::{
 };
 use serde_json::{Value, json};
 
-use super::bundle::Gathered;
+use super::bundle::BundleBuilder;
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::format::{plain, time, time_zoned};
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
-pub(crate) async fn history(mut client: Client, output: &Output) -> Done {
+pub(crate) async fn history(mut client: Client, output: &Output) -> CommandStatus {
     let reply = client.config_history(ConfigHistoryRequest {}).await?.into_inner();
     Ok(output.answer(&render_history(&reply))?)
 }
 
-fn render_history(reply: &ConfigHistoryReply) -> Answer {
+fn render_history(reply: &ConfigHistoryReply) -> CommandOutput {
     let active = reply.versions.last().map_or(0, |version| version.version);
     let data = |version: &ConfigVersion| {
         let mut one = version_json(version);
@@ -36,7 +36,7 @@ fn render_history(reply: &ConfigHistoryReply) -> Answer {
     });
     if reply.versions.is_empty() {
         let nothing = "No configuration has been pushed: each node uses only its local file.\n";
-        return Answer::data(nothing.to_owned(), data);
+        return CommandOutput::data(nothing.to_owned(), data);
     }
     let mut table = Table::new(&[
         ("version", Align::Right),
@@ -59,7 +59,7 @@ fn render_history(reply: &ConfigHistoryReply) -> Answer {
         text += &format!("This node runs with version {}: ", reply.running);
         text += &format!("{}\n", plain(&reply.refused));
     }
-    Answer::data(text, data)
+    CommandOutput::data(text, data)
 }
 
 fn version_json(version: &ConfigVersion) -> Value {
@@ -76,10 +76,10 @@ pub(crate) async fn show(
     output: &Output,
     version: Option<u64>,
     secrets: bool,
-) -> Done {
+) -> CommandStatus {
     let request = ConfigShowRequest { version: version.unwrap_or(0), secrets };
     let reply = client.config_show(request).await?.into_inner();
-    if reply.files.len() > 1 && reply.flattened.is_empty() && !output.is_for_programs() {
+    if reply.files.len() > 1 && reply.flattened.is_empty() && !output.is_machine_readable() {
         eprintln!(
             "mtactl: warning: this output lists the files one after another and cannot be \
              pushed, because they are too large for one file or mtad is older than mtactl. Use \
@@ -91,7 +91,7 @@ pub(crate) async fn show(
 
 /// Renders the configuration as one text that can be pushed again. If the node could not flatten
 /// it, lists each file under its name.
-fn render_show(reply: &ConfigShowReply) -> Answer {
+fn render_show(reply: &ConfigShowReply) -> CommandOutput {
     let text = match reply.files.as_slice() {
         [only] => only.text.clone(),
         _ if !reply.flattened.is_empty() => reply.flattened.clone(),
@@ -101,20 +101,20 @@ fn render_show(reply: &ConfigShowReply) -> Answer {
     data["active"] = Value::from(reply.active);
     let file = |file: &ConfigFile| json!({"name": file.name, "text": file.text});
     data["file"] = reply.files.iter().map(file).collect();
-    Answer::data(text, data)
+    CommandOutput::data(text, data)
 }
 
 /// One side of a diff: a pushed version or local files.
 enum Side {
     Version(u64),
-    Files(Gathered),
+    Files(BundleBuilder),
 }
 
 impl Side {
     fn parse(word: &str) -> Result<Self, Error> {
         match word.parse() {
             Ok(version) => Ok(Self::Version(version)),
-            Err(_) => Ok(Self::Files(Gathered::begin(&PathBuf::from(word))?)),
+            Err(_) => Ok(Self::Files(BundleBuilder::begin(&PathBuf::from(word))?)),
         }
     }
 
@@ -140,7 +140,7 @@ pub(crate) async fn diff(
     output: &Output,
     sides: Vec<String>,
     secrets: bool,
-) -> Done {
+) -> CommandStatus {
     let (mut old, mut new) = match sides.as_slice() {
         [] => {
             let history = client.config_history(ConfigHistoryRequest {}).await?.into_inner();
@@ -168,13 +168,13 @@ pub(crate) async fn diff(
     };
     let message = if text.is_empty() { "No difference." } else { "" };
     let data = json!({"text": text});
-    Ok(output.answer(&Answer { text, data, message: message.to_owned() })?)
+    Ok(output.answer(&CommandOutput { text, data, message: message.to_owned() })?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::human;
+    use crate::output::to_text;
 
     fn version(version: u64, comment: &str) -> ConfigVersion {
         let author = "alice".to_owned();
@@ -193,12 +193,12 @@ version          pushed  by     comment
       6                  alice  first
       7  active          alice  more limits
 ";
-        assert_eq!(human(&render_history(&reply)), table);
+        assert_eq!(to_text(&render_history(&reply)), table);
         reply.running = 6;
         reply.refused = "a.pem is gone".to_owned();
         let more = "This node runs with version 6: a.pem is gone\n";
-        assert_eq!(human(&render_history(&reply)), format!("{table}{more}"));
-        let nothing = human(&render_history(&ConfigHistoryReply::default()));
+        assert_eq!(to_text(&render_history(&reply)), format!("{table}{more}"));
+        let nothing = to_text(&render_history(&ConfigHistoryReply::default()));
         assert!(nothing.starts_with("No configuration has been pushed"));
     }
 
@@ -211,10 +211,10 @@ version          pushed  by     comment
             files: vec![file("a.conf", "x\n")],
             flattened: String::new(),
         };
-        assert_eq!(human(&render_show(&reply)), "x\n");
+        assert_eq!(to_text(&render_show(&reply)), "x\n");
         reply.files.push(file("b.conf", "y\n"));
-        assert_eq!(human(&render_show(&reply)), "# ---- a.conf\nx\n\n# ---- b.conf\ny\n\n");
+        assert_eq!(to_text(&render_show(&reply)), "# ---- a.conf\nx\n\n# ---- b.conf\ny\n\n");
         reply.flattened = "x\ny\n".to_owned();
-        assert_eq!(human(&render_show(&reply)), "x\ny\n");
+        assert_eq!(to_text(&render_show(&reply)), "x\ny\n");
     }
 }

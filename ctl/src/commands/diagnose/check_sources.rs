@@ -5,8 +5,8 @@ use convoy_proto::admin::{CheckSourcesReply, CheckSourcesRequest, CheckedSource}
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::commands::Done;
-use crate::output::{Answer, Output};
+use crate::commands::CommandStatus;
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -27,7 +27,7 @@ pub(crate) struct Sources {
     blocklists: Vec<String>,
 }
 
-pub(crate) async fn check(mut client: Client, output: &Output, options: Sources) -> Done {
+pub(crate) async fn check(mut client: Client, output: &Output, options: Sources) -> CommandStatus {
     let Sources { vmta, blocklists } = options;
     let request = CheckSourcesRequest { vmta: vmta.unwrap_or_default(), blocklists };
     let reply = client.check_sources(request).await?.into_inner();
@@ -38,17 +38,17 @@ pub(crate) async fn check(mut client: Client, output: &Output, options: Sources)
         (0, _) => {
             let message =
                 "No source address is configured: the operating system chooses one.".to_owned();
-            Ok(output.answer(&Answer { text: String::new(), message, ..answer })?)
+            Ok(output.answer(&CommandOutput { text: String::new(), message, ..answer })?)
         }
         (_, 0) => Ok(output.answer(&answer)?),
         (_, _) => {
             let message = format!("receivers may reject mail from {bad} of {all} addresses");
-            Err(output.found(&answer, &message))
+            Err(output.fail_with(&answer, &message))
         }
     }
 }
 
-fn render(reply: &CheckSourcesReply) -> Answer {
+fn render(reply: &CheckSourcesReply) -> CommandOutput {
     let mut table = Table::new(&[
         ("address", Align::Left),
         ("greets as", Align::Left),
@@ -57,11 +57,11 @@ fn render(reply: &CheckSourcesReply) -> Answer {
     ]);
     for source in &reply.sources {
         let CheckedSource { address, greeting, vmtas, faults, .. } = source;
-        let said = if faults.is_empty() { "good".to_owned() } else { faults.join("; ") };
-        table.row([address.clone(), greeting.clone(), vmtas.join(", "), said]);
+        let dns_status = if faults.is_empty() { "good".to_owned() } else { faults.join("; ") };
+        table.row([address.clone(), greeting.clone(), vmtas.join(", "), dns_status]);
     }
     let sources: Vec<Value> = reply.sources.iter().map(data).collect();
-    Answer::data(table.text(), json!({"source": sources}))
+    CommandOutput::data(table.text(), json!({"source": sources}))
 }
 
 fn data(source: &CheckedSource) -> Value {
@@ -77,7 +77,7 @@ fn data(source: &CheckedSource) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::human;
+    use crate::output::to_text;
 
     #[test]
     fn addresses_are_listed_with_their_problems() {
@@ -99,7 +99,7 @@ address    greets as  vmta    DNS
 192.0.2.1  a.example  v1, v2  good
 192.0.2.2  a.example  v1, v2  no name in reverse DNS; listed by b.example
 ";
-        assert_eq!(human(&answer), expected);
+        assert_eq!(to_text(&answer), expected);
         assert_eq!(answer.data["source"][1]["fault"][1], "listed by b.example");
     }
 }

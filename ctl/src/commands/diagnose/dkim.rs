@@ -7,9 +7,9 @@ use convoy_proto::admin::{DkimKey, DkimKeysReply, DkimKeysRequest};
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::error::Error;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
 /// Maximum length in bytes of one string of a TXT record (RFC 1035 3.3.14).
@@ -34,7 +34,7 @@ pub(crate) enum Dkim {
     },
 }
 
-pub(crate) async fn run(mut client: Client, output: &Output, what: Dkim) -> Done {
+pub(crate) async fn run(mut client: Client, output: &Output, what: Dkim) -> CommandStatus {
     let Dkim::Check { domain, vmta } = what;
     let request = DkimKeysRequest { domain: domain.clone(), vmta };
     let reply = client.dkim_keys(request).await?.into_inner();
@@ -48,10 +48,10 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Dkim) -> Done
         return Ok(output.answer(&answer)?);
     }
     let message = format!("receivers cannot verify mail from {domain}");
-    Err(output.found(&answer, &message))
+    Err(output.fail_with(&answer, &message))
 }
 
-fn render(reply: &DkimKeysReply) -> Answer {
+fn render(reply: &DkimKeysReply) -> CommandOutput {
     let mut table = Table::new(&[
         ("record", Align::Left),
         ("key", Align::Left),
@@ -59,15 +59,16 @@ fn render(reply: &DkimKeysReply) -> Answer {
         ("DNS", Align::Left),
     ]);
     for key in &reply.keys {
-        let said = if key.faults.is_empty() { "good".to_owned() } else { key.faults.join("; ") };
+        let dns_status =
+            if key.faults.is_empty() { "good".to_owned() } else { key.faults.join("; ") };
         let kind = format!("{}, {} bits", key.algorithm, key.bits);
-        table.row([key.name.clone(), kind, key.file.clone(), said]);
+        table.row([key.name.clone(), kind, key.file.clone(), dns_status]);
     }
     let mut text = table.text();
     for key in reply.keys.iter().filter(|key| !key.faults.is_empty()) {
         write!(text, "\n{}\n", zone_line(key)).expect("writing to a string does not fail");
     }
-    Answer::data(text, json!({"key": reply.keys.iter().map(data).collect::<Vec<_>>()}))
+    CommandOutput::data(text, json!({"key": reply.keys.iter().map(data).collect::<Vec<_>>()}))
 }
 
 /// Formats the key's TXT record as a zone file line.
@@ -93,7 +94,7 @@ fn data(key: &DkimKey) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::human;
+    use crate::output::to_text;
 
     #[test]
     fn keys_are_listed_and_wrong_records_are_printed_for_a_zone_file() {
@@ -111,7 +112,7 @@ mod tests {
             faults: vec!["there is no such record".to_owned()],
             ..good.clone()
         };
-        let shown = human(&render(&DkimKeysReply { keys: vec![good, bad] }));
+        let shown = to_text(&render(&DkimKeysReply { keys: vec![good, bad] }));
         let expected = format!(
             "\
 record                   key                    file   DNS

@@ -9,9 +9,9 @@ use serde_json::json;
 
 use super::check_sources;
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::format::plain;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
 const EXAMPLES: &str = "Examples:
   mtactl check spf 192.0.2.7 mx1.example.com news@example.com
@@ -38,7 +38,7 @@ pub(crate) enum Check {
     Sources(check_sources::Sources),
 }
 
-pub(crate) async fn check(mut client: Client, output: &Output, what: Check) -> Done {
+pub(crate) async fn check(mut client: Client, output: &Output, what: Check) -> CommandStatus {
     let (ip, helo, sender) = match what {
         Check::Spf { ip, helo, sender } => (ip, helo, sender),
         Check::Sources(options) => return check_sources::check(client, output, options).await,
@@ -47,17 +47,17 @@ pub(crate) async fn check(mut client: Client, output: &Output, what: Check) -> D
     let reply = client.spf(request).await?.into_inner();
     let (answer, verdict) = (render(&reply), verdict(&reply));
     if reply.verdict == "pass" {
-        return Ok(output.answer(&Answer { message: verdict, ..answer })?);
+        return Ok(output.answer(&CommandOutput { message: verdict, ..answer })?);
     }
-    Err(output.found(&answer, &verdict))
+    Err(output.fail_with(&answer, &verdict))
 }
 
 /// Renders one line for each DNS query.
-fn render(reply: &SpfReply) -> Answer {
+fn render(reply: &SpfReply) -> CommandOutput {
     let text = reply.asked.iter().map(|line| plain(line) + "\n").collect();
     let data = json!({"domain": reply.domain, "verdict": reply.verdict, "reason": reply.reason,
                       "asked": reply.asked});
-    Answer::data(text, data)
+    CommandOutput::data(text, data)
 }
 
 fn verdict(reply: &SpfReply) -> String {
@@ -72,7 +72,7 @@ fn verdict(reply: &SpfReply) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::human;
+    use crate::output::to_text;
 
     #[test]
     fn dns_queries_and_the_spf_result_are_shown() {
@@ -82,7 +82,7 @@ mod tests {
             reason: reason.into(),
             asked: vec!["TXT example.com: v=spf1 \u{1b}-all".into()],
         };
-        assert_eq!(human(&render(&reply("fail", ""))), "TXT example.com: v=spf1 ?-all\n");
+        assert_eq!(to_text(&render(&reply("fail", ""))), "TXT example.com: v=spf1 ?-all\n");
         assert_eq!(verdict(&reply("fail", "")), "fail: by the policy of example.com");
         assert_eq!(
             verdict(&reply("permerror", "two policies")),

@@ -5,19 +5,19 @@ use serde_json::{Value, json};
 
 use crate::cli::Limits;
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
-pub(crate) async fn limits(mut client: Client, output: &Output, options: Limits) -> Done {
+pub(crate) async fn limits(mut client: Client, output: &Output, options: Limits) -> CommandStatus {
     let pattern = options.pattern.unwrap_or_default();
     let request = LimitsRequest { pattern, max_items: options.maxitems };
     let reply = client.limits(request).await?.into_inner();
     Ok(output.answer(&render(&reply))?)
 }
 
-fn render(reply: &LimitsReply) -> Answer {
+fn render(reply: &LimitsReply) -> CommandOutput {
     let mut table = Table::new(&[
         ("limit", Align::Left),
         ("queue", Align::Left),
@@ -52,7 +52,7 @@ fn render(reply: &LimitsReply) -> Answer {
     });
     let shown = format!("{} of {} limits shown.\n", end.shown, end.total);
     let text = format!("{}{shown}{}", table.text(), missing::text(&end.missing));
-    Answer::data(text, data)
+    CommandOutput::data(text, data)
 }
 
 /// Formats a node id, or returns an empty string for 0 (unknown).
@@ -115,7 +115,7 @@ mod tests {
     use convoy_proto::admin::ListEnd;
 
     use super::*;
-    use crate::output::{human, machine};
+    use crate::output::{to_json, to_text};
 
     #[test]
     fn volumes_are_shown_in_configuration_syntax() {
@@ -168,8 +168,8 @@ max-msg-rate  yahoo.com/v1             20/h  n2    7/h        n3    safe share
 missing: n1: gone
 ";
         let answer = render(&reply);
-        assert_eq!(human(&answer), expected);
-        let json: Value = serde_json::from_str(&machine(&answer)).unwrap();
+        assert_eq!(to_text(&answer), expected);
+        let json: Value = serde_json::from_str(&to_json(&answer)).unwrap();
         assert_eq!(json["data"]["limit"][1]["periodSeconds"], 3600);
         assert_eq!(json["data"]["limit"][0]["state"], "granted");
     }

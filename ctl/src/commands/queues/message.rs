@@ -4,14 +4,14 @@ use convoy_proto::admin::{AcctRow, MessageReply, MessageRequest, RecipientState,
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::format::{kbytes, plain, time, time_zoned};
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
-pub(crate) async fn message(mut client: Client, output: &Output, id: String) -> Done {
+pub(crate) async fn message(mut client: Client, output: &Output, id: String) -> CommandStatus {
     let reply = client.message(MessageRequest { id, in_files: false }).await?.into_inner();
-    Ok(output.answer(&Answer::data(text(&reply), data(&reply)))?)
+    Ok(output.answer(&CommandOutput::data(text(&reply), data(&reply)))?)
 }
 
 fn text(reply: &MessageReply) -> String {
@@ -23,7 +23,7 @@ fn text(reply: &MessageReply) -> String {
     };
     if !reply.finished.is_empty() {
         line("state", &reply.finished);
-        line("held by", &place(reply));
+        line("held by", &location(reply));
         text.extend(reply.outcomes.iter().map(outcome_text));
         return text + &missing::text(&reply.missing);
     }
@@ -34,7 +34,7 @@ fn text(reply: &MessageReply) -> String {
     line("job", &reply.job_id);
     line("envid", &reply.env_id);
     line("pool", &reply.vmta_pool);
-    line("held by", &place(reply));
+    line("held by", &location(reply));
     for recipient in &reply.recipients {
         text.push_str(&recipient_text(recipient, &rows(reply, &recipient.rcpt)));
     }
@@ -79,7 +79,7 @@ fn outcome_lines(row: &AcctRow) -> String {
 }
 
 /// Describes where the message is stored: `p3, led by n2 in term 7; replicas on n1 n2 n3`.
-fn place(reply: &MessageReply) -> String {
+fn location(reply: &MessageReply) -> String {
     if reply.partition.is_empty() {
         return String::new();
     }
@@ -105,7 +105,7 @@ fn unknown_text(unknown: &UnknownAttempt) -> String {
 }
 
 /// Maximum number of failed attempts listed for a recipient. The latest ones are shown.
-const ATTEMPTS: usize = 10;
+const MAX_ATTEMPTS_SHOWN: usize = 10;
 
 fn recipient_text(recipient: &RecipientState, rows: &[&AcctRow]) -> String {
     let mut text =
@@ -130,7 +130,7 @@ fn recipient_text(recipient: &RecipientState, rows: &[&AcctRow]) -> String {
     line("next", &time(recipient.due_ms));
     line("waits", &recipient.waiting_for);
     let tried: Vec<&&AcctRow> = rows.iter().filter(|row| row.kind == "t").collect();
-    for row in tried.iter().skip(tried.len().saturating_sub(ATTEMPTS)) {
+    for row in tried.iter().skip(tried.len().saturating_sub(MAX_ATTEMPTS_SHOWN)) {
         line("tried", &format!("{}: {}", row.logged, row.diag));
     }
     text

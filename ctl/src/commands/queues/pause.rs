@@ -12,61 +12,66 @@ use super as queues;
 use super::{mode, shared_queue};
 use crate::cli::{Mode, Pause, Resume, Schedule, Set};
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::format::plain;
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
-pub(crate) async fn pause(mut client: Client, output: &Output, what: Pause) -> Done {
+pub(crate) async fn pause(mut client: Client, output: &Output, what: Pause) -> CommandStatus {
     let pattern = match what {
         Pause::Queue { pattern } => pattern,
         Pause::Job { id } => {
             let reply = client.pause_job(JobRequest { id }).await?.into_inner();
-            return tell(output, &reply, "paused job.", "resume queue");
+            return print_result(output, &reply, "paused job.", "resume queue");
         }
     };
     let reply = client.pause_queue(QueueRequest { pattern: pattern.clone() }).await?.into_inner();
-    tell(output, &reply, &done("Queue(s) paused.", &pattern), "resume queue")?;
-    shared_queue::point_to(&mut client, &pattern, "pause queue").await;
+    print_result(output, &reply, &confirmation("Queue(s) paused.", &pattern), "resume queue")?;
+    shared_queue::suggest_shared_queue(&mut client, &pattern, "pause queue").await;
     let others = QueuesRequest { running: true, ..QueuesRequest::default() };
-    name_others(&mut client, &pattern, "pause queue", "are not paused", others).await;
+    suggest_other_vmtas(&mut client, &pattern, "pause queue", "are not paused", others).await;
     Ok(())
 }
 
-pub(crate) async fn resume(mut client: Client, output: &Output, what: Resume) -> Done {
+pub(crate) async fn resume(mut client: Client, output: &Output, what: Resume) -> CommandStatus {
     let pattern = match what {
         Resume::Queue { pattern } => pattern,
         Resume::Job { id } => {
             let reply = client.resume_job(JobRequest { id }).await?.into_inner();
-            return tell(output, &reply, "resumed job.", "resume queue");
+            return print_result(output, &reply, "resumed job.", "resume queue");
         }
     };
     let reply = client.resume_queue(QueueRequest { pattern: pattern.clone() }).await?.into_inner();
-    tell(output, &reply, &done("Queue(s) resumed.", &pattern), "resume queue")?;
-    shared_queue::point_to(&mut client, &pattern, "resume queue").await;
+    print_result(output, &reply, &confirmation("Queue(s) resumed.", &pattern), "resume queue")?;
+    shared_queue::suggest_shared_queue(&mut client, &pattern, "resume queue").await;
     let others = QueuesRequest { paused: true, ..QueuesRequest::default() };
-    name_others(&mut client, &pattern, "resume queue", "are still paused", others).await;
+    suggest_other_vmtas(&mut client, &pattern, "resume queue", "are still paused", others).await;
     Ok(())
 }
 
-pub(crate) async fn set(mut client: Client, output: &Output, what: Set) -> Done {
+pub(crate) async fn set(mut client: Client, output: &Output, what: Set) -> CommandStatus {
     let Set::Queue { mode: chosen, pattern } = what;
     let request = SetQueueModeRequest { pattern: pattern.clone(), mode: mode(chosen).into() };
     let reply = client.set_queue_mode(request).await?.into_inner();
-    tell(output, &reply, &done("Queue mode set.", &pattern), "set queue --mode=normal")?;
-    let (command, left, other) = match chosen {
+    print_result(
+        output,
+        &reply,
+        &confirmation("Queue mode set.", &pattern),
+        "set queue --mode=normal",
+    )?;
+    let (command, state, other) = match chosen {
         Mode::Normal => ("set queue --mode=normal", "are in back-off mode", Mode::Backoff),
         Mode::Backoff => ("set queue --mode=backoff", "are in normal mode", Mode::Normal),
     };
-    shared_queue::point_to(&mut client, &pattern, command).await;
+    shared_queue::suggest_shared_queue(&mut client, &pattern, command).await;
     let others = QueuesRequest { mode: mode(other).into(), ..QueuesRequest::default() };
-    name_others(&mut client, &pattern, command, left, others).await;
+    suggest_other_vmtas(&mut client, &pattern, command, state, others).await;
     Ok(())
 }
 
 /// Returns PowerMTA's confirmation text, and names the affected queue if the pattern is a bare
 /// domain.
-pub(crate) fn done(said: &str, pattern: &str) -> String {
+pub(crate) fn confirmation(said: &str, pattern: &str) -> String {
     match pattern.contains('/') {
         true => said.to_owned(),
         false => format!("{said} A domain alone means its queue {pattern}/{{default}}."),
@@ -75,11 +80,11 @@ pub(crate) fn done(said: &str, pattern: &str) -> String {
 
 /// On a terminal, points out queues that the command missed because a bare domain means only its
 /// `{default}` queue. `others` is the request that finds them, and `state` describes them.
-pub(crate) async fn name_others(
+pub(crate) async fn suggest_other_vmtas(
     client: &mut Client,
     pattern: &str,
     command: &str,
-    left: &str,
+    state: &str,
     others: QueuesRequest,
 ) {
     if pattern.contains('/') || !io::stderr().is_terminal() {
@@ -92,63 +97,73 @@ pub(crate) async fn name_others(
         ..others
     };
     // The command has already succeeded, so errors in producing the hint are ignored.
-    let Ok((rows, _)) = queues::ask(client, request).await else { return };
-    if let Some(hint) = hint(pattern, command, left, &rows) {
+    let Ok((rows, _)) = queues::fetch_queues(client, request).await else { return };
+    if let Some(hint) = hint(pattern, command, state, &rows) {
         let _closed = writeln!(io::stderr(), "{hint}");
     }
 }
 
-fn hint(pattern: &str, command: &str, left: &str, rows: &[QueueRow]) -> Option<String> {
+fn hint(pattern: &str, command: &str, state: &str, rows: &[QueueRow]) -> Option<String> {
     let other = rows.iter().find(|row| !row.name.ends_with("/{default}"))?;
     Some(format!(
-        "Other queues of {pattern} {left}, such as {}: mtactl {command} '{pattern}/*'",
+        "Other queues of {pattern} {state}, such as {}: mtactl {command} '{pattern}/*'",
         plain(&other.name)
     ))
 }
 
 /// Prints the result. The command fails if it had no effect because another pattern still applies
 /// to the queues.
-pub(crate) fn tell(output: &Output, reply: &SwitchReply, said: &str, remedy: &str) -> Done {
+pub(crate) fn print_result(
+    output: &Output,
+    reply: &SwitchReply,
+    said: &str,
+    remedy: &str,
+) -> CommandStatus {
     let answer = render(reply, said, remedy);
     if reply.changed || reply.still_held_by.is_empty() {
         return Ok(output.answer(&answer)?);
     }
-    Err(output.found(&answer, "Nothing was changed: another pattern still applies to the queues."))
+    Err(output
+        .fail_with(&answer, "Nothing was changed: another pattern still applies to the queues."))
 }
 
 /// Renders the confirmation, and the other patterns that still apply to some of the queues.
-fn render(reply: &SwitchReply, said: &str, remedy: &str) -> Answer {
+fn render(reply: &SwitchReply, said: &str, remedy: &str) -> CommandOutput {
     let still = |pattern: &String| {
         format!("Some are still held by {pattern}: mtactl {remedy} '{pattern}'\n")
     };
     let unchanged =
         if reply.changed { "" } else { " Nothing was changed: this was already the case." };
-    Answer {
+    CommandOutput {
         text: reply.still_held_by.iter().map(still).collect(),
         data: json!({"changed": reply.changed, "stillHeldBy": reply.still_held_by}),
         message: format!("{said}{unchanged}"),
     }
 }
 
-pub(crate) async fn schedule(mut client: Client, output: &Output, options: Schedule) -> Done {
+pub(crate) async fn schedule(
+    mut client: Client,
+    output: &Output,
+    options: Schedule,
+) -> CommandStatus {
     let Schedule { pattern, retry_recipients } = options;
     let request = ScheduleRequest { pattern: pattern.clone(), retry_recipients };
     let reply = client.schedule(request).await?.into_inner();
-    missing::told(output, scheduled(&reply), &reply.missing)?;
-    let command = scheduling(retry_recipients);
-    shared_queue::point_to(&mut client, &pattern, command).await;
+    missing::print_result(output, scheduled(&reply), &reply.missing)?;
+    let command = schedule_command(retry_recipients);
+    shared_queue::suggest_shared_queue(&mut client, &pattern, command).await;
     let others = QueuesRequest::default();
-    name_others(&mut client, &pattern, command, "were not scheduled", others).await;
+    suggest_other_vmtas(&mut client, &pattern, command, "were not scheduled", others).await;
     Ok(())
 }
 
 /// Rebuilds the `schedule` command with its options, for use in a hint about other queues.
-const fn scheduling(retry_recipients: bool) -> &'static str {
+const fn schedule_command(retry_recipients: bool) -> &'static str {
     if retry_recipients { "schedule --retry-recipients" } else { "schedule" }
 }
 
-fn scheduled(reply: &ScheduleReply) -> Answer {
-    Answer {
+fn scheduled(reply: &ScheduleReply) -> CommandOutput {
+    CommandOutput {
         text: String::new(),
         data: json!({
             "scheduled": reply.scheduled,
@@ -163,13 +178,13 @@ fn scheduled(reply: &ScheduleReply) -> Answer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::human;
+    use crate::output::to_text;
 
     #[test]
     fn a_bare_domain_does_not_select_all_of_its_queues() {
-        assert_eq!(done("Queue(s) resumed.", "a.com/*"), "Queue(s) resumed.");
+        assert_eq!(confirmation("Queue(s) resumed.", "a.com/*"), "Queue(s) resumed.");
         assert_eq!(
-            done("Queue(s) resumed.", "a.com"),
+            confirmation("Queue(s) resumed.", "a.com"),
             "Queue(s) resumed. A domain alone means its queue a.com/{default}."
         );
         let row = |name: &str| QueueRow { name: name.into(), ..QueueRow::default() };
@@ -187,7 +202,7 @@ mod tests {
     #[test]
     fn hints_keep_the_options_of_the_command() {
         let rows = [QueueRow { name: "a.com/news".into(), ..QueueRow::default() }];
-        let hint = hint("a.com", scheduling(true), "were not scheduled", &rows).unwrap();
+        let hint = hint("a.com", schedule_command(true), "were not scheduled", &rows).unwrap();
         assert!(hint.ends_with(": mtactl schedule --retry-recipients 'a.com/*'"), "{hint}");
     }
 
@@ -197,7 +212,7 @@ mod tests {
             changed,
             still_held_by: still.iter().map(|s| (*s).to_owned()).collect(),
         };
-        let said = |r: &SwitchReply| human(&render(r, "Queue(s) resumed.", "resume queue"));
+        let said = |r: &SwitchReply| to_text(&render(r, "Queue(s) resumed.", "resume queue"));
         assert_eq!(said(&reply(true, &[])), "Queue(s) resumed.\n");
         assert_eq!(
             said(&reply(true, &["*/*"])),
@@ -208,6 +223,6 @@ mod tests {
             "Queue(s) resumed. Nothing was changed: this was already the case.\n"
         );
         let reply = ScheduleReply { scheduled: 154, matching: 3888, ..ScheduleReply::default() };
-        assert_eq!(human(&scheduled(&reply)), "154 of 3888 matching queues scheduled.\n");
+        assert_eq!(to_text(&scheduled(&reply)), "154 of 3888 matching queues scheduled.\n");
     }
 }

@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 use super::why::of_all_vmtas;
 use crate::cli::{Rates, RatesBy};
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::format::duration;
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
-pub(crate) async fn rates(mut client: Client, output: &Output, options: Rates) -> Done {
+pub(crate) async fn rates(mut client: Client, output: &Output, options: Rates) -> CommandStatus {
     let by = match options.by {
         RatesBy::Domain => proto::RatesBy::Domain,
         RatesBy::Vmta => proto::RatesBy::Vmta,
@@ -27,7 +27,7 @@ pub(crate) async fn rates(mut client: Client, output: &Output, options: Rates) -
     Ok(output.answer(&render(options.by, &reply))?)
 }
 
-fn render(by: RatesBy, reply: &RatesReply) -> Answer {
+fn render(by: RatesBy, reply: &RatesReply) -> CommandOutput {
     let by = match by {
         RatesBy::Domain => "domain",
         RatesBy::Vmta => "vmta",
@@ -61,7 +61,7 @@ fn render(by: RatesBy, reply: &RatesReply) -> Answer {
         "total": end.total,
         "missing": missing::data(&end.missing),
     });
-    Answer::data(table.text() + &footer + &missing::text(&end.missing), tree)
+    CommandOutput::data(table.text() + &footer + &missing::text(&end.missing), tree)
 }
 
 /// Formats a count over `window_ms` as a rate per minute, rounded to one decimal.
@@ -87,7 +87,7 @@ mod tests {
     use convoy_proto::admin::{ListEnd, Missing};
 
     use super::*;
-    use crate::output::human;
+    use crate::output::to_text;
 
     #[test]
     fn rates_are_shown_as_a_table_with_a_total() {
@@ -113,7 +113,7 @@ total            1200.4       5.0      0.2
 missing: n3: connection refused
 ";
         let answer = render(RatesBy::Domain, &reply);
-        assert_eq!(human(&answer), expected);
+        assert_eq!(to_text(&answer), expected);
         assert_eq!(answer.data["rate"][0]["deliveredPerMin"], 1200.0);
         assert_eq!(answer.data["all"]["bouncedPerMin"], 0.2);
     }

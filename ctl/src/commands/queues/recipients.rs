@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 
 use crate::cli::{Delete, Filter, List, Reroute};
 use crate::client::Client;
-use crate::commands::{Done, cut_short};
+use crate::commands::{CommandStatus, truncated_reply};
 use crate::error::Error;
 use crate::format::{kbytes, time, time_zoned};
 use crate::missing;
-use crate::output::{Answer, Items, Output};
+use crate::output::{CommandOutput, ListWriter, Output};
 use crate::table::{Align, Table};
 
 /// Rows per printed table. Column widths are computed separately for each table.
@@ -46,7 +46,7 @@ const fn action(options: &List) -> ListAction {
     }
 }
 
-pub(crate) async fn list(client: Client, output: &Output, options: List) -> Done {
+pub(crate) async fn list(client: Client, output: &Output, options: List) -> CommandStatus {
     let request = ListRequest {
         max_items: options.maxitems,
         action: action(&options).into(),
@@ -56,7 +56,7 @@ pub(crate) async fn list(client: Client, output: &Output, options: List) -> Done
     show_or_change(client, output, request, options.unknown).await
 }
 
-pub(crate) async fn reroute(client: Client, output: &Output, options: Reroute) -> Done {
+pub(crate) async fn reroute(client: Client, output: &Output, options: Reroute) -> CommandStatus {
     let request = ListRequest {
         max_items: 0,
         action: ListAction::Reroute.into(),
@@ -71,10 +71,10 @@ async fn show_or_change(
     output: &Output,
     request: ListRequest,
     unknown: bool,
-) -> Done {
+) -> CommandStatus {
     let action = request.action();
     let mut items = client.list(request).await?.into_inner();
-    let mut rows = Rows::new(output, unknown);
+    let mut rows = RowPrinter::new(output, unknown);
     loop {
         match items.message().await?.and_then(|item| item.item) {
             Some(Item::Row(_)) if action != ListAction::Show => {
@@ -85,32 +85,32 @@ async fn show_or_change(
             Some(Item::Row(row)) => rows.add(row)?,
             Some(Item::Done(done)) if action == ListAction::Show => return rows.end(&done),
             Some(Item::Done(done)) => {
-                return missing::told(output, changed(action, &done), &done.missing);
+                return missing::print_result(output, changed(action, &done), &done.missing);
             }
             Some(Item::Examined(_)) => {}
-            None => return Err(cut_short()),
+            None => return Err(truncated_reply()),
         }
     }
 }
 
 /// Prints rows as they arrive.
-struct Rows<'a> {
+struct RowPrinter<'a> {
     output: &'a Output,
     /// Rows of the text table that is not yet printed.
     waiting: Vec<ListRow>,
     /// The writer for machine-readable output.
-    items: Items,
+    items: ListWriter,
     /// Whether to print the table of attempts with an unknown result.
     unknown: bool,
 }
 
-impl<'a> Rows<'a> {
+impl<'a> RowPrinter<'a> {
     const fn new(output: &'a Output, unknown: bool) -> Self {
         Self { output, waiting: Vec::new(), items: output.items("recipient"), unknown }
     }
 
     fn add(&mut self, row: ListRow) -> io::Result<()> {
-        if self.output.is_for_programs() {
+        if self.output.is_machine_readable() {
             return self.output.raw(&self.items.next(&data(&row)));
         }
         self.waiting.push(row);
@@ -122,8 +122,8 @@ impl<'a> Rows<'a> {
         self.output.raw(&if self.unknown { unknown_text(&rows) } else { text(&rows) })
     }
 
-    fn end(mut self, done: &ListDone) -> Done {
-        if self.output.is_for_programs() {
+    fn end(mut self, done: &ListDone) -> CommandStatus {
+        if self.output.is_machine_readable() {
             let rest = json!({"shown": done.recipients, "more": done.more,
                               "missing": missing::data(&done.missing)});
             return Ok(self.output.raw(&self.items.end(&rest, None))?);
@@ -141,7 +141,7 @@ fn footer(done: &ListDone) -> String {
     format!("{} recipient(s) shown{more}.\n{gone}", done.recipients)
 }
 
-fn changed(action: ListAction, done: &ListDone) -> Answer {
+fn changed(action: ListAction, done: &ListDone) -> CommandOutput {
     let what = match action {
         ListAction::Unspecified | ListAction::Show => "shown",
         ListAction::Hold => "held",
@@ -154,7 +154,7 @@ fn changed(action: ListAction, done: &ListDone) -> Answer {
         0 => String::new(),
         stay => format!("; {stay} skipped because they are in flight"),
     };
-    Answer {
+    CommandOutput {
         text: String::new(),
         data: json!({"recipients": done.recipients, "more": done.more, "inWork": done.in_work,
                      "missing": missing::data(&done.missing)}),
@@ -248,7 +248,7 @@ fn data(row: &ListRow) -> Value {
     })
 }
 
-pub(crate) async fn delete(mut client: Client, output: &Output, options: Delete) -> Done {
+pub(crate) async fn delete(mut client: Client, output: &Output, options: Delete) -> CommandStatus {
     if options.dry_run {
         return would_delete(client, output, conditions(options.filter, false)).await;
     }
@@ -257,9 +257,9 @@ pub(crate) async fn delete(mut client: Client, output: &Output, options: Delete)
         no_accounting: options.no_accounting,
     };
     let mut items = client.delete(request).await?.into_inner();
-    let watched = io::stderr().is_terminal();
+    let is_terminal = io::stderr().is_terminal();
     while let Some(progress) = items.message().await? {
-        if watched {
+        if is_terminal {
             let end = if progress.finished { "\n" } else { "" };
             let _closed = write!(
                 io::stderr(),
@@ -269,21 +269,21 @@ pub(crate) async fn delete(mut client: Client, output: &Output, options: Delete)
             );
         }
         if progress.finished {
-            let answer = Answer {
+            let answer = CommandOutput {
                 text: String::new(),
                 data: json!({"recipients": progress.deleted,
                              "missing": missing::data(&progress.missing)}),
                 message: format!("{} recipient(s) deleted.", progress.deleted),
             };
-            return missing::told(output, answer, &progress.missing);
+            return missing::print_result(output, answer, &progress.missing);
         }
     }
-    Err(cut_short())
+    Err(truncated_reply())
 }
 
 /// Counts the recipients that `delete` would remove. It sends a `list` request, so that no node can
 /// mistake it for a real deletion.
-async fn would_delete(mut client: Client, output: &Output, filter: Conditions) -> Done {
+async fn would_delete(mut client: Client, output: &Output, filter: Conditions) -> CommandStatus {
     let action = ListAction::Show.into();
     let request = ListRequest { action, filter: Some(filter), ..ListRequest::default() };
     let mut items = client.list(request).await?.into_inner();
@@ -291,15 +291,15 @@ async fn would_delete(mut client: Client, output: &Output, filter: Conditions) -
     loop {
         match items.message().await?.and_then(|item| item.item) {
             Some(Item::Row(row)) => *queues.entry(row.queue).or_default() += 1,
-            Some(Item::Done(done)) => return Ok(output.answer(&doomed(queues, &done))?),
+            Some(Item::Done(done)) => return Ok(output.answer(&render_dry_run(queues, &done))?),
             Some(Item::Examined(_)) => {}
-            None => return Err(cut_short()),
+            None => return Err(truncated_reply()),
         }
     }
 }
 
 /// Renders the result of a dry run: the queues that would lose the most recipients, and the total.
-fn doomed(queues: HashMap<String, u64>, done: &ListDone) -> Answer {
+fn render_dry_run(queues: HashMap<String, u64>, done: &ListDone) -> CommandOutput {
     let all = queues.len();
     let mut queues: Vec<(String, u64)> = queues.into_iter().collect();
     queues.sort_by(|(a, one), (b, two)| two.cmp(one).then_with(|| a.cmp(b)));
@@ -309,7 +309,7 @@ fn doomed(queues: HashMap<String, u64>, done: &ListDone) -> Answer {
         table.row([name.clone(), recipients.to_string()]);
     }
     let queue = |(name, recipients): &(String, u64)| json!({"name": name, "rcp": recipients});
-    Answer {
+    CommandOutput {
         text: table.text() + &missing::text(&done.missing),
         data: json!({"queue": queues.iter().map(queue).collect::<Vec<_>>(), "queues": all,
                      "recipients": done.recipients, "missing": missing::data(&done.missing)}),
@@ -375,10 +375,10 @@ message  rcpt         node  term  when  next  waits
     fn a_dry_run_counts_recipients_by_queue() {
         let queues = [("a.com/v", 1), ("b.com/v", 2)].map(|(name, count)| (name.to_owned(), count));
         let done = ListDone { recipients: 3, ..ListDone::default() };
-        let answer = doomed(HashMap::from(queues), &done);
+        let answer = render_dry_run(HashMap::from(queues), &done);
         assert_eq!(answer.text, "queue    #rcpt\nb.com/v      2\na.com/v      1\n");
-        let said = "3 recipient(s) of 2 queue(s) would be deleted. Nothing was done.";
-        assert_eq!(answer.message, said);
+        let expected_message = "3 recipient(s) of 2 queue(s) would be deleted. Nothing was done.";
+        assert_eq!(answer.message, expected_message);
         assert_eq!(answer.data["queue"][0]["rcp"], 2);
     }
 
@@ -389,7 +389,7 @@ message  rcpt         node  term  when  next  waits
         assert_eq!(answer.message, "5 recipient(s) held; there are more, see --maxitems.");
         let done = ListDone { recipients: 5, in_work: 2, ..ListDone::default() };
         let answer = changed(ListAction::Reroute, &done);
-        let said = "5 recipient(s) rerouted; 2 skipped because they are in flight.";
-        assert_eq!(answer.message, said);
+        let expected_message = "5 recipient(s) rerouted; 2 skipped because they are in flight.";
+        assert_eq!(answer.message, expected_message);
     }
 }

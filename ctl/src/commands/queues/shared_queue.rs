@@ -22,11 +22,11 @@ pub(crate) async fn of(client: &mut Client, pattern: &str) -> Option<String> {
     // Errors are ignored: an unconfigured virtual MTA has no shared queue, and an older node does
     // not report one.
     let settings = client.settings(SettingsRequest { domain, vmta }).await.ok()?;
-    elsewhere(pattern, &settings.into_inner().name)
+    shared_pattern(pattern, &settings.into_inner().name)
 }
 
 /// Rewrites `pattern` to use the domain of `queue`. Returns `None` if the domains are the same.
-fn elsewhere(pattern: &str, queue: &str) -> Option<String> {
+fn shared_pattern(pattern: &str, queue: &str) -> Option<String> {
     let (home, _) = queue.split_once('/')?;
     let (domain, vmta) = pattern.split_once('/').unzip();
     let is_own = domain.unwrap_or(pattern).eq_ignore_ascii_case(home);
@@ -34,7 +34,7 @@ fn elsewhere(pattern: &str, queue: &str) -> Option<String> {
 }
 
 /// On a terminal, suggests the command for the shared queue if `pattern` misses the domain's mail.
-pub(crate) async fn point_to(client: &mut Client, pattern: &str, command: &str) {
+pub(crate) async fn suggest_shared_queue(client: &mut Client, pattern: &str, command: &str) {
     if !io::stderr().is_terminal() {
         return;
     }
@@ -65,10 +65,10 @@ mod tests {
             ("Gmail.com/*", "gmail.com/{default}", None),
             ("gmail.com", "", None),
         ] {
-            assert_eq!(elsewhere(pattern, queue).as_deref(), expected, "{pattern}");
+            assert_eq!(shared_pattern(pattern, queue).as_deref(), expected, "{pattern}");
         }
-        let said = hint("gmail.com/*", "google.rollup/*", "pause queue");
-        assert!(said.contains("mail for gmail.com. It is in google.rollup/*,"), "{said}");
-        assert!(said.ends_with(": mtactl pause queue 'google.rollup/*'"), "{said}");
+        let text = hint("gmail.com/*", "google.rollup/*", "pause queue");
+        assert!(text.contains("mail for gmail.com. It is in google.rollup/*,"), "{text}");
+        assert!(text.ends_with(": mtactl pause queue 'google.rollup/*'"), "{text}");
     }
 }

@@ -9,16 +9,16 @@ use convoy_proto::admin::{
 };
 use serde_json::json;
 
-use super::pause::{done, name_others, tell};
+use super::pause::{confirmation, print_result, suggest_other_vmtas};
 use super::shared_queue;
 use crate::cli::{Disable, Disabled, Enable};
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::format::{duration, time, time_zoned};
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
-pub(crate) async fn disable(mut client: Client, output: &Output, what: Disable) -> Done {
+pub(crate) async fn disable(mut client: Client, output: &Output, what: Disable) -> CommandStatus {
     let Disable::Source { reenable_after, ip, pattern } = what;
     let ms = reenable_after.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     let request = DisableSourceRequest {
@@ -27,46 +27,47 @@ pub(crate) async fn disable(mut client: Client, output: &Output, what: Disable) 
         reenable_after_ms: ms,
     };
     let reply = client.disable_source(request).await?.into_inner();
-    tell(output, &reply, &done("Source disabled.", &pattern), &enabling(ip))?;
-    point_on(&mut client, &pattern, &disabling(ip, reenable_after)).await;
+    print_result(output, &reply, &confirmation("Source disabled.", &pattern), &enable_command(ip))?;
+    suggest_other_queues(&mut client, &pattern, &disable_command(ip, reenable_after)).await;
     Ok(())
 }
 
-pub(crate) async fn enable(mut client: Client, output: &Output, what: Enable) -> Done {
+pub(crate) async fn enable(mut client: Client, output: &Output, what: Enable) -> CommandStatus {
     let Enable::Source { ip, pattern } = what;
     let request = EnableSourceRequest { source: ip.to_string(), pattern: pattern.clone() };
     let reply = client.enable_source(request).await?.into_inner();
-    tell(output, &reply, &done("Source enabled.", &pattern), &enabling(ip))?;
-    point_on(&mut client, &pattern, &enabling(ip)).await;
+    print_result(output, &reply, &confirmation("Source enabled.", &pattern), &enable_command(ip))?;
+    suggest_other_queues(&mut client, &pattern, &enable_command(ip)).await;
     Ok(())
 }
 
 /// On a terminal, suggests commands for the domain's queues that `pattern` did not cover.
-async fn point_on(client: &mut Client, pattern: &str, command: &str) {
-    shared_queue::point_to(client, pattern, command).await;
-    name_others(client, pattern, command, "were not affected", QueuesRequest::default()).await;
+async fn suggest_other_queues(client: &mut Client, pattern: &str, command: &str) {
+    shared_queue::suggest_shared_queue(client, pattern, command).await;
+    suggest_other_vmtas(client, pattern, command, "were not affected", QueuesRequest::default())
+        .await;
 }
 
 /// Rebuilds the `disable source` command with its options, for use in a hint about other queues.
-fn disabling(ip: IpAddr, reenable_after: Option<Duration>) -> String {
+fn disable_command(ip: IpAddr, reenable_after: Option<Duration>) -> String {
     match reenable_after {
         None => format!("disable source {ip}"),
         Some(time) => format!("disable source --reenable-after={} {ip}", duration(time)),
     }
 }
 
-fn enabling(ip: IpAddr) -> String {
+fn enable_command(ip: IpAddr) -> String {
     format!("enable source {ip}")
 }
 
-pub(crate) async fn show(mut client: Client, output: &Output, what: Disabled) -> Done {
+pub(crate) async fn show(mut client: Client, output: &Output, what: Disabled) -> CommandStatus {
     let Disabled::Sources { pattern } = what;
     let request = DisabledSourcesRequest { pattern: pattern.unwrap_or_default() };
     let reply = client.disabled_sources(request).await?.into_inner();
     Ok(output.answer(&render(&reply.sources))?)
 }
 
-fn render(sources: &[DisabledSource]) -> Answer {
+fn render(sources: &[DisabledSource]) -> CommandOutput {
     let mut table = Table::new(&[
         ("source", Align::Left),
         ("queue", Align::Left),
@@ -91,13 +92,13 @@ fn render(sources: &[DisabledSource]) -> Answer {
     let lines: String = table.lines().into_iter().map(|line| line + "\n").collect();
     let text = format!("{lines}{} disabled source(s).\n", sources.len());
     let sources: Vec<_> = sources.iter().map(data).collect();
-    Answer::data(text, json!({"title": "disabled sources", "source": sources}))
+    CommandOutput::data(text, json!({"title": "disabled sources", "source": sources}))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::{human, machine};
+    use crate::output::{to_json, to_text};
 
     #[test]
     fn each_source_is_shown_with_its_queue_and_reason() {
@@ -112,9 +113,9 @@ source     queue    since  until    reason
 192.0.2.7  a.com/v         enabled  by administrator
 1 disabled source(s).
 ";
-        assert_eq!(human(&render(std::slice::from_ref(&source))), expected);
-        assert!(human(&render(&[])).ends_with("0 disabled source(s).\n"));
-        assert!(machine(&render(&[source])).contains("192.0.2.7"));
+        assert_eq!(to_text(&render(std::slice::from_ref(&source))), expected);
+        assert!(to_text(&render(&[])).ends_with("0 disabled source(s).\n"));
+        assert!(to_json(&render(&[source])).contains("192.0.2.7"));
     }
 
     #[test]
@@ -124,7 +125,7 @@ source     queue    since  until    reason
             (None, "disable source 192.0.2.7"),
             (Some(5400), "disable source --reenable-after=90m 192.0.2.7"),
         ] {
-            assert_eq!(disabling(ip, after.map(Duration::from_secs)), expected);
+            assert_eq!(disable_command(ip, after.map(Duration::from_secs)), expected);
         }
     }
 }

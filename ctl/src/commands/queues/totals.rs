@@ -8,13 +8,13 @@ use convoy_proto::admin::{
 use convoy_proto::format::percent;
 use convoy_proto::tree;
 
-use super::USUAL_ROWS;
+use super::DEFAULT_MAX_ROWS;
 use crate::cli::{Domains, Sort, Sorted};
 use crate::client::Client;
-use crate::commands::{Done, cut_short, sort};
+use crate::commands::{CommandStatus, sort, truncated_reply};
 use crate::format::kbytes;
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
 pub(crate) async fn domains(
@@ -22,7 +22,7 @@ pub(crate) async fn domains(
     output: &Output,
     options: Domains,
     otherwise: Option<Sort>,
-) -> Done {
+) -> CommandStatus {
     use domain_item::Item;
     let request = DomainsRequest {
         pattern: options.pattern.unwrap_or_default(),
@@ -31,7 +31,7 @@ pub(crate) async fn domains(
         unconnected: options.connected == Some(false),
         errors: options.failing,
         sort: sort(options.sorted.sort, otherwise).into(),
-        max_items: options.sorted.maxitems.unwrap_or(USUAL_ROWS),
+        max_items: options.sorted.maxitems.unwrap_or(DEFAULT_MAX_ROWS),
     };
     let mut items = client.domains(request).await?.into_inner();
     let mut rows = Vec::new();
@@ -39,12 +39,12 @@ pub(crate) async fn domains(
         match items.message().await?.and_then(|item| item.item) {
             Some(Item::Row(row)) => rows.push(row),
             Some(Item::End(end)) => return Ok(output.answer(&render_domains(&rows, &end))?),
-            None => return Err(cut_short()),
+            None => return Err(truncated_reply()),
         }
     }
 }
 
-fn render_domains(rows: &[DomainRow], end: &ListEnd) -> Answer {
+fn render_domains(rows: &[DomainRow], end: &ListEnd) -> CommandOutput {
     let mut table = Table::new(&[
         ("domain", Align::Left),
         ("#rcpt", Align::Right),
@@ -63,10 +63,10 @@ fn render_domains(rows: &[DomainRow], end: &ListEnd) -> Answer {
     }
     let footer = format!("{} of {} domains shown.\n", end.shown, end.total);
     let text = table.text() + &footer + &missing::text(&end.missing);
-    Answer::data(text, tree::domains(rows, end))
+    CommandOutput::data(text, tree::domains(rows, end))
 }
 
-pub(crate) async fn vmtas(mut client: Client, output: &Output, options: Sorted) -> Done {
+pub(crate) async fn vmtas(mut client: Client, output: &Output, options: Sorted) -> CommandStatus {
     use vmta_item::Item;
     let request = VmtasRequest {
         sort: sort(options.sort, None).into(),
@@ -78,12 +78,12 @@ pub(crate) async fn vmtas(mut client: Client, output: &Output, options: Sorted) 
         match items.message().await?.and_then(|item| item.item) {
             Some(Item::Row(row)) => rows.push(row),
             Some(Item::End(end)) => return Ok(output.answer(&render_vmtas(&rows, &end))?),
-            None => return Err(cut_short()),
+            None => return Err(truncated_reply()),
         }
     }
 }
 
-fn render_vmtas(rows: &[VmtaRow], end: &ListEnd) -> Answer {
+fn render_vmtas(rows: &[VmtaRow], end: &ListEnd) -> CommandOutput {
     let mut table = Table::new(&[
         ("name", Align::Left),
         ("domains", Align::Right),
@@ -104,10 +104,10 @@ fn render_vmtas(rows: &[VmtaRow], end: &ListEnd) -> Answer {
     }
     let footer = format!("{} of {} virtual MTAs.\n", end.shown, end.total);
     let text = table.text() + &footer + &missing::text(&end.missing);
-    Answer::data(text, tree::vmtas(rows, end))
+    CommandOutput::data(text, tree::vmtas(rows, end))
 }
 
-pub(crate) async fn jobs(mut client: Client, output: &Output, options: Sorted) -> Done {
+pub(crate) async fn jobs(mut client: Client, output: &Output, options: Sorted) -> CommandStatus {
     use job_item::Item;
     let request = JobsRequest {
         sort: sort(options.sort, None).into(),
@@ -119,12 +119,12 @@ pub(crate) async fn jobs(mut client: Client, output: &Output, options: Sorted) -
         match items.message().await?.and_then(|item| item.item) {
             Some(Item::Row(row)) => rows.push(row),
             Some(Item::End(end)) => return Ok(output.answer(&render_jobs(&rows, &end))?),
-            None => return Err(cut_short()),
+            None => return Err(truncated_reply()),
         }
     }
 }
 
-fn render_jobs(rows: &[JobRow], end: &ListEnd) -> Answer {
+fn render_jobs(rows: &[JobRow], end: &ListEnd) -> CommandOutput {
     let mut table = Table::new(&[
         ("job-id", Align::Left),
         ("#rcpt", Align::Right),
@@ -146,7 +146,7 @@ fn render_jobs(rows: &[JobRow], end: &ListEnd) -> Answer {
         format!("{} of {} job(s) shown.\n", end.shown, end.total)
     };
     let text = table.text() + &footer + &missing::text(&end.missing);
-    Answer::data(text, tree::jobs(rows, end))
+    CommandOutput::data(text, tree::jobs(rows, end))
 }
 
 #[cfg(test)]
@@ -154,11 +154,11 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
-    use crate::output::{human, machine};
+    use crate::output::{to_json, to_text};
 
-    fn check(answer: &Answer, text: &str, key: &str) {
-        assert_eq!(human(answer), text);
-        let json: Value = serde_json::from_str(&machine(answer)).unwrap();
+    fn check(answer: &CommandOutput, text: &str, key: &str) {
+        assert_eq!(to_text(answer), text);
+        let json: Value = serde_json::from_str(&to_json(answer)).unwrap();
         assert!(json["data"][key][0]["rcp"].is_u64(), "{json}");
     }
 

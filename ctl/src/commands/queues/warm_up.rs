@@ -5,19 +5,19 @@ use serde_json::{Value, json};
 
 use crate::cli::Warmup;
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::commands::tls::tlsrpt::date_of;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
-pub(crate) async fn warm_up(mut client: Client, output: &Output, options: Warmup) -> Done {
+pub(crate) async fn warm_up(mut client: Client, output: &Output, options: Warmup) -> CommandStatus {
     let pattern = options.pattern.unwrap_or_default();
     let request = WarmUpsRequest { pattern, max_items: options.maxitems };
     let reply = client.warm_ups(request).await?.into_inner();
     Ok(output.answer(&render(&reply))?)
 }
 
-fn render(reply: &WarmUpsReply) -> Answer {
+fn render(reply: &WarmUpsReply) -> CommandOutput {
     let mut table = Table::new(&[
         ("domain", Align::Left),
         ("cold vmta", Align::Left),
@@ -46,7 +46,7 @@ fn render(reply: &WarmUpsReply) -> Answer {
         "total": end.total,
     });
     let shown = format!("{} of {} domains shown.\n", end.shown, end.total);
-    Answer::data(table.text() + &shown, data)
+    CommandOutput::data(table.text() + &shown, data)
 }
 
 fn data(row: &WarmUpRow) -> Value {
@@ -66,7 +66,7 @@ mod tests {
     use convoy_proto::admin::ListEnd;
 
     use super::*;
-    use crate::output::{human, machine};
+    use crate::output::{to_json, to_text};
 
     #[test]
     fn each_domain_is_shown_with_its_warm_up_progress() {
@@ -89,8 +89,8 @@ gmx.de     new          1     0    100  2024-10-04  2024-10-04
 2 of 7 domains shown.
 ";
         let answer = render(&reply);
-        assert_eq!(human(&answer), expected);
-        let json: Value = serde_json::from_str(&machine(&answer)).unwrap();
+        assert_eq!(to_text(&answer), expected);
+        let json: Value = serde_json::from_str(&to_json(&answer)).unwrap();
         assert_eq!(json["data"]["warmUp"][0]["sent"], 180);
         assert_eq!(json["data"]["warmUp"][1]["firstDay"], "2024-10-04");
     }

@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 use super as queues;
 use super::{limits, shared_queue};
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::format::{plain, time, time_zoned};
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
 pub(crate) const EXAMPLES: &str = "Examples:
   mtactl why yahoo.com
@@ -39,44 +39,48 @@ pub(crate) struct Why {
 }
 
 /// Number of recent events shown for each queue, the newest last.
-const EVENTS: usize = 3;
+const MAX_EVENTS: usize = 3;
 
 /// The matching queues, with their disabled source addresses and limits.
-struct Found {
+struct QueueDetails {
     rows: Vec<QueueRow>,
     end: ListEnd,
     disabled: Vec<DisabledSource>,
     limits: LimitsReply,
 }
 
-pub(crate) async fn why(mut client: Client, output: &Output, options: Why) -> Done {
+pub(crate) async fn why(mut client: Client, output: &Output, options: Why) -> CommandStatus {
     let pattern = of_all_vmtas(options.pattern);
-    let mut found = ask(&mut client, &pattern, options.maxitems).await?;
+    let mut found = fetch_details(&mut client, &pattern, options.maxitems).await?;
     let home = shared_queue::of(&mut client, &pattern).await;
     if let Some(home) = &home {
         // The domain's own queue may still hold mail, which moves to the shared queue at its next
         // attempt.
-        found.add(ask(&mut client, home, options.maxitems).await?);
+        found.add(fetch_details(&mut client, home, options.maxitems).await?);
     }
     Ok(output.answer(&render(&pattern, home.as_deref(), &found))?)
 }
 
-async fn ask(client: &mut Client, pattern: &str, max_items: u32) -> Result<Found, Error> {
+async fn fetch_details(
+    client: &mut Client,
+    pattern: &str,
+    max_items: u32,
+) -> Result<QueueDetails, Error> {
     let request = QueuesRequest {
         pattern: pattern.to_owned(),
         sort: Sort::Recipients.into(),
         max_items,
         ..QueuesRequest::default()
     };
-    let (rows, end) = queues::ask(client, request).await?;
+    let (rows, end) = queues::fetch_queues(client, request).await?;
     let request = DisabledSourcesRequest { pattern: pattern.to_owned() };
     let disabled = client.disabled_sources(request).await?.into_inner().sources;
     let request = LimitsRequest { pattern: pattern.to_owned(), max_items: 0 };
     let limits = client.limits(request).await?.into_inner();
-    Ok(Found { rows, end, disabled, limits })
+    Ok(QueueDetails { rows, end, disabled, limits })
 }
 
-impl Found {
+impl QueueDetails {
     /// Merges in the results for another pattern.
     fn add(&mut self, other: Self) {
         self.rows.extend(other.rows);
@@ -99,15 +103,15 @@ pub(crate) fn of_all_vmtas(pattern: String) -> String {
 
 /// Renders the explanation. `home` is the pattern of the shared queues that hold the domain's mail,
 /// if any.
-fn render(pattern: &str, home: Option<&str>, found: &Found) -> Answer {
-    let Found { rows, end, .. } = found;
+fn render(pattern: &str, home: Option<&str>, found: &QueueDetails) -> CommandOutput {
+    let QueueDetails { rows, end, .. } = found;
     let domain = pattern.split('/').next().unwrap_or_default();
     let mut text = home.map_or_else(String::new, |home| {
         format!("Mail for {domain} is in {home}, shared with other domains.\n")
     });
-    text.extend(rows.iter().map(|row| story(row, domain, found)));
+    text.extend(rows.iter().map(|row| explain_queue(row, domain, found)));
     if rows.is_empty() {
-        text.push_str(&nothing(home.unwrap_or(pattern), domain));
+        text.push_str(&no_mail_text(home.unwrap_or(pattern), domain));
     } else if end.total > end.shown {
         text.push_str(&format!("{} of {} queues shown.\n", end.shown, end.total));
     }
@@ -115,13 +119,14 @@ fn render(pattern: &str, home: Option<&str>, found: &Found) -> Answer {
     let mut data = tree::queues(rows, end);
     for (row, queue) in rows.iter().zip(data["queue"].as_array_mut().into_iter().flatten()) {
         queue["disabledSource"] = disabled(row, found).map(source_data).collect();
-        queue["limitReached"] = reached(row, found).map(|limit| json!(limit.name)).collect();
+        queue["limitReached"] =
+            exhausted_limits(row, found).map(|limit| json!(limit.name)).collect();
     }
-    Answer::data(text, data)
+    CommandOutput::data(text, data)
 }
 
 /// The text for when no queue matches, with a hint to search the accounting files.
-fn nothing(pattern: &str, domain: &str) -> String {
+fn no_mail_text(pattern: &str, domain: &str) -> String {
     if domain.contains('*') {
         return format!("No mail waits in {pattern}.\n");
     }
@@ -132,7 +137,7 @@ fn nothing(pattern: &str, domain: &str) -> String {
 }
 
 /// Explains the state of one queue that holds mail for the domain `asked`.
-fn story(row: &QueueRow, asked: &str, found: &Found) -> String {
+fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     let queue = plain(&row.name);
     let mut text = format!("{queue}: {} recipient(s) wait", row.recipients);
     // An older node does not report what the recipients are waiting for.
@@ -140,7 +145,7 @@ fn story(row: &QueueRow, asked: &str, found: &Found) -> String {
         text.push_str(&format!(" {}", plain(&row.waiting_for)));
     }
     text.push('\n');
-    let mut line = |said: String| text.push_str(&format!("    {said}\n"));
+    let mut line = |entry: String| text.push_str(&format!("    {entry}\n"));
     if !row.last_error.is_empty() {
         line(format!("last error {}: {}", time(row.last_error_ms), plain(&row.last_error)));
     }
@@ -154,12 +159,12 @@ fn story(row: &QueueRow, asked: &str, found: &Found) -> String {
             one.queues
         ));
     }
-    for limit in reached(row, found) {
-        let most = limits::amount(limit, limit.limit);
-        line(format!("n{} has used up its part of {} {most}", limit.node, limit.name));
+    for limit in exhausted_limits(row, found) {
+        let amount = limits::amount(limit, limit.limit);
+        line(format!("n{} has used up its part of {} {amount}", limit.node, limit.name));
     }
-    let news = queues::news(row);
-    for event in news.iter().skip(news.len().saturating_sub(EVENTS)) {
+    let news = queues::distinct_events(row);
+    for event in news.iter().skip(news.len().saturating_sub(MAX_EVENTS)) {
         line(format!("{} {}", time(event.at_ms), plain(&event.text)));
     }
     if row.connections == 0
@@ -182,18 +187,24 @@ fn resolvable(queue: &str, asked: &str) -> Option<String> {
 }
 
 /// The source addresses that are disabled for this queue.
-fn disabled<'a>(row: &QueueRow, found: &'a Found) -> impl Iterator<Item = &'a DisabledSource> {
-    found.disabled.iter().filter(move |one| means(&one.queues, &row.name))
+fn disabled<'a>(
+    row: &QueueRow,
+    found: &'a QueueDetails,
+) -> impl Iterator<Item = &'a DisabledSource> {
+    found.disabled.iter().filter(move |one| pattern_matches(&one.queues, &row.name))
 }
 
 /// Whether `pattern` matches `queue`. Patterns from the node always have the form `DOMAIN/VMTA`.
-fn means(pattern: &str, queue: &str) -> bool {
+fn pattern_matches(pattern: &str, queue: &str) -> bool {
     let parts = pattern.split_once('/').zip(queue.split_once('/'));
     parts.is_some_and(|((domain, vmta), (of, by))| matches(domain, of) && matches(vmta, by))
 }
 
 /// The queue's limits of which a node has used all its connections or has no share at all.
-fn reached<'a>(row: &QueueRow, found: &'a Found) -> impl Iterator<Item = &'a LimitRow> {
+fn exhausted_limits<'a>(
+    row: &QueueRow,
+    found: &'a QueueDetails,
+) -> impl Iterator<Item = &'a LimitRow> {
     let full = |limit: &LimitRow| {
         let connections = limit.period_ms == 0 && limit.used > 0 && limit.used >= limit.granted;
         connections || limit.state() == LimitState::Nothing
@@ -212,9 +223,9 @@ mod tests {
     use convoy_proto::admin::QueueEvent;
 
     use super::*;
-    use crate::output::{human, machine};
+    use crate::output::{to_json, to_text};
 
-    fn found() -> Found {
+    fn found() -> QueueDetails {
         let event = |text: &str| QueueEvent { text: text.into(), ..QueueEvent::default() };
         let row = QueueRow {
             name: "yahoo.com/v1".into(),
@@ -241,7 +252,7 @@ mod tests {
             node: 2,
             ..LimitRow::default()
         };
-        Found {
+        QueueDetails {
             rows: vec![row],
             end: ListEnd { shown: 1, total: 3, missing: vec![] },
             disabled: vec![source("yahoo.com/*"), source("yahoo.com/v2")],
@@ -267,8 +278,8 @@ yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtac
 1 of 3 queues shown.
 ";
         let answer = render("yahoo.com/*", None, &found());
-        assert_eq!(human(&answer), expected);
-        let json: Value = serde_json::from_str(&machine(&answer)).unwrap();
+        assert_eq!(to_text(&answer), expected);
+        let json: Value = serde_json::from_str(&to_json(&answer)).unwrap();
         let queue = &json["data"]["queue"][0];
         assert_eq!(queue["disabledSource"][0]["source"], "192.0.2.7");
         assert_eq!(queue["limitReached"], json!(["max-smtp-out"]));
@@ -279,7 +290,7 @@ yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtac
         let mut held = found();
         for (on_hold, expected) in [(false, true), (true, false)] {
             held.rows[0].on_hold = on_hold;
-            let text = human(&render("yahoo.com/*", None, &held));
+            let text = to_text(&render("yahoo.com/*", None, &held));
             assert_eq!(text.contains("mtactl resolve"), expected, "{text}");
         }
     }
@@ -288,8 +299,8 @@ yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtac
     fn without_queued_mail_the_accounting_files_are_suggested() {
         assert_eq!(of_all_vmtas("yahoo.com".into()), "yahoo.com/*");
         assert_eq!(of_all_vmtas("yahoo.com/v".into()), "yahoo.com/v");
-        let none = Found { rows: vec![], end: ListEnd::default(), ..found() };
-        let text = human(&render("yahoo.com/*", None, &none));
+        let none = QueueDetails { rows: vec![], end: ListEnd::default(), ..found() };
+        let text = to_text(&render("yahoo.com/*", None, &none));
         assert!(text.contains("No mail waits in yahoo.com/*"), "{text}");
         assert!(text.contains("mtactl acct find --rcpt '*@yahoo.com'"), "{text}");
     }
@@ -299,15 +310,15 @@ yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtac
         let home = Some("yahoo.rollup/*");
         let mut shared = found();
         shared.rows[0].name = "yahoo.rollup/v1".into();
-        let mut all = Found { rows: vec![], end: ListEnd::default(), ..found() };
+        let mut all = QueueDetails { rows: vec![], end: ListEnd::default(), ..found() };
         all.add(shared);
         assert_eq!((all.rows.len(), all.end.total, all.disabled.len()), (1, 3, 2));
-        let text = human(&render("aol.com/*", home, &all));
+        let text = to_text(&render("aol.com/*", home, &all));
         let first = "Mail for aol.com is in yahoo.rollup/*, shared with other domains.\nyahoo.rollup/v1: \
              12 recipient(s) wait ";
         assert!(text.starts_with(first), "{text}");
         assert!(text.contains("mtactl resolve aol.com/v1 --connect"), "{text}");
-        let text = human(&render("yahoo.rollup/*", None, &all));
+        let text = to_text(&render("yahoo.rollup/*", None, &all));
         assert!(!text.contains("mtactl resolve"), "a rollup name has no MX records: {text}");
     }
 }

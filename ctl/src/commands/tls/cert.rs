@@ -10,10 +10,10 @@ use convoy_proto::admin::{
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::format::{plain, time, time_zoned};
 use crate::missing;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
 /// Subcommands of `cert`.
 #[derive(Debug, Subcommand)]
@@ -43,24 +43,24 @@ affected. The exit code is 1 if a node keeps its old certificates.";
 
 const DAY_MS: i64 = 86_400_000;
 
-pub(crate) async fn run(client: Client, output: &Output, what: Cert) -> Done {
+pub(crate) async fn run(client: Client, output: &Output, what: Cert) -> CommandStatus {
     match what {
         Cert::Show => show(client, output).await,
         Cert::Reload => reload(client, output).await,
     }
 }
 
-async fn show(mut client: Client, output: &Output) -> Done {
+async fn show(mut client: Client, output: &Output) -> CommandStatus {
     let reply = client.cert_show(CertShowRequest {}).await?.into_inner();
-    Ok(output.answer(&shown(&reply))?)
+    Ok(output.answer(&render_show(&reply))?)
 }
 
-fn shown(reply: &CertShowReply) -> Answer {
+fn render_show(reply: &CertShowReply) -> CommandOutput {
     let mut text: String = reply.nodes.iter().map(node_text).collect();
     text.push_str(&missing::text(&reply.missing));
     let nodes: Vec<Value> = reply.nodes.iter().map(node_data).collect();
     let missing = missing::data(&reply.missing);
-    Answer::data(text, json!({"node": nodes, "missing": missing}))
+    CommandOutput::data(text, json!({"node": nodes, "missing": missing}))
 }
 
 /// Appends an indented line with a label and a value. Errors are ignored because writing to a
@@ -155,17 +155,17 @@ fn link_data(link: &CertificateLink) -> Value {
            "until": time_zoned(link.until_ms)})
 }
 
-async fn reload(mut client: Client, output: &Output) -> Done {
+async fn reload(mut client: Client, output: &Output) -> CommandStatus {
     let reply = client.cert_reload(CertReloadRequest {}).await?.into_inner();
     let refused = reply.nodes.iter().any(|node| !node.refused.is_empty());
-    let answer = reloaded(&reply);
+    let answer = render_reload(&reply);
     if refused {
-        return Err(output.found(&answer, "Some certificates could not be loaded."));
+        return Err(output.fail_with(&answer, "Some certificates could not be loaded."));
     }
-    missing::told(output, answer, &reply.missing)
+    missing::print_result(output, answer, &reply.missing)
 }
 
-fn reloaded(reply: &CertReloadReply) -> Answer {
+fn render_reload(reply: &CertReloadReply) -> CommandOutput {
     let text = |node: &CertReloaded| {
         let result = match node.refused.as_str() {
             "" => "in use".to_owned(),
@@ -179,7 +179,7 @@ fn reloaded(reply: &CertReloadReply) -> Answer {
     };
     let data = |node: &CertReloaded| json!({"node": node.node, "refused": node.refused, "warning": node.warnings});
     let nodes: Vec<Value> = reply.nodes.iter().map(data).collect();
-    Answer {
+    CommandOutput {
         text: reply.nodes.iter().map(text).collect(),
         data: json!({"node": nodes, "missing": missing::data(&reply.missing)}),
         message: "Certificates reloaded.".to_owned(),
@@ -189,7 +189,7 @@ fn reloaded(reply: &CertReloadReply) -> Answer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::human;
+    use crate::output::to_text;
 
     #[test]
     fn certificates_are_shown_with_chain_and_days_left() {
@@ -219,8 +219,8 @@ mod tests {
             ..CertNode::default()
         };
         let reply = CertShowReply { nodes: vec![node], missing: Vec::new() };
-        let answer = shown(&reply);
-        let text = human(&answer);
+        let answer = render_show(&reply);
+        let text = to_text(&answer);
         for part in [
             "n2 mx2.example\n  /etc/convoy/mail.pem\n",
             "    used by      smtp 0.0.0.0:25, smtp 0.0.0.0:465\n",
@@ -247,7 +247,7 @@ mod tests {
             nodes: vec![node(1, ""), node(2, "x.pem: damaged")],
             missing: Vec::new(),
         };
-        let text = human(&reloaded(&reply));
+        let text = to_text(&render_reload(&reply));
         assert!(
             text.starts_with("n1: in use\nn2: keeping the old certificates: x.pem: damaged\n"),
             "{text}"

@@ -7,10 +7,10 @@ use convoy_proto::admin::{
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::format::{time, time_zoned};
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
 /// Subcommands of `sts`.
@@ -36,7 +36,7 @@ pub(crate) enum Sts {
     },
 }
 
-pub(crate) async fn run(mut client: Client, output: &Output, what: Sts) -> Done {
+pub(crate) async fn run(mut client: Client, output: &Output, what: Sts) -> CommandStatus {
     let answer = match what {
         Sts::Show { domain } => {
             let one = domain.unwrap_or_default();
@@ -52,15 +52,15 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Sts) -> Done 
             let reply = client.sts_refresh(request).await?.into_inner();
             match reply.policy {
                 Some(policy) => one(&policy),
-                None => Answer::message(format!("{domain} publishes no MTA-STS policy.")),
+                None => CommandOutput::message(format!("{domain} publishes no MTA-STS policy.")),
             }
         }
         Sts::Forget { domain } => {
             let reply = client.sts_forget(StsForgetRequest { domain }).await?.into_inner();
             let forgotten = reply.forgotten;
-            Answer {
+            CommandOutput {
                 data: json!({"forgotten": forgotten}),
-                ..Answer::message(format!("{forgotten} policies forgotten."))
+                ..CommandOutput::message(format!("{forgotten} policies forgotten."))
             }
         }
     };
@@ -76,7 +76,7 @@ fn values<'a>(policy: &'a StsPolicy, name: &str) -> Vec<&'a str> {
     policy.text.lines().filter_map(field).collect()
 }
 
-fn render(reply: &StsPoliciesReply, whole: bool) -> Answer {
+fn render(reply: &StsPoliciesReply, whole: bool) -> CommandOutput {
     let mut table = Table::new(&[
         ("domain", Align::Left),
         ("mode", Align::Left),
@@ -97,13 +97,13 @@ fn render(reply: &StsPoliciesReply, whole: bool) -> Answer {
     }
     let data = json!({"policy": reply.policies.iter().map(data).collect::<Vec<_>>()});
     match reply.policies.as_slice() {
-        [] => Answer::data("No MTA-STS policy is cached.\n".to_owned(), data),
-        [only] if whole => Answer::data(table.text() + "\n" + &only.text + "\n", data),
-        _ => Answer::data(table.text(), data),
+        [] => CommandOutput::data("No MTA-STS policy is cached.\n".to_owned(), data),
+        [only] if whole => CommandOutput::data(table.text() + "\n" + &only.text + "\n", data),
+        _ => CommandOutput::data(table.text(), data),
     }
 }
 
-fn one(policy: &StsPolicy) -> Answer {
+fn one(policy: &StsPolicy) -> CommandOutput {
     render(&StsPoliciesReply { policies: vec![policy.clone()] }, true)
 }
 
@@ -122,7 +122,7 @@ fn data(policy: &StsPolicy) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::human;
+    use crate::output::to_text;
 
     #[test]
     fn policies_are_listed_and_a_single_one_is_shown_with_its_text() {
@@ -138,10 +138,10 @@ domain       mode     id  fetched  good until  servers
 example.com  enforce  7                        a.b *.c
 ";
         let reply = StsPoliciesReply { policies: vec![policy.clone()] };
-        assert_eq!(human(&render(&reply, false)), table);
-        assert_eq!(human(&one(&policy)), format!("{table}\n{}\n", policy.text));
+        assert_eq!(to_text(&render(&reply, false)), table);
+        assert_eq!(to_text(&one(&policy)), format!("{table}\n{}\n", policy.text));
         assert_eq!(data(&policy)["mx"], json!(["a.b", "*.c"]));
-        let none = human(&render(&StsPoliciesReply::default(), false));
+        let none = to_text(&render(&StsPoliciesReply::default(), false));
         assert_eq!(none, "No MTA-STS policy is cached.\n");
     }
 }

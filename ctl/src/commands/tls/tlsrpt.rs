@@ -14,11 +14,11 @@ use jiff::civil::Date;
 use serde_json::{Value, json};
 
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::error::Error;
 use crate::format::{plain, time, time_zoned};
 use crate::moment;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
 /// Subcommands of `tlsrpt`.
@@ -54,7 +54,7 @@ pub(crate) enum Tlsrpt {
     },
 }
 
-pub(crate) async fn run(mut client: Client, output: &Output, what: Tlsrpt) -> Done {
+pub(crate) async fn run(mut client: Client, output: &Output, what: Tlsrpt) -> CommandStatus {
     match what {
         Tlsrpt::Show { file } => show(output, &file),
         Tlsrpt::List { domain, maxitems } => {
@@ -86,27 +86,27 @@ pub(crate) fn date_of(day: u32) -> String {
 }
 
 /// Prints the report that a file contains.
-pub(crate) fn show(output: &Output, file: &Path) -> Done {
+pub(crate) fn show(output: &Output, file: &Path) -> CommandStatus {
     let report = if file == Path::new("-") {
         read(file, std::io::stdin().lock())?
     } else {
-        read(file, File::open(file).map_err(|error| about(file, &error))?)?
+        read(file, File::open(file).map_err(|error| file_error(file, &error))?)?
     };
     Ok(output.answer(&render_report(&report))?)
 }
 
 fn read(file: &Path, source: impl Read) -> Result<Report, Error> {
     let mut bytes = Vec::new();
-    let most = carry::PACKED_MAX as u64 + 1;
-    source.take(most).read_to_end(&mut bytes).map_err(|error| about(file, &error))?;
-    carry::open(&bytes).map_err(|error| about(file, &error))
+    let limit = carry::PACKED_MAX as u64 + 1;
+    source.take(limit).read_to_end(&mut bytes).map_err(|error| file_error(file, &error))?;
+    carry::open(&bytes).map_err(|error| file_error(file, &error))
 }
 
-fn about(file: &Path, error: &dyn Display) -> Error {
+fn file_error(file: &Path, error: &dyn Display) -> Error {
     Error::Local(format!("{}: {error}", file.display()))
 }
 
-fn render_report(report: &Report) -> Answer {
+fn render_report(report: &Report) -> CommandOutput {
     let contact = match report.contact.as_str() {
         "" => String::new(),
         contact => format!(" ({})", plain(contact)),
@@ -124,7 +124,7 @@ fn render_report(report: &Report) -> Answer {
         text.push('\n');
         text.push_str(&render_policy(policy));
     }
-    Answer::data(text, report.to_json())
+    CommandOutput::data(text, report.to_json())
 }
 
 fn render_policy(policy: &PolicyReport) -> String {
@@ -164,14 +164,14 @@ fn render_policy(policy: &PolicyReport) -> String {
     text + &table.text()
 }
 
-fn render_list(reply: &TlsReportsReply) -> Answer {
+fn render_list(reply: &TlsReportsReply) -> CommandOutput {
     let data = json!({
         "day": reply.days.iter().map(day_data).collect::<Vec<_>>(),
         "more": reply.more,
     });
     if reply.days.is_empty() {
         let text = "Nothing was counted for TLS reports.\n".to_owned();
-        return Answer::data(text, data);
+        return CommandOutput::data(text, data);
     }
     let mut table = Table::new(&[
         ("day", Align::Left),
@@ -193,7 +193,7 @@ fn render_list(reply: &TlsReportsReply) -> Answer {
     if reply.more {
         text.push_str("There are more.\n");
     }
-    Answer::data(text, data)
+    CommandOutput::data(text, data)
 }
 
 fn state(day: &TlsReportDay) -> String {
@@ -228,7 +228,7 @@ fn day_data(day: &TlsReportDay) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::human;
+    use crate::output::to_text;
 
     const REPORT: &str = r#"{"organization-name": "Sender", "contact-info": "a@b",
         "report-id": "1@b", "date-range": {"start-datetime": "S", "end-datetime": "E"},
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn a_report_is_printed_as_a_table() {
         let report = carry::open(REPORT.as_bytes()).unwrap();
-        let text = human(&render_report(&report));
+        let text = to_text(&render_report(&report));
         assert!(text.starts_with("Report 1@b of Sender (a@b)\nfrom S to E\n\n"), "{text}");
         assert!(text.contains("d.test: sts, 5 successful, 2 failed\n  version: STSv1\n"), "{text}");
         assert!(text.contains("certificate-expired"), "{text}");
@@ -276,7 +276,7 @@ mod tests {
             ],
             more: true,
         };
-        let text = human(&render_list(&reply));
+        let text = to_text(&render_list(&reply));
         let expected = "\
 day         domain  successful  failed  report
 2026-11-25  d.test           2       1  counting

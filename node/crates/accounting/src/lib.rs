@@ -26,7 +26,7 @@ use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, MessageId, NodeId};
 use convoy_config::settings::Config;
-use convoy_state::api::{Groups, Meta, Outbox, Peers, Propose};
+use convoy_state::api::{Meta, Outbox, Peers, Propose, RaftGroups};
 use convoy_state::damage::DamageLog;
 use convoy_state::model::OutboxPosition;
 use parking_lot::Mutex;
@@ -38,19 +38,19 @@ use tonic::{Code, Status};
 
 use self::collector::layout;
 pub use self::collector::state_machine::CollectorMachine;
-use self::collector::status::Board;
-use self::collector::step_down::GiveWay;
-use self::collector::task::{ASKS_MAX, Collector, LayoutSource};
+use self::collector::status::SharedState;
+use self::collector::step_down::StepDown;
+use self::collector::task::{Collector, LayoutSource, MAX_PENDING_REQUESTS};
 use self::export::webhook::Webhooks;
-pub use self::export::webhook::{Answer, Batch, PostFigures, WebServers};
+pub use self::export::webhook::{Batch, WebhookClient, WebhookResponse, WebhookStats};
 pub use self::files::fetch::{AccountingFilesServer, FileService};
 use self::files::integrity::Integrity;
 pub(crate) use self::files::naming::Naming;
-pub use self::files::output::FileFigures;
+pub use self::files::output::AccountingFileStats;
 use self::files::scrub::{Scrub, Verifier};
 use self::files::search::{self, Series};
-pub use self::files::search::{Found, FoundRow};
-use self::files::writer::Place;
+pub use self::files::search::{FoundRow, SearchResult};
+use self::files::writer::AccountingDirs;
 pub use self::service::{AccountingCollectorServer, CollectorService};
 pub use self::streamer::{Connect, Lag, NoCollector};
 use self::streamer::{Progress, Streamer};
@@ -63,24 +63,24 @@ const ROTATE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often `drain` checks whether the outboxes are empty.
 const DRAIN_POLL: Duration = Duration::from_millis(20);
 /// Maximum number of pending rows that are counted per partition.
-const WAITING_MAX: usize = 1000;
+const MAX_COUNTED_ROWS: usize = 1000;
 
 /// The part of accounting that is created before the queue. The queue owns the state machine of the
 /// accounting group; this type creates that state machine and shares its state.
-pub struct Foundation {
-    place: Place,
-    board: Arc<Board>,
+pub struct AccountingSetup {
+    dirs: AccountingDirs,
+    shared: Arc<SharedState>,
 }
 
-impl Foundation {
+impl AccountingSetup {
     /// Creates the setup. Relative paths of accounting files are resolved against `base`. `state`
     /// is this node's directory for the checkpoint, which records what the files contain. It must
     /// be next to the store, so that the two are lost together or not at all.
     #[must_use]
     pub fn new(base: PathBuf, state: PathBuf) -> Self {
         let integrity = Integrity::new(base.clone(), DamageLog::default(), false);
-        let board = Board::new(rand::random(), integrity);
-        Self { place: Place { base, ledger: state }, board }
+        let board = SharedState::new(rand::random(), integrity);
+        Self { dirs: AccountingDirs { base, ledger: state }, shared: board }
     }
 
     /// Reports damaged files to `damage`. A cluster member (`is_member`) waits for good copies from
@@ -88,20 +88,20 @@ impl Foundation {
     /// [`Self::machine`].
     #[must_use]
     pub fn reporting_to(self, damage: DamageLog, is_member: bool) -> Self {
-        let integrity = Integrity::new(self.place.base.clone(), damage, is_member);
-        Self { board: Board::new(self.board.proposer, integrity), ..self }
+        let integrity = Integrity::new(self.dirs.base.clone(), damage, is_member);
+        Self { shared: SharedState::new(self.shared.proposer, integrity), ..self }
     }
 
     /// Creates the state machine of [`GroupId::ACCOUNTING`]. Only one may be in use at a time.
     #[must_use]
     pub fn machine(&self) -> CollectorMachine {
-        CollectorMachine::new(self.place.clone(), Arc::clone(&self.board))
+        CollectorMachine::new(self.dirs.clone(), Arc::clone(&self.shared))
     }
 }
 
 /// The running accounting subsystem of this node.
 pub struct Accounting {
-    board: Arc<Board>,
+    shared: Arc<SharedState>,
     outbox: Arc<dyn Outbox>,
     propose: Arc<dyn Propose>,
     connect: Arc<dyn Connect>,
@@ -131,10 +131,10 @@ pub struct AccountingStatus {
     /// When the collector created the last applied entry.
     pub applied_at: Option<Timestamp>,
     /// The accounting files of this node.
-    pub files: Vec<FileFigures>,
+    pub files: Vec<AccountingFileStats>,
     /// Statistics of the webhooks that this node posts to, keyed by the configured path of the
     /// file.
-    pub posts: HashMap<String, PostFigures>,
+    pub posts: HashMap<String, WebhookStats>,
     /// The current error, if files cannot be written or rows cannot reach the collector.
     pub error: Option<String>,
 }
@@ -154,29 +154,29 @@ impl Accounting {
     /// Starts the collector's task and the streamer on the current runtime.
     #[must_use]
     pub fn start(
-        foundation: &Foundation,
+        setup: &AccountingSetup,
         outbox: Arc<dyn Outbox>,
         propose: Arc<dyn Propose>,
         config: Arc<ArcSwap<Config>>,
         connect: Arc<dyn Connect>,
-        web: Arc<dyn WebServers>,
+        web: Arc<dyn WebhookClient>,
     ) -> Self {
-        Self::start_with(foundation, outbox, propose, configured(config), connect, web)
+        Self::start_with(setup, outbox, propose, layout_source(config), connect, web)
     }
 
     fn start_with(
-        foundation: &Foundation,
+        setup: &AccountingSetup,
         outbox: Arc<dyn Outbox>,
         propose: Arc<dyn Propose>,
         layouts: LayoutSource,
         connect: Arc<dyn Connect>,
-        web: Arc<dyn WebServers>,
+        web: Arc<dyn WebhookClient>,
     ) -> Self {
-        let board = Arc::clone(&foundation.board);
+        let board = Arc::clone(&setup.shared);
         let progress = Arc::new(Mutex::new(Progress::default()));
         let (stopping, stopped) = watch::channel(false);
-        let (asks, asked) = mpsc::channel(ASKS_MAX);
-        let webhooks = Arc::new(Webhooks::new(Arc::clone(&board), asks.clone(), web));
+        let (requests, request_receiver) = mpsc::channel(MAX_PENDING_REQUESTS);
+        let webhooks = Arc::new(Webhooks::new(Arc::clone(&board), requests.clone(), web));
         let collector = Collector {
             board: Arc::clone(&board),
             propose: Arc::clone(&propose),
@@ -191,16 +191,18 @@ impl Accounting {
             stopping: stopped.clone(),
         };
         let service = CollectorService {
-            board: Arc::clone(&board),
+            shared: Arc::clone(&board),
             propose: Arc::clone(&propose),
-            asks,
+            requests,
             stopping: stopped,
         };
-        let tasks =
-            Mutex::new(vec![tokio::spawn(collector.run(asked)), tokio::spawn(streamer.run())]);
-        let (base, searching) = (foundation.place.base.clone(), tokio::sync::Mutex::new(()));
+        let tasks = Mutex::new(vec![
+            tokio::spawn(collector.run(request_receiver)),
+            tokio::spawn(streamer.run()),
+        ]);
+        let (base, searching) = (setup.dirs.base.clone(), tokio::sync::Mutex::new(()));
         Self {
-            board,
+            shared: board,
             outbox,
             propose,
             connect,
@@ -216,9 +218,9 @@ impl Accounting {
 
     /// Starts the task that transfers leadership of the accounting group to another replica when
     /// this node (`me`) cannot write its files. Call it once, inside the Tokio runtime.
-    pub fn give_way(&self, me: NodeId, groups: Arc<dyn Groups>) {
+    pub fn give_way(&self, me: NodeId, groups: Arc<dyn RaftGroups>) {
         let stopping = self.stopping.subscribe();
-        let task = GiveWay { board: Arc::clone(&self.board), groups, me, stopping };
+        let task = StepDown { board: Arc::clone(&self.shared), groups, me, stopping };
         self.tasks.lock().push(tokio::spawn(task.run()));
     }
 
@@ -226,7 +228,7 @@ impl Accounting {
     /// replicas. Call it once, inside the Tokio runtime.
     pub fn scrub(&self, meta: Arc<dyn Meta>, peers: Arc<dyn Peers>) {
         let verifier = Verifier {
-            integrity: Arc::clone(&self.board.integrity),
+            integrity: Arc::clone(&self.shared.integrity),
             stopping: self.stopping.subscribe(),
         };
         self.tasks.lock().push(tokio::spawn(Scrub { verifier, meta, peers }.run()));
@@ -235,7 +237,7 @@ impl Accounting {
     /// The gRPC service from which other replicas fetch good copies of their damaged files.
     #[must_use]
     pub fn file_service(&self) -> AccountingFilesServer<FileService> {
-        AccountingFilesServer::new(FileService { board: Arc::clone(&self.board) })
+        AccountingFilesServer::new(FileService { shared: Arc::clone(&self.shared) })
     }
 
     /// The collector's gRPC service, to be added to the server that other nodes connect to.
@@ -258,8 +260,8 @@ impl Accounting {
         let rotate = wire::Rotate { file: file.unwrap_or_default().to_owned() };
         let mut client = AccountingCollectorClient::new(channel);
         let answer = timeout(ROTATE_TIMEOUT, client.rotate(rotate)).await;
-        let late = || Err(Status::deadline_exceeded("the collector does not answer"));
-        match answer.unwrap_or_else(|_| late()) {
+        let timed_out = || Err(Status::deadline_exceeded("the collector does not answer"));
+        match answer.unwrap_or_else(|_| timed_out()) {
             Ok(rotated) => Ok(rotated.into_inner().files),
             Err(status) if status.code() == Code::NotFound => {
                 Err(RotateError::Unknown(status.message().to_owned()))
@@ -272,7 +274,7 @@ impl Accounting {
     /// applied.
     #[must_use]
     pub fn marks(&self) -> BTreeMap<GroupId, OutboxPosition> {
-        self.board.standing().marks.into_iter().collect()
+        self.shared.applied_state().marks.into_iter().collect()
     }
 
     /// Returns the current accounting status of this node.
@@ -280,9 +282,9 @@ impl Accounting {
         let mut waiting_rows = 0;
         for group in self.outbox.led() {
             let start = OutboxPosition::default();
-            waiting_rows += self.outbox.rows(group, start, WAITING_MAX).await.len();
+            waiting_rows += self.outbox.rows(group, start, MAX_COUNTED_ROWS).await.len();
         }
-        let standing = self.board.standing();
+        let standing = self.shared.applied_state();
         let progress = self.progress.lock();
         AccountingStatus {
             is_collector: self.propose.leads(GroupId::ACCOUNTING).is_some(),
@@ -291,16 +293,16 @@ impl Accounting {
             applied: standing.applied,
             applied_at: (standing.applied > 0).then_some(standing.now),
             files: standing.files,
-            posts: self.webhooks.figures(),
-            error: self.board.error().or_else(|| progress.error.clone()),
+            posts: self.webhooks.stats(),
+            error: self.shared.error().or_else(|| progress.error.clone()),
         }
     }
 
     /// Searches this node's accounting files for rows about a message. The bytes read and the rows
     /// returned are limited.
-    pub async fn find(&self, id: MessageId) -> Found {
+    pub async fn find(&self, id: MessageId) -> SearchResult {
         let _one_at_a_time = self.searching.lock().await;
-        let layout = self.board.standing().layout;
+        let layout = self.shared.applied_state().layout;
         let files = layout.files.iter().filter(|file| !file.path.is_empty());
         let series = files.map(|file| Series {
             naming: Naming::new(&self.base, &file.path),
@@ -334,12 +336,12 @@ impl Accounting {
     /// should lead.
     #[must_use]
     pub fn hindrance(&self) -> Option<String> {
-        self.board.error()
+        self.shared.error()
     }
 
     /// Stops streams, tasks and pipes, and aborts any retries of failed file writes.
     pub async fn stop(&self) {
-        self.board.stop();
+        self.shared.stop();
         self.stopping.send_replace(true);
         let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
@@ -355,7 +357,7 @@ impl Accounting {
 /// # Errors
 ///
 /// Fails if the node does not respond.
-pub async fn hindrance_of(channel: Channel) -> Result<Option<String>, String> {
+pub async fn remote_write_error(channel: Channel) -> Result<Option<String>, String> {
     let mut client = AccountingCollectorClient::new(channel);
     match client.hindrance(wire::HindranceRequest {}).await {
         Ok(reply) => Ok(Some(reply.into_inner().reason).filter(|reason| !reason.is_empty())),
@@ -367,7 +369,7 @@ pub async fn hindrance_of(channel: Channel) -> Result<Option<String>, String> {
 
 /// Returns a layout source that rebuilds the layout of the accounting files only when the
 /// configuration has changed.
-fn configured(config: Arc<ArcSwap<Config>>) -> LayoutSource {
+fn layout_source(config: Arc<ArcSwap<Config>>) -> LayoutSource {
     let first = config.load_full();
     let described = Arc::new(layout::describe(&first.acct_files));
     let known = Mutex::new((first, described));

@@ -13,13 +13,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::collector::status::Board;
-use crate::collector::task::{Ask, not_collector, stands};
+use crate::collector::status::SharedState;
+use crate::collector::task::{CollectorRequest, not_collector, progress_response};
 use crate::wire;
 pub use crate::wire::accounting_collector_server::AccountingCollectorServer;
 
 /// Maximum number of batches per sender that may await a response.
-const IN_FLIGHT: usize = 64;
+const MAX_IN_FLIGHT: usize = 64;
 /// Maximum number of rows in a batch.
 const BATCH_ROWS_MAX: usize = 4096;
 /// Maximum size of a batch. The rest of a log entry is reserved for preceding batches and the
@@ -31,14 +31,14 @@ const NAME_BYTES_MAX: usize = 4096;
 /// The implementation of the collector's gRPC service.
 #[derive(Clone)]
 pub struct CollectorService {
-    pub(crate) board: Arc<Board>,
+    pub(crate) shared: Arc<SharedState>,
     pub(crate) propose: Arc<dyn Propose>,
-    pub(crate) asks: mpsc::Sender<Ask>,
+    pub(crate) requests: mpsc::Sender<CollectorRequest>,
     /// Becomes true when the node stops, which closes all streams.
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
-type Answer = oneshot::Receiver<Result<wire::CollectResponse, Status>>;
+type PendingResponse = oneshot::Receiver<Result<wire::CollectResponse, Status>>;
 
 #[tonic::async_trait]
 impl wire::accounting_collector_server::AccountingCollector for CollectorService {
@@ -51,10 +51,11 @@ impl wire::accounting_collector_server::AccountingCollector for CollectorService
         if self.propose.leads(GroupId::ACCOUNTING).is_none() {
             return Err(not_collector());
         }
-        let (answers, waiting) = mpsc::channel(IN_FLIGHT);
+        let (answers, waiting) = mpsc::channel(MAX_IN_FLIGHT);
         tokio::spawn(self.clone().read(request.into_inner(), answers));
-        let answered = ReceiverStream::new(waiting)
-            .then(async |answer: Answer| answer.await.unwrap_or_else(|_| Err(not_collector())));
+        let answered = ReceiverStream::new(waiting).then(async |answer: PendingResponse| {
+            answer.await.unwrap_or_else(|_| Err(not_collector()))
+        });
         Ok(Response::new(answered.boxed()))
     }
 
@@ -68,8 +69,8 @@ impl wire::accounting_collector_server::AccountingCollector for CollectorService
             return Err(Status::invalid_argument(text));
         }
         let (answer, answered) = oneshot::channel();
-        let ask = Ask::Rotate(request.into_inner(), answer);
-        self.asks.send(ask).await.map_err(|_| not_collector())?;
+        let ask = CollectorRequest::Rotate(request.into_inner(), answer);
+        self.requests.send(ask).await.map_err(|_| not_collector())?;
         answered.await.unwrap_or_else(|_| Err(not_collector())).map(Response::new)
     }
 
@@ -77,7 +78,7 @@ impl wire::accounting_collector_server::AccountingCollector for CollectorService
         &self,
         _: Request<wire::HindranceRequest>,
     ) -> Result<Response<wire::HindranceReply>, Status> {
-        let reason = self.board.error().unwrap_or_default();
+        let reason = self.shared.error().unwrap_or_default();
         Ok(Response::new(wire::HindranceReply { reason }))
     }
 }
@@ -89,7 +90,7 @@ impl CollectorService {
     async fn read(
         mut self,
         mut requests: Streaming<wire::CollectRequest>,
-        answers: mpsc::Sender<Answer>,
+        answers: mpsc::Sender<PendingResponse>,
     ) {
         loop {
             let request = tokio::select! {
@@ -103,13 +104,13 @@ impl CollectorService {
             if answers.send(waiting).await.is_err() {
                 return;
             }
-            match self.asked(request) {
-                Asked::Answered(response) => {
+            match self.dispatch(request) {
+                Dispatch::Respond(response) => {
                     // Sending fails only if the stream has been closed.
                     let _ = answer.send(response);
                 }
-                Asked::Batch(batch) => {
-                    if self.asks.send(Ask::Batch(batch, answer)).await.is_err() {
+                Dispatch::Batch(batch) => {
+                    if self.requests.send(CollectorRequest::Batch(batch, answer)).await.is_err() {
                         return;
                     }
                 }
@@ -117,31 +118,35 @@ impl CollectorService {
         }
     }
 
-    fn asked(&self, request: wire::collect_request::Request) -> Asked {
+    fn dispatch(&self, request: wire::collect_request::Request) -> Dispatch {
         match request {
             wire::collect_request::Request::Question(question) => {
                 if self.propose.leads(GroupId::ACCOUNTING).is_none() {
-                    return Asked::Answered(Err(not_collector()));
+                    return Dispatch::Respond(Err(not_collector()));
                 }
-                let standing = self.board.standing();
+                let standing = self.shared.applied_state();
                 let nothing_sent = OutboxPosition::default();
-                Asked::Answered(Ok(stands(&standing, question.partition, nothing_sent)))
+                Dispatch::Respond(Ok(progress_response(
+                    &standing,
+                    question.partition,
+                    nothing_sent,
+                )))
             }
-            wire::collect_request::Request::Batch(batch) => match refusal(&batch) {
-                Some(why) => Asked::Answered(Err(Status::invalid_argument(why))),
-                None => Asked::Batch(batch),
+            wire::collect_request::Request::Batch(batch) => match validation_error(&batch) {
+                Some(why) => Dispatch::Respond(Err(Status::invalid_argument(why))),
+                None => Dispatch::Batch(batch),
             },
         }
     }
 }
 
-enum Asked {
-    Answered(Result<wire::CollectResponse, Status>),
+enum Dispatch {
+    Respond(Result<wire::CollectResponse, Status>),
     Batch(wire::Batch),
 }
 
 /// Validates a batch. Returns the reason if it must not be appended to the log.
-fn refusal(batch: &wire::Batch) -> Option<&'static str> {
+fn validation_error(batch: &wire::Batch) -> Option<&'static str> {
     let mut last = wire::position(batch.previous);
     if batch.rows.is_empty() || batch.rows.len() > BATCH_ROWS_MAX {
         return Some("a batch must have 1 to 4096 rows");

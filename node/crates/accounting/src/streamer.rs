@@ -44,10 +44,10 @@ const WINDOW_ROWS: usize = 2048;
 /// connection.
 const WINDOW_BATCHES: usize = 16;
 /// Capacity of the request channel between this task and the connection.
-const REQUESTS: usize = 64;
+const REQUEST_BUFFER: usize = 64;
 /// How long rows accumulate before the outboxes are read again. Each pass reads every partition,
 /// and each batch becomes a log entry of the accounting group.
-const GATHER: Duration = Duration::from_millis(200);
+const BATCH_DELAY: Duration = Duration::from_millis(200);
 /// How often acknowledged rows are dropped and newly led partitions are picked up.
 const TICK: Duration = Duration::from_millis(250);
 /// Number of acknowledged rows at which they are dropped without waiting for the next tick.
@@ -55,7 +55,7 @@ const ACKNOWLEDGE_ROWS: usize = 1000;
 /// Timeout for dropping acknowledged rows: a partition without a quorum must not block the others.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The stream is abandoned if the collector does not respond for this long.
-const SILENCE: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF_FIRST: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Connection errors are logged only once the backoff exceeds this. Shorter outages are normal at
@@ -103,8 +103,8 @@ pub(crate) struct Streamer {
 
 /// The state of one partition within a stream.
 #[derive(Debug)]
-struct Lane {
-    step: Step,
+struct PartitionStream {
+    phase: Phase,
     /// Whether the outbox may contain unsent rows.
     has_more: bool,
     /// The row count of each unacknowledged batch, oldest first.
@@ -118,9 +118,9 @@ struct Lane {
 
 /// The phase of a partition's stream.
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum Phase {
     /// Waiting for the collector to report its high-water mark.
-    Asking,
+    Querying,
     /// Rows up to this position have been sent.
     Sending(OutboxPosition),
     /// A batch was rejected, and those after it will be too. Sending resumes once all responses
@@ -128,10 +128,10 @@ enum Step {
     Rewinding,
 }
 
-impl Lane {
-    const fn asking() -> Self {
+impl PartitionStream {
+    const fn querying() -> Self {
         Self {
-            step: Step::Asking,
+            phase: Phase::Querying,
             has_more: true,
             in_flight: VecDeque::new(),
             acknowledged: OutboxPosition { index: 0, n: 0 },
@@ -141,8 +141,8 @@ impl Lane {
     }
 
     /// Whether a response is outstanding.
-    fn waits(&self) -> bool {
-        matches!(self.step, Step::Asking) || !self.in_flight.is_empty()
+    fn awaits_response(&self) -> bool {
+        matches!(self.phase, Phase::Querying) || !self.in_flight.is_empty()
     }
 
     fn rows_in_flight(&self) -> usize {
@@ -152,29 +152,29 @@ impl Lane {
     /// The position from which to send the next batch, if one may be sent now.
     fn ready(&self) -> Option<OutboxPosition> {
         let open = self.in_flight.len() < WINDOW_BATCHES && self.rows_in_flight() < WINDOW_ROWS;
-        match self.step {
-            Step::Sending(sent) if open && self.has_more => Some(sent),
-            Step::Sending(_) | Step::Asking | Step::Rewinding => None,
+        match self.phase {
+            Phase::Sending(sent) if open && self.has_more => Some(sent),
+            Phase::Sending(_) | Phase::Querying | Phase::Rewinding => None,
         }
     }
 
     /// Handles a response, which says that rows up to `upto` are stored.
-    fn answered(&mut self, upto: OutboxPosition, rewind: bool) {
-        match self.step {
-            Step::Asking => {
-                self.step = Step::Sending(upto);
+    fn on_response(&mut self, upto: OutboxPosition, rewind: bool) {
+        match self.phase {
+            Phase::Querying => {
+                self.phase = Phase::Sending(upto);
                 // The outbox may still hold rows that an earlier stream delivered.
                 self.to_drop = usize::from(upto > OutboxPosition::default());
             }
-            Step::Sending(_) | Step::Rewinding => {
+            Phase::Sending(_) | Phase::Rewinding => {
                 self.to_drop += self.in_flight.pop_front().unwrap_or(0);
                 if rewind {
-                    self.step = Step::Rewinding;
+                    self.phase = Phase::Rewinding;
                 }
             }
         }
-        if matches!(self.step, Step::Rewinding) && self.in_flight.is_empty() {
-            self.step = Step::Sending(upto);
+        if matches!(self.phase, Phase::Rewinding) && self.in_flight.is_empty() {
+            self.phase = Phase::Sending(upto);
             self.has_more = true;
         }
         self.acknowledged = self.acknowledged.max(upto);
@@ -196,7 +196,7 @@ impl Streamer {
                 backoff = BACKOFF_FIRST;
             }
             if backoff > BACKOFF_QUIET {
-                self.show_error(&ended);
+                self.report_error(&ended);
             }
             tokio::select! {
                 () = sleep(backoff) => {}
@@ -206,7 +206,7 @@ impl Streamer {
         }
     }
 
-    fn show_error(&self, ended: &NoCollector) {
+    fn report_error(&self, ended: &NoCollector) {
         let mut progress = self.progress.lock();
         if progress.error.as_deref() != Some(ended.0.as_str()) {
             warn!("cannot send accounting rows to the collector, will retry: {ended}");
@@ -226,9 +226,9 @@ impl Streamer {
                     collector,
                     progress: Arc::clone(&self.progress),
                     requests,
-                    lanes: HashMap::new(),
+                    partitions: HashMap::new(),
                     drops: FuturesUnordered::new(),
-                    heard: monotonic(),
+                    last_response: monotonic(),
                 };
                 session.run(responses, answered).await
             }
@@ -242,22 +242,22 @@ impl Streamer {
     {
         let opening = async {
             let channel = self.connect.collector().await?;
-            let (requests, outgoing) = mpsc::channel(REQUESTS);
+            let (requests, outgoing) = mpsc::channel(REQUEST_BUFFER);
             let responses = AccountingCollectorClient::new(channel)
                 .collect(ReceiverStream::new(outgoing))
                 .await
-                .map_err(|status| broken(&status))?;
+                .map_err(|status| stream_error(&status))?;
             Ok((requests, responses.into_inner()))
         };
-        timeout(SILENCE, opening).await.unwrap_or_else(|_| Err(silent()))
+        timeout(RESPONSE_TIMEOUT, opening).await.unwrap_or_else(|_| Err(timed_out()))
     }
 }
 
-fn broken(status: &Status) -> NoCollector {
+fn stream_error(status: &Status) -> NoCollector {
     NoCollector(format!("the collector returned an error: {}", status.message()))
 }
 
-fn silent() -> NoCollector {
+fn timed_out() -> NoCollector {
     NoCollector("the collector does not answer".into())
 }
 
@@ -269,12 +269,12 @@ struct Session {
     collector: Option<NodeId>,
     progress: Arc<Mutex<Progress>>,
     requests: mpsc::Sender<wire::CollectRequest>,
-    lanes: HashMap<GroupId, Lane>,
+    partitions: HashMap<GroupId, PartitionStream>,
     /// Pending requests to drop acknowledged rows. They run concurrently, so that a partition
     /// without a quorum does not block the others.
     drops: FuturesUnordered<BoxFuture<'static, Dropped>>,
     /// When the last response arrived, or the last time that none was outstanding.
-    heard: Instant,
+    last_response: Instant,
 }
 
 /// The result of dropping acknowledged rows: their number, or `None` if it failed.
@@ -306,7 +306,7 @@ impl Session {
             if let Err(gone) = self.send().await {
                 return gone;
             }
-            self.show();
+            self.publish_progress();
             let event = tokio::select! {
                 response = responses.message() => Event::Response(response),
                 Some(dropped) = self.drops.next() => Event::Dropped(dropped),
@@ -315,57 +315,59 @@ impl Session {
             };
             match event {
                 Event::Changed => {
-                    self.lanes.values_mut().for_each(|lane| lane.has_more = true);
+                    self.partitions
+                        .values_mut()
+                        .for_each(|partition_stream| partition_stream.has_more = true);
                     let outbox = &outbox;
                     changed = Box::pin(async move {
-                        sleep(GATHER).await;
+                        sleep(BATCH_DELAY).await;
                         outbox.changed().await;
                     });
                 }
                 Event::Tick => {
                     self.drop_acknowledged();
-                    if let Some(left) = self.leave() {
+                    if let Some(left) = self.abandon_reason() {
                         return left;
                     }
                 }
                 Event::Dropped(dropped) => self.dropped(&dropped),
                 Event::Response(Ok(Some(response))) => {
                     *answered = true;
-                    if self.take(&response) >= ACKNOWLEDGE_ROWS {
+                    if self.handle_response(&response) >= ACKNOWLEDGE_ROWS {
                         self.drop_acknowledged();
                     }
                 }
                 Event::Response(Ok(None)) => return NoCollector("the stream has ended".into()),
-                Event::Response(Err(status)) => return broken(&status),
+                Event::Response(Err(status)) => return stream_error(&status),
             }
             // Process all responses that have already arrived, so that the outboxes are read only
             // once for them.
             while let Some(Ok(Some(response))) = responses.message().now_or_never() {
-                self.take(&response);
+                self.handle_response(&response);
             }
         }
     }
 
     /// Returns the reason to abandon the stream, if there is one.
-    fn leave(&mut self) -> Option<NoCollector> {
+    fn abandon_reason(&mut self) -> Option<NoCollector> {
         if let Some(leader) = self.connect.leader()
             && self.collector != Some(leader)
         {
             return Some(NoCollector(format!("{leader} is the collector now")));
         }
-        if !self.lanes.values().any(Lane::waits) {
-            self.heard = monotonic();
+        if !self.partitions.values().any(PartitionStream::awaits_response) {
+            self.last_response = monotonic();
         }
-        (self.heard.elapsed() >= SILENCE).then(silent)
+        (self.last_response.elapsed() >= RESPONSE_TIMEOUT).then(timed_out)
     }
 
     /// Tracks which partitions this node leads, and sends as many rows as the windows allow.
     async fn send(&mut self) -> Result<(), NoCollector> {
         let led = self.outbox.led();
-        self.lanes.retain(|group, _| led.contains(group));
+        self.partitions.retain(|group, _| led.contains(group));
         for group in led {
-            if let Entry::Vacant(vacant) = self.lanes.entry(group) {
-                vacant.insert(Lane::asking());
+            if let Entry::Vacant(vacant) = self.partitions.entry(group) {
+                vacant.insert(PartitionStream::querying());
                 let question = wire::Question { partition: group.0 };
                 self.request(wire::collect_request::Request::Question(question)).await?;
             }
@@ -375,17 +377,17 @@ impl Session {
     }
 
     async fn send_rows(&mut self, group: GroupId) -> Result<(), NoCollector> {
-        while let Some(sent) = self.lanes.get(&group).and_then(Lane::ready) {
+        while let Some(sent) = self.partitions.get(&group).and_then(PartitionStream::ready) {
             let rows = self.outbox.rows(group, sent, BATCH_ROWS).await;
             let batch = batch(group, sent, &rows);
-            let Some(lane) = self.lanes.get_mut(&group) else { break };
+            let Some(partition_stream) = self.partitions.get_mut(&group) else { break };
             // The outbox's page limit includes its keys, so the records of a full page total
             // somewhat less than the limit.
             let bytes: usize = rows.iter().map(|row| row.record.len()).sum();
-            lane.has_more = rows.len() == BATCH_ROWS || bytes >= BATCH_BYTES / 2;
+            partition_stream.has_more = rows.len() == BATCH_ROWS || bytes >= BATCH_BYTES / 2;
             let Some(last) = batch.rows.last().map(|row| row.position) else { break };
-            lane.step = Step::Sending(wire::position(last));
-            lane.in_flight.push_back(batch.rows.len());
+            partition_stream.phase = Phase::Sending(wire::position(last));
+            partition_stream.in_flight.push_back(batch.rows.len());
             self.request(wire::collect_request::Request::Batch(batch)).await?;
         }
         Ok(())
@@ -400,23 +402,24 @@ impl Session {
     }
 
     /// Handles a response. Returns the number of rows that the partition may now drop.
-    fn take(&mut self, response: &wire::CollectResponse) -> usize {
-        self.heard = monotonic();
+    fn handle_response(&mut self, response: &wire::CollectResponse) -> usize {
+        self.last_response = monotonic();
         let group = wire::partition(response.partition);
-        let Some(lane) = self.lanes.get_mut(&group) else { return 0 };
-        lane.answered(wire::position(response.upto), response.rewind);
-        lane.to_drop
+        let Some(partition_stream) = self.partitions.get_mut(&group) else { return 0 };
+        partition_stream.on_response(wire::position(response.upto), response.rewind);
+        partition_stream.to_drop
     }
 
     /// Asks the partitions to drop the rows that the collector has stored, including those sent by
     /// an earlier leader.
     fn drop_acknowledged(&mut self) {
-        for (group, lane) in &mut self.lanes {
-            if lane.to_drop == 0 || lane.is_dropping {
+        for (group, partition_stream) in &mut self.partitions {
+            if partition_stream.to_drop == 0 || partition_stream.is_dropping {
                 continue;
             }
-            lane.is_dropping = true;
-            let (group, upto, rows) = (*group, lane.acknowledged, lane.to_drop);
+            partition_stream.is_dropping = true;
+            let (group, upto, rows) =
+                (*group, partition_stream.acknowledged, partition_stream.to_drop);
             let outbox = Arc::clone(&self.outbox);
             self.drops.push(Box::pin(async move {
                 let done = timeout(ACKNOWLEDGE_TIMEOUT, outbox.acknowledge(group, upto)).await;
@@ -426,19 +429,26 @@ impl Session {
     }
 
     fn dropped(&mut self, dropped: &Dropped) {
-        if let Some(lane) = self.lanes.get_mut(&dropped.group) {
-            lane.is_dropping = false;
+        if let Some(partition_stream) = self.partitions.get_mut(&dropped.group) {
+            partition_stream.is_dropping = false;
             // After a failure, the next tick or the next leader drops the rows.
-            lane.to_drop = lane.to_drop.saturating_sub(dropped.rows.unwrap_or(0));
+            partition_stream.to_drop =
+                partition_stream.to_drop.saturating_sub(dropped.rows.unwrap_or(0));
         }
     }
 
-    fn show(&self) {
-        let lag =
-            |lane: &Lane| Lag { acknowledged: lane.acknowledged, in_flight: lane.rows_in_flight() };
+    fn publish_progress(&self) {
+        let lag = |partition_stream: &PartitionStream| Lag {
+            acknowledged: partition_stream.acknowledged,
+            in_flight: partition_stream.rows_in_flight(),
+        };
         let mut progress = self.progress.lock();
         progress.error = None;
-        progress.lags = self.lanes.iter().map(|(group, lane)| (*group, lag(lane))).collect();
+        progress.lags = self
+            .partitions
+            .iter()
+            .map(|(group, partition_stream)| (*group, lag(partition_stream)))
+            .collect();
     }
 }
 
@@ -450,7 +460,7 @@ fn batch(group: GroupId, previous: OutboxPosition, rows: &[OutboxRow]) -> wire::
         rows: Vec::with_capacity(rows.len()),
     };
     for row in rows {
-        let position = Some(wire::position_of(wire::place(row)));
+        let position = Some(wire::position_of(wire::row_position(row)));
         let record = row.record.clone();
         bytes += record.len();
         batch.rows.push(wire::Row { position, record });
@@ -482,14 +492,14 @@ mod tests {
     #[test]
     fn rejected_batch_rewinds_the_partition_after_all_responses() {
         let at = |index| OutboxPosition { index, n: 0 };
-        let mut lane = Lane::asking();
-        lane.answered(at(5), false);
-        assert_eq!(lane.ready(), Some(at(5)));
-        lane.in_flight.extend([10, 10]);
-        lane.step = Step::Sending(at(7));
-        lane.answered(at(5), true);
-        assert_eq!(lane.ready(), None, "the second batch will be rejected too");
-        lane.answered(at(5), true);
-        assert_eq!(lane.ready(), Some(at(5)));
+        let mut partition_stream = PartitionStream::querying();
+        partition_stream.on_response(at(5), false);
+        assert_eq!(partition_stream.ready(), Some(at(5)));
+        partition_stream.in_flight.extend([10, 10]);
+        partition_stream.phase = Phase::Sending(at(7));
+        partition_stream.on_response(at(5), true);
+        assert_eq!(partition_stream.ready(), None, "the second batch will be rejected too");
+        partition_stream.on_response(at(5), true);
+        assert_eq!(partition_stream.ready(), Some(at(5)));
     }
 }

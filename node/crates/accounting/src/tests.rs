@@ -11,10 +11,10 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
 use convoy_message::{Record, RecordType};
-use convoy_state::api::{ReportError, Work as _};
+use convoy_state::api::{DeliverySource as _, ReportError};
 use convoy_state::codec;
 use convoy_state::machine::Memory;
-use convoy_state::machine::{Committed, Machine as _};
+use convoy_state::machine::{CommittedEntry, StateMachine as _};
 use convoy_state::model::OutboxRow;
 use convoy_store::testing::options;
 use convoy_store::{Queue, QueueOptions};
@@ -32,12 +32,12 @@ const LONG: Duration = Duration::from_secs(30);
 
 /// The outboxes of all partitions that this node leads.
 #[derive(Default)]
-struct Rows {
+struct FakeOutbox {
     rows: Mutex<BTreeMap<GroupId, Vec<OutboxRow>>>,
     changed: Notify,
 }
 
-impl Rows {
+impl FakeOutbox {
     fn add(&self, group: GroupId, index: u64, count: u16) {
         let row = |n| OutboxRow {
             index,
@@ -52,7 +52,7 @@ impl Rows {
     }
 }
 
-impl Outbox for Rows {
+impl Outbox for FakeOutbox {
     fn led(&self) -> Vec<GroupId> {
         self.rows.lock().keys().copied().collect()
     }
@@ -68,7 +68,7 @@ impl Outbox for Rows {
         limit: usize,
     ) -> BoxFuture<'_, Vec<OutboxRow>> {
         let all = self.rows.lock();
-        let later = all[&group].iter().filter(|row| wire::place(row) > after);
+        let later = all[&group].iter().filter(|row| wire::row_position(row) > after);
         let rows = later.take(limit).cloned().collect();
         async move { rows }.boxed()
     }
@@ -79,7 +79,7 @@ impl Outbox for Rows {
         upto: OutboxPosition,
     ) -> BoxFuture<'_, Result<(), ReportError>> {
         if let Some(rows) = self.rows.lock().get_mut(&group) {
-            rows.retain(|row| wire::place(row) > upto);
+            rows.retain(|row| wire::row_position(row) > upto);
         }
         async { Ok(()) }.boxed()
     }
@@ -93,7 +93,7 @@ struct Group {
     /// Simulates a lost quorum: proposals never complete, and the leader gets no error.
     hangs: AtomicBool,
     /// If nonzero, every nth proposal is committed but reported as failed.
-    loses_answers: AtomicU64,
+    lose_response_every: AtomicU64,
 }
 
 impl Group {
@@ -105,8 +105,14 @@ impl Group {
         for payload in log {
             *index += 1;
             let group = GroupId::ACCOUNTING;
-            let entry =
-                Committed { group, index: *index, term: 1, format: 1, payload, bodies: Vec::new() };
+            let entry = CommittedEntry {
+                group,
+                index: *index,
+                term: 1,
+                format: 1,
+                payload,
+                bodies: Vec::new(),
+            };
             machine.apply(&entry, state).unwrap();
         }
         machine.written().unwrap();
@@ -126,11 +132,17 @@ impl Propose for Group {
         let (machine, state, index) = &mut *replica;
         *index += 1;
         self.log.lock().push(payload.clone());
-        let entry =
-            Committed { group, index: *index, term: 1, format: 1, payload, bodies: Vec::new() };
+        let entry = CommittedEntry {
+            group,
+            index: *index,
+            term: 1,
+            format: 1,
+            payload,
+            bodies: Vec::new(),
+        };
         machine.apply(&entry, state).unwrap();
         machine.written().unwrap();
-        let every = self.loses_answers.load(Ordering::SeqCst);
+        let every = self.lose_response_every.load(Ordering::SeqCst);
         let lost = every > 0 && *index % every == 0;
         let answer = if lost { Err(ReportError::LostLeadership) } else { Ok(*index) };
         async move { answer }.boxed()
@@ -157,10 +169,14 @@ impl Connect for Address {
 }
 
 /// A webhook client for tests that configure no webhook.
-pub(crate) struct NoServers;
+pub(crate) struct NoWebhooks;
 
-impl WebServers for NoServers {
-    fn post<'a>(&'a self, path: &'a str, _: Batch) -> BoxFuture<'a, Result<Answer, String>> {
+impl WebhookClient for NoWebhooks {
+    fn post<'a>(
+        &'a self,
+        path: &'a str,
+        _: Batch,
+    ) -> BoxFuture<'a, Result<WebhookResponse, String>> {
         async move { Err(format!("no webhook is configured for {path}")) }.boxed()
     }
 }
@@ -184,7 +200,7 @@ async fn serve(
 
 struct Node {
     directory: tempfile::TempDir,
-    rows: Arc<Rows>,
+    rows: Arc<FakeOutbox>,
     group: Arc<Group>,
     address: Arc<Address>,
     accounting: Accounting,
@@ -194,12 +210,13 @@ struct Node {
 
 impl Node {
     async fn start() -> Self {
-        Self::start_with(definition(), Arc::new(NoServers)).await
+        Self::start_with(definition(), Arc::new(NoWebhooks)).await
     }
 
-    async fn start_with(file: wire::AcctFile, web: Arc<dyn WebServers>) -> Self {
+    async fn start_with(file: wire::AcctFile, web: Arc<dyn WebhookClient>) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let foundation = Foundation::new(directory.path().into(), directory.path().join("state"));
+        let foundation =
+            AccountingSetup::new(directory.path().into(), directory.path().join("state"));
         let mut machine = foundation.machine();
         let state = Memory::default();
         machine.opened(&state).unwrap();
@@ -208,9 +225,9 @@ impl Node {
             log: Mutex::default(),
             leads: AtomicBool::new(true),
             hangs: AtomicBool::new(false),
-            loses_answers: AtomicU64::new(0),
+            lose_response_every: AtomicU64::new(0),
         });
-        let rows = Arc::new(Rows::default());
+        let rows = Arc::new(FakeOutbox::default());
         let address = Arc::new(Address(Mutex::new(None), AtomicU64::new(1)));
         let layout = Arc::new(wire::Layout { files: vec![file] });
         let accounting = Accounting::start_with(
@@ -303,7 +320,7 @@ async fn rows_flow_from_the_outboxes_to_the_files() {
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_responses_and_lost_leadership_cause_no_duplicate_rows() {
     let node = Node::start().await;
-    node.group.loses_answers.store(3, Ordering::SeqCst);
+    node.group.lose_response_every.store(3, Ordering::SeqCst);
     for index in 1..=60 {
         node.rows.add(partition(0), index, 3);
         node.rows.add(partition(1), index, 3);
@@ -389,7 +406,7 @@ fn reload_rebuilds_the_layout() {
     };
     let config = |fields: &str| Arc::new(Config::from_text(&text(fields)).unwrap());
     let current = Arc::new(ArcSwap::new(config("delivery timeLogged,orig,rcpt,header_X-A")));
-    let layouts = configured(Arc::clone(&current));
+    let layouts = layout_source(Arc::clone(&current));
     let names = |layout: &wire::Layout| layout.files[0].records[0].names.join(",");
 
     let first = layouts();
@@ -410,7 +427,7 @@ fn reload_rebuilds_the_layout() {
     assert!(second.ends_with("vmtaPool,header_x-a") && !second.contains("dlvSize"), "{second}");
 }
 
-async fn open_queue(directory: &Path, foundation: &Foundation) -> Arc<Queue> {
+async fn open_queue(directory: &Path, foundation: &AccountingSetup) -> Arc<Queue> {
     let options = QueueOptions {
         accounting: Box::new(foundation.machine()),
         sizes: cluster::sizes(),
@@ -422,7 +439,7 @@ async fn open_queue(directory: &Path, foundation: &Foundation) -> Arc<Queue> {
 /// Records rows in a real queue, then stops: after they are written if `drains` is set, otherwise
 /// immediately.
 async fn run_on_a_queue(directory: &Path, run: u64, drains: bool) {
-    let foundation = Foundation::new(directory.into(), directory.join("state"));
+    let foundation = AccountingSetup::new(directory.into(), directory.join("state"));
     let queue = open_queue(directory, &foundation).await;
     let layout = Arc::new(wire::Layout { files: vec![definition()] });
     let address = Arc::new(Address(Mutex::new(None), AtomicU64::new(1)));
@@ -432,7 +449,7 @@ async fn run_on_a_queue(directory: &Path, run: u64, drains: bool) {
         Arc::clone(&queue) as _,
         Arc::new(move || Arc::clone(&layout)),
         Arc::clone(&address) as _,
-        Arc::new(NoServers),
+        Arc::new(NoWebhooks),
     );
     let (shut, server) = serve(&accounting, &address).await;
     for n in 0..40 {

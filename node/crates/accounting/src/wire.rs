@@ -21,7 +21,7 @@ pub(crate) fn position_of(position: OutboxPosition) -> Position {
 }
 
 /// The position of a row in its outbox.
-pub(crate) fn place(row: &OutboxRow) -> OutboxPosition {
+pub(crate) fn row_position(row: &OutboxRow) -> OutboxPosition {
     OutboxPosition { index: row.index, n: row.n }
 }
 

@@ -8,9 +8,9 @@ pub mod service;
 
 pub use convoy_proto::backup::Backup;
 
-pub use self::file::{FileError, MAX_FILE_BYTES, decode, encode};
+pub use self::file::{BackupFileError, MAX_FILE_BYTES, decode, encode};
 pub use self::history::Versions;
-pub use self::plan::{Counts, Kind, Plan};
+pub use self::plan::{Counts, Kind, RestorePlan};
 
 /// The minimum cluster format version that a restore requires.
 pub const RESTORE_LEVEL: u32 = 2;

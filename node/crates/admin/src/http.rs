@@ -28,7 +28,7 @@ use tracing::warn;
 /// Maximum number of concurrent connections from known clients. Further ones wait.
 const MAX_CONNECTIONS: usize = 64;
 /// Maximum number of concurrent connections from unknown clients. Further ones are closed.
-const MAX_STRANGERS: usize = 16;
+const MAX_UNKNOWN_CONNECTIONS: usize = 16;
 /// Timeout for receiving a request's head, which also limits how long a connection may idle.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum lifetime of a connection, even a busy one, so that its slot is freed for other clients.
@@ -43,10 +43,10 @@ const HANDSHAKE: u8 = 0x16;
 pub(crate) const PLAIN: &str = "text/plain; charset=utf-8";
 
 /// An HTTP response with its complete body.
-pub(crate) type Answer = Response<Full<Bytes>>;
+pub(crate) type HttpResponse = Response<Full<Bytes>>;
 
 /// An HTTP request and the client that made it.
-pub(crate) struct Asked {
+pub(crate) struct HttpRequest {
     pub(crate) client: IpAddr,
     pub(crate) encrypted: bool,
     pub(crate) method: Method,
@@ -67,7 +67,7 @@ pub(crate) trait Site: Send + Sync + 'static {
 
     /// Whether the client is known. Unknown clients have a separate connection limit, so that they
     /// cannot use up all slots.
-    fn knows(&self, _client: IpAddr) -> bool {
+    fn is_known_client(&self, _client: IpAddr) -> bool {
         true
     }
 
@@ -77,10 +77,10 @@ pub(crate) trait Site: Send + Sync + 'static {
     }
 
     /// Called with the result of a client's TLS handshake.
-    fn shook_hands(&self, _client: IpAddr, _ended: Result<&ServerConnection, &io::Error>) {}
+    fn on_handshake(&self, _client: IpAddr, _ended: Result<&ServerConnection, &io::Error>) {}
 
     /// Handles one request.
-    fn answer(&self, asked: Asked) -> impl Future<Output = Answer> + Send;
+    fn answer(&self, asked: HttpRequest) -> impl Future<Output = HttpResponse> + Send;
 }
 
 /// A running HTTP listener. It stops when dropped.
@@ -120,8 +120,8 @@ impl Drop for Listener {
 }
 
 async fn accept<S: Site>(socket: TcpListener, site: Arc<S>) {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let strangers = Arc::new(Semaphore::new(MAX_STRANGERS));
+    let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let unknown_slots = Arc::new(Semaphore::new(MAX_UNKNOWN_CONNECTIONS));
     // Dropping the set aborts all connections when this task ends.
     let mut connections = JoinSet::new();
     loop {
@@ -135,43 +135,43 @@ async fn accept<S: Site>(socket: TcpListener, site: Arc<S>) {
         };
         while connections.try_join_next().is_some() {}
         let client = client.ip().to_canonical();
-        let place = match site.knows(client) {
+        let slot = match site.is_known_client(client) {
             true => {
-                let place = Arc::clone(&places).acquire_owned().await.ok();
-                place.zip(Some(descriptors::lease(S::CONSUMER).await))
+                let slot = Arc::clone(&slots).acquire_owned().await.ok();
+                slot.zip(Some(descriptors::lease(S::CONSUMER).await))
             }
             false => {
-                let place = Arc::clone(&strangers).try_acquire_owned().ok();
-                place.and_then(|place| Some((place, descriptors::try_lease(S::CONSUMER)?)))
+                let slot = Arc::clone(&unknown_slots).try_acquire_owned().ok();
+                slot.and_then(|slot| Some((slot, descriptors::try_lease(S::CONSUMER)?)))
             }
         };
-        let Some(place) = place else { continue };
+        let Some(slot) = slot else { continue };
         let site = Arc::clone(&site);
         connections.spawn(async move {
             // Errors and timeouts caused by a slow or non-HTTP client are not worth logging.
             let _ended = timeout(CONNECTION_TIMEOUT, serve(stream, client, site)).await;
-            drop(place);
+            drop(slot);
         });
     }
 }
 
 /// Serves one connection, with TLS if the client starts a handshake and the site has a certificate.
 async fn serve<S: Site>(stream: TcpStream, client: IpAddr, site: Arc<S>) {
-    let Some(config) = site.tls() else { return speak(stream, (client, false), site).await };
+    let Some(config) = site.tls() else { return serve_http(stream, (client, false), site).await };
     let mut first = [0];
     let Ok(Ok(1)) = timeout(HEAD_TIMEOUT, stream.peek(&mut first)).await else { return };
     if first != [HANDSHAKE] {
-        return speak(stream, (client, false), site).await;
+        return serve_http(stream, (client, false), site).await;
     }
     let handshake = TlsAcceptor::from(config).accept(stream);
     let ended = timeout(HEAD_TIMEOUT, handshake).await.unwrap_or_else(|late| Err(late.into()));
-    site.shook_hands(client, ended.as_ref().map(|stream| stream.get_ref().1));
+    site.on_handshake(client, ended.as_ref().map(|stream| stream.get_ref().1));
     if let Ok(stream) = ended {
-        speak(stream, (client, true), site).await;
+        serve_http(stream, (client, true), site).await;
     }
 }
 
-async fn speak<S, T>(stream: T, (client, encrypted): (IpAddr, bool), site: Arc<S>)
+async fn serve_http<S, T>(stream: T, (client, encrypted): (IpAddr, bool), site: Arc<S>)
 where
     S: Site,
     T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
@@ -185,7 +185,7 @@ where
                 true => read(body, S::CONTENT_MAX).await,
                 false => Some(Bytes::new()),
             };
-            let asked = Asked { client, encrypted, method, uri, headers, content };
+            let asked = HttpRequest { client, encrypted, method, uri, headers, content };
             Ok::<_, Infallible>(site.answer(asked).await)
         }
     });
@@ -197,13 +197,13 @@ where
     let _ended = connection.await;
 }
 
-async fn read(body: Incoming, most: usize) -> Option<Bytes> {
-    let read = Limited::new(body, most).collect().await.ok()?;
+async fn read(body: Incoming, max_bytes: usize) -> Option<Bytes> {
+    let read = Limited::new(body, max_bytes).collect().await.ok()?;
     Some(read.to_bytes())
 }
 
 /// Builds a response that must not be cached.
-pub(crate) fn reply(status: StatusCode, kind: &'static str, text: String) -> Answer {
+pub(crate) fn reply(status: StatusCode, kind: &'static str, text: String) -> HttpResponse {
     let mut reply = Response::new(Full::new(Bytes::from(text)));
     *reply.status_mut() = status;
     let headers = reply.headers_mut();

@@ -12,22 +12,24 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId, QueueName};
-use convoy_config::{Bundle, Config, InForce};
+use convoy_config::{ActiveConfigVersion, Bundle, Config};
 use convoy_dns::Resolve;
-use convoy_message::{Attempts, Outcomes, TlsLately, TlsTally};
+use convoy_message::{Attempts, Outcomes, RecentTlsStats, TlsStats};
 use convoy_proto::admin as proto;
 use convoy_state::activity::Activity;
-use convoy_state::api::{Examine, Inspect, Meta, Peers};
+use convoy_state::api::{AuditPartitions, Inspect, Meta, Peers};
 use convoy_state::damage::Damage;
 use convoy_state::meta::model::tls::StsPolicy;
-use convoy_state::meta::model::{BrokenHost, Cluster, ReplicationFactor, Standing};
-use convoy_state::model::{GroupFigures, Pressure};
+use convoy_state::meta::model::{BrokenHost, Cluster, MemberLifecycle, ReplicationFactor};
+use convoy_state::model::{Pressure, RaftGroupStatus};
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
 
-pub use self::accounting::{AccountingPort, AcctFigures};
-pub use self::bootstrap::{Founded, FoundingPort, Pass, Revoke, Succession};
+pub use self::accounting::{AccountingPort, LocalAcctStatus};
+pub use self::bootstrap::{
+    BootstrapPort, BootstrappedCluster, CaRotationStep, IssuedCredential, Revoke,
+};
 pub use crate::accounting::rows::AcctRows;
 use crate::node::health::Unready;
 use crate::node::sampler::Monitor;
@@ -43,7 +45,7 @@ pub struct Ports {
     /// Statistics and control of delivery.
     pub delivery: Arc<dyn DeliveryPort>,
     /// Audits of whole partitions and groups.
-    pub examine: Arc<dyn Examine>,
+    pub examine: Arc<dyn AuditPartitions>,
     /// Cluster membership and leadership.
     pub cluster: Arc<dyn ClusterPort>,
     /// Accounting status and files.
@@ -53,7 +55,7 @@ pub struct Ports {
     /// The certificates in use.
     pub certificates: Arc<dyn CertificatePort>,
     /// Cluster bootstrap, join tokens and operator credentials.
-    pub founding: Arc<dyn FoundingPort>,
+    pub founding: Arc<dyn BootstrapPort>,
     /// MTA-STS policies and TLS reports for outbound mail.
     pub tls: Arc<dyn TlsPort>,
     /// The resolver that delivery uses.
@@ -82,7 +84,7 @@ pub enum Refusal {
 
 /// Connection counts for one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ConnectionFigures {
+pub struct ConnectionCounts {
     /// Connections that are open now.
     pub current: u64,
     /// The peak since startup or the last reset.
@@ -95,10 +97,10 @@ pub trait IngressPort: Send + Sync + 'static {
     fn accepted(&self) -> Tally;
 
     /// Inbound connections.
-    fn connections(&self) -> ConnectionFigures;
+    fn connections(&self) -> ConnectionCounts;
 
     /// Inbound TLS handshakes since startup. Never decreases.
-    fn tls_since_start(&self) -> TlsTally;
+    fn tls_since_start(&self) -> TlsStats;
 
     /// Resets the peak connection count to the current count.
     fn reset_top(&self);
@@ -106,7 +108,7 @@ pub trait IngressPort: Send + Sync + 'static {
 
 /// The state on this node of a cluster-wide limit that it uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LimitFigures {
+pub struct LimitUsage {
     /// The directive that sets the limit.
     pub name: String,
     /// The queue that the limit applies to. `*/VMTA` stands for all queues of a virtual MTA, and
@@ -132,7 +134,7 @@ pub struct LimitFigures {
 
 /// A request to probe one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Visit {
+pub struct HostProbe {
     /// The queue whose settings apply.
     pub queue: QueueName,
     /// The host's name or IP address.
@@ -163,7 +165,7 @@ pub trait DeliveryPort: Send + Sync + 'static {
     fn lately(&self) -> Vec<(QueueName, Outcomes)>;
 
     /// Outbound connections.
-    fn connections(&self) -> ConnectionFigures;
+    fn connections(&self) -> ConnectionCounts;
 
     /// Resets the peak connection count to the current count.
     fn reset_top(&self);
@@ -182,13 +184,13 @@ pub trait DeliveryPort: Send + Sync + 'static {
 
     /// Probes a host as a delivery would, without sending mail. Dropping the receiver ends the
     /// probe.
-    fn visit(&self, visit: Visit) -> mpsc::Receiver<proto::ResolveStep>;
+    fn visit(&self, visit: HostProbe) -> mpsc::Receiver<proto::ResolveStep>;
 
     /// Recent outbound TLS statistics.
-    fn tls(&self) -> TlsLately;
+    fn tls(&self) -> RecentTlsStats;
 
     /// Outbound TLS counters since startup. They never decrease.
-    fn tls_since_start(&self) -> TlsTally;
+    fn tls_since_start(&self) -> TlsStats;
 
     /// DKIM signatures since startup: those made, and those requested but not made.
     fn signatures(&self) -> (u64, u64);
@@ -201,7 +203,7 @@ pub trait DeliveryPort: Send + Sync + 'static {
     fn forget_broken_tls<'a>(&'a self, word: &'a str) -> BoxFuture<'a, u64>;
 
     /// The cluster-wide limits in use on this node, by name.
-    fn limits(&self) -> Vec<LimitFigures>;
+    fn limits(&self) -> Vec<LimitUsage>;
 
     /// The queue that actually holds the mail for `queue`. Domains can share a queue through
     /// `queue-to` or their MX hosts. While DNS is unavailable, the result uses only what is known
@@ -228,14 +230,18 @@ pub trait ClusterPort: Send + Sync + 'static {
     fn others(&self) -> Vec<(NodeId, Result<Channel, String>)>;
 
     /// This node's view of all Raft groups.
-    fn groups(&self) -> Vec<GroupFigures>;
+    fn groups(&self) -> Vec<RaftGroupStatus>;
 
     /// Transfers the leadership of `group` from this node to `node`, after open sessions have
     /// finished. Resolves when `node` leads.
     fn transfer(&self, group: GroupId, node: NodeId) -> BoxFuture<'_, Result<(), Refusal>>;
 
     /// Drains a member, returns it to service, or starts its removal.
-    fn set_standing(&self, node: NodeId, standing: Standing) -> BoxFuture<'_, Result<(), Refusal>>;
+    fn set_standing(
+        &self,
+        node: NodeId,
+        standing: MemberLifecycle,
+    ) -> BoxFuture<'_, Result<(), Refusal>>;
 
     /// Transfers each group that this node leads to its preferred leader, if that is another node.
     /// Returns how many were transferred.
@@ -266,7 +272,7 @@ pub enum RunState {
 
 /// A snapshot of the node's status.
 #[derive(Clone, Debug)]
-pub struct NodeFigures {
+pub struct NodeSnapshot {
     /// The node's id.
     pub node: NodeId,
     /// The host name used in SMTP greetings.
@@ -313,7 +319,7 @@ pub enum CheckSource {
 /// The node's status, configuration and lifecycle.
 pub trait RuntimePort: Send + Sync + 'static {
     /// A snapshot of the node's status.
-    fn figures(&self) -> NodeFigures;
+    fn figures(&self) -> NodeSnapshot;
 
     /// The running configuration.
     fn config(&self) -> Arc<Config>;
@@ -332,7 +338,7 @@ pub trait RuntimePort: Send + Sync + 'static {
     fn verify(&self, shared: Bundle) -> BoxFuture<'_, Result<Vec<proto::Diagnostic>, Refusal>>;
 
     /// The version of the shared configuration that the node runs with.
-    fn in_force(&self) -> watch::Receiver<InForce>;
+    fn in_force(&self) -> watch::Receiver<ActiveConfigVersion>;
 
     /// Starts a new log file.
     fn rotate_log(&self) -> BoxFuture<'_, Result<(), Refusal>>;
@@ -370,7 +376,7 @@ pub struct Leadership {
 
 /// The expiry of one of this node's certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CertificateFigures {
+pub struct CertificateExpiry {
     /// What the certificate is used for.
     pub name: String,
     /// When the certificate expires.
@@ -386,7 +392,7 @@ pub trait HealthPort: Send + Sync + 'static {
     fn leaving(&self) -> bool;
 
     /// The certificates that this node presents to its peers.
-    fn certificates(&self) -> Vec<CertificateFigures>;
+    fn certificates(&self) -> Vec<CertificateExpiry>;
 
     /// Recipients marked on this node since startup because the result of their last attempt is
     /// unknown.

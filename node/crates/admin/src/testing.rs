@@ -8,28 +8,29 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, NodeId, QueueName, Role};
-use convoy_config::{Bundle, Config, InForce};
+use convoy_config::{ActiveConfigVersion, Bundle, Config};
 use convoy_dns::{DnsError, Mx, Resolve};
 use convoy_message::address::{Address, ReversePath};
 use convoy_message::{
-    Attempts, Envelope, Notify, Origin, Outcomes, Recipient, Record, TlsLately, TlsTally,
+    Attempts, Envelope, Notify, Origin, Outcomes, RecentTlsStats, Recipient, Record, TlsStats,
 };
 use convoy_proto::admin as proto;
 use convoy_state::activity::Activity;
 use convoy_state::api::{
-    Alone, AuditError, AuditPoint, Examine, Inspect, Located, Meta, ReportError,
+    AuditError, AuditPartitions, AuditPoint, Inspect, Located, Meta, NoPeers, ReportError,
 };
 use convoy_state::meta::model::throttle::restrain;
 use convoy_state::meta::model::tls::StsPolicy;
 use convoy_state::meta::model::{
-    BrokenHost, Change, Changed, Cluster, Configuration, ReplicationFactor, Standing, VersionNote,
+    BrokenHost, Change, ChangeOutcome, Cluster, ConfigVersionInfo, Configuration, MemberLifecycle,
+    ReplicationFactor,
 };
-use convoy_state::meta::pause::{SwitchChange, Switched};
+use convoy_state::meta::pause::{PauseChange, PauseOutcome};
 use convoy_state::model::{
-    GroupFigures, Oldest, Operation, OutboxPosition, Pressure, QueueFigures, Stored, Switches,
-    Waiting,
+    Oldest, OpenRecipient, Operation, OutboxPosition, PauseRules, Pressure, QueueStats,
+    RaftGroupStatus, Stored,
 };
-use convoy_state::partition::audit::Audited;
+use convoy_state::partition::audit::PartitionAudit;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
@@ -39,7 +40,7 @@ use tonic::transport::Channel;
 use crate::node::sampler::Monitor;
 use crate::node::window::Tally;
 use crate::ports::*;
-use crate::tls::certificates::{CertificateFacts, CertificatePort};
+use crate::tls::certificates::{CertificatePort, CertificateStatus};
 
 /// The dependencies of a standalone node with no mail.
 pub(crate) fn ports(runtime: Arc<Runtime>) -> Ports {
@@ -48,16 +49,16 @@ pub(crate) fn ports(runtime: Arc<Runtime>) -> Ports {
         ingress: Arc::new(Ingress::default()),
         delivery: Arc::new(Delivery::default()),
         examine: Arc::new(Partitions::default()),
-        cluster: Arc::new(Others::default()),
+        cluster: Arc::new(FakeCluster::default()),
         accounting: Arc::new(Accounting::default()),
         runtime,
         certificates: Arc::new(Certificates),
-        founding: Arc::new(Founding),
+        founding: Arc::new(FakeBootstrap),
         tls: Arc::new(NoTls),
         dns: Arc::new(Dns::default()),
         monitor: Arc::new(Monitor::default()),
-        meta: Arc::new(Door { me: NodeId(1), board: Arc::default() }),
-        peers: Arc::new(Alone),
+        meta: Arc::new(MetaHandle { me: NodeId(1), board: Arc::default() }),
+        peers: Arc::new(NoPeers),
     }
 }
 
@@ -90,7 +91,7 @@ pub(crate) fn stored(n: u64, at_ms: u64) -> Stored {
         },
         ..Envelope::new(MessageId::new(at, n.into()), at, sender, recipients)
     };
-    let waiting = |recipient| Waiting {
+    let waiting = |recipient| OpenRecipient {
         recipient,
         due: at,
         attempts: 0,
@@ -110,7 +111,7 @@ pub(crate) fn stored(n: u64, at_ms: u64) -> Stored {
 #[derive(Default)]
 pub(crate) struct Store {
     pub(crate) messages: Mutex<BTreeMap<Locator, Stored>>,
-    pub(crate) switches: Mutex<Switches>,
+    pub(crate) switches: Mutex<PauseRules>,
     pub(crate) operations: Mutex<Vec<Operation>>,
     pub(crate) refuses: Mutex<Option<ReportError>>,
 }
@@ -161,13 +162,13 @@ impl Store {
 }
 
 impl Inspect for Store {
-    fn queues(&self) -> Vec<(QueueName, QueueFigures)> {
+    fn queues(&self) -> Vec<(QueueName, QueueStats)> {
         // One entry per recipient, which the service must sum up.
         let mut figures = Vec::new();
         for stored in self.messages.lock().values() {
             for waiting in &stored.waiting {
                 let recipient = &stored.envelope.recipients[usize::from(waiting.recipient)];
-                let one = QueueFigures {
+                let one = QueueStats {
                     recipients: 1,
                     bytes: stored.envelope.size_bytes,
                     next_due: Some(waiting.due),
@@ -178,12 +179,12 @@ impl Inspect for Store {
         figures
     }
 
-    fn jobs(&self) -> Vec<(String, QueueFigures)> {
+    fn jobs(&self) -> Vec<(String, QueueStats)> {
         let messages = self.messages.lock();
         let job = |stored: &Stored| {
             let recipients = stored.waiting.len() as u64;
             let bytes = recipients * stored.envelope.size_bytes;
-            let figures = QueueFigures { recipients, bytes, next_due: None };
+            let figures = QueueStats { recipients, bytes, next_due: None };
             Some((stored.envelope.job.clone()?, figures))
         };
         messages.values().filter_map(job).collect()
@@ -193,7 +194,7 @@ impl Inspect for Store {
         let messages = self.messages.lock();
         let is_there = |stored: &&Stored| {
             let recipients = &stored.envelope.recipients;
-            let is_meant = |w: &Waiting| recipients[usize::from(w.recipient)].queue == queue;
+            let is_meant = |w: &OpenRecipient| recipients[usize::from(w.recipient)].queue == queue;
             stored.waiting.iter().any(|waiting| !waiting.held && is_meant(waiting))
         };
         let found = messages.values().filter(is_there).map(|stored| stored.envelope.received_at);
@@ -238,11 +239,11 @@ impl Inspect for Store {
         ready(Ok(changed)).boxed()
     }
 
-    fn switches(&self) -> Switches {
+    fn switches(&self) -> PauseRules {
         self.switches.lock().clone()
     }
 
-    fn switch(&self, change: SwitchChange) -> BoxFuture<'_, Result<Switched, ReportError>> {
+    fn switch(&self, change: PauseChange) -> BoxFuture<'_, Result<PauseOutcome, ReportError>> {
         ready(Ok(change.apply(&mut self.switches.lock()))).boxed()
     }
 }
@@ -250,11 +251,11 @@ impl Inspect for Store {
 /// Returns the audit results that a test has set.
 #[derive(Default)]
 pub(crate) struct Partitions {
-    pub(crate) audited: Mutex<Vec<Audited>>,
+    pub(crate) audited: Mutex<Vec<PartitionAudit>>,
 }
 
-impl Examine for Partitions {
-    fn audit(&self, point: AuditPoint) -> BoxFuture<'_, Result<Audited, AuditError>> {
+impl AuditPartitions for Partitions {
+    fn audit(&self, point: AuditPoint) -> BoxFuture<'_, Result<PartitionAudit, AuditError>> {
         let audited = self.audited.lock();
         let found = audited.iter().find(|one| one.group == point.group).cloned();
         ready(found.ok_or(AuditError::NotReached)).boxed()
@@ -263,15 +264,15 @@ impl Examine for Partitions {
 
 /// A fake cluster whose other members are set by the test.
 #[derive(Default)]
-pub(crate) struct Others {
+pub(crate) struct FakeCluster {
     pub(crate) me: u64,
     pub(crate) cluster: Mutex<Arc<Cluster>>,
     pub(crate) others: Mutex<Vec<(NodeId, Result<Channel, String>)>>,
-    pub(crate) groups: Mutex<Vec<GroupFigures>>,
+    pub(crate) groups: Mutex<Vec<RaftGroupStatus>>,
     pub(crate) done: Mutex<Vec<String>>,
 }
 
-impl ClusterPort for Others {
+impl ClusterPort for FakeCluster {
     fn me(&self) -> NodeId {
         NodeId(self.me)
     }
@@ -284,7 +285,7 @@ impl ClusterPort for Others {
         self.others.lock().clone()
     }
 
-    fn groups(&self) -> Vec<GroupFigures> {
+    fn groups(&self) -> Vec<RaftGroupStatus> {
         self.groups.lock().clone()
     }
 
@@ -293,7 +294,11 @@ impl ClusterPort for Others {
         ready(Ok(())).boxed()
     }
 
-    fn set_standing(&self, node: NodeId, standing: Standing) -> BoxFuture<'_, Result<(), Refusal>> {
+    fn set_standing(
+        &self,
+        node: NodeId,
+        standing: MemberLifecycle,
+    ) -> BoxFuture<'_, Result<(), Refusal>> {
         self.done.lock().push(format!("{standing:?} {node}"));
         ready(Ok(())).boxed()
     }
@@ -321,7 +326,7 @@ impl ClusterPort for Others {
 #[derive(Default)]
 pub(crate) struct Ingress {
     pub(crate) tally: Mutex<Tally>,
-    pub(crate) connections: Mutex<ConnectionFigures>,
+    pub(crate) connections: Mutex<ConnectionCounts>,
 }
 
 impl IngressPort for Ingress {
@@ -329,12 +334,12 @@ impl IngressPort for Ingress {
         *self.tally.lock()
     }
 
-    fn connections(&self) -> ConnectionFigures {
+    fn connections(&self) -> ConnectionCounts {
         *self.connections.lock()
     }
 
-    fn tls_since_start(&self) -> TlsTally {
-        TlsTally::default()
+    fn tls_since_start(&self) -> TlsStats {
+        TlsStats::default()
     }
 
     fn reset_top(&self) {
@@ -349,14 +354,14 @@ pub(crate) type Rerouted = (Locator, Vec<u16>, Vec<String>);
 /// A fake delivery engine that sends nothing.
 #[derive(Default)]
 pub(crate) struct Delivery {
-    pub(crate) connections: Mutex<ConnectionFigures>,
+    pub(crate) connections: Mutex<ConnectionCounts>,
     pub(crate) activity: Mutex<HashMap<QueueName, Activity>>,
     pub(crate) lately: Mutex<Vec<(QueueName, Outcomes)>>,
     pub(crate) on_hold: Mutex<Vec<QueueName>>,
     pub(crate) woken: Mutex<Vec<QueueName>>,
     pub(crate) trace: Mutex<Option<mpsc::Receiver<(Timestamp, String)>>>,
-    pub(crate) visits: Mutex<Vec<Visit>>,
-    pub(crate) tls: Mutex<TlsLately>,
+    pub(crate) visits: Mutex<Vec<HostProbe>>,
+    pub(crate) tls: Mutex<RecentTlsStats>,
     pub(crate) broken: Mutex<Vec<BrokenHost>>,
     pub(crate) rerouted: Mutex<Vec<Rerouted>>,
 }
@@ -374,7 +379,7 @@ impl DeliveryPort for Delivery {
         self.lately.lock().clone()
     }
 
-    fn connections(&self) -> ConnectionFigures {
+    fn connections(&self) -> ConnectionCounts {
         *self.connections.lock()
     }
 
@@ -393,7 +398,7 @@ impl DeliveryPort for Delivery {
         lines.ok_or_else(|| Refusal::Unavailable(format!("{queue} is traced already")))
     }
 
-    fn visit(&self, visit: Visit) -> mpsc::Receiver<proto::ResolveStep> {
+    fn visit(&self, visit: HostProbe) -> mpsc::Receiver<proto::ResolveStep> {
         self.visits.lock().push(visit);
         let (steps, receiver) = mpsc::channel(4);
         let seen = [
@@ -408,12 +413,12 @@ impl DeliveryPort for Delivery {
         receiver
     }
 
-    fn tls(&self) -> TlsLately {
+    fn tls(&self) -> RecentTlsStats {
         self.tls.lock().clone()
     }
 
-    fn tls_since_start(&self) -> TlsTally {
-        let mut all = TlsTally::default();
+    fn tls_since_start(&self) -> TlsStats {
+        let mut all = TlsStats::default();
         self.tls.lock().domains.values().for_each(|tally| all.merge(tally));
         all
     }
@@ -433,8 +438,8 @@ impl DeliveryPort for Delivery {
         ready((before - broken.len()) as u64).boxed()
     }
 
-    fn limits(&self) -> Vec<LimitFigures> {
-        let limit = |queue: &str, source: &str| LimitFigures {
+    fn limits(&self) -> Vec<LimitUsage> {
+        let limit = |queue: &str, source: &str| LimitUsage {
             name: "max-smtp-out".into(),
             queue: queue.parse().unwrap(),
             source: source.into(),
@@ -486,7 +491,7 @@ impl AccountingPort for Accounting {
         ready(result).boxed()
     }
 
-    fn figures(&self) -> BoxFuture<'_, AcctFigures> {
+    fn figures(&self) -> BoxFuture<'_, LocalAcctStatus> {
         let file = proto::AcctFile { target: "acct.csv".into(), rows: 7, ..Default::default() };
         let here = proto::AcctReplica {
             node: 1,
@@ -496,7 +501,7 @@ impl AccountingPort for Accounting {
             files: vec![file],
             ..Default::default()
         };
-        ready(AcctFigures { collector: Some(NodeId(1)), here }).boxed()
+        ready(LocalAcctStatus { collector: Some(NodeId(1)), here }).boxed()
     }
 
     fn find(&self, id: MessageId) -> BoxFuture<'_, AcctRows> {
@@ -521,8 +526,8 @@ pub(crate) fn diagnostic(severity: proto::Severity) -> proto::Diagnostic {
 }
 
 /// The status of a running node.
-pub(crate) fn node_figures() -> NodeFigures {
-    NodeFigures {
+pub(crate) fn node_figures() -> NodeSnapshot {
+    NodeSnapshot {
         node: NodeId(1),
         host_name: "mx.example.com".into(),
         most_inbound: 1200,
@@ -547,7 +552,7 @@ pub(crate) struct Runtime {
     pub(crate) findings: Mutex<Vec<proto::Diagnostic>>,
     /// The diagnostics returned for any shared configuration.
     pub(crate) verified: Mutex<Vec<proto::Diagnostic>>,
-    pub(crate) in_force: watch::Sender<InForce>,
+    pub(crate) in_force: watch::Sender<ActiveConfigVersion>,
     pub(crate) undrained: Mutex<u32>,
 }
 
@@ -557,14 +562,14 @@ impl Runtime {
             config: Mutex::new(Arc::new(config)),
             findings: Mutex::default(),
             verified: Mutex::default(),
-            in_force: watch::Sender::new(InForce::default()),
+            in_force: watch::Sender::new(ActiveConfigVersion::default()),
             undrained: Mutex::default(),
         }
     }
 }
 
 impl RuntimePort for Runtime {
-    fn figures(&self) -> NodeFigures {
+    fn figures(&self) -> NodeSnapshot {
         node_figures()
     }
 
@@ -608,7 +613,7 @@ impl RuntimePort for Runtime {
         ready(Ok(self.verified.lock().clone())).boxed()
     }
 
-    fn in_force(&self) -> watch::Receiver<InForce> {
+    fn in_force(&self) -> watch::Receiver<ActiveConfigVersion> {
         self.in_force.subscribe()
     }
 
@@ -626,16 +631,21 @@ impl RuntimePort for Runtime {
 }
 
 /// A fake that issues tokens and credentials to any caller, with the requested lifetime.
-struct Founding;
+struct FakeBootstrap;
 
-impl FoundingPort for Founding {
-    fn init(&self, address: Option<String>) -> BoxFuture<'_, Result<Founded, Refusal>> {
+impl BootstrapPort for FakeBootstrap {
+    fn init(&self, address: Option<String>) -> BoxFuture<'_, Result<BootstrappedCluster, Refusal>> {
         let address = address.unwrap_or_else(|| "mx1:2526".to_owned());
-        ready(Ok(Founded { cluster: "c1".to_owned(), address })).boxed()
+        ready(Ok(BootstrappedCluster { cluster: "c1".to_owned(), address })).boxed()
     }
 
-    fn token(&self, ttl: Duration, _: Option<NodeId>) -> BoxFuture<'_, Result<Pass, Refusal>> {
-        ready(Ok(Pass { text: "cj1-x".to_owned(), expires_at: Timestamp(0) + ttl })).boxed()
+    fn token(
+        &self,
+        ttl: Duration,
+        _: Option<NodeId>,
+    ) -> BoxFuture<'_, Result<IssuedCredential, Refusal>> {
+        ready(Ok(IssuedCredential { text: "cj1-x".to_owned(), expires_at: Timestamp(0) + ttl }))
+            .boxed()
     }
 
     fn operator(
@@ -643,8 +653,9 @@ impl FoundingPort for Founding {
         name: &str,
         role: Role,
         ttl: Duration,
-    ) -> BoxFuture<'_, Result<Pass, Refusal>> {
-        let pass = Pass { text: format!("{name} {role}"), expires_at: Timestamp(0) + ttl };
+    ) -> BoxFuture<'_, Result<IssuedCredential, Refusal>> {
+        let pass =
+            IssuedCredential { text: format!("{name} {role}"), expires_at: Timestamp(0) + ttl };
         ready(Ok(pass)).boxed()
     }
 
@@ -652,7 +663,7 @@ impl FoundingPort for Founding {
         ready(Ok(u64::from(what == Revoke::Operator("anna".to_owned())))).boxed()
     }
 
-    fn succession(&self, _: Succession) -> BoxFuture<'_, Result<(), Refusal>> {
+    fn succession(&self, _: CaRotationStep) -> BoxFuture<'_, Result<(), Refusal>> {
         ready(Ok(())).boxed()
     }
 
@@ -727,7 +738,7 @@ impl Resolve for Dns {
 
 /// A fake meta group state with the configuration versions, shared by several nodes.
 #[derive(Default)]
-pub(crate) struct Board {
+pub(crate) struct FakeMetaGroup {
     cluster: watch::Sender<Arc<Cluster>>,
     versions: Mutex<Vec<Configuration>>,
     /// Makes a concurrent push win against the next one.
@@ -737,7 +748,7 @@ pub(crate) struct Board {
     pub(crate) lost: Mutex<Option<bool>>,
 }
 
-impl Board {
+impl FakeMetaGroup {
     /// Modifies the cluster state.
     pub(crate) fn edit(&self, edit: impl FnOnce(&mut Cluster)) {
         self.cluster.send_modify(|cluster| edit(Arc::make_mut(cluster)));
@@ -748,7 +759,7 @@ impl Board {
         let configuration = Configuration { version, ..configuration };
         self.versions.lock().push(configuration.clone());
         self.edit(|cluster| {
-            cluster.history.push(VersionNote {
+            cluster.history.push(ConfigVersionInfo {
                 version,
                 pushed_at: configuration.pushed_at,
                 author: configuration.author.clone(),
@@ -759,7 +770,7 @@ impl Board {
         version
     }
 
-    fn change(&self, change: Change) -> Changed {
+    fn change(&self, change: Change) -> ChangeOutcome {
         use convoy_proto::storage::cluster_change::Kind;
         let Some(Kind::Restrain(said)) = change.0.kind else { return self.configure(change) };
         let mut taken = 0;
@@ -768,30 +779,30 @@ impl Board {
             let restraints = Arc::make_mut(&mut cluster.restraints);
             taken = restrain(restraints, cluster.index, said, |_, _| {}).unwrap();
         });
-        Changed::Number(taken)
+        ChangeOutcome::Number(taken)
     }
 
-    fn configure(&self, change: Change) -> Changed {
+    fn configure(&self, change: Change) -> ChangeOutcome {
         use convoy_proto::storage::cluster_change::Kind;
-        let Some(Kind::Configure(configure)) = change.0.kind else { return Changed::Refused };
+        let Some(Kind::Configure(configure)) = change.0.kind else { return ChangeOutcome::Refused };
         let configuration = Configuration::from(configure.configuration.unwrap());
         if std::mem::take(&mut *self.overtaken.lock()) {
             self.add(configuration.clone());
         }
         if configure.expected_version != self.versions.lock().len() as u64 {
-            return Changed::Refused;
+            return ChangeOutcome::Refused;
         }
-        Changed::Number(self.add(configuration))
+        ChangeOutcome::Number(self.add(configuration))
     }
 }
 
 /// One node's handle to the shared fake meta group.
-pub(crate) struct Door {
+pub(crate) struct MetaHandle {
     pub(crate) me: NodeId,
-    pub(crate) board: Arc<Board>,
+    pub(crate) board: Arc<FakeMetaGroup>,
 }
 
-impl Meta for Door {
+impl Meta for MetaHandle {
     fn me(&self) -> NodeId {
         self.me
     }
@@ -800,7 +811,7 @@ impl Meta for Door {
         self.board.cluster.subscribe()
     }
 
-    fn change(&self, change: Change) -> BoxFuture<'_, Result<Changed, ReportError>> {
+    fn change(&self, change: Change) -> BoxFuture<'_, Result<ChangeOutcome, ReportError>> {
         match self.board.lost.lock().take() {
             Some(made) => {
                 made.then(|| self.board.configure(change));
@@ -824,14 +835,14 @@ impl Meta for Door {
 struct Certificates;
 
 impl CertificatePort for Certificates {
-    fn certificates(&self) -> CertificateFacts {
+    fn certificates(&self) -> CertificateStatus {
         let used = proto::Certificate {
             file: "/etc/convoy/mail.pem".into(),
             uses: vec!["smtp 0.0.0.0:25".into()],
             leaf: Some(proto::CertificateLink { until_ms: 5000, ..Default::default() }),
             ..Default::default()
         };
-        CertificateFacts {
+        CertificateStatus {
             certificates: vec![used],
             loaded_at: Timestamp(1000),
             refused: Some((Timestamp(2000), "damaged".into())),

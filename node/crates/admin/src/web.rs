@@ -35,15 +35,15 @@ use tonic::Code;
 use tracing::{error, info};
 
 use self::pages::Frame;
-use self::request::{Ask, Form, Route};
-use crate::http::{Answer, Asked, Listener, PLAIN, Site, reply};
+use self::request::{PageRequest, ResponseFormat, Route};
+use crate::http::{HttpRequest, HttpResponse, Listener, PLAIN, Site, reply};
 use crate::service::Ports;
 
 /// Maximum number of responses rendered concurrently; further requests wait. With many queues,
 /// rendering takes a while.
-const AT_ONCE: usize = 2;
+const MAX_CONCURRENT_RENDERS: usize = 2;
 /// Maximum number of commands that run concurrently; further ones are rejected.
-const COMMANDS: usize = 4;
+const MAX_CONCURRENT_COMMANDS: usize = 4;
 /// Maximum number of characters of a request's URI that are logged.
 const LOGGED_MAX: usize = 200;
 /// Maximum number of bytes that `http-log-data` logs of a body.
@@ -65,9 +65,9 @@ pub trait WebPort: Send + Sync + 'static {
 pub struct Pages {
     ports: Arc<Ports>,
     port: Arc<dyn WebPort>,
-    turns: Arc<Semaphore>,
+    render_permits: Arc<Semaphore>,
     /// Permits for running commands.
-    at_work: Arc<Semaphore>,
+    command_permits: Arc<Semaphore>,
     /// The CSRF token. It is embedded in the monitor's pages, which other web sites cannot read.
     token: Arc<str>,
 }
@@ -76,9 +76,10 @@ impl Pages {
     /// Creates the handler for the node behind `ports`.
     #[must_use]
     pub fn new(ports: Arc<Ports>, port: Arc<dyn WebPort>) -> Self {
-        let [turns, at_work] = [AT_ONCE, COMMANDS].map(|most| Arc::new(Semaphore::new(most)));
+        let [turns, at_work] = [MAX_CONCURRENT_RENDERS, MAX_CONCURRENT_COMMANDS]
+            .map(|most| Arc::new(Semaphore::new(most)));
         let token = format!("{:032x}", rand::random::<u128>()).into();
-        Self { ports, port, turns, at_work, token }
+        Self { ports, port, render_permits: turns, command_permits: at_work, token }
     }
 }
 
@@ -112,7 +113,7 @@ impl Site for Pages {
     const NAME: &'static str = "web monitor";
     const CONTENT_MAX: usize = 4096;
 
-    fn knows(&self, client: IpAddr) -> bool {
+    fn is_known_client(&self, client: IpAddr) -> bool {
         self.port.config().server.web.access.role(client, None).is_some()
     }
 
@@ -120,16 +121,16 @@ impl Site for Pages {
         self.port.tls()
     }
 
-    fn shook_hands(&self, client: IpAddr, ended: Result<&ServerConnection, &io::Error>) {
+    fn on_handshake(&self, client: IpAddr, ended: Result<&ServerConnection, &io::Error>) {
         self.port.shook_hands(client, ended);
     }
 
-    async fn answer(&self, asked: Asked) -> Answer {
+    async fn answer(&self, asked: HttpRequest) -> HttpResponse {
         let config = self.port.config();
         let web = &config.server.web;
         let mut answer = self.respond(&asked, &config).await;
         if web.log_requests {
-            let Asked { client, method, uri, .. } = &asked;
+            let HttpRequest { client, method, uri, .. } = &asked;
             let (uri, status) = (shown(uri), answer.status().as_u16());
             info!("web monitor: {client} {method} {uri} {status}");
         }
@@ -164,13 +165,13 @@ impl Pages {
         }
     }
 
-    async fn respond(&self, asked: &Asked, config: &Arc<Config>) -> Answer {
+    async fn respond(&self, asked: &HttpRequest, config: &Arc<Config>) -> HttpResponse {
         let web = &config.server.web;
-        let Some(role) = web.access.role(asked.client, key(asked)) else {
+        let Some(role) = web.access.role(asked.client, api_key(asked)) else {
             let text = format!("{} may not read this: see http-access\n", asked.client);
             return reply(StatusCode::FORBIDDEN, PLAIN, text);
         };
-        let takes = commands_post::takes(asked.uri.path());
+        let takes = commands_post::is_command_path(asked.uri.path());
         let (fits, allowed) = match takes {
             true => (asked.method == Method::POST, "POST"),
             false => ([Method::GET, Method::HEAD].contains(&asked.method), "GET, HEAD"),
@@ -182,41 +183,43 @@ impl Pages {
             return refusal;
         }
         if !asked.encrypted && web.redirect_to_https && self.port.tls().is_some() {
-            return match encrypted(asked) {
-                Some(location) => elsewhere(&location),
+            return match https_url(asked) {
+                Some(location) => redirect(&location),
                 None => {
                     reply(StatusCode::BAD_REQUEST, PLAIN, "a Host header is required\n".to_owned())
                 }
             };
         }
         if takes {
-            return self.take(asked, role, &config.server).await;
+            return self.handle_command(asked, role, &config.server).await;
         }
-        let token = (role >= command::NEEDED).then(|| self.token_for(asked, &config.server));
+        let token = (role >= command::REQUIRED_ROLE).then(|| self.token_for(asked, &config.server));
         match request::route(asked.uri.path(), asked.uri.query().unwrap_or_default()) {
-            Route::Ask(ask) => self.make(ask, asked.encrypted, Arc::clone(config), token).await,
-            Route::Onwards(location) => elsewhere(&location),
+            Route::Page(ask) => {
+                self.render_blocking(ask, asked.encrypted, Arc::clone(config), token).await
+            }
+            Route::Redirect(location) => redirect(&location),
             Route::Unknown => reply(StatusCode::NOT_FOUND, PLAIN, "no such page\n".to_owned()),
-            Route::Wrong(text) => reply(StatusCode::BAD_REQUEST, PLAIN, text + "\n"),
+            Route::BadRequest(text) => reply(StatusCode::BAD_REQUEST, PLAIN, text + "\n"),
         }
     }
 
     /// Renders a response on the blocking pool, so that it does not stall the threads that drive
     /// Raft.
-    async fn make(
+    async fn render_blocking(
         &self,
-        ask: Ask,
+        ask: PageRequest,
         encrypted: bool,
         config: Arc<Config>,
         token: Option<Arc<str>>,
-    ) -> Answer {
-        let Ok(turn) = Arc::clone(&self.turns).acquire_owned().await else {
+    ) -> HttpResponse {
+        let Ok(turn) = Arc::clone(&self.render_permits).acquire_owned().await else {
             return reply(StatusCode::SERVICE_UNAVAILABLE, PLAIN, "stopping\n".to_owned());
         };
         let (ports, runtime) = (Arc::clone(&self.ports), Handle::current());
         let making = tokio::task::spawn_blocking(move || {
             let _turn = turn;
-            runtime.block_on(made(&ports, &ask, encrypted, &config.server.web, token.as_deref()))
+            runtime.block_on(render(&ports, &ask, encrypted, &config.server.web, token.as_deref()))
         });
         making.await.unwrap_or_else(|failed| {
             error!("cannot render a response of the web monitor: {failed}");
@@ -230,16 +233,16 @@ impl Pages {
 }
 
 /// The API key in the request, whether valid or not.
-fn key(asked: &Asked) -> Option<&[u8]> {
+fn api_key(asked: &HttpRequest) -> Option<&[u8]> {
     asked.headers.get("x-api-key").map(HeaderValue::as_bytes)
 }
 
 /// The `Content-Type` of a response format.
-const fn media_type(form: Form) -> &'static str {
+const fn media_type(form: ResponseFormat) -> &'static str {
     match form {
-        Form::Html => "text/html; charset=utf-8",
-        Form::Xml => "text/xml; charset=utf-8",
-        Form::Json => "application/json",
+        ResponseFormat::Html => "text/html; charset=utf-8",
+        ResponseFormat::Xml => "text/xml; charset=utf-8",
+        ResponseFormat::Json => "application/json",
     }
 }
 
@@ -250,25 +253,25 @@ const fn status_code(code: Code) -> StatusCode {
     }
 }
 
-async fn made(
+async fn render(
     ports: &Ports,
-    ask: &Ask,
+    ask: &PageRequest,
     encrypted: bool,
     web: &WebMonitor,
     token: Option<&str>,
-) -> Answer {
+) -> HttpResponse {
     let kind = media_type(ask.form);
     let found = match data::find(ports, ask, web).await {
         Ok(found) => found,
         Err(status) => {
             let code = status_code(status.code());
             return match ask.form {
-                Form::Html => reply(code, PLAIN, format!("{}\n", status.message())),
+                ResponseFormat::Html => reply(code, PLAIN, format!("{}\n", status.message())),
                 form => reply(code, kind, api::failure(form, status.message())),
             };
         }
     };
-    if ask.form != Form::Html {
+    if ask.form != ResponseFormat::Html {
         return match api::answer(&found, ask.form, encrypted) {
             Some(text) => reply(StatusCode::OK, kind, text),
             None => reply(StatusCode::NOT_FOUND, PLAIN, "no such page\n".to_owned()),
@@ -287,14 +290,14 @@ async fn made(
 }
 
 /// The HTTPS URL of the request, with the host that the client named.
-fn encrypted(asked: &Asked) -> Option<String> {
+fn https_url(asked: &HttpRequest) -> Option<String> {
     let host = asked.headers.get(HOST)?.to_str().ok()?;
     let target = asked.uri.path_and_query()?;
     Some(format!("https://{host}{target}"))
 }
 
 /// Builds a temporary redirect.
-fn elsewhere(location: &str) -> Answer {
+fn redirect(location: &str) -> HttpResponse {
     let Ok(there) = HeaderValue::from_str(location) else {
         return reply(StatusCode::BAD_REQUEST, PLAIN, "the URL must be ASCII\n".to_owned());
     };

@@ -26,7 +26,9 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use convoy_base::id::NodeId;
 use convoy_config::Config;
-use convoy_delivery::route::egress::{Egress, NoTunnel, Places, Route, Tunnel};
+use convoy_delivery::route::egress::{
+    Egress, OpenTunnelError, SourceLocation, Tunnel, TunnelRoute,
+};
 use convoy_proto::egress as proto;
 use convoy_proto::egress::egress_client::EgressClient;
 use convoy_proto::egress::egress_server::EgressServer;
@@ -38,24 +40,24 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinHandle;
 
-use self::address_map::Whereabouts;
-use self::admission::Gate;
-pub use self::local_addresses::{Look, System, present};
-use self::relay::Bytecount;
+use self::address_map::AddressMap;
+use self::admission::Admission;
+pub use self::local_addresses::{AddressCheck, BindCheck, present};
+use self::relay::ByteCounters;
 pub use self::service::Service;
-use self::tunnel::{Owner, Through};
+use self::tunnel::{ClientCounters, Owner};
 
 /// Maximum number of tunnels that other nodes may have through this one.
 const TUNNELS_MAX: usize = 2048;
 /// How often to scan for local source addresses.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const SCAN_INTERVAL: Duration = Duration::from_secs(30);
 /// Minimum interval between scans triggered by failed connections.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// How often nodes with source addresses are probed. This node picks pool members for the mail it
 /// accepts, so it needs to know their liveness even if it has no tunnel through them.
-const SURVEY_EVERY: Duration = Duration::from_secs(5);
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How often unresponsive nodes are probed.
-const PROBE_EVERY: Duration = Duration::from_secs(1);
+const DOWN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for the response to a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the first frame of a call, which a leader sends immediately.
@@ -63,7 +65,7 @@ const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Statistics of other nodes' tunnels through this node, and of this node's tunnels through others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct TunnelStats {
     /// Tunnels of other nodes that are currently open through this node.
     pub open: usize,
     /// Tunnels opened for other nodes since startup.
@@ -87,8 +89,8 @@ pub struct Figures {
 struct Counters {
     opened: AtomicU64,
     refused: AtomicU64,
-    bytes: Arc<Bytecount>,
-    through: Arc<Through>,
+    bytes: Arc<ByteCounters>,
+    through: Arc<ClientCounters>,
 }
 
 impl Counters {
@@ -106,13 +108,13 @@ struct Shared {
     me: NodeId,
     config: Arc<ArcSwap<Config>>,
     peers: Arc<dyn Peers>,
-    look: Arc<dyn Look>,
+    address_check: Arc<dyn AddressCheck>,
     runtime: Handle,
-    whereabouts: Arc<Whereabouts>,
+    address_map: Arc<AddressMap>,
     /// Notified to request a scan for local addresses.
-    bell: Notify,
+    rescan: Notify,
     present: watch::Sender<BTreeSet<IpAddr>>,
-    gate: Gate,
+    admission: Admission,
     figures: Counters,
 }
 
@@ -130,25 +132,25 @@ impl Tunnels {
         config: Arc<ArcSwap<Config>>,
         meta: &dyn Meta,
         peers: Arc<dyn Peers>,
-        look: Arc<dyn Look>,
+        look: Arc<dyn AddressCheck>,
         runtime: &Handle,
     ) -> Self {
-        let whereabouts = Arc::new(Whereabouts::new(meta.me()));
+        let address_map = Arc::new(AddressMap::new(meta.me()));
         let shared = Arc::new(Shared {
             me: meta.me(),
             config,
             peers,
-            look,
+            address_check: look,
             runtime: runtime.clone(),
-            whereabouts,
-            bell: Notify::new(),
+            address_map,
+            rescan: Notify::new(),
             present: watch::Sender::default(),
-            gate: Gate::new(TUNNELS_MAX),
+            admission: Admission::new(TUNNELS_MAX),
             figures: Counters::default(),
         });
         let mut cluster = meta.cluster();
-        shared.whereabouts.set_cluster(Arc::clone(&cluster.borrow_and_update()));
-        let task = runtime.spawn(follow(Arc::clone(&shared), cluster));
+        shared.address_map.set_cluster(Arc::clone(&cluster.borrow_and_update()));
+        let task = runtime.spawn(track_addresses(Arc::clone(&shared), cluster));
         Self { shared, task }
     }
 
@@ -166,23 +168,23 @@ impl Tunnels {
 
     /// Triggers an immediate address scan after a configuration change.
     pub fn config_changed(&self) {
-        self.shared.bell.notify_one();
+        self.shared.rescan.notify_one();
     }
 
     /// Whether mail can currently be sent from this address, either locally or through another
     /// node.
     #[must_use]
     pub fn lives(&self, address: IpAddr) -> bool {
-        self.shared.whereabouts.places(address).is_somewhere()
+        self.shared.address_map.places(address).is_somewhere()
     }
 
     /// Returns the tunnel statistics.
     #[must_use]
-    pub fn figures(&self) -> Figures {
+    pub fn figures(&self) -> TunnelStats {
         let Counters { opened, refused, bytes, through } = &self.shared.figures;
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        Figures {
-            open: self.shared.gate.count(),
+        TunnelStats {
+            open: self.shared.admission.count(),
             opened: read(opened),
             refused: read(refused),
             bytes_out: read(&bytes.to_server),
@@ -196,7 +198,7 @@ impl Tunnels {
     /// Stops opening tunnels for other nodes and waits for the open ones to finish. After `grace`
     /// they are closed.
     pub async fn drain(&self, grace: Duration) {
-        self.shared.gate.drain(grace).await;
+        self.shared.admission.drain(grace).await;
     }
 }
 
@@ -207,11 +209,15 @@ impl Drop for Tunnels {
 }
 
 impl Egress for Tunnels {
-    fn places(&self, source: IpAddr) -> Places {
-        self.shared.whereabouts.places(source)
+    fn places(&self, source: IpAddr) -> SourceLocation {
+        self.shared.address_map.places(source)
     }
 
-    fn connect(&self, node: NodeId, route: Route) -> BoxFuture<'static, Result<Tunnel, NoTunnel>> {
+    fn connect(
+        &self,
+        node: NodeId,
+        route: TunnelRoute,
+    ) -> BoxFuture<'static, Result<Tunnel, OpenTunnelError>> {
         let shared = Arc::clone(&self.shared);
         let (mut answer, answered) = oneshot::channel();
         // Spawn on the shared runtime, because the connection between the nodes belongs to it and
@@ -223,32 +229,34 @@ impl Egress for Tunnels {
             }
         });
         async move {
-            answered.await.unwrap_or_else(|_| Err(NoTunnel::Node("this node stops".to_owned())))
+            answered
+                .await
+                .unwrap_or_else(|_| Err(OpenTunnelError::Node("this node stops".to_owned())))
         }
         .boxed()
     }
 
     fn missing(&self, source: IpAddr) -> bool {
-        if self.shared.whereabouts.is_alone() {
+        if self.shared.address_map.is_alone() {
             return false;
         }
         tracing::warn!("cannot send from {source}: the address no longer exists on this node");
-        self.shared.bell.notify_one();
+        self.shared.rescan.notify_one();
         true
     }
 
     fn changes(&self) -> watch::Receiver<u64> {
-        self.shared.whereabouts.changes()
+        self.shared.address_map.changes()
     }
 }
 
 impl Shared {
-    async fn open(&self, node: NodeId, route: Route) -> Result<Tunnel, NoTunnel> {
-        let opened = match self.peers.bulk(node).map_err(NoTunnel::Node) {
+    async fn open(&self, node: NodeId, route: TunnelRoute) -> Result<Tunnel, OpenTunnelError> {
+        let opened = match self.peers.bulk(node).map_err(OpenTunnelError::Node) {
             Ok(channel) => {
-                let whereabouts = Arc::clone(&self.whereabouts);
+                let address_map = Arc::clone(&self.address_map);
                 let through = Arc::clone(&self.figures.through);
-                Owner { node, channel, whereabouts, through }.open(self.me, route).await
+                Owner { node, channel, address_map, through }.open(self.me, route).await
             }
             Err(why) => Err(why),
         };
@@ -259,18 +267,18 @@ impl Shared {
     }
 
     /// Scans for the source addresses that exist on this node.
-    async fn look(self: &Arc<Self>) {
+    async fn address_check(self: &Arc<Self>) {
         let shared = Arc::clone(self);
-        let looking = self.runtime.spawn_blocking(move || {
+        let scanning = self.runtime.spawn_blocking(move || {
             let before = shared.present.borrow().clone();
-            local_addresses::scan(shared.look.as_ref(), &shared.config.load(), &before)
+            local_addresses::scan(shared.address_check.as_ref(), &shared.config.load(), &before)
         });
-        let Ok(found) = looking.await else { return };
-        self.whereabouts.set_present(found.clone());
-        let is_alone = self.whereabouts.is_alone();
+        let Ok(found) = scanning.await else { return };
+        self.address_map.set_present(found.clone());
+        let is_alone = self.address_map.is_alone();
         self.present.send_if_modified(|present| {
             if !is_alone {
-                note_changes(present, &found);
+                log_changes(present, &found);
             }
             let changed = *present != found;
             *present = found;
@@ -282,8 +290,8 @@ impl Shared {
     async fn probe(&self, nodes: Vec<NodeId>) {
         let asking = nodes.into_iter().map(|node| async move {
             match self.answers(node).await {
-                true => self.whereabouts.came_up(node),
-                false => self.whereabouts.went_down(node),
+                true => self.address_map.mark_up(node),
+                false => self.address_map.mark_down(node),
             }
         });
         join_all(asking).await;
@@ -302,7 +310,7 @@ impl Shared {
     }
 }
 
-fn note_changes(before: &BTreeSet<IpAddr>, now: &BTreeSet<IpAddr>) {
+fn log_changes(before: &BTreeSet<IpAddr>, now: &BTreeSet<IpAddr>) {
     for address in now.difference(before) {
         tracing::info!("source address {address} exists on this node");
     }
@@ -312,33 +320,33 @@ fn note_changes(before: &BTreeSet<IpAddr>, now: &BTreeSet<IpAddr>) {
 }
 
 /// The background task that tracks the addresses of this node and the other nodes.
-async fn follow(shared: Arc<Shared>, mut cluster: watch::Receiver<Arc<Cluster>>) {
-    let mut tick = tokio::time::interval(LOOK_EVERY);
+async fn track_addresses(shared: Arc<Shared>, mut cluster: watch::Receiver<Arc<Cluster>>) {
+    let mut tick = tokio::time::interval(SCAN_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let first = tokio::time::Instant::now() + SURVEY_EVERY;
-    let mut survey = tokio::time::interval_at(first, SURVEY_EVERY);
+    let first = tokio::time::Instant::now() + LIVENESS_INTERVAL;
+    let mut survey = tokio::time::interval_at(first, LIVENESS_INTERVAL);
     survey.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        let someone_is_down = !shared.whereabouts.down().is_empty();
+        let any_node_down = !shared.address_map.down().is_empty();
         tokio::select! {
-            _ = tick.tick() => shared.look().await,
-            () = shared.bell.notified() => {
-                shared.look().await;
-                tokio::time::sleep(LOOK_PAUSE).await;
+            _ = tick.tick() => shared.address_check().await,
+            () = shared.rescan.notified() => {
+                shared.address_check().await;
+                tokio::time::sleep(MIN_SCAN_INTERVAL).await;
             }
             changed = cluster.changed() => match changed {
                 Ok(()) => {
                     let now = Arc::clone(&cluster.borrow_and_update());
-                    shared.whereabouts.set_cluster(now);
+                    shared.address_map.set_cluster(now);
                 }
                 // The queue has stopped.
                 Err(_) => return,
             },
-            () = shared.whereabouts.alarm.notified() => {}
-            () = tokio::time::sleep(PROBE_EVERY), if someone_is_down => {
-                shared.probe(shared.whereabouts.down()).await;
+            () = shared.address_map.node_down.notified() => {}
+            () = tokio::time::sleep(DOWN_PROBE_INTERVAL), if any_node_down => {
+                shared.probe(shared.address_map.down()).await;
             }
-            _ = survey.tick() => shared.probe(shared.whereabouts.owners()).await,
+            _ = survey.tick() => shared.probe(shared.address_map.owners()).await,
         }
     }
 }

@@ -23,19 +23,19 @@ mod service;
 use std::sync::Arc;
 
 pub use convoy_proto::indoubt::in_doubt_server::InDoubtServer;
-use convoy_state::api::{MarkUnknown, Meta, Peers, Work};
+use convoy_state::api::{DeliverySource, MarkUnknown, Meta, Peers};
 use tokio::task::JoinHandle;
 
 pub use self::journal::Journal;
-pub use self::peers::Foreign;
+pub use self::peers::PeerTransactions;
 pub use self::service::InDoubtService;
 
 /// The dependencies of the in-doubt tasks.
-pub struct Surroundings {
+pub struct InDoubtDeps {
     /// Marks recipients as having an unknown outcome.
     pub mark: Arc<dyn MarkUnknown>,
     /// Reports which partitions this node leads.
-    pub work: Arc<dyn Work>,
+    pub work: Arc<dyn DeliverySource>,
     /// Provides the cluster's membership.
     pub meta: Arc<dyn Meta>,
     /// Connections to the other nodes.
@@ -46,12 +46,12 @@ pub struct Surroundings {
 #[must_use]
 pub fn start(
     journal: &Arc<Journal>,
-    foreign: &Arc<Foreign>,
-    around: Surroundings,
+    peer_state: &Arc<PeerTransactions>,
+    deps: InDoubtDeps,
 ) -> Vec<JoinHandle<()>> {
-    let Surroundings { mark, work, meta, peers } = around;
-    let own = marker::own(Arc::clone(journal), Arc::clone(&mark), meta.me());
-    let taken_over = marker::taken_over(Arc::clone(journal), Arc::clone(foreign), mark, work);
+    let InDoubtDeps { mark, work, meta, peers } = deps;
+    let own = marker::run_own(Arc::clone(journal), Arc::clone(&mark), meta.me());
+    let taken_over = marker::run_takeovers(Arc::clone(journal), Arc::clone(peer_state), mark, work);
     vec![
         tokio::spawn(own),
         tokio::spawn(taken_over),

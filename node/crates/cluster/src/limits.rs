@@ -36,8 +36,8 @@ pub mod protocol;
 mod safe_share;
 mod wire;
 
-pub use self::driver::{Driver, Surroundings};
-pub use self::lessee::{Sight, State};
+pub use self::driver::{Driver, LeaseDriverDeps};
+pub use self::lessee::{LimitStatus, State};
 
 #[cfg(test)]
 mod tests;

@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_state::api::{self, Groups as _, Meta as _, Propose as _, ReportError};
-use convoy_state::meta::model::{Change, Changed, Description, Identity};
-use convoy_state::model::GroupFigures;
+use convoy_state::api::{self, Meta as _, Propose as _, RaftGroups as _, ReportError};
+use convoy_state::meta::model::{Change, ChangeOutcome, Identity, NodeDescription};
+use convoy_state::model::RaftGroupStatus;
 use convoy_store as queue;
 use convoy_store::db::database::Sizes;
 use convoy_store::raft::group::Timing;
@@ -28,13 +28,13 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::limits::{Driver, Surroundings};
-use crate::membership::reconciler::{Collecting, Sending, Steward};
+use crate::limits::{Driver, LeaseDriverDeps};
+use crate::membership::reconciler::{Collecting, Reconciler, Sending};
 use crate::rpc::transport::{Dial, Io, Transport};
 
 /// Timeout for waits, long enough for a busy machine. Tests wait for events, so they do not
 /// normally reach it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 
 /// Raft timing that is slower than in production, so that a busy machine does not cause spurious
@@ -82,7 +82,7 @@ impl Dial for NetDial {
 }
 
 /// A request body that never yields any data.
-fn silence() -> Body {
+fn pending_body() -> Body {
     let frames = futures_util::stream::pending::<Result<Frame<Bytes>, Status>>();
     Body::new(StreamBody::new(frames))
 }
@@ -97,13 +97,13 @@ impl Sending for NothingSent {
 
 /// Simulates nodes that cannot write their accounting files.
 #[derive(Default)]
-pub(crate) struct Hindered {
+pub(crate) struct WriteFailures {
     pub(crate) nodes: Mutex<HashSet<NodeId>>,
     /// How often one of these nodes was queried.
     pub(crate) asked: AtomicUsize,
 }
 
-impl Collecting for Hindered {
+impl Collecting for WriteFailures {
     fn hindrance(&self, node: NodeId) -> BoxFuture<'_, Option<String>> {
         let is_hindered = self.nodes.lock().contains(&node);
         self.asked.fetch_add(usize::from(is_hindered), Ordering::Relaxed);
@@ -114,16 +114,16 @@ impl Collecting for Hindered {
 /// A running node.
 pub(crate) struct Running {
     pub(crate) queue: Arc<Queue>,
-    pub(crate) steward: Arc<Steward>,
+    pub(crate) reconciler: Arc<Reconciler>,
     pub(crate) limits: Arc<Driver>,
     limiting: JoinHandle<()>,
     stop: watch::Sender<bool>,
     server: JoinHandle<()>,
-    _description: watch::Sender<Option<Description>>,
+    _description: watch::Sender<Option<NodeDescription>>,
 }
 
 /// A test cluster: all nodes and the network between them.
-pub(crate) struct World {
+pub(crate) struct TestCluster {
     dir: TempDir,
     net: Arc<Net>,
     addresses: BTreeMap<NodeId, String>,
@@ -131,21 +131,21 @@ pub(crate) struct World {
     calls: Arc<Mutex<BTreeMap<String, u64>>>,
     /// Nodes that accept no log entries.
     stuck: Arc<Mutex<HashSet<NodeId>>>,
-    pub(crate) hindered: Arc<Hindered>,
+    pub(crate) write_failures: Arc<WriteFailures>,
     pub(crate) nodes: BTreeMap<NodeId, Running>,
     partitions: u32,
 }
 
-impl World {
+impl TestCluster {
     /// Bootstraps a cluster of one node.
-    pub(crate) async fn founded(partitions: u32) -> Self {
+    pub(crate) async fn bootstrap(partitions: u32) -> Self {
         let mut world = Self {
             dir: TempDir::new().unwrap(),
             net: Arc::default(),
             addresses: BTreeMap::new(),
             calls: Arc::default(),
             stuck: Arc::default(),
-            hindered: Arc::default(),
+            write_failures: Arc::default(),
             nodes: BTreeMap::new(),
             partitions,
         };
@@ -160,13 +160,13 @@ impl World {
         };
         let description = world.describe(first);
         let found = Change::found(&identity, first, &description);
-        assert_eq!(world.queue(first).change(found).await, Ok(Changed::Number(1)));
+        assert_eq!(world.queue(first).change(found).await, Ok(ChangeOutcome::Number(1)));
         world
     }
 
     /// Creates a cluster of `count` nodes and waits until every group has reached its placement.
     pub(crate) async fn of(count: u64, partitions: u32) -> Self {
-        let mut world = Self::founded(partitions).await;
+        let mut world = Self::bootstrap(partitions).await;
         for _ in 1..count {
             world.join().await;
         }
@@ -174,8 +174,12 @@ impl World {
         world
     }
 
-    fn describe(&self, node: NodeId) -> Description {
-        Description { address: self.addresses[&node].clone(), level: 1, ..Description::default() }
+    fn describe(&self, node: NodeId) -> NodeDescription {
+        NodeDescription {
+            address: self.addresses[&node].clone(),
+            level: 1,
+            ..NodeDescription::default()
+        }
     }
 
     pub(crate) fn queue(&self, node: NodeId) -> &Arc<Queue> {
@@ -194,19 +198,22 @@ impl World {
     /// Admits and starts a node, optionally as the replacement of a lost member.
     pub(crate) async fn join_for(&mut self, lost: Option<NodeId>) -> NodeId {
         let hash = rand::random();
-        let expires = Timestamp::now() + PATIENCE;
+        let expires = Timestamp::now() + WAIT_TIMEOUT;
         let any = self.nodes.values().next().unwrap().queue.clone();
-        assert_eq!(any.change(Change::add_token(hash, expires, lost)).await, Ok(Changed::Done));
+        assert_eq!(
+            any.change(Change::add_token(hash, expires, lost)).await,
+            Ok(ChangeOutcome::Done)
+        );
         // Use a dummy address. The node announces its real one once it is listening.
         let admitted = any.change(Change::admit(hash, hash, "127.0.0.1:1", "", 1, "")).await;
-        let Ok(Changed::Number(number)) = admitted else { panic!("{admitted:?}") };
+        let Ok(ChangeOutcome::Number(number)) = admitted else { panic!("{admitted:?}") };
         self.start(NodeId(number)).await;
         // Retry if the group's leader changes; repeating a description is harmless.
         loop {
             let described = Change::describe(NodeId(number), &self.describe(NodeId(number)));
             match any.change(described).await {
                 Err(ReportError::LostLeadership) => {}
-                result => break assert_eq!(result, Ok(Changed::Done)),
+                result => break assert_eq!(result, Ok(ChangeOutcome::Done)),
             }
         }
         NodeId(number)
@@ -230,9 +237,9 @@ impl World {
     }
 
     /// Forces a stopped node to form a new cluster without the others.
-    pub(crate) async fn survive(&self, node: NodeId) -> Result<(), QueueError> {
+    pub(crate) async fn force_new_cluster(&self, node: NodeId) -> Result<(), QueueError> {
         let dial = NetDial { net: Arc::clone(&self.net), from: node };
-        queue::survive(self.options(node, Transport::new(Arc::new(dial)))).await
+        queue::force_new_cluster(self.options(node, Transport::new(Arc::new(dial)))).await
     }
 
     /// Starts a node. A restarted node reuses its store and address.
@@ -247,7 +254,7 @@ impl World {
         }
         let queue = Queue::open(self.options(node, peers.clone())).await.unwrap();
         let (meta, work) = (queue.clone(), queue.clone());
-        let limits = Surroundings { meta, work, peers, partitions: self.partitions };
+        let limits = LeaseDriverDeps { meta, work, peers, partitions: self.partitions };
         let limits = Driver::new(limits);
         let limiting = tokio::spawn(Arc::clone(&limits).run());
         let (calls, stuck) = (Arc::clone(&self.calls), Arc::clone(&self.stuck));
@@ -255,7 +262,7 @@ impl World {
             let path = request.uri().path().to_owned();
             let takes_nothing = path.ends_with("/Append") && stuck.lock().contains(&node);
             *calls.lock().entry(path).or_default() += 1;
-            if takes_nothing { request.map(|_| silence()) } else { request }
+            if takes_nothing { request.map(|_| pending_body()) } else { request }
         };
         let router = tonic::transport::Server::builder()
             .layer(tower::util::MapRequestLayer::new(count))
@@ -264,24 +271,24 @@ impl World {
         let server = tokio::spawn(async move {
             let _ended = router.serve_with_incoming(TcpListenerStream::new(listener)).await;
         });
-        let (told, description) = watch::channel(Some(self.describe(node)));
-        let steward = Arc::new(Steward {
+        let (description_sender, description) = watch::channel(Some(self.describe(node)));
+        let reconciler = Arc::new(Reconciler {
             meta: queue.clone(),
             groups: queue.clone(),
             sending: Arc::new(NothingSent),
-            collecting: Arc::clone(&self.hindered) as Arc<dyn Collecting>,
+            collecting: Arc::clone(&self.write_failures) as Arc<dyn Collecting>,
             handing: Mutex::default(),
             description,
         });
         let (stop, stopped) = watch::channel(false);
-        tokio::spawn(Arc::clone(&steward).run(stopped));
-        let _description = told;
-        let running = Running { queue, steward, limits, limiting, stop, server, _description };
+        tokio::spawn(Arc::clone(&reconciler).run(stopped));
+        let _description = description_sender;
+        let running = Running { queue, reconciler, limits, limiting, stop, server, _description };
         self.nodes.insert(node, running);
     }
 
     /// Stops a node's reconciler, as happens before shutdown.
-    pub(crate) fn end_steward(&self, node: NodeId) {
+    pub(crate) fn stop_reconciler(&self, node: NodeId) {
         self.nodes[&node].stop.send_replace(true);
     }
 
@@ -302,7 +309,7 @@ impl World {
         }
         running.queue.shutdown().await;
         // A leadership transfer in progress keeps the database open, so wait for it to finish.
-        while !running.steward.handing.lock().is_empty() {
+        while !running.reconciler.handing.lock().is_empty() {
             tokio::time::sleep(POLL).await;
         }
         drop(running);
@@ -316,7 +323,7 @@ impl World {
     }
 
     /// Makes a node stop accepting log entries. It still answers heartbeats and accepts snapshots.
-    pub(crate) fn stick(&self, node: NodeId) {
+    pub(crate) fn block_appends(&self, node: NodeId) {
         self.stuck.lock().insert(node);
         for other in self.addresses.keys() {
             self.drop_connections(*other, node);
@@ -357,9 +364,9 @@ impl World {
         (0..self.partitions + GroupId::FIRST_PARTITION).map(GroupId).collect()
     }
 
-    pub(crate) fn figures(&self, node: NodeId, group: GroupId) -> GroupFigures {
-        let figures = self.queue(node).figures();
-        figures.into_iter().find(|figures| figures.group == group).unwrap()
+    pub(crate) fn group_stats(&self, node: NodeId, group: GroupId) -> RaftGroupStatus {
+        let stats = self.queue(node).figures();
+        stats.into_iter().find(|stats| stats.group == group).unwrap()
     }
 
     /// The running node that claims to lead the group in the highest term, if any.
@@ -392,7 +399,7 @@ impl World {
         self.until("all replicas have the same applied index", || {
             self.groups().iter().all(|group| {
                 let applied: HashSet<u64> =
-                    self.ids().iter().map(|node| self.figures(*node, *group).applied).collect();
+                    self.ids().iter().map(|node| self.group_stats(*node, *group).applied).collect();
                 applied.len() == 1
             })
         })
@@ -405,13 +412,13 @@ impl World {
                 tokio::time::sleep(POLL).await;
             }
         };
-        if tokio::time::timeout(PATIENCE, waiting).await.is_err() {
+        if tokio::time::timeout(WAIT_TIMEOUT, waiting).await.is_err() {
             for node in self.ids() {
-                for figures in self.queue(node).figures() {
-                    eprintln!("{node}: {figures:?}");
+                for stats in self.queue(node).figures() {
+                    eprintln!("{node}: {stats:?}");
                 }
             }
-            panic!("timed out after {PATIENCE:?} waiting until: {what}");
+            panic!("timed out after {WAIT_TIMEOUT:?} waiting until: {what}");
         }
     }
 

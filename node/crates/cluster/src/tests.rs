@@ -10,22 +10,22 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId};
 use convoy_message::outcome::Class;
 use convoy_state::api::{
-    Groups, Inbox as _, Inspect, Meta as _, Propose as _, ReportError, Work as _,
+    DeliverySource as _, Inbox as _, Inspect, Meta as _, Propose as _, RaftGroups, ReportError,
 };
-use convoy_state::meta::model::{Change, Changed, Placement, Standing};
-use convoy_state::meta::pause::{Switch, SwitchChange, Switched, Turn};
-use convoy_state::model::{Accepted, GroupFigures, Moved, SubmitError};
+use convoy_state::meta::model::{Change, ChangeOutcome, MemberLifecycle, Placement};
+use convoy_state::meta::pause::{PauseAction, PauseChange, PauseKind, PauseOutcome};
+use convoy_state::model::{Accepted, MoveProgress, RaftGroupStatus, SubmitError};
 use convoy_state::testing;
 use futures_util::future::{BoxFuture, poll_immediate};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::membership::reconciler::{Sending, Steward};
-use crate::testing::World;
+use crate::membership::reconciler::{Reconciler, Sending};
+use crate::testing::TestCluster;
 
-const BOTH: usize = 2;
+const JOINING_NODES: usize = 2;
 
-async fn submit(world: &World, node: NodeId, id: u128) -> Result<Accepted, SubmitError> {
+async fn submit(world: &TestCluster, node: NodeId, id: u128) -> Result<Accepted, SubmitError> {
     let body = Bytes::from(format!("Subject: {id}\r\n\r\nhello\r\n"));
     let submission = testing::submission(id, &["rcpt@one.example"], body);
     world.queue(node).submit(submission).await
@@ -33,7 +33,7 @@ async fn submit(world: &World, node: NodeId, id: u128) -> Result<Accepted, Submi
 
 /// Waits until the leaders have exactly these messages. It polls because a group may be changing
 /// its leader.
-async fn has_stored(world: &World, expected: &BTreeSet<u128>) {
+async fn wait_until_stored(world: &TestCluster, expected: &BTreeSet<u128>) {
     let mut last = BTreeSet::new();
     for _ in 0..200 {
         last = stored(world).await;
@@ -46,7 +46,7 @@ async fn has_stored(world: &World, expected: &BTreeSet<u128>) {
 }
 
 /// The IDs of all messages that the leaders have.
-async fn stored(world: &World) -> BTreeSet<u128> {
+async fn stored(world: &TestCluster) -> BTreeSet<u128> {
     let mut ids = BTreeSet::new();
     for node in world.ids() {
         let page = world.queue(node).page(None, 100_000).await;
@@ -57,11 +57,11 @@ async fn stored(world: &World) -> BTreeSet<u128> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_grows_to_three_and_survives_the_loss_of_any() {
-    let mut world = World::founded(2).await;
+    let mut world = TestCluster::bootstrap(2).await;
     let mut accepted = BTreeSet::new();
     assert!(submit(&world, NodeId(1), 1).await.is_ok());
     accepted.insert(1);
-    for _ in 0..BOTH {
+    for _ in 0..JOINING_NODES {
         world.join().await;
     }
     world.settled().await;
@@ -72,7 +72,7 @@ async fn one_node_grows_to_three_and_survives_the_loss_of_any() {
         next += 1;
     }
     world.converged().await;
-    has_stored(&world, &accepted).await;
+    wait_until_stored(&world, &accepted).await;
     for victim in world.ids() {
         let led: Vec<GroupId> =
             world.groups().into_iter().filter(|g| world.leader(*g) == Some(victim)).collect();
@@ -88,16 +88,17 @@ async fn one_node_grows_to_three_and_survives_the_loss_of_any() {
         world.start(victim).await;
         world.settled().await;
         world.converged().await;
-        has_stored(&world, &accepted).await;
+        wait_until_stored(&world, &accepted).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeats_of_all_groups_are_coalesced() {
     const WATCHED: std::time::Duration = std::time::Duration::from_secs(3);
-    let world = World::of(3, 8).await;
+    let world = TestCluster::of(3, 8).await;
     let terms = || {
-        let terms = world.groups().into_iter().map(|group| world.figures(NodeId(1), group).term);
+        let terms =
+            world.groups().into_iter().map(|group| world.group_stats(NodeId(1), group).term);
         terms.collect::<Vec<_>>()
     };
     let (before, beats) = (terms(), world.calls("/Beat"));
@@ -115,7 +116,7 @@ async fn heartbeats_of_all_groups_are_coalesced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_without_quorum_neither_accepts_nor_sends() {
-    let world = World::of(3, 1).await;
+    let world = TestCluster::of(3, 1).await;
     let group = GroupId::partition(0);
     let old = world.leader(group).unwrap();
     let term = world.queue(old).leads(group).unwrap();
@@ -148,7 +149,7 @@ async fn leader_without_quorum_neither_accepts_nor_sends() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn resubmitted_message_is_stored_once_on_any_node() {
-    let world = World::of(3, 1).await;
+    let world = TestCluster::of(3, 1).await;
     let group = GroupId::partition(0);
     let leader = world.leader(group).unwrap();
     let first = submit(&world, leader, 7).await.unwrap();
@@ -160,12 +161,12 @@ async fn resubmitted_message_is_stored_once_on_any_node() {
         assert_eq!(accepted.locator.group, first.locator.group);
     }
     world.converged().await;
-    has_stored(&world, &BTreeSet::from([7])).await;
+    wait_until_stored(&world, &BTreeSet::from([7])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_messages_are_forwarded_to_the_leader_in_chunks() {
-    let world = World::of(3, 1).await;
+    let world = TestCluster::of(3, 1).await;
     let leader = world.leader(GroupId::partition(0)).unwrap();
     let other = world.ids().into_iter().find(|node| *node != leader).unwrap();
     let body: Bytes = (0..3 << 20).map(|i: u32| u8::try_from(i % 251).unwrap()).collect();
@@ -180,7 +181,7 @@ async fn large_messages_are_forwarded_to_the_leader_in_chunks() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_behind_the_purged_log_gets_a_snapshot() {
-    let mut world = World::of(3, 1).await;
+    let mut world = TestCluster::of(3, 1).await;
     let group = GroupId::partition(0);
     let behind = world.ids().into_iter().find(|n| world.leader(group) != Some(*n)).unwrap();
     world.kill(behind).await;
@@ -194,7 +195,7 @@ async fn node_behind_the_purged_log_gets_a_snapshot() {
         kept = Some(world.queue(leader).submit(submission).await.unwrap().locator);
         accepted.insert(id);
     }
-    let first = || world.figures(leader, group).first;
+    let first = || world.group_stats(leader, group).first;
     world.queue(leader).bound_logs().await;
     world
         .until("the log is purged", || {
@@ -207,64 +208,64 @@ async fn node_behind_the_purged_log_gets_a_snapshot() {
     world.settled().await;
     world.converged().await;
     assert!(
-        world.figures(behind, group).first > 20,
+        world.group_stats(behind, group).first > 20,
         "the node caught up from log entries instead of a snapshot"
     );
     assert_eq!(world.queue(behind).body(kept.unwrap()).await, Some(big));
     // The node can become leader with the state from the snapshot.
-    let steward = world.nodes[&leader].steward.clone();
+    let reconciler = world.nodes[&leader].reconciler.clone();
     if world.leader(group) == Some(leader) {
         world
             .until("the node is eligible to lead", || {
                 world.queue(leader).successors(group).contains(&behind)
             })
             .await;
-        steward.hand_over(group, behind).await.unwrap();
+        reconciler.hand_over(group, behind).await.unwrap();
         world.until("the node leads", || world.leader(group) == Some(behind)).await;
     }
-    has_stored(&world, &accepted).await;
+    wait_until_stored(&world, &accepted).await;
 }
 
 /// Entries that may be in flight to a replica are not purged. A slow or stalled replica must not
 /// make the leader retain its log until the disk is full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stuck_replica_does_not_prevent_log_purging() {
-    let world = World::of(3, 1).await;
+    let world = TestCluster::of(3, 1).await;
     let group = GroupId::partition(0);
     let leader = world.leader(group).unwrap();
-    world.end_steward(leader);
-    world.stick(world.ids().into_iter().find(|node| *node != leader).unwrap());
-    let before = world.figures(leader, group).last;
+    world.stop_reconciler(leader);
+    world.block_appends(world.ids().into_iter().find(|node| *node != leader).unwrap());
+    let before = world.group_stats(leader, group).last;
     // Write more log than is retained for a responsive follower.
     let big = Bytes::from(vec![b'x'; 200 << 10]);
     for id in 1..=100 {
         let submission = testing::submission(id, &["rcpt@one.example"], big.clone());
         assert!(world.queue(leader).submit(submission).await.is_ok());
     }
-    world.until("the log is purged", || world.figures(leader, group).first > before + 10).await;
+    world.until("the log is purged", || world.group_stats(leader, group).first > before + 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drained_node_leads_nothing_and_removed_node_leaves_the_membership() {
-    let mut world = World::of(3, 2).await;
+    let mut world = TestCluster::of(3, 2).await;
     let (first, second, third) = (NodeId(1), NodeId(2), NodeId(3));
     let change = |change| {
         let queue = world.queue(third).clone();
         async move { queue.change(change).await }
     };
-    let drain = Change::set_standing(first, Standing::Draining);
-    assert_eq!(change(drain).await, Ok(Changed::Done));
+    let drain = Change::set_standing(first, MemberLifecycle::Draining);
+    assert_eq!(change(drain).await, Ok(ChangeOutcome::Done));
     world
         .until("the drained node leads no group", || {
             world.groups().iter().all(|g| world.leader(*g).is_some_and(|leader| leader != first))
         })
         .await;
     assert!(submit(&world, first, 1).await.is_ok(), "the drained node forwards submissions");
-    let undrain = Change::set_standing(first, Standing::Active);
-    assert_eq!(change(undrain).await, Ok(Changed::Done));
+    let undrain = Change::set_standing(first, MemberLifecycle::Active);
+    assert_eq!(change(undrain).await, Ok(ChangeOutcome::Done));
     let fourth = world.join().await;
-    let remove = Change::set_standing(second, Standing::Removing);
-    assert_eq!(world.queue(third).change(remove).await, Ok(Changed::Done));
+    let remove = Change::set_standing(second, MemberLifecycle::Removing);
+    assert_eq!(world.queue(third).change(remove).await, Ok(ChangeOutcome::Done));
     world
         .until("the removed node is no longer a member", || {
             !world.queue(third).cluster().borrow().members.contains_key(&second)
@@ -277,17 +278,17 @@ async fn drained_node_leads_nothing_and_removed_node_leaves_the_membership() {
     }
     for group in world.groups() {
         let leader = world.leader(group).unwrap();
-        let voters = world.figures(leader, group).voters;
+        let voters = world.group_stats(leader, group).voters;
         assert_eq!(voters, BTreeSet::from([first, third, fourth]), "{group}");
     }
-    has_stored(&world, &BTreeSet::from([1, 101, 103, 104])).await;
+    wait_until_stored(&world, &BTreeSet::from([1, 101, 103, 104])).await;
 }
 
 /// The replacement must take its replicas from the lost node and not from live nodes, or groups
 /// stay one failure away from losing their quorum (chaos run `replace`).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_node_takes_the_replicas_of_a_lost_one() {
-    let mut world = World::of(3, 2).await;
+    let mut world = TestCluster::of(3, 2).await;
     let lost = NodeId(2);
     assert!(submit(&world, NodeId(1), 1).await.is_ok());
     world.converged().await;
@@ -301,10 +302,10 @@ async fn a_new_node_takes_the_replicas_of_a_lost_one() {
         .await;
     for group in world.groups() {
         let leader = world.leader(group).unwrap();
-        let voters = world.figures(leader, group).voters;
+        let voters = world.group_stats(leader, group).voters;
         assert_eq!(voters, BTreeSet::from([NodeId(1), any, new]), "{group}");
     }
-    has_stored(&world, &BTreeSet::from([1])).await;
+    wait_until_stored(&world, &BTreeSet::from([1])).await;
 }
 
 /// A node that does not know a group's leader cannot send accounting rows or lease limits (chaos
@@ -313,8 +314,8 @@ async fn a_new_node_takes_the_replicas_of_a_lost_one() {
 /// learner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_without_a_replica_still_knows_the_leader() {
-    let mut world = World::of(4, 4).await;
-    let all_know = |world: &World| {
+    let mut world = TestCluster::of(4, 4).await;
+    let all_know = |world: &TestCluster| {
         let knows = |group: GroupId| {
             let leader = world.leader(group);
             world.ids().iter().all(|node| world.queue(*node).leader(group) == leader)
@@ -342,16 +343,16 @@ async fn node_without_a_replica_still_knows_the_leader() {
 /// store new mail in working partitions instead of letting it wait and be rejected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mail_goes_to_other_partitions_while_one_has_no_quorum() {
-    let mut world = World::of(5, 3).await;
+    let mut world = TestCluster::of(5, 3).await;
     let stuck = GroupId::partition(0);
     let leader = world.leader(stuck).unwrap();
-    let voters = world.figures(leader, stuck).voters;
-    let stranger = world.ids().into_iter().find(|node| !voters.contains(node)).unwrap();
+    let voters = world.group_stats(leader, stuck).voters;
+    let non_voter = world.ids().into_iter().find(|node| !voters.contains(node)).unwrap();
     for voter in voters.into_iter().filter(|voter| *voter != leader) {
         world.kill(voter).await;
     }
     let left = world.ids();
-    let is_known = |node: NodeId, group: &GroupFigures| {
+    let is_known = |node: NodeId, group: &RaftGroupStatus| {
         let answering = group.voters.iter().filter(|voter| left.contains(voter)).count();
         // A learner of the meta group still receives heartbeats from a leader that has lost its
         // voters.
@@ -372,14 +373,14 @@ async fn mail_goes_to_other_partitions_while_one_has_no_quorum() {
     }
     world
         .until("the partition is reported as having no leader", || {
-            world.queue(stranger).leader(stuck).is_none()
+            world.queue(non_voter).leader(stuck).is_none()
         })
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn attempts_and_retry_times_survive_a_failover() {
-    let mut world = World::of(3, 1).await;
+    let mut world = TestCluster::of(3, 1).await;
     let group = GroupId::partition(0);
     let old = world.leader(group).unwrap();
     let at = submit(&world, old, 1).await.unwrap().locator;
@@ -397,7 +398,7 @@ async fn attempts_and_retry_times_survive_a_failover() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_that_restarts_at_a_new_address_is_found() {
-    let mut world = World::of(3, 1).await;
+    let mut world = TestCluster::of(3, 1).await;
     let moved = NodeId(2);
     world.kill(moved).await;
     world.forget_address(moved);
@@ -412,33 +413,35 @@ async fn node_that_restarts_at_a_new_address_is_found() {
 /// cannot write its files and another node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn accounting_leadership_returns_only_to_a_node_that_can_write() {
-    let world = World::of(3, 1).await;
+    let world = TestCluster::of(3, 1).await;
     let group = GroupId::ACCOUNTING;
     let placed = world.queue(NodeId(1)).cluster().borrow().placement[&group].voters.clone();
     let (preferred, other) = (placed[0], placed[1]);
     world.until("the preferred node leads", || world.leader(group) == Some(preferred)).await;
-    world.hindered.nodes.lock().insert(preferred);
-    let steward = world.nodes[&preferred].steward.clone();
+    world.write_failures.nodes.lock().insert(preferred);
+    let reconciler = world.nodes[&preferred].reconciler.clone();
     world
         .until("the other node is eligible to lead", || {
             world.queue(preferred).successors(group).contains(&other)
         })
         .await;
-    steward.hand_over(group, other).await.unwrap();
-    world.until("the preferred node is asked", || world.hindered.asked.load(Relaxed) > 1).await;
+    reconciler.hand_over(group, other).await.unwrap();
+    world
+        .until("the preferred node is asked", || world.write_failures.asked.load(Relaxed) > 1)
+        .await;
     assert_eq!(
         world.leader(group),
         Some(other),
         "the preferred node cannot write and must not lead"
     );
-    world.hindered.nodes.lock().clear();
+    world.write_failures.nodes.lock().clear();
     world.until("the preferred node leads again", || world.leader(group) == Some(preferred)).await;
 }
 
 /// Fake delivery sessions that finish only when the test signals it.
-struct Slow(watch::Receiver<bool>);
+struct SlowSessions(watch::Receiver<bool>);
 
-impl Sending for Slow {
+impl Sending for SlowSessions {
     fn idle(&self, _: GroupId) -> BoxFuture<'_, ()> {
         let mut ended = self.0.clone();
         Box::pin(async move {
@@ -448,8 +451,8 @@ impl Sending for Slow {
 }
 
 /// Creates a second reconciler for the same node.
-fn like(own: &Steward) -> Steward {
-    Steward {
+fn clone_reconciler(own: &Reconciler) -> Reconciler {
+    Reconciler {
         meta: Arc::clone(&own.meta),
         groups: Arc::clone(&own.groups),
         sending: Arc::clone(&own.sending),
@@ -463,19 +466,20 @@ fn like(own: &Steward) -> Steward {
 /// deliver the partition's mail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_transfer_continues_after_its_caller_is_dropped() {
-    let world = World::of(3, 1).await;
+    let world = TestCluster::of(3, 1).await;
     let group = GroupId::partition(0);
     let leader = world.leader(group).unwrap();
-    world.end_steward(leader);
+    world.stop_reconciler(leader);
     let queue = world.queue(leader);
     world.until("another node is eligible to lead", || !queue.successors(group).is_empty()).await;
     let next = queue.successors(group)[0];
     let (end, ended) = watch::channel(false);
-    let sending = Arc::new(Slow(ended));
-    let steward = Arc::new(Steward { sending, ..like(&world.nodes[&leader].steward) });
+    let sending = Arc::new(SlowSessions(ended));
+    let reconciler =
+        Arc::new(Reconciler { sending, ..clone_reconciler(&world.nodes[&leader].reconciler) });
     let term = queue.leads(group).unwrap();
     {
-        let mut given_up = Box::pin(steward.hand_over(group, next));
+        let mut given_up = Box::pin(reconciler.hand_over(group, next));
         assert!(poll_immediate(&mut given_up).await.is_none());
         world.until("no new transactions start", || !queue.may_begin(group, term)).await;
     }
@@ -485,31 +489,32 @@ async fn leadership_transfer_continues_after_its_caller_is_dropped() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_sessions_of_one_group_do_not_delay_other_leadership_transfers() {
-    let world = World::of(3, 4).await;
+    let world = TestCluster::of(3, 4).await;
     let led = |node: &NodeId| {
         world.groups().iter().filter(|group| world.leader(**group) == Some(*node)).count()
     };
     // Six groups on three nodes.
     let node = world.ids().into_iter().max_by_key(led).unwrap();
-    world.end_steward(node);
-    let drain = Change::set_standing(node, Standing::Draining);
-    assert_eq!(world.queue(node).change(drain).await, Ok(Changed::Done));
+    world.stop_reconciler(node);
+    let drain = Change::set_standing(node, MemberLifecycle::Draining);
+    assert_eq!(world.queue(node).change(drain).await, Ok(ChangeOutcome::Done));
     let (end, ended) = watch::channel(false);
-    let sending = Arc::new(Slow(ended));
-    let steward = Arc::new(Steward { sending, ..like(&world.nodes[&node].steward) });
+    let sending = Arc::new(SlowSessions(ended));
+    let reconciler =
+        Arc::new(Reconciler { sending, ..clone_reconciler(&world.nodes[&node].reconciler) });
     let (_stop, stopped) = watch::channel(false);
-    tokio::spawn(Arc::clone(&steward).run(stopped));
-    world.until("two transfers are in progress", || steward.handing.lock().len() >= 2).await;
+    tokio::spawn(Arc::clone(&reconciler).run(stopped));
+    world.until("two transfers are in progress", || reconciler.handing.lock().len() >= 2).await;
     end.send_replace(true);
     world.until("the node leads no group", || led(&node) == 0).await;
 }
 
 /// Simulates the groups of a node with a stalled disk: committed entries are never applied.
-struct Hanging(Arc<dyn Groups>);
+struct StalledGroups(Arc<dyn RaftGroups>);
 
-impl Groups for Hanging {
-    fn figures(&self) -> Vec<GroupFigures> {
-        let hanging = |figures: GroupFigures| GroupFigures { applied: 0, ..figures };
+impl RaftGroups for StalledGroups {
+    fn figures(&self) -> Vec<RaftGroupStatus> {
+        let hanging = |figures: RaftGroupStatus| RaftGroupStatus { applied: 0, ..figures };
         self.0.figures().into_iter().map(hanging).collect()
     }
 
@@ -517,7 +522,11 @@ impl Groups for Hanging {
         self.0.successors(group)
     }
 
-    fn move_to(&self, group: GroupId, to: Placement) -> BoxFuture<'_, Result<Moved, String>> {
+    fn move_to(
+        &self,
+        group: GroupId,
+        to: Placement,
+    ) -> BoxFuture<'_, Result<MoveProgress, String>> {
         self.0.move_to(group, to)
     }
 
@@ -538,21 +547,21 @@ impl Groups for Hanging {
 /// it. Unless it steps down, its partitions neither accept nor deliver mail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_with_a_stalled_disk_steps_down() {
-    let world = World::of(3, 1).await;
+    let world = TestCluster::of(3, 1).await;
     let group = GroupId::partition(0);
     let leader = world.leader(group).unwrap();
-    world.end_steward(leader);
-    let own = &world.nodes[&leader].steward;
-    let groups = Arc::new(Hanging(Arc::clone(&own.groups)));
-    let steward = Arc::new(Steward { groups, ..like(own) });
+    world.stop_reconciler(leader);
+    let own = &world.nodes[&leader].reconciler;
+    let groups = Arc::new(StalledGroups(Arc::clone(&own.groups)));
+    let reconciler = Arc::new(Reconciler { groups, ..clone_reconciler(own) });
     let (_stop, stopped) = watch::channel(false);
-    tokio::spawn(steward.run(stopped));
+    tokio::spawn(reconciler.run(stopped));
     world.led_by_another(group, leader).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_requests_transfer_every_group_once() {
-    let world = World::of(3, 4).await;
+    let world = TestCluster::of(3, 4).await;
     let node = world.leader(GroupId::META).unwrap();
     let led = || world.groups().into_iter().filter(|g| world.leader(*g) == Some(node)).count();
     world
@@ -563,9 +572,9 @@ async fn concurrent_requests_transfer_every_group_once() {
         })
         .await;
     let before = led();
-    world.end_steward(node);
-    let steward = &world.nodes[&node].steward;
-    let (one, other) = tokio::join!(steward.hand_over_all(), steward.hand_over_all());
+    world.stop_reconciler(node);
+    let reconciler = &world.nodes[&node].reconciler;
+    let (one, other) = tokio::join!(reconciler.hand_over_all(), reconciler.hand_over_all());
     assert!(one.kept.is_empty() && other.kept.is_empty(), "{one:?} {other:?}");
     assert!(one.handed.len() >= before, "{one:?}");
     let cluster = world.queue(node).cluster();
@@ -577,16 +586,16 @@ async fn concurrent_requests_transfer_every_group_once() {
 /// time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_pause_changes_on_different_nodes_are_all_kept() {
-    let world = World::of(3, 1).await;
+    let world = TestCluster::of(3, 1).await;
     let change = |node: NodeId, number: usize| {
         let queue = world.queue(node).clone();
         let what = format!("domain{number}.example/{node}");
-        let change = SwitchChange { switch: Switch::PausedQueues, turn: Turn::On, what };
+        let change = PauseChange { switch: PauseKind::PausedQueues, turn: PauseAction::On, what };
         async move { queue.switch(change).await }
     };
     let changes = world.ids().into_iter().flat_map(|node| (0..10).map(move |n| (node, n)));
     let changes = futures_util::future::join_all(changes.map(|(node, n)| change(node, n))).await;
-    assert!(changes.iter().all(|one| *one == Ok(Switched::Changed)), "{changes:?}");
+    assert!(changes.iter().all(|one| *one == Ok(PauseOutcome::Changed)), "{changes:?}");
     world
         .until("all nodes know all paused queues", || {
             let paused = |node| Inspect::switches(world.queue(node).as_ref()).paused_queues.len();
@@ -597,7 +606,7 @@ async fn concurrent_pause_changes_on_different_nodes_are_all_kept() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_moved_away_is_removed_and_may_come_back() {
-    let mut world = World::of(3, 6).await;
+    let mut world = TestCluster::of(3, 6).await;
     let mut accepted = BTreeSet::new();
     for id in 1..=24 {
         let node = world.ids()[id as usize % 3];
@@ -607,7 +616,7 @@ async fn a_replica_that_moved_away_is_removed_and_may_come_back() {
     let partitions: Vec<GroupId> = (0..6).map(GroupId::partition).collect();
     let new = world.join().await;
     world.settled().await;
-    let belongs = |world: &World, group: GroupId, node: NodeId| {
+    let belongs = |world: &TestCluster, group: GroupId, node: NodeId| {
         let cluster = world.queue(NodeId(1)).cluster().borrow().clone();
         cluster.placement[&group].names(node)
     };
@@ -619,13 +628,13 @@ async fn a_replica_that_moved_away_is_removed_and_may_come_back() {
     assert!(!moved.is_empty(), "the new node received no replica");
     world
         .until("the moved replicas are removed", || {
-            moved.iter().all(|(group, node)| world.figures(*node, *group).last == 0)
+            moved.iter().all(|(group, node)| world.group_stats(*node, *group).last == 0)
         })
         .await;
-    has_stored(&world, &accepted).await;
+    wait_until_stored(&world, &accepted).await;
 
-    let removing = Change::set_standing(new, Standing::Removing);
-    assert_eq!(world.queue(NodeId(1)).change(removing).await, Ok(Changed::Done));
+    let removing = Change::set_standing(new, MemberLifecycle::Removing);
+    assert_eq!(world.queue(NodeId(1)).change(removing).await, Ok(ChangeOutcome::Done));
     world
         .until("the new node has left", || {
             !world.queue(NodeId(1)).cluster().borrow().members.contains_key(&new)
@@ -644,11 +653,11 @@ async fn a_replica_that_moved_away_is_removed_and_may_come_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_node_starts_again_after_a_partition_moved_away_from_it() {
     // With four nodes, the first node has no replica of the first partition.
-    let (mut world, first, moved) = (World::of(4, 2).await, NodeId(1), GroupId::partition(0));
+    let (mut world, first, moved) = (TestCluster::of(4, 2).await, NodeId(1), GroupId::partition(0));
     let cluster = world.queue(first).cluster().borrow().clone();
     assert!(!cluster.placement[&moved].names(first));
     world
-        .until("the first node's replica is removed", || world.figures(first, moved).last == 0)
+        .until("the first node's replica is removed", || world.group_stats(first, moved).last == 0)
         .await;
     assert!(submit(&world, first, 1).await.is_ok());
     world.kill(first).await;
@@ -659,12 +668,12 @@ async fn the_first_node_starts_again_after_a_partition_moved_away_from_it() {
         "the node must not bootstrap the partition again"
     );
     world.settled().await;
-    has_stored(&world, &BTreeSet::from([1])).await;
+    wait_until_stored(&world, &BTreeSet::from([1])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn last_node_can_force_a_new_cluster_when_the_others_are_permanently_lost() {
-    let mut world = World::of(3, 2).await;
+    let mut world = TestCluster::of(3, 2).await;
     let [survivor, second, third] = [1, 2, 3].map(NodeId);
     for id in 1..=8 {
         assert!(submit(&world, survivor, id).await.is_ok());
@@ -672,16 +681,16 @@ async fn last_node_can_force_a_new_cluster_when_the_others_are_permanently_lost(
     world.converged().await;
     world.kill(survivor).await;
     world.kill(third).await;
-    let refused = world.survive(survivor).await.unwrap_err().to_string();
+    let refused = world.force_new_cluster(survivor).await.unwrap_err().to_string();
     assert!(refused.starts_with("n2 is not lost"), "{refused}");
     world.kill(second).await;
-    world.survive(survivor).await.unwrap();
+    world.force_new_cluster(survivor).await.unwrap();
     world.start(survivor).await;
     let cluster = world.queue(survivor).cluster().borrow().clone();
     assert!(cluster.members.keys().eq([&survivor]), "the lost nodes must no longer be members");
     assert!(cluster.placement.values().all(|placement| placement.voters == [survivor]));
     assert!(submit(&world, survivor, 9).await.is_ok());
-    has_stored(&world, &(1..=9).collect()).await;
+    wait_until_stored(&world, &(1..=9).collect()).await;
 
     // New nodes can replace the lost ones.
     for lost in [second, third] {
@@ -693,7 +702,7 @@ async fn last_node_can_force_a_new_cluster_when_the_others_are_permanently_lost(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_failure_is_detected_by_its_closed_connections() {
-    let mut world = World::of(3, 1).await;
+    let mut world = TestCluster::of(3, 1).await;
     let (one, two) = (NodeId(1), NodeId(2));
     let peers = world.queue(one).peers();
     // All nodes call each other periodically, so a connection exists.
@@ -710,7 +719,7 @@ async fn node_failure_is_detected_by_its_closed_connections() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reconnection_attempts_to_a_failed_node_are_limited() {
     const WATCHED: u64 = 3;
-    let mut world = World::of(3, 8).await;
+    let mut world = TestCluster::of(3, 8).await;
     let victim = NodeId(3);
     world.kill(victim).await;
     for group in world.groups() {
@@ -726,7 +735,7 @@ async fn reconnection_attempts_to_a_failed_node_are_limited() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn isolated_former_leader_shuts_down_promptly() {
-    let mut world = World::of(3, 1).await;
+    let mut world = TestCluster::of(3, 1).await;
     let leader = world.leader(GroupId::partition(0)).unwrap();
     for node in world.ids() {
         world.kill(node).await;
@@ -740,14 +749,17 @@ async fn isolated_former_leader_shuts_down_promptly() {
 /// majority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_node_that_never_came_up_has_no_vote() {
-    let world = World::founded(2).await;
+    let world = TestCluster::bootstrap(2).await;
     let (one, absent) = (NodeId(1), NodeId(2));
     let queue = world.queue(one);
-    let expires = Timestamp::now() + crate::testing::PATIENCE;
-    assert_eq!(queue.change(Change::add_token([1; 32], expires, None)).await, Ok(Changed::Done));
+    let expires = Timestamp::now() + crate::testing::WAIT_TIMEOUT;
+    assert_eq!(
+        queue.change(Change::add_token([1; 32], expires, None)).await,
+        Ok(ChangeOutcome::Done)
+    );
     let admit = Change::admit([1; 32], [1; 32], "127.0.0.1:1", "", 1, "");
-    assert_eq!(queue.change(admit).await, Ok(Changed::Number(absent.0)));
-    let follows = |group| world.figures(one, group).learners.contains(&absent);
+    assert_eq!(queue.change(admit).await, Ok(ChangeOutcome::Number(absent.0)));
+    let follows = |group| world.group_stats(one, group).learners.contains(&absent);
     world
         .until("the absent node is a learner in every group", || {
             world.groups().into_iter().all(follows)
@@ -757,30 +769,33 @@ async fn a_new_node_that_never_came_up_has_no_vote() {
         let placement = queue.cluster().borrow().placement[&group].clone();
         assert!(placement.voters.contains(&absent));
         let moved = queue.move_to(group, placement).await;
-        assert!(matches!(moved, Ok(Moved::Waiting(_))), "{group}: {moved:?}");
-        assert_eq!(world.figures(one, group).voters, BTreeSet::from([one]));
+        assert!(matches!(moved, Ok(MoveProgress::Waiting(_))), "{group}: {moved:?}");
+        assert_eq!(world.group_stats(one, group).voters, BTreeSet::from([one]));
     }
     assert!(submit(&world, one, 1).await.is_ok());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_drains_while_a_new_one_never_comes_up() {
-    let world = World::of(2, 2).await;
+    let world = TestCluster::of(2, 2).await;
     let (first, second, absent) = (NodeId(1), NodeId(2), NodeId(3));
     let queue = world.queue(second);
-    let expires = Timestamp::now() + crate::testing::PATIENCE;
-    assert_eq!(queue.change(Change::add_token([1; 32], expires, None)).await, Ok(Changed::Done));
+    let expires = Timestamp::now() + crate::testing::WAIT_TIMEOUT;
+    assert_eq!(
+        queue.change(Change::add_token([1; 32], expires, None)).await,
+        Ok(ChangeOutcome::Done)
+    );
     let admit = Change::admit([1; 32], [1; 32], "127.0.0.1:1", "", 1, "");
-    assert_eq!(queue.change(admit).await, Ok(Changed::Number(absent.0)));
-    let drain = Change::set_standing(first, Standing::Draining);
-    assert_eq!(queue.change(drain).await, Ok(Changed::Done));
+    assert_eq!(queue.change(admit).await, Ok(ChangeOutcome::Number(absent.0)));
+    let drain = Change::set_standing(first, MemberLifecycle::Draining);
+    assert_eq!(queue.change(drain).await, Ok(ChangeOutcome::Done));
     let leads = |group: &GroupId| world.leader(*group) == Some(second);
     world.until("the other node leads all groups", || world.groups().iter().all(leads)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_demoted_to_learner_keeps_its_vote_until_another_node_leads() {
-    let world = World::of(3, 1).await;
+    let world = TestCluster::of(3, 1).await;
     let group = GroupId::partition(0);
     let leader = world.leader(group).unwrap();
     let queue = world.queue(leader);
@@ -788,30 +803,30 @@ async fn leader_demoted_to_learner_keeps_its_vote_until_another_node_leads() {
     let placement = Placement { voters, learners: vec![leader], ..Placement::default() };
     for _ in 0..3 {
         let moved = queue.move_to(group, placement.clone()).await;
-        assert!(matches!(moved, Ok(Moved::Waiting(_))), "{moved:?}");
-        assert!(world.figures(leader, group).voters.contains(&leader));
+        assert!(matches!(moved, Ok(MoveProgress::Waiting(_))), "{moved:?}");
+        assert!(world.group_stats(leader, group).voters.contains(&leader));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_that_respond_but_accept_no_entries_do_not_count_and_stall_the_log() {
-    let world = World::of(3, 1).await;
-    world.ids().into_iter().for_each(|node| world.end_steward(node));
+    let world = TestCluster::of(3, 1).await;
+    world.ids().into_iter().for_each(|node| world.stop_reconciler(node));
     let group = GroupId::partition(0);
     let leader = world.leader(group).unwrap();
     let followers: Vec<NodeId> = world.ids().into_iter().filter(|node| *node != leader).collect();
-    let spare = || world.figures(leader, group).spare(leader, GroupFigures::SILENCE);
+    let spare = || world.group_stats(leader, group).spare(leader, RaftGroupStatus::SILENCE);
     world.until("all replicas are in sync", || spare() == Some(1)).await;
 
-    world.stick(followers[0]);
+    world.block_appends(followers[0]);
     assert!(submit(&world, leader, 1).await.is_ok());
     world.until("a replica that lacks one entry does not count", || spare() == Some(0)).await;
     assert_eq!(world.queue(leader).successors(group), [followers[1]]);
-    assert!(!world.figures(leader, group).stalled);
+    assert!(!world.group_stats(leader, group).stalled);
 
-    world.stick(followers[1]);
+    world.block_appends(followers[1]);
     tokio::select! {
         result = submit(&world, leader, 2) => panic!("the submission completed without a quorum: {result:?}"),
-        () = world.until("the log is stalled", || world.figures(leader, group).stalled) => {}
+        () = world.until("the log is stalled", || world.group_stats(leader, group).stalled) => {}
     }
 }

@@ -87,8 +87,9 @@ impl Bundle {
     /// Whether the files contain only comments and whitespace.
     #[must_use]
     pub fn is_blank(&self) -> bool {
-        let says = |line: &str| !line.split('#').next().unwrap_or_default().trim().is_empty();
-        !self.files.iter().any(|(_, text)| text.lines().any(says))
+        let has_content =
+            |line: &str| !line.split('#').next().unwrap_or_default().trim().is_empty();
+        !self.files.iter().any(|(_, text)| text.lines().any(has_content))
     }
 
     /// The included file names and glob patterns that the caller still has to supply: those neither
@@ -97,8 +98,8 @@ impl Bundle {
     #[must_use]
     pub fn missing(&self, asked: &[String]) -> Vec<String> {
         let files = BundleFiles::new(self, Path::new(""));
-        let mut unheard = Diagnostics::default();
-        parser::parse(&files.main(), &files, &mut unheard);
+        let mut ignored = Diagnostics::default();
+        parser::parse(&files.main(), &files, &mut ignored);
         let missing = files.missing.into_inner();
         missing.into_iter().filter(|name| !asked.contains(name)).collect()
     }
@@ -114,8 +115,8 @@ pub(crate) struct BundleFiles<'a> {
 }
 
 impl<'a> BundleFiles<'a> {
-    pub(crate) fn new(bundle: &'a Bundle, below: &Path) -> Self {
-        Self { bundle, below: below.to_owned(), missing: RefCell::default() }
+    pub(crate) fn new(bundle: &'a Bundle, prefix: &Path) -> Self {
+        Self { bundle, below: prefix.to_owned(), missing: RefCell::default() }
     }
 
     /// The main file.
@@ -126,32 +127,32 @@ impl<'a> BundleFiles<'a> {
 
     /// Converts a path to its name in the bundle. Absolute names have no virtual directory to
     /// strip.
-    fn inside(&self, path: &Path) -> PathBuf {
+    fn bundle_name(&self, path: &Path) -> PathBuf {
         normalized(path.strip_prefix(&self.below).unwrap_or(path))
     }
 
-    fn note(&self, name: &Path) {
+    fn record_missing(&self, name: &Path) {
         self.missing.borrow_mut().insert(name.display().to_string());
     }
 }
 
 impl Files for BundleFiles<'_> {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let name = self.inside(path);
+        let name = self.bundle_name(path);
         let file = self.bundle.files.iter().find(|(have, _)| normalized(Path::new(have)) == name);
         let Some((_, text)) = file else {
-            self.note(&name);
+            self.record_missing(&name);
             return Err(io::Error::new(io::ErrorKind::NotFound, "there is no such file"));
         };
         Ok(text.as_bytes().to_vec())
     }
 
     fn glob(&self, pattern: &Path) -> io::Result<Vec<PathBuf>> {
-        let pattern = self.inside(pattern);
+        let pattern = self.bundle_name(pattern);
         let wrong = |e: &str| io::Error::new(io::ErrorKind::InvalidInput, e.to_owned());
         let text = pattern.to_str().ok_or_else(|| wrong("not UTF-8"))?;
         let parsed = glob::Pattern::new(text).map_err(|e| wrong(e.msg))?;
-        self.note(&pattern);
+        self.record_missing(&pattern);
         let options = glob::MatchOptions { require_literal_separator: true, ..Default::default() };
         let names = self.bundle.files.iter().map(|(name, _)| normalized(Path::new(name)));
         let matching = names.filter(|name| parsed.matches_path_with(name, options));

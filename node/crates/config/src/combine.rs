@@ -4,7 +4,7 @@
 
 use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::schema::checker::{self, Checked};
-use crate::schema::directive::{Home, Scope};
+use crate::schema::directive::{ConfigPlacement, Scope};
 use crate::schema::table;
 use crate::syntax::parser::{Item, Section, Statement};
 use crate::syntax::position::Text;
@@ -17,26 +17,27 @@ pub(crate) fn join(
     version: Option<u64>,
     diagnostics: &mut Diagnostics,
 ) -> Checked {
-    let node = node_part(node, &mut |what, at| diagnostics.push(taken(what, at, version)));
+    let node =
+        node_part(node, &mut |what, at| diagnostics.push(shared_value_warning(what, at, version)));
     let [mut node, mut shared] = checker::check_all([node, shared], diagnostics);
     for at in drop_shared(&mut node) {
-        diagnostics.push(taken(&format!("`{}`", at.as_str()), &at, version));
+        diagnostics.push(shared_value_warning(&format!("`{}`", at.as_str()), &at, version));
     }
-    refuse_node_local(&shared, diagnostics);
+    reject_node_local(&shared, diagnostics);
     shared.settings.retain(|setting| {
         let name = setting.row.name;
         let overridden = node.settings.iter().any(|own| own.row.name == name);
-        !(setting.row.home == Home::Overridable && overridden)
+        !(setting.row.home == ConfigPlacement::Overridable && overridden)
     });
     shared.settings.append(&mut node.settings);
     shared.sections.append(&mut node.sections);
     shared.macros.append(&mut node.macros);
-    shared.broken.extend(node.broken);
+    shared.invalid_directives.extend(node.invalid_directives);
     shared
 }
 
 /// Type-checks the node-local directives of a file and ignores all others.
-pub(crate) fn alone(node: Vec<Item>, diagnostics: &mut Diagnostics) -> Checked {
+pub(crate) fn check_local_only(node: Vec<Item>, diagnostics: &mut Diagnostics) -> Checked {
     let mut root = checker::check(node_part(node, &mut |_, _| ()), diagnostics);
     drop_shared(&mut root);
     root
@@ -44,18 +45,18 @@ pub(crate) fn alone(node: Vec<Item>, diagnostics: &mut Diagnostics) -> Checked {
 
 /// Whether the configuration contains only host-specific settings.
 pub(crate) fn is_local(root: &Checked) -> bool {
-    let settings = root.settings.iter().all(|setting| setting.row.home != Home::Shared);
+    let settings = root.settings.iter().all(|setting| setting.row.home != ConfigPlacement::Shared);
     // A shared section may be present only as a wrapper around node-local sections.
     let holds_local = |section: &Checked| {
         let mut inner = section.sections.iter().peekable();
         let has_any = section.settings.is_empty() && inner.peek().is_some();
-        has_any && inner.all(|inner| inner.scope.home() == Home::NodeLocal)
+        has_any && inner.all(|inner| inner.scope.home() == ConfigPlacement::NodeLocal)
     };
-    let is_local = |section: &Checked| section.scope.home() == Home::NodeLocal;
+    let is_local = |section: &Checked| section.scope.home() == ConfigPlacement::NodeLocal;
     settings && root.sections.iter().all(|section| is_local(section) || holds_local(section))
 }
 
-fn taken(what: &str, at: &Text, version: Option<u64>) -> Diagnostic {
+fn shared_value_warning(what: &str, at: &Text, version: Option<u64>) -> Diagnostic {
     let version = version.map(|v| format!(", version {v}")).unwrap_or_default();
     let message = format!("{what} is taken from the cluster's configuration{version}");
     Diagnostic::warning(at, message).with_help("remove it here")
@@ -73,7 +74,7 @@ fn node_part(items: Vec<Item>, dropped: &mut dyn FnMut(&str, &Text)) -> Vec<Item
             Item::Section(section) => {
                 let all = section.body.len();
                 let (name, tag) = (named(&section), section.tag.clone());
-                let whole = section.scope.home() == Home::NodeLocal;
+                let whole = section.scope.home() == ConfigPlacement::NodeLocal;
                 let left = local_sections(section);
                 let nothing_lost = left.as_ref().is_some_and(|left| left.body.len() == all);
                 if !whole && !nothing_lost {
@@ -88,13 +89,13 @@ fn node_part(items: Vec<Item>, dropped: &mut dyn FnMut(&str, &Text)) -> Vec<Item
 
 fn is_shared(statement: &Statement) -> bool {
     let row = table::row(statement.keyword.as_str(), Scope::Global);
-    row.is_some_and(|row| row.home == Home::Shared)
+    row.is_some_and(|row| row.home == ConfigPlacement::Shared)
 }
 
 /// Returns a node-local section whole. Reduces a shared section to the node-local sections in it,
 /// or to `None` if it has none.
 fn local_sections(section: Section) -> Option<Section> {
-    if section.scope.home() == Home::NodeLocal {
+    if section.scope.home() == ConfigPlacement::NodeLocal {
         return Some(section);
     }
     let inner = section.body.into_iter().filter_map(|item| match item {
@@ -118,7 +119,7 @@ fn named(section: &Section) -> String {
 fn drop_shared(node: &mut Checked) -> Vec<Text> {
     let mut dropped = Vec::new();
     node.settings.retain(|setting| {
-        let shared = setting.row.home == Home::Shared;
+        let shared = setting.row.home == ConfigPlacement::Shared;
         if shared {
             dropped.push(setting.keyword.clone());
         }
@@ -129,24 +130,24 @@ fn drop_shared(node: &mut Checked) -> Vec<Text> {
 
 /// Reports node-local directives and sections in the shared configuration, where they would apply
 /// to every node.
-fn refuse_node_local(shared: &Checked, diagnostics: &mut Diagnostics) {
+fn reject_node_local(shared: &Checked, diagnostics: &mut Diagnostics) {
     for setting in &shared.settings {
-        if setting.row.home_in(shared.scope) == Home::NodeLocal {
+        if setting.row.home_in(shared.scope) == ConfigPlacement::NodeLocal {
             let what = format!("`{}`", setting.keyword.as_str());
-            diagnostics.push(not_shared(&what, &setting.keyword));
+            diagnostics.push(node_local_error(&what, &setting.keyword));
         }
     }
     for section in &shared.sections {
-        if section.scope.home() == Home::NodeLocal {
+        if section.scope.home() == ConfigPlacement::NodeLocal {
             let what = format!("<{}>", section.scope.tag());
-            diagnostics.push(not_shared(&what, &section.argument));
+            diagnostics.push(node_local_error(&what, &section.argument));
         } else {
-            refuse_node_local(section, diagnostics);
+            reject_node_local(section, diagnostics);
         }
     }
 }
 
-fn not_shared(what: &str, at: &Text) -> Diagnostic {
+fn node_local_error(what: &str, at: &Text) -> Diagnostic {
     let message = format!("{what} is node-local: it belongs in each node's own file");
     let help = "move it to the file that each mtad is started with; \
                 mtad --split-config FILE --out DIR splits a whole file";

@@ -93,7 +93,7 @@ impl fmt::Display for Diagnostic {
         };
         write!(f, "{position}: {severity}: {}", self.message)?;
         if !position.source().is_empty() {
-            let line = shown_line(position.source());
+            let line = masked_line(position.source());
             let indent: String = line
                 .chars()
                 .take(position.column() as usize - 1)
@@ -138,21 +138,22 @@ pub(crate) fn first_secret(name: &str) -> Option<usize> {
 
 /// The index of the first secret argument of a misspelled directive. Its arguments are as secret as
 /// those of the directive that was meant.
-fn secret_meant(name: &str) -> Option<usize> {
+fn first_secret_if_misspelled(name: &str) -> Option<usize> {
     if !table::named(name).is_empty() {
         return None;
     }
     let name = name.to_ascii_lowercase();
     let near = nearest(&name, SECRETS.iter().map(|(secret, _)| *secret));
-    let telling = ["passw", "secret", "api-key", "token"].iter().any(|part| name.contains(part));
-    near.and_then(first_secret).or(telling.then_some(1))
+    let looks_secret =
+        ["passw", "secret", "api-key", "token"].iter().any(|part| name.contains(part));
+    near.and_then(first_secret).or(looks_secret.then_some(1))
 }
 
 /// Returns the line with each character of a secret replaced by an asterisk, for printing.
-fn shown_line(line: &str) -> String {
+fn masked_line(line: &str) -> String {
     // `name=value` is a syntax error, but the value is just as secret as in `name value`.
     let name = line.trim_start().split([' ', '\t', '=']).next().unwrap_or_default();
-    let Some(first) = first_secret(name).or_else(|| secret_meant(name)) else {
+    let Some(first) = first_secret(name).or_else(|| first_secret_if_misspelled(name)) else {
         return line.to_owned();
     };
     let mut word = 0;
@@ -171,13 +172,13 @@ fn shown_line(line: &str) -> String {
 }
 
 /// The fixed-length mask that replaces a secret when a whole file is shown.
-const HIDDEN: &str = "********";
+const MASK: &str = "********";
 
 /// Whether the line has the mask of [`without_secrets`] where a secret should be.
 #[must_use]
 pub fn has_masked_secret(line: &str) -> bool {
     let directive = line.split('#').next().unwrap_or_default();
-    directive.contains(HIDDEN) && without_secrets(&directive.replace(HIDDEN, "x")).contains(HIDDEN)
+    directive.contains(MASK) && without_secrets(&directive.replace(MASK, "x")).contains(MASK)
 }
 
 /// Masks the secrets in a line, for showing a whole file. This is stricter than the masking in
@@ -188,20 +189,21 @@ pub fn without_secrets(line: &str) -> String {
     let bare = |word: &str| word.trim_start_matches('#').to_owned();
     let mut hidden_from = None;
     let mut shown = String::with_capacity(line.len());
-    for (number, (blanks, word)) in words(line).enumerate() {
-        shown.push_str(blanks);
+    for (number, (whitespace, word)) in words(line).enumerate() {
+        shown.push_str(whitespace);
         let name = bare(word);
         let (key, glued) = name.split_once('=').unwrap_or((&name, ""));
-        let first = first_secret(key).or_else(|| (number == 0).then(|| secret_meant(key))?);
+        let first =
+            first_secret(key).or_else(|| (number == 0).then(|| first_secret_if_misspelled(key))?);
         if hidden_from.is_some_and(|from| number >= from) {
-            shown.push_str(HIDDEN);
+            shown.push_str(MASK);
             continue;
         }
         match first {
             Some(_) if !glued.is_empty() => {
                 let end = word.find('=').map_or(word.len(), |at| at + 1);
                 shown.push_str(&word[..end]);
-                shown.push_str(HIDDEN);
+                shown.push_str(MASK);
                 hidden_from = Some(number + 1);
             }
             Some(first) => {
@@ -223,11 +225,11 @@ fn words(line: &str) -> impl Iterator<Item = (&str, &str)> {
             return None;
         }
         let start = rest.find(|c: char| !c.is_whitespace()).unwrap_or(rest.len());
-        let (blanks, after) = rest.split_at(start);
+        let (whitespace, after) = rest.split_at(start);
         let end = after.find(char::is_whitespace).unwrap_or(after.len());
         let (word, left) = after.split_at(end);
         rest = left;
-        Some((blanks, word))
+        Some((whitespace, word))
     })
 }
 
@@ -336,7 +338,7 @@ mod tests {
             ("smtp-client-certifcate /a.pem x", "smtp-client-certifcate /a.pem *"),
             ("use-startls yes", "use-startls yes"),
         ] {
-            assert_eq!(shown_line(line), shown);
+            assert_eq!(masked_line(line), shown);
         }
     }
 

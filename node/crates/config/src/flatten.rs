@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use crate::bundle::{Bundle, BundleFiles, MAX_BUNDLE_BYTES};
 use crate::source::{Files as _, resolve};
-use crate::split::NAME_FILES;
+use crate::split::FILE_DIRECTIVES;
 use crate::syntax::lexer;
 use crate::syntax::parser::MAX_INCLUDE_DEPTH;
 use crate::syntax::position::{SourceLine, Text};
@@ -37,7 +37,7 @@ impl Bundle {
             return Some(only.clone());
         }
         let files = BundleFiles::new(self, Path::new(""));
-        let mut flat = Flat { files: &files, text: String::new() };
+        let mut flat = Flattener { files: &files, text: String::new() };
         flat.file(&files.main(), 0)?;
         Some(flat.text)
     }
@@ -56,12 +56,12 @@ pub(crate) fn embedded(
     Some(std::iter::from_fn(next).collect())
 }
 
-struct Flat<'a> {
+struct Flattener<'a> {
     files: &'a BundleFiles<'a>,
     text: String,
 }
 
-impl Flat<'_> {
+impl Flattener<'_> {
     fn file(&mut self, path: &Path, depth: usize) -> Option<()> {
         if depth > MAX_INCLUDE_DEPTH {
             return None;
@@ -112,7 +112,7 @@ impl Flat<'_> {
 fn named_file(line: &Arc<SourceLine>) -> Option<(&'static str, String)> {
     let (keyword, rest) = lexer::split_word(&lexer::without_comment(&Text::of_line(line.clone())));
     let keyword =
-        NAME_FILES.into_iter().find(|name| keyword.as_str().eq_ignore_ascii_case(name))?;
+        FILE_DIRECTIVES.into_iter().find(|name| keyword.as_str().eq_ignore_ascii_case(name))?;
     let name = lexer::take_rest(&rest).ok()??.value;
     (!name.is_empty()).then_some((keyword, name))
 }

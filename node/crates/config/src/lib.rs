@@ -62,7 +62,7 @@ pub fn load(path: &Path, files: &dyn Files) -> Loaded {
 }
 
 fn finish(root: &mut Checked, files: &dyn Files, mut diagnostics: Diagnostics) -> Loaded {
-    references::respell(root);
+    references::normalize_reference_case(root);
     let mut config = build::build(root, files.host_name(), &mut diagnostics);
     cross_section::check(root, &config, &mut diagnostics);
     dangling_names::check(root, &config, &mut diagnostics);
@@ -81,14 +81,14 @@ pub fn load_own(path: &Path, files: &dyn Files) -> Loaded {
     if whole.config.is_some() {
         return whole;
     }
-    let mut unheard = Diagnostics::default();
-    let items = parser::parse(path, files, &mut unheard);
-    let root = checker::check(items, &mut unheard);
+    let mut ignored = Diagnostics::default();
+    let items = parser::parse(path, files, &mut ignored);
+    let root = checker::check(items, &mut ignored);
     let mut own = load_local(path, files);
     match &mut own.config {
         Some(config) if config.server.cluster_listener.is_some() && combine::is_local(&root) => {
             config.is_part = true;
-            config.listeners.retain(has_what_tls_needs);
+            config.listeners.retain(has_required_tls_files);
             own
         }
         Some(_) | None => whole,
@@ -97,7 +97,7 @@ pub fn load_own(path: &Path, files: &dyn Files) -> Loaded {
 
 /// Whether the listener has the certificate and CA file that its TLS settings require. Without them
 /// it cannot be opened, so it waits for the shared configuration, which may supply them.
-fn has_what_tls_needs(listener: &SmtpListener) -> bool {
+fn has_required_tls_files(listener: &SmtpListener) -> bool {
     listener.tls.as_ref().map_or(!listener.immediate_tls, |tls| {
         tls.ca_file.is_some() || !(tls.require_client_certificate || tls.crl_file.is_some())
     })
@@ -105,7 +105,7 @@ fn has_what_tls_needs(listener: &SmtpListener) -> bool {
 
 /// The version of the shared configuration that a node runs with.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct InForce {
+pub struct ActiveConfigVersion {
     /// The version number; 0 when the node runs on its own file alone.
     pub version: u64,
     /// The newest version that the node has tried to apply.
@@ -118,8 +118,8 @@ pub struct InForce {
 /// version number of the shared configuration, if one has been assigned.
 #[must_use]
 pub fn load_with(path: &Path, files: &dyn Files, shared: &Bundle, version: Option<u64>) -> Loaded {
-    let below = version.map(|version| format!("cluster@{version}")).unwrap_or_default();
-    let bundle = bundle::BundleFiles::new(shared, Path::new(&below));
+    let prefix = version.map(|version| format!("cluster@{version}")).unwrap_or_default();
+    let bundle = bundle::BundleFiles::new(shared, Path::new(&prefix));
     load_parts((path, files), (&bundle.main(), &bundle), version)
 }
 
@@ -151,7 +151,7 @@ fn load_parts(
 pub fn load_local(path: &Path, files: &dyn Files) -> Loaded {
     let mut diagnostics = Diagnostics::default();
     let items = parser::parse(path, files, &mut diagnostics);
-    let root = combine::alone(items, &mut diagnostics);
+    let root = combine::check_local_only(items, &mut diagnostics);
     let config = build::build(&root, files.host_name(), &mut diagnostics);
     let config = (!diagnostics.has_errors()).then_some(config);
     Loaded { config, diagnostics: diagnostics.into_sorted() }

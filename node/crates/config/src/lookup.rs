@@ -8,9 +8,9 @@ use convoy_message::RecordType;
 use convoy_message::address::unquoted;
 
 use crate::model::api::API_SOURCE;
-use crate::model::domain_keys::Fit;
-use crate::model::pattern_list::Letter;
-use crate::model::processors::Reads;
+use crate::model::domain_keys::KeyMatch;
+use crate::model::pattern_list::PatternListInput;
+use crate::model::processors::ProcessorKind;
 use crate::model::pseudo_queues::sends_nothing;
 use crate::model::rewriting::RewriteList;
 use crate::model::smtp_patterns::ReplyPatterns;
@@ -36,8 +36,12 @@ impl Config {
 
     /// The virtual MTA or pool that the source's `<pattern-list>` selects for a message.
     #[must_use]
-    pub fn selected_by(&self, source: &SourceSettings, letter: &Letter<'_>) -> Option<&str> {
-        self.pattern_lists.choose(source.pattern_list.as_ref()?, letter)
+    pub fn selected_by(
+        &self,
+        source: &SourceSettings,
+        message: &PatternListInput<'_>,
+    ) -> Option<&str> {
+        self.pattern_lists.choose(source.pattern_list.as_ref()?, message)
     }
 
     /// The `<rewrite-list>` of clients with these settings.
@@ -91,7 +95,7 @@ impl Config {
         domain: &str,
     ) -> Option<&'s str> {
         let has = |name: &&String| {
-            self.rules.address_lists.get(*name).is_some_and(|list| list.hold(local, domain))
+            self.rules.address_lists.get(*name).is_some_and(|list| list.contains(local, domain))
         };
         source.suppression_lists.iter().find(has).map(String::as_str)
     }
@@ -194,10 +198,10 @@ impl Config {
     #[must_use]
     pub fn queue(&self, domain: &str, vmta: &str) -> Arc<DomainSettings> {
         if sends_nothing(domain) {
-            return Arc::clone(match Reads::ending_in(domain) {
-                Some(Reads::Bounces) => &self.rules.bounces_read,
-                Some(Reads::Complaints) => &self.rules.complaints_read,
-                None => &self.rules.aside,
+            return Arc::clone(match ProcessorKind::from_queue_domain(domain) {
+                Some(ProcessorKind::Bounces) => &self.rules.processed_bounces,
+                Some(ProcessorKind::Complaints) => &self.rules.processed_complaints,
+                None => &self.rules.pseudo_queue,
             });
         }
         self.rules.domains.settings(domain, vmta, domain_settings)
@@ -206,8 +210,8 @@ impl Config {
     /// Given the directive of a normal-mode limit, returns the directive that applies to the queue
     /// in back-off mode.
     #[must_use]
-    pub fn limit_in_backoff<'n>(&self, queue: &QueueName, usual: &'n str) -> &'n str {
-        limit_in_backoff(&self.rules.domains.view(&queue.domain, &queue.vmta), usual)
+    pub fn limit_in_backoff<'n>(&self, queue: &QueueName, normal: &'n str) -> &'n str {
+        limit_in_backoff(&self.rules.domains.view(&queue.domain, &queue.vmta), normal)
     }
 
     /// The queue's domain for a recipient domain: `queue-to` or the domain itself, lower case.
@@ -225,7 +229,7 @@ impl Config {
     /// this host).
     #[must_use]
     pub fn relay_allowed(&self, local: &str, domain: &str) -> bool {
-        self.rules.relay.hold(local, domain)
+        self.rules.relay.contains(local, domain)
     }
 
     /// The envelope sender after the virtual MTA's `rewrite-list` is applied; `None` if it is
@@ -245,7 +249,7 @@ impl Config {
     /// empty.
     #[must_use]
     pub fn delivery_category(&self) -> &'static str {
-        self.rules.categories.of_deliveries()
+        self.rules.categories.delivery_category()
     }
 
     /// The keys that can sign mail of `domain` sent by a virtual MTA, in order of precedence.
@@ -254,7 +258,7 @@ impl Config {
         let author = self.server.tls_report.as_ref().map(|report| report.author.as_str());
         let author = author.and_then(|author| author.rsplit_once('@')).map(|(_, domain)| domain);
         let signs_reports = author.is_some_and(|author| author.eq_ignore_ascii_case(domain));
-        let usable = |fit: Fit<'_>| {
+        let usable = |fit: KeyMatch<'_>| {
             let file = fit.key.file.path.clone();
             let key = Arc::clone(self.signing_keys.get(&file)?);
             let (selector, domain) = (fit.key.selector.clone(), fit.domain);

@@ -191,7 +191,7 @@ pub struct Server {
     /// `custom-dsn-from-header`.
     pub dsn_from: Option<String>,
     /// `dsn-failed-…`.
-    pub failure_notice: FailureNotice,
+    pub failure_notice: FailureDsnTemplates,
     /// `admin-socket` (Convoy extension): the Unix socket for `mtactl`.
     pub admin_socket: PathBuf,
     /// `cluster-listener` (Convoy extension): the listen address for other nodes and remote
@@ -231,7 +231,7 @@ pub struct Server {
 
 /// The operator's templates for failure DSNs. `${}` variables are expanded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FailureNotice {
+pub struct FailureDsnTemplates {
     pub from: Option<String>,
     pub subject: Option<String>,
     /// `dsn-failed-body-template-from`.
@@ -302,7 +302,7 @@ impl TrustedProxies {
     /// Whether `address` belongs to a trusted proxy.
     #[must_use]
     pub fn hold(&self, address: IpAddr) -> bool {
-        self.0.iter().any(|network| network::holds(network, address))
+        self.0.iter().any(|network| network::network_contains(network, address))
     }
 }
 
@@ -397,7 +397,7 @@ pub struct SourceHost {
     /// The EHLO name; `None` means the virtual MTA's or the server's host name.
     pub host_name: Option<String>,
     /// The proxy that connects from the address; `None` if a node connects directly.
-    pub way: Option<ByProxy>,
+    pub way: Option<ProxyRoute>,
 }
 
 impl SourceHost {
@@ -411,7 +411,7 @@ impl SourceHost {
 
 /// How to open a connection through a proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ByProxy {
+pub struct ProxyRoute {
     /// The address on which the proxy listens.
     pub server: ProxyServer,
     /// `protocol-version`, `proxy-protocol`.
@@ -657,7 +657,8 @@ impl<T: Copy> PerSource<T> {
     /// The limit for an address, from the most specific matching network. `None` means unlimited.
     #[must_use]
     pub fn of(&self, source: IpAddr) -> Option<T> {
-        let fitting = self.0.iter().filter(|(network, _)| network::holds(network, source));
+        let fitting =
+            self.0.iter().filter(|(network, _)| network::network_contains(network, source));
         fitting.max_by_key(|(network, _)| network.prefix_len()).and_then(|(_, limit)| *limit)
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::load;
-use crate::schema::directive::{Home, Kind, Scope};
+use crate::schema::directive::{ConfigPlacement, Kind, Scope};
 use crate::schema::table;
 use crate::source::{Files, normalized, resolve};
 use crate::syntax::lexer;
@@ -54,8 +54,8 @@ pub fn split(path: &Path, files: &dyn Files) -> Result<Split, Vec<Diagnostic>> {
         files,
         root,
         sides: BTreeMap::from([
-            (Side::Node, Half::new(NODE_TITLE)),
-            (Side::Cluster, Half::new(CLUSTER_TITLE)),
+            (Side::Node, SideOutput::new(NODE_TITLE)),
+            (Side::Cluster, SideOutput::new(CLUSTER_TITLE)),
         ]),
         copies: BTreeMap::new(),
         last: None,
@@ -65,13 +65,13 @@ pub fn split(path: &Path, files: &dyn Files) -> Result<Split, Vec<Diagnostic>> {
 }
 
 /// The output for one side so far.
-struct Half {
+struct SideOutput {
     text: String,
     /// The names of the directives and sections written, each with its count.
     names: Vec<(String, u32)>,
 }
 
-impl Half {
+impl SideOutput {
     fn new(title: &str) -> Self {
         Self { text: title.to_owned(), names: Vec::new() }
     }
@@ -96,7 +96,7 @@ struct Splitter<'a> {
     files: &'a dyn Files,
     /// Directory of the main file.
     root: PathBuf,
-    sides: BTreeMap<Side, Half>,
+    sides: BTreeMap<Side, SideOutput>,
     /// Included files that are copied unchanged, by path relative to `root`.
     copies: BTreeMap<PathBuf, String>,
     /// The side that received the last directive or section.
@@ -106,7 +106,7 @@ struct Splitter<'a> {
 type Line = Arc<SourceLine>;
 
 impl Splitter<'_> {
-    fn half(&mut self, side: Side) -> &mut Half {
+    fn half(&mut self, side: Side) -> &mut SideOutput {
         self.sides.get_mut(&side).expect("both sides are created at the start")
     }
 
@@ -128,7 +128,7 @@ impl Splitter<'_> {
                 at += 1;
                 continue;
             }
-            self.comments_behind(&mut above);
+            self.write_trailing_comments(&mut above);
             let end = at + extent(&text, &lines[at..]);
             let block = &lines[at..end];
             let (keyword, rest) = lexer::split_word(&text);
@@ -139,7 +139,7 @@ impl Splitter<'_> {
             } else {
                 let side = side_of(keyword.as_str());
                 let name = keyword.as_str().to_ascii_lowercase();
-                self.give(side, name, &std::mem::take(&mut above), block);
+                self.assign(side, name, &std::mem::take(&mut above), block);
             }
             at = end;
         }
@@ -148,7 +148,7 @@ impl Splitter<'_> {
 
     /// Keeps trailing comments with the preceding directive: those directly below it that a blank
     /// line separates from the next directive.
-    fn comments_behind(&mut self, above: &mut Vec<Line>) {
+    fn write_trailing_comments(&mut self, above: &mut Vec<Line>) {
         let blank = |line: &Line| line.text.trim().is_empty();
         if let (Some(side), Some(end)) = (self.last, above.iter().position(blank)) {
             let behind: Vec<Line> = above.drain(..end).collect();
@@ -156,7 +156,7 @@ impl Splitter<'_> {
         }
     }
 
-    fn give(&mut self, side: Side, name: String, above: &[Line], block: &[Line]) {
+    fn assign(&mut self, side: Side, name: String, above: &[Line], block: &[Line]) {
         self.last = Some(side);
         self.half(side).name(name);
         self.write(side, above);
@@ -168,7 +168,7 @@ impl Splitter<'_> {
     fn write(&mut self, side: Side, lines: &[Line]) {
         for line in lines {
             let text = match included(line) {
-                Some(named) => self.carried_line(line, &named),
+                Some(named) => self.relocated_line(line, &named),
                 None => line.text.to_string(),
             };
             let half = self.half(side);
@@ -181,8 +181,8 @@ impl Splitter<'_> {
     /// one go to the node's file.
     fn section(&mut self, tag: &Text, above: &[Line], block: &[Line]) {
         let scope = scope_of(tag);
-        if scope.is_some_and(|scope| scope.home() == Home::NodeLocal) {
-            return self.give(Side::Node, named(tag), above, block);
+        if scope.is_some_and(|scope| scope.home() == ConfigPlacement::NodeLocal) {
+            return self.assign(Side::Node, named(tag), above, block);
         }
         let mut kept = Vec::new();
         let mut at = 0;
@@ -190,14 +190,14 @@ impl Splitter<'_> {
             let text = lexer::without_comment(&Text::of_line(block[at].clone()));
             let inner = if at > 0 { scope_of(&text) } else { None };
             let end = if inner.is_some() { at + extent(&text, &block[at..]) } else { at + 1 };
-            if inner.is_some_and(|inner| inner.home() == Home::NodeLocal) {
-                self.give(Side::Node, named(&text), &[], &block[at..end]);
+            if inner.is_some_and(|inner| inner.home() == ConfigPlacement::NodeLocal) {
+                self.assign(Side::Node, named(&text), &[], &block[at..end]);
             } else {
                 kept.extend_from_slice(&block[at..end]);
             }
             at = end;
         }
-        self.give(Side::Cluster, named(tag), above, &kept);
+        self.assign(Side::Cluster, named(tag), above, &kept);
     }
 
     /// Handles an `include`. The line is kept if everything that it includes belongs to one side.
@@ -209,7 +209,12 @@ impl Splitter<'_> {
         let sides: BTreeSet<Side> = found.iter().flat_map(|file| self.sides_of(file)).collect();
         let only = sides.iter().next().copied().unwrap_or(Side::Cluster);
         if sides.len() < 2 {
-            return self.give(only, format!("include {value}"), above, std::slice::from_ref(line));
+            return self.assign(
+                only,
+                format!("include {value}"),
+                above,
+                std::slice::from_ref(line),
+            );
         }
         self.write(Side::Cluster, above);
         self.last = None;
@@ -223,7 +228,7 @@ impl Splitter<'_> {
                 self.file(&file);
             } else {
                 let side = sides.first().copied().unwrap_or(Side::Cluster);
-                self.carry(&file);
+                self.copy_included(&file);
                 let half = self.half(side);
                 half.name(format!("include {}", shown.display()));
                 half.text.push_str(&format!("include {}\n", quoted(&shown)));
@@ -247,10 +252,10 @@ impl Splitter<'_> {
 
     /// Copies the files that a line names, and rewrites the line so that its path is correct from
     /// the main directory.
-    fn carried_line(&mut self, line: &Line, named: &Named<'_>) -> String {
-        let Named { keyword, from, name } = named;
+    fn relocated_line(&mut self, line: &Line, named: &FileDirective<'_>) -> String {
+        let FileDirective { keyword, from, name } = named;
         for file in self.matching(from, name) {
-            self.carry(&file);
+            self.copy_included(&file);
         }
         let target = normalized(&resolve(from, name));
         let at_root = from.parent() == Some(self.root.as_path());
@@ -263,7 +268,7 @@ impl Splitter<'_> {
 
     /// Copies an included file and, recursively, the files that it includes. Files outside the main
     /// directory are left in place.
-    fn carry(&mut self, file: &Path) {
+    fn copy_included(&mut self, file: &Path) {
         let file = normalized(file);
         let Ok(below) = file.strip_prefix(&self.root).map(Path::to_owned) else { return };
         if self.copies.contains_key(&below) {
@@ -273,8 +278,8 @@ impl Splitter<'_> {
         let mut text = String::new();
         for line in self.lines(&file) {
             let mut written = line.text.to_string();
-            if let Some(Named { keyword, from, name }) = included(&line) {
-                self.matching(from, &name).iter().for_each(|inner| self.carry(inner));
+            if let Some(FileDirective { keyword, from, name }) = included(&line) {
+                self.matching(from, &name).iter().for_each(|inner| self.copy_included(inner));
                 let target = normalized(&resolve(from, &name));
                 if !target.starts_with(&self.root) {
                     written = format!("{keyword} {}", quoted(&target));
@@ -319,7 +324,7 @@ fn extent(first: &Text, lines: &[Line]) -> usize {
     for (n, line) in lines.iter().enumerate() {
         let text = lexer::without_comment(&Text::of_line(line.clone()));
         if !text.as_str().starts_with('<') {
-            depth += i32::from(parser::list_behind(&text).is_some());
+            depth += i32::from(parser::trailing_list_tag(&text).is_some());
         } else if let Ok(tag) = lexer::read_tag(&text) {
             depth += if tag.closing { -1 } else { 1 };
         }
@@ -343,7 +348,7 @@ fn list_extent(lines: &[Line]) -> usize {
 }
 
 /// Directives whose files are parts of the configuration.
-pub(crate) const NAME_FILES: [&str; 5] = [
+pub(crate) const FILE_DIRECTIVES: [&str; 5] = [
     "include",
     "address-file",
     "body-pattern-file",
@@ -352,19 +357,19 @@ pub(crate) const NAME_FILES: [&str; 5] = [
 ];
 
 /// A directive that names a file which is part of the configuration.
-struct Named<'a> {
+struct FileDirective<'a> {
     keyword: &'static str,
     /// The file that contains the directive.
     from: &'a Path,
     name: String,
 }
 
-fn included(line: &Line) -> Option<Named<'_>> {
+fn included(line: &Line) -> Option<FileDirective<'_>> {
     let text = lexer::without_comment(&Text::of_line(line.clone()));
     let (keyword, rest) = lexer::split_word(&text);
     let keyword =
-        NAME_FILES.into_iter().find(|name| keyword.as_str().eq_ignore_ascii_case(name))?;
-    Some(Named { keyword, from: &line.file, name: unquoted(&rest) })
+        FILE_DIRECTIVES.into_iter().find(|name| keyword.as_str().eq_ignore_ascii_case(name))?;
+    Some(FileDirective { keyword, from: &line.file, name: unquoted(&rest) })
 }
 
 fn unquoted(text: &Text) -> String {
@@ -395,16 +400,18 @@ fn side_of(directive: &str) -> Side {
         matches!(kind, Kind::Path | Kind::Host | Kind::Address | Kind::Endpoint | Kind::Network)
     };
     match row.home {
-        Home::NodeLocal => Side::Node,
-        Home::Overridable if row.args.iter().any(|arg| names(arg.kind)) => Side::Node,
-        Home::Overridable | Home::Shared | Home::Anywhere => Side::Cluster,
+        ConfigPlacement::NodeLocal => Side::Node,
+        ConfigPlacement::Overridable if row.args.iter().any(|arg| names(arg.kind)) => Side::Node,
+        ConfigPlacement::Overridable | ConfigPlacement::Shared | ConfigPlacement::Anywhere => {
+            Side::Cluster
+        }
     }
 }
 
 fn sides_of_item(item: &Item) -> BTreeSet<Side> {
     match item {
         Item::Statement(statement) => BTreeSet::from([side_of(statement.keyword.as_str())]),
-        Item::Section(section) if section.scope.home() == Home::NodeLocal => {
+        Item::Section(section) if section.scope.home() == ConfigPlacement::NodeLocal => {
             BTreeSet::from([Side::Node])
         }
         Item::Section(section) => {

@@ -25,7 +25,7 @@ use crate::source::MemoryFiles;
 const QUIET: &str = "log-file l\nsmtp-listener 127.0.0.1:25\n";
 
 /// Parses `text`, which must have no errors.
-fn good(text: &str) -> Config {
+fn parse_valid(text: &str) -> Config {
     Config::from_text(text).unwrap_or_else(|list| panic!("{text}\n{}", printed(&list)))
 }
 
@@ -35,7 +35,7 @@ fn printed(list: &[Diagnostic]) -> String {
 
 /// The diagnostics for `text`, each as `LINE:COLUMN severity message`, or `- severity ...` if it
 /// has no position.
-fn said(text: &str) -> Vec<String> {
+fn diagnostics_of(text: &str) -> Vec<String> {
     let files = MemoryFiles::default().with("config", format!("{QUIET}{text}"));
     load(Path::new("config"), &files).diagnostics.iter().map(|d| numbered(d, 2)).collect()
 }
@@ -56,9 +56,9 @@ fn numbered(diagnostic: &Diagnostic, before: u32) -> String {
 }
 
 /// Checks that each text produces exactly the expected diagnostics.
-fn check_said(cases: &[(&str, &[&str])]) {
+fn check_diagnostics(cases: &[(&str, &[&str])]) {
     for (text, expected) in cases {
-        assert_eq!(&said(text), expected, "{text}");
+        assert_eq!(&diagnostics_of(text), expected, "{text}");
     }
 }
 

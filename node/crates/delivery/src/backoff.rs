@@ -17,34 +17,34 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
-use convoy_config::model::smtp_patterns::Lasting;
+use convoy_config::model::smtp_patterns::ActionDuration;
 use convoy_config::{Config, DomainSettings};
 use convoy_state::meta::model::Cluster;
-use convoy_state::meta::throttle::{End, Restraints, Subject, Word};
+use convoy_state::meta::throttle::{ThrottleExpiry, ThrottleSetting, ThrottleTarget, Throttles};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use self::pending::Memory;
-pub(crate) use self::sync::follow;
-pub(crate) use self::transition::Occasion;
-use self::transition::{Turn, turn};
+use self::pending::PendingChanges;
+pub(crate) use self::sync::sync_with_cluster;
+pub(crate) use self::transition::ModeTrigger;
+use self::transition::{Transition, transition};
 
 /// Maximum length of a stored reason, in characters.
 const REASON_MAX: usize = 500;
 
 /// This node's view of back-off modes and disabled source addresses.
-pub(crate) struct Modes {
-    memory: Mutex<Memory>,
+pub(crate) struct BackoffState {
+    pending: Mutex<PendingChanges>,
     cluster: watch::Receiver<Arc<Cluster>>,
     /// Notified when there are changes to propose.
-    news: Notify,
+    has_pending: Notify,
     /// The changes of which the affected queues have not yet been notified.
-    changed: watch::Sender<BTreeSet<Subject>>,
+    changed: watch::Sender<BTreeSet<ThrottleTarget>>,
 }
 
 /// The settings that currently apply to a queue.
 #[derive(Clone, Debug)]
-pub(crate) struct InForce {
+pub(crate) struct EffectiveSettings {
     pub(crate) settings: Arc<DomainSettings>,
     /// Whether these are the back-off settings.
     pub(crate) in_backoff: bool,
@@ -52,30 +52,35 @@ pub(crate) struct InForce {
     pub(crate) until: Option<Timestamp>,
 }
 
-impl Modes {
+impl BackoffState {
     pub(crate) fn new(cluster: watch::Receiver<Arc<Cluster>>) -> Self {
         let (memory, news) = (Mutex::default(), Notify::new());
-        Self { memory, cluster, news, changed: watch::Sender::default() }
+        Self { pending: memory, cluster, has_pending: news, changed: watch::Sender::default() }
     }
 
-    fn shown(&self) -> Arc<Restraints> {
+    fn replicated(&self) -> Arc<Throttles> {
         Arc::clone(&self.cluster.borrow().restraints)
     }
 
     /// The settings of a queue in its current mode.
-    pub(crate) fn in_force(&self, config: &Config, queue: &QueueName, now: Timestamp) -> InForce {
+    pub(crate) fn effective_settings(
+        &self,
+        config: &Config,
+        queue: &QueueName,
+        now: Timestamp,
+    ) -> EffectiveSettings {
         let settings = config.queue(&queue.domain, &queue.vmta);
         let after = settings.backoff.to_normal_after;
-        let shown = self.shown();
-        let memory = self.memory.lock();
-        let word = memory.last_word(&shown, queue, None).filter(|word| word.holds_at(now, after));
+        let shown = self.replicated();
+        let memory = self.pending.lock();
+        let word = memory.latest(&shown, queue, None).filter(|word| word.holds_at(now, after));
         match word {
-            Some(word) => InForce {
+            Some(word) => EffectiveSettings {
                 settings: Arc::new(settings.in_backoff()),
                 in_backoff: true,
                 until: word.ends(after),
             },
-            None => InForce { settings, in_backoff: false, until: None },
+            None => EffectiveSettings { settings, in_backoff: false, until: None },
         }
     }
 
@@ -83,15 +88,15 @@ impl Modes {
     /// settings.
     pub(crate) fn is_backoff(&self, queue: &QueueName, settings: &DomainSettings) -> bool {
         let after = settings.backoff.to_normal_after;
-        let shown = self.shown();
-        let memory = self.memory.lock();
-        let word = memory.last_word(&shown, queue, None);
+        let shown = self.replicated();
+        let memory = self.pending.lock();
+        let word = memory.latest(&shown, queue, None);
         word.is_some_and(|word| word.holds_at(Timestamp::now(), after))
     }
 
     /// Whether any source address may be disabled for any queue.
-    pub(crate) fn disables(&self) -> bool {
-        self.shown().names_sources() || self.memory.lock().names_sources()
+    pub(crate) fn has_disabled_sources(&self) -> bool {
+        self.replicated().names_sources() || self.pending.lock().has_source_changes()
     }
 
     /// Whether `source` is disabled for the queue.
@@ -101,37 +106,37 @@ impl Modes {
 
     /// When `source` was disabled for the queue, or `None` if it is enabled.
     pub(crate) fn disabled_since(&self, queue: &QueueName, source: IpAddr) -> Option<Timestamp> {
-        let shown = self.shown();
-        let memory = self.memory.lock();
-        let word = memory.last_word(&shown, queue, Some(source));
+        let shown = self.replicated();
+        let memory = self.pending.lock();
+        let word = memory.latest(&shown, queue, Some(source));
         word.filter(|word| word.holds_at(Timestamp::now(), None)).map(|word| word.since)
     }
 
     /// Handles an event that may change the queue's mode.
-    pub(crate) fn note(
+    pub(crate) fn on_trigger(
         &self,
         queue: &QueueName,
         settings: &DomainSettings,
-        occasion: Occasion,
+        occasion: ModeTrigger,
         reason: &str,
     ) {
         let now = Timestamp::now();
         let after = settings.backoff.to_normal_after;
-        let shown = self.shown();
-        let mut memory = self.memory.lock();
-        let last = memory.last_word(&shown, queue, None);
+        let shown = self.replicated();
+        let mut memory = self.pending.lock();
+        let last = memory.latest(&shown, queue, None);
         // On expiry every node already treats the mode as normal, but the change must still be
         // recorded.
-        let is_over = occasion == Occasion::Time && last.is_some_and(|word| word.holds);
+        let is_over = occasion == ModeTrigger::Expired && last.is_some_and(|word| word.holds);
         let in_backoff = is_over || last.is_some_and(|word| word.holds_at(now, after));
-        let word = match turn(in_backoff, occasion, &settings.backoff, now) {
-            Some(Turn::Backoff(end)) => word(true, end, now, reason),
-            Some(Turn::Normal) => word(false, End::Never, now, reason),
+        let word = match transition(in_backoff, occasion, &settings.backoff, now) {
+            Some(Transition::Backoff(end)) => mode_change(true, end, now, reason),
+            Some(Transition::Normal) => mode_change(false, ThrottleExpiry::Never, now, reason),
             None => return,
         };
-        memory.say(&shown, queue, None, word);
+        memory.record(&shown, queue, None, word);
         drop(memory);
-        self.tell(Subject::of(queue, None));
+        self.notify(ThrottleTarget::of(queue, None));
     }
 
     /// Disables a source address for a queue, as requested by a reply pattern.
@@ -140,29 +145,31 @@ impl Modes {
         queue: &QueueName,
         settings: &DomainSettings,
         source: IpAddr,
-        lasting: Lasting,
+        lasting: ActionDuration,
         reason: &str,
     ) {
         if self.is_disabled(queue, source) {
             return;
         }
         let now = Timestamp::now();
-        let end = lasting.end(now, settings.reenable_source_ip_after).map_or(End::Never, End::At);
-        self.say(queue, Some(source), word(true, end, now, reason));
+        let end = lasting
+            .end(now, settings.reenable_source_ip_after)
+            .map_or(ThrottleExpiry::Never, ThrottleExpiry::At);
+        self.record_change(queue, Some(source), mode_change(true, end, now, reason));
     }
 
-    fn say(&self, queue: &QueueName, source: Option<IpAddr>, word: Word) {
-        self.memory.lock().say(&self.shown(), queue, source, word);
-        self.tell(Subject::of(queue, source));
+    fn record_change(&self, queue: &QueueName, source: Option<IpAddr>, word: ThrottleSetting) {
+        self.pending.lock().record(&self.replicated(), queue, source, word);
+        self.notify(ThrottleTarget::of(queue, source));
     }
 
-    fn tell(&self, subject: Subject) {
-        self.news.notify_one();
+    fn notify(&self, subject: ThrottleTarget) {
+        self.has_pending.notify_one();
         self.changed.send_modify(|changed| _ = changed.insert(subject));
     }
 
     /// Waits until the back-off state of some queues changes, and returns which ones.
-    pub(crate) async fn changed(&self) -> BTreeSet<Subject> {
+    pub(crate) async fn changed(&self) -> BTreeSet<ThrottleTarget> {
         let mut changed = self.changed.subscribe();
         // Never fails: `self` owns the sender.
         drop(changed.wait_for(|changed| !changed.is_empty()).await);
@@ -170,6 +177,17 @@ impl Modes {
     }
 }
 
-fn word(holds: bool, end: End, since: Timestamp, reason: &str) -> Word {
-    Word { holds, since, end, reason: reason.chars().take(REASON_MAX).collect(), index: 0 }
+fn mode_change(
+    holds: bool,
+    end: ThrottleExpiry,
+    since: Timestamp,
+    reason: &str,
+) -> ThrottleSetting {
+    ThrottleSetting {
+        holds,
+        since,
+        end,
+        reason: reason.chars().take(REASON_MAX).collect(),
+        index: 0,
+    }
 }

@@ -11,50 +11,50 @@ use convoy_base::id::{GroupId, QueueName};
 use convoy_config::Config;
 use convoy_dns::Resolve;
 use convoy_dns::dnssec::Validate;
-use convoy_dns::mx_cache::Exchangers;
-use convoy_http::post::Posting;
+use convoy_dns::mx_cache::MxCache;
+use convoy_http::post::HttpPoster;
 use convoy_message::Outcome;
-use convoy_state::api::{Doubts, Work};
-use convoy_state::model::Switches;
+use convoy_state::api::{DeliverySource, TrackInDoubt};
+use convoy_state::model::PauseRules;
 use convoy_tls::connector::Connectors;
 use convoy_tls::mta_sts::StsPolicies;
 use convoy_tls::tlsrpt_event::TlsReports;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
-use crate::backoff::Modes;
-use crate::bulk::delay_dsn::Failures;
-use crate::content::body_cache::Bodies;
+use crate::backoff::BackoffState;
+use crate::bulk::delay_dsn::LastFailures;
+use crate::content::body_cache::BodyCache;
 use crate::content::dkim::Signer;
 use crate::destination::claims::Claims;
-use crate::limits::{Limits, Shared};
-use crate::observe::status::Board;
+use crate::limits::{LimitAllocator, Limits};
+use crate::observe::status::StatusTable;
 use crate::observe::trace::Traces;
 use crate::outcome::hold::UnknownAttempts;
-use crate::outcome::in_flight::{Transaction, UnderWay};
+use crate::outcome::in_flight::{InFlight, InFlightGuard};
 use crate::route::egress::Egress;
 use crate::route::proxies::Proxies;
-use crate::scheduler::due_queues::Agenda;
-use crate::scheduler::retry_on_new_mail::Eager;
-use crate::scheduler::tls_blocked::HeldUp;
-use crate::session::{LargeReports, Writers};
+use crate::scheduler::due_queues::DueQueues;
+use crate::scheduler::retry_on_new_mail::RetryOnNewMail;
+use crate::scheduler::tls_blocked::TlsBlockedQueues;
+use crate::session::{FileWriters, LargeReports};
 use crate::tls::broken_hosts::BrokenHosts;
-use crate::tls::stats::TlsLog;
+use crate::tls::stats::OutboundTlsStats;
 
 /// Maximum number of queues tracked as waiting for a source address. Any others wait for their
 /// normal retry time.
-const STRANDED_MAX: usize = 10_000;
+const NO_SOURCE_QUEUES_MAX: usize = 10_000;
 
 /// The services that delivery needs from the rest of the node.
-pub struct Doors {
+pub struct DeliveryDeps {
     /// The queue, which supplies mail and commits results.
-    pub work: Arc<dyn Work>,
+    pub work: Arc<dyn DeliverySource>,
     /// Tracks in-doubt deliveries; notified before every final dot.
-    pub doubts: Arc<dyn Doubts>,
+    pub doubts: Arc<dyn TrackInDoubt>,
     /// The DNS resolver.
     pub resolver: Arc<dyn Resolve>,
     /// Maps a domain to its queue, based on its MX records.
-    pub exchangers: Arc<Exchangers>,
+    pub exchangers: Arc<MxCache>,
     /// The DNSSEC-validating resolver.
     pub validator: Arc<dyn Validate>,
     /// MTA-STS policies.
@@ -62,7 +62,7 @@ pub struct Doors {
     /// Collects the TLS result of each connection for TLS-RPT.
     pub reports: Arc<dyn TlsReports>,
     /// Allocates this node's share of each cluster-wide limit.
-    pub shared: Arc<dyn Shared>,
+    pub shared: Arc<dyn LimitAllocator>,
     /// Locates source addresses and opens tunnels through other nodes.
     pub egress: Arc<dyn Egress>,
 }
@@ -70,39 +70,39 @@ pub struct Doors {
 /// Shared delivery state, which outlives every actor.
 pub(crate) struct Environment {
     pub(crate) config: Arc<ArcSwap<Config>>,
-    pub(crate) work: Arc<dyn Work>,
+    pub(crate) work: Arc<dyn DeliverySource>,
     /// Tracks in-doubt deliveries; notified before every final dot.
-    pub(crate) doubts: Arc<dyn Doubts>,
+    pub(crate) doubts: Arc<dyn TrackInDoubt>,
     pub(crate) resolver: Arc<dyn Resolve>,
-    pub(crate) exchangers: Arc<Exchangers>,
+    pub(crate) exchangers: Arc<MxCache>,
     pub(crate) validator: Arc<dyn Validate>,
     pub(crate) policies: Arc<dyn StsPolicies>,
     pub(crate) reports: Arc<dyn TlsReports>,
     pub(crate) egress: Arc<dyn Egress>,
     pub(crate) proxies: Proxies,
-    pub(crate) stranded: Stranded,
-    pub(crate) held_up: HeldUp,
-    pub(crate) eager: Eager,
-    pub(crate) failures: Failures,
-    pub(crate) switches: watch::Receiver<Switches>,
-    pub(crate) modes: Modes,
-    pub(crate) agenda: Mutex<Agenda>,
+    pub(crate) stranded: NoSourceQueues,
+    pub(crate) held_up: TlsBlockedQueues,
+    pub(crate) eager: RetryOnNewMail,
+    pub(crate) failures: LastFailures,
+    pub(crate) switches: watch::Receiver<PauseRules>,
+    pub(crate) modes: BackoffState,
+    pub(crate) agenda: Mutex<DueQueues>,
     pub(crate) claims: Arc<Claims>,
-    pub(crate) under_way: Arc<UnderWay>,
-    pub(crate) bodies: Bodies,
+    pub(crate) under_way: Arc<InFlight>,
+    pub(crate) bodies: BodyCache,
     pub(crate) large_reports: LargeReports,
     pub(crate) unknown_attempts: UnknownAttempts,
     pub(crate) limits: Limits,
     pub(crate) connectors: Connectors,
     /// The HTTP client for `type http-delivery`.
-    pub(crate) posting: Posting,
+    pub(crate) posting: HttpPoster,
     pub(crate) broken_tls: BrokenHosts,
-    pub(crate) tls_log: TlsLog,
+    pub(crate) tls_log: OutboundTlsStats,
     pub(crate) signer: Signer,
-    pub(crate) board: Arc<Board>,
+    pub(crate) board: Arc<StatusTable>,
     pub(crate) traces: Traces,
     /// Limits concurrent deliveries to files.
-    pub(crate) writers: Writers,
+    pub(crate) writers: FileWriters,
     /// Becomes true when the node starts to shut down.
     pub(crate) stopping: watch::Sender<bool>,
     /// Every session holds a clone of this sender. It is removed at shutdown, so that no new
@@ -118,30 +118,30 @@ pub(crate) struct Environment {
 impl Environment {
     pub(crate) fn new(
         config: Arc<ArcSwap<Config>>,
-        doors: Doors,
+        doors: DeliveryDeps,
         arbiters: Vec<ArbiterHandle>,
         sessions: mpsc::Sender<()>,
     ) -> Self {
-        let Doors { work, doubts, resolver, exchangers, validator, policies, .. } = doors;
-        let Doors { reports, shared, egress, .. } = doors;
+        let DeliveryDeps { work, doubts, resolver, exchangers, validator, policies, .. } = doors;
+        let DeliveryDeps { reports, shared, egress, .. } = doors;
         Self {
             switches: work.switches(),
-            modes: Modes::new(work.restraints()),
+            modes: BackoffState::new(work.restraints()),
             agenda: Mutex::default(),
             claims: Arc::default(),
             under_way: Arc::default(),
-            bodies: Bodies::new(config.load().server.max_bytes_in_delivery),
+            bodies: BodyCache::new(config.load().server.max_bytes_in_delivery),
             large_reports: LargeReports::default(),
             unknown_attempts: UnknownAttempts::default(),
             limits: Limits::new(&config.load(), shared),
             connectors: Connectors::default(),
-            posting: Posting::new(Arc::clone(&resolver)),
+            posting: HttpPoster::new(Arc::clone(&resolver)),
             broken_tls: BrokenHosts::default(),
-            tls_log: TlsLog::default(),
+            tls_log: OutboundTlsStats::default(),
             signer: Signer::default(),
-            board: Arc::new(Board::new(Arc::clone(&config))),
+            board: Arc::new(StatusTable::new(Arc::clone(&config))),
             traces: Traces::default(),
-            writers: Writers::default(),
+            writers: FileWriters::default(),
             stopping: watch::Sender::new(false),
             sessions: Mutex::new(Some(sessions)),
             arbiters,
@@ -158,16 +158,16 @@ impl Environment {
             reports,
             egress,
             proxies: Proxies::default(),
-            stranded: Stranded::default(),
-            held_up: HeldUp::default(),
-            eager: Eager::default(),
-            failures: Failures::default(),
+            stranded: NoSourceQueues::default(),
+            held_up: TlsBlockedQueues::default(),
+            eager: RetryOnNewMail::default(),
+            failures: LastFailures::default(),
         }
     }
 
     /// Begins a transaction, or returns `None` if this node may not. The transaction is registered
     /// before the check, so that a leadership transfer cannot miss it.
-    pub(crate) fn begin(&self, group: GroupId, term: u64) -> Option<Transaction> {
+    pub(crate) fn begin(&self, group: GroupId, term: u64) -> Option<InFlightGuard> {
         let transaction = self.under_way.begin(group);
         self.work.may_begin(group, term).then_some(transaction)
     }
@@ -212,34 +212,37 @@ impl Environment {
 /// Queues that are deferred because none of their source addresses is on a live node, or because
 /// all of their proxies are down.
 #[derive(Debug, Default)]
-pub(crate) struct Stranded {
-    queues: Mutex<HashMap<QueueName, Stuck>>,
+pub(crate) struct NoSourceQueues {
+    queues: Mutex<HashMap<QueueName, NoSourceState>>,
 }
 
 #[derive(Debug)]
-struct Stuck {
+struct NoSourceState {
     /// The reason for the deferral.
     outcome: Outcome,
     /// Whether a scan for new mail is already scheduled.
-    is_expected: bool,
+    scan_scheduled: bool,
     /// For each partition, the Raft term and the due time up to which messages have been given the
     /// deferral reason.
-    told: HashMap<GroupId, (u64, Timestamp)>,
+    scanned_until: HashMap<GroupId, (u64, Timestamp)>,
 }
 
-impl Stranded {
+impl NoSourceQueues {
     pub(crate) fn put(&self, queue: &QueueName, outcome: &Outcome) {
         let mut queues = self.queues.lock();
         if let Some(stuck) = queues.get_mut(queue) {
             stuck.outcome.clone_from(outcome);
-        } else if queues.len() < STRANDED_MAX {
+        } else if queues.len() < NO_SOURCE_QUEUES_MAX {
             let (outcome, told) = (outcome.clone(), HashMap::new());
-            queues.insert(queue.clone(), Stuck { outcome, is_expected: false, told });
+            queues.insert(
+                queue.clone(),
+                NoSourceState { outcome, scan_scheduled: false, scanned_until: told },
+            );
         }
     }
 
     /// Removes a queue that can send again.
-    pub(crate) fn free(&self, queue: &QueueName) {
+    pub(crate) fn remove(&self, queue: &QueueName) {
         self.queues.lock().remove(queue);
     }
 
@@ -250,37 +253,43 @@ impl Stranded {
 
     /// Marks a scan for new mail as scheduled and returns the deferral reason. Returns `None` if
     /// the queue is not listed or a scan is already scheduled.
-    pub(crate) fn expect(&self, queue: &QueueName) -> Option<Outcome> {
+    pub(crate) fn schedule_scan(&self, queue: &QueueName) -> Option<Outcome> {
         let mut queues = self.queues.lock();
-        let stuck = queues.get_mut(queue).filter(|stuck| !stuck.is_expected)?;
-        stuck.is_expected = true;
+        let stuck = queues.get_mut(queue).filter(|stuck| !stuck.scan_scheduled)?;
+        stuck.scan_scheduled = true;
         Some(stuck.outcome.clone())
     }
 
     /// Marks the scheduled scan as started, so that later mail schedules another. Returns false if
     /// the queue is no longer listed.
-    pub(crate) fn look(&self, queue: &QueueName) -> bool {
+    pub(crate) fn begin_scan(&self, queue: &QueueName) -> bool {
         let mut queues = self.queues.lock();
-        queues.get_mut(queue).is_some_and(|stuck| std::mem::take(&mut stuck.is_expected))
+        queues.get_mut(queue).is_some_and(|stuck| std::mem::take(&mut stuck.scan_scheduled))
     }
 
     /// The due time up to which the queue's messages in `group` have been given the deferral reason
     /// in this term.
-    pub(crate) fn told(&self, queue: &QueueName, group: GroupId, term: u64) -> Timestamp {
+    pub(crate) fn scanned_until(&self, queue: &QueueName, group: GroupId, term: u64) -> Timestamp {
         let queues = self.queues.lock();
-        let told = queues.get(queue).and_then(|stuck| stuck.told.get(&group));
+        let told = queues.get(queue).and_then(|stuck| stuck.scanned_until.get(&group));
         told.filter(|(of, _)| *of == term).map_or(Timestamp(0), |(_, until)| *until)
     }
 
-    pub(crate) fn set_told(&self, queue: &QueueName, group: GroupId, term: u64, until: Timestamp) {
+    pub(crate) fn set_scanned_until(
+        &self,
+        queue: &QueueName,
+        group: GroupId,
+        term: u64,
+        until: Timestamp,
+    ) {
         if let Some(stuck) = self.queues.lock().get_mut(queue) {
-            stuck.told.insert(group, (term, until));
+            stuck.scanned_until.insert(group, (term, until));
         }
     }
 
     /// Makes the next scans start from the beginning, since changed pools may offer a new route for
     /// messages already scanned.
-    pub(crate) fn look_again(&self) {
-        self.queues.lock().values_mut().for_each(|stuck| stuck.told.clear());
+    pub(crate) fn reset_scans(&self) {
+        self.queues.lock().values_mut().for_each(|stuck| stuck.scanned_until.clear());
     }
 }

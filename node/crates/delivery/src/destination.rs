@@ -34,15 +34,15 @@ use convoy_base::id::QueueName;
 use convoy_config::{Config, DomainSettings};
 use tokio::sync::Notify;
 
-use self::cursor::{Batch, Feed};
-use self::pool::Slots;
-use self::rollup::Home;
-use self::skipped_hosts::Hosts;
+use self::cursor::{Batch, QueueReader};
+use self::pool::SessionPool;
+use self::rollup::RollupStatus;
+use self::skipped_hosts::SkippedHosts;
 use crate::context::Environment;
-use crate::limits::{OfQueue, Permit};
-use crate::messages::{FromSession, Idle, Kick, Refresh, SessionEvent, TryNow};
+use crate::limits::{Permit, QueueLimits};
+use crate::messages::{FromSession, Idle, Refresh, SessionEvent, TryNow, WorkAvailable};
 use crate::scheduler::Scheduler;
-use crate::scheduler::due_queues::Rest;
+use crate::scheduler::due_queues::QueueSchedule;
 
 /// Low-water mark for ready batches: the next page is read when there are fewer than this.
 const READY_LOW: usize = 16;
@@ -51,19 +51,19 @@ const CONNECT_HOLD_MAX: Duration = Duration::from_secs(60);
 /// Delay before reading again after work was lost to another node or a sweep made no progress.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How often to check for sessions that ended without notifying the destination.
-const HEARTBEAT: Duration = Duration::from_secs(30);
+const REAP_INTERVAL: Duration = Duration::from_secs(30);
 /// Minimum time that an idle session is kept open. An active queue may get its next message at any
 /// moment, and a new connection with its handshakes would take longer.
-const LULL: Duration = Duration::from_millis(300);
+const MIN_IDLE_SCARCE: Duration = Duration::from_millis(300);
 /// Minimum time that an idle session is kept open while connection slots are plentiful. When mail
 /// is spread over many domains, each domain sees a message only occasionally.
-const LULL_MAX: Duration = Duration::from_secs(2);
+const MIN_IDLE: Duration = Duration::from_secs(2);
 /// How long an idle session is kept open for work that is only delayed by a rate limit.
 const RATE_IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// Whether the queue's hosts are reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reach {
+enum Reachability {
     /// Unknown; a single connection is opened to find out.
     Probing,
     /// The hosts are reachable.
@@ -71,14 +71,14 @@ enum Reach {
     /// The hosts were unreachable; the next attempt is at this time.
     Waiting(Timestamp),
     /// A reply pattern deferred the queue until this time, although the hosts may be reachable.
-    Told(Timestamp),
+    DeferredByPattern(Timestamp),
 }
 
-impl Reach {
+impl Reachability {
     /// The time before which no attempt is made, if the queue is deferred.
     const fn until(self) -> Option<Timestamp> {
         match self {
-            Self::Waiting(until) | Self::Told(until) => Some(until),
+            Self::Waiting(until) | Self::DeferredByPattern(until) => Some(until),
             Self::Probing | Self::Open => None,
         }
     }
@@ -97,27 +97,27 @@ pub(crate) struct Destination {
     mode_until: Option<Timestamp>,
     /// The virtual MTAs to which the queue's mail is rerouted. If empty, the mail is delivered from
     /// this queue.
-    goals: Vec<String>,
+    reroute_targets: Vec<String>,
     /// Whether a reroute sweep is needed even with no batch ready, to move messages that are not
     /// yet due.
     must_move: bool,
-    home: Home,
-    feed: Feed,
+    rollup: RollupStatus,
+    reader: QueueReader,
     ready: VecDeque<Batch>,
-    slots: Slots,
-    hosts: Hosts,
-    reach: Reach,
+    sessions: SessionPool,
+    skipped_hosts: SkippedHosts,
+    reachability: Reachability,
     failures: u32,
-    set_aside: bool,
+    has_paused: bool,
     paused: bool,
-    kicks: u64,
-    limits: OfQueue,
+    last_wake: u64,
+    limits: QueueLimits,
     /// No further connection is opened before this time.
     connect_hold: Option<Instant>,
     /// No page is read before this time.
     read_hold: Option<Instant>,
     /// When to re-read rows that were claimed by another owner when they were first read.
-    again_at: Option<Instant>,
+    reread_at: Option<Instant>,
     /// A rate limit allows no message before this time.
     message_hold: Option<Instant>,
     /// The queue is not scanned for expired messages before this time.
@@ -127,7 +127,7 @@ pub(crate) struct Destination {
     acquiring: bool,
     /// Notified when a pending request for a connection permit must be restarted with new limits.
     changed: Arc<Notify>,
-    resting: bool,
+    going_idle: bool,
     /// The pending timer and its deadline.
     timer: Option<(Instant, SpawnHandle)>,
 }
@@ -137,44 +137,44 @@ impl Destination {
         env: Arc<Environment>,
         scheduler: Addr<Scheduler>,
         queue: QueueName,
-        rest: &Rest,
+        rest: &QueueSchedule,
     ) -> Self {
         let config = env.config.load_full();
         let settings = config.queue(&queue.domain, &queue.vmta);
-        let mut feed = Feed::new(Arc::clone(&env.claims));
+        let mut feed = QueueReader::new(Arc::clone(&env.claims));
         for (group, due) in &rest.due {
-            feed.note(*group, *due);
+            feed.add_work(*group, *due);
         }
         let mut destination = Self {
-            feed,
+            reader: feed,
             scheduler,
             queue,
             config,
             settings,
             in_backoff: false,
             mode_until: None,
-            goals: Vec::new(),
+            reroute_targets: Vec::new(),
             must_move: false,
-            home: Home::Here,
+            rollup: RollupStatus::Here,
             ready: VecDeque::new(),
-            slots: Slots::default(),
-            hosts: Hosts::default(),
-            reach: Reach::Probing,
+            sessions: SessionPool::default(),
+            skipped_hosts: SkippedHosts::default(),
+            reachability: Reachability::Probing,
             failures: rest.failures,
-            set_aside: rest.set_aside,
+            has_paused: rest.has_paused,
             paused: false,
-            kicks: 0,
-            limits: OfQueue::default(),
+            last_wake: 0,
+            limits: QueueLimits::default(),
             connect_hold: None,
             read_hold: None,
-            again_at: None,
+            reread_at: None,
             message_hold: None,
             sweep_hold: rest.sweep_hold,
             reading: false,
             sweeping: false,
             acquiring: false,
             changed: Arc::default(),
-            resting: false,
+            going_idle: false,
             timer: None,
             env,
         };
@@ -185,29 +185,29 @@ impl Destination {
     /// Advances the destination: reads pages, assigns batches, opens and closes sessions, and sets
     /// the timer.
     fn pump(&mut self, ctx: &mut Context<Self>) {
-        self.heed();
+        self.sync_mode();
         self.reap();
-        self.look_again();
+        self.reread_claimed();
         // The hold is recomputed below if it still applies. A deadline in the past would make the
         // timer fire continuously.
         self.message_hold = None;
         self.connect_hold = self.connect_hold.filter(|hold| *hold > monotonic());
-        if self.reach.until().is_some_and(|until| until <= Timestamp::now()) {
-            self.reach = Reach::Probing;
-            self.hosts.clear();
+        if self.reachability.until().is_some_and(|until| until <= Timestamp::now()) {
+            self.reachability = Reachability::Probing;
+            self.skipped_hosts.clear();
         }
         if self.may_work() {
             self.read(ctx);
-            if !self.goals.is_empty() {
+            if !self.reroute_targets.is_empty() {
                 self.reroute(ctx);
-            } else if self.is_home(ctx) {
+            } else if self.check_rollup(ctx) {
                 self.assign();
                 self.open(ctx);
             }
         }
         self.release();
-        self.rest(ctx);
-        self.arm(ctx);
+        self.report_idle(ctx);
+        self.arm_timer(ctx);
     }
 
     fn may_work(&self) -> bool {
@@ -217,13 +217,13 @@ impl Destination {
     /// The time before which no attempt is made. Mail that is being rerouted ignores this queue's
     /// retry delay.
     fn waits_until(&self) -> Option<Timestamp> {
-        self.reach.until().filter(|_| self.goals.is_empty())
+        self.reachability.until().filter(|_| self.reroute_targets.is_empty())
     }
 
     /// Removes sessions whose task panicked, and re-reads their work.
     fn reap(&mut self) {
-        if self.slots.reap() {
-            self.feed.rewind();
+        if self.sessions.reap() {
+            self.reader.rewind();
         }
     }
 
@@ -233,11 +233,11 @@ impl Destination {
         if self.ready.is_empty() {
             return;
         }
-        self.assign_to(self.slots.idle());
-        let is_backlog = self.ready.len() >= READY_LOW.max(self.slots.len());
+        self.assign_to(self.sessions.idle());
+        let is_backlog = self.ready.len() >= READY_LOW.max(self.sessions.len());
         // No prefetching under a rate limit: a message must be sent at the moment it is counted.
-        if is_backlog && self.limits.messages.is_empty() && !self.limits.weighs {
-            self.assign_to(self.slots.ahead(self.settings.max_msg_per_connection));
+        if is_backlog && self.limits.messages.is_empty() && !self.limits.needs_sizes {
+            self.assign_to(self.sessions.prefetchable(self.settings.max_msg_per_connection));
         }
     }
 
@@ -251,7 +251,7 @@ impl Destination {
                 self.ready.push_front(batch);
                 continue;
             }
-            if let Err(mut batch) = self.slots.give(number, batch) {
+            if let Err(mut batch) = self.sessions.give(number, batch) {
                 // The session is closing. The batch is counted again when another session takes it.
                 batch.volumes.clear();
                 self.ready.push_front(batch);
@@ -262,26 +262,30 @@ impl Destination {
     /// Opens connections while there are more batches than sessions to take them.
     fn open(&mut self, ctx: &mut Context<Self>) {
         let now = monotonic();
-        let most = match self.reach {
-            Reach::Probing => 1,
-            Reach::Open => self.settings.max_smtp_out.map_or(usize::MAX, |most| most as usize),
-            Reach::Waiting(_) | Reach::Told(_) => 0,
+        let max_sessions = match self.reachability {
+            Reachability::Probing => 1,
+            Reachability::Open => {
+                self.settings.max_smtp_out.map_or(usize::MAX, |max_sessions| max_sessions as usize)
+            }
+            Reachability::Waiting(_) | Reachability::DeferredByPattern(_) => 0,
         };
-        let enough = self.ready.len() <= self.slots.available() || self.slots.len() >= most;
+        let enough =
+            self.ready.len() <= self.sessions.available() || self.sessions.len() >= max_sessions;
         let held = [self.connect_hold, self.message_hold].into_iter().flatten().any(|h| h > now);
-        if self.acquiring || enough || held || self.is_too_early(now) {
+        if self.acquiring || enough || held || self.is_rate_limited(now) {
             return;
         }
         self.acquiring = true;
-        let more = (self.ready.len() - self.slots.available()).min(most - self.slots.len()) as u64;
-        let acquiring = self.place(more);
+        let more = (self.ready.len() - self.sessions.available())
+            .min(max_sessions - self.sessions.len()) as u64;
+        let acquiring = self.acquire_permit(more);
         ctx.spawn(acquiring.into_actor(self).map(|permit, this, ctx| {
             this.acquiring = false;
             if let Some(permit) = permit
                 && this.may_work()
                 && !this.ready.is_empty()
             {
-                match this.env.limits.spend(&this.limits.counted_here, 1, monotonic()) {
+                match this.env.limits.spend(&this.limits.charged_upfront, 1, monotonic()) {
                     Ok(()) => this.start_session(permit, ctx),
                     Err(when) => this.connect_hold = Some(when),
                 }
@@ -292,27 +296,27 @@ impl Destination {
 
     fn start_session(&mut self, permit: Permit, ctx: &Context<Self>) {
         let Some(alive) = self.env.sessions.lock().clone() else { return };
-        let (number, assignments, presence) = self.slots.add();
-        let spec = crate::session::Spec {
+        let (number, assignments, presence) = self.sessions.add();
+        let spec = crate::session::SessionContext {
             env: Arc::clone(&self.env),
             config: Arc::clone(&self.config),
             settings: Arc::clone(&self.settings),
             in_backoff: self.in_backoff,
-            is_shared: self.config.is_shared(&self.queue.domain, &self.queue.vmta),
+            is_rollup: self.config.is_shared(&self.queue.domain, &self.queue.vmta),
             queue: self.queue.clone(),
             number,
             destination: ctx.address(),
             failures: self.failures,
-            skipped: self.hosts.skipped(monotonic()),
+            skipped: self.skipped_hosts.skipped(monotonic()),
             connects: self.limits.connects.clone(),
-            counted: self.limits.counted_here.clone(),
+            counted: self.limits.charged_upfront.clone(),
             permit,
-            presence,
+            liveness: presence,
             alive,
         };
         // A single session gains nothing from another thread, and each message to that thread would
         // cost a wake-up.
-        let arbiter = match self.slots.len() {
+        let arbiter = match self.sessions.len() {
             1 => Arbiter::current(),
             _ => self.env.arbiter().clone(),
         };
@@ -325,48 +329,48 @@ impl Destination {
         let stopping = self.paused || self.env.is_stopping();
         if !self.may_work() && !self.ready.is_empty() {
             self.ready.clear();
-            self.feed.rewind();
+            self.reader.rewind();
         }
-        let patience = if stopping { Duration::ZERO } else { self.patience() };
-        self.slots.let_go(patience, monotonic());
+        let patience = if stopping { Duration::ZERO } else { self.idle_timeout() };
+        self.sessions.close_idle(patience, monotonic());
     }
 
     /// How long a session may stay idle before it is closed.
-    fn patience(&self) -> Duration {
-        let lull = if self.env.limits.are_scarce() { LULL } else { LULL_MAX };
+    fn idle_timeout(&self) -> Duration {
+        let lull = if self.env.limits.are_scarce() { MIN_IDLE_SCARCE } else { MIN_IDLE };
         let idle = self.settings.connection_idle_timeout.max(lull);
-        let soon = self.reading || self.feed.next().is_some_and(|at| at <= Timestamp::now());
+        let soon = self.reading || self.reader.next().is_some_and(|at| at <= Timestamp::now());
         if soon || !self.ready.is_empty() { idle.max(RATE_IDLE_MAX) } else { idle }
     }
 
     /// Notifies the scheduler when the destination has nothing to do, and stops the actor if the
     /// scheduler agrees.
-    fn rest(&mut self, ctx: &mut Context<Self>) {
-        let active = self.reading || self.sweeping || self.acquiring || self.resting;
+    fn report_idle(&mut self, ctx: &mut Context<Self>) {
+        let active = self.reading || self.sweeping || self.acquiring || self.going_idle;
         let now = Timestamp::now();
-        let soon = self.may_work() && self.feed.next().is_some_and(|at| at <= now);
-        if active || soon || !self.ready.is_empty() || self.slots.len() > 0 {
+        let soon = self.may_work() && self.reader.next().is_some_and(|at| at <= now);
+        if active || soon || !self.ready.is_empty() || self.sessions.len() > 0 {
             return;
         }
         // Some mail is claimed by another owner, perhaps a session of a previous actor. Keep
         // running to re-read it soon.
-        if self.may_work() && self.feed.is_held_elsewhere() {
+        if self.may_work() && self.reader.has_foreign_claims() {
             return;
         }
-        self.feed.look_again();
-        self.resting = true;
-        let rest = Rest {
-            due: self.feed.rest(),
+        self.reader.reread_claimed();
+        self.going_idle = true;
+        let rest = QueueSchedule {
+            due: self.reader.due_times(),
             not_before: self.waits_until().unwrap_or_default(),
             failures: self.failures,
-            set_aside: self.set_aside,
+            has_paused: self.has_paused,
             sweep_hold: self.sweep_hold,
         };
         let (queue, from) = (self.queue.clone(), ctx.address());
-        let idle = Idle { queue, from, kicks: self.kicks, rest };
+        let idle = Idle { queue, from, last_wake: self.last_wake, schedule: rest };
         let asking = self.scheduler.send(idle).into_actor(self);
         ctx.spawn(asking.map(|answer, this, ctx| {
-            this.resting = false;
+            this.going_idle = false;
             // If the scheduler has died, its replacement starts a new destination.
             if answer.unwrap_or(true) {
                 ctx.stop();
@@ -377,21 +381,21 @@ impl Destination {
     }
 
     /// Sets the timer for the earliest pending deadline.
-    fn arm(&mut self, ctx: &mut Context<Self>) {
+    fn arm_timer(&mut self, ctx: &mut Context<Self>) {
         let now = monotonic();
         let until = |at: Timestamp| now + at.since(Timestamp::now());
-        let feed = self.feed.next().filter(|_| self.may_work() && !self.reading).map(until);
+        let feed = self.reader.next().filter(|_| self.may_work() && !self.reading).map(until);
         let feed = feed.map(|at| self.read_hold.map_or(at, |hold| hold.max(at)));
         let full = self.ready.len() >= READY_LOW;
         let times = [
             feed.filter(|_| !full),
-            self.again_at,
-            self.reach.until().map(until),
+            self.reread_at,
+            self.reachability.until().map(until),
             self.mode_until.map(until),
             self.connect_hold.filter(|_| !self.ready.is_empty()),
             self.message_hold,
-            self.slots.next_expiry(self.patience()),
-            (self.slots.len() > 0).then(|| now + HEARTBEAT),
+            self.sessions.next_expiry(self.idle_timeout()),
+            (self.sessions.len() > 0).then(|| now + REAP_INTERVAL),
         ];
         let first = times.into_iter().flatten().min();
         // Keep a timer that fires early: that is harmless, and avoids resetting it whenever a
@@ -426,14 +430,14 @@ impl Actor for Destination {
     }
 }
 
-impl Handler<Kick> for Destination {
+impl Handler<WorkAvailable> for Destination {
     type Result = ();
 
-    fn handle(&mut self, kick: Kick, ctx: &mut Self::Context) {
-        let Kick { number, group, due, arrivals } = kick;
-        self.kicks = number;
-        if !arrivals.is_some_and(|arrivals| self.take_in(group, &arrivals)) {
-            self.feed.note(group, due);
+    fn handle(&mut self, kick: WorkAvailable, ctx: &mut Self::Context) {
+        let WorkAvailable { number, group, due, arrivals } = kick;
+        self.last_wake = number;
+        if !arrivals.is_some_and(|arrivals| self.accept_arrivals(group, &arrivals)) {
+            self.reader.add_work(group, due);
         }
         self.pump(ctx);
     }
@@ -444,8 +448,8 @@ impl Handler<Refresh> for Destination {
 
     fn handle(&mut self, _: Refresh, ctx: &mut Self::Context) {
         self.refresh();
-        if std::mem::take(&mut self.set_aside) {
-            self.feed.rewind();
+        if std::mem::take(&mut self.has_paused) {
+            self.reader.rewind();
         }
         self.pump(ctx);
     }
@@ -455,10 +459,10 @@ impl Handler<TryNow> for Destination {
     type Result = ();
 
     fn handle(&mut self, _: TryNow, ctx: &mut Self::Context) {
-        if self.reach.until().is_some() {
-            self.reach = Reach::Probing;
+        if self.reachability.until().is_some() {
+            self.reachability = Reachability::Probing;
         }
-        self.hosts.clear();
+        self.skipped_hosts.clear();
         self.connect_hold = None;
         self.pump(ctx);
     }
@@ -470,9 +474,9 @@ impl Handler<FromSession> for Destination {
     fn handle(&mut self, FromSession { session, what }: FromSession, ctx: &mut Self::Context) {
         // The session may have just changed the back-off mode, and its event must be handled under
         // the new mode.
-        self.heed();
+        self.sync_mode();
         match what {
-            SessionEvent::Willing => self.slots.willing(session),
+            SessionEvent::WantsFirstBatch => self.sessions.wants_first_batch(session),
             SessionEvent::Ready { unreachable, source } => {
                 self.session_ready(session, &unreachable, source);
             }

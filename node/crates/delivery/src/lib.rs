@@ -32,7 +32,7 @@ use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::Config;
-use convoy_message::{TlsLately, TlsTally};
+use convoy_message::{RecentTlsStats, TlsStats};
 use convoy_state::activity::Activity;
 use convoy_state::api::{Inbox, Meta};
 use convoy_state::meta::model::BrokenHost;
@@ -41,24 +41,24 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use self::bulk::{manual_reroute, no_source_ip};
-pub use self::context::Doors;
+pub use self::context::DeliveryDeps;
 use self::context::Environment;
 use self::destination::can_send;
-use self::messages::{Changed, Hasten, NewWork, Restrained};
+use self::messages::{BackoffChanged, NewWork, RetryNow, SettingsChanged};
 pub use self::observe::status::Counters;
 pub use self::observe::trace::TraceLine;
 use self::route::probe;
-pub use self::route::probe::{Sight, Visit};
+pub use self::route::probe::{ProbeEvent, ProbeOptions};
 use self::scheduler::{Scheduler, retry_on_new_mail, tls_blocked};
 use self::tls::broken_hosts;
 
 /// Minimum interval between polls for new work, so that wake-ups are batched.
-const GATHER: Duration = Duration::from_millis(2);
+const WAKE_BATCH_INTERVAL: Duration = Duration::from_millis(2);
 /// How often the supervisor checks that the scheduler is still running.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leadership transfer waits before it cancels transactions that have not sent their
 /// final dot.
-const CALL_OFF_AFTER: Duration = Duration::from_secs(3);
+const CANCEL_AFTER: Duration = Duration::from_secs(3);
 /// How often a leadership transfer checks whether a group still has transactions in flight.
 const IDLE_POLL: Duration = Duration::from_millis(10);
 
@@ -78,13 +78,17 @@ impl Delivery {
     ///
     /// Panics if `arbiters` is empty.
     #[must_use]
-    pub fn start(config: Arc<ArcSwap<Config>>, doors: Doors, arbiters: Vec<ArbiterHandle>) -> Self {
+    pub fn start(
+        config: Arc<ArcSwap<Config>>,
+        doors: DeliveryDeps,
+        arbiters: Vec<ArbiterHandle>,
+    ) -> Self {
         let arbiter = arbiters.first().expect("delivery needs a thread").clone();
         let (alive, sessions) = mpsc::channel(1);
         let env = Arc::new(Environment::new(config, doors, arbiters, alive));
         let scheduler = Arc::new(Mutex::new(start_scheduler(&env, &arbiter)));
         arbiter.spawn(supervise(Arc::clone(&env), Arc::clone(&scheduler), arbiter.clone()));
-        arbiter.spawn(keep_limits(Arc::clone(&env)));
+        arbiter.spawn(enforce_limits(Arc::clone(&env)));
         Self { env, scheduler, arbiter, sessions: tokio::sync::Mutex::new(sessions) }
     }
 
@@ -96,8 +100,8 @@ impl Delivery {
         self.env.broken_tls.clear();
         self.env.signer.config_changed();
         self.env.forget_turns(&self.env.config.load());
-        self.env.stranded.look_again();
-        self.tell(Changed);
+        self.env.stranded.reset_scans();
+        self.notify_scheduler(SettingsChanged);
     }
 
     /// Notifies delivery that its outbound TLS files have changed. They are read again for the next
@@ -146,7 +150,7 @@ impl Delivery {
 
     /// Probes a host on behalf of an operator. Dropping the receiver cancels the probe.
     #[must_use]
-    pub fn visit(&self, visit: Visit) -> mpsc::Receiver<Sight> {
+    pub fn visit(&self, visit: ProbeOptions) -> mpsc::Receiver<ProbeEvent> {
         probe::begin(&self.env, visit)
     }
 
@@ -154,12 +158,12 @@ impl Delivery {
     /// addresses. No connection is attempted.
     #[must_use]
     pub fn is_free(&self, queue: &QueueName) -> bool {
-        can_send::is_free(&self.env, queue)
+        can_send::can_send_now(&self.env, queue)
     }
 
     /// Immediately retries a queue that is waiting because its hosts were unreachable.
     pub fn wake(&self, queue: QueueName) {
-        self.tell(Hasten(queue));
+        self.notify_scheduler(RetryNow(queue));
     }
 
     /// Moves the given recipients to the virtual MTAs `to`, round-robin, and returns how many were
@@ -180,7 +184,7 @@ impl Delivery {
         meta: Arc<dyn Meta>,
         inbox: Arc<dyn Inbox>,
     ) -> impl Future<Output = ()> + use<> {
-        backoff::follow(Arc::clone(&self.env), meta, inbox)
+        backoff::sync_with_cluster(Arc::clone(&self.env), meta, inbox)
     }
 
     /// The hosts with broken TLS that this node has seen and that are not yet in the cluster state.
@@ -197,13 +201,13 @@ impl Delivery {
 
     /// Outbound TLS statistics for the last hour.
     #[must_use]
-    pub fn tls_lately(&self) -> TlsLately {
-        self.env.tls_log.lately()
+    pub fn tls_lately(&self) -> RecentTlsStats {
+        self.env.tls_log.last_hour()
     }
 
     /// Outbound TLS statistics since startup.
     #[must_use]
-    pub fn tls_since_start(&self) -> TlsTally {
+    pub fn tls_since_start(&self) -> TlsStats {
         self.env.tls_log.since_start()
     }
 
@@ -217,10 +221,10 @@ impl Delivery {
                 tokio::time::sleep(IDLE_POLL).await;
             }
         };
-        if tokio::time::timeout(CALL_OFF_AFTER, finished).await.is_ok() {
+        if tokio::time::timeout(CANCEL_AFTER, finished).await.is_ok() {
             return;
         }
-        let called_off = under_way.call_off(group);
+        let called_off = under_way.cancel(group);
         if called_off > 0 {
             tracing::info!(
                 "{group}: cancelled {called_off} transactions, the next leader will send their \
@@ -237,12 +241,12 @@ impl Delivery {
     pub async fn stop(&self) {
         self.env.stopping.send_replace(true);
         drop(self.env.sessions.lock().take());
-        self.tell(Changed);
+        self.notify_scheduler(SettingsChanged);
         let mut sessions = self.sessions.lock().await;
         while sessions.recv().await.is_some() {}
     }
 
-    fn tell<M>(&self, message: M)
+    fn notify_scheduler<M>(&self, message: M)
     where
         M: actix::Message<Result = ()> + Send + 'static,
         Scheduler: actix::Handler<M>,
@@ -269,11 +273,11 @@ async fn supervise(
 ) {
     let mut switches = env.switches.clone();
     let mut addresses = env.egress.changes();
-    let mut proxies = env.proxies.returns();
+    let mut proxies = env.proxies.recoveries();
     let mut stranded = Vec::new();
-    let (mut undelivered, mut must_tell) = (Arc::<[Wake]>::default(), false);
-    let mut restrained = BTreeSet::new();
-    let mut next_look = tokio::time::Instant::now();
+    let (mut undelivered, mut must_notify) = (Arc::<[Wake]>::default(), false);
+    let mut backoff_changes = BTreeSet::new();
+    let mut next_poll = tokio::time::Instant::now();
     loop {
         let address = scheduler.lock().clone();
         if !address.connected() {
@@ -287,19 +291,19 @@ async fn supervise(
             }
             continue;
         }
-        if must_tell {
-            must_tell = address.send(Changed).await.is_err();
+        if must_notify {
+            must_notify = address.send(SettingsChanged).await.is_err();
             continue;
         }
-        if !restrained.is_empty() {
+        if !backoff_changes.is_empty() {
             // If the scheduler has died, the destinations of its replacement read the current mode
             // themselves.
-            let _gone = address.send(Restrained(std::mem::take(&mut restrained))).await;
+            let _gone = address.send(BackoffChanged(std::mem::take(&mut backoff_changes))).await;
             continue;
         }
         if let Some(queue) = stranded.pop() {
             // If the scheduler has died, its replacement rechecks every queue.
-            let _gone = address.send(Hasten(queue)).await;
+            let _gone = address.send(RetryNow(queue)).await;
             continue;
         }
         tokio::select! {
@@ -307,17 +311,17 @@ async fn supervise(
             // Under load, collect all wake-ups of one interval into one message, because it passes
             // through every actor.
             wakes = async {
-                tokio::time::sleep_until(next_look).await;
+                tokio::time::sleep_until(next_poll).await;
                 env.work.wakes().await
             } => {
-                next_look = tokio::time::Instant::now() + GATHER;
-                no_source_ip::follow(&env, &wakes);
-                tls_blocked::follow(&env, &scheduler, &wakes);
-                retry_on_new_mail::follow(&env, &scheduler, &wakes);
+                next_poll = tokio::time::Instant::now() + WAKE_BATCH_INTERVAL;
+                no_source_ip::on_new_work(&env, &wakes);
+                tls_blocked::on_new_work(&env, &scheduler, &wakes);
+                retry_on_new_mail::on_new_work(&env, &scheduler, &wakes);
                 undelivered = wakes.into();
             }
             changed = switches.changed() => match changed {
-                Ok(()) => must_tell = true,
+                Ok(()) => must_notify = true,
                 Err(_) => return,
             },
             // Never fails: the sender lives as long as the environment.
@@ -328,7 +332,7 @@ async fn supervise(
                 if changed.iter().any(|subject| subject.source.is_some()) {
                     stranded = env.stranded.take();
                 }
-                restrained = changed;
+                backoff_changes = changed;
             }
             () = tokio::time::sleep(WATCH_INTERVAL) => {}
         }
@@ -336,7 +340,7 @@ async fn supervise(
 }
 
 /// Grants or revokes connection slots whenever this node's share of a limit changes.
-async fn keep_limits(env: Arc<Environment>) {
+async fn enforce_limits(env: Arc<Environment>) {
     let mut changed = env.limits.changed();
     loop {
         tokio::select! {
@@ -344,7 +348,7 @@ async fn keep_limits(env: Arc<Environment>) {
             change = changed.changed() => if change.is_err() { return },
             () = tokio::time::sleep(WATCH_INTERVAL) => {}
         }
-        env.limits.settle();
+        env.limits.rebalance();
     }
 }
 

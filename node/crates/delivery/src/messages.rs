@@ -13,13 +13,13 @@ use std::sync::Arc;
 use actix::{Addr, Message};
 use convoy_base::clock::{Instant, Timestamp};
 use convoy_base::id::{GroupId, QueueName};
-use convoy_state::meta::throttle::Subject;
+use convoy_state::meta::throttle::ThrottleTarget;
 use convoy_state::model::{Arrivals, Wake};
 
 use crate::destination::Destination;
 use crate::outcome::classify::QueueFailure;
-use crate::outcome::record::Path;
-use crate::scheduler::due_queues::Rest;
+use crate::outcome::record::DeliveryPath;
+use crate::scheduler::due_queues::QueueSchedule;
 
 /// To the scheduler: queues have new work.
 #[derive(Debug, Message)]
@@ -29,18 +29,18 @@ pub(crate) struct NewWork(pub(crate) Arc<[Wake]>);
 /// To the scheduler: the pause rules or the configuration have changed.
 #[derive(Clone, Copy, Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Changed;
+pub(crate) struct SettingsChanged;
 
 /// To the scheduler: the back-off mode or the disabled source addresses of these queues have
 /// changed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Restrained(pub(crate) BTreeSet<Subject>);
+pub(crate) struct BackoffChanged(pub(crate) BTreeSet<ThrottleTarget>);
 
 /// To the scheduler: retry this queue now, for example at an operator's request.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Hasten(pub(crate) QueueName);
+pub(crate) struct RetryNow(pub(crate) QueueName);
 
 /// To the scheduler: a destination has nothing to do. The reply is true if it may stop, and false
 /// if a `WorkAvailable` message is in flight to it.
@@ -50,15 +50,15 @@ pub(crate) struct Idle {
     pub(crate) queue: QueueName,
     pub(crate) from: Addr<Destination>,
     /// The sequence number of the last `WorkAvailable` message that the destination has handled.
-    pub(crate) kicks: u64,
+    pub(crate) last_wake: u64,
     /// The work that remains for later.
-    pub(crate) rest: Rest,
+    pub(crate) schedule: QueueSchedule,
 }
 
 /// To a destination: its queue has work due.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Kick {
+pub(crate) struct WorkAvailable {
     /// The sequence number of this message, starting at 1.
     pub(crate) number: u64,
     pub(crate) group: GroupId,
@@ -91,7 +91,7 @@ pub(crate) struct FromSession {
 pub(crate) enum SessionEvent {
     /// The session needs its first message before it connects, because the message determines the
     /// host.
-    Willing,
+    WantsFirstBatch,
     /// The session can accept a batch. Sent again if it reconnects from a different source address.
     Ready {
         /// Hosts that were tried first and could not be reached.
@@ -120,7 +120,7 @@ pub(crate) enum BatchEnd {
         later: Option<Timestamp>,
     },
     /// The message belongs to a paused job.
-    SetAside,
+    JobPaused,
     /// Some recipients got no result and are still due.
     NotTried,
     /// This node is no longer responsible for the message's partition.
@@ -136,16 +136,16 @@ pub(crate) enum SessionEnd {
     Failed {
         failure: QueueFailure,
         /// The connection details of the last attempt, for the accounting record.
-        path: Box<Path>,
+        path: Box<DeliveryPath>,
         /// Whether the recipient domain's TLS policy caused the failure. The session then goes on
         /// to send the messages with `TLS-Required: no`.
         by_domain: bool,
     },
     /// The server closed the connection before any message was sent.
-    Unused { failure: QueueFailure, path: Box<Path> },
+    Unused { failure: QueueFailure, path: Box<DeliveryPath> },
     /// Limits allow no source address to connect before this time.
-    Held { until: Instant },
+    Throttled { until: Instant },
     /// The server replied 421, which is taken to mean that the host is unavailable. `host` is
     /// `None` if the server refused only the source address, so that another address may work.
-    HostUnavailable { host: Option<SocketAddr>, failure: QueueFailure, path: Box<Path> },
+    HostUnavailable { host: Option<SocketAddr>, failure: QueueFailure, path: Box<DeliveryPath> },
 }

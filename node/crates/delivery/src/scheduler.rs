@@ -16,46 +16,48 @@ use actix::dev::ToEnvelope;
 use actix::{Actor, Addr, AsyncContext as _, Context, Handler, Message, SpawnHandle};
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, QueueName};
-use convoy_state::meta::queue_pattern::{Held, QueuePattern};
-use convoy_state::meta::throttle::Subject;
+use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern};
+use convoy_state::meta::throttle::ThrottleTarget;
 use convoy_state::model::{Arrivals, Wake};
 
-use self::due_queues::Rest;
+use self::due_queues::QueueSchedule;
 use crate::context::Environment;
 use crate::destination::Destination;
-use crate::messages::{Changed, Hasten, Idle, Kick, NewWork, Refresh, Restrained, TryNow};
+use crate::messages::{
+    BackoffChanged, Idle, NewWork, Refresh, RetryNow, SettingsChanged, TryNow, WorkAvailable,
+};
 
 /// Maximum number of queues started in one pass.
 const START_MAX: usize = 1000;
 /// How often to check for destinations that have died.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Retry delay after a destination's mailbox was full.
-const AGAIN_AFTER: Duration = Duration::from_millis(200);
+const MAILBOX_RETRY: Duration = Duration::from_millis(200);
 
 /// A running destination.
-struct Live {
+struct ActiveDestination {
     address: Addr<Destination>,
     /// The number of `WorkAvailable` messages sent to it.
-    kicks: u64,
+    wakes_sent: u64,
 }
 
-impl Live {
+impl ActiveDestination {
     /// Notifies the destination of new work. Returns false if its mailbox is full or it has
     /// stopped.
-    fn kick(&mut self, group: GroupId, due: Timestamp, arrivals: Option<Arrivals>) -> bool {
-        let number = self.kicks + 1;
-        let is_told = self.address.try_send(Kick { number, group, due, arrivals }).is_ok();
-        if is_told {
-            self.kicks = number;
+    fn wake(&mut self, group: GroupId, due: Timestamp, arrivals: Option<Arrivals>) -> bool {
+        let number = self.wakes_sent + 1;
+        let is_sent = self.address.try_send(WorkAvailable { number, group, due, arrivals }).is_ok();
+        if is_sent {
+            self.wakes_sent = number;
         }
-        is_told
+        is_sent
     }
 }
 
 /// The actor that starts and wakes the destinations of this node.
 pub(crate) struct Scheduler {
     env: Arc<Environment>,
-    live: HashMap<QueueName, Live>,
+    live: HashMap<QueueName, ActiveDestination>,
     /// Queues that have work and are paused.
     parked: HashSet<QueueName>,
     /// Whether some destination still has to be sent a `Refresh`.
@@ -77,11 +79,11 @@ impl Scheduler {
 
     /// Makes the queues due immediately, to be read from their beginning in all partitions that
     /// this node leads.
-    fn hasten(&self, queues: impl IntoIterator<Item = QueueName>) {
+    fn retry_now(&self, queues: impl IntoIterator<Item = QueueName>) {
         let groups = self.led();
         let mut agenda = self.env.agenda.lock();
         for queue in queues {
-            agenda.hasten(&queue, &groups);
+            agenda.retry_now(&queue, &groups);
         }
     }
 
@@ -91,18 +93,18 @@ impl Scheduler {
         // Rate-limited, because the check visits every destination and there may be thousands.
         if self.next_watch <= now {
             self.next_watch = now + WATCH_INTERVAL;
-            self.watch();
+            self.restart_dead();
         }
         if self.must_refresh {
             self.refresh();
         }
         let due = self.env.agenda.lock().take_due(Timestamp::now(), START_MAX);
-        let held = Held::new(&self.env.switches.borrow());
+        let held = PauseMatcher::new(&self.env.switches.borrow());
         let mut again = Vec::new();
         for (queue, rest) in due {
             if held.paused_by(&queue).is_some() && !self.live.contains_key(&queue) {
                 self.parked.insert(queue);
-            } else if let Err(rest) = self.give(&queue, rest, ctx) {
+            } else if let Err(rest) = self.dispatch(&queue, rest, ctx) {
                 again.push((queue, rest));
             }
         }
@@ -114,23 +116,28 @@ impl Scheduler {
         let mut agenda = self.env.agenda.lock();
         for (queue, rest) in again {
             for (group, due) in rest.due {
-                agenda.note(&queue, group, due);
+                agenda.add_work(&queue, group, due);
             }
         }
         let next = agenda.next();
         drop(agenda);
-        self.arm(next, full, ctx);
+        self.arm_timer(next, full, ctx);
     }
 
     /// Hands work to the queue's destination, starting one if needed. Returns the work that did not
     /// fit in its mailbox.
-    fn give(&mut self, queue: &QueueName, mut rest: Rest, ctx: &Context<Self>) -> Result<(), Rest> {
+    fn dispatch(
+        &mut self,
+        queue: &QueueName,
+        mut rest: QueueSchedule,
+        ctx: &Context<Self>,
+    ) -> Result<(), QueueSchedule> {
         let Some(live) = self.live.get_mut(queue) else {
             self.start(queue, rest, ctx);
             return Ok(());
         };
         while let Some((group, due)) = rest.due.pop_first() {
-            if !live.kick(group, due, None) {
+            if !live.wake(group, due, None) {
                 rest.due.insert(group, due);
                 return Err(rest);
             }
@@ -140,12 +147,12 @@ impl Scheduler {
 
     /// Forwards due work directly to a running destination. Returns false if the work must go
     /// through the due-time index instead.
-    fn pass_on(&mut self, wake: &Wake, now: Timestamp) -> bool {
+    fn forward(&mut self, wake: &Wake, now: Timestamp) -> bool {
         let live = self.live.get_mut(&wake.queue).filter(|_| wake.due <= now);
-        live.is_some_and(|live| live.kick(wake.group, wake.due, wake.arrivals.clone()))
+        live.is_some_and(|live| live.wake(wake.group, wake.due, wake.arrivals.clone()))
     }
 
-    fn start(&mut self, queue: &QueueName, rest: Rest, ctx: &Context<Self>) {
+    fn start(&mut self, queue: &QueueName, rest: QueueSchedule, ctx: &Context<Self>) {
         if self.env.is_stopping() {
             return;
         }
@@ -153,26 +160,26 @@ impl Scheduler {
         let address = Destination::start_in_arbiter(self.env.arbiter(), move |_| {
             Destination::new(env, scheduler, name, &rest)
         });
-        self.live.insert(queue.clone(), Live { address, kicks: 0 });
+        self.live.insert(queue.clone(), ActiveDestination { address, wakes_sent: 0 });
     }
 
     /// Finds destinations that have panicked and restarts their queues.
-    fn watch(&mut self) {
-        let gone = |(_, live): &(&QueueName, &Live)| !live.address.connected();
+    fn restart_dead(&mut self) {
+        let gone = |(_, live): &(&QueueName, &ActiveDestination)| !live.address.connected();
         let gone: Vec<_> = self.live.iter().filter(gone).map(|(q, _)| q.clone()).collect();
         for queue in &gone {
             tracing::error!("{queue}: delivery failed unexpectedly, restarting it");
             self.live.remove(queue);
         }
-        self.hasten(gone);
+        self.retry_now(gone);
     }
 
-    fn arm(&mut self, next: Option<Timestamp>, full: bool, ctx: &mut Context<Self>) {
+    fn arm_timer(&mut self, next: Option<Timestamp>, full: bool, ctx: &mut Context<Self>) {
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
         let next = next.map_or(WATCH_INTERVAL, |next| next.since(Timestamp::now()));
-        let least = if full { AGAIN_AFTER } else { Duration::from_millis(1) };
+        let least = if full { MAILBOX_RETRY } else { Duration::from_millis(1) };
         let watch = self.next_watch.saturating_duration_since(monotonic());
         let wait = next.min(watch).max(least);
         self.timer = Some(ctx.run_later(wait, |this, ctx| {
@@ -183,20 +190,21 @@ impl Scheduler {
 
     /// Sends `Refresh` to all destinations.
     fn refresh(&mut self) {
-        self.must_refresh = !self.tell_all(|| Refresh);
+        self.must_refresh = !self.broadcast(|| Refresh);
     }
 
     /// Sends a message to every destination. Returns false if any mailbox was full.
-    fn tell_all<M>(&self, message: impl Fn() -> M) -> bool
+    fn broadcast<M>(&self, message: impl Fn() -> M) -> bool
     where
         M: Message<Result = ()> + Send + 'static,
         Destination: Handler<M>,
         Context<Destination>: ToEnvelope<Destination, M>,
     {
-        let told =
-            |live: &Live| live.address.try_send(message()).is_ok() || !live.address.connected();
+        let send = |live: &ActiveDestination| {
+            live.address.try_send(message()).is_ok() || !live.address.connected()
+        };
         // Use `count`, which does not short-circuit, so that every destination is tried.
-        self.live.values().filter(|live| !told(live)).count() == 0
+        self.live.values().filter(|live| !send(live)).count() == 0
     }
 }
 
@@ -207,7 +215,7 @@ impl Actor for Scheduler {
         ctx.set_mailbox_capacity(256);
         // After a restart, recheck the queues that the previous scheduler had checked out.
         let taken = self.env.agenda.lock().taken();
-        self.hasten(taken);
+        self.retry_now(taken);
         self.run(ctx);
     }
 }
@@ -217,13 +225,13 @@ impl Handler<NewWork> for Scheduler {
 
     fn handle(&mut self, NewWork(wakes): NewWork, ctx: &mut Self::Context) {
         let now = Timestamp::now();
-        let others: Vec<&Wake> = wakes.iter().filter(|wake| !self.pass_on(wake, now)).collect();
+        let others: Vec<&Wake> = wakes.iter().filter(|wake| !self.forward(wake, now)).collect();
         if others.is_empty() && !self.must_refresh {
             return;
         }
         let mut agenda = self.env.agenda.lock();
         for wake in others {
-            agenda.note(&wake.queue, wake.group, wake.due);
+            agenda.add_work(&wake.queue, wake.group, wake.due);
         }
         drop(agenda);
         self.run(ctx);
@@ -234,88 +242,89 @@ impl Handler<Idle> for Scheduler {
     type Result = bool;
 
     fn handle(&mut self, idle: Idle, ctx: &mut Self::Context) -> bool {
-        let Idle { queue, from, kicks, rest } = idle;
+        let Idle { queue, from, last_wake: kicks, schedule: rest } = idle;
         match self.live.get(&queue) {
             Some(live) if live.address != from => return true,
-            Some(live) if live.kicks != kicks => return false,
+            Some(live) if live.wakes_sent != kicks => return false,
             Some(_) | None => {}
         }
         self.live.remove(&queue);
-        self.env.agenda.lock().put(&queue, rest);
+        self.env.agenda.lock().check_in(&queue, rest);
         self.run(ctx);
         true
     }
 }
 
-impl Handler<Changed> for Scheduler {
+impl Handler<SettingsChanged> for Scheduler {
     type Result = ();
 
-    fn handle(&mut self, _: Changed, ctx: &mut Self::Context) {
+    fn handle(&mut self, _: SettingsChanged, ctx: &mut Self::Context) {
         self.refresh();
-        let mut free = self.env.agenda.lock().set_aside();
+        let mut free = self.env.agenda.lock().with_paused_jobs();
         let parked = std::mem::take(&mut self.parked);
         free.extend(parked);
-        self.hasten(free);
+        self.retry_now(free);
         self.run(ctx);
     }
 }
 
-impl Handler<Restrained> for Scheduler {
+impl Handler<BackoffChanged> for Scheduler {
     type Result = ();
 
-    fn handle(&mut self, Restrained(subjects): Restrained, ctx: &mut Self::Context) {
-        let of_all = Among::new(subjects.iter());
-        for (_, live) in self.live.iter().filter(|(queue, _)| of_all.has(queue)) {
+    fn handle(&mut self, BackoffChanged(subjects): BackoffChanged, ctx: &mut Self::Context) {
+        let of_all = QueueMatcher::new(subjects.iter());
+        for (_, live) in self.live.iter().filter(|(queue, _)| of_all.matches(queue)) {
             // If the mailbox is full, fall back to refreshing all destinations later.
             self.must_refresh |= live.address.try_send(Refresh).is_err();
         }
         // Retry queues that left back-off mode, since their delay ends with it, and queues whose
         // mail is now rerouted.
-        let of_modes = Among::new(subjects.iter().filter(|subject| subject.source.is_none()));
+        let of_modes =
+            QueueMatcher::new(subjects.iter().filter(|subject| subject.source.is_none()));
         let (config, now) = (self.env.config.load_full(), Timestamp::now());
         let is_free = |queue: &QueueName| {
-            let in_force = self.env.modes.in_force(&config, queue, now);
+            let in_force = self.env.modes.effective_settings(&config, queue, now);
             !in_force.in_backoff || in_force.settings.reroute_to.is_some()
         };
         let waiting = |queue: &QueueName| {
-            !self.live.contains_key(queue) && of_modes.has(queue) && is_free(queue)
+            !self.live.contains_key(queue) && of_modes.matches(queue) && is_free(queue)
         };
         let free = self.env.agenda.lock().find(waiting);
         if !free.is_empty() {
-            self.hasten(free);
+            self.retry_now(free);
             self.run(ctx);
         }
     }
 }
 
 /// Matches the queues that a set of back-off changes applies to.
-struct Among<'a> {
+struct QueueMatcher<'a> {
     names: HashSet<&'a str>,
     patterns: Vec<QueuePattern>,
 }
 
-impl<'a> Among<'a> {
-    fn new(subjects: impl Iterator<Item = &'a Subject>) -> Self {
+impl<'a> QueueMatcher<'a> {
+    fn new(subjects: impl Iterator<Item = &'a ThrottleTarget>) -> Self {
         let (open, single): (Vec<_>, Vec<_>) =
             subjects.map(|subject| subject.queues.as_str()).partition(|name| name.contains('*'));
         let patterns = open.into_iter().flat_map(QueuePattern::parse).collect();
         Self { names: single.into_iter().collect(), patterns }
     }
 
-    fn has(&self, queue: &QueueName) -> bool {
-        self.names.contains(Subject::of(queue, None).queues.as_str())
+    fn matches(&self, queue: &QueueName) -> bool {
+        self.names.contains(ThrottleTarget::of(queue, None).queues.as_str())
             || self.patterns.iter().any(|pattern| pattern.matches(queue))
     }
 }
 
-impl Handler<Hasten> for Scheduler {
+impl Handler<RetryNow> for Scheduler {
     type Result = ();
 
-    fn handle(&mut self, Hasten(queue): Hasten, ctx: &mut Self::Context) {
+    fn handle(&mut self, RetryNow(queue): RetryNow, ctx: &mut Self::Context) {
         match self.live.get(&queue) {
             // A full mailbox can be ignored: the destination is then busy, not waiting.
             Some(live) => drop(live.address.try_send(TryNow)),
-            None => self.hasten([queue]),
+            None => self.retry_now([queue]),
         }
         self.run(ctx);
     }

@@ -13,18 +13,19 @@ use convoy_message::address::{Address, ReversePath};
 use convoy_message::{
     Class, Envelope, Notify, Outcome, Recipient, Record, RequireTls, Schedule, Span,
 };
-use convoy_state::api::{Doubts, ReportError, Ticket, Work};
+use convoy_state::api::{DeliverySource, InDoubtHandle, ReportError, TrackInDoubt};
 use convoy_state::codec;
 use convoy_state::model::{
-    Arrivals, BodyFault, Due, FinalDot, Report, Start, Stored, Switches, Waiting, Wake, Whole,
+    Arrivals, AttemptReport, BodyFault, Due, DueCursor, FinalDot, LoadedMessage, OpenRecipient,
+    PauseRules, Stored, Wake,
 };
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify as Bell, watch};
 
-pub(crate) use self::names::{Noted, Policies, Table};
-pub(crate) use self::sink::{Behaviour, Sink, Tls, accepting};
+pub(crate) use self::names::{FakePolicies, FakeResolver, RecordedTlsEvents};
+pub(crate) use self::sink::{Behaviour, Sink, Tls, tls_acceptor};
 
 pub(crate) const GROUP: GroupId = GroupId(2);
 pub(crate) const TERM: u64 = 3;
@@ -33,12 +34,12 @@ pub(crate) const TERM: u64 = 3;
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) messages: BTreeMap<Locator, (Stored, Bytes)>,
-    pub(crate) reports: Vec<Report>,
+    pub(crate) reports: Vec<AttemptReport>,
     pub(crate) records: Vec<Record>,
     /// Transactions that reached their final dot and, once ended, whether their result is known.
     pub(crate) dots: Vec<(FinalDot, Option<bool>)>,
     /// The peak number of transactions that were in doubt at the same time.
-    pub(crate) most_in_doubt: usize,
+    pub(crate) peak_in_doubt: usize,
     wakes: Vec<Wake>,
     next: u64,
 }
@@ -65,7 +66,7 @@ impl State {
 /// A queue in memory with one partition.
 pub(crate) struct FakeQueue {
     state: Mutex<State>,
-    bell: Bell,
+    changed: Bell,
     woken: Bell,
     pub(crate) may_send: Mutex<bool>,
     /// The number of commits that will fail with `LostLeadership` although this node stays leader.
@@ -79,7 +80,7 @@ pub(crate) struct FakeQueue {
     /// The number of times that a body was loaded separately.
     pub(crate) bodies_read: Mutex<u32>,
     /// Whether new-mail notifications include the recipients' rows.
-    pub(crate) tells: Mutex<bool>,
+    pub(crate) sends_arrivals: Mutex<bool>,
     /// Makes commits fail as if the node were stopping.
     pub(crate) stops: Mutex<bool>,
     /// Makes commits fail as too large.
@@ -90,14 +91,14 @@ pub(crate) struct FakeQueue {
     pub(crate) faults: Mutex<BTreeMap<Locator, BodyFault>>,
     /// Commits block while this is true.
     pub(crate) holds: watch::Sender<bool>,
-    pub(crate) switches: watch::Sender<Switches>,
+    pub(crate) switches: watch::Sender<PauseRules>,
 }
 
 impl FakeQueue {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::default(),
-            bell: Bell::new(),
+            changed: Bell::new(),
             woken: Bell::new(),
             may_send: Mutex::new(true),
             refusals: Mutex::new(0),
@@ -105,7 +106,7 @@ impl FakeQueue {
             reads: Mutex::new(0),
             loads: Mutex::new(0),
             bodies_read: Mutex::new(0),
-            tells: Mutex::new(false),
+            sends_arrivals: Mutex::new(false),
             stops: Mutex::new(false),
             too_large: Mutex::new(false),
             marking: Mutex::new(false),
@@ -123,7 +124,7 @@ impl FakeQueue {
         let locator = Locator { group: GROUP, index: state.next, slot: 0 };
         let stored = message.stored(locator, now);
         let due = stored.envelope.received_at;
-        let tells = *self.tells.lock();
+        let tells = *self.sends_arrivals.lock();
         for (number, recipient) in (0..).zip(&stored.envelope.recipients) {
             let queue = recipient.queue.clone();
             let rows = vec![Due { at: due, locator, recipient: number }];
@@ -138,14 +139,14 @@ impl FakeQueue {
     }
 
     /// Reschedules a message to `due`, as a temporary failure would.
-    pub(crate) fn put_off(&self, locator: Locator, due: Timestamp) {
+    pub(crate) fn defer(&self, locator: Locator, due: Timestamp) {
         let mut state = self.state.lock();
         let (stored, _) = state.messages.get_mut(&locator).unwrap();
         stored.waiting.iter_mut().for_each(|waiting| waiting.due = due);
     }
 
     /// Applies `change` to each pending recipient of a message.
-    pub(crate) fn change(&self, locator: Locator, change: impl FnMut(&mut Waiting)) {
+    pub(crate) fn change(&self, locator: Locator, change: impl FnMut(&mut OpenRecipient)) {
         let mut state = self.state.lock();
         state.messages.get_mut(&locator).unwrap().0.waiting.iter_mut().for_each(change);
     }
@@ -154,7 +155,7 @@ impl FakeQueue {
     pub(crate) async fn until<T>(&self, look: impl Fn(&State) -> Option<T>) -> T {
         let waiting = async {
             loop {
-                let changed = self.bell.notified();
+                let changed = self.changed.notified();
                 if let Some(found) = look(&self.state.lock()) {
                     return found;
                 }
@@ -176,7 +177,7 @@ impl FakeQueue {
         self.until(|state| state.messages.is_empty().then_some(())).await;
     }
 
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&State) -> T) -> T {
+    pub(crate) fn inspect<T>(&self, look: impl FnOnce(&State) -> T) -> T {
         look(&self.state.lock())
     }
 
@@ -196,12 +197,12 @@ impl FakeQueue {
         rows
     }
 
-    fn apply(&self, report: Report) {
+    fn apply(&self, report: AttemptReport) {
         let mut state = self.state.lock();
         let mut wakes = Vec::new();
         if let Some((stored, _)) = state.messages.get_mut(&report.locator) {
             for result in &report.results {
-                let of_result = |w: &Waiting| w.recipient == result.recipient;
+                let of_result = |w: &OpenRecipient| w.recipient == result.recipient;
                 if result.outcome.class == Class::Deferred {
                     for waiting in stored.waiting.iter_mut().filter(|w| of_result(w)) {
                         waiting.due = result.next_due;
@@ -226,26 +227,26 @@ impl FakeQueue {
         state.reports.push(report);
         state.wakes.extend(wakes);
         drop(state);
-        self.bell.notify_waiters();
+        self.changed.notify_waiters();
         self.woken.notify_one();
     }
 }
 
-impl Doubts for FakeQueue {
-    fn begin(&self, dot: FinalDot) -> Ticket {
+impl TrackInDoubt for FakeQueue {
+    fn begin(&self, dot: FinalDot) -> InDoubtHandle {
         let mut state = self.state.lock();
         state.dots.push((dot, None));
         let in_doubt = state.dots.iter().filter(|(_, known)| known.is_none()).count();
-        state.most_in_doubt = state.most_in_doubt.max(in_doubt);
-        self.bell.notify_waiters();
-        Ticket(state.dots.len() as u64)
+        state.peak_in_doubt = state.peak_in_doubt.max(in_doubt);
+        self.changed.notify_waiters();
+        InDoubtHandle(state.dots.len() as u64)
     }
 
-    fn end(&self, ticket: Ticket, known: bool) {
+    fn end(&self, ticket: InDoubtHandle, known: bool) {
         let number = usize::try_from(ticket.0).unwrap() - 1;
         let before = self.state.lock().dots[number].1.replace(known);
         assert_eq!(before, None, "an in-doubt transaction was ended twice");
-        self.bell.notify_waiters();
+        self.changed.notify_waiters();
     }
 
     fn awaits_mark(&self, _: Locator, _: u64) -> bool {
@@ -253,7 +254,7 @@ impl Doubts for FakeQueue {
     }
 }
 
-impl Work for FakeQueue {
+impl DeliverySource for FakeQueue {
     fn led(&self) -> Vec<(GroupId, u64)> {
         vec![(GROUP, TERM)]
     }
@@ -289,14 +290,14 @@ impl Work for FakeQueue {
         &self,
         group: GroupId,
         queue: QueueName,
-        from: Start,
+        from: DueCursor,
         now: Timestamp,
         limit: usize,
     ) -> BoxFuture<'_, (Vec<Due>, Option<Timestamp>)> {
         let later = self.rows(&queue).into_iter().map(|row| row.at).find(|at| *at > now);
         let due = self.due(group, queue, from.at, now, usize::MAX);
         due.map(move |mut rows| {
-            rows.retain(|row| Start::from(row) >= from);
+            rows.retain(|row| DueCursor::from(row) >= from);
             rows.truncate(limit);
             let later = later.filter(|_| rows.len() < limit);
             (rows, later)
@@ -325,11 +326,11 @@ impl Work for FakeQueue {
         self.faults.lock().get(&locator).copied()
     }
 
-    fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<Whole>> {
+    fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<LoadedMessage>> {
         *self.loads.lock() += 1;
         let whole = self.state.lock().messages.get(&locator).cloned();
         let is_sound = self.body_fault(locator).is_none();
-        let whole = whole.map(|(stored, body)| Whole {
+        let whole = whole.map(|(stored, body)| LoadedMessage {
             body: (is_sound && stored.envelope.size_bytes <= max_bytes).then_some(body),
             stored,
         });
@@ -343,7 +344,7 @@ impl Work for FakeQueue {
     fn report<'a>(
         &'a self,
         term: u64,
-        report: &'a Report,
+        report: &'a AttemptReport,
     ) -> BoxFuture<'a, Result<(), ReportError>> {
         assert_eq!(term, TERM);
         if *self.stops.lock() {
@@ -368,8 +369,13 @@ impl Work for FakeQueue {
         .boxed()
     }
 
-    fn hold<'a>(&'a self, _: u64, report: &'a Report) -> BoxFuture<'a, Result<(), ReportError>> {
-        let is_named = |w: &Waiting| report.results.iter().any(|r| r.recipient == w.recipient);
+    fn hold<'a>(
+        &'a self,
+        _: u64,
+        report: &'a AttemptReport,
+    ) -> BoxFuture<'a, Result<(), ReportError>> {
+        let is_named =
+            |w: &OpenRecipient| report.results.iter().any(|r| r.recipient == w.recipient);
         self.change(report.locator, |waiting| waiting.held |= is_named(waiting));
         self.apply(report.clone());
         std::future::ready(Ok(())).boxed()
@@ -377,11 +383,11 @@ impl Work for FakeQueue {
 
     fn record(&self, _: GroupId, records: Vec<Record>) -> BoxFuture<'_, Result<(), ReportError>> {
         self.state.lock().records.extend(records);
-        self.bell.notify_waiters();
+        self.changed.notify_waiters();
         std::future::ready(Ok(())).boxed()
     }
 
-    fn switches(&self) -> watch::Receiver<Switches> {
+    fn switches(&self) -> watch::Receiver<PauseRules> {
         self.switches.subscribe()
     }
 }
@@ -432,7 +438,7 @@ impl Message<'_> {
             Recipient { address, notify: self.notify, orcpt: None, queue }
         };
         let recipients: Vec<_> = self.to.iter().map(recipient).collect();
-        let waiting = |recipient| Waiting {
+        let waiting = |recipient| OpenRecipient {
             recipient,
             due: received_at,
             attempts: 0,

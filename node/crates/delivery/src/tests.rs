@@ -11,24 +11,25 @@ mod volume;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_dns::mx_cache::Exchangers;
+use convoy_dns::mx_cache::MxCache;
 use convoy_dns::{DnsError, Mx};
 use convoy_message::{Class, Notify, Outcomes, Record, RecordType, RequireTls, Span, Status};
-use convoy_state::model::Switches;
+use convoy_state::model::PauseRules;
 
 use super::*;
-use crate::limits::Shared;
+use crate::limits::LimitAllocator;
 use crate::route::egress as route_egress;
 use crate::testing::{
-    self, Behaviour, FakeQueue, Message, Noted, Policies, Sink, Table, Tls, accepting,
+    self, Behaviour, FakePolicies, FakeQueue, FakeResolver, Message, RecordedTlsEvents, Sink, Tls,
+    tls_acceptor,
 };
 
-fn shared() -> Arc<dyn Shared> {
-    Arc::new(limits::Alone::default())
+fn shared() -> Arc<dyn LimitAllocator> {
+    Arc::new(limits::LocalAllocator::default())
 }
 
 /// A test harness: delivery running on an in-memory queue.
-pub(crate) struct Site {
+pub(crate) struct Harness {
     pub(crate) queue: Arc<FakeQueue>,
     pub(crate) delivery: Delivery,
     config: Arc<ArcSwap<Config>>,
@@ -49,27 +50,27 @@ pub(crate) fn domain(name: &str, sink: &Sink, rest: &str) -> String {
     format!("<domain {name}>\n smtp-hosts [{ip}]:{port}\n{rest}\n</domain>\n")
 }
 
-impl Site {
+impl Harness {
     pub(crate) fn start(text: &str) -> Self {
-        Self::with_resolver(text, Table::default())
+        Self::with_resolver(text, FakeResolver::default())
     }
 
-    pub(crate) fn with_resolver(text: &str, table: Table) -> Self {
+    pub(crate) fn with_resolver(text: &str, table: FakeResolver) -> Self {
         let queue = FakeQueue::new();
         let config = Arc::new(ArcSwap::from_pointee(configuration(text)));
         let arbiters = vec![actix_rt::Arbiter::current()];
         let work = Arc::clone(&queue);
         let doubts = Arc::clone(&queue);
         let (config_of, table) = (Arc::clone(&config), Arc::new(table));
-        let egress = Arc::new(route_egress::Alone::default());
-        let doors = Doors {
+        let egress = Arc::new(route_egress::LocalEgress::default());
+        let doors = DeliveryDeps {
             work,
             doubts,
             resolver: table.clone(),
-            exchangers: Exchangers::new(table.clone()).0,
+            exchangers: MxCache::new(table.clone()).0,
             validator: table,
-            policies: Arc::new(Policies::default()),
-            reports: Arc::new(Noted::default()),
+            policies: Arc::new(FakePolicies::default()),
+            reports: Arc::new(RecordedTlsEvents::default()),
             shared: shared(),
             egress,
         };
@@ -103,12 +104,12 @@ pub(crate) fn to<'a>(recipients: &'a [&'a str]) -> Message<'a> {
 #[actix_rt::test]
 async fn a_message_is_delivered_and_gets_an_accounting_record() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, ""));
+    let site = Harness::start(&domain("x.example", &sink, ""));
     site.send(Message { body: "Subject: a row\r\n\r\n.dots\r\n", ..Message::default() }).await;
     let message = sink.messages().remove(0);
     assert_eq!(message.data, "Subject: a row\r\n\r\n.dots\r\n");
     assert_eq!((message.helo.as_str(), message.encrypted), ("mta.example", false));
-    let row = site.queue.look(|state| state.rows().remove(0));
+    let row = site.queue.inspect(|state| state.rows().remove(0));
     assert_eq!(row.kind, RecordType::Delivery);
     assert_eq!(row.dsn_action, "relayed");
     assert_eq!(row.dsn_status, "2.0.0 (success)");
@@ -129,12 +130,12 @@ async fn a_message_is_delivered_and_gets_an_accounting_record() {
 async fn a_transaction_is_in_doubt_from_its_final_dot_until_its_result_is_committed() {
     let rcpt = vec![("gone", "550 5.1.1 no such user")];
     let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;
-    let site = Site::start(&domain("x.example", &sink, ""));
+    let site = Harness::start(&domain("x.example", &sink, ""));
     site.send(to(&["a@x.example", "b@x.example"])).await;
     // A message that is rejected before the final dot is never in doubt.
     site.queue.submit(to(&["gone@x.example"]));
     site.queue.until(|state| (state.outcomes().len() == 3).then_some(())).await;
-    site.queue.look(|state| {
+    site.queue.inspect(|state| {
         let [(dot, known)] = &state.dots[..] else { panic!("{:?}", state.dots) };
         assert_eq!((&dot.recipients[..], dot.term), (&[(0, 0), (1, 0)][..], testing::TERM));
         assert_eq!(*known, Some(true));
@@ -151,7 +152,7 @@ async fn a_transaction_is_in_doubt_from_its_final_dot_until_its_result_is_commit
 #[actix_rt::test]
 async fn a_connection_keeps_sending_while_at_most_two_results_are_uncommitted() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, " max-smtp-out 1"));
+    let site = Harness::start(&domain("x.example", &sink, " max-smtp-out 1"));
     site.queue.holds.send_replace(true);
     for _ in 0..5 {
         site.queue.submit(to(&["a@x.example"]));
@@ -163,14 +164,14 @@ async fn a_connection_keeps_sending_while_at_most_two_results_are_uncommitted() 
     site.queue.holds.send_replace(false);
     site.queue.until_empty().await;
     assert_eq!((sink.messages().len(), sink.connections()), (5, 1));
-    assert!(site.queue.look(|state| state.most_in_doubt) <= 2);
+    assert!(site.queue.inspect(|state| state.peak_in_doubt) <= 2);
 }
 
 #[actix_rt::test]
 async fn recipients_share_a_transaction_and_have_their_own_results() {
     let rcpt = vec![("gone", "550 5.1.1 no such user"), ("full", "452 4.2.2 mailbox full")];
     let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;
-    let site = Site::start(&domain("x.example", &sink, ""));
+    let site = Harness::start(&domain("x.example", &sink, ""));
     site.queue.submit(to(&["a@x.example", "gone@x.example", "full@x.example", "b@x.example"]));
     let reports =
         site.queue.until(|state| (state.outcomes().len() == 4).then(|| state.reports.clone()));
@@ -185,12 +186,12 @@ async fn recipients_share_a_transaction_and_have_their_own_results() {
     assert_eq!(envelope.recipients[0].queue.to_string(), "client.example/{default}");
     let text = String::from_utf8_lossy(&notices[0].body).into_owned();
     assert!(text.contains("gone@x.example") && !text.contains("full@x.example"), "{text}");
-    let rows = site.queue.look(testing::State::rows);
+    let rows = site.queue.inspect(testing::State::rows);
     let bounced = rows.iter().find(|row| row.kind == RecordType::Bounce).unwrap();
     assert_eq!(bounced.bounce_cat, "bad-mailbox");
     let later = rows.iter().find(|row| row.kind == RecordType::Transient).unwrap();
     assert_eq!(later.dsn_status, "4.2.2 (mailbox full)");
-    let due = site.queue.look(|state| state.messages.values().next().unwrap().0.waiting[0].due);
+    let due = site.queue.inspect(|state| state.messages.values().next().unwrap().0.waiting[0].due);
     assert!(due > Timestamp::now() + Duration::from_secs(500), "retry-recipients-after");
     // The queue's status shows that retry time to operators.
     let queue: QueueName = "x.example".parse().unwrap();
@@ -208,17 +209,20 @@ async fn recipients_share_a_transaction_and_have_their_own_results() {
 async fn a_probe_connects_from_the_source_address_of_the_virtual_mta() {
     let sink = Sink::start(Behaviour::default()).await;
     let vmta = "<virtual-mta v>\n smtp-source-host 127.0.0.2 v.example\n</virtual-mta>\n";
-    let site = Site::start(&format!("{vmta}{}", domain("x.example", &sink, "")));
+    let site = Harness::start(&format!("{vmta}{}", domain("x.example", &sink, "")));
     let (host, address) = ("mx.x.example".to_owned(), sink.address);
     let candidate = convoy_dns::mx_route::Candidate { host, address, preference: 0, domain: None };
     let queue: QueueName = "x.example/v".parse().unwrap();
-    let visit = Visit { queue, candidate, connect: true, use_dane: false, use_mta_sts: false };
+    let visit =
+        ProbeOptions { queue, candidate, connect: true, use_dane: false, use_mta_sts: false };
     let mut sights = site.delivery.visit(visit);
     let mut seen = Vec::new();
     while let Some(sight) = sights.recv().await {
         seen.push(sight);
     }
-    for expected in [Sight::Fact("from 127.0.0.2".into()), Sight::Sent("EHLO v.example".into())] {
+    for expected in
+        [ProbeEvent::Fact("from 127.0.0.2".into()), ProbeEvent::Sent("EHLO v.example".into())]
+    {
         assert!(seen.contains(&expected), "{expected:?} is missing in {seen:?}");
     }
 }
@@ -228,26 +232,26 @@ async fn recipients_rejected_as_too_many_are_sent_in_the_next_transaction() {
     for answer in ["452 too many", "552 too many recipients", "550 5.5.3 too many recipients"] {
         let too_many = Some((2, answer));
         let sink = Sink::start(Behaviour { too_many, ..Behaviour::default() }).await;
-        let site = Site::start(&domain("x.example", &sink, ""));
+        let site = Harness::start(&domain("x.example", &sink, ""));
         site.send(to(&["a@x.example", "b@x.example", "c@x.example"])).await;
         let sent: Vec<_> = sink.messages().into_iter().map(|message| message.recipients).collect();
         let expected = [&["a@x.example", "b@x.example"][..], &["c@x.example"][..]];
         assert_eq!(sent, expected, "{answer}");
-        site.queue.look(|state| assert_eq!(state.count(Class::Delivered), 3, "{answer}"));
+        site.queue.inspect(|state| assert_eq!(state.count(Class::Delivered), 3, "{answer}"));
     }
     // A 552 for the first recipient is a real rejection, not "too many recipients".
     let rcpt = vec![("full", "552 mailbox full")];
     let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;
-    let site = Site::start(&domain("x.example", &sink, ""));
+    let site = Harness::start(&domain("x.example", &sink, ""));
     site.send(to(&["full@x.example", "a@x.example"])).await;
-    site.queue.look(|state| assert_eq!(state.count(Class::Bounced), 1));
+    site.queue.inspect(|state| assert_eq!(state.count(Class::Bounced), 1));
 }
 
 #[actix_rt::test]
 async fn transactions_respect_the_limits_of_the_queue() {
     let sink = Sink::start(Behaviour::default()).await;
     let rest = "max-smtp-out 1\n max-rcpt-per-transaction 2\n max-msg-per-connection 3";
-    let site = Site::start(&domain("x.example", &sink, rest));
+    let site = Harness::start(&domain("x.example", &sink, rest));
     let many: Vec<String> = (0..10).map(|n| format!("u{n}@x.example")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     site.send(to(&many)).await;
@@ -260,7 +264,7 @@ async fn transactions_respect_the_limits_of_the_queue() {
 #[actix_rt::test]
 async fn many_messages_go_over_few_connections() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, "max-smtp-out 4"));
+    let site = Harness::start(&domain("x.example", &sink, "max-smtp-out 4"));
     for n in 0..300 {
         let address = format!("u{n}@x.example");
         site.queue.submit(to(&[address.as_str()]));
@@ -276,15 +280,15 @@ async fn many_messages_go_over_few_connections() {
         "each message is delivered exactly once"
     );
     assert!(site.delivery.counters().connections_top() <= 4);
-    let followed = sink.messages().iter().filter(|message| message.is_followed).count();
+    let followed = sink.messages().iter().filter(|message| message.next_was_pipelined).count();
     assert!(followed > 100, "only {followed} messages were pipelined after the previous one");
 }
 
 #[actix_rt::test]
 async fn a_new_message_for_an_active_queue_is_sent_without_reading_the_queue() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, ""));
-    *site.queue.tells.lock() = true;
+    let site = Harness::start(&domain("x.example", &sink, ""));
+    *site.queue.sends_arrivals.lock() = true;
     site.send(Message { age_s: 9, ..Message::default() }).await;
     let before = *site.queue.reads.lock();
     for age_s in [5, 1] {
@@ -297,7 +301,7 @@ async fn a_new_message_for_an_active_queue_is_sent_without_reading_the_queue() {
 #[actix_rt::test]
 async fn a_pipelined_message_moves_to_a_new_connection_when_the_server_closes() {
     let sink = Sink::start(Behaviour { closes_after: 3, ..Behaviour::default() }).await;
-    let site = Site::start(&domain("x.example", &sink, "max-smtp-out 1"));
+    let site = Harness::start(&domain("x.example", &sink, "max-smtp-out 1"));
     for n in 0..60 {
         let address = format!("u{n}@x.example");
         site.queue.submit(to(&[address.as_str()]));
@@ -305,7 +309,7 @@ async fn a_pipelined_message_moves_to_a_new_connection_when_the_server_closes() 
     site.queue.until_empty().await;
     assert_eq!((sink.messages().len(), sink.connections() >= 20), (60, true));
     assert!(
-        site.queue.look(|state| state.reports.len()) == 60,
+        site.queue.inspect(|state| state.reports.len()) == 60,
         "no message should count an extra attempt"
     );
 }
@@ -316,7 +320,7 @@ fn acceptor(directory: &std::path::Path) -> tokio_rustls::TlsAcceptor {
     let certificate = rcgen::CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
     let path = directory.join("server.pem");
     std::fs::write(&path, format!("{}{}", certificate.pem(), key.serialize_pem())).unwrap();
-    accepting(path, None)
+    tls_acceptor(path, None)
 }
 
 async fn sink_with(tls: Tls) -> Sink {
@@ -327,10 +331,10 @@ async fn sink_with(tls: Tls) -> Sink {
 async fn starttls_is_used_when_offered() {
     let directory = tempfile::tempdir().unwrap();
     let sink = sink_with(Tls::Offered(acceptor(directory.path()))).await;
-    let site = Site::start(&domain("x.example", &sink, "require-starttls yes"));
+    let site = Harness::start(&domain("x.example", &sink, "require-starttls yes"));
     site.send(Message::default()).await;
     assert!(sink.messages()[0].encrypted);
-    let row = site.queue.look(|state| state.rows().remove(0));
+    let row = site.queue.inspect(|state| state.rows().remove(0));
     assert_eq!(row.dlv_tls_protocol, "TLSv1.3");
     assert_eq!(row.dlv_tls_cipher, "TLS_AES_128_GCM_SHA256");
     assert_eq!(row.dlv_esmtp_available, "STARTTLS,PIPELINING");
@@ -342,11 +346,11 @@ async fn opportunistic_tls_falls_back_to_plaintext_in_the_same_attempt() {
         [(Tls::NotOffered, 1), (Tls::Refused, 1), (Tls::Garbage, 2), (Tls::Hangs, 2)]
     {
         let sink = sink_with(tls).await;
-        let site = Site::start(&domain("x.example", &sink, "use-starttls yes"));
+        let site = Harness::start(&domain("x.example", &sink, "use-starttls yes"));
         site.send(Message::default()).await;
         assert!(!sink.messages()[0].encrypted);
         assert_eq!(sink.connections(), connections);
-        site.queue.look(|state| {
+        site.queue.inspect(|state| {
             assert_eq!((state.reports.len(), state.records.len()), (1, 0));
             assert_eq!(state.rows()[0].dlv_tls_protocol, "");
         });
@@ -367,7 +371,7 @@ async fn a_server_that_goes_down_during_the_handshake_is_not_listed_as_broken_tl
         ..Behaviour::default()
     };
     let sink = Sink::start(behaviour).await;
-    let site = Site::start(&domain("x.example", &sink, "use-starttls yes"));
+    let site = Harness::start(&domain("x.example", &sink, "use-starttls yes"));
     site.queue.submit(Message::default());
     let row = site.queue_row().await;
     assert!(row.dsn_diag.contains("going down"), "{row:?}");
@@ -382,7 +386,7 @@ async fn a_server_with_broken_tls_that_refuses_an_immediate_reconnect_still_gets
     let first_greetings = &[UP, BUSY, UP, BUSY, UP, BUSY, UP, BUSY];
     let behaviour = Behaviour { first_greetings, tls: Tls::Hangs, ..Behaviour::default() };
     let sink = Sink::start(behaviour).await;
-    let site = Site::start(&domain("x.example", &sink, "use-starttls yes\n retry-after 1s"));
+    let site = Harness::start(&domain("x.example", &sink, "use-starttls yes\n retry-after 1s"));
     site.send(Message::default()).await;
     assert_eq!(sink.connections(), 5, "the third attempt starts in plaintext");
 }
@@ -397,7 +401,7 @@ async fn required_tls_never_falls_back_to_plaintext() {
     ];
     for (tls, status, reason) in cases {
         let sink = sink_with(tls).await;
-        let site = Site::start(&domain("x.example", &sink, "require-starttls yes"));
+        let site = Harness::start(&domain("x.example", &sink, "require-starttls yes"));
         site.queue.submit(Message::default());
         let row = site.queue_row().await;
         assert_eq!(row.kind, RecordType::TransientQueue);
@@ -406,7 +410,7 @@ async fn required_tls_never_falls_back_to_plaintext() {
         assert_eq!(row.queue, "x.example/{default}");
         assert!(sink.messages().is_empty());
         assert_eq!(sink.connections(), 1);
-        site.queue.look(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 0)));
+        site.queue.inspect(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 0)));
     }
 }
 
@@ -419,12 +423,13 @@ async fn an_untrusted_certificate_causes_a_deferral_or_a_plaintext_fallback() {
     std::fs::write(&roots, stranger.pem()).unwrap();
     let sink = sink_with(Tls::Offered(acceptor(directory.path()))).await;
     let ca = format!("smtp-tls-ca-file {}", roots.display());
-    let required = Site::start(&domain("x.example", &sink, &format!("{ca}\nrequire-starttls yes")));
+    let required =
+        Harness::start(&domain("x.example", &sink, &format!("{ca}\nrequire-starttls yes")));
     required.queue.submit(Message::default());
     let row = required.queue_row().await;
     assert!(row.dsn_status.starts_with("4.7.5") && row.dsn_diag.contains("certificate"), "{row:?}");
     assert!(sink.messages().is_empty());
-    let tolerant = Site::start(&domain("x.example", &sink, &ca));
+    let tolerant = Harness::start(&domain("x.example", &sink, &ca));
     tolerant.send(Message::default()).await;
     assert!(!sink.messages()[0].encrypted);
 }
@@ -442,19 +447,19 @@ async fn mail_for_an_unreachable_domain_without_mx_bounces_after_bounce_upon_no_
         "<domain d.example>\n bounce-upon-no-mx 30m\n default-smtp-port {port}\n</domain>\n"
     );
     let domain = "d.example".to_owned();
-    let table = Table {
+    let table = FakeResolver {
         mx: [(domain.clone(), Err(DnsError::NoRecords))].into(),
         hosts: [(domain, vec![[127, 0, 0, 1].into()])].into(),
-        ..Table::default()
+        ..FakeResolver::default()
     };
-    let site = Site::with_resolver(&text, table);
+    let site = Harness::with_resolver(&text, table);
     site.queue.submit(Message { age_s: 3600, ..to(&["old@d.example"]) });
     site.queue.submit(Message { age_s: 60, ..to(&["young@d.example"]) });
     let report = site.queue.until(|state| state.reports.first().cloned()).await;
     let outcome = &report.results[0].outcome;
     assert_eq!((outcome.class, outcome.status), (Class::Bounced, Status(5, 4, 1)));
     assert!(site.queue_row().await.dsn_status.starts_with("4.4.1"));
-    site.queue.look(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 1)));
+    site.queue.inspect(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 1)));
 }
 
 const PAGES: u32 = 40;
@@ -464,11 +469,11 @@ const PAGES: u32 = 40;
 /// queue.
 async fn reads_of_a_blocked_queue(oldest_s: u64) -> Vec<u32> {
     let port = closed_port().await;
-    let site = Site::start(&format!(
+    let site = Harness::start(&format!(
         "<domain *>\n smtp-hosts [127.0.0.1]:{port}\n bounce-after 1h\n</domain>\n"
     ));
     let oldest = site.queue.submit(Message { age_s: oldest_s, ..to(&["a@other.example"]) });
-    site.queue.put_off(oldest, Timestamp::now() + Duration::from_secs(3600));
+    site.queue.defer(oldest, Timestamp::now() + Duration::from_secs(3600));
     for age_s in (0..u64::from(PAGES)).rev() {
         site.queue.submit(Message { age_s, ..to(&["a@x.example"; 512]) });
     }
@@ -499,7 +504,7 @@ async fn an_unreachable_queue_is_deferred_and_its_expired_messages_bounce() {
     let text = format!(
         "<domain x.example>\n smtp-hosts [127.0.0.1]:{port}\n bounce-after 1h\n</domain>\n"
     );
-    let site = Site::start(&text);
+    let site = Harness::start(&text);
     site.queue.submit(Message { age_s: 7200, ..to(&["old@x.example"]) });
     site.queue.submit(Message { age_s: 60, ..to(&["young@x.example"]) });
     let report = site.queue.until(|state| state.reports.first().cloned()).await;
@@ -509,7 +514,7 @@ async fn an_unreachable_queue_is_deferred_and_its_expired_messages_bounce() {
     assert!(report.notice.is_some());
     let row = site.queue_row().await;
     assert!(row.dsn_status.starts_with("4.4.1"), "{row:?}");
-    site.queue.look(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 1)));
+    site.queue.inspect(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 1)));
     let name: QueueName = "x.example".parse().unwrap();
     let activity = site.delivery.activity().remove(&name).unwrap();
     assert!(activity.retry_at.unwrap() > Timestamp::now() + Duration::from_secs(500));
@@ -532,10 +537,10 @@ async fn all_hosts_are_tried_before_the_queue_is_deferred() {
         angry.address.port(),
         sink.address.port()
     );
-    let site = Site::start(&text);
+    let site = Harness::start(&text);
     site.send(Message::default()).await;
     assert_eq!((sink.messages().len(), angry.connections()), (1, 1));
-    site.queue.look(|state| assert!(state.records.is_empty()));
+    site.queue.inspect(|state| assert!(state.records.is_empty()));
     // The next connection skips the hosts that have just failed.
     site.send(Message::default()).await;
     assert_eq!(sink.messages().len(), 2);
@@ -545,12 +550,12 @@ async fn all_hosts_are_tried_before_the_queue_is_deferred() {
 async fn a_5xx_greeting_bounces_all_queued_messages() {
     let behaviour = Behaviour { greeting: "554 5.7.1 go away", ..Behaviour::default() };
     let sink = Sink::start(behaviour).await;
-    let site = Site::start(&domain("x.example", &sink, ""));
+    let site = Harness::start(&domain("x.example", &sink, ""));
     for _ in 0..3 {
         site.queue.submit(Message::default());
     }
     site.queue.until_empty().await;
-    site.queue.look(|state| {
+    site.queue.inspect(|state| {
         assert_eq!((state.count(Class::Bounced), state.records.len()), (3, 0));
         assert_eq!(state.outcomes()[0].diagnostic(), "smtp;554 5.7.1 go away");
         assert_eq!(state.rows()[0].kind, RecordType::Bounce);
@@ -559,7 +564,7 @@ async fn a_5xx_greeting_bounces_all_queued_messages() {
 
 #[actix_rt::test]
 async fn mail_for_unroutable_domains_is_bounced_or_deferred() {
-    let mut table = Table::default();
+    let mut table = FakeResolver::default();
     let mx = |host: &str| Mx { preference: 0, host: host.to_owned() };
     table.mx.insert("null.example".to_owned(), Ok(vec![mx("")]));
     table.mx.insert("loop.example".to_owned(), Ok(vec![mx("mta.example")]));
@@ -567,7 +572,7 @@ async fn mail_for_unroutable_domains_is_bounced_or_deferred() {
     table.mx.insert("flaky.example".to_owned(), temporary);
     table.mx.insert("web.example".to_owned(), Err(DnsError::NoRecords));
     let vmta = "<virtual-mta v1>\n smtp-source-host 127.0.0.3 v1.example\n</virtual-mta>\n";
-    let site = Site::with_resolver(vmta, table);
+    let site = Harness::with_resolver(vmta, table);
     let check = async |to: &str, status: &str, diagnostic: &str| {
         let domain = to.split_once('@').unwrap().1.to_owned();
         site.queue.submit(Message { to: &[to], ..Message::default() });
@@ -603,22 +608,22 @@ async fn mail_for_unroutable_domains_is_bounced_or_deferred() {
 /// must not bounce on a leader that does not know it yet.
 #[actix_rt::test]
 async fn mail_for_an_unknown_virtual_mta_bounces_after_a_grace_period() {
-    let site = Site::start("");
+    let site = Harness::start("");
     site.queue.submit(Message { vmta: "new", ..Message::default() });
     let row = site.queue_row().await;
     assert!(row.dsn_status.starts_with("4.3.5"), "{row:?}");
-    site.queue.look(|state| assert_eq!(state.messages.len(), 1));
+    site.queue.inspect(|state| assert_eq!(state.messages.len(), 1));
 
-    let site = Site::start("");
+    let site = Harness::start("");
     site.send(Message { vmta: "gone", age_s: 600, ..Message::default() }).await;
-    let row = site.queue.look(|state| state.rows().remove(0));
+    let row = site.queue.inspect(|state| state.rows().remove(0));
     assert!(row.dsn_status.starts_with("5.3.5"), "{row:?}");
 }
 
 #[actix_rt::test]
 async fn an_mx_is_found_and_an_address_of_the_virtual_mta_is_used() {
     let sink = Sink::start(Behaviour::default()).await;
-    let mut table = Table::default();
+    let mut table = FakeResolver::default();
     let mx = Mx { preference: 10, host: "mx.x.example".to_owned() };
     table.mx.insert("x.example".to_owned(), Ok(vec![mx]));
     let local = "127.0.0.1".parse().unwrap();
@@ -628,10 +633,10 @@ async fn an_mx_is_found_and_an_address_of_the_virtual_mta_is_used() {
          <domain *>\n default-smtp-port {}\n</domain>\n",
         sink.address.port()
     );
-    let site = Site::with_resolver(&text, table);
+    let site = Harness::with_resolver(&text, table);
     site.send(Message { vmta: "v1", ..Message::default() }).await;
     assert_eq!(sink.messages()[0].helo, "v1.example");
-    let row = site.queue.look(|state| state.rows().remove(0));
+    let row = site.queue.inspect(|state| state.rows().remove(0));
     assert_eq!(row.dlv_source_ip, "127.0.0.3");
     assert_eq!(row.dsn_mta, "mx.x.example (127.0.0.1)");
     assert_eq!(row.queue, "x.example/v1");
@@ -645,7 +650,7 @@ async fn source_addresses_are_used_round_robin() {
          smtp-source-host 127.0.0.4 four.example\n</virtual-mta>\n{}",
         domain("x.example", &sink, " max-msg-per-connection 1")
     );
-    let site = Site::start(&text);
+    let site = Harness::start(&text);
     for _ in 0..6 {
         site.send(Message { vmta: "v1", ..Message::default() }).await;
     }
@@ -661,8 +666,8 @@ async fn paused_queues_and_jobs_are_not_sent_until_resumed() {
         domain("y.example", &sink, ""),
         domain("z.example", &sink, ""),
     ];
-    let site = Site::start(&sections.concat());
-    let paused = Switches {
+    let site = Harness::start(&sections.concat());
+    let paused = PauseRules {
         paused_queues: vec!["x.example/*".to_owned()],
         paused_jobs: vec!["spring".to_owned()],
     };
@@ -675,7 +680,7 @@ async fn paused_queues_and_jobs_are_not_sent_until_resumed() {
     let mut sent: Vec<_> = sink.messages().into_iter().flat_map(|m| m.recipients).collect();
     sent.sort();
     assert_eq!(sent, ["c@y.example", "d@z.example"]);
-    site.queue.switches.send_replace(Switches::default());
+    site.queue.switches.send_replace(PauseRules::default());
     site.queue.until_empty().await;
     assert_eq!(sink.messages().len(), 4);
 }
@@ -688,9 +693,9 @@ async fn an_operator_can_reroute_mail_to_another_virtual_mta() {
             "<virtual-mta {name}>\n smtp-source-host 127.0.0.1 {name}.example\n</virtual-mta>\n"
         )
     };
-    let site = Site::start(&[vmta("one"), vmta("two"), domain("*", &sink, "")].concat());
+    let site = Harness::start(&[vmta("one"), vmta("two"), domain("*", &sink, "")].concat());
     let paused_queues = vec!["*/one".to_owned()];
-    site.queue.switches.send_replace(Switches { paused_queues, ..Switches::default() });
+    site.queue.switches.send_replace(PauseRules { paused_queues, ..PauseRules::default() });
     let by_one = Message { vmta: "one", ..to(&["a@x.example", "b@y.example"]) };
     let waiting = site.queue.submit(by_one);
     let suppressed = site.queue.submit(Message { queue_domain: Some("{suppressed:x}"), ..by_one });
@@ -713,12 +718,12 @@ async fn a_message_deferred_after_the_queue_was_read_is_not_sent() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
     let sink = Sink::start(behaviour).await;
-    let site = Site::start(&domain("x.example", &sink, "max-smtp-out 1"));
+    let site = Harness::start(&domain("x.example", &sink, "max-smtp-out 1"));
     site.queue.submit(Message::default());
     let next = site.queue.submit(Message::default());
     sink.arrived.notified().await;
     let later = Timestamp::now() + Duration::from_secs(3600);
-    site.queue.put_off(next, later);
+    site.queue.defer(next, later);
     gate.add_permits(2);
     let queue: QueueName = "x.example".parse().unwrap();
     let next_due = || site.delivery.activity().get(&queue).and_then(|activity| activity.next_due);
@@ -731,7 +736,7 @@ async fn a_message_deferred_after_the_queue_was_read_is_not_sent() {
 #[actix_rt::test]
 async fn nothing_is_sent_while_the_node_may_not_send() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, ""));
+    let site = Harness::start(&domain("x.example", &sink, ""));
     *site.queue.may_send.lock() = false;
     site.queue.submit(Message::default());
     while sink.connections() == 0 {
@@ -749,13 +754,13 @@ async fn nothing_is_sent_while_the_node_may_not_send() {
 #[actix_rt::test]
 async fn a_421_closes_the_connection_without_deferring_the_message() {
     let sink = Sink::start(Behaviour { closes_after: 2, ..Behaviour::default() }).await;
-    let site = Site::start(&domain("x.example", &sink, "max-smtp-out 1"));
+    let site = Harness::start(&domain("x.example", &sink, "max-smtp-out 1"));
     for _ in 0..5 {
         site.queue.submit(Message::default());
     }
     site.queue.until_empty().await;
     assert_eq!((sink.messages().len(), sink.connections()), (5, 3));
-    site.queue.look(|state| {
+    site.queue.inspect(|state| {
         assert_eq!((state.count(Class::Delivered), state.outcomes().len()), (5, 5));
         assert!(state.records.is_empty());
     });
@@ -764,9 +769,9 @@ async fn a_421_closes_the_connection_without_deferring_the_message() {
 #[actix_rt::test]
 async fn a_closed_connection_does_not_cause_paused_messages_to_be_reloaded() {
     let sink = Sink::start(Behaviour { closes_after: 2, ..Behaviour::default() }).await;
-    let site = Site::start(&domain("x.example", &sink, "max-smtp-out 1"));
+    let site = Harness::start(&domain("x.example", &sink, "max-smtp-out 1"));
     let paused_jobs = vec!["spring".to_owned()];
-    site.queue.switches.send_replace(Switches { paused_jobs, ..Switches::default() });
+    site.queue.switches.send_replace(PauseRules { paused_jobs, ..PauseRules::default() });
     for _ in 0..100 {
         site.queue.submit(Message { job: Some("spring"), age_s: 60, ..Message::default() });
     }
@@ -782,14 +787,14 @@ async fn a_closed_connection_does_not_cause_paused_messages_to_be_reloaded() {
 #[actix_rt::test]
 async fn a_queue_with_a_large_paused_job_becomes_idle() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, "max-smtp-out 1"));
+    let site = Harness::start(&domain("x.example", &sink, "max-smtp-out 1"));
     let paused_jobs = vec!["spring".to_owned()];
-    site.queue.switches.send_replace(Switches { paused_jobs, ..Switches::default() });
+    site.queue.switches.send_replace(PauseRules { paused_jobs, ..PauseRules::default() });
     for _ in 0..500 {
         site.queue.submit(Message { job: Some("spring"), ..Message::default() });
     }
     let resting = async {
-        while site.delivery.env.agenda.lock().set_aside().is_empty() {
+        while site.delivery.env.agenda.lock().with_paused_jobs().is_empty() {
             tokio::task::yield_now().await;
         }
     };
@@ -808,18 +813,18 @@ async fn a_421_fails_over_to_the_next_host_if_configured() {
         busy.address.port(),
         sink.address.port()
     );
-    let site = Site::start(&text);
+    let site = Harness::start(&text);
     site.send(Message::default()).await;
     assert_eq!((busy.connections(), sink.messages().len()), (1, 1));
     let row = site.queue_row().await;
     assert!(row.dsn_diag.starts_with("smtp;421"), "{row:?}");
-    site.queue.look(|state| assert_eq!(state.count(Class::Deferred), 0));
+    site.queue.inspect(|state| assert_eq!(state.count(Class::Deferred), 0));
 }
 
 #[actix_rt::test]
 async fn a_421_from_the_only_host_produces_one_tq_record_per_attempt() {
     let busy = Sink::start(Behaviour { closes_after: 0, ..Behaviour::default() }).await;
-    let site = Site::start(&domain("x.example", &busy, "smtp-421-means-mx-unavailable yes"));
+    let site = Harness::start(&domain("x.example", &busy, "smtp-421-means-mx-unavailable yes"));
     site.queue.submit(Message::default());
     let queue: QueueName = "x.example".parse().unwrap();
     while site.delivery.activity().get(&queue).is_none_or(|a| a.retry_at.is_none()) {
@@ -840,9 +845,9 @@ async fn a_421_from_the_only_host_produces_one_tq_record_per_attempt() {
 async fn an_expired_message_bounces_with_the_last_reply_of_the_host() {
     let busy = Sink::start(Behaviour { closes_after: 0, ..Behaviour::default() }).await;
     let rest = "smtp-421-means-mx-unavailable yes\n bounce-after 1h";
-    let site = Site::start(&domain("x.example", &busy, rest));
+    let site = Harness::start(&domain("x.example", &busy, rest));
     site.send(Message { age_s: 7200, ..Message::default() }).await;
-    let row = site.queue.look(|state| state.rows().remove(0));
+    let row = site.queue.inspect(|state| state.rows().remove(0));
     assert!(row.kind == RecordType::Bounce && row.dsn_status.starts_with("4.3.2"), "{row:?}");
     assert_eq!(row.dsn_diag, "smtp;421 4.3.2 enough");
     assert_eq!(row.dsn_mta, "127.0.0.1 (127.0.0.1)");
@@ -853,7 +858,7 @@ async fn stopping_lets_the_current_message_finish() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
     let sink = Sink::start(behaviour).await;
-    let site = Site::start(&domain("x.example", &sink, "max-smtp-out 1"));
+    let site = Harness::start(&domain("x.example", &sink, "max-smtp-out 1"));
     site.queue.submit(Message::default());
     site.queue.submit(Message::default());
     sink.arrived.notified().await;
@@ -861,7 +866,7 @@ async fn stopping_lets_the_current_message_finish() {
     let going = async { gate.add_permits(1) };
     tokio::join!(stopping, going);
     assert_eq!(sink.messages().len(), 1);
-    site.queue.look(|state| {
+    site.queue.inspect(|state| {
         assert_eq!((state.count(Class::Delivered), state.messages.len()), (1, 1));
     });
 }
@@ -869,7 +874,7 @@ async fn stopping_lets_the_current_message_finish() {
 #[actix_rt::test]
 async fn a_trace_shows_the_next_connection_to_its_end() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, ""));
+    let site = Harness::start(&domain("x.example", &sink, ""));
     let mut lines = site.delivery.trace("x.example".parse().unwrap()).unwrap();
     site.send(Message::default()).await;
     let mut text = String::new();
@@ -897,13 +902,13 @@ async fn a_success_dsn_is_sent_when_the_next_hop_will_not_send_one() {
     let notify = Notify::On { success: true, failure: true, delay: false };
     let sink = Sink::start(Behaviour::default()).await;
     let discard = "<domain y.example>\n type discard\n</domain>\n";
-    let site = Site::start(&format!("{}{discard}", domain("x.example", &sink, "")));
+    let site = Harness::start(&format!("{}{discard}", domain("x.example", &sink, "")));
     for (address, word) in [("a@x.example", "relayed"), ("a@y.example", "delivered")] {
         site.send(Message { notify, ..to(&[address]) }).await;
-        let report = site.queue.look(|state| state.reports.last().cloned()).unwrap();
+        let report = site.queue.inspect(|state| state.reports.last().cloned()).unwrap();
         let notice = String::from_utf8(report.notice.unwrap().body.to_vec()).unwrap();
         assert!(notice.contains(&format!("Action: {word}")), "{notice}");
-        let row = site.queue.look(testing::State::rows).pop().unwrap();
+        let row = site.queue.inspect(testing::State::rows).pop().unwrap();
         assert_eq!(row.dsn_action, word);
     }
 }
@@ -912,13 +917,13 @@ async fn a_success_dsn_is_sent_when_the_next_hop_will_not_send_one() {
 async fn discarded_mail_is_accounted_as_configured() {
     let text = "<domain x.example>\n type discard\n</domain>\n\
         <domain y.example>\n type discard\n discard-as-bounce yes\n</domain>\n";
-    let site = Site::start(text);
+    let site = Harness::start(text);
     site.send(to(&["a@x.example"])).await;
     site.send(to(&["a@y.example"])).await;
-    let rows = site.queue.look(testing::State::rows);
+    let rows = site.queue.inspect(testing::State::rows);
     assert_eq!(rows.iter().map(|row| row.kind.short()).collect::<Vec<_>>(), ["d", "b"]);
     assert!(rows.iter().all(|row| row.dlv_type == "discard"));
-    site.queue.look(|state| assert!(state.reports.iter().all(|report| report.notice.is_none())));
+    site.queue.inspect(|state| assert!(state.reports.iter().all(|report| report.notice.is_none())));
 }
 
 #[actix_rt::test]
@@ -929,12 +934,12 @@ async fn type_file_writes_messages_to_files() {
          file-destination {}/$user\n</domain>\n",
         directory.path().display()
     );
-    let site = Site::start(&text);
+    let site = Harness::start(&text);
     site.send(to(&["Alice@x.example"])).await;
     let file = std::fs::read_dir(directory.path().join("alice")).unwrap().next().unwrap().unwrap();
     let written = std::fs::read_to_string(file.path()).unwrap();
     assert_eq!(written, Message::default().body);
-    let row = site.queue.look(|state| state.rows().remove(0));
+    let row = site.queue.inspect(|state| state.rows().remove(0));
     assert_eq!((row.dlv_type.as_str(), row.dsn_action.as_str()), ("file", "delivered"));
 }
 
@@ -947,9 +952,9 @@ async fn a_requiretls_message_is_not_written_in_pickup_format() {
              file-destination {}\n</domain>\n",
             directory.path().display()
         );
-        let site = Site::start(&text);
+        let site = Harness::start(&text);
         site.send(Message { require_tls: RequireTls::Required, ..to(&["a@x.example"]) }).await;
-        let row = site.queue.look(|state| state.rows().remove(0));
+        let row = site.queue.inspect(|state| state.rows().remove(0));
         assert_eq!(row.kind.short(), kind, "{format}: {}", row.dsn_status);
     }
 }
@@ -968,20 +973,20 @@ fn piped(directory: &std::path::Path, script: &str, rest: &str) -> String {
 async fn type_pipe_runs_the_command_once_per_recipient() {
     let directory = tempfile::tempdir().unwrap();
     let script = "cat > \"$0.$1\"; echo \"seen $1\"; [ $1 = alice ] || exit 67";
-    let site = Site::start(&piped(directory.path(), script, ""));
+    let site = Harness::start(&piped(directory.path(), script, ""));
     site.send(to(&["Alice@x.example", "bob@x.example"])).await;
     for name in ["script.alice", "script.bob"] {
         let given = std::fs::read_to_string(directory.path().join(name)).unwrap();
         assert_eq!(given, Message::default().body.replace("\r\n", "\n"));
     }
-    let mut rows = site.queue.look(testing::State::rows);
+    let mut rows = site.queue.inspect(testing::State::rows);
     rows.sort_by_key(|row| row.rcpt.to_lowercase());
     let [alice, bob] = &rows[..] else { panic!("{rows:?}") };
     assert_eq!((alice.kind.short(), alice.dsn_action.as_str()), ("d", "delivered"));
     assert_eq!((bob.kind.short(), bob.dlv_type.as_str()), ("b", "pipe"));
     assert_eq!(bob.dsn_status, "5.1.1 (bad destination mailbox address)");
     assert!(bob.dsn_diag.ends_with("67: seen bob"), "{}", bob.dsn_diag);
-    site.queue.look(|state| assert!(state.dots.iter().all(|(_, known)| *known == Some(true))));
+    site.queue.inspect(|state| assert!(state.dots.iter().all(|(_, known)| *known == Some(true))));
 }
 
 /// Waits until a process has exited or is a zombie.
@@ -1000,7 +1005,7 @@ async fn a_pipe_command_that_times_out_is_killed_with_its_children() {
     let directory = tempfile::tempdir().unwrap();
     let script = "sleep 1000 & echo $! > \"$0.id\"; wait";
     let limit = "smtp-data-termination-timeout 1s";
-    let site = Site::start(&piped(directory.path(), script, limit));
+    let site = Harness::start(&piped(directory.path(), script, limit));
     site.queue.submit(Message::default());
     let row = site.queue.until(|state| state.rows().first().cloned()).await;
     assert_eq!(
@@ -1014,7 +1019,7 @@ async fn a_pipe_command_that_times_out_is_killed_with_its_children() {
 async fn a_pipe_command_is_killed_when_the_node_loses_leadership() {
     let directory = tempfile::tempdir().unwrap();
     let script = "echo $$ > \"$0.new\"; mv \"$0.new\" \"$0.id\"; exec sleep 1000";
-    let site = Site::start(&piped(directory.path(), script, ""));
+    let site = Harness::start(&piped(directory.path(), script, ""));
     site.queue.submit(Message::default());
     let id = loop {
         match std::fs::read_to_string(directory.path().join("script.id")) {
@@ -1024,24 +1029,25 @@ async fn a_pipe_command_is_killed_when_the_node_loses_leadership() {
     };
     *site.queue.may_send.lock() = false;
     until_gone(&id).await;
-    site.queue.look(|state| assert!(state.reports.is_empty(), "no result should be committed"));
+    site.queue.inspect(|state| assert!(state.reports.is_empty(), "no result should be committed"));
 }
 
 #[actix_rt::test]
 async fn a_delivery_type_with_a_missing_setting_defers_the_queue() {
     let other = "<domain y.example>\n http-delivery-url http://127.0.0.1:1/\n</domain>\n";
-    let site = Site::start(&format!("{other}<domain x.example>\n type http-delivery\n</domain>\n"));
+    let site =
+        Harness::start(&format!("{other}<domain x.example>\n type http-delivery\n</domain>\n"));
     site.queue.submit(Message::default());
     let row = site.queue_row().await;
     assert!(row.dsn_diag.contains("http-delivery"), "{row:?}");
-    site.queue.look(|state| assert_eq!(state.messages.len(), 1));
+    site.queue.inspect(|state| assert_eq!(state.messages.len(), 1));
 }
 
 #[actix_rt::test]
 async fn a_changed_configuration_applies_to_the_next_message() {
     let (one, two) =
         (Sink::start(Behaviour::default()).await, Sink::start(Behaviour::default()).await);
-    let site = Site::start(&domain("x.example", &one, ""));
+    let site = Harness::start(&domain("x.example", &one, ""));
     site.send(Message::default()).await;
     site.config.store(Arc::new(configuration(&domain("x.example", &two, ""))));
     site.delivery.config_changed();
@@ -1054,14 +1060,14 @@ async fn a_busy_connection_sends_only_a_few_messages_under_the_old_configuration
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
     let (one, two) = (Sink::start(behaviour).await, Sink::start(Behaviour::default()).await);
-    let site = Site::start(&domain("x.example", &one, "max-smtp-out 1"));
+    let site = Harness::start(&domain("x.example", &one, "max-smtp-out 1"));
     for _ in 0..60 {
         site.queue.submit(Message::default());
     }
     one.arrived.notified().await;
     site.config.store(Arc::new(configuration(&domain("x.example", &two, "max-smtp-out 1"))));
     let scheduler = site.delivery.scheduler.lock().clone();
-    scheduler.send(Changed).await.unwrap();
+    scheduler.send(SettingsChanged).await.unwrap();
     gate.add_permits(60);
     site.queue.until_empty().await;
     let (by_one, by_two) = (one.messages().len(), two.messages().len());
@@ -1071,7 +1077,7 @@ async fn a_busy_connection_sends_only_a_few_messages_under_the_old_configuration
 #[actix_rt::test]
 async fn a_destination_that_panics_is_restarted() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, ""));
+    let site = Harness::start(&domain("x.example", &sink, ""));
     *site.queue.panics.lock() = true;
     site.send(Message::default()).await;
     assert_eq!(sink.messages().len(), 1);
@@ -1081,7 +1087,7 @@ async fn a_destination_that_panics_is_restarted() {
 #[actix_rt::test]
 async fn max_msg_rate_paces_messages() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, "max-msg-rate 10/s"));
+    let site = Harness::start(&domain("x.example", &sink, "max-msg-rate 10/s"));
     let start = convoy_base::clock::monotonic();
     for _ in 0..6 {
         site.queue.submit(Message::default());
@@ -1097,7 +1103,7 @@ async fn max_msg_rate_paces_messages() {
 async fn an_idle_connection_is_kept_as_long_as_configured() {
     let sink = Sink::start(Behaviour::default()).await;
     let patient = domain("x.example", &sink, "connection-idle-timeout 1m");
-    let site = Site::start(&format!("{patient}{}", domain("y.example", &sink, "")));
+    let site = Harness::start(&format!("{patient}{}", domain("y.example", &sink, "")));
     for (address, connections) in
         [("a@x.example", 1), ("b@x.example", 1), ("a@y.example", 2), ("b@y.example", 3)]
     {
@@ -1114,32 +1120,32 @@ async fn an_idle_connection_is_kept_as_long_as_configured() {
 #[actix_rt::test]
 async fn a_server_closing_an_idle_connection_does_not_delay_the_next_message() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, "connection-idle-timeout 1m"));
+    let site = Harness::start(&domain("x.example", &sink, "connection-idle-timeout 1m"));
     let paused_jobs = vec!["spring".to_owned()];
-    site.queue.switches.send_replace(Switches { paused_jobs, ..Switches::default() });
+    site.queue.switches.send_replace(PauseRules { paused_jobs, ..PauseRules::default() });
     site.queue.submit(Message { job: Some("spring"), ..Message::default() });
     // Wait until the connection is open but unused, because its message belongs to a paused job.
     let env = &site.delivery.env;
     while sink.connections() == 0 || env.claims.len() > 0 {
         tokio::task::yield_now().await;
     }
-    sink.loses_patience.notify_one();
-    while env.agenda.lock().set_aside().is_empty() {
+    sink.idle_timeout.notify_one();
+    while env.agenda.lock().with_paused_jobs().is_empty() {
         tokio::task::yield_now().await;
     }
     site.queue.submit(Message::default());
     site.queue.until(|state| (state.count(Class::Delivered) == 1).then_some(())).await;
-    site.queue.look(|state| assert!(state.records.is_empty(), "{:?}", state.records));
+    site.queue.inspect(|state| assert!(state.records.is_empty(), "{:?}", state.records));
 }
 
 #[actix_rt::test]
 async fn a_message_is_not_resent_when_committing_its_result_needs_retries() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, ""));
+    let site = Harness::start(&domain("x.example", &sink, ""));
     *site.queue.refusals.lock() = 2;
     site.send(Message::default()).await;
     assert_eq!(sink.messages().len(), 1);
-    site.queue.look(|state| assert_eq!(state.reports.len(), 1));
+    site.queue.inspect(|state| assert_eq!(state.reports.len(), 1));
 }
 
 #[actix_rt::test]
@@ -1151,7 +1157,7 @@ async fn each_source_address_has_its_own_connection_limit() {
                smtp-source-host 127.0.0.3 three.example\n</virtual-mta>\n";
     let rest = "max-smtp-out 10\n source-ip-max-smtp-out 127.0.0.2/32 1\n \
                 source-ip-max-smtp-out 127.0.0.0/8 2\n";
-    let site = Site::start(&format!("{two}{}", domain("x.example", &sink, rest)));
+    let site = Harness::start(&format!("{two}{}", domain("x.example", &sink, rest)));
     for _ in 0..8 {
         site.queue.submit(Message { vmta: "v", ..Message::default() });
     }
@@ -1180,7 +1186,7 @@ async fn a_rate_limit_on_one_source_address_does_not_slow_the_other() {
     let two = "<virtual-mta v>\n smtp-source-host 127.0.0.2 two.example\n \
                smtp-source-host 127.0.0.3 three.example\n</virtual-mta>\n";
     let rest = "max-smtp-out 2\n source-ip-max-msg-rate 127.0.0.2/32 1/h\n";
-    let site = Site::start(&format!("{two}{}", domain("x.example", &sink, rest)));
+    let site = Harness::start(&format!("{two}{}", domain("x.example", &sink, rest)));
     for _ in 0..12 {
         site.queue.submit(Message { vmta: "v", ..Message::default() });
     }
@@ -1192,7 +1198,7 @@ async fn a_rate_limit_on_one_source_address_does_not_slow_the_other() {
 #[actix_rt::test]
 async fn a_rate_limit_persists_while_the_queue_is_empty() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, "max-msg-rate 3/s"));
+    let site = Harness::start(&domain("x.example", &sink, "max-msg-rate 3/s"));
     let start = convoy_base::clock::monotonic();
     for _ in 0..4 {
         site.send(Message::default()).await;
@@ -1204,17 +1210,17 @@ async fn a_rate_limit_persists_while_the_queue_is_empty() {
 #[actix_rt::test]
 async fn suppressed_and_malformed_recipients_bounce_without_a_connection() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, ""));
+    let site = Harness::start(&domain("x.example", &sink, ""));
     let aside = |queue| Message { queue_domain: Some(queue), ..Message::default() };
     site.send(aside("{suppressed:a1}")).await;
     site.send(aside("{malformed}")).await;
-    let rows = site.queue.look(testing::State::rows);
+    let rows = site.queue.inspect(testing::State::rows);
     let said: Vec<_> = rows.iter().map(|row| (row.kind, row.dsn_diag.as_str())).collect();
     let suppressed = "smtp;550 5.7.1 recipient is in suppression list \"a1\": <user@x.example>";
     let malformed = "smtp;550 5.1.3 bad recipient address: <user@x.example>";
     assert_eq!(said, [(RecordType::Bounce, suppressed), (RecordType::Bounce, malformed)]);
     assert_eq!(rows[0].queue, "x.example/{default}");
-    site.queue.look(|state| {
+    site.queue.inspect(|state| {
         assert!(
             state.reports.iter().all(|report| report.notice.is_some()),
             "the sender gets a DSN"
@@ -1231,7 +1237,7 @@ fn scheduled<'a>(spans: &'a [Span], queue_domain: Option<&'a str>) -> Message<'a
 async fn a_message_is_sent_only_within_its_schedule() {
     const HOUR: Duration = Duration::from_secs(3600);
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&domain("x.example", &sink, ""));
+    let site = Harness::start(&domain("x.example", &sink, ""));
     let now = Timestamp::now();
     let [past, present, future] = [
         [Span { from: now - HOUR * 2, until: now - HOUR }],
@@ -1243,7 +1249,7 @@ async fn a_message_is_sent_only_within_its_schedule() {
     assert_eq!(sink.messages().len(), 1);
     for queue in [None, Some("{scheduled}")] {
         site.send(scheduled(&past, queue)).await;
-        let last = site.queue.look(|state| state.outcomes().pop().unwrap());
+        let last = site.queue.inspect(|state| state.outcomes().pop().unwrap());
         assert_eq!((last.class, last.status), (Class::Bounced, Status(4, 4, 7)), "{queue:?}");
     }
     for queue in [None, Some("{scheduled}")] {
@@ -1264,7 +1270,7 @@ async fn in_an_unreachable_queue_the_end_of_a_schedule_replaces_bounce_after() {
     let text = format!(
         "<domain x.example>\n smtp-hosts [127.0.0.1]:{port}\n bounce-after 1h\n</domain>\n"
     );
-    let site = Site::start(&text);
+    let site = Harness::start(&text);
     let now = Timestamp::now();
     let open = [Span { from: now - HOUR, until: now + HOUR }];
     let over = [Span { from: now - HOUR, until: now }];
@@ -1273,5 +1279,5 @@ async fn in_an_unreachable_queue_the_end_of_a_schedule_replaces_bounce_after() {
     let report = site.queue.until(|state| state.reports.first().cloned()).await;
     assert_eq!((report.locator, report.results[0].outcome.class), (late, Class::Bounced));
     site.queue_row().await;
-    site.queue.look(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 1)));
+    site.queue.inspect(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 1)));
 }

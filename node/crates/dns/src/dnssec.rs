@@ -57,7 +57,7 @@ pub struct Canonical {
 
 /// A DNSSEC lookup produced no trustworthy response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unanswered {
+pub enum DnssecError {
     /// Signatures are wrong or missing.
     #[error("the answer does not validate")]
     Bogus,
@@ -70,15 +70,15 @@ pub enum Unanswered {
 /// A resolver that validates DNSSEC.
 pub trait Validate: Resolve {
     /// MX records of `domain`.
-    fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, Unanswered>>;
+    fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, DnssecError>>;
 
     /// Addresses of `host`, of one family.
     fn signed_host(
         &self,
         host: String,
         ipv6: bool,
-    ) -> BoxFuture<'_, Result<SignedHost, Unanswered>>;
+    ) -> BoxFuture<'_, Result<SignedHost, DnssecError>>;
 
     /// TLSA records at `owner`, `_25._tcp.mx.example`.
-    fn signed_tlsa(&self, owner: String) -> BoxFuture<'_, Result<Signed<Tlsa>, Unanswered>>;
+    fn signed_tlsa(&self, owner: String) -> BoxFuture<'_, Result<Signed<Tlsa>, DnssecError>>;
 }

@@ -52,11 +52,11 @@ const NEGATIVE_TTL_MAX: Duration = Duration::from_secs(15 * 60);
 const POSITIVE_TTL_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The timeout for one lookup, including its retries and CNAMEs. The DNAME fallback, which follows
 /// aliases one by one, gets the same time again.
-const LOOKUP_MAX: Duration = Duration::from_secs(30);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of lookups in flight; further ones wait.
 const LOOKUPS_MAX: usize = 512;
 /// All record types that this resolver queries.
-const ASKED_FOR: [RecordType; 9] = [
+const QUERIED_TYPES: [RecordType; 9] = [
     RecordType::A,
     RecordType::AAAA,
     RecordType::CNAME,
@@ -69,7 +69,7 @@ const ASKED_FOR: [RecordType; 9] = [
 ];
 /// The timeout and retry count are the defaults of resolv.conf(5).
 const TRY_TIMEOUT: Duration = Duration::from_secs(5);
-const TRIES_AGAIN: usize = 2;
+const RETRIES: usize = 2;
 
 /// A caching resolver. Sockets belong to the runtime that it was created on; look-ups may come
 /// from any thread and any runtime.
@@ -109,7 +109,7 @@ impl SystemResolver {
             let servers = name_servers.iter().map(server).collect();
             let mut options = ResolverOpts::default();
             options.timeout = TRY_TIMEOUT;
-            options.attempts = TRIES_AGAIN;
+            options.attempts = RETRIES;
             (ResolverConfig::from_name_servers(servers), options)
         };
         options.cache_size = CACHE_ENTRIES;
@@ -148,16 +148,16 @@ impl SystemResolver {
     async fn lookup(&self, name: Name, kind: RecordType) -> Result<Lookup, DnsError> {
         match self.raw(name.clone(), kind).await {
             Ok(found) => Ok(found),
-            Err(none) => Err(self.reason(&name, none).await),
+            Err(none) => Err(self.classify_failure(&name, none).await),
         }
     }
 
     /// Performs one lookup. If validation fails, retries alias by alias, in case the name is below
     /// a signed DNAME record.
     async fn raw(&self, name: Name, kind: RecordType) -> Result<Lookup, NetError> {
-        match self.ask(name.clone(), kind).await {
+        match self.query(name.clone(), kind).await {
             Err(NetError::Dns(NetDnsError::DnssecBogus)) => {
-                let again = tokio::time::timeout(LOOKUP_MAX, self.alias_by_alias(name, kind));
+                let again = tokio::time::timeout(LOOKUP_TIMEOUT, self.alias_by_alias(name, kind));
                 again.await.unwrap_or(Err(NetError::Timeout))
             }
             other => other,
@@ -165,20 +165,20 @@ impl SystemResolver {
     }
 
     /// Queries hickory, on the runtime that owns the sockets.
-    async fn ask(&self, name: Name, kind: RecordType) -> Result<Lookup, NetError> {
+    async fn query(&self, name: Name, kind: RecordType) -> Result<Lookup, NetError> {
         let (resolver, permits) = (self.resolver.clone(), Arc::clone(&self.permits));
         let asked = name.clone();
         let work = self.runtime.spawn(async move {
-            let looking = async {
+            let lookup_future = async {
                 let _permit = permits.acquire().await;
                 let _sockets = descriptors::lease(Consumer::Dns).await;
                 resolver.lookup(name, kind).await
             };
-            let looked = tokio::time::timeout(LOOKUP_MAX, looking).await;
-            looked.unwrap_or(Err(NetError::Timeout))
+            let result = tokio::time::timeout(LOOKUP_TIMEOUT, lookup_future).await;
+            result.unwrap_or(Err(NetError::Timeout))
         });
-        let looked = work.await;
-        let found = looked.unwrap_or_else(|_| Err(NetError::from("it was given up".to_owned())))?;
+        let result = work.await;
+        let found = result.unwrap_or_else(|_| Err(NetError::from("it was given up".to_owned())))?;
         if self.validates() && !validating::is_answer(found.answers(), &asked, kind) {
             return Err(NetError::Dns(NetDnsError::DnssecBogus));
         }
@@ -186,7 +186,7 @@ impl SystemResolver {
     }
 
     async fn mx(&self, domain: &str) -> Result<Vec<Mx>, DnsError> {
-        let name = complete(domain)?;
+        let name = fully_qualified(domain)?;
         let found = match self.lookup(name.clone(), RecordType::MX).await {
             // A name that is only in the hosts file still exists.
             Err(DnsError::NoSuchDomain) if self.static_addresses(&name).is_some() => {
@@ -198,11 +198,11 @@ impl SystemResolver {
             RData::MX(mx) => Some(Mx { preference: mx.preference, host: host_text(&mx.exchange) }),
             _ => None,
         });
-        some(records.collect())
+        non_empty(records.collect())
     }
 
     async fn addresses(&self, host: &str) -> Result<Vec<IpAddr>, DnsError> {
-        let name = complete(host)?;
+        let name = fully_qualified(host)?;
         if let Some(known) = self.static_addresses(&name) {
             return Ok(known);
         }
@@ -214,16 +214,16 @@ impl SystemResolver {
     }
 
     async fn addresses_in(&self, host: &str, family: Family) -> Result<Vec<IpAddr>, DnsError> {
-        let name = complete(host)?;
+        let name = fully_qualified(host)?;
         if let Some(mut known) = self.static_addresses(&name) {
             known.retain(|address| Family::of(address) == family);
-            return some(known);
+            return non_empty(known);
         }
         let kind = match family {
             Family::V4 => RecordType::A,
             Family::V6 => RecordType::AAAA,
         };
-        some(address_records(&self.lookup(name, kind).await?))
+        non_empty(address_records(&self.lookup(name, kind).await?))
     }
 
     async fn names(&self, address: IpAddr) -> Result<Vec<String>, DnsError> {
@@ -232,16 +232,16 @@ impl SystemResolver {
             RData::PTR(pointer) => Some(host_text(&pointer.0)),
             _ => None,
         });
-        some(names.collect())
+        non_empty(names.collect())
     }
 
     async fn texts(&self, name: &str) -> Result<Vec<String>, DnsError> {
-        let found = self.lookup(complete(name)?, RecordType::TXT).await?;
+        let found = self.lookup(fully_qualified(name)?, RecordType::TXT).await?;
         let texts = found.answers().iter().filter_map(|record| match &record.data {
             RData::TXT(text) => String::from_utf8(text.txt_data.concat()).ok(),
             _ => None,
         });
-        some(texts.collect())
+        non_empty(texts.collect())
     }
 
     /// The addresses of a name in the hosts file. If there are any, DNS is not consulted.
@@ -286,8 +286,10 @@ impl Resolve for SystemResolver {
     }
 
     fn forget(&self, name: &str) {
-        let Ok(name) = complete(name) else { return };
-        ASKED_FOR.into_iter().for_each(|kind| self.resolver.clear_lookup_cache(name.clone(), kind));
+        let Ok(name) = fully_qualified(name) else { return };
+        QUERIED_TYPES
+            .into_iter()
+            .for_each(|kind| self.resolver.clear_lookup_cache(name.clone(), kind));
     }
 }
 
@@ -310,7 +312,7 @@ fn server(address: &SocketAddr) -> NameServerConfig {
 
 /// Converts text to a fully qualified DNS name. Text that is not a valid name is reported as a
 /// nonexistent domain.
-fn complete(text: &str) -> Result<Name, DnsError> {
+fn fully_qualified(text: &str) -> Result<Name, DnsError> {
     let ascii = if text.is_ascii() {
         text.to_owned()
     } else {
@@ -330,7 +332,7 @@ fn address_records(found: &Lookup) -> Vec<IpAddr> {
     found.answers().iter().filter_map(|record| record.data.ip_addr()).collect()
 }
 
-fn some<T>(found: Vec<T>) -> Result<Vec<T>, DnsError> {
+fn non_empty<T>(found: Vec<T>) -> Result<Vec<T>, DnsError> {
     if found.is_empty() { Err(DnsError::NoRecords) } else { Ok(found) }
 }
 
@@ -343,7 +345,7 @@ fn merge(
     match (v6, v4) {
         (Ok(mut first), Ok(second)) => {
             first.extend(second);
-            some(first)
+            non_empty(first)
         }
         (Ok(found), Err(_)) | (Err(_), Ok(found)) if !found.is_empty() => Ok(found),
         (Err(error @ DnsError::Temporary(_)), _) | (_, Err(error @ DnsError::Temporary(_))) => {

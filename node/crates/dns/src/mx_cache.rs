@@ -18,66 +18,66 @@ use tokio::sync::mpsc;
 use crate::{DnsError, Mx, Resolve};
 
 /// How long a cached result is fresh. The resolver has its own cache, which honours TTLs.
-pub const FRESH: Duration = Duration::from_secs(60);
+pub const MX_CACHE_TTL: Duration = Duration::from_secs(60);
 /// The minimum interval between background lookups of the same domain.
-const ASK_AGAIN: Duration = Duration::from_secs(10);
+const RELOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of cached domains.
 const DOMAINS_MAX: usize = 50_000;
 /// The maximum number of domains waiting for a background lookup. For other domains, the queue is
 /// determined when their mail is sent.
-const WANTED_MAX: usize = 1024;
+const PENDING_MAX: usize = 1024;
 /// The maximum number of concurrent background lookups.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 
 /// The result of looking up a domain's MX records.
-pub type Answer = Result<Arc<[Mx]>, Silence>;
+pub type MxLookupResult = Result<Arc<[Mx]>, MxLookupFailure>;
 
 /// A temporary failure of an MX lookup.
 #[derive(Clone, Debug)]
-pub struct Silence {
+pub struct MxLookupFailure {
     /// The error text.
     pub reason: String,
     /// The last successful result, if there was one.
-    old: Option<Arc<[Mx]>>,
+    stale: Option<Arc<[Mx]>>,
 }
 
 /// Falls back to the stale result if the lookup failed.
-fn usable(answer: Answer) -> Result<Arc<[Mx]>, String> {
-    answer.or_else(|silence| silence.old.ok_or(silence.reason))
+fn or_stale(answer: MxLookupResult) -> Result<Arc<[Mx]>, String> {
+    answer.or_else(|failure| failure.stale.ok_or(failure.reason))
 }
 
 /// The cache entry of a domain.
-struct Known {
+struct MxCacheEntry {
     /// The latest result; `None` until the first lookup completes.
-    answer: Option<Answer>,
+    answer: Option<MxLookupResult>,
     fresh_until: Instant,
     /// Until this time a background lookup is queued or in flight, and no other is requested.
-    asked_until: Instant,
+    pending_until: Instant,
 }
 
-impl Known {
-    fn exchangers(&self) -> Option<Arc<[Mx]>> {
+impl MxCacheEntry {
+    fn records(&self) -> Option<Arc<[Mx]>> {
         match self.answer.as_ref()? {
             Ok(exchangers) => Some(Arc::clone(exchangers)),
-            Err(silence) => silence.old.clone(),
+            Err(failure) => failure.stale.clone(),
         }
     }
 }
 
 /// A node's cache of MX records.
-pub struct Exchangers {
+pub struct MxCache {
     resolver: Arc<dyn Resolve>,
-    known: Mutex<HashMap<String, Known>>,
-    wanted: mpsc::Sender<String>,
+    entries: Mutex<HashMap<String, MxCacheEntry>>,
+    requests: mpsc::Sender<String>,
 }
 
-impl Exchangers {
+impl MxCache {
     /// Creates an empty cache, and the task that performs its background lookups.
     pub fn new(resolver: Arc<dyn Resolve>) -> (Arc<Self>, impl Future<Output = ()> + use<>) {
-        let (wanted, asked) = mpsc::channel(WANTED_MAX);
-        let exchangers = Arc::new(Self { resolver, known: Mutex::default(), wanted });
-        let looking = look_up(Arc::clone(&exchangers), asked);
-        (exchangers, looking)
+        let (wanted, asked) = mpsc::channel(PENDING_MAX);
+        let exchangers = Arc::new(Self { resolver, entries: Mutex::default(), requests: wanted });
+        let lookups = run_lookups(Arc::clone(&exchangers), asked);
+        (exchangers, lookups)
     }
 
     /// The queue domain for new mail, using only cached records. If the domain later turns out to
@@ -88,7 +88,7 @@ impl Exchangers {
         if !config.may_roll_up(&own, vmta) {
             return own;
         }
-        let known = self.recall(&own);
+        let known = self.cached_or_request(&own);
         let rollup = known.and_then(|records| rollup_of(config, &records).map(|r| r.name.clone()));
         rollup.unwrap_or(own)
     }
@@ -97,7 +97,9 @@ impl Exchangers {
     #[must_use]
     pub fn is_settled(&self, config: &Config, domain: &str, vmta: &str) -> bool {
         !config.may_roll_up(domain, vmta)
-            || self.recall(domain).is_some_and(|records| rollup_of(config, &records).is_none())
+            || self
+                .cached_or_request(domain)
+                .is_some_and(|records| rollup_of(config, &records).is_none())
     }
 
     /// The queue domain for new mail, looking up the MX records if necessary.
@@ -127,9 +129,9 @@ impl Exchangers {
         if !config.may_roll_up(domain, vmta) {
             return Ok(None);
         }
-        let records = match self.fresh(domain).map(usable) {
+        let records = match self.fresh(domain).map(or_stale) {
             Some(Ok(records)) => records,
-            Some(Err(_)) | None => usable(self.ask(domain).await)?,
+            Some(Err(_)) | None => or_stale(self.resolve(domain).await)?,
         };
         Ok(rollup_of(config, &records).map(|rollup| rollup.name.clone()))
     }
@@ -140,7 +142,7 @@ impl Exchangers {
     /// # Errors
     /// As for [`Self::home`].
     pub async fn of(&self, domain: &str) -> Result<Arc<[Mx]>, String> {
-        usable(self.answer(domain).await)
+        or_stale(self.answer(domain).await)
     }
 
     /// The current lookup result, without falling back to stale records. Results are cached for a
@@ -149,68 +151,74 @@ impl Exchangers {
     ///
     /// # Errors
     /// Fails if the lookup failed temporarily.
-    pub async fn answer(&self, domain: &str) -> Answer {
+    pub async fn answer(&self, domain: &str) -> MxLookupResult {
         match self.fresh(domain) {
             Some(answer) => answer,
-            None => self.ask(domain).await,
+            None => self.resolve(domain).await,
         }
     }
 
-    fn fresh(&self, domain: &str) -> Option<Answer> {
-        let known = self.known.lock();
+    fn fresh(&self, domain: &str) -> Option<MxLookupResult> {
+        let known = self.entries.lock();
         let known = known.get(domain).filter(|known| monotonic() < known.fresh_until)?;
         known.answer.clone()
     }
 
-    async fn ask(&self, domain: &str) -> Answer {
-        let answer: Answer = match self.resolver.mx(domain.to_owned()).await {
+    async fn resolve(&self, domain: &str) -> MxLookupResult {
+        let answer: MxLookupResult = match self.resolver.mx(domain.to_owned()).await {
             Ok(records) => Ok(records.into_iter().filter(|mx| !mx.host.is_empty()).collect()),
             Err(DnsError::NoRecords) => Ok([Mx { preference: 0, host: domain.to_owned() }].into()),
             Err(DnsError::NoSuchDomain) => Ok(Arc::default()),
             Err(DnsError::Temporary(reason)) => {
-                let old = self.known.lock().get(domain).and_then(Known::exchangers);
-                Err(Silence { reason, old })
+                let old = self.entries.lock().get(domain).and_then(MxCacheEntry::records);
+                Err(MxLookupFailure { reason, stale: old })
             }
         };
         let (now, known) = (monotonic(), Some(answer.clone()));
-        self.put(domain, Known { answer: known, fresh_until: now + FRESH, asked_until: now });
+        self.put(
+            domain,
+            MxCacheEntry { answer: known, fresh_until: now + MX_CACHE_TTL, pending_until: now },
+        );
         answer
     }
 
     /// Clears the cache.
     pub fn clear(&self) {
-        self.known.lock().clear();
+        self.entries.lock().clear();
     }
 
     /// Evicts one domain from the cache.
     pub fn forget(&self, domain: &str) {
-        self.known.lock().remove(domain);
+        self.entries.lock().remove(domain);
     }
 
     /// The cached records, however stale. Requests a background lookup if they are missing or
     /// stale.
-    fn recall(&self, domain: &str) -> Option<Arc<[Mx]>> {
+    fn cached_or_request(&self, domain: &str) -> Option<Arc<[Mx]>> {
         let now = monotonic();
-        let mut all = self.known.lock();
+        let mut all = self.entries.lock();
         let Some(known) = all.get_mut(domain) else {
             drop(all);
-            if self.wanted.try_send(domain.to_owned()).is_ok() {
-                let asked_until = now + ASK_AGAIN;
-                self.put(domain, Known { answer: None, fresh_until: now, asked_until });
+            if self.requests.try_send(domain.to_owned()).is_ok() {
+                let asked_until = now + RELOOKUP_INTERVAL;
+                self.put(
+                    domain,
+                    MxCacheEntry { answer: None, fresh_until: now, pending_until: asked_until },
+                );
             }
             return None;
         };
         if now >= known.fresh_until
-            && now >= known.asked_until
-            && self.wanted.try_send(domain.to_owned()).is_ok()
+            && now >= known.pending_until
+            && self.requests.try_send(domain.to_owned()).is_ok()
         {
-            known.asked_until = now + ASK_AGAIN;
+            known.pending_until = now + RELOOKUP_INTERVAL;
         }
-        known.exchangers()
+        known.records()
     }
 
-    fn put(&self, domain: &str, new: Known) {
-        let mut all = self.known.lock();
+    fn put(&self, domain: &str, new: MxCacheEntry) {
+        let mut all = self.entries.lock();
         if all.len() >= DOMAINS_MAX && !all.contains_key(domain) {
             let now = monotonic();
             all.retain(|_, known| now < known.fresh_until);
@@ -221,7 +229,7 @@ impl Exchangers {
         match all.get_mut(domain) {
             // The lookup may have completed before its requester stored this placeholder, so keep
             // the result.
-            Some(known) if new.answer.is_none() => known.asked_until = new.asked_until,
+            Some(known) if new.answer.is_none() => known.pending_until = new.pending_until,
             Some(known) => *known = new,
             None => _ = all.insert(domain.to_owned(), new),
         }
@@ -244,12 +252,12 @@ fn rollup_of<'a>(config: &'a Config, exchangers: &[Mx]) -> Option<&'a Rollup> {
     config.rollups.of(&first.map(|mx| mx.host.as_str()).collect::<Vec<_>>())
 }
 
-async fn look_up(exchangers: Arc<Exchangers>, mut asked: mpsc::Receiver<String>) {
+async fn run_lookups(exchangers: Arc<MxCache>, mut asked: mpsc::Receiver<String>) {
     let asked = stream::poll_fn(|context| asked.poll_recv(context));
     let exchangers = exchangers.as_ref();
     // Errors are ignored: a later message requests the lookup again.
-    let look = |domain: String| async move { drop(exchangers.of(&domain).await) };
-    asked.for_each_concurrent(AT_ONCE, look).await;
+    let lookup = |domain: String| async move { drop(exchangers.of(&domain).await) };
+    asked.for_each_concurrent(CONCURRENCY, lookup).await;
 }
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ impl From<DnsError> for RouteError {
 /// The sending node: its names and listeners, for loop detection, and the address families that it
 /// can reach.
 #[derive(Clone, Debug)]
-pub struct Sender {
+pub struct RouteOrigin {
     /// The names of this server or cluster, compared case-insensitively.
     pub names: Vec<String>,
     /// The addresses and ports that the node listens on; `0.0.0.0` and `::` stand for a whole
@@ -78,7 +78,7 @@ pub struct Sender {
     pub needs_mx: bool,
 }
 
-impl Sender {
+impl RouteOrigin {
     fn is_named(&self, host: &str) -> bool {
         self.names.iter().any(|name| name.eq_ignore_ascii_case(host))
     }
@@ -137,7 +137,7 @@ pub async fn plan(
     resolver: &dyn Resolve,
     domain: &str,
     port: u16,
-    sender: &Sender,
+    sender: &RouteOrigin,
     seed: u64,
 ) -> Result<Vec<Candidate>, RouteError> {
     let mut planner = Planner { resolver, sender, rng: StdRng::seed_from_u64(seed) };
@@ -145,13 +145,13 @@ pub async fn plan(
         Some(address) => planner.literal(SocketAddr::new(address, port)),
         None => planner.mx(domain, port).await,
     }?;
-    shorten(&mut found);
+    limit_candidates(&mut found);
     Ok(found)
 }
 
 /// Truncates the list to [`CANDIDATES_MAX`] while keeping some addresses of each host, so that a
 /// host with very many addresses does not crowd out the later ones (RFC 5321 5.1).
-fn shorten(found: &mut Vec<Candidate>) {
+fn limit_candidates(found: &mut Vec<Candidate>) {
     if found.len() <= CANDIDATES_MAX {
         return;
     }
@@ -170,7 +170,7 @@ fn shorten(found: &mut Vec<Candidate>) {
 pub async fn plan_hosts(
     resolver: &dyn Resolve,
     levels: &[Vec<Hop>],
-    sender: &Sender,
+    sender: &RouteOrigin,
     seed: u64,
 ) -> Result<Vec<Candidate>, RouteError> {
     let mut planner = Planner { resolver, sender, rng: StdRng::seed_from_u64(seed) };
@@ -185,7 +185,7 @@ pub async fn plan_hosts(
             }
             match planner.hop(hop).await {
                 Ok(new) => found.extend(new.into_iter().map(|c| Candidate { preference, ..c })),
-                Err(error) => why = graver(why, error),
+                Err(error) => why = error_to_report(why, error),
             }
         }
     }
@@ -204,7 +204,7 @@ pub fn literal(domain: &str) -> Option<IpAddr> {
 }
 
 /// Chooses which of two errors to report. A temporary error takes precedence over a permanent one.
-fn graver(one: RouteError, other: RouteError) -> RouteError {
+fn error_to_report(one: RouteError, other: RouteError) -> RouteError {
     match (&one, &other) {
         (RouteError::Temporary(_), _) => one,
         (_, RouteError::Temporary(_)) | (RouteError::NoMx, _) => other,

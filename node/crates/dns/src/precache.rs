@@ -11,7 +11,7 @@ use futures_util::{StreamExt as _, stream};
 use crate::{DnsError, Resolve};
 
 /// The maximum number of domains that are looked up concurrently.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 /// The maximum number of MX hosts per domain whose addresses are looked up.
 const HOSTS_MAX: usize = 20;
 /// The minimum refresh interval.
@@ -19,7 +19,7 @@ const INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// Periodically looks up the configured domains. Lookups go through the cache, so name servers are
 /// queried only for records that have expired or been evicted.
-pub async fn keep(config: Arc<ArcSwap<Config>>, resolver: Arc<dyn Resolve>) {
+pub async fn refresh_forever(config: Arc<ArcSwap<Config>>, resolver: Arc<dyn Resolve>) {
     loop {
         let wanted = config.load().precached.clone();
         look_up(&*resolver, &wanted.domains).await;
@@ -28,12 +28,12 @@ pub async fn keep(config: Arc<ArcSwap<Config>>, resolver: Arc<dyn Resolve>) {
 }
 
 async fn look_up(resolver: &dyn Resolve, domains: &[String]) {
-    let looking = stream::iter(domains.to_vec()).map(|domain| exchangers(resolver, domain));
-    looking.buffer_unordered(AT_ONCE).collect::<()>().await;
+    let looking = stream::iter(domains.to_vec()).map(|domain| precache_domain(resolver, domain));
+    looking.buffer_unordered(CONCURRENCY).collect::<()>().await;
 }
 
 /// Makes the same queries that a delivery to the domain would make.
-async fn exchangers(resolver: &dyn Resolve, domain: String) {
+async fn precache_domain(resolver: &dyn Resolve, domain: String) {
     let hosts: Vec<String> = match resolver.mx(domain.clone()).await {
         Ok(found) => found.into_iter().map(|mx| mx.host).filter(|host| !host.is_empty()).collect(),
         Err(DnsError::NoRecords) => vec![domain],
@@ -58,9 +58,9 @@ mod tests {
 
     /// A fake resolver that records its queries.
     #[derive(Default)]
-    struct Asked(Mutex<Vec<String>>);
+    struct RecordingResolver(Mutex<Vec<String>>);
 
-    impl Resolve for Asked {
+    impl Resolve for RecordingResolver {
         fn mx(&self, domain: String) -> BoxFuture<'_, Result<Vec<Mx>, DnsError>> {
             let found = match domain.as_str() {
                 "a.test" => {
@@ -89,7 +89,7 @@ mod tests {
 
     #[tokio::test]
     async fn precaching_makes_the_same_queries_as_a_delivery() {
-        let resolver = Asked::default();
+        let resolver = RecordingResolver::default();
         let domains = ["a.test", "null.test", "plain.test", "gone.test"].map(str::to_owned);
         look_up(&resolver, &domains).await;
         let mut asked = resolver.0.into_inner();

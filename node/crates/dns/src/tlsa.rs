@@ -36,13 +36,13 @@ impl fmt::Display for Tlsa {
 /// The text is not a valid TLSA record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a TLSA record is three numbers from 0 to 255 and data in hexadecimal digits")]
-pub struct NotTlsa;
+pub struct ParseTlsaError;
 
 impl FromStr for Tlsa {
-    type Err = NotTlsa;
+    type Err = ParseTlsaError;
 
     /// Parses a record in zone file format. The hexadecimal digits may be split into groups.
-    fn from_str(text: &str) -> Result<Self, NotTlsa> {
+    fn from_str(text: &str) -> Result<Self, ParseTlsaError> {
         let mut words = text.split_ascii_whitespace();
         let mut number = || -> Option<u8> {
             let word = words.next()?;
@@ -50,12 +50,14 @@ impl FromStr for Tlsa {
             if digits { word.parse().ok() } else { None }
         };
         let numbers = (number(), number(), number());
-        let (Some(usage), Some(selector), Some(matching)) = numbers else { return Err(NotTlsa) };
+        let (Some(usage), Some(selector), Some(matching)) = numbers else {
+            return Err(ParseTlsaError);
+        };
         let digits: Vec<u8> = words.flat_map(str::bytes).collect();
         if digits.is_empty() || digits.len() > 2 * DATA_MAX_BYTES {
-            return Err(NotTlsa);
+            return Err(ParseTlsaError);
         }
-        let data = HEXUPPER_PERMISSIVE.decode(&digits).map_err(|_| NotTlsa)?;
+        let data = HEXUPPER_PERMISSIVE.decode(&digits).map_err(|_| ParseTlsaError)?;
         Ok(Self { usage, selector, matching, data })
     }
 }
@@ -99,9 +101,9 @@ mod tests {
     fn malformed_text_is_rejected() {
         for text in ["", "3", "3 1", "3 1 1", "3 1 1 1", "3 1 1 0g", "256 1 1 00", "+3 1 1 00", "é"]
         {
-            assert_eq!(text.parse::<Tlsa>(), Err(NotTlsa), "{text}");
+            assert_eq!(text.parse::<Tlsa>(), Err(ParseTlsaError), "{text}");
         }
         let long = format!("3 1 0 {}", "00".repeat(DATA_MAX_BYTES + 1));
-        assert_eq!(long.parse::<Tlsa>(), Err(NotTlsa));
+        assert_eq!(long.parse::<Tlsa>(), Err(ParseTlsaError));
     }
 }

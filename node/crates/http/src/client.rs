@@ -26,19 +26,19 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 /// Overall timeout of a request, including DNS and connection setup (RFC 8461 3.3).
-const REQUEST_MAX: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Connect timeout for each address.
-const CONNECT_MAX: Duration = Duration::from_secs(15);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of addresses to try.
-const ADDRESSES: usize = 4;
+const MAX_ADDRESSES: usize = 4;
 /// How long the CA certificates are cached. System updates may replace them.
-const ROOTS_FOR: Duration = Duration::from_secs(3600);
+const CA_CACHE_TTL: Duration = Duration::from_secs(3600);
 /// Maximum size of the response headers.
-const HEAD_MAX: usize = 16 << 10;
+const MAX_HEADER_BYTES: usize = 16 << 10;
 
 /// An HTTPS request.
 #[derive(Clone, Debug)]
-pub struct Ask<'a> {
+pub struct HttpsRequest<'a> {
     /// The server's host name, which its certificate must cover.
     pub host: &'a str,
     /// The server's port.
@@ -53,7 +53,7 @@ pub struct Ask<'a> {
 
 /// An HTTPS response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answered {
+pub struct HttpsResponse {
     /// Status code.
     pub status: u16,
     /// The media type in lower case, without parameters. Empty if the response has none.
@@ -64,7 +64,7 @@ pub struct Answered {
 
 /// The reason why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum WebError {
+pub enum HttpsError {
     /// The server's name could not be resolved.
     #[error("{0}: {1}")]
     Name(String, DnsError),
@@ -81,32 +81,32 @@ pub enum WebError {
     #[error("the answer has more than {0} bytes")]
     TooLarge(usize),
     /// The request timed out.
-    #[error("no answer within {} seconds", REQUEST_MAX.as_secs())]
+    #[error("no answer within {} seconds", REQUEST_TIMEOUT.as_secs())]
     Timeout,
     /// The CA certificates could not be loaded.
     #[error("no authorities to verify web servers by: {0}")]
     Authorities(String),
 }
 
-struct Known {
+struct CachedConfig {
     file: Option<PathBuf>,
     at: Instant,
     config: Arc<ClientConfig>,
 }
 
 /// An HTTPS client with a cached TLS configuration.
-pub struct Web {
+pub struct HttpsClient {
     dns: Arc<dyn Resolve>,
-    known: Mutex<Option<Known>>,
+    known: Mutex<Option<CachedConfig>>,
 }
 
-impl std::fmt::Debug for Web {
+impl std::fmt::Debug for HttpsClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Web").finish_non_exhaustive()
     }
 }
 
-impl Web {
+impl HttpsClient {
     /// Creates a client that resolves host names with `dns`.
     #[must_use]
     pub fn new(dns: Arc<dyn Resolve>) -> Self {
@@ -121,50 +121,50 @@ impl Web {
     /// Fails if there is no response. A response with an error status is not a failure.
     pub async fn ask(
         &self,
-        ask: Ask<'_>,
+        ask: HttpsRequest<'_>,
         authorities: Option<PathBuf>,
-    ) -> Result<Answered, WebError> {
-        let asking = async {
+    ) -> Result<HttpsResponse, HttpsError> {
+        let sending = async {
             let config = self.config(authorities).await?;
             let stream = self.connect(&ask, config).await?;
             exchange(stream, &ask).await
         };
-        tokio::time::timeout(REQUEST_MAX, asking).await.unwrap_or(Err(WebError::Timeout))
+        tokio::time::timeout(REQUEST_TIMEOUT, sending).await.unwrap_or(Err(HttpsError::Timeout))
     }
 
-    async fn config(&self, file: Option<PathBuf>) -> Result<Arc<ClientConfig>, WebError> {
+    async fn config(&self, file: Option<PathBuf>) -> Result<Arc<ClientConfig>, HttpsError> {
         if let Some(known) = &*self.known.lock()
             && known.file == file
-            && monotonic().duration_since(known.at) < ROOTS_FOR
+            && monotonic().duration_since(known.at) < CA_CACHE_TTL
         {
             return Ok(Arc::clone(&known.config));
         }
         let wanted = file.clone();
         let made = tokio::task::spawn_blocking(move || client_config(wanted)).await;
         let config = made.unwrap_or_else(|error| Err(error.to_string()));
-        let config = config.map_err(WebError::Authorities)?;
-        let known = Known { file, at: monotonic(), config: Arc::clone(&config) };
+        let config = config.map_err(HttpsError::Authorities)?;
+        let known = CachedConfig { file, at: monotonic(), config: Arc::clone(&config) };
         *self.known.lock() = Some(known);
         Ok(config)
     }
 
     async fn connect(
         &self,
-        ask: &Ask<'_>,
+        ask: &HttpsRequest<'_>,
         config: Arc<ClientConfig>,
-    ) -> Result<TlsStream<TcpStream>, WebError> {
+    ) -> Result<TlsStream<TcpStream>, HttpsError> {
         let name = ServerName::try_from(ask.host.to_owned())
-            .map_err(|_| WebError::Failed(format!("{} is no host name", ask.host)))?;
+            .map_err(|_| HttpsError::Failed(format!("{} is no host name", ask.host)))?;
         let found = self.dns.addresses(ask.host.to_owned()).await;
-        let addresses = found.map_err(|error| WebError::Name(ask.host.to_owned(), error))?;
-        let mut last = WebError::Name(ask.host.to_owned(), DnsError::NoRecords);
-        for address in addresses.into_iter().take(ADDRESSES) {
+        let addresses = found.map_err(|error| HttpsError::Name(ask.host.to_owned(), error))?;
+        let mut last = HttpsError::Name(ask.host.to_owned(), DnsError::NoRecords);
+        for address in addresses.into_iter().take(MAX_ADDRESSES) {
             match tcp(address, ask.port).await {
                 Ok(stream) => {
                     let connecting = TlsConnector::from(config).connect(name, stream);
                     return connecting.await.map_err(|error| tls_error(&error));
                 }
-                Err(text) => last = WebError::Failed(text),
+                Err(text) => last = HttpsError::Failed(text),
             }
         }
         Err(last)
@@ -194,41 +194,44 @@ fn client_config(file: Option<PathBuf>) -> Result<Arc<ClientConfig>, String> {
 
 async fn tcp(address: IpAddr, port: u16) -> Result<TcpStream, String> {
     let to = SocketAddr::new(address, port);
-    match tokio::time::timeout(CONNECT_MAX, TcpStream::connect(to)).await {
+    match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(to)).await {
         Ok(Ok(stream)) => Ok(stream),
         Ok(Err(error)) => Err(format!("cannot connect to {to}: {error}")),
         Err(_) => Err(format!("cannot connect to {to}: time-out")),
     }
 }
 
-fn tls_error(error: &std::io::Error) -> WebError {
+fn tls_error(error: &std::io::Error) -> HttpsError {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
         Some(rustls::Error::InvalidCertificate(why)) => {
-            WebError::Certificate(error_text::certificate(why))
+            HttpsError::Certificate(error_text::certificate(why))
         }
         Some(other) => {
-            let why = error_text::words(other);
-            WebError::Failed(format!("TLS with the web server failed: {why}"))
+            let why = error_text::describe(other);
+            HttpsError::Failed(format!("TLS with the web server failed: {why}"))
         }
-        None => WebError::Failed(format!("the web server closed the connection: {error}")),
+        None => HttpsError::Failed(format!("the web server closed the connection: {error}")),
     }
 }
 
-async fn exchange(stream: TlsStream<TcpStream>, ask: &Ask<'_>) -> Result<Answered, WebError> {
-    let failed = |error: hyper::Error| WebError::Failed(format!("HTTP failed: {error}"));
+async fn exchange(
+    stream: TlsStream<TcpStream>,
+    ask: &HttpsRequest<'_>,
+) -> Result<HttpsResponse, HttpsError> {
+    let failed = |error: hyper::Error| HttpsError::Failed(format!("HTTP failed: {error}"));
     let mut builder = hyper::client::conn::http1::Builder::new();
-    builder.max_buf_size(HEAD_MAX);
+    builder.max_buf_size(MAX_HEADER_BYTES);
     let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(failed)?;
     // Dropping the set aborts the connection task on every exit from this function.
-    let mut driving = tokio::task::JoinSet::new();
-    driving.spawn(connection);
-    let unanswered = |error| WebError::Unanswered(format!("HTTP failed: {error}"));
+    let mut connection_task = tokio::task::JoinSet::new();
+    connection_task.spawn(connection);
+    let unanswered = |error| HttpsError::Unanswered(format!("HTTP failed: {error}"));
     let response = sender.send_request(request(ask)?).await.map_err(unanswered)?;
     read(response, ask.most).await
 }
 
-fn request(ask: &Ask<'_>) -> Result<Request<Full<Bytes>>, WebError> {
+fn request(ask: &HttpsRequest<'_>) -> Result<Request<Full<Bytes>>, HttpsError> {
     let host = match ask.port {
         443 => ask.host.to_owned(),
         port => format!("{}:{port}", ask.host),
@@ -248,23 +251,23 @@ fn request(ask: &Ask<'_>) -> Result<Request<Full<Bytes>>, WebError> {
         }
         None => Bytes::new(),
     };
-    request.body(Full::new(body)).map_err(|error| WebError::Failed(error.to_string()))
+    request.body(Full::new(body)).map_err(|error| HttpsError::Failed(error.to_string()))
 }
 
 async fn read(
     response: Response<hyper::body::Incoming>,
     most: usize,
-) -> Result<Answered, WebError> {
+) -> Result<HttpsResponse, HttpsError> {
     let status = response.status().as_u16();
     let kind = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let media_type = kind.unwrap_or_default().split(';').next().unwrap_or_default();
     let media_type = media_type.trim().to_ascii_lowercase();
     let body = Limited::new(response.into_body(), most).collect().await.map_err(|error| {
         if error.is::<LengthLimitError>() {
-            WebError::TooLarge(most)
+            HttpsError::TooLarge(most)
         } else {
-            WebError::Unanswered(format!("the answer broke off: {error}"))
+            HttpsError::Unanswered(format!("the answer broke off: {error}"))
         }
     })?;
-    Ok(Answered { status, media_type, body: body.to_bytes() })
+    Ok(HttpsResponse { status, media_type, body: body.to_bytes() })
 }

@@ -18,7 +18,7 @@ use convoy_base::clock::{Instant, monotonic};
 use convoy_config::settings::{ClientTls, Endpoint};
 use convoy_dns::Resolve;
 use convoy_tls::cert::roots::Roots;
-use convoy_tls::connector::verify::Check;
+use convoy_tls::connector::verify::VerifyMode;
 use convoy_tls::connector::{Connector, Established};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -35,20 +35,20 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 
-pub use self::headers::{HeadersFault, load as load_headers};
-use self::idle_timeout::Watched;
+pub use self::headers::{HeaderFileError, load as load_headers};
+use self::idle_timeout::ActivityStream;
 
 /// How long certificate files are cached. They are then read again, so that renewed certificates
 /// take effect.
-const FILES_FOR: Duration = Duration::from_secs(60);
+const CONNECTOR_CACHE_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of addresses to try.
-const ADDRESSES: usize = 4;
+const MAX_ADDRESSES: usize = 4;
 /// Maximum size of the response headers, and the number of bytes of the response body that are
 /// read.
-const HEAD_MAX: usize = 16 << 10;
-const TEXT_MAX: usize = 4 << 10;
+const MAX_HEADER_BYTES: usize = 16 << 10;
+const MAX_BODY_BYTES: usize = 4 << 10;
 /// How long to wait for the response body, which is needed only for the log.
-const TEXT_WAIT: Duration = Duration::from_secs(1);
+const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The content of a POST request.
 #[derive(Clone, Debug)]
@@ -76,11 +76,11 @@ pub struct Reply {
 
 /// A prepared request that is ready to be sent.
 #[derive(Debug)]
-pub struct Ready(Request<Full<Bytes>>);
+pub struct PreparedPost(Request<Full<Bytes>>);
 
 /// An HTTP connection for a single request.
 #[derive(Debug)]
-pub struct Line {
+pub struct HttpConnection {
     stream: Stream,
     /// The local address.
     pub local: SocketAddr,
@@ -92,23 +92,23 @@ pub struct Line {
 
 #[derive(Debug)]
 enum Stream {
-    Clear(TcpStream),
+    Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
 }
 
 /// An HTTP client for POST requests.
-pub struct Posting {
+pub struct HttpPoster {
     dns: Arc<dyn Resolve>,
     connectors: Mutex<HashMap<ClientTls, (Instant, Arc<Connector>)>>,
 }
 
-impl std::fmt::Debug for Posting {
+impl std::fmt::Debug for HttpPoster {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Posting").finish_non_exhaustive()
     }
 }
 
-impl Posting {
+impl HttpPoster {
     /// Creates a client that resolves host names with `dns`.
     #[must_use]
     pub fn new(dns: Arc<dyn Resolve>) -> Self {
@@ -132,26 +132,31 @@ impl Posting {
     ///
     /// Fails with a description if no connection can be established. Nothing has been sent in that
     /// case.
-    pub async fn open(&self, to: &Endpoint) -> Result<Line, String> {
+    pub async fn open(&self, to: &Endpoint) -> Result<HttpConnection, String> {
         let stream = self.connect(to).await?;
         let lost = |error: std::io::Error| format!("the connection was lost: {error}");
         let (local, remote) = (stream.local_addr(), stream.peer_addr());
         let (local, remote) = (local.map_err(lost)?, remote.map_err(lost)?);
         if !to.url.encrypted {
-            return Ok(Line { stream: Stream::Clear(stream), local, remote, tls: None });
+            return Ok(HttpConnection { stream: Stream::Plain(stream), local, remote, tls: None });
         }
         let connector = self.connector(&to.tls).await?;
-        let handshake = connector.connect(stream, &to.url.host, &Check::Pkix);
-        let late = |_| format!("no TLS within {} s", to.io_timeout.as_secs());
-        let shaken = timeout(to.io_timeout, handshake).await.map_err(late)?;
-        let (stream, established) = shaken.map_err(|error| error.to_string())?;
-        Ok(Line { stream: Stream::Tls(Box::new(stream)), local, remote, tls: Some(established) })
+        let handshake = connector.connect(stream, &to.url.host, &VerifyMode::Pkix);
+        let timed_out = |_| format!("no TLS within {} s", to.io_timeout.as_secs());
+        let handshake_result = timeout(to.io_timeout, handshake).await.map_err(timed_out)?;
+        let (stream, established) = handshake_result.map_err(|error| error.to_string())?;
+        Ok(HttpConnection {
+            stream: Stream::Tls(Box::new(stream)),
+            local,
+            remote,
+            tls: Some(established),
+        })
     }
 
     /// Tries the addresses in order, each with its own timeout, so that an unresponsive one does
     /// not block the others.
     async fn connect(&self, to: &Endpoint) -> Result<TcpStream, String> {
-        let (url, patience) = (&to.url, to.connect_timeout);
+        let (url, time_limit) = (&to.url, to.connect_timeout);
         let addresses = match url.host.parse::<IpAddr>() {
             Ok(address) => vec![address],
             Err(_) => {
@@ -160,12 +165,14 @@ impl Posting {
             }
         };
         let mut last = format!("{} has no address", url.host);
-        for address in addresses.into_iter().take(ADDRESSES) {
+        for address in addresses.into_iter().take(MAX_ADDRESSES) {
             let server = SocketAddr::new(address, url.port);
-            last = match timeout(patience, TcpStream::connect(server)).await {
+            last = match timeout(time_limit, TcpStream::connect(server)).await {
                 Ok(Ok(stream)) => return Ok(stream),
                 Ok(Err(error)) => format!("cannot connect to {server}: {error}"),
-                Err(_late) => format!("no connection to {server} within {} s", patience.as_secs()),
+                Err(_late) => {
+                    format!("no connection to {server} within {} s", time_limit.as_secs())
+                }
             };
         }
         Err(last)
@@ -173,7 +180,9 @@ impl Posting {
 
     async fn connector(&self, tls: &ClientTls) -> Result<Arc<Connector>, String> {
         let now = monotonic();
-        self.connectors.lock().retain(|_, (made, _)| now.duration_since(*made) < FILES_FOR);
+        self.connectors
+            .lock()
+            .retain(|_, (made, _)| now.duration_since(*made) < CONNECTOR_CACHE_TTL);
         if let Some((_, known)) = self.connectors.lock().get(tls) {
             return Ok(Arc::clone(known));
         }
@@ -189,7 +198,7 @@ impl Posting {
     }
 }
 
-impl Line {
+impl HttpConnection {
     /// Sends the request and waits for the response. It times out if there is no I/O for
     /// `time_limit`.
     ///
@@ -197,10 +206,14 @@ impl Line {
     ///
     /// Fails with a description if there is no response. The server may still have received the
     /// request.
-    pub async fn send(self, Ready(request): Ready, patience: Duration) -> Result<Reply, String> {
+    pub async fn send(
+        self,
+        PreparedPost(request): PreparedPost,
+        time_limit: Duration,
+    ) -> Result<Reply, String> {
         match self.stream {
-            Stream::Clear(stream) => exchange(stream, request, patience).await,
-            Stream::Tls(stream) => exchange(*stream, request, patience).await,
+            Stream::Plain(stream) => exchange(stream, request, time_limit).await,
+            Stream::Tls(stream) => exchange(*stream, request, time_limit).await,
         }
     }
 }
@@ -211,7 +224,7 @@ impl Line {
 /// # Errors
 ///
 /// Fails with a description if the header file is unusable.
-pub async fn prepare(to: &Endpoint, post: Post) -> Result<Ready, String> {
+pub async fn prepare(to: &Endpoint, post: Post) -> Result<PreparedPost, String> {
     let (file, gzip) = (to.extra_headers.clone(), to.gzip);
     let body = post.body.clone();
     let reading = tokio::task::spawn_blocking(move || {
@@ -220,13 +233,13 @@ pub async fn prepare(to: &Endpoint, post: Post) -> Result<Ready, String> {
         Ok::<_, String>((headers.map_err(|fault| fault.to_string())?, body))
     });
     let (extra, body) = reading.await.map_err(|error| error.to_string())??;
-    request(to, &post, extra, body).map(Ready)
+    request(to, &post, extra, body).map(PreparedPost)
 }
 
 fn compressed(body: &[u8]) -> Result<Bytes, String> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-    let packed = encoder.write_all(body).and_then(|()| encoder.finish());
-    packed.map(Bytes::from).map_err(|error| error.to_string())
+    let gzipped = encoder.write_all(body).and_then(|()| encoder.finish());
+    gzipped.map(Bytes::from).map_err(|error| error.to_string())
 }
 
 /// Builds the HTTP request. The operator's extra headers replace built-in ones of the same name.
@@ -264,26 +277,26 @@ fn request(
 async fn exchange<S>(
     stream: S,
     request: Request<Full<Bytes>>,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<Reply, String>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let (stream, progress) = Watched::new(stream);
+    let (stream, progress) = ActivityStream::new(stream);
     let failed = |error: hyper::Error| format!("HTTP failed: {error}");
     let exchanging = async {
         let mut builder = hyper::client::conn::http1::Builder::new();
-        builder.max_buf_size(HEAD_MAX);
+        builder.max_buf_size(MAX_HEADER_BYTES);
         let (mut sender, connection) =
             builder.handshake(TokioIo::new(stream)).await.map_err(failed)?;
         // Dropping the set aborts the connection task on every exit from this function.
-        let mut driving = tokio::task::JoinSet::new();
-        driving.spawn(connection);
+        let mut connection_task = tokio::task::JoinSet::new();
+        connection_task.spawn(connection);
         Ok(read(sender.send_request(request).await.map_err(failed)?).await)
     };
     tokio::select! {
         reply = exchanging => reply,
-        () = progress.ends(patience) => Err(format!("no answer within {} s", patience.as_secs())),
+        () = progress.idle_for(time_limit) => Err(format!("no answer within {} s", time_limit.as_secs())),
     }
 }
 
@@ -294,7 +307,7 @@ async fn read(response: Response<hyper::body::Incoming>) -> Reply {
     let retry_after = asked.and_then(|seconds| seconds.trim().parse().ok());
     let mut text = Vec::new();
     // On timeout, use the part of the body that has arrived.
-    let _ended = timeout(TEXT_WAIT, beginning(response.into_body(), &mut text)).await;
+    let _ended = timeout(BODY_TIMEOUT, read_body_prefix(response.into_body(), &mut text)).await;
     Reply {
         status: status.as_u16(),
         phrase: status.to_string(),
@@ -304,11 +317,11 @@ async fn read(response: Response<hyper::body::Incoming>) -> Reply {
 }
 
 /// Reads the start of the response body, up to the size limit.
-async fn beginning(mut body: hyper::body::Incoming, text: &mut Vec<u8>) {
-    while text.len() < TEXT_MAX {
+async fn read_body_prefix(mut body: hyper::body::Incoming, text: &mut Vec<u8>) {
+    while text.len() < MAX_BODY_BYTES {
         let Some(Ok(frame)) = body.frame().await else { return };
         if let Some(piece) = frame.data_ref() {
-            let room = TEXT_MAX - text.len();
+            let room = MAX_BODY_BYTES - text.len();
             text.extend_from_slice(&piece[..piece.len().min(room)]);
         }
     }

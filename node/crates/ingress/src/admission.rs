@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
 
-use self::fair_semaphore::Turns;
+use self::fair_semaphore::FairSemaphore;
 use crate::metrics::Counters;
 
 /// Maximum concurrent TLS handshakes with clients. A handshake is the most CPU-intensive work that
@@ -28,18 +28,18 @@ use crate::metrics::Counters;
 const MAX_HANDSHAKES: usize = 256;
 /// Maximum concurrent TLS handshakes per client. It is generous because one address may be a load
 /// balancer or a whole network.
-const MAX_HANDSHAKES_OF_CLIENT: usize = MAX_HANDSHAKES / 2;
+const MAX_HANDSHAKES_PER_CLIENT: usize = MAX_HANDSHAKES / 2;
 
 /// A message counts as large once this many bytes have arrived. Large messages are throttled when
 /// memory is scarce.
-const LONG_BYTES: u64 = 128 << 10;
+const LARGE_MESSAGE_BYTES: u64 = 128 << 10;
 /// The number of lanes: permits that let a large message continue to be read while memory is
 /// scarce.
 const LANES: usize = 4;
 /// A client counts as slow if its message is still being read after holding a lane this long.
-const SLOW: Duration = Duration::from_millis(500);
+const SLOW_CLIENT_THRESHOLD: Duration = Duration::from_millis(500);
 /// How often a throttled connection checks whether memory is still scarce.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The key under which per-client limits are tracked: the IPv4 address, or the /64 prefix for IPv6,
 /// since one client typically controls the whole prefix.
@@ -53,9 +53,9 @@ pub(crate) fn network_of(client: IpAddr) -> IpAddr {
 /// The limits shared by all connections.
 pub(crate) struct Admission {
     counters: Arc<Counters>,
-    grouped: Arc<Grouped>,
+    grouped: Arc<GroupCounts>,
     in_flight: Arc<InFlight>,
-    pub(crate) handshakes: Turns,
+    pub(crate) handshakes: FairSemaphore,
 }
 
 impl Admission {
@@ -66,9 +66,9 @@ impl Admission {
             in_flight: Arc::new(InFlight {
                 bytes: AtomicU64::new(0),
                 lanes: Arc::new(Semaphore::new(LANES)),
-                crowded: Notify::new(),
+                contended: Notify::new(),
             }),
-            handshakes: Turns::new(MAX_HANDSHAKES, MAX_HANDSHAKES_OF_CLIENT),
+            handshakes: FairSemaphore::new(MAX_HANDSHAKES, MAX_HANDSHAKES_PER_CLIENT),
         }
     }
 
@@ -86,13 +86,13 @@ impl Admission {
 
     /// Creates a lease that holds no message bytes yet.
     pub(crate) fn lease(&self) -> ByteLease {
-        ByteLease { total: Arc::clone(&self.in_flight), held_bytes: 0, lane: Lane::Unasked }
+        ByteLease { total: Arc::clone(&self.in_flight), held_bytes: 0, lane: Lane::NotRequested }
     }
 
     /// Resolves when a large message is read while memory is scarce, or immediately if that has
     /// happened since the last call.
-    pub(crate) async fn crowded(&self) {
-        self.in_flight.crowded.notified().await;
+    pub(crate) async fn memory_contended(&self) {
+        self.in_flight.contended.notified().await;
     }
 
     pub(crate) fn bytes_in_flight(&self) -> u64 {
@@ -102,26 +102,26 @@ impl Admission {
 
 /// The number of open connections per `<source-group>`. Groups without connections have no entry.
 #[derive(Default)]
-struct Grouped(Mutex<HashMap<String, u32>>);
+struct GroupCounts(Mutex<HashMap<String, u32>>);
 
 /// The permit held by one open connection.
 pub(crate) struct ConnectionPermit {
     counters: Arc<Counters>,
-    grouped: Arc<Grouped>,
+    grouped: Arc<GroupCounts>,
     group: Option<String>,
     descriptor: Lease,
 }
 
 impl ConnectionPermit {
     /// Attaches the socket's file descriptor lease, so that it is held until the connection ends.
-    pub(crate) fn with(mut self, descriptor: Lease) -> Self {
+    pub(crate) fn with_descriptor(mut self, descriptor: Lease) -> Self {
         self.descriptor = descriptor;
         self
     }
 
     /// Counts the connection against its source's group, if any. Returns false if that group is
     /// full, or if the only free slots are reserved for other groups.
-    pub(crate) fn join(
+    pub(crate) fn join_group(
         &mut self,
         groups: &HashMap<String, SourceGroup>,
         own: Option<&str>,
@@ -129,8 +129,8 @@ impl ConnectionPermit {
     ) -> bool {
         let mut open = self.grouped.0.lock();
         let all = self.counters.figures().connections;
-        if !has_room(groups, own, &open, all, total_max) {
-            self.counters.turn_away();
+        if !has_free_slot(groups, own, &open, all, total_max) {
+            self.counters.recount_as_refused();
             return false;
         }
         if let Some(own) = own {
@@ -143,7 +143,7 @@ impl ConnectionPermit {
 
 /// Whether a new connection in group `own` may stay open. `all` is the number of open connections,
 /// including the new one.
-fn has_room(
+fn has_free_slot(
     groups: &HashMap<String, SourceGroup>,
     own: Option<&str>,
     open: &HashMap<String, u32>,
@@ -151,17 +151,17 @@ fn has_room(
     total_max: u64,
 ) -> bool {
     let count = |name: &str| open.get(name).copied().unwrap_or_default();
-    let most = own.and_then(|own| groups.get(own)?.max_smtp_in);
-    let is_full = own.zip(most).is_some_and(|(own, most)| count(own) >= most);
+    let max = own.and_then(|own| groups.get(own)?.max_smtp_in);
+    let is_full = own.zip(max).is_some_and(|(own, max)| count(own) >= max);
     let others = groups.iter().filter(|(name, _)| own != Some(name.as_str()));
-    let kept_free: u64 = others
+    let reserved: u64 = others
         .map(|(name, group)| u64::from(group.reserved_smtp_in.saturating_sub(count(name))))
         .sum();
     // A connection within its own group's reservation takes no slot from other groups.
-    let is_due = own.is_some_and(|own| {
+    let is_reserved = own.is_some_and(|own| {
         groups.get(own).is_some_and(|group| count(own) < group.reserved_smtp_in)
     });
-    !is_full && (is_due || all + kept_free <= total_max)
+    !is_full && (is_reserved || all + reserved <= total_max)
 }
 
 impl Drop for ConnectionPermit {
@@ -183,14 +183,14 @@ impl Drop for ConnectionPermit {
 struct InFlight {
     bytes: AtomicU64,
     lanes: Arc<Semaphore>,
-    crowded: Notify,
+    contended: Notify,
 }
 
 /// A large message's claim to a lane, the permit to continue reading while memory is scarce.
 enum Lane {
-    Unasked,
+    NotRequested,
     /// Waiting for a lane until this deadline, which is shared by all waits for the same message.
-    Wanted(Instant),
+    Waiting(Instant),
     Held {
         _permit: OwnedSemaphorePermit,
         since: Instant,
@@ -222,8 +222,8 @@ impl ByteLease {
             self.total.bytes.fetch_sub(self.held_bytes - bytes, Ordering::AcqRel);
         }
         self.held_bytes = bytes;
-        if bytes < LONG_BYTES {
-            self.lane = Lane::Unasked;
+        if bytes < LARGE_MESSAGE_BYTES {
+            self.lane = Lane::NotRequested;
         }
         true
     }
@@ -235,28 +235,28 @@ impl ByteLease {
     /// only the few messages that hold a lane continue, in FIFO order. While less than half is in
     /// use, a slow client releases its lane and continues without it. Above that, slow clients may
     /// hold all lanes, so a waiting message continues anyway after `max_wait`.
-    pub(crate) async fn give_way(&mut self, max_total: u64, patience: Duration) {
-        let InFlight { bytes, lanes, crowded } = &*self.total;
+    pub(crate) async fn throttle(&mut self, max_total: u64, max_wait: Duration) {
+        let InFlight { bytes, lanes, contended: crowded } = &*self.total;
         let is_scarce = || bytes.load(Ordering::Acquire) > max_total / 8;
-        if self.held_bytes < LONG_BYTES || !is_scarce() {
+        if self.held_bytes < LARGE_MESSAGE_BYTES || !is_scarce() {
             return;
         }
         crowded.notify_one();
         let now = monotonic();
-        if matches!(self.lane, Lane::Held { since, .. } if now - since > SLOW)
+        if matches!(self.lane, Lane::Held { since, .. } if now - since > SLOW_CLIENT_THRESHOLD)
             && bytes.load(Ordering::Acquire) < max_total / 2
         {
-            self.lane = Lane::Wanted(now);
+            self.lane = Lane::Waiting(now);
         }
         let until = match self.lane {
-            Lane::Unasked => now + patience,
-            Lane::Wanted(until) if now < until => until,
-            Lane::Wanted(_) | Lane::Held { .. } => return,
+            Lane::NotRequested => now + max_wait,
+            Lane::Waiting(until) if now < until => until,
+            Lane::Waiting(_) | Lane::Held { .. } => return,
         };
-        self.lane = Lane::Wanted(until);
+        self.lane = Lane::Waiting(until);
         let relief = async {
             while is_scarce() {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -283,7 +283,7 @@ mod tests {
     use super::*;
 
     const HOUR: Duration = Duration::from_secs(3600);
-    const MAX: u64 = 16 * LONG_BYTES;
+    const MAX: u64 = 16 * LARGE_MESSAGE_BYTES;
 
     fn holding(admission: &Admission, bytes: u64) -> ByteLease {
         let mut lease = admission.lease();
@@ -291,13 +291,13 @@ mod tests {
         lease
     }
 
-    fn goes_on(lease: &mut ByteLease) -> bool {
-        lease.give_way(MAX, HOUR).now_or_never().is_some()
+    fn proceeds(lease: &mut ByteLease) -> bool {
+        lease.throttle(MAX, HOUR).now_or_never().is_some()
     }
 
     fn take_all_lanes(admission: &Admission) -> Vec<ByteLease> {
-        let mut all: Vec<_> = (0..LANES).map(|_| holding(admission, LONG_BYTES)).collect();
-        assert!(all.iter_mut().all(goes_on));
+        let mut all: Vec<_> = (0..LANES).map(|_| holding(admission, LARGE_MESSAGE_BYTES)).collect();
+        assert!(all.iter_mut().all(proceeds));
         all
     }
 
@@ -305,15 +305,18 @@ mod tests {
     async fn large_messages_get_lanes_in_fifo_order_while_memory_is_scarce() {
         let admission = Admission::new(Arc::default());
         let mut ahead = take_all_lanes(&admission);
-        let mut next = holding(&admission, LONG_BYTES);
-        let mut waiting = pin!(next.give_way(MAX, HOUR));
+        let mut next = holding(&admission, LARGE_MESSAGE_BYTES);
+        let mut waiting = pin!(next.throttle(MAX, HOUR));
         assert!(waiting.as_mut().now_or_never().is_none());
-        assert!(goes_on(&mut ahead[0]), "a message keeps its lane");
-        assert!(goes_on(&mut holding(&admission, LONG_BYTES - 1)), "small messages need no lane");
+        assert!(proceeds(&mut ahead[0]), "a message keeps its lane");
+        assert!(
+            proceeds(&mut holding(&admission, LARGE_MESSAGE_BYTES - 1)),
+            "small messages need no lane"
+        );
         // The client holding the first lane abandons its message.
         ahead[0].resize(0, MAX);
         assert!(
-            !goes_on(&mut holding(&admission, LONG_BYTES)),
+            !proceeds(&mut holding(&admission, LARGE_MESSAGE_BYTES)),
             "an earlier waiter gets the lane first"
         );
         assert!(waiting.now_or_never().is_some());
@@ -328,10 +331,14 @@ mod tests {
             let Lane::Held { since, .. } = &mut ahead[0].lane else {
                 panic!("the lease holds no lane")
             };
-            *since -= 2 * SLOW;
-            assert!(goes_on(&mut ahead[0]));
-            assert_eq!(goes_on(&mut holding(&admission, LONG_BYTES)), expected, "{others_bytes}");
-            assert!(goes_on(&mut ahead[0]), "the slow client does not wait again");
+            *since -= 2 * SLOW_CLIENT_THRESHOLD;
+            assert!(proceeds(&mut ahead[0]));
+            assert_eq!(
+                proceeds(&mut holding(&admission, LARGE_MESSAGE_BYTES)),
+                expected,
+                "{others_bytes}"
+            );
+            assert!(proceeds(&mut ahead[0]), "the slow client does not wait again");
         }
     }
 
@@ -339,9 +346,9 @@ mod tests {
     async fn a_message_waits_for_slow_clients_only_once() {
         let admission = Admission::new(Arc::default());
         let _slow = take_all_lanes(&admission);
-        let mut next = holding(&admission, LONG_BYTES);
-        next.give_way(MAX, Duration::from_millis(1)).await;
-        assert!(goes_on(&mut next));
+        let mut next = holding(&admission, LARGE_MESSAGE_BYTES);
+        next.throttle(MAX, Duration::from_millis(1)).await;
+        assert!(proceeds(&mut next));
     }
 
     #[test]
@@ -368,15 +375,15 @@ mod tests {
         let admission = Admission::new(Arc::new(Counters::default()));
         let enter = |own: Option<&str>| {
             let mut permit = admission.connection(5)?;
-            permit.join(&groups, own, 5).then_some(permit)
+            permit.join_group(&groups, own, 5).then_some(permit)
         };
         let [one, _two] = [enter(Some("big")).unwrap(), enter(Some("big")).unwrap()];
         assert!(enter(Some("big")).is_none(), "the group is full");
-        let stranger = enter(None).unwrap();
+        let ungrouped = enter(None).unwrap();
         assert!(enter(None).is_none(), "the remaining two slots are reserved");
         let _vips = [enter(Some("vip")).unwrap(), enter(Some("vip")).unwrap()];
         assert!(enter(Some("vip")).is_none(), "all slots are in use");
-        drop((one, stranger));
+        drop((one, ungrouped));
         assert!(enter(Some("vip")).is_some() && enter(Some("big")).is_some());
         let figures = admission.counters.figures();
         assert_eq!((figures.accepted_connections, figures.refused_connections), (7, 3));

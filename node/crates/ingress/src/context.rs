@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::MessageId;
 use convoy_config::settings::{Config, SmtpListener, SourceSettings};
-use convoy_dns::mx_cache::Exchangers;
+use convoy_dns::mx_cache::MxCache;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{Conditions, Incoming};
 use convoy_state::api::Inbox;
@@ -20,30 +20,30 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, warn};
 
-use crate::Surroundings;
-use crate::admission::memory::Memory;
+use crate::IngressDeps;
+use crate::admission::memory::MemoryMonitor;
 use crate::admission::{Admission, ByteLease, ConnectionPermit};
 use crate::metrics::Counters;
-use crate::policy::auth::{CertificateUsers, Failures};
-use crate::policy::sender_checks::{Checks, Findings};
-use crate::submission::dedup::{Fate, Fingerprint, Others, Token, Tokens};
-use crate::submission::vmta::Rounds;
+use crate::policy::auth::{AuthFailures, CertificateUsers};
+use crate::policy::sender_checks::{CheckResults, SenderChecks};
+use crate::submission::dedup::{CommitState, DedupCache, DedupEntry, DedupPeers, Fingerprint};
+use crate::submission::vmta::PoolRoundRobin;
 use crate::submission::warm_up::WarmUp;
-use crate::submission::{Passage, Reception, pseudo_queues};
+use crate::submission::{ConnectionInfo, Reception, pseudo_queues};
 
 /// Timeouts for committing a message.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct CommitTimeouts {
     /// After this time, the submission is recorded as pending, so that a client that gives up and
     /// retries is recognised.
     pub(crate) slow: Duration,
     /// After this additional time, the client gets a temporary error.
-    pub(crate) given_up: Duration,
+    pub(crate) give_up: Duration,
 }
 
-impl Default for Patience {
+impl Default for CommitTimeouts {
     fn default() -> Self {
-        Self { slow: Duration::from_secs(3), given_up: Duration::from_secs(57) }
+        Self { slow: Duration::from_secs(3), give_up: Duration::from_secs(57) }
     }
 }
 
@@ -64,23 +64,23 @@ pub(crate) enum Phase {
 }
 
 /// The state shared by all inbound connections.
-pub(crate) struct Shared {
+pub(crate) struct IngressContext {
     pub(crate) config: Arc<ArcSwap<Config>>,
     pub(crate) inbox: Arc<dyn Inbox>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) admission: Admission,
-    pub(crate) memory: Memory,
+    pub(crate) memory: MemoryMonitor,
     pub(crate) certificate_users: ArcSwap<CertificateUsers>,
-    pub(crate) failures: Failures,
-    pub(crate) tokens: Tokens,
-    pub(crate) checks: Checks,
+    pub(crate) auth_failures: AuthFailures,
+    pub(crate) dedup: DedupCache,
+    pub(crate) checks: SenderChecks,
     members: watch::Receiver<Arc<Cluster>>,
-    others: Option<Arc<dyn Others>>,
-    pub(crate) rounds: Rounds,
+    dedup_peers: Option<Arc<dyn DedupPeers>>,
+    pub(crate) round_robin: PoolRoundRobin,
     warm_up: Option<WarmUp>,
-    pub(crate) exchangers: Option<Arc<Exchangers>>,
+    pub(crate) exchangers: Option<Arc<MxCache>>,
     pub(crate) phase: watch::Receiver<Phase>,
-    pub(crate) patience: Patience,
+    pub(crate) commit_timeouts: CommitTimeouts,
     connections: AtomicU64,
     /// Incremented each time a configuration is applied.
     generation: AtomicU64,
@@ -98,7 +98,7 @@ pub(crate) struct Unconfirmed {
     pub(crate) repeated: bool,
     /// Whether the message has a `Message-ID`, so that an identical resubmission can be treated as
     /// a duplicate.
-    pub(crate) is_named: bool,
+    pub(crate) has_message_id: bool,
 }
 
 /// The result of a submission.
@@ -110,33 +110,33 @@ pub(crate) enum Submitted {
     Refused(Reply),
 }
 
-impl Shared {
+impl IngressContext {
     pub(crate) fn new(
         config: Arc<ArcSwap<Config>>,
         inbox: Arc<dyn Inbox>,
         phase: watch::Receiver<Phase>,
-        patience: Patience,
-        around: Surroundings,
+        patience: CommitTimeouts,
+        deps: IngressDeps,
     ) -> Self {
-        let Surroundings { living, others, resolver, members, exchangers, warming_up } = around;
+        let IngressDeps { living, others, resolver, members, exchangers, warming_up } = deps;
         let counters = Arc::new(Counters::default());
         Self {
             config,
             inbox,
             admission: Admission::new(Arc::clone(&counters)),
-            memory: Memory::default(),
+            memory: MemoryMonitor::default(),
             counters,
             certificate_users: ArcSwap::from_pointee(CertificateUsers::default()),
-            failures: Failures::default(),
-            tokens: Tokens::default(),
-            checks: Checks::new(resolver),
+            auth_failures: AuthFailures::default(),
+            dedup: DedupCache::default(),
+            checks: SenderChecks::new(resolver),
             members,
-            others,
-            rounds: Rounds::new(living),
+            dedup_peers: others,
+            round_robin: PoolRoundRobin::new(living),
             warm_up: warming_up.map(WarmUp::new),
             exchangers,
             phase,
-            patience,
+            commit_timeouts: patience,
             connections: AtomicU64::new(0),
             generation: AtomicU64::new(0),
             picking_up: tokio::sync::Mutex::default(),
@@ -144,7 +144,7 @@ impl Shared {
     }
 
     /// The host names of this server and of the other cluster members.
-    pub(crate) fn speakers(&self, config: &Config) -> Vec<String> {
+    pub(crate) fn own_names(&self, config: &Config) -> Vec<String> {
         let members = self.members.borrow();
         let members = members.members.values().map(|member| &member.name);
         let server = &config.server;
@@ -158,13 +158,13 @@ impl Shared {
     }
 
     /// Whether new connections are currently refused.
-    pub(crate) fn declines(&self) -> bool {
+    pub(crate) fn is_declining(&self) -> bool {
         *self.phase.borrow() != Phase::Running
     }
 
     /// Counts the connection against its `<source-group>`. Returns false if that group is full or
     /// the free slots are reserved for other groups.
-    pub(crate) fn has_place(
+    pub(crate) fn admit_to_group(
         &self,
         listener: &SmtpListener,
         client: IpAddr,
@@ -176,7 +176,7 @@ impl Shared {
         }
         let source = config.source(client, listener.source.as_deref(), None);
         let total_max = u64::from(config.server.total_max_smtp_in);
-        permit.join(&config.source_groups, source.source_group.as_deref(), total_max)
+        permit.join_group(&config.source_groups, source.source_group.as_deref(), total_max)
     }
 
     /// Allocates the next connection number for the log.
@@ -186,11 +186,11 @@ impl Shared {
 
     /// The current load conditions, which a session needs before its next command.
     pub(crate) fn conditions(&self, config: &Config, settings: &SourceSettings) -> Conditions {
-        let most = settings.share_of(config.server.max_bytes_in_flight);
-        let full = self.admission.bytes_in_flight() >= most || self.memory.is_short();
+        let max = settings.share_of(config.server.max_bytes_in_flight);
+        let full = self.admission.bytes_in_flight() >= max || self.memory.is_short();
         Conditions {
             overloaded: full || self.inbox.pressure() != Pressure::Normal,
-            handshakes_exhausted: self.admission.handshakes.are_taken(),
+            handshakes_exhausted: self.admission.handshakes.is_exhausted(),
         }
     }
 
@@ -210,42 +210,58 @@ impl Shared {
     pub(crate) async fn submit(
         self: &Arc<Self>,
         config: &Config,
-        passage: Passage,
+        passage: ConnectionInfo,
         incoming: Incoming,
         lease: ByteLease,
-        findings: Option<&Findings>,
+        findings: Option<&CheckResults>,
     ) -> Submitted {
         let now = monotonic();
-        let Passage { entrance, client, local } = passage;
+        let ConnectionInfo { channel: entrance, client, local } = passage;
         let (fingerprint, is_named) = Fingerprint::of(client, &incoming);
-        let known = self.tokens.take(now, &fingerprint);
+        let known = self.dedup.take(now, &fingerprint);
         let id = match known {
-            Some(Token { id, fate: Fate::Stored }) => {
-                let unconfirmed = Some(Unconfirmed { fingerprint, id, repeated: true, is_named });
+            Some(DedupEntry { id, fate: CommitState::Stored }) => {
+                let unconfirmed =
+                    Some(Unconfirmed { fingerprint, id, repeated: true, has_message_id: is_named });
                 return Submitted::Stored { id, unconfirmed };
             }
-            Some(Token { fate: Fate::Pending, .. }) => return Submitted::Refused(undecided()),
-            Some(Token { id, fate: Fate::Unknown }) => id,
+            Some(DedupEntry { fate: CommitState::Pending, .. }) => {
+                return Submitted::Refused(commit_timeout_reply());
+            }
+            Some(DedupEntry { id, fate: CommitState::Unknown }) => id,
             None => MessageId::generate(),
         };
         let at = Timestamp::now();
-        let (rounds, exchangers) = (&self.rounds, self.exchangers.as_deref());
-        let reception =
-            Reception { config, rounds, exchangers, entrance, client, local, findings, id, at };
+        let (rounds, exchangers) = (&self.round_robin, self.exchangers.as_deref());
+        let reception = Reception {
+            config,
+            round_robin: rounds,
+            exchangers,
+            channel: entrance,
+            client,
+            local,
+            findings,
+            id,
+            at,
+        };
         let mut submission = match reception.compose(incoming) {
             Ok(submission) => submission,
             Err(reply) => return Submitted::Refused(reply),
         };
-        self.place(config, &mut submission).await;
+        self.finalize_queues(config, &mut submission).await;
         // Store in a separate task, so that a client disconnect does not cancel the commit halfway.
         let store = actix_rt::spawn(Arc::clone(self).store(submission, fingerprint, lease));
-        match self.committed(store, fingerprint, is_named, id).await {
+        match self.await_commit(store, fingerprint, is_named, id).await {
             Ok(()) => {
                 let repeated = known.is_some();
                 // A message without a `Message-ID` may be sent again deliberately, so it is not
                 // deduplicated.
-                let unconfirmed =
-                    is_named.then_some(Unconfirmed { fingerprint, id, repeated, is_named });
+                let unconfirmed = is_named.then_some(Unconfirmed {
+                    fingerprint,
+                    id,
+                    repeated,
+                    has_message_id: is_named,
+                });
                 Submitted::Stored { id, unconfirmed }
             }
             Err(error) => Submitted::Refused(refusal(&error)),
@@ -254,18 +270,18 @@ impl Shared {
 
     /// Makes the final queue assignments: diverts the message to a cold virtual MTA if the daily
     /// warm-up quota allows, and moves it to the scheduled pseudo-queue if it may not be sent yet.
-    pub(crate) async fn place(&self, config: &Config, submission: &mut Submission) {
+    pub(crate) async fn finalize_queues(&self, config: &Config, submission: &mut Submission) {
         if let Some(warm_up) = self.warm_up.as_ref().filter(|_| config.warms_up()) {
             Box::pin(warm_up.divert(config, submission)).await;
         }
-        if submission.envelope.schedule.is_some() && self.is_of_one_version() {
-            pseudo_queues::put_off(submission, Timestamp::now());
+        if submission.envelope.schedule.is_some() && self.all_members_on_this_version() {
+            pseudo_queues::hold_until_scheduled(submission, Timestamp::now());
         }
     }
 
     /// Whether all members run this version and so understand pseudo-queue names. An older version
     /// would treat them as nonexistent domains.
-    fn is_of_one_version(&self) -> bool {
+    fn all_members_on_this_version(&self) -> bool {
         let members = self.members.borrow();
         members.members.values().all(|member| member.version == convoy_base::VERSION)
     }
@@ -274,25 +290,25 @@ impl Shared {
     /// is slow or its outcome is unknown. A message without a `Message-ID` is recorded only in the
     /// second case: a client that gets a temporary error will retry the same message, whereas any
     /// other identical message may be a new one.
-    async fn committed(
+    async fn await_commit(
         &self,
         mut store: JoinHandle<Result<(), SubmitError>>,
         fingerprint: Fingerprint,
         is_named: bool,
         id: MessageId,
     ) -> Result<(), SubmitError> {
-        let leave = |fate| self.leave(fingerprint, Token { id, fate });
-        let soon = tokio::time::timeout(self.patience.slow, &mut store).await;
+        let leave = |fate| self.record_submission(fingerprint, DedupEntry { id, fate });
+        let soon = tokio::time::timeout(self.commit_timeouts.slow, &mut store).await;
         let ended = match soon {
             Ok(ended) => ended,
             Err(_) => {
                 if is_named {
-                    leave(Fate::Pending);
+                    leave(CommitState::Pending);
                 }
-                match tokio::time::timeout(self.patience.given_up, &mut store).await {
+                match tokio::time::timeout(self.commit_timeouts.give_up, &mut store).await {
                     Ok(ended) => ended,
                     Err(_) => {
-                        let waited = self.patience.slow + self.patience.given_up;
+                        let waited = self.commit_timeouts.slow + self.commit_timeouts.give_up;
                         warn!("message {id} was not committed within {} s", waited.as_secs());
                         return Err(SubmitError::Unknown);
                     }
@@ -304,7 +320,7 @@ impl Shared {
             Err(SubmitError::Unknown)
         });
         if result == Err(SubmitError::Unknown) {
-            leave(Fate::Unknown);
+            leave(CommitState::Unknown);
         }
         result
     }
@@ -322,8 +338,8 @@ impl Shared {
             (submission.envelope.recipients.len(), submission.envelope.size_bytes);
         let result = self.inbox.submit(submission).await;
         let fate = match &result {
-            Ok(_) => Some(Fate::Stored),
-            Err(SubmitError::Unknown) => Some(Fate::Unknown),
+            Ok(_) => Some(CommitState::Stored),
+            Err(SubmitError::Unknown) => Some(CommitState::Unknown),
             Err(
                 SubmitError::NoQuorum
                 | SubmitError::Busy
@@ -332,45 +348,48 @@ impl Shared {
                 | SubmitError::Failed(_),
             ) => None,
         };
-        if self.tokens.settle(&fingerprint, id, fate) {
-            self.tell(fingerprint, id, fate);
+        if self.dedup.resolve(&fingerprint, id, fate) {
+            self.notify_peers(fingerprint, id, fate);
         }
         let accepted = result?;
         if !accepted.repeated {
-            self.counters.message(recipients, size_bytes);
+            self.counters.record_message(recipients, size_bytes);
         }
         Ok(())
     }
 
     /// Forgets a submission once the client has shown that it received the reply. An identical
     /// message after this is a new message.
-    pub(crate) fn confirmed(&self, known: Unconfirmed) {
-        let forgotten = self.tokens.settle(&known.fingerprint, known.id, None);
+    pub(crate) fn confirm(&self, known: Unconfirmed) {
+        let forgotten = self.dedup.resolve(&known.fingerprint, known.id, None);
         if forgotten || known.repeated {
-            self.tell(known.fingerprint, known.id, None);
+            self.notify_peers(known.fingerprint, known.id, None);
         }
     }
 
     /// Records a submission for deduplication, because the connection was lost before the client
     /// confirmed the reply.
     pub(crate) fn remember(&self, lost: Unconfirmed) {
-        self.leave(lost.fingerprint, Token { id: lost.id, fate: Fate::Stored });
+        self.record_submission(
+            lost.fingerprint,
+            DedupEntry { id: lost.id, fate: CommitState::Stored },
+        );
     }
 
     /// Records a deduplication entry locally and sends it to the other nodes.
-    pub(crate) fn leave(&self, fingerprint: Fingerprint, token: Token) {
-        self.tokens.leave(monotonic(), fingerprint, token);
-        self.tell(fingerprint, token.id, Some(token.fate));
+    pub(crate) fn record_submission(&self, fingerprint: Fingerprint, token: DedupEntry) {
+        self.dedup.insert(monotonic(), fingerprint, token);
+        self.notify_peers(fingerprint, token.id, Some(token.fate));
     }
 
-    fn tell(&self, fingerprint: Fingerprint, id: MessageId, fate: Option<Fate>) {
-        if let Some(others) = &self.others {
-            others.tell(fingerprint.told(id, fate));
+    fn notify_peers(&self, fingerprint: Fingerprint, id: MessageId, fate: Option<CommitState>) {
+        if let Some(others) = &self.dedup_peers {
+            others.tell(fingerprint.to_update(id, fate));
         }
     }
 }
 
-pub(crate) fn undecided() -> Reply {
+pub(crate) fn commit_timeout_reply() -> Reply {
     Reply::new(451, 3, 0, "message not committed in time, try again later")
 }
 
@@ -379,7 +398,7 @@ pub(crate) fn refusal(error: &SubmitError) -> Reply {
         SubmitError::NoQuorum => Reply::new(451, 3, 0, "no quorum, try again later"),
         SubmitError::Busy => Reply::new(452, 3, 1, "server resources temporarily exhausted"),
         SubmitError::Stopping => Reply::new(421, 3, 2, "server is shutting down"),
-        SubmitError::Unknown => undecided(),
+        SubmitError::Unknown => commit_timeout_reply(),
         SubmitError::Failed(_) => Reply::new(451, 3, 0, "message could not be stored"),
         SubmitError::TooLarge => Reply::new(
             552,

@@ -20,7 +20,7 @@ use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::MessageId;
 use convoy_config::settings::{AddDate, Config, InboundChecks, SourceSettings};
 use convoy_message::received;
-use convoy_smtp::merge::Posting;
+use convoy_smtp::merge::MessageOrBatch;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{Greeting, Tls};
 use convoy_state::model::SubmitError;
@@ -43,15 +43,15 @@ use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 use tracing::{error, info};
 
-use self::response::{Answer, Fault};
-use self::transmission::{Terms, Transmission};
+use self::response::{ApiError, ApiResponse};
+use self::transmission::{RequestParser, Transmission};
 use crate::admission::ByteLease;
-use crate::context::{Phase, Shared, Submitted, Unconfirmed, refusal};
+use crate::context::{IngressContext, Phase, Submitted, Unconfirmed, refusal};
 use crate::policy::auth::FAILURE_DELAY;
-use crate::smtp::connection::Accepted;
+use crate::smtp::connection::AcceptedConnection;
 use crate::smtp::handshake;
 use crate::smtp::listener::ListenerState;
-use crate::submission::{Entrance, Passage};
+use crate::submission::{ConnectionInfo, SubmitChannel};
 
 /// The URL path to which transmissions are posted.
 const PATH: &str = "/api/v1/transmissions";
@@ -71,60 +71,60 @@ const MAX_LINGER_BYTES: usize = 1024 * 1024;
 const MAX_LOGGED_BYTES: usize = 64 * 1024;
 
 /// The state of one HTTP connection.
-struct Caller {
-    shared: Arc<Shared>,
+struct ApiConnection {
+    shared: Arc<IngressContext>,
     /// The connection number shown in logs.
     number: u64,
     client: IpAddr,
     local: IpAddr,
     tls: Tls,
     /// The most recently stored message, until the client is known to have received the response.
-    last: Mutex<Option<Unheard>>,
+    last: Mutex<Option<UnconfirmedGuard>>,
 }
 
 /// A drop guard for a stored message whose response may not have reached the client. Unless it is
 /// confirmed first, dropping it records the message for duplicate detection.
-struct Unheard {
-    shared: Arc<Shared>,
-    known: Option<Unconfirmed>,
+struct UnconfirmedGuard {
+    shared: Arc<IngressContext>,
+    unconfirmed: Option<Unconfirmed>,
 }
 
-impl Unheard {
-    fn heard(mut self) {
-        if let Some(known) = self.known.take() {
-            self.shared.confirmed(known);
+impl UnconfirmedGuard {
+    fn confirm(mut self) {
+        if let Some(known) = self.unconfirmed.take() {
+            self.shared.confirm(known);
         }
     }
 }
 
-impl Drop for Unheard {
+impl Drop for UnconfirmedGuard {
     fn drop(&mut self) {
-        if let Some(lost) = self.known.take() {
+        if let Some(lost) = self.unconfirmed.take() {
             self.shared.remember(lost);
         }
     }
 }
 
 /// Serves a client until the connection ends.
-pub(crate) async fn serve(shared: Arc<Shared>, accepted: Accepted) {
-    let Accepted { stream, peer, listener, place: _, permit } = accepted;
+pub(crate) async fn serve(shared: Arc<IngressContext>, accepted: AcceptedConnection) {
+    let AcceptedConnection { stream, peer, listener, current_listener: _, permit } = accepted;
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     // If this fails the socket still works, only more slowly.
     let _ = stream.set_nodelay(true);
     let Ok(local) = stream.local_addr() else { return };
     let (number, client) = (shared.next_connection(), peer.ip().to_canonical());
-    if let Some((stream, tls)) = encrypted(&shared, &listener, (number, client), stream).await {
+    if let Some((stream, tls)) = accept_tls(&shared, &listener, (number, client), stream).await {
         let (local, last) = (local.ip().to_canonical(), Mutex::default());
-        let caller = Caller { shared, number, client, local, tls, last };
-        converse(stream, Arc::new(caller)).await;
+        let caller = ApiConnection { shared, number, client, local, tls, last };
+        serve_requests(stream, Arc::new(caller)).await;
     }
     drop(permit);
 }
 
 /// Performs the TLS handshake. Returns `None` if it fails or the client presents a certificate that
 /// does not verify.
-async fn encrypted(
-    shared: &Shared,
+async fn accept_tls(
+    shared: &IngressContext,
     listener: &ListenerState,
     (number, client): (u64, IpAddr),
     stream: TcpStream,
@@ -160,16 +160,16 @@ async fn encrypted(
         client_certificate: judged.words.map(str::to_owned),
         certificate_user: None,
     };
-    shared.counters.encrypted(&tls.protocol, &tls.cipher, resumed);
+    shared.counters.record_handshake(&tls.protocol, &tls.cipher, resumed);
     Some((stream, tls))
 }
 
 /// Serves requests until the client disconnects or the node stops accepting mail.
-async fn converse(stream: TlsStream<TcpStream>, caller: Arc<Caller>) {
+async fn serve_requests(stream: TlsStream<TcpStream>, caller: Arc<ApiConnection>) {
     let mut phase = caller.shared.phase.clone();
     let service = service_fn(move |request: Request<Incoming>| {
         let caller = Arc::clone(&caller);
-        async move { Ok::<_, Infallible>(caller.answer(request).await) }
+        async move { Ok::<_, Infallible>(caller.handle(request).await) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -190,12 +190,12 @@ async fn converse(stream: TlsStream<TcpStream>, caller: Arc<Caller>) {
     }
 }
 
-impl Caller {
-    async fn answer(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
+impl ApiConnection {
+    async fn handle(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
         // A new request shows that the client received the previous response.
         let last = self.last.lock().take();
         if let Some(last) = last {
-            last.heard();
+            last.confirm();
         }
         let config = self.shared.config.load_full();
         let (head, mut body) = request.into_parts();
@@ -204,20 +204,20 @@ impl Caller {
             Err(refusal) => {
                 // A client that sent `Expect` sends no body after a rejection.
                 if !head.headers.contains_key(EXPECT) {
-                    let _ended = timeout(LINGER, pass_over(&mut body)).await;
+                    let _ended = timeout(LINGER, discard_body(&mut body)).await;
                 }
                 refusal
             }
         };
         if config.api.log_requests {
             let (client, method, status) = (self.client, &head.method, answer.status.as_u16());
-            let path = visible(head.uri.path());
+            let path = sanitize(head.uri.path());
             info!("({}) api: {client} {method} {path} {status}", self.number);
         }
         if config.api.log_data {
             self.log("<<<", answer.text.as_bytes());
         }
-        answer.response()
+        answer.into_http()
     }
 
     /// Handles one request. Both `Ok` and `Err` carry the response to send.
@@ -226,12 +226,15 @@ impl Caller {
         config: &Arc<Config>,
         head: &Parts,
         body: &mut Incoming,
-    ) -> Result<Answer, Answer> {
-        let settings = source(config, self.client);
-        self.admit(config, &settings, head.headers.get(AUTHORIZATION)).await?;
+    ) -> Result<ApiResponse, ApiResponse> {
+        let settings = api_source_settings(config, self.client);
+        self.authorize(config, &settings, head.headers.get(AUTHORIZATION)).await?;
         let no = |status, message, description: &str| {
             let code = StatusCode::as_u16(&status);
-            Answer::refused(status, &[Fault { message, description: description.into(), code }])
+            ApiResponse::refused(
+                status,
+                &[ApiError { message, description: description.into(), code }],
+            )
         };
         if head.uri.path() != PATH {
             return Err(no(StatusCode::NOT_FOUND, "resource not found", PATH));
@@ -241,10 +244,10 @@ impl Caller {
             return Err(no(StatusCode::METHOD_NOT_ALLOWED, "method not allowed", text));
         }
         if self.shared.conditions(config, &settings).overloaded {
-            return Err(Answer::refused_by(&refusal(&SubmitError::Busy)));
+            return Err(ApiResponse::from_reply(&refusal(&SubmitError::Busy)));
         }
         let mut lease = self.shared.admission.lease();
-        let reading = receive(config, body, &mut lease);
+        let reading = read_body(config, body, &mut lease);
         let late = |_| {
             no(StatusCode::REQUEST_TIMEOUT, "timed out", "the request body did not arrive in time")
         };
@@ -252,49 +255,49 @@ impl Caller {
         if config.api.log_data {
             self.log(">>>", &json);
         }
-        let transmission = self.read(config, settings, json).await?;
+        let transmission = self.parse(config, settings, json).await?;
         let Transmission { posting, accepted, rejected } = transmission;
         // If the built message is larger than the request and the lease cannot grow, the lease
         // keeps its size.
         lease.resize(held_bytes(&posting), config.server.max_bytes_in_flight);
         let id = self.submit(config, posting, lease).await;
-        let id = id.map_err(|reply| Answer::refused_by(&reply))?;
-        Ok(Answer::stored(id, accepted, &rejected))
+        let id = id.map_err(|reply| ApiResponse::from_reply(&reply))?;
+        Ok(ApiResponse::stored(id, accepted, &rejected))
     }
 
     /// Checks the client's API key. A failure is answered after a delay, and a client with too many
     /// failures is locked out.
-    async fn admit(
+    async fn authorize(
         &self,
         config: &Config,
         settings: &SourceSettings,
         key: Option<&HeaderValue>,
-    ) -> Result<(), Answer> {
-        let (failures, rate) = (&self.shared.failures, settings.max_auth_failure_rate);
-        let is_locked = failures.locked(monotonic(), self.client, rate);
+    ) -> Result<(), ApiResponse> {
+        let (failures, rate) = (&self.shared.auth_failures, settings.max_auth_failure_rate);
+        let is_locked = failures.is_locked_out(monotonic(), self.client, rate);
         if !is_locked && key.is_some_and(|key| config.api.admits(key.as_bytes())) {
             return Ok(());
         }
         if !is_locked {
-            failures.count(monotonic(), self.client, rate);
+            failures.record(monotonic(), self.client, rate);
         }
         tokio::time::sleep(FAILURE_DELAY).await;
         let description = "the Authorization header must hold an api-key of this server".to_owned();
-        let fault = Fault { message: "forbidden", description, code: 403 };
-        Err(Answer::refused(StatusCode::FORBIDDEN, &[fault]))
+        let fault = ApiError { message: "forbidden", description, code: 403 };
+        Err(ApiResponse::refused(StatusCode::FORBIDDEN, &[fault]))
     }
 
     /// Parses a request into messages on a blocking thread.
-    async fn read(
+    async fn parse(
         &self,
         config: &Config,
         settings: SourceSettings,
         json: BytesMut,
-    ) -> Result<Transmission, Answer> {
+    ) -> Result<Transmission, ApiResponse> {
         // The template and the first message built from it must both fit in the memory limit.
-        let most = config.server.max_bytes_in_flight / 2;
-        let terms = Terms {
-            max_bytes: settings.max_message_size_bytes.map_or(most, |own| own.min(most)),
+        let max = config.server.max_bytes_in_flight / 2;
+        let terms = RequestParser {
+            max_bytes: settings.max_message_size_bytes.map_or(max, |own| own.min(max)),
             settings: Arc::new(settings),
             // A client without a host name identifies itself by an address literal (RFC 5321
             // 4.1.4).
@@ -304,48 +307,51 @@ impl Caller {
             },
             tls: self.tls.clone(),
         };
-        let read = spawn_blocking(move || terms.read(json)).await.map_err(|failed| {
+        let read = spawn_blocking(move || terms.parse(json)).await.map_err(|failed| {
             error!("({}) cannot parse an API request: {failed}", self.number);
             let description = "see the server log".to_owned();
-            let fault = Fault { message: "internal error", description, code: 500 };
-            Answer::refused(StatusCode::INTERNAL_SERVER_ERROR, &[fault])
+            let fault = ApiError { message: "internal error", description, code: 500 };
+            ApiResponse::refused(StatusCode::INTERNAL_SERVER_ERROR, &[fault])
         })?;
-        read.map_err(|faults| Answer::refused(StatusCode::BAD_REQUEST, &faults))
+        read.map_err(|faults| ApiResponse::refused(StatusCode::BAD_REQUEST, &faults))
     }
 
     /// Stores the messages in a separate task, which continues if the client disconnects.
     async fn submit(
         &self,
         config: &Arc<Config>,
-        posting: Posting,
+        posting: MessageOrBatch,
         lease: ByteLease,
     ) -> Result<MessageId, Reply> {
         let (shared, config) = (Arc::clone(&self.shared), Arc::clone(config));
-        let passage = Passage { entrance: Entrance::Api, client: self.client, local: self.local };
+        let passage =
+            ConnectionInfo { channel: SubmitChannel::Api, client: self.client, local: self.local };
         let storing = actix_rt::spawn(async move {
             let submitted = match posting {
-                Posting::Whole(one) => shared.submit(&config, passage, *one, lease, None).await,
-                Posting::Each(batch) => {
+                MessageOrBatch::Whole(one) => {
+                    shared.submit(&config, passage, *one, lease, None).await
+                }
+                MessageOrBatch::Each(batch) => {
                     shared.submit_merge(&config, passage, &batch, &lease, None).await
                 }
             };
             match submitted {
                 Submitted::Stored { id, unconfirmed } => {
-                    Ok((id, Unheard { shared, known: unconfirmed }))
+                    Ok((id, UnconfirmedGuard { shared, unconfirmed }))
                 }
                 Submitted::Refused(reply) => Err(reply),
             }
         });
-        let (id, unheard) = storing.await.map_err(|failed| {
+        let (id, guard) = storing.await.map_err(|failed| {
             error!("({}) the task storing a message failed: {failed}", self.number);
             refusal(&SubmitError::Unknown)
         })??;
         // The client is still connected, so the response will most likely arrive. A message without
         // a Message-ID that is sent again after this counts as a new message.
-        if unheard.known.is_some_and(|known| !known.is_named) {
-            unheard.heard();
+        if guard.unconfirmed.is_some_and(|known| !known.has_message_id) {
+            guard.confirm();
         } else {
-            *self.last.lock() = Some(unheard);
+            *self.last.lock() = Some(guard);
         }
         Ok(id)
     }
@@ -353,36 +359,36 @@ impl Caller {
     fn log(&self, direction: &str, text: &[u8]) {
         let shown = &text[..text.len().min(MAX_LOGGED_BYTES)];
         for line in String::from_utf8_lossy(shown).lines() {
-            info!("({}) {direction} {}", self.number, visible(line));
+            info!("({}) {direction} {}", self.number, sanitize(line));
         }
     }
 }
 
 /// Reads the request body, subject to the size and memory limits.
-async fn receive(
+async fn read_body(
     config: &Config,
     body: &mut Incoming,
     lease: &mut ByteLease,
-) -> Result<BytesMut, Answer> {
-    let most = config.server.max_bytes_in_flight;
+) -> Result<BytesMut, ApiResponse> {
+    let max = config.server.max_bytes_in_flight;
     // The content is briefly in memory twice: as JSON and as a message, or as a template and its
     // expansion.
-    let longest = (most / 2).min(MAX_BODY_BYTES);
+    let longest = (max / 2).min(MAX_BODY_BYTES);
     let mut json = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| {
-            Answer::refused(StatusCode::BAD_REQUEST, &[Fault::invalid(error.to_string())])
+            ApiResponse::refused(StatusCode::BAD_REQUEST, &[ApiError::invalid(error.to_string())])
         })?;
         // A frame without data is a trailer, which is ignored.
         let Ok(piece) = frame.into_data() else { continue };
         let length = (json.len() + piece.len()) as u64;
         if length > longest {
             let description = format!("the request body may have at most {longest} bytes");
-            let fault = Fault { message: "request too big", description, code: 413 };
-            return Err(Answer::refused(StatusCode::PAYLOAD_TOO_LARGE, &[fault]));
+            let fault = ApiError { message: "request too big", description, code: 413 };
+            return Err(ApiResponse::refused(StatusCode::PAYLOAD_TOO_LARGE, &[fault]));
         }
-        if !lease.resize(2 * length, most) {
-            return Err(Answer::refused_by(&refusal(&SubmitError::Busy)));
+        if !lease.resize(2 * length, max) {
+            return Err(ApiResponse::from_reply(&refusal(&SubmitError::Busy)));
         }
         json.extend_from_slice(&piece);
     }
@@ -390,7 +396,7 @@ async fn receive(
 }
 
 /// Reads and discards the request body, up to a limit.
-async fn pass_over(body: &mut Incoming) {
+async fn discard_body(body: &mut Incoming) {
     let mut passed_bytes = 0;
     while let Some(Ok(frame)) = body.frame().await {
         passed_bytes += frame.data_ref().map_or(0, Bytes::len);
@@ -401,21 +407,21 @@ async fn pass_over(body: &mut Incoming) {
 }
 
 /// The bytes of message data waiting to be stored.
-fn held_bytes(posting: &Posting) -> u64 {
+fn held_bytes(posting: &MessageOrBatch) -> u64 {
     let bytes = match posting {
-        Posting::Whole(one) => one.body.len(),
-        Posting::Each(batch) => batch.parts.values().map(Bytes::len).sum(),
+        MessageOrBatch::Whole(one) => one.body.len(),
+        MessageOrBatch::Each(batch) => batch.parts.values().map(Bytes::len).sum(),
     };
     bytes as u64
 }
 
-fn visible(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     text.replace(char::is_control, "?")
 }
 
 /// The source settings for mail submitted through the API. `Date` and `Message-ID` are always added
 /// if missing, so that the message is complete.
-fn source(config: &Config, client: IpAddr) -> SourceSettings {
+fn api_source_settings(config: &Config, client: IpAddr) -> SourceSettings {
     let settings = SourceSettings::clone(&config.api_source(client));
     SourceSettings {
         add_date_header: match settings.add_date_header {

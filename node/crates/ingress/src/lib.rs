@@ -26,29 +26,29 @@ use convoy_base::clock::monotonic;
 use convoy_config::model::api::{API_SOURCE, ApiListener};
 use convoy_config::settings::{Config, ServerTls, SmtpListener};
 use convoy_dns::Resolve;
-use convoy_dns::mx_cache::Exchangers;
+use convoy_dns::mx_cache::MxCache;
 use convoy_state::api::Inbox;
 use convoy_state::meta::model::Cluster;
 use convoy_tls::TlsError;
 use convoy_tls::acceptor::tickets::TicketSecrets;
-use convoy_tls::acceptor::{self, Acceptance};
-use convoy_tls::cert::inventory::Facts;
+use convoy_tls::acceptor::{self, ListenerTlsConfig};
+use convoy_tls::cert::inventory::CertInfo;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::info;
 
 pub use self::admission::memory::Usage as MemoryUsage;
 use self::admission::{allocator_purge, memory};
-use self::context::{Patience, Phase, Shared};
-pub use self::metrics::{Counters, Figures};
+use self::context::{CommitTimeouts, IngressContext, Phase};
+pub use self::metrics::{Counters, IngressStats};
 use self::policy::auth::CertificateUsers;
-use self::smtp::listener::{self, Listener, ListenerState, Speech, Stop};
-pub use self::submission::dedup::{Others, Told, ToldFate};
-pub use self::submission::vmta::Living;
-pub use self::submission::warm_up::{IsFree, WarmingUp};
+use self::smtp::listener::{self, Listener, ListenerProtocol, ListenerState, Stop};
+pub use self::submission::dedup::{DedupPeers, DedupStatus, DedupUpdate};
+pub use self::submission::vmta::IsAddressUsable;
+pub use self::submission::warm_up::{CanQueueSend, WarmUpDeps};
 
 /// How often a drain checks whether the last connection has ended.
-const DRAIN_STEP: Duration = Duration::from_millis(20);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why ingress cannot start or reload with the given configuration.
 #[derive(Debug, thiserror::Error)]
@@ -74,23 +74,23 @@ pub enum IngressError {
 
 /// All listeners and their connections.
 pub struct Ingress {
-    shared: Arc<Shared>,
+    shared: Arc<IngressContext>,
     ticket_secrets: Arc<TicketSecrets>,
     arbiters: Arc<[ArbiterHandle]>,
     phase: watch::Sender<Phase>,
-    listeners: Mutex<Vec<Running>>,
+    listeners: Mutex<Vec<RunningListener>>,
 }
 
 /// A running listener.
-struct Running {
+struct RunningListener {
     /// The configured address. Port 0 is kept as 0 here.
     configured: SocketAddr,
-    bound: Bound,
+    bound: BoundSocket,
     state: Arc<ArcSwap<ListenerState>>,
     actor: Addr<Listener>,
 }
 
-impl Running {
+impl RunningListener {
     fn stop(&self) {
         // The actor's mailbox can be full only if it already holds a stop message.
         let _ = self.actor.try_send(Stop);
@@ -99,41 +99,41 @@ impl Running {
 
 /// A listening socket and its actual address.
 #[derive(Clone)]
-struct Bound {
+struct BoundSocket {
     socket: Arc<TcpListener>,
     address: SocketAddr,
 }
 
 /// Where a configured listener gets its socket during a reload.
-enum Socket {
+enum SocketSource {
     /// Reuses the socket of the running listener at this index.
     Open(usize),
     /// Uses a newly opened socket.
-    New(Bound),
+    New(BoundSocket),
 }
 
 /// The services from the rest of the node that ingress depends on.
-pub struct Surroundings {
+pub struct IngressDeps {
     /// Reports whether a source address is usable now. Pool members without a usable address are
     /// assigned no mail.
-    pub living: Living,
+    pub living: IsAddressUsable,
     /// The other nodes, which need deduplication updates because a client may retry on any of them.
-    pub others: Option<Arc<dyn Others>>,
+    pub others: Option<Arc<dyn DedupPeers>>,
     /// The DNS resolver for sender checks (SPF, reverse DNS, DKIM).
     pub resolver: Arc<dyn Resolve>,
     /// The members of the cluster.
     pub members: watch::Receiver<Arc<Cluster>>,
     /// Maps domains to rollup queues by their MX records. If `None`, each domain has its own queue.
-    pub exchangers: Option<Arc<Exchangers>>,
+    pub exchangers: Option<Arc<MxCache>>,
     /// Dependencies of IP warm-up. If `None`, no mail is diverted to cold virtual MTAs.
-    pub warming_up: Option<WarmingUp>,
+    pub warming_up: Option<WarmUpDeps>,
 }
 
 #[cfg(test)]
-impl Surroundings {
+impl IngressDeps {
     /// Dependencies for a single node that only accepts mail.
-    fn alone(resolver: Arc<dyn Resolve>) -> Self {
-        let living: Living = Arc::new(|_| true);
+    fn standalone(resolver: Arc<dyn Resolve>) -> Self {
+        let living: IsAddressUsable = Arc::new(|_| true);
         let (_, members) = watch::channel(Arc::default());
         Self { living, others: None, resolver, members, exchangers: None, warming_up: None }
     }
@@ -152,9 +152,9 @@ impl Ingress {
         inbox: Arc<dyn Inbox>,
         ticket_secrets: Arc<TicketSecrets>,
         arbiters: Vec<ArbiterHandle>,
-        around: Surroundings,
+        deps: IngressDeps,
     ) -> Result<Self, IngressError> {
-        let ingress = Self::start_on_hold(config, inbox, ticket_secrets, arbiters, around)?;
+        let ingress = Self::start_on_hold(config, inbox, ticket_secrets, arbiters, deps)?;
         ingress.end_hold(false);
         Ok(ingress)
     }
@@ -170,14 +170,20 @@ impl Ingress {
         inbox: Arc<dyn Inbox>,
         ticket_secrets: Arc<TicketSecrets>,
         arbiters: Vec<ArbiterHandle>,
-        around: Surroundings,
+        deps: IngressDeps,
     ) -> Result<Self, IngressError> {
         if arbiters.is_empty() {
             return Err(IngressError::NoArbiter);
         }
         let (phase, watched) = watch::channel(Phase::OnHold);
         let ingress = Self {
-            shared: Arc::new(Shared::new(config, inbox, watched, Patience::default(), around)),
+            shared: Arc::new(IngressContext::new(
+                config,
+                inbox,
+                watched,
+                CommitTimeouts::default(),
+                deps,
+            )),
             ticket_secrets,
             arbiters: arbiters.into(),
             phase,
@@ -196,7 +202,7 @@ impl Ingress {
     pub fn reconfigure(&self) -> Result<(), IngressError> {
         let config = self.shared.config.load_full();
         let users = CertificateUsers::load(&config)?;
-        let states = states(&config, !users.is_empty(), &self.ticket_secrets)?;
+        let states = listener_states(&config, !users.is_empty(), &self.ticket_secrets)?;
         let mut listeners = self.listeners.lock();
         let mut kept: Vec<usize> = (0..listeners.len()).collect();
         let mut plan = Vec::with_capacity(states.len());
@@ -204,19 +210,19 @@ impl Ingress {
             let address = state.settings.address;
             let same = kept.iter().position(|n| listeners[*n].configured == address);
             let socket = match same {
-                Some(at) => Socket::Open(kept.remove(at)),
-                None => Socket::New(bind(address)?),
+                Some(at) => SocketSource::Open(kept.remove(at)),
+                None => SocketSource::New(bind(address)?),
             };
             plan.push((state, socket));
         }
         // No step below can fail, so the reload is all or nothing.
-        let mut old: Vec<Option<Running>> = listeners.drain(..).map(Some).collect();
+        let mut old: Vec<Option<RunningListener>> = listeners.drain(..).map(Some).collect();
         for (state, socket) in plan {
             let running = match socket {
-                Socket::New(bound) => Some(self.listen(state, bound)),
-                Socket::Open(n) => old[n].take().map(|running| {
+                SocketSource::New(bound) => Some(self.listen(state, bound)),
+                SocketSource::Open(n) => old[n].take().map(|running| {
                     running.state.store(Arc::new(state));
-                    self.revived(running)
+                    self.restart_if_stopped(running)
                 }),
             };
             listeners.extend(running);
@@ -234,7 +240,7 @@ impl Ingress {
     pub fn revive(&self) {
         let mut listeners = self.listeners.lock();
         let running = std::mem::take(&mut *listeners);
-        listeners.extend(running.into_iter().map(|running| self.revived(running)));
+        listeners.extend(running.into_iter().map(|running| self.restart_if_stopped(running)));
     }
 
     /// The bound addresses in configuration order: SMTP listeners first, then HTTP listeners.
@@ -244,8 +250,8 @@ impl Ingress {
     }
 
     /// Applies a deduplication update received from another node.
-    pub fn hear(&self, told: Told) {
-        self.shared.tokens.hear(monotonic(), told);
+    pub fn hear(&self, told: DedupUpdate) {
+        self.shared.dedup.apply_update(monotonic(), told);
     }
 
     /// The counters of inbound traffic.
@@ -274,7 +280,7 @@ impl Ingress {
     /// Whether new clients are greeted with `220`.
     #[must_use]
     pub fn is_serving(&self) -> bool {
-        !self.shared.declines()
+        !self.shared.is_declining()
     }
 
     /// Stops or resumes accepting mail. While `declining` is set, new connections get `421` and
@@ -294,11 +300,11 @@ impl Ingress {
 
     /// For each TLS listener, its protocol and bound address, and the details of its certificates.
     #[must_use]
-    pub fn certificates(&self) -> Vec<(String, Vec<Facts>)> {
+    pub fn certificates(&self) -> Vec<(String, Vec<CertInfo>)> {
         let listeners = self.listeners.lock();
-        let shown = |running: &Running| {
+        let shown = |running: &RunningListener| {
             let state = running.state.load();
-            let place = format!("{} {}", state.speech.word(), running.bound.address);
+            let place = format!("{} {}", state.protocol.label(), running.bound.address);
             Some((place, state.tls.as_ref()?.certificates.clone()))
         };
         listeners.iter().filter_map(shown).collect()
@@ -340,7 +346,7 @@ impl Ingress {
         // Sending fails only if there is no receiver, which means that no connection is open.
         let _ = self.phase.send(Phase::Draining);
         let idle = async {
-            self.no_connections().await;
+            self.wait_for_no_connections().await;
             drop(self.shared.picking_up.lock().await);
         };
         if tokio::time::timeout(grace, idle).await.is_err() {
@@ -356,29 +362,33 @@ impl Ingress {
         }
     }
 
-    async fn no_connections(&self) {
+    async fn wait_for_no_connections(&self) {
         while self.shared.counters.figures().connections > 0 {
-            tokio::time::sleep(DRAIN_STEP).await;
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         }
     }
 
-    fn listen(&self, state: ListenerState, bound: Bound) -> Running {
+    fn listen(&self, state: ListenerState, bound: BoundSocket) -> RunningListener {
         let configured = state.settings.address;
         let state = Arc::new(ArcSwap::from_pointee(state));
-        let actor = self.actor(&bound, &state);
+        let actor = self.start_actor(&bound, &state);
         info!("listening on {}", bound.address);
-        Running { configured, bound, state, actor }
+        RunningListener { configured, bound, state, actor }
     }
 
-    fn revived(&self, running: Running) -> Running {
+    fn restart_if_stopped(&self, running: RunningListener) -> RunningListener {
         if running.actor.connected() {
             return running;
         }
-        let actor = self.actor(&running.bound, &running.state);
-        Running { actor, ..running }
+        let actor = self.start_actor(&running.bound, &running.state);
+        RunningListener { actor, ..running }
     }
 
-    fn actor(&self, bound: &Bound, state: &Arc<ArcSwap<ListenerState>>) -> Addr<Listener> {
+    fn start_actor(
+        &self,
+        bound: &BoundSocket,
+        state: &Arc<ArcSwap<ListenerState>>,
+    ) -> Addr<Listener> {
         let listener = Listener::new(
             Arc::clone(&bound.socket),
             Arc::clone(state),
@@ -390,31 +400,32 @@ impl Ingress {
     }
 }
 
-fn bind(address: SocketAddr) -> Result<Bound, IngressError> {
+fn bind(address: SocketAddr) -> Result<BoundSocket, IngressError> {
     let failed = |source| IngressError::Listen { address, source };
     let socket = listener::bind(address).map_err(failed)?;
     let address = socket.local_addr().map_err(failed)?;
-    Ok(Bound { socket: Arc::new(socket), address })
+    Ok(BoundSocket { socket: Arc::new(socket), address })
 }
 
 /// Builds the state of each configured listener and loads its certificates.
-fn states(
+fn listener_states(
     config: &Config,
     ask_certificate: bool,
     secrets: &Arc<TicketSecrets>,
 ) -> Result<Vec<ListenerState>, IngressError> {
-    let mut loaded: HashMap<ServerTls, Arc<Acceptance>> = HashMap::new();
+    let mut loaded: HashMap<ServerTls, Arc<ListenerTlsConfig>> = HashMap::new();
     let smtp = config.listeners.iter();
-    let smtp = smtp.map(|settings| state(settings, ask_certificate, secrets, &mut loaded));
+    let smtp =
+        smtp.map(|settings| smtp_listener_state(settings, ask_certificate, secrets, &mut loaded));
     let mut states = smtp.collect::<Result<Vec<_>, _>>()?;
     for listener in &config.api.listeners {
-        states.push(api_state(listener, secrets)?);
+        states.push(api_listener_state(listener, secrets)?);
     }
     Ok(states)
 }
 
 /// Builds the state of an HTTP listener, which always uses implicit TLS.
-fn api_state(
+fn api_listener_state(
     listener: &ApiListener,
     secrets: &Arc<TicketSecrets>,
 ) -> Result<ListenerState, IngressError> {
@@ -427,14 +438,14 @@ fn api_state(
         proxies: None,
     };
     let tls = Some(Arc::new(acceptor::load_for_http(&listener.tls, secrets)?));
-    Ok(ListenerState { speech: Speech::Http, settings, tls })
+    Ok(ListenerState { protocol: ListenerProtocol::Http, settings, tls })
 }
 
-fn state(
+fn smtp_listener_state(
     settings: &SmtpListener,
     ask_certificate: bool,
     secrets: &Arc<TicketSecrets>,
-    loaded: &mut HashMap<ServerTls, Arc<Acceptance>>,
+    loaded: &mut HashMap<ServerTls, Arc<ListenerTlsConfig>>,
 ) -> Result<ListenerState, IngressError> {
     let tls = match &settings.tls {
         None if settings.immediate_tls => {
@@ -450,7 +461,7 @@ fn state(
             }
         }),
     };
-    Ok(ListenerState { speech: Speech::Smtp, settings: settings.clone(), tls })
+    Ok(ListenerState { protocol: ListenerProtocol::Smtp, settings: settings.clone(), tls })
 }
 
 #[cfg(test)]

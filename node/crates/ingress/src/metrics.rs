@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use convoy_base::clock::Timestamp;
-use convoy_message::TlsTally;
+use convoy_message::TlsStats;
 use parking_lot::Mutex;
 
 /// Inbound counters since the node started. The admin service reads them through the runtime.
@@ -16,12 +16,12 @@ pub struct Counters {
     messages: AtomicU64,
     recipients: AtomicU64,
     bytes: AtomicU64,
-    tls: Mutex<TlsTally>,
+    tls: Mutex<TlsStats>,
 }
 
 /// A snapshot of the inbound counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct IngressStats {
     /// Open connections.
     pub connections: u64,
     /// Peak number of simultaneous connections.
@@ -41,9 +41,9 @@ pub struct Figures {
 impl Counters {
     /// Returns a snapshot of all counters. They are read one by one, so the snapshot is not atomic.
     #[must_use]
-    pub fn figures(&self) -> Figures {
+    pub fn figures(&self) -> IngressStats {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        Figures {
+        IngressStats {
             connections: read(&self.connections),
             top_connections: read(&self.top_connections),
             accepted_connections: read(&self.accepted_connections),
@@ -56,7 +56,7 @@ impl Counters {
 
     /// Statistics of TLS handshakes with clients. They are never reset.
     #[must_use]
-    pub fn tls(&self) -> TlsTally {
+    pub fn tls(&self) -> TlsStats {
         self.tls.lock().clone()
     }
 
@@ -105,7 +105,7 @@ impl Counters {
     }
 
     /// Recounts a connection as refused after it was already counted as accepted.
-    pub(crate) fn turn_away(&self) {
+    pub(crate) fn recount_as_refused(&self) {
         self.refused_connections.fetch_add(1, Ordering::Relaxed);
         let one_less = |n: u64| Some(n.saturating_sub(1));
         // The closure never returns `None`, so this cannot fail.
@@ -118,7 +118,7 @@ impl Counters {
     }
 
     /// Counts a successful TLS handshake.
-    pub(crate) fn encrypted(&self, protocol: &str, cipher: &str, resumed: bool) {
+    pub(crate) fn record_handshake(&self, protocol: &str, cipher: &str, resumed: bool) {
         let mut tls = self.tls.lock();
         tls.encrypted += 1;
         tls.resumed += u64::from(resumed);
@@ -127,13 +127,13 @@ impl Counters {
     }
 
     /// Counts a failed TLS handshake.
-    pub(crate) fn not_encrypted(&self, kind: &str, why: &str) {
+    pub(crate) fn record_handshake_failure(&self, kind: &str, why: &str) {
         let mut tls = self.tls.lock();
         tls.failed += 1;
         tls.fail(kind, Timestamp::now(), why);
     }
 
-    pub(crate) fn message(&self, recipients: usize, size_bytes: u64) {
+    pub(crate) fn record_message(&self, recipients: usize, size_bytes: u64) {
         self.messages.fetch_add(1, Ordering::Relaxed);
         self.recipients.fetch_add(recipients as u64, Ordering::Relaxed);
         self.bytes.fetch_add(size_bytes, Ordering::Relaxed);

@@ -23,7 +23,7 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::MessageId;
 use convoy_config::settings::{Config, InboundChecks, Pickup, SourceSettings};
-use convoy_smtp::merge::{Batch, Posting, with_return_paths};
+use convoy_smtp::merge::{Batch, MessageOrBatch, apply_verp};
 use convoy_state::model::{Pressure, Submission, SubmitError};
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
@@ -31,43 +31,43 @@ use sha2::{Digest as _, Sha256};
 use tokio::task::spawn_blocking;
 use tracing::{error, info, warn};
 
-use self::disk::Trouble;
-use self::parser::Reading;
-use self::watch::{Found, Stamp, TURN_MAX, Watch};
+use self::disk::ImportError;
+use self::parser::PickupParser;
+use self::watch::{FileStamp, FileTracker, MAX_FILES_PER_SCAN, ReadyFile};
 use crate::admission::ByteLease;
-use crate::context::{Phase, Shared};
-use crate::smtp::mail_merge::{Progress, Unstored};
-use crate::submission::{Entrance, Reception};
+use crate::context::{IngressContext, Phase};
+use crate::smtp::mail_merge::{BatchError, Progress};
+use crate::submission::{Reception, SubmitChannel};
 
 /// Interval between scans of an idle directory.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum back-off between scans while nothing can be stored.
-const REST_MAX: Duration = Duration::from_secs(30);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// Maximum number of files imported concurrently. This is also how many may be in doubt after a
 /// crash.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENT_FILES: usize = 32;
 /// Retry delay for a file that cannot be imported or moved.
-const PUT_OFF: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Interval between attempts to remove a file whose message is stored.
-const REMOVE_EVERY: Duration = Duration::from_secs(10);
+const REMOVE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The outcome of importing a file.
-enum End {
+enum FileOutcome {
     /// The file has left the pickup directory.
     Gone,
     /// The message is stored, but the file cannot be removed.
     Stuck(String),
-    Trouble(Trouble),
+    Failed(ImportError),
 }
 
 /// Imports files until the node stops.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(crate) async fn run(shared: Arc<IngressContext>) {
     let mut phase = shared.phase.clone();
-    let mut looker = Looker::new(Arc::clone(&shared));
+    let mut scanner = Scanner::new(Arc::clone(&shared));
     loop {
         let pause = {
             let _at_work = shared.picking_up.lock().await;
-            looker.turn().await
+            scanner.run_once().await
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
@@ -78,7 +78,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 /// The source settings for messages from pickup files.
-fn source(config: &Config) -> Arc<SourceSettings> {
+fn pickup_source_settings(config: &Config) -> Arc<SourceSettings> {
     let mut source = SourceSettings {
         // Any user with write access to the directory is trusted.
         always_allow_relaying: true,
@@ -97,147 +97,147 @@ fn source(config: &Config) -> Arc<SourceSettings> {
         process_x_envid: true,
         ..config.pickup_source()
     };
-    source.remove_headers.push(parser::OVERRIDE.to_owned());
+    source.remove_headers.push(parser::SENDER_OVERRIDE.to_owned());
     Arc::new(source)
 }
 
 /// Partially imported files by name, each with the id of its first message and the messages stored
 /// so far. This is needed because the queue forgets ids after ten minutes, and the remaining
 /// messages may wait longer.
-type Begun = Mutex<HashMap<OsString, (MessageId, Progress)>>;
+type PartialImports = Mutex<HashMap<OsString, (MessageId, Progress)>>;
 
 /// Scans the pickup directory periodically.
-struct Looker {
-    shared: Arc<Shared>,
+struct Scanner {
+    shared: Arc<IngressContext>,
     /// The directories being scanned, and whether they have been created.
     pickup: Option<Pickup>,
     is_prepared: bool,
-    watch: Watch,
-    begun: Arc<Begun>,
+    watch: FileTracker,
+    partial: Arc<PartialImports>,
     /// While backing off: the reason that nothing can be imported, and the delay until the next
     /// scan.
-    resting: Option<(String, Duration)>,
+    backoff: Option<(String, Duration)>,
 }
 
-impl Looker {
-    fn new(shared: Arc<Shared>) -> Self {
-        let (watch, begun) = (Watch::default(), Arc::default());
-        Self { shared, pickup: None, is_prepared: false, watch, begun, resting: None }
+impl Scanner {
+    fn new(shared: Arc<IngressContext>) -> Self {
+        let (watch, begun) = (FileTracker::default(), Arc::default());
+        Self { shared, pickup: None, is_prepared: false, watch, partial: begun, backoff: None }
     }
 
     /// Scans once and imports the files found. Returns the delay until the next scan.
-    async fn turn(&mut self) -> Duration {
+    async fn run_once(&mut self) -> Duration {
         let config = self.shared.config.load_full();
         let Some(pickup) = config.server.pickup.clone() else {
             self.pickup = None;
-            return LOOK_EVERY;
+            return SCAN_INTERVAL;
         };
-        if !self.shared.takes_files() {
-            return LOOK_EVERY;
+        if !self.shared.can_import_files() {
+            return SCAN_INTERVAL;
         }
-        let found = match self.look(&pickup).await {
+        let found = match self.scan_blocking(&pickup).await {
             Ok(found) => found,
-            Err(error) => return self.rest(format!("{}: {error}", pickup.directory.display())),
+            Err(error) => return self.back_off(format!("{}: {error}", pickup.directory.display())),
         };
-        let is_full = found.len() == TURN_MAX;
-        let source = source(&config);
-        let (shared, begun) = (Arc::clone(&self.shared), Arc::clone(&self.begun));
-        let taker = Arc::new(Taker { shared, config, source, pickup, begun });
-        let take = |file| Arc::clone(&taker).take(file);
-        let mut taking = stream::iter(found).map(take).buffer_unordered(AT_ONCE);
-        let mut hindrance = None;
-        while let Some((name, end)) = taking.next().await {
-            hindrance = self.note(&taker.pickup, &name, end).or(hindrance);
+        let is_full = found.len() == MAX_FILES_PER_SCAN;
+        let source = pickup_source_settings(&config);
+        let (shared, begun) = (Arc::clone(&self.shared), Arc::clone(&self.partial));
+        let importer = Arc::new(Importer { shared, config, source, pickup, partial: begun });
+        let take = |file| Arc::clone(&importer).import(file);
+        let mut importing = stream::iter(found).map(take).buffer_unordered(MAX_CONCURRENT_FILES);
+        let mut blocker = None;
+        while let Some((name, end)) = importing.next().await {
+            blocker = self.record(&importer.pickup, &name, end).or(blocker);
         }
-        match hindrance {
-            Some(why) => self.rest(why),
+        match blocker {
+            Some(why) => self.back_off(why),
             None => {
-                if self.resting.take().is_some() {
+                if self.backoff.take().is_some() {
                     info!("pickup resumed");
                 }
-                if is_full { Duration::ZERO } else { LOOK_EVERY }
+                if is_full { Duration::ZERO } else { SCAN_INTERVAL }
             }
         }
     }
 
     /// Scans the directory and returns the files that are complete.
-    async fn look(&mut self, pickup: &Pickup) -> io::Result<Vec<Found>> {
+    async fn scan_blocking(&mut self, pickup: &Pickup) -> io::Result<Vec<ReadyFile>> {
         if self.pickup.as_ref() != Some(pickup) {
             self.pickup = Some(pickup.clone());
             self.is_prepared = false;
-            self.watch = Watch::default();
+            self.watch = FileTracker::default();
         }
         let (now, is_prepared, pickup) = (monotonic(), self.is_prepared, pickup.clone());
         let mut watch = std::mem::take(&mut self.watch);
-        let looking = spawn_blocking(move || {
-            let found = look(&pickup, is_prepared, now, &mut watch);
+        let scanning = spawn_blocking(move || {
+            let found = scan_blocking(&pickup, is_prepared, now, &mut watch);
             (watch, found)
         });
-        let (watch, found) = looking.await.map_err(io::Error::other)?;
+        let (watch, found) = scanning.await.map_err(io::Error::other)?;
         self.watch = watch;
-        self.begun.lock().retain(|name, _| self.watch.knows(name));
+        self.partial.lock().retain(|name, _| self.watch.knows(name));
         // After a failed scan, recreate missing directories next time.
         self.is_prepared = found.is_ok();
         found
     }
 
     /// Records the outcome for a file. Returns the reason if the failure blocks all files.
-    fn note(&mut self, pickup: &Pickup, name: &OsStr, end: End) -> Option<String> {
+    fn record(&mut self, pickup: &Pickup, name: &OsStr, end: FileOutcome) -> Option<String> {
         let path = || pickup.directory.join(name).display().to_string();
         match end {
-            End::Gone => self.watch.forget(name),
-            End::Stuck(why) => {
+            FileOutcome::Gone => self.watch.forget(name),
+            FileOutcome::Stuck(why) => {
                 error!(
                     "pickup: {} was imported but cannot be removed: {why}; no other file is \
                      imported until it is gone",
                     path()
                 );
-                self.watch.put_off(name, monotonic() + REMOVE_EVERY, true);
+                self.watch.defer(name, monotonic() + REMOVE_RETRY_INTERVAL, true);
             }
-            End::Trouble(Trouble::PutOff(why) | Trouble::Bad(why)) => {
+            FileOutcome::Failed(ImportError::RetryLater(why) | ImportError::Invalid(why)) => {
                 warn!("pickup: cannot import {}, will retry: {why}", path());
-                self.watch.put_off(name, monotonic() + PUT_OFF, false);
+                self.watch.defer(name, monotonic() + RETRY_DELAY, false);
             }
-            End::Trouble(Trouble::Changing) => {
-                self.watch.put_off(name, monotonic() + LOOK_EVERY, false);
+            FileOutcome::Failed(ImportError::RetrySoon) => {
+                self.watch.defer(name, monotonic() + SCAN_INTERVAL, false);
             }
-            End::Trouble(Trouble::All(why)) => return Some(why),
+            FileOutcome::Failed(ImportError::AllBlocked(why)) => return Some(why),
         }
         None
     }
 
     /// Backs off exponentially because nothing can be imported. Returns the delay until the next
     /// scan.
-    fn rest(&mut self, why: String) -> Duration {
-        let (pause, is_known) = match &self.resting {
-            Some((known, pause)) => ((*pause * 2).min(REST_MAX), *known == why),
-            None => (LOOK_EVERY, false),
+    fn back_off(&mut self, why: String) -> Duration {
+        let (pause, is_known) = match &self.backoff {
+            Some((known, pause)) => ((*pause * 2).min(MAX_BACKOFF), *known == why),
+            None => (SCAN_INTERVAL, false),
         };
         if !is_known {
             warn!("pickup suspended: {why}");
         }
-        self.resting = Some((why, pause));
+        self.backoff = Some((why, pause));
         pause
     }
 }
 
 /// The blocking part of a scan.
-fn look(
+fn scan_blocking(
     pickup: &Pickup,
     is_prepared: bool,
     now: Instant,
-    watch: &mut Watch,
-) -> io::Result<Vec<Found>> {
+    watch: &mut FileTracker,
+) -> io::Result<Vec<ReadyFile>> {
     if !is_prepared {
         disk::prepare(pickup)?;
     }
     let names = disk::names(&pickup.directory)?;
-    Ok(watch.look(now, names, |name| disk::stamp(&pickup.directory.join(name))))
+    Ok(watch.scan(now, names, |name| disk::stamp(&pickup.directory.join(name))))
 }
 
-impl Shared {
+impl IngressContext {
     /// Whether files may be imported now.
-    fn takes_files(&self) -> bool {
+    fn can_import_files(&self) -> bool {
         *self.phase.borrow() == Phase::Running
             && self.inbox.pressure() == Pressure::Normal
             && !self.memory.is_short()
@@ -253,40 +253,40 @@ enum Content {
 }
 
 /// Imports the files found by one scan.
-struct Taker {
-    shared: Arc<Shared>,
+struct Importer {
+    shared: Arc<IngressContext>,
     config: Arc<Config>,
     source: Arc<SourceSettings>,
     pickup: Pickup,
-    begun: Arc<Begun>,
+    partial: Arc<PartialImports>,
 }
 
-impl Taker {
-    async fn take(self: Arc<Self>, file: Found) -> (OsString, End) {
+impl Importer {
+    async fn import(self: Arc<Self>, file: ReadyFile) -> (OsString, FileOutcome) {
         let name = file.name.clone();
         let end = match self.store(&file).await {
             Ok(()) => self.remove(file).await,
-            Err(Trouble::Bad(why)) => self.set_aside(file, why).await,
-            Err(trouble) => End::Trouble(trouble),
+            Err(ImportError::Invalid(why)) => self.move_to_bad_directory(file, why).await,
+            Err(trouble) => FileOutcome::Failed(trouble),
         };
         (name, end)
     }
 
     /// Stores the message of a file, unless it is already stored.
-    async fn store(self: &Arc<Self>, file: &Found) -> Result<(), Trouble> {
+    async fn store(self: &Arc<Self>, file: &ReadyFile) -> Result<(), ImportError> {
         if file.stored {
             return Ok(());
         }
-        if !self.shared.takes_files() {
-            return Err(Trouble::Changing);
+        if !self.shared.can_import_files() {
+            return Err(ImportError::RetrySoon);
         }
-        let most = self.config.server.max_bytes_in_flight;
+        let max = self.config.server.max_bytes_in_flight;
         let mut lease = self.shared.admission.lease();
         // Cap the lease at the limit: a larger file could never get one, and is rejected when it is
         // read.
-        if !lease.resize(file.stamp.size_bytes.min(most), most) {
+        if !lease.resize(file.stamp.size_bytes.min(max), max) {
             // Memory will be freed as other messages are stored, so retry soon.
-            return Err(Trouble::Changing);
+            return Err(ImportError::RetrySoon);
         }
         let (this, read) = (Arc::clone(self), file.clone());
         let mut submission = match blocking(move || this.read(&read)).await? {
@@ -295,20 +295,20 @@ impl Taker {
                 return self.store_each(file, &batch, &lease, first).await;
             }
         };
-        self.shared.place(&self.config, &mut submission).await;
+        self.shared.finalize_queues(&self.config, &mut submission).await;
         let (id, recipients) = (submission.envelope.id, submission.envelope.recipients.len());
         let size_bytes = submission.envelope.size_bytes;
         let accepted = self.shared.inbox.submit_once(submission).await;
         let accepted = accepted.map_err(|error| match error {
-            SubmitError::TooLarge => Trouble::Bad(error.to_string()),
-            _ => Trouble::All(error.to_string()),
+            SubmitError::TooLarge => ImportError::Invalid(error.to_string()),
+            _ => ImportError::AllBlocked(error.to_string()),
         })?;
         let path = self.path(file);
         if accepted.repeated {
             info!("pickup: {} was already stored as message {id}", path.display());
             return Ok(());
         }
-        self.shared.counters.message(recipients, size_bytes);
+        self.shared.counters.record_message(recipients, size_bytes);
         if self.source.log_connections {
             info!("pickup: {} stored as message {id}", path.display());
         }
@@ -318,20 +318,20 @@ impl Taker {
     /// Stores a file as one message per recipient. A failure does not hold up other files.
     async fn store_each(
         &self,
-        file: &Found,
+        file: &ReadyFile,
         batch: &Batch,
         text: &ByteLease,
         first: MessageId,
-    ) -> Result<(), Trouble> {
-        let before = self.begun.lock().remove(&file.name).filter(|(id, _)| *id == first);
+    ) -> Result<(), ImportError> {
+        let before = self.partial.lock().remove(&file.name).filter(|(id, _)| *id == first);
         let mut progress = before.map(|(_, progress)| progress).unwrap_or_default();
         let stored = self.shared.submit_file(&self.config, batch, text, first, &mut progress).await;
-        if matches!(stored, Err(Unstored::Failed(_))) {
-            self.begun.lock().insert(file.name.clone(), (first, progress));
+        if matches!(stored, Err(BatchError::Failed(_))) {
+            self.partial.lock().insert(file.name.clone(), (first, progress));
         }
         stored.map_err(|unstored| match unstored {
-            Unstored::Refused(reply) => Trouble::Bad(bsmtp::words(&reply)),
-            Unstored::Failed(reply) => Trouble::PutOff(bsmtp::words(&reply)),
+            BatchError::Refused(reply) => ImportError::Invalid(bsmtp::reply_text(&reply)),
+            BatchError::Failed(reply) => ImportError::RetryLater(bsmtp::reply_text(&reply)),
         })?;
         if self.source.log_connections {
             let (path, all) = (self.path(file), batch.recipients.len());
@@ -340,30 +340,30 @@ impl Taker {
         Ok(())
     }
 
-    fn path(&self, file: &Found) -> PathBuf {
+    fn path(&self, file: &ReadyFile) -> PathBuf {
         self.pickup.directory.join(&file.name)
     }
 
     /// Reads a file and converts it into a submission. Performs blocking I/O.
-    fn read(&self, file: &Found) -> Result<Content, Trouble> {
-        let most = self.config.server.max_bytes_in_flight;
-        let max_bytes = self.source.max_message_size_bytes.map_or(most, |own| own.min(most));
+    fn read(&self, file: &ReadyFile) -> Result<Content, ImportError> {
+        let max = self.config.server.max_bytes_in_flight;
+        let max_bytes = self.source.max_message_size_bytes.map_or(max, |own| own.min(max));
         let content = disk::read(&self.path(file), file.stamp, max_bytes)?;
-        let reading = Reading {
+        let reading = PickupParser {
             settings: Arc::clone(&self.source),
             remove_dot: self.pickup.remove_dot,
             max_bytes,
             now: monotonic(),
         };
-        let bad = |fault: parser::Fault| Trouble::Bad(fault.to_string());
-        let posting = match reading.read(&content).map_err(bad)? {
-            Posting::Whole(whole) => with_return_paths(whole),
-            each @ Posting::Each(_) => each,
+        let bad = |fault: parser::PickupParseError| ImportError::Invalid(fault.to_string());
+        let posting = match reading.parse(&content).map_err(bad)? {
+            MessageOrBatch::Whole(whole) => apply_verp(whole),
+            each @ MessageOrBatch::Each(_) => each,
         };
         let id = id_of(&file.name, file.stamp, &content);
         let incoming = match posting {
-            Posting::Whole(whole) => *whole,
-            Posting::Each(batch) => {
+            MessageOrBatch::Whole(whole) => *whole,
+            MessageOrBatch::Each(batch) => {
                 // Avoid the id that the file would have as a single message, since that id stands
                 // for all recipients.
                 let first = MessageId::new(id.time(), id.0.wrapping_add(1));
@@ -373,9 +373,9 @@ impl Taker {
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let reception = Reception {
             config: &self.config,
-            rounds: &self.shared.rounds,
+            round_robin: &self.shared.round_robin,
             exchangers: self.shared.exchangers.as_deref(),
-            entrance: Entrance::Pickup,
+            channel: SubmitChannel::Pickup,
             client: here,
             local: here,
             findings: None,
@@ -383,30 +383,37 @@ impl Taker {
             at: Timestamp::now(),
         };
         let submission = reception.compose(incoming);
-        let submission = submission.map_err(|reply| Trouble::Bad(bsmtp::words(&reply)))?;
+        let submission =
+            submission.map_err(|reply| ImportError::Invalid(bsmtp::reply_text(&reply)))?;
         Ok(Content::Whole(Box::new(submission)))
     }
 
-    async fn remove(self: Arc<Self>, file: Found) -> End {
+    async fn remove(self: Arc<Self>, file: ReadyFile) -> FileOutcome {
         let removing = blocking(move || {
             disk::remove(&self.path(&file), file.stamp)
-                .map_err(|error| Trouble::PutOff(error.to_string()))
+                .map_err(|error| ImportError::RetryLater(error.to_string()))
         });
         match removing.await {
-            Ok(()) => End::Gone,
-            Err(Trouble::PutOff(why) | Trouble::Bad(why) | Trouble::All(why)) => End::Stuck(why),
-            Err(Trouble::Changing) => End::Gone,
+            Ok(()) => FileOutcome::Gone,
+            Err(
+                ImportError::RetryLater(why)
+                | ImportError::Invalid(why)
+                | ImportError::AllBlocked(why),
+            ) => FileOutcome::Stuck(why),
+            Err(ImportError::RetrySoon) => FileOutcome::Gone,
         }
     }
 
-    async fn set_aside(self: Arc<Self>, file: Found, why: String) -> End {
+    async fn move_to_bad_directory(self: Arc<Self>, file: ReadyFile, why: String) -> FileOutcome {
         let moving = blocking(move || {
             let path = self.path(&file);
-            let target = disk::set_aside(&path, &self.pickup.bad_directory).map_err(|error| {
-                Trouble::PutOff(format!(
-                    "{why}; cannot move the file to the bad directory: {error}"
-                ))
-            })?;
+            let target = disk::move_to_bad_directory(&path, &self.pickup.bad_directory).map_err(
+                |error| {
+                    ImportError::RetryLater(format!(
+                        "{why}; cannot move the file to the bad directory: {error}"
+                    ))
+                },
+            )?;
             warn!(
                 "pickup: rejected {} and moved it to {}: {why}",
                 path.display(),
@@ -414,23 +421,23 @@ impl Taker {
             );
             Ok(())
         });
-        moving.await.map_or_else(End::Trouble, |()| End::Gone)
+        moving.await.map_or_else(FileOutcome::Failed, |()| FileOutcome::Gone)
     }
 }
 
 /// Runs disk I/O on a blocking thread.
 async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Trouble> + Send + 'static,
-) -> Result<T, Trouble> {
+    work: impl FnOnce() -> Result<T, ImportError> + Send + 'static,
+) -> Result<T, ImportError> {
     let ended = spawn_blocking(work).await;
-    ended.unwrap_or_else(|failed| Err(Trouble::PutOff(failed.to_string())))
+    ended.unwrap_or_else(|failed| Err(ImportError::RetryLater(failed.to_string())))
 }
 
 /// Derives a message id from a file. The same file always yields the same id, and a file that
 /// replaces it yields a different one. The id's timestamp is the file's ctime, which users cannot
 /// set.
-fn id_of(name: &OsStr, stamp: Stamp, content: &[u8]) -> MessageId {
-    let (seconds, nanoseconds) = stamp.changed;
+fn id_of(name: &OsStr, stamp: FileStamp, content: &[u8]) -> MessageId {
+    let (seconds, nanoseconds) = stamp.ctime;
     let mut hash = Sha256::new();
     hash.update(stamp.inode.to_be_bytes());
     hash.update(seconds.to_be_bytes());

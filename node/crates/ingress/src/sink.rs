@@ -27,8 +27,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use self::rejections::Letter;
-pub use self::rejections::Refusals;
+use self::rejections::Placeholders;
+pub use self::rejections::SinkRejections;
 use crate::admission::{Admission, ByteLease, ConnectionPermit};
 use crate::metrics::Counters;
 use crate::smtp::connection::{MAX_BUFFERED_BYTES, MAX_UNSENT_BYTES, READ_BYTES, WRITE_TIMEOUT};
@@ -40,19 +40,19 @@ const MAX_HELD_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The options of the SMTP sink.
 #[derive(Clone, Debug)]
-pub struct Manners {
+pub struct SinkOptions {
     settings: DummySmtp,
-    refusals: Refusals,
+    refusals: SinkRejections,
     host_name: String,
     source: Arc<SourceSettings>,
     max_connections: u32,
 }
 
-impl Manners {
+impl SinkOptions {
     /// Builds the options from a configuration. `refusals` are the replies read from its
     /// `dummy-smtp-blacklist` file.
     #[must_use]
-    pub fn new(config: &Config, settings: DummySmtp, refusals: Refusals) -> Self {
+    pub fn new(config: &Config, settings: DummySmtp, refusals: SinkRejections) -> Self {
         let source = SourceSettings {
             always_allow_relaying: true,
             smtp_service: true,
@@ -78,13 +78,13 @@ impl Manners {
 }
 
 /// A running SMTP sink. Dropping it stops the sink and closes its connections.
-pub struct Dummy {
+pub struct SmtpSink {
     address: SocketAddr,
-    manners: watch::Sender<Arc<Manners>>,
+    options: watch::Sender<Arc<SinkOptions>>,
     accepting: JoinHandle<()>,
 }
 
-impl Dummy {
+impl SmtpSink {
     /// Opens the listening socket. Clients that connect wait until [`Self::start`] is called.
     ///
     /// # Errors
@@ -103,7 +103,7 @@ impl Dummy {
     /// Fails if the system lacks the resources to register the socket.
     pub fn start(
         socket: std::net::TcpListener,
-        manners: Manners,
+        manners: SinkOptions,
         arbiters: Vec<ArbiterHandle>,
         statistics: Arc<Counters>,
     ) -> io::Result<Self> {
@@ -111,9 +111,9 @@ impl Dummy {
         let address = socket.local_addr()?;
         let (manners, followed) = watch::channel(Arc::new(manners));
         let admission = Arc::new(Admission::new(Arc::default()));
-        let service = Service { manners: followed, admission, statistics };
+        let service = Service { options: followed, admission, statistics };
         let accepting = tokio::spawn(accept(socket, service, arbiters));
-        Ok(Self { address, manners, accepting })
+        Ok(Self { address, options: manners, accepting })
     }
 
     /// The address on which the sink listens.
@@ -124,8 +124,8 @@ impl Dummy {
 
     /// Replaces the options. Behaviour changes from the next message on, and the advertised
     /// extensions from the next connection on.
-    pub fn behave(&self, manners: Manners) {
-        self.manners.send_replace(Arc::new(manners));
+    pub fn behave(&self, manners: SinkOptions) {
+        self.options.send_replace(Arc::new(manners));
     }
 
     /// Stops the sink, and returns once its address can be bound again.
@@ -135,7 +135,7 @@ impl Dummy {
     }
 }
 
-impl Drop for Dummy {
+impl Drop for SmtpSink {
     fn drop(&mut self) {
         self.accepting.abort();
     }
@@ -144,42 +144,42 @@ impl Drop for Dummy {
 /// State shared by the sink's connections.
 #[derive(Clone)]
 struct Service {
-    manners: watch::Receiver<Arc<Manners>>,
+    options: watch::Receiver<Arc<SinkOptions>>,
     admission: Arc<Admission>,
     statistics: Arc<Counters>,
 }
 
 impl Service {
-    fn manners(&self) -> Arc<Manners> {
-        Arc::clone(&self.manners.borrow())
+    fn options(&self) -> Arc<SinkOptions> {
+        Arc::clone(&self.options.borrow())
     }
 
-    fn slot(&self) -> Option<ConnectionPermit> {
-        let permit = self.admission.connection(self.manners().max_connections)?;
-        Some(permit.with(descriptors::try_lease(Consumer::Dummy)?))
+    fn try_slot(&self) -> Option<ConnectionPermit> {
+        let permit = self.admission.connection(self.options().max_connections)?;
+        Some(permit.with_descriptor(descriptors::try_lease(Consumer::Dummy)?))
     }
 
     /// If clients are configured to wait for a connection slot, waits for one. No connection is
     /// accepted in the meantime.
-    async fn awaited_slot(&self) -> Option<ConnectionPermit> {
-        while self.manners().settings.awaits_slot {
-            if let Some(slot) = self.slot() {
+    async fn wait_for_slot(&self) -> Option<ConnectionPermit> {
+        while self.options().settings.awaits_slot {
+            if let Some(slot) = self.try_slot() {
                 return Some(slot);
             }
-            tokio::time::sleep(listener::SLOT_STEP).await;
+            tokio::time::sleep(listener::SLOT_POLL_INTERVAL).await;
         }
         None
     }
 
     /// Returns when the service has been closed.
     async fn closed(mut self) {
-        while self.manners.changed().await.is_ok() {}
+        while self.options.changed().await.is_ok() {}
     }
 }
 
 async fn accept(socket: TcpListener, service: Service, arbiters: Vec<ArbiterHandle>) {
     for arbiter in arbiters.iter().cycle() {
-        let slot = service.awaited_slot().await;
+        let slot = service.wait_for_slot().await;
         let accepted = socket.accept().await;
         let accepted = accepted.and_then(|(stream, peer)| Ok((stream.into_std()?, peer.ip())));
         let (stream, client) = match accepted {
@@ -190,7 +190,7 @@ async fn accept(socket: TcpListener, service: Service, arbiters: Vec<ArbiterHand
                 continue;
             }
         };
-        let Some(slot) = slot.or_else(|| service.slot()) else {
+        let Some(slot) = slot.or_else(|| service.try_slot()) else {
             listener::refuse(&stream, "too many connections to the dummy service");
             continue;
         };
@@ -226,9 +226,9 @@ async fn serve(
 }
 
 /// A relay policy that allows every recipient, since the mail is discarded.
-struct Anybody;
+struct AllowAll;
 
-impl Policy for Anybody {
+impl Policy for AllowAll {
     fn may_relay(&self, _: &Address, _: &SourceSettings) -> bool {
         true
     }
@@ -246,11 +246,11 @@ struct Session {
 
 impl Session {
     fn new(client: IpAddr, service: Service) -> Self {
-        let manners = service.manners();
+        let manners = service.options();
         let setup = Setup {
             host_name: manners.host_name.clone(),
             settings: Arc::clone(&manners.source),
-            policy: Arc::new(Anybody),
+            policy: Arc::new(AllowAll),
             max_body_bytes: MAX_HELD_BYTES,
             has_certificate: false,
             // The sink offers no AUTH, so the seed is unused.
@@ -268,37 +268,37 @@ impl Session {
         self.server.greet(monotonic());
         loop {
             while let Some(action) = self.server.poll() {
-                if !self.act(action) {
-                    self.answer(stream).await?;
+                if !self.perform(action) {
+                    self.flush(stream).await?;
                     return stream.shutdown().await;
                 }
             }
             let taken = self.server.receive(monotonic(), &self.input);
             self.input.advance(taken);
-            self.account();
+            self.update_lease();
             if taken == 0 || self.output.len() >= MAX_UNSENT_BYTES {
-                self.answer(stream).await?;
+                self.flush(stream).await?;
             }
             if taken == 0 {
-                self.listen(stream).await?;
+                self.read_input(stream).await?;
             }
         }
     }
 
     /// Performs an action of the state machine. Returns false when the session is over.
-    fn act(&mut self, action: Action) -> bool {
+    fn perform(&mut self, action: Action) -> bool {
         match action {
             Action::Send(replies) => self.output.extend_from_slice(&replies),
             Action::Log(_) => {}
             Action::Submit(incoming) => {
                 let size_bytes = incoming.body.len().saturating_sub(HEADROOM_BYTES);
                 let recipients: Vec<_> = incoming.recipients.iter().map(|r| &r.address).collect();
-                self.take(&incoming.mail.path, &recipients, size_bytes);
+                self.handle_message(&incoming.mail.path, &recipients, size_bytes);
             }
             Action::SubmitMerge(batch) => {
                 let size_bytes = batch.parts.values().map(Bytes::len).sum();
                 let recipients: Vec<_> = batch.recipients.iter().map(|r| &r.rcpt.address).collect();
-                self.take(&batch.mail.path, &recipients, size_bytes);
+                self.handle_message(&batch.mail.path, &recipients, size_bytes);
             }
             // The sink does not enable STARTTLS, AUTH or sender checks, so only `Close` can occur.
             Action::StartTls | Action::Authenticate(_) | Action::Check(_) | Action::Close => {
@@ -309,11 +309,11 @@ impl Session {
     }
 
     /// Discards or rejects a received message.
-    fn take(&mut self, sender: &ReversePath, recipients: &[&Address], size_bytes: usize) {
-        let manners = self.service.manners();
+    fn handle_message(&mut self, sender: &ReversePath, recipients: &[&Address], size_bytes: usize) {
+        let manners = self.service.options();
         let Some(reply) = self.refusal(&manners, sender, recipients.first().copied()) else {
             if manners.settings.updates_stats {
-                self.service.statistics.message(recipients.len(), size_bytes as u64);
+                self.service.statistics.record_message(recipients.len(), size_bytes as u64);
             }
             return self.server.submitted(monotonic(), SubmitResult::ThrownAway);
         };
@@ -326,7 +326,7 @@ impl Session {
 
     fn refusal(
         &self,
-        manners: &Manners,
+        manners: &SinkOptions,
         from: &ReversePath,
         to: Option<&Address>,
     ) -> Option<Reply> {
@@ -334,16 +334,16 @@ impl Session {
         if percent == 0 {
             return None;
         }
-        let letter = Letter {
+        let letter = Placeholders {
             client: self.client,
             server: manners.host_name.clone(),
             sender: from.to_string(),
             local: to.map(|to| to.local().to_owned()).unwrap_or_default(),
             domain: to.map(|to| to.domain().to_owned()).unwrap_or_default(),
         };
-        let reply = manners.refusals.of(percent, rand::random(), &letter)?;
+        let reply = manners.refusals.pick(percent, rand::random(), &letter)?;
         if manners.settings.logs_refusals {
-            let Letter { client, sender, local, domain, .. } = letter;
+            let Placeholders { client, sender, local, domain, .. } = letter;
             let code = reply.code();
             info!("dummy smtp: refused <{sender}> to <{local}@{domain}> from {client}: {code}");
         }
@@ -352,7 +352,7 @@ impl Session {
 
     /// Resizes the memory lease to what the state machine holds. If the lease cannot grow, the
     /// message is discarded.
-    fn account(&mut self) {
+    fn update_lease(&mut self) {
         if !self.lease.resize(self.server.held_bytes() as u64, MAX_HELD_BYTES) {
             self.server.shed();
             self.lease.resize(0, MAX_HELD_BYTES);
@@ -360,11 +360,11 @@ impl Session {
     }
 
     /// Sends the buffered replies, after the configured delay that simulates a distant server.
-    async fn answer(&mut self, stream: &mut TcpStream) -> io::Result<()> {
+    async fn flush(&mut self, stream: &mut TcpStream) -> io::Result<()> {
         if self.output.is_empty() {
             return Ok(());
         }
-        let latency = self.service.manners().settings.latency;
+        let latency = self.service.options().settings.latency;
         if !latency.is_zero() {
             tokio::time::sleep(latency).await;
         }
@@ -374,10 +374,10 @@ impl Session {
     }
 
     /// Waits for input or the timeout.
-    async fn listen(&mut self, stream: &mut TcpStream) -> io::Result<()> {
+    async fn read_input(&mut self, stream: &mut TcpStream) -> io::Result<()> {
         let gone = || io::Error::from(ErrorKind::UnexpectedEof);
         // The client's timeout starts only when it gets the delayed reply.
-        let latency = self.service.manners().settings.latency;
+        let latency = self.service.options().settings.latency;
         let deadline = self.server.deadline().ok_or_else(gone)? + latency;
         self.input.reserve(READ_BYTES);
         let room = MAX_BUFFERED_BYTES - self.input.len();

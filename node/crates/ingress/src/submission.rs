@@ -17,14 +17,14 @@ use std::net::IpAddr;
 use bytes::{Buf, Bytes, BytesMut};
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{DEFAULT_VMTA, MessageId, QueueName};
-use convoy_config::model::pattern_list::Letter;
-use convoy_config::model::pseudo_queues::Aside;
+use convoy_config::model::pattern_list::PatternListInput;
+use convoy_config::model::pseudo_queues::PseudoQueue;
 use convoy_config::settings::{AddDate, Config, DsnReturn, SourceSettings};
-use convoy_dns::mx_cache::Exchangers;
+use convoy_dns::mx_cache::MxCache;
 use convoy_mailauth::auth_results;
 use convoy_message::address::{Address, ReversePath};
 use convoy_message::headers::{Headers, limit_logged};
-use convoy_message::received::{self, Protocol, ReceivedFacts};
+use convoy_message::received::{self, Protocol, ReceivedInfo};
 use convoy_message::{
     Envelope, Notify, Origin, Recipient, Record, RecordType, RequireTls, Ret, Schedule, TlsInfo,
     from_field,
@@ -34,11 +34,11 @@ use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, Tls};
 use convoy_state::model::Submission;
 
-use self::alias::forward;
-use self::header_options::{dkim_wishes, require_tls};
-use self::report_processor::{Reports, Way};
-use self::vmta::{Choice, Rounds};
-use crate::policy::sender_checks::Findings;
+use self::alias::expand_aliases;
+use self::header_options::{dkim_options, require_tls};
+use self::report_processor::{Disposition, ProcessedReport};
+use self::vmta::{PoolRoundRobin, VmtaChoice};
+use crate::policy::sender_checks::CheckResults;
 
 /// Maximum characters in a job id or envelope id.
 const MAX_ID_CHARS: usize = 255;
@@ -51,7 +51,7 @@ const MAX_MATCHED_BYTES: usize = 16 * 1024;
 
 /// The channel through which a message is submitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Entrance {
+pub(crate) enum SubmitChannel {
     /// An SMTP connection.
     Smtp,
     /// The HTTP transmissions API.
@@ -62,8 +62,8 @@ pub(crate) enum Entrance {
 
 /// The submission channel and the addresses of the connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Passage {
-    pub(crate) entrance: Entrance,
+pub(crate) struct ConnectionInfo {
+    pub(crate) channel: SubmitChannel,
     pub(crate) client: IpAddr,
     /// The address that the client connected to.
     pub(crate) local: IpAddr,
@@ -72,22 +72,22 @@ pub(crate) struct Passage {
 /// The context in which one message is received.
 pub(crate) struct Reception<'a> {
     pub(crate) config: &'a Config,
-    pub(crate) rounds: &'a Rounds,
+    pub(crate) round_robin: &'a PoolRoundRobin,
     /// Maps domains to rollup queues by their MX records.
-    pub(crate) exchangers: Option<&'a Exchangers>,
-    pub(crate) entrance: Entrance,
+    pub(crate) exchangers: Option<&'a MxCache>,
+    pub(crate) channel: SubmitChannel,
     pub(crate) client: IpAddr,
     /// The address that the client connected to.
     pub(crate) local: IpAddr,
     /// The results of the sender checks, or `None` if the source enables no checks.
-    pub(crate) findings: Option<&'a Findings>,
+    pub(crate) findings: Option<&'a CheckResults>,
     pub(crate) id: MessageId,
     pub(crate) at: Timestamp,
 }
 
 /// Per-message options that the client sets through merge variables or header fields.
-struct Wishes {
-    choice: Choice,
+struct MessageOptions {
+    choice: VmtaChoice,
     job: Option<String>,
     envid: Option<String>,
     schedule: Option<Box<Schedule>>,
@@ -100,37 +100,37 @@ impl Reception<'_> {
     ///
     /// Returns the rejection reply if the message is not acceptable.
     pub(crate) fn compose(&self, mut incoming: Incoming) -> Result<Submission, Reply> {
-        self.complete(&mut incoming);
+        self.qualify_address(&mut incoming);
         let settings = &incoming.settings;
         let text = &incoming.body[HEADROOM_BYTES..];
         let headers = header(text)?;
-        let wishes = self.wishes(&incoming, &headers)?;
+        let wishes = self.message_options(&incoming, &headers)?;
         // Expand aliases only now, because pattern lists that select a virtual MTA match the
         // original recipients.
-        forward(self.config, &mut incoming.recipients);
+        expand_aliases(self.config, &mut incoming.recipients);
         let wanted = self.config.accounting_headers(RecordType::Receipt);
         let mut shown: Vec<(String, String)> = wanted
             .iter()
             .map(|name| (name.clone(), headers.get(name).unwrap_or_default()))
             .collect();
         limit_logged(&mut shown);
-        let section = self.section(&incoming, &headers);
+        let section = self.header_section(&incoming, &headers);
         let body_offset = HEADROOM_BYTES + headers.body_offset();
-        let reports = Reports::new(self.config, bcc::named(&incoming), text);
+        let reports = ProcessedReport::new(self.config, bcc::client_recipients(&incoming), text);
 
         let mut envelope = self.envelope(&incoming, wishes, &reports);
         logged::check(self.config, &shown, &section, envelope.recipients.len())?;
         envelope.require_tls = require_tls(incoming.mail.require_tls, &headers);
-        envelope.dkim = dkim_wishes(settings, &headers).map(Box::new);
+        envelope.dkim = dkim_options(settings, &headers).map(Box::new);
         envelope.dated_when_sent = settings.dates_when_sent && adds_date(settings, &headers);
-        let reported = self.reported(&incoming.greeting.name, &reports);
+        let reported = self.report_records(&incoming.greeting.name, &reports);
         // For a report that a processor has consumed, only the header needs to be stored until the
         // message is dropped.
-        let goes_nowhere = reports.end_all(incoming.recipients.len());
+        let goes_nowhere = reports.discards_all(incoming.recipients.len());
         let body = if goes_nowhere && incoming.settings.bcc.is_none() {
             Bytes::from(section)
         } else {
-            prefixed(incoming.body, body_offset, &section)
+            replace_header(incoming.body, body_offset, &section)
         };
         envelope.size_bytes = body.len() as u64;
         let mut records = self.records(&envelope, &shown);
@@ -148,10 +148,14 @@ impl Reception<'_> {
     /// See [`Self::compose`].
     pub(crate) fn check(&self, incoming: &Incoming) -> Result<(), Reply> {
         let headers = header(&incoming.body[HEADROOM_BYTES..])?;
-        self.wishes(incoming, &headers).map(drop)
+        self.message_options(incoming, &headers).map(drop)
     }
 
-    fn wishes(&self, incoming: &Incoming, headers: &Headers<'_>) -> Result<Wishes, Reply> {
+    fn message_options(
+        &self,
+        incoming: &Incoming,
+        headers: &Headers<'_>,
+    ) -> Result<MessageOptions, Reply> {
         let (settings, choices) = (&*incoming.settings, &incoming.choices);
         if headers.count("received") as u64 > u64::from(settings.max_message_hops) {
             return Err(Reply::new(554, 4, 6, "too many hops, mail loop suspected"));
@@ -160,22 +164,22 @@ impl Reception<'_> {
         let choice = match &choices.vmta {
             Some(name) => vmta::named(self.config, settings, name)?,
             None => {
-                let selected = || self.selected(incoming, headers);
+                let selected = || self.select_by_pattern(incoming, headers);
                 vmta::choose(self.config, settings, header.as_deref(), selected, self.local)?
             }
         };
         let named = || settings.jobid_header.as_deref().and_then(|name| headers.get(name));
         let job = settings.process_x_job.then(|| headers.get("x-job")).flatten().or_else(named);
         let envid = settings.process_x_envid.then(|| headers.get("x-envid")).flatten();
-        let job = choices.job.clone().or_else(|| job.and_then(one_line));
+        let job = choices.job.clone().or_else(|| job.and_then(sanitize_id));
         let job = job.map(|job| with_prefix(settings, incoming.user.as_deref(), job));
-        let envid = choices.envid.clone().or_else(|| envid.and_then(one_line));
+        let envid = choices.envid.clone().or_else(|| envid.and_then(sanitize_id));
         let schedule = pseudo_queues::schedule(settings, choices.schedule.as_deref(), headers)?;
-        Ok(Wishes { choice, job, envid, schedule })
+        Ok(MessageOptions { choice, job, envid, schedule })
     }
 
     /// The virtual MTA or pool that the source's `<pattern-list>` selects.
-    fn selected(&self, incoming: &Incoming, headers: &Headers<'_>) -> Option<&str> {
+    fn select_by_pattern(&self, incoming: &Incoming, headers: &Headers<'_>) -> Option<&str> {
         incoming.settings.pattern_list.as_ref()?;
         let text = |name: &str| {
             let text = headers.text(name)?;
@@ -185,12 +189,12 @@ impl Reception<'_> {
         let recipients: Vec<String> =
             incoming.recipients.iter().map(|rcpt| rcpt.address.to_string()).collect();
         let sender = incoming.choices.sender.as_ref().unwrap_or(&incoming.mail.path).to_string();
-        let letter = Letter { sender: &sender, recipients: &recipients, header: &text };
+        let letter = PatternListInput { sender: &sender, recipients: &recipients, header: &text };
         self.config.selected_by(&incoming.settings, &letter)
     }
 
     /// Builds the header section with which the message is queued, trace fields first.
-    fn section(&self, incoming: &Incoming, headers: &Headers<'_>) -> Vec<u8> {
+    fn header_section(&self, incoming: &Incoming, headers: &Headers<'_>) -> Vec<u8> {
         let settings = &incoming.settings;
         let host = &self.config.server.host_name;
         let mut section = Vec::with_capacity(headers.section().len() + ADDED_BYTES);
@@ -207,9 +211,9 @@ impl Reception<'_> {
             section.extend_from_slice(format!("Date: {}\r\n", received::date(self.at)).as_bytes());
         }
         let added = !section.is_empty();
-        let mut kept = self.rewritten(settings, headers.without(&dropped_fields(settings)));
+        let mut kept = self.rewrite_from(settings, headers.without(&dropped_fields(settings)));
         if let Some(findings) = self.findings {
-            kept = auth_results::without_own(kept, &findings.speakers);
+            kept = auth_results::strip_forged(kept, &findings.own_names);
         }
         section.extend_from_slice(&kept);
         // Add a blank line if the message starts with its body, to separate it from the added
@@ -229,7 +233,7 @@ impl Reception<'_> {
 
     /// Returns the header fields with the `From` domains rewritten by the source's
     /// `<rewrite-list>`.
-    fn rewritten(&self, settings: &SourceSettings, fields: Vec<u8>) -> Vec<u8> {
+    fn rewrite_from(&self, settings: &SourceSettings, fields: Vec<u8>) -> Vec<u8> {
         let list = self.config.rewriting_of(settings).filter(|list| list.has_authors());
         let new = list.and_then(|list| {
             from_field::with_domains(&Headers::parse(&fields), |domain| list.author_domain(domain))
@@ -251,7 +255,7 @@ impl Reception<'_> {
             [one] if !one.address.is_malformed() => Some(one.address.standard()),
             _ => None,
         };
-        if self.entrance == Entrance::Pickup {
+        if self.channel == SubmitChannel::Pickup {
             let host = &self.config.server.host_name;
             return received::picked_up(host, self.id, only.as_deref(), self.at);
         }
@@ -262,9 +266,9 @@ impl Reception<'_> {
             tls: tls.is_some(),
             auth: incoming.user.is_some(),
             utf8: incoming.mail.smtputf8,
-            http: self.entrance == Entrance::Api,
+            http: self.channel == SubmitChannel::Api,
         };
-        received::received(&ReceivedFacts {
+        received::received(&ReceivedInfo {
             helo: if hidden { "hidden" } else { &incoming.greeting.name },
             client: (!hidden).then_some(self.client),
             by: &self.config.server.host_name,
@@ -277,7 +281,12 @@ impl Reception<'_> {
         })
     }
 
-    fn envelope(&self, incoming: &Incoming, wishes: Wishes, reports: &Reports<'_>) -> Envelope {
+    fn envelope(
+        &self,
+        incoming: &Incoming,
+        wishes: MessageOptions,
+        reports: &ProcessedReport<'_>,
+    ) -> Envelope {
         let settings = &incoming.settings;
         let default_ret = match settings.dsn_return_default {
             DsnReturn::Headers => Some(Ret::Headers),
@@ -285,8 +294,8 @@ impl Reception<'_> {
             DsnReturn::System => None,
         };
         let vmta_pool = match &wishes.choice {
-            Choice::One(_) => None,
-            Choice::Pool(name) => Some(name.clone()),
+            VmtaChoice::One(_) => None,
+            VmtaChoice::Pool(name) => Some(name.clone()),
         };
         Envelope {
             id: self.id,
@@ -311,20 +320,20 @@ impl Reception<'_> {
     }
 
     fn origin(&self, incoming: &Incoming) -> Origin {
-        match self.entrance {
-            Entrance::Smtp => Origin::Smtp {
+        match self.channel {
+            SubmitChannel::Smtp => Origin::Smtp {
                 helo: incoming.greeting.name.clone(),
                 client: self.client,
                 local: self.local,
                 user: incoming.user.clone(),
                 tls: incoming.tls.as_ref().map(tls_info),
             },
-            Entrance::Api => Origin::Api {
+            SubmitChannel::Api => Origin::Api {
                 client: self.client,
                 local: self.local,
                 tls: incoming.tls.as_ref().map(tls_info),
             },
-            Entrance::Pickup => Origin::Pickup { host: self.config.server.host_name.clone() },
+            SubmitChannel::Pickup => Origin::Pickup { host: self.config.server.host_name.clone() },
         }
     }
 
@@ -332,17 +341,17 @@ impl Reception<'_> {
     fn recipients(
         &self,
         incoming: &Incoming,
-        choice: &Choice,
-        reports: &Reports<'_>,
+        choice: &VmtaChoice,
+        reports: &ProcessedReport<'_>,
     ) -> Vec<Recipient> {
-        let named = bcc::named(incoming);
+        let named = bcc::client_recipients(incoming);
         let mut recipients = Vec::with_capacity(named.len());
         let mut forwards: Vec<&String> = Vec::new();
         for (number, rcpt) in named.iter().enumerate() {
-            match reports.way(number) {
-                Way::On => recipients.push(self.recipient(rcpt, choice)),
-                Way::End(reads) => recipients.push(Recipient {
-                    address: self.qualified(&rcpt.address),
+            match reports.disposition(number) {
+                Disposition::Deliver => recipients.push(self.recipient(rcpt, choice)),
+                Disposition::Discard(reads) => recipients.push(Recipient {
+                    address: self.resolve_postmaster(&rcpt.address),
                     notify: Notify::Never,
                     orcpt: None,
                     queue: QueueName {
@@ -350,7 +359,7 @@ impl Reception<'_> {
                         vmta: DEFAULT_VMTA.to_owned(),
                     },
                 }),
-                Way::Forward { to, and_on } => {
+                Disposition::Forward { to, and_deliver: and_on } => {
                     for one in to {
                         if !forwards.contains(&one) {
                             forwards.push(one);
@@ -366,20 +375,20 @@ impl Reception<'_> {
         let forwards = forwards.into_iter().filter_map(|to| Address::parse(to).ok());
         let forwards =
             forwards.map(|address| RcptTo { address, notify: Notify::Unspecified, orcpt: None });
-        let others = forwards.chain(bcc::reader(incoming));
+        let others = forwards.chain(bcc::added_recipient(incoming));
         recipients.extend(others.map(|rcpt| self.recipient(&rcpt, choice)));
         recipients
     }
 
-    fn recipient(&self, rcpt: &RcptTo, choice: &Choice) -> Recipient {
-        let address = self.qualified(&rcpt.address);
+    fn recipient(&self, rcpt: &RcptTo, choice: &VmtaChoice) -> Recipient {
+        let address = self.resolve_postmaster(&rcpt.address);
         let vmta = match choice {
-            Choice::One(name) => name.clone(),
-            Choice::Pool(pool) => self.rounds.draw(self.config, pool),
+            VmtaChoice::One(name) => name.clone(),
+            VmtaChoice::Pool(pool) => self.round_robin.next_member(self.config, pool),
         };
         let domain = address.domain_key();
         let domain = match self.exchangers {
-            _ if address.is_malformed() => Aside::Malformed.to_string(),
+            _ if address.is_malformed() => PseudoQueue::Malformed.to_string(),
             Some(exchangers) => exchangers.queue_domain(self.config, &domain, &vmta),
             None => self.config.queue_domain(&domain, &vmta),
         };
@@ -460,14 +469,14 @@ fn with_prefix(settings: &SourceSettings, user: Option<&str>, job: String) -> St
 
 /// Sanitises an id from a header field by removing control characters and truncating it. Returns
 /// `None` if the result is empty.
-fn one_line(text: String) -> Option<String> {
+fn sanitize_id(text: String) -> Option<String> {
     let id: String = text.chars().filter(|c| !c.is_control()).take(MAX_ID_CHARS).collect();
     (!id.is_empty()).then_some(id)
 }
 
 /// Replaces everything before `body_offset` with `section`. If the section fits in the old header
 /// plus the headroom, this is done in place and the body is not copied.
-fn prefixed(mut bytes: BytesMut, body_offset: usize, section: &[u8]) -> Bytes {
+fn replace_header(mut bytes: BytesMut, body_offset: usize, section: &[u8]) -> Bytes {
     if let Some(start) = body_offset.checked_sub(section.len()) {
         bytes[start..body_offset].copy_from_slice(section);
         bytes.advance(start);

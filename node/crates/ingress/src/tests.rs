@@ -8,11 +8,11 @@ use convoy_base::id::{GroupId, Locator, MessageId};
 use convoy_config::settings::{CertificateFile, ClientTls, TlsVersions};
 use convoy_message::Origin;
 use convoy_smtp::command::Command;
-use convoy_smtp::server::{Choices, Greeting, HEADROOM_BYTES, Incoming};
+use convoy_smtp::server::{Greeting, HEADROOM_BYTES, Incoming, MessageOverrides};
 use convoy_state::model::{Accepted, Pressure, Submission, SubmitError};
 use convoy_tls::connector::Connector;
-use convoy_tls::connector::verify::Check;
-use convoy_tls::testing::web_server::Names;
+use convoy_tls::connector::verify::VerifyMode;
+use convoy_tls::testing::web_server::LocalhostResolver;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
@@ -21,29 +21,29 @@ use tokio::sync::Semaphore;
 
 use super::*;
 use crate::context::Submitted;
-use crate::submission::{Entrance, Passage};
+use crate::submission::{ConnectionInfo, SubmitChannel};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A fake queue that records submissions. Each submission waits for a permit from `gate`, then
 /// returns the next scripted result.
-struct Store {
+struct FakeQueue {
     stored: Mutex<Vec<Submission>>,
     results: Mutex<Vec<SubmitError>>,
     pressure: Mutex<Pressure>,
     /// Gains a permit for each submission that has reached `gate`.
-    asked: Semaphore,
+    arrived: Semaphore,
     gate: Semaphore,
     ended: Semaphore,
 }
 
-impl Store {
+impl FakeQueue {
     fn new(open: bool) -> Arc<Self> {
         Arc::new(Self {
             stored: Mutex::default(),
             results: Mutex::default(),
             pressure: Mutex::new(Pressure::Normal),
-            asked: Semaphore::new(0),
+            arrived: Semaphore::new(0),
             gate: Semaphore::new(if open { 1000 } else { 0 }),
             ended: Semaphore::new(0),
         })
@@ -58,10 +58,10 @@ impl Store {
     }
 }
 
-impl Inbox for Store {
+impl Inbox for FakeQueue {
     fn submit(&self, submission: Submission) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
         async move {
-            self.asked.add_permits(1);
+            self.arrived.add_permits(1);
             self.gate.acquire().await.expect("the gate is never closed").forget();
             self.stored.lock().push(submission);
             self.ended.add_permits(1);
@@ -82,25 +82,25 @@ impl Inbox for Store {
 /// Runs a test inside an actix system, with a timeout.
 fn system<F: Future<Output = ()>>(test: F) {
     actix_rt::System::new().block_on(async {
-        tokio::time::timeout(PATIENCE, test).await.expect("the test took too long");
+        tokio::time::timeout(TEST_TIMEOUT, test).await.expect("the test took too long");
     });
 }
 
-struct Site {
+struct Fixture {
     ingress: Ingress,
     config: Arc<ArcSwap<Config>>,
-    store: Arc<Store>,
+    store: Arc<FakeQueue>,
 }
 
-impl Site {
+impl Fixture {
     fn start(config: &str) -> Self {
-        let store = Store::new(true);
+        let store = FakeQueue::new(true);
         let config = Arc::new(ArcSwap::from_pointee(parse(config)));
         let arbiters = (0..2).map(|_| actix_rt::Arbiter::new().handle()).collect();
         let inbox: Arc<dyn Inbox> = Arc::clone(&store) as Arc<dyn Inbox>;
-        let around = Surroundings::alone(Arc::<Names>::default());
+        let deps = IngressDeps::standalone(Arc::<LocalhostResolver>::default());
         let swap = Arc::clone(&config);
-        let ingress = Ingress::start(swap, inbox, Arc::default(), arbiters, around).unwrap();
+        let ingress = Ingress::start(swap, inbox, Arc::default(), arbiters, deps).unwrap();
         Self { ingress, config, store }
     }
 
@@ -117,7 +117,7 @@ impl Site {
     }
 
     async fn no_connections(&self) {
-        self.ingress.no_connections().await;
+        self.ingress.wait_for_no_connections().await;
     }
 }
 
@@ -194,14 +194,14 @@ async fn encrypt(
         groups: convoy_config::model::tls_groups::KeyGroup::ALL.to_vec(),
     };
     let connector = Connector::new(&settings, None).unwrap();
-    let (stream, _) = connector.connect(stream, "mx.example", &Check::Record).await.unwrap();
+    let (stream, _) = connector.connect(stream, "mx.example", &VerifyMode::Record).await.unwrap();
     Client(BufReader::new(stream))
 }
 
 #[test]
 fn a_message_is_stored_and_then_acknowledged() {
     system(async {
-        let site = Site::start(LISTENER);
+        let site = Fixture::start(LISTENER);
         let mut client = site.greeted().await;
         client.envelope().await;
         client.command("DATA", "354").await;
@@ -227,7 +227,7 @@ fn a_message_is_stored_and_then_acknowledged() {
 #[test]
 fn a_separately_written_end_of_data_is_not_delayed() {
     system(async {
-        let site = Site::start(LISTENER);
+        let site = Fixture::start(LISTENER);
         let mut client = site.greeted().await;
         let mut times = Vec::new();
         for _ in 0..15 {
@@ -262,7 +262,7 @@ fn starttls_authenticates_a_user_by_client_certificate() {
              tls-certificate {here}/robot.pem\n</smtp-user>\n",
             here = files.path().display()
         );
-        let site = Site::start(&config);
+        let site = Fixture::start(&config);
         for (certificate, reply) in [("stranger.pem", "530 5.7.0"), ("robot.pem", "250 2.1.0")] {
             let mut client = site.greeted().await;
             client.command("STARTTLS", "220").await;
@@ -290,7 +290,7 @@ fn implicit_tls_offers_no_starttls() {
         let files = tempfile::tempdir().unwrap();
         write_certificate(&files.path().join("server.pem"), "mx.example");
         let here = files.path().display();
-        let site = Site::start(&format!(
+        let site = Fixture::start(&format!(
             "smtp-listener 127.0.0.1:0 tls=yes\nsmtp-server-tls-certificate {here}/server.pem\n"
         ));
         let mut client = encrypt(site.connect(0).await.0.into_inner(), None).await;
@@ -310,7 +310,7 @@ fn implicit_tls_offers_no_starttls() {
 #[test]
 fn connections_over_the_limit_are_refused_until_one_ends() {
     system(async {
-        let site = Site::start(&format!("{LISTENER}total-max-smtp-in 1\n"));
+        let site = Fixture::start(&format!("{LISTENER}total-max-smtp-in 1\n"));
         let mut first = site.greeted().await;
         let mut second = site.connect(0).await;
         second.expect("421 4.3.2").await;
@@ -326,7 +326,7 @@ fn connections_over_the_limit_are_refused_until_one_ends() {
 #[test]
 fn a_waiting_client_is_greeted_when_a_slot_is_freed() {
     system(async {
-        let site = Site::start(&format!("{LISTENER}total-max-smtp-in 1\nsmtp-await-slot yes\n"));
+        let site = Fixture::start(&format!("{LISTENER}total-max-smtp-in 1\nsmtp-await-slot yes\n"));
         let mut first = site.greeted().await;
         let mut second = site.connect(0).await;
         first.message("A: b\r\n", "250").await;
@@ -348,7 +348,7 @@ fn a_client_waiting_during_a_reload_gets_the_new_settings() {
             )
         };
         for (source, waits, answer) in [("closed", "yes", "521"), ("open", "no", "421 4.3.2")] {
-            let site = Site::start(&lines("open", "yes"));
+            let site = Fixture::start(&lines("open", "yes"));
             let mut first = site.greeted().await;
             let mut second = site.connect(0).await;
             // By the time this message is stored, the second connection has been accepted and is
@@ -369,7 +369,7 @@ fn sources_of_a_group_share_a_limit() {
     system(async {
         let group = "<source-group g>\n max-smtp-in 1\n</source-group>\n\
             <source 127.0.0.1>\n source-group g\n</source>\n";
-        let site = Site::start(&format!("{LISTENER}{group}"));
+        let site = Fixture::start(&format!("{LISTENER}{group}"));
         let mut first = site.greeted().await;
         let mut second = site.connect(0).await;
         second.expect("421 4.3.2").await;
@@ -384,7 +384,7 @@ fn sources_of_a_group_share_a_limit() {
 #[test]
 fn message_bytes_are_bounded_over_all_connections() {
     system(async {
-        let site = Site::start(&format!("{LISTENER}max-bytes-in-flight 1m\n"));
+        let site = Fixture::start(&format!("{LISTENER}max-bytes-in-flight 1m\n"));
         let text = "x".repeat(70).repeat(9_000);
         let lines: String = text.as_bytes().chunks(70).fold(String::new(), |mut all, line| {
             all.push_str(std::str::from_utf8(line).unwrap());
@@ -411,7 +411,7 @@ fn message_bytes_are_bounded_over_all_connections() {
 #[test]
 fn message_bytes_count_until_their_commit() {
     system(async {
-        let site = Site::start(LISTENER);
+        let site = Fixture::start(LISTENER);
         site.store.gate.acquire_many(1000).await.unwrap().forget();
         let mut client = site.greeted().await;
         client.envelope().await;
@@ -419,7 +419,7 @@ fn message_bytes_count_until_their_commit() {
         client.command(&format!("RCPT TO:<e@d.example> ORCPT=rfc822;{original}"), "250").await;
         client.command("DATA", "354").await;
         client.send(&format!("{}\r\n.\r\n", "x".repeat(900))).await;
-        site.store.asked.acquire().await.unwrap().forget();
+        site.store.arrived.acquire().await.unwrap().forget();
         let in_flight = || site.ingress.shared.admission.bytes_in_flight();
         assert!(in_flight() > (HEADROOM_BYTES + 900 + 400) as u64, "{}", in_flight());
         site.store.gate.add_permits(1);
@@ -432,7 +432,7 @@ fn message_bytes_count_until_their_commit() {
 fn a_merge_template_counts_until_its_messages_are_stored() {
     system(async {
         let source = "<source 127.0.0.1>\n allow-mailmerge yes\n</source>\n";
-        let site = Site::start(&format!("{LISTENER}max-bytes-in-flight 1m\n{source}"));
+        let site = Fixture::start(&format!("{LISTENER}max-bytes-in-flight 1m\n{source}"));
         site.store.gate.try_acquire_many(1000).unwrap().forget();
         let mut client = site.greeted().await;
         client.command("XMRG FROM:<a@b.example>", "250").await;
@@ -440,7 +440,7 @@ fn a_merge_template_counts_until_its_messages_are_stored() {
         client.command("XPRT 1 LAST", "354").await;
         let text = format!("{}\r\n", "x".repeat(70)).repeat(9_000);
         client.send(&format!("{text}.\r\n")).await;
-        site.store.asked.acquire().await.unwrap().forget();
+        site.store.arrived.acquire().await.unwrap().forget();
         let in_flight = || site.ingress.shared.admission.bytes_in_flight();
         assert!(in_flight() > 2 * text.len() as u64, "{}", in_flight());
         site.greeted().await.command("MAIL FROM:<a@b.example>", "452 4.3.1").await;
@@ -453,7 +453,7 @@ fn a_merge_template_counts_until_its_messages_are_stored() {
 #[test]
 fn many_recipients_are_counted_as_message_bytes() {
     system(async {
-        let site = Site::start(&format!("{LISTENER}max-bytes-in-flight 64k\n"));
+        let site = Fixture::start(&format!("{LISTENER}max-bytes-in-flight 64k\n"));
         let mut client = site.greeted().await;
         client.command("MAIL FROM:<a@b.example>", "250").await;
         let recipient = format!("RCPT TO:<c@d.example> ORCPT=rfc822;{}", "x".repeat(400));
@@ -473,7 +473,7 @@ fn many_recipients_are_counted_as_message_bytes() {
 #[test]
 fn mail_is_deferred_while_the_store_cannot_accept_it() {
     system(async {
-        let site = Site::start(LISTENER);
+        let site = Fixture::start(LISTENER);
         let mut client = site.greeted().await;
         *site.store.pressure.lock() = Pressure::DiskFull { free_bytes: 0 };
         client.command("MAIL FROM:<a@b.example>", "452 4.3.1").await;
@@ -486,26 +486,26 @@ fn mail_is_deferred_while_the_store_cannot_accept_it() {
     });
 }
 
-const NAMED: &str = "Message-ID: <1@b.example>\r\n\r\ntext";
+const WITH_MESSAGE_ID: &str = "Message-ID: <1@b.example>\r\n\r\ntext";
 
 #[test]
 fn a_message_whose_reply_was_lost_is_not_stored_twice() {
     system(async {
-        let site = Site::start(LISTENER);
+        let site = Fixture::start(LISTENER);
         let mut client = site.greeted().await;
-        client.message(NAMED, "250").await;
+        client.message(WITH_MESSAGE_ID, "250").await;
         drop(client);
         site.no_connections().await;
 
         let mut client = site.greeted().await;
-        client.message(NAMED, "250").await;
+        client.message(WITH_MESSAGE_ID, "250").await;
         assert_eq!(site.store.count(), 1, "the duplicate was stored");
         // The client continued after the reply, so the next copy is intentional.
-        client.message(NAMED, "250").await;
+        client.message(WITH_MESSAGE_ID, "250").await;
         assert_eq!(site.store.count(), 2, "an intentional second copy was dropped");
         client.command("QUIT", "221").await;
         site.no_connections().await;
-        site.greeted().await.message(NAMED, "250").await;
+        site.greeted().await.message(WITH_MESSAGE_ID, "250").await;
         assert_eq!(site.store.count(), 3, "QUIT shows that the client received the reply");
     });
 }
@@ -515,17 +515,17 @@ fn a_message_whose_reply_was_lost_is_not_stored_twice() {
 #[test]
 fn a_pipelined_quit_does_not_confirm_the_reply() {
     system(async {
-        let site = Site::start(LISTENER);
+        let site = Fixture::start(LISTENER);
         site.store.gate.try_acquire_many(1000).unwrap().forget();
         let mut client = site.greeted().await;
         client.envelope().await;
         client.command("DATA", "354").await;
-        client.send(&format!("{NAMED}\r\n.\r\nQUIT\r\n")).await;
-        site.store.asked.acquire().await.unwrap().forget();
+        client.send(&format!("{WITH_MESSAGE_ID}\r\n.\r\nQUIT\r\n")).await;
+        site.store.arrived.acquire().await.unwrap().forget();
         drop(client);
         site.store.gate.add_permits(1000);
         site.no_connections().await;
-        site.greeted().await.message(NAMED, "250").await;
+        site.greeted().await.message(WITH_MESSAGE_ID, "250").await;
         assert_eq!(site.store.count(), 1, "the duplicate was stored");
     });
 }
@@ -533,8 +533,10 @@ fn a_pipelined_quit_does_not_confirm_the_reply() {
 #[test]
 fn a_different_message_is_not_a_duplicate() {
     system(async {
-        let site = Site::start(LISTENER);
-        for text in [NAMED, "Message-ID: <1@b.example>\r\n\r\nTEXT", "No: id\r\n", "No: id\r\n"] {
+        let site = Fixture::start(LISTENER);
+        for text in
+            [WITH_MESSAGE_ID, "Message-ID: <1@b.example>\r\n\r\nTEXT", "No: id\r\n", "No: id\r\n"]
+        {
             site.greeted().await.message(text, "250").await;
             site.no_connections().await;
         }
@@ -545,9 +547,9 @@ fn a_different_message_is_not_a_duplicate() {
 #[test]
 fn a_message_with_unknown_outcome_is_retried_under_the_same_id() {
     system(async {
-        let site = Site::start(LISTENER);
+        let site = Fixture::start(LISTENER);
         let mut client = site.greeted().await;
-        for text in [NAMED, "No: id\r\n\r\ntext"] {
+        for text in [WITH_MESSAGE_ID, "No: id\r\n\r\ntext"] {
             site.store.results.lock().push(SubmitError::Unknown);
             client.message(text, "451 4.3.0").await;
             client.message(text, "250").await;
@@ -565,7 +567,7 @@ fn incoming(config: &Config) -> Incoming {
     let Ok(Command::Mail(mail)) = Command::parse(b"MAIL FROM:<a@b.example>") else { panic!() };
     let Ok(Command::Rcpt(rcpt)) = Command::parse(b"RCPT TO:<c@d.example>") else { panic!() };
     let mut body = BytesMut::zeroed(HEADROOM_BYTES);
-    body.extend_from_slice(NAMED.as_bytes());
+    body.extend_from_slice(WITH_MESSAGE_ID.as_bytes());
     Incoming {
         greeting: Greeting { name: "c".to_owned(), esmtp: true },
         settings: config.source([127, 0, 0, 1].into(), None, None),
@@ -573,7 +575,7 @@ fn incoming(config: &Config) -> Incoming {
         user: None,
         mail,
         recipients: vec![rcpt],
-        choices: Choices::default(),
+        choices: MessageOverrides::default(),
         body,
     }
 }
@@ -581,17 +583,18 @@ fn incoming(config: &Config) -> Incoming {
 #[test]
 fn a_late_commit_is_recognised_on_retry() {
     system(async {
-        let store = Store::new(false);
+        let store = FakeQueue::new(false);
         let config = parse("");
-        let patience = Patience { slow: Duration::ZERO, given_up: Duration::from_millis(1) };
+        let patience = CommitTimeouts { slow: Duration::ZERO, give_up: Duration::from_millis(1) };
         let (_phase, watched) = watch::channel(Phase::Running);
         let inbox: Arc<dyn Inbox> = Arc::clone(&store) as Arc<dyn Inbox>;
         let swap = Arc::new(ArcSwap::from_pointee(config.clone()));
-        let around = Surroundings::alone(Arc::<Names>::default());
-        let shared = Arc::new(Shared::new(swap, inbox, watched, patience, around));
+        let deps = IngressDeps::standalone(Arc::<LocalhostResolver>::default());
+        let shared = Arc::new(IngressContext::new(swap, inbox, watched, patience, deps));
         let submit = async || {
             let (here, lease) = ([127, 0, 0, 1].into(), shared.admission.lease());
-            let passage = Passage { entrance: Entrance::Smtp, client: here, local: here };
+            let passage =
+                ConnectionInfo { channel: SubmitChannel::Smtp, client: here, local: here };
             match shared.submit(&config, passage, incoming(&config), lease, None).await {
                 Submitted::Stored { .. } => 250,
                 Submitted::Refused(reply) => reply.code(),
@@ -610,7 +613,7 @@ fn a_late_commit_is_recognised_on_retry() {
 #[test]
 fn a_drain_lets_transactions_finish_and_closes_idle_sessions() {
     system(async {
-        let site = Site::start(LISTENER);
+        let site = Fixture::start(LISTENER);
         let address = site.ingress.addresses()[0];
         let (mut idle, mut busy) = (site.greeted().await, site.greeted().await);
         busy.envelope().await;
@@ -621,7 +624,7 @@ fn a_drain_lets_transactions_finish_and_closes_idle_sessions() {
             busy.expect("421 4.3.2").await;
             drop((idle, busy));
         };
-        tokio::join!(site.ingress.drain(PATIENCE), clients);
+        tokio::join!(site.ingress.drain(TEST_TIMEOUT), clients);
         assert_eq!(site.ingress.counters().figures().connections, 0);
         assert!(site.ingress.addresses().is_empty());
         // The actor closes the socket asynchronously, so wait for it.
@@ -634,7 +637,7 @@ fn a_drain_lets_transactions_finish_and_closes_idle_sessions() {
 #[test]
 fn a_node_that_declines_answers_421_until_it_accepts_again() {
     system(async {
-        let site = Site::start(LISTENER);
+        let site = Fixture::start(LISTENER);
         let (mut idle, mut busy) = (site.greeted().await, site.greeted().await);
         busy.envelope().await;
         site.ingress.decline(true);
@@ -652,7 +655,7 @@ fn a_node_that_declines_answers_421_until_it_accepts_again() {
 #[test]
 fn a_drain_closes_stalled_clients_after_the_grace_period() {
     system(async {
-        let site = Site::start(LISTENER);
+        let site = Fixture::start(LISTENER);
         let mut stuck = site.greeted().await;
         stuck.envelope().await;
         site.ingress.drain(Duration::from_millis(10)).await;
@@ -663,7 +666,7 @@ fn a_drain_closes_stalled_clients_after_the_grace_period() {
 #[test]
 fn a_reload_opens_and_closes_listeners_and_keeps_the_others() {
     system(async {
-        let site = Site::start(LISTENER);
+        let site = Fixture::start(LISTENER);
         let before = site.ingress.addresses();
         let mut client = site.greeted().await;
 
@@ -700,7 +703,7 @@ fn an_open_connection_uses_the_new_virtual_mta_after_a_reload() {
                  </virtual-mta>\n<source 127.0.0.1>\n default-virtual-mta {vmta}\n</source>\n"
             )
         };
-        let site = Site::start(&lines("old"));
+        let site = Fixture::start(&lines("old"));
         let mut client = site.greeted().await;
         client.message("A: b\r\n", "250").await;
         site.config.store(Arc::new(parse(&lines("new"))));
@@ -729,16 +732,16 @@ fn a_reload_closes_sessions_whose_login_or_extensions_changed() {
         for (password, chunking, answer) in
             [("secret", "yes", "250"), ("other", "yes", "421 4.7.0"), ("secret", "no", "421 4.3.2")]
         {
-            let site = Site::start(&lines("secret", "yes"));
+            let site = Fixture::start(&lines("secret", "yes"));
             let mut client = site.greeted().await;
             client.command("AUTH PLAIN AGFubgBzZWNyZXQ=", "235").await;
-            let mut amid = site.greeted().await;
-            amid.envelope().await;
+            let mut mid_transaction = site.greeted().await;
+            mid_transaction.envelope().await;
             site.config.store(Arc::new(parse(&lines(password, chunking))));
             site.ingress.reconfigure().unwrap();
             client.command("MAIL FROM:<a@b.example>", answer).await;
-            amid.command("DATA", "354").await;
-            amid.command("A: b\r\n.", "250").await;
+            mid_transaction.command("DATA", "354").await;
+            mid_transaction.command("A: b\r\n.", "250").await;
         }
     });
 }
@@ -750,8 +753,9 @@ fn an_address_in_use_is_an_error() {
         let config = parse(&format!("smtp-listener {}\n", taken.local_addr().unwrap()));
         let config = Arc::new(ArcSwap::from_pointee(config));
         let arbiters = vec![actix_rt::Arbiter::current()];
-        let (store, around) = (Store::new(true), Surroundings::alone(Arc::<Names>::default()));
-        let started = Ingress::start(config, store, Arc::default(), arbiters, around);
+        let (store, deps) =
+            (FakeQueue::new(true), IngressDeps::standalone(Arc::<LocalhostResolver>::default()));
+        let started = Ingress::start(config, store, Arc::default(), arbiters, deps);
         assert!(matches!(started, Err(IngressError::Listen { .. })));
     });
 }
@@ -765,7 +769,7 @@ const PROXIED: &str = "smtp-listener 127.0.0.1:0 proxy-protocol=yes\n\
 const PROXY_V2: &[u8] =
     b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x07\xc6\x33\x64\x01\x00\x01\x01\xd1";
 
-async fn answer(stream: &mut TcpStream, sent: &[u8]) -> Vec<u8> {
+async fn send_and_read_to_end(stream: &mut TcpStream, sent: &[u8]) -> Vec<u8> {
     let mut answer = Vec::new();
     stream.write_all(sent).await.unwrap();
     // Ignore errors: the server may reset the connection because of unread input.
@@ -776,7 +780,7 @@ async fn answer(stream: &mut TcpStream, sent: &[u8]) -> Vec<u8> {
 #[test]
 fn the_client_address_from_the_proxy_header_is_used_everywhere() {
     system(async {
-        let site = Site::start(PROXIED);
+        let site = Fixture::start(PROXIED);
         let mut client = site.connect(0).await;
         client.send("PROXY TCP4 192.0.2.7 198.51.100.1 1 25\r\n").await;
         client.expect("220").await;
@@ -806,7 +810,7 @@ fn the_client_address_from_the_proxy_header_is_used_everywhere() {
 fn untrusted_clients_leave_memory_for_clients_that_may_relay() {
     system(async {
         let limits = "relay-domain d.example\nmax-bytes-in-flight 1m\n";
-        let site = Site::start(&format!("{limits}{PROXIED}"));
+        let site = Fixture::start(&format!("{limits}{PROXIED}"));
         let client = async |address: &str| {
             let mut client = site.connect(0).await;
             client.send(&format!("PROXY TCP4 {address} 198.51.100.1 1 25\r\n")).await;
@@ -831,11 +835,11 @@ fn untrusted_clients_leave_memory_for_clients_that_may_relay() {
 #[test]
 fn a_connection_without_a_proxy_header_gets_no_reply() {
     system(async {
-        let site = Site::start(PROXIED);
+        let site = Fixture::start(PROXIED);
         for sent in [&b"EHLO client.example\r\n"[..], b"PROXY TCP4 192.0.2.7\r\n", b"\x16\x03\x01"]
         {
             let mut client = TcpStream::connect(site.ingress.addresses()[0]).await.unwrap();
-            assert_eq!(answer(&mut client, sent).await, b"", "{sent:?}");
+            assert_eq!(send_and_read_to_end(&mut client, sent).await, b"", "{sent:?}");
         }
         site.no_connections().await;
     });
@@ -844,7 +848,7 @@ fn a_connection_without_a_proxy_header_gets_no_reply() {
 #[test]
 fn untrusted_proxies_are_refused() {
     system(async {
-        let site = Site::start(&PROXIED.replace("source 127.0.0.1", "source 10.0.0.0/8"));
+        let site = Fixture::start(&PROXIED.replace("source 127.0.0.1", "source 10.0.0.0/8"));
         let mut client = TcpStream::connect(site.ingress.addresses()[0]).await.unwrap();
         let sent = b"PROXY TCP4 192.0.2.7 198.51.100.1 1 25\r\n";
         let mut answer = Vec::new();
@@ -858,10 +862,10 @@ fn untrusted_proxies_are_refused() {
 #[test]
 fn an_early_talker_is_detected_behind_a_proxy() {
     system(async {
-        let site = Site::start(PROXIED);
+        let site = Fixture::start(PROXIED);
         let mut client = TcpStream::connect(site.ingress.addresses()[0]).await.unwrap();
         let sent = b"PROXY TCP4 192.0.2.7 198.51.100.1 1 25\r\nEHLO spam.example\r\n";
-        let said = answer(&mut client, sent).await;
+        let said = send_and_read_to_end(&mut client, sent).await;
         assert_eq!(said, b"554 5.5.1 client spoke before the greeting\r\n");
     });
 }
@@ -872,7 +876,7 @@ fn the_proxy_header_precedes_implicit_tls() {
         let files = tempfile::tempdir().unwrap();
         write_certificate(&files.path().join("server.pem"), "mx.example");
         let here = files.path().display();
-        let site = Site::start(&format!(
+        let site = Fixture::start(&format!(
             "<smtp-listener 127.0.0.1:0>\n immediate-tls yes\n proxy-protocol yes\n\
              proxy-trusted-source 127.0.0.0/8\n</smtp-listener>\n\
              smtp-server-tls-certificate {here}/server.pem\n"
@@ -901,7 +905,7 @@ fn the_proxy_header_precedes_implicit_tls() {
 fn dkim_is_verified_before_verp_splits_a_message() {
     system(async {
         let source = "<source 127.0.0.1>\n verp-default yes\n check-dkim-inbound yes\n</source>\n";
-        let site = Site::start(&format!("{LISTENER}{source}"));
+        let site = Fixture::start(&format!("{LISTENER}{source}"));
         let mut client = site.greeted().await;
         client.envelope().await;
         client.command("RCPT TO:<e@d.example>", "250").await;
@@ -919,7 +923,7 @@ fn a_bcc_copy_does_not_use_the_verp_return_path() {
         let source = "<source 127.0.0.1>\n verp-default yes\n bcc archive@e.example\n \
             allow-mailmerge yes\n</source>\n";
         let alias = "alias f@d.example archive@e.example\n";
-        let site = Site::start(&format!("{LISTENER}{alias}{source}"));
+        let site = Fixture::start(&format!("{LISTENER}{alias}{source}"));
         let mut client = site.greeted().await;
         client.message("A: b\r\n", "250").await;
         let recipients =
@@ -964,7 +968,7 @@ async fn merge(client: &mut Client<TcpStream>, recipients: &[(&str, &str)], answ
 #[test]
 fn a_failed_merge_is_retried_with_the_same_ids() {
     system(async {
-        let site = Site::start(MERGING);
+        let site = Fixture::start(MERGING);
         let mut client = site.greeted().await;
         let recipients = [("c@d.example", "name=C"), ("e@d.example", "name=E")];
         site.store.results.lock().push(SubmitError::NoQuorum);
@@ -988,7 +992,7 @@ fn a_failed_merge_is_retried_with_the_same_ids() {
 #[test]
 fn a_merge_is_deduplicated_if_the_client_disconnected_before_the_reply() {
     system(async {
-        let site = Site::start(MERGING);
+        let site = Fixture::start(MERGING);
         site.store.gate.try_acquire_many(1000).unwrap().forget();
         let mut client = site.greeted().await;
         client.command("XMRG FROM:<a@b.example>", "250").await;
@@ -996,7 +1000,7 @@ fn a_merge_is_deduplicated_if_the_client_disconnected_before_the_reply() {
         client.command("RCPT TO:<c@d.example>", "250").await;
         client.command("XPRT 1 LAST", "354").await;
         client.send("Subject: [name]\r\nx-job: spring\r\n\r\n[name]\r\n.\r\n").await;
-        site.store.asked.acquire().await.unwrap().forget();
+        site.store.arrived.acquire().await.unwrap().forget();
         drop(client);
         site.store.gate.add_permits(1000);
         site.no_connections().await;
@@ -1012,14 +1016,14 @@ fn a_merge_is_deduplicated_if_the_client_disconnected_before_the_reply() {
 #[test]
 fn a_half_closed_client_still_gets_the_reply_to_its_merge() {
     system(async {
-        let site = Site::start(MERGING);
+        let site = Fixture::start(MERGING);
         site.store.gate.try_acquire_many(1000).unwrap().forget();
         let mut client = site.greeted().await;
         client.command("XMRG FROM:<a@b.example>", "250").await;
         client.command("RCPT TO:<c@d.example>", "250").await;
         client.command("XPRT 1 LAST", "354").await;
         client.send("Subject: x\r\n.\r\n").await;
-        site.store.asked.acquire().await.unwrap().forget();
+        site.store.arrived.acquire().await.unwrap().forget();
         client.0.get_mut().shutdown().await.unwrap();
         site.store.gate.add_permits(1000);
         client.expect("250").await;
@@ -1029,7 +1033,7 @@ fn a_half_closed_client_still_gets_the_reply_to_its_merge() {
 #[test]
 fn a_merge_without_message_id_resent_after_its_reply_is_a_new_merge() {
     system(async {
-        let site = Site::start(MERGING);
+        let site = Fixture::start(MERGING);
         for _ in 0..2 {
             let mut client = site.greeted().await;
             merge(&mut client, &[("c@d.example", "name=C")], "250").await;
@@ -1044,7 +1048,7 @@ fn a_merge_without_message_id_resent_after_its_reply_is_a_new_merge() {
 #[test]
 fn no_message_of_a_merge_is_stored_if_one_is_rejected_permanently() {
     system(async {
-        let site = Site::start(MERGING);
+        let site = Fixture::start(MERGING);
         let mut client = site.greeted().await;
         let bad_vmta = [("c@d.example", "name=C"), ("e@d.example", "*vmta=nobody")];
         merge(&mut client, &bad_vmta, "550 5.3.5").await;

@@ -49,14 +49,14 @@ impl Verdict {
 
 /// The result of a check with its reason, which may be empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Judgement {
+pub struct AuthCheckResult {
     /// The result.
     pub verdict: Verdict,
     /// A human-readable explanation.
     pub reason: String,
 }
 
-impl Judgement {
+impl AuthCheckResult {
     /// Creates a result with a reason.
     #[must_use]
     pub fn new(verdict: Verdict, reason: impl Into<String>) -> Self {
@@ -64,7 +64,7 @@ impl Judgement {
     }
 }
 
-impl From<Verdict> for Judgement {
+impl From<Verdict> for AuthCheckResult {
     fn from(verdict: Verdict) -> Self {
         Self { verdict, reason: String::new() }
     }
@@ -72,11 +72,11 @@ impl From<Verdict> for Judgement {
 
 /// The result of one authentication method, as listed in the header field.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct MethodResult {
     /// `spf`, `dkim` or `iprev`.
     pub method: &'static str,
     /// The result of the check.
-    pub judgement: Judgement,
+    pub judgement: AuthCheckResult,
     /// The properties that were checked, such as `smtp.mailfrom`, with their values.
     pub properties: Vec<(&'static str, String)>,
 }
@@ -84,19 +84,19 @@ pub struct Finding {
 /// Formats the header field, folded and with its final CRLF. `host` is the authserv-id, which
 /// readers use to decide whether to trust the field.
 #[must_use]
-pub fn field(host: &str, findings: &[Finding]) -> String {
+pub fn field(host: &str, findings: &[MethodResult]) -> String {
     let mut field = format!("{NAME}: {host}");
     if findings.is_empty() {
         field.push_str("; none");
     }
     for finding in findings {
-        let Judgement { verdict, reason } = &finding.judgement;
+        let AuthCheckResult { verdict, reason } = &finding.judgement;
         field.push_str(&format!(";\r\n\t{}={}", finding.method, verdict.name()));
         if !reason.is_empty() {
-            put(&mut field, &format!("reason={}", quoted(reason)));
+            push_word(&mut field, &format!("reason={}", quoted(reason)));
         }
         for (name, value) in &finding.properties {
-            put(&mut field, &format!("{name}={}", plain_or_quoted(value)));
+            push_word(&mut field, &format!("{name}={}", plain_or_quoted(value)));
         }
     }
     field.push_str("\r\n");
@@ -104,10 +104,10 @@ pub fn field(host: &str, findings: &[Finding]) -> String {
 }
 
 /// Appends a word, folding first if the line would become too long.
-fn put(field: &mut String, word: &str) {
+fn push_word(field: &mut String, word: &str) {
     let column = field.rsplit('\n').next().map_or(0, str::len);
-    let blank = if column + 1 + word.len() > LINE_MAX { "\r\n\t " } else { " " };
-    field.extend([blank, word]);
+    let separator = if column + 1 + word.len() > LINE_MAX { "\r\n\t " } else { " " };
+    field.extend([separator, word]);
 }
 
 /// Formats a property value as a token or an address if possible, otherwise as a quoted string (RFC
@@ -132,13 +132,13 @@ fn quoted(value: &str) -> String {
 /// Removes `Authentication-Results` fields that claim to come from one of `hosts`, because they
 /// must be forged (RFC 8601 5). `section` is a header section without the blank line.
 #[must_use]
-pub fn without_own(section: Vec<u8>, hosts: &[String]) -> Vec<u8> {
+pub fn strip_forged(section: Vec<u8>, hosts: &[String]) -> Vec<u8> {
     let headers = Headers::parse(&section);
     let is_forged = |whole: &[u8], colon: usize| {
         if !whole[..colon].trim_ascii_end().eq_ignore_ascii_case(NAME.as_bytes()) {
             return false;
         }
-        let speaker = speaker(&String::from_utf8_lossy(&whole[colon + 1..]));
+        let speaker = authserv_id(&String::from_utf8_lossy(&whole[colon + 1..]));
         hosts.iter().any(|host| host.eq_ignore_ascii_case(&speaker))
     };
     if headers.count(NAME) == 0 {
@@ -152,7 +152,7 @@ pub fn without_own(section: Vec<u8>, hosts: &[String]) -> Vec<u8> {
 }
 
 /// Extracts the authserv-id from a field value: the first name after any comments and white space.
-fn speaker(value: &str) -> String {
+fn authserv_id(value: &str) -> String {
     let (mut name, mut depth, mut quoted) = (String::new(), 0_usize, false);
     let mut rest = value.chars();
     while let Some(c) = rest.next() {
@@ -178,22 +178,22 @@ fn speaker(value: &str) -> String {
 mod tests {
     use super::*;
 
-    fn finding(method: &'static str, judgement: Judgement, value: &str) -> Finding {
-        Finding { method, judgement, properties: vec![("smtp.mailfrom", value.to_owned())] }
+    fn finding(method: &'static str, judgement: AuthCheckResult, value: &str) -> MethodResult {
+        MethodResult { method, judgement, properties: vec![("smtp.mailfrom", value.to_owned())] }
     }
 
     #[test]
     fn each_result_is_on_its_own_line() {
         let findings = [
             finding("spf", Verdict::Pass.into(), "a@b.example"),
-            finding("dkim", Judgement::new(Verdict::Fail, "a \"b\"\r\nX: y"), "2001:db8::1"),
+            finding("dkim", AuthCheckResult::new(Verdict::Fail, "a \"b\"\r\nX: y"), "2001:db8::1"),
         ];
         assert_eq!(
             field("mx.example", &findings),
             "Authentication-Results: mx.example;\r\n\tspf=pass smtp.mailfrom=a@b.example;\r\n\
              \tdkim=fail reason=\"a \\\"b\\\"??X: y\" smtp.mailfrom=\"2001:db8::1\"\r\n"
         );
-        let long = Judgement::new(Verdict::PermError, "x".repeat(50));
+        let long = AuthCheckResult::new(Verdict::PermError, "x".repeat(50));
         assert_eq!(
             field("mx", &[finding("spf", long, "a@b.example")]).lines().last(),
             Some("\t smtp.mailfrom=a@b.example")
@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn forged_results_for_this_host_are_removed() {
         let hosts = ["mx2.example", "mx.example"].map(str::to_owned);
-        for (value, speaks) in [
+        for (value, is_forged) in [
             (" mx.example; spf=pass", true),
             ("MX.example;spf=pass", true),
             ("\r\n\tmx.example 1; spf=pass", true),
@@ -234,11 +234,11 @@ mod tests {
         ] {
             let forged = format!("authentication-results :{value}\r\n");
             let text = format!("A: 1\r\n{forged}B: 2\r\n");
-            let expected = if speaks { "A: 1\r\nB: 2\r\n" } else { &text };
-            let kept = without_own(text.clone().into_bytes(), &hosts);
+            let expected = if is_forged { "A: 1\r\nB: 2\r\n" } else { &text };
+            let kept = strip_forged(text.clone().into_bytes(), &hosts);
             assert_eq!(String::from_utf8(kept).unwrap(), expected, "{value:?}");
         }
         let other = b"A: mx.example\r\n".to_vec();
-        assert_eq!(without_own(other.clone(), &hosts), other);
+        assert_eq!(strip_forged(other.clone(), &hosts), other);
     }
 }

@@ -16,16 +16,16 @@ mod key;
 mod record;
 mod verify;
 
-pub use self::author::{author, writer};
+pub use self::author::{first_from_address, responsible_address};
 pub use self::canon::{BodyHash, Canon};
-pub use self::field::{Draft, Terms, draft, is_field_name};
-pub use self::key::{Algorithm, Key, Refused};
-pub use self::record::{faults, record};
+pub use self::field::{Draft, SignatureOptions, draft, is_field_name};
+pub use self::key::{Algorithm, Key, UnsupportedKey};
+pub use self::record::{record, record_problems};
 pub use self::verify::{Keys, Signature, signatures, verify};
 
 /// Why a message cannot be signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unsignable {
+pub enum SignError {
     /// Verifiers reject signatures that do not cover the `From` field (RFC 6376 5.4).
     #[error("the message has no From field")]
     NoFrom,

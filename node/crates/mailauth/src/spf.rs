@@ -14,9 +14,9 @@ use std::vec::IntoIter;
 use convoy_message::address::{ReversePath, check_domain, domain_key};
 use ipnet::IpNet;
 
-use self::macros::Spec;
+use self::macros::DomainSpec;
 use self::record::{Mechanism, Policy, Prefixes};
-use crate::auth_results::{Judgement, Verdict};
+use crate::auth_results::{AuthCheckResult, Verdict};
 
 /// Maximum number of terms that cause DNS lookups (RFC 7208 4.6.4).
 const TERMS_MAX: u32 = 10;
@@ -27,7 +27,7 @@ pub const VOIDS_MAX: u32 = 2;
 
 /// The inputs of an SPF check: the client and the sender's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct SpfInput {
     /// The client's IP address.
     pub client: IpAddr,
     /// The name that the client gave in `EHLO` or `HELO`.
@@ -38,7 +38,7 @@ pub struct Facts {
     pub domain: String,
 }
 
-impl Facts {
+impl SpfInput {
     /// For the null sender, the identity is `postmaster` at the HELO name (RFC 7208 2.4).
     #[must_use]
     pub fn new(client: IpAddr, helo: &str, sender: &ReversePath) -> Self {
@@ -52,7 +52,7 @@ impl Facts {
 
 /// A DNS query that the evaluation needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum SpfQuery {
     /// TXT records.
     Texts(String),
     /// The addresses of a host: either AAAA or A records.
@@ -65,7 +65,7 @@ pub enum Question {
 
 /// The answer to a DNS query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum SpfAnswer {
     /// TXT records or host names.
     Texts(Vec<String>),
     /// IP addresses.
@@ -80,23 +80,23 @@ pub enum Answer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// The caller must run this query and pass the result to `SpfCheck::answer`.
-    Ask(Question),
+    Ask(SpfQuery),
     /// The check is complete.
-    Done(Judgement),
+    Done(AuthCheckResult),
 }
 
 /// An SPF check in progress.
 #[derive(Debug)]
-pub struct Check {
-    facts: Facts,
+pub struct SpfCheck {
+    facts: SpfInput,
     /// The stack of policies being evaluated. Each one includes the next.
-    open: Vec<Open>,
-    waiting: Waiting,
+    stack: Vec<PolicyFrame>,
+    waiting: PendingQuery,
     terms_left: u32,
     voids_left: u32,
 }
 
-impl Answer {
+impl SpfAnswer {
     /// An answer without records: a temporary failure if `reason` is given, otherwise an empty
     /// answer.
     #[must_use]
@@ -106,25 +106,29 @@ impl Answer {
 }
 
 /// A DNS resolver for SPF checks.
-pub trait Ask: Send {
+pub trait SpfResolver: Send {
     /// Runs a DNS query.
-    fn ask(&mut self, question: Question) -> impl Future<Output = Answer> + Send;
+    fn ask(&mut self, question: SpfQuery) -> impl Future<Output = SpfAnswer> + Send;
 }
 
 /// Runs an SPF check to completion. More than `max_voids` void lookups give a `permerror`.
-pub async fn judge(facts: Facts, max_voids: u32, dns: &mut impl Ask) -> Judgement {
-    let (mut check, mut step) = Check::begin(facts, max_voids);
+pub async fn evaluate(
+    facts: SpfInput,
+    max_voids: u32,
+    dns: &mut impl SpfResolver,
+) -> AuthCheckResult {
+    let (mut check, mut step) = SpfCheck::begin(facts, max_voids);
     loop {
         match step {
             Step::Ask(question) => step = check.answer(dns.ask(question).await),
-            Step::Done(judgement) => return judgement,
+            Step::Done(result) => return result,
         }
     }
 }
 
 /// A policy under evaluation, with the index of its next directive.
 #[derive(Debug)]
-struct Open {
+struct PolicyFrame {
     domain: String,
     policy: Policy,
     next: usize,
@@ -132,11 +136,11 @@ struct Open {
 
 /// The purpose of the outstanding DNS query.
 #[derive(Debug)]
-enum Waiting {
+enum PendingQuery {
     /// No query is outstanding.
     No,
     /// The SPF record of a domain.
-    Policy(String, Part),
+    Policy(String, PolicySource),
     /// The addresses for an `a` mechanism, to compare with the client's.
     Addresses(Prefixes),
     /// The addresses for an `exists` mechanism; any address is a match.
@@ -153,33 +157,33 @@ enum Waiting {
 
 /// How the evaluation reached a policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
+enum PolicySource {
     First,
     Included,
     /// Through `redirect=`: it replaces the policy that refers to it.
-    Instead,
+    Redirect,
 }
 
 /// The result of one evaluation step. An error ends the whole check.
-type Turn = Result<Step, Judgement>;
+type StepResult = Result<Step, AuthCheckResult>;
 
-impl Check {
+impl SpfCheck {
     /// Starts a check by querying the domain's policy. More than `max_voids` void lookups give a
     /// `permerror`.
     #[must_use]
-    pub fn begin(facts: Facts, max_voids: u32) -> (Self, Step) {
+    pub fn begin(facts: SpfInput, max_voids: u32) -> (Self, Step) {
         let domain = facts.domain.clone();
         let has_policy = domain.contains('.') && check_domain(&domain).is_ok();
         let mut check = Self {
             facts,
-            open: Vec::new(),
-            waiting: Waiting::No,
+            stack: Vec::new(),
+            waiting: PendingQuery::No,
             terms_left: TERMS_MAX,
             voids_left: max_voids,
         };
         // Address literals and single-label names have no policy (RFC 7208 4.3).
         let step = if has_policy && !domain.starts_with('[') {
-            check.ask_policy(domain, Part::First)
+            check.ask_policy(domain, PolicySource::First)
         } else {
             Step::Done(Verdict::None.into())
         };
@@ -187,36 +191,36 @@ impl Check {
     }
 
     /// Processes the answer to the last query and returns the next step.
-    pub fn answer(&mut self, answer: Answer) -> Step {
-        self.hear(answer).unwrap_or_else(Step::Done)
+    pub fn answer(&mut self, answer: SpfAnswer) -> Step {
+        self.process_answer(answer).unwrap_or_else(Step::Done)
     }
 
-    fn hear(&mut self, answer: Answer) -> Turn {
-        let matches = match std::mem::replace(&mut self.waiting, Waiting::No) {
-            Waiting::Policy(domain, part) => return self.enter(domain, part, answer),
-            Waiting::Addresses(prefixes) => {
+    fn process_answer(&mut self, answer: SpfAnswer) -> StepResult {
+        let matches = match std::mem::replace(&mut self.waiting, PendingQuery::No) {
+            PendingQuery::Policy(domain, part) => return self.enter(domain, part, answer),
+            PendingQuery::Addresses(prefixes) => {
                 let found = self.addresses(answer)?;
                 self.is_among(&found, prefixes)
             }
-            Waiting::Existence => !self.addresses(answer)?.is_empty(),
-            Waiting::Exchangers(prefixes) => {
+            PendingQuery::Existence => !self.addresses(answer)?.is_empty(),
+            PendingQuery::Exchangers(prefixes) => {
                 let hosts = self.texts(answer)?;
                 if hosts.len() > HOSTS_MAX {
-                    return Err(unusable("a domain has more than 10 mail exchangers"));
+                    return Err(perm_error("a domain has more than 10 mail exchangers"));
                 }
-                return self.next_exchanger(prefixes, hosts.into_iter());
+                return self.next_mx_host(prefixes, hosts.into_iter());
             }
-            Waiting::Exchanger(prefixes, rest) => {
+            PendingQuery::Exchanger(prefixes, rest) => {
                 let found = self.addresses(answer)?;
                 if !self.is_among(&found, prefixes) {
-                    return self.next_exchanger(prefixes, rest);
+                    return self.next_mx_host(prefixes, rest);
                 }
                 true
             }
-            Waiting::Names(domain) => {
+            PendingQuery::Names(domain) => {
                 // For `ptr`, a DNS failure counts as no match (RFC 7208 5.5).
                 let names = match answer {
-                    Answer::Failed(_) => Vec::new(),
+                    SpfAnswer::Failed(_) => Vec::new(),
                     known => self.texts(known)?,
                 };
                 let is_below = |name: &String| {
@@ -224,12 +228,12 @@ impl Check {
                     above.is_some_and(|above| above.is_empty() || above.ends_with('.'))
                 };
                 let names: Vec<String> = names.into_iter().take(HOSTS_MAX).collect();
-                let fitting: Vec<String> = names.into_iter().filter(is_below).collect();
-                return self.next_name(fitting.into_iter());
+                let matching: Vec<String> = names.into_iter().filter(is_below).collect();
+                return self.next_name(matching.into_iter());
             }
-            Waiting::Name(rest) => {
+            PendingQuery::Name(rest) => {
                 let found = match answer {
-                    Answer::Failed(_) => Vec::new(),
+                    SpfAnswer::Failed(_) => Vec::new(),
                     known => self.addresses(known)?,
                 };
                 if !found.contains(&self.facts.client) {
@@ -237,25 +241,25 @@ impl Check {
                 }
                 true
             }
-            Waiting::No => false,
+            PendingQuery::No => false,
         };
         self.decide(matches)
     }
 
-    fn next_exchanger(&mut self, prefixes: Prefixes, mut rest: IntoIter<String>) -> Turn {
+    fn next_mx_host(&mut self, prefixes: Prefixes, mut rest: IntoIter<String>) -> StepResult {
         match rest.next() {
             Some(host) => {
-                self.waiting = Waiting::Exchanger(prefixes, rest);
+                self.waiting = PendingQuery::Exchanger(prefixes, rest);
                 Ok(Step::Ask(self.addresses_of(host)))
             }
             None => self.decide(false),
         }
     }
 
-    fn next_name(&mut self, mut rest: IntoIter<String>) -> Turn {
+    fn next_name(&mut self, mut rest: IntoIter<String>) -> StepResult {
         match rest.next() {
             Some(name) => {
-                self.waiting = Waiting::Name(rest);
+                self.waiting = PendingQuery::Name(rest);
                 Ok(Step::Ask(self.addresses_of(name)))
             }
             None => self.decide(false),
@@ -264,30 +268,31 @@ impl Check {
 
     /// Queries only addresses of the client's address family, since no others can match (RFC 7208
     /// 5).
-    const fn addresses_of(&self, host: String) -> Question {
-        Question::Addresses { host, of_ipv6: self.facts.client.is_ipv6() }
+    const fn addresses_of(&self, host: String) -> SpfQuery {
+        SpfQuery::Addresses { host, of_ipv6: self.facts.client.is_ipv6() }
     }
 
-    fn addresses(&mut self, answer: Answer) -> Result<Vec<IpAddr>, Judgement> {
+    fn addresses(&mut self, answer: SpfAnswer) -> Result<Vec<IpAddr>, AuthCheckResult> {
         match answer {
-            Answer::Addresses(found) if !found.is_empty() => Ok(found),
-            Answer::Failed(why) => Err(Judgement::new(Verdict::TempError, why)),
-            Answer::Addresses(_) | Answer::Texts(_) | Answer::Nothing => self.void(),
+            SpfAnswer::Addresses(found) if !found.is_empty() => Ok(found),
+            SpfAnswer::Failed(why) => Err(AuthCheckResult::new(Verdict::TempError, why)),
+            SpfAnswer::Addresses(_) | SpfAnswer::Texts(_) | SpfAnswer::Nothing => self.void(),
         }
     }
 
-    fn texts(&mut self, answer: Answer) -> Result<Vec<String>, Judgement> {
+    fn texts(&mut self, answer: SpfAnswer) -> Result<Vec<String>, AuthCheckResult> {
         match answer {
-            Answer::Texts(found) if !found.is_empty() => Ok(found),
-            Answer::Failed(why) => Err(Judgement::new(Verdict::TempError, why)),
-            Answer::Addresses(_) | Answer::Texts(_) | Answer::Nothing => self.void(),
+            SpfAnswer::Texts(found) if !found.is_empty() => Ok(found),
+            SpfAnswer::Failed(why) => Err(AuthCheckResult::new(Verdict::TempError, why)),
+            SpfAnswer::Addresses(_) | SpfAnswer::Texts(_) | SpfAnswer::Nothing => self.void(),
         }
     }
 
     /// Counts a void lookup against the limit.
-    fn void<T>(&mut self) -> Result<Vec<T>, Judgement> {
+    fn void<T>(&mut self) -> Result<Vec<T>, AuthCheckResult> {
         let left = self.voids_left.checked_sub(1);
-        self.voids_left = left.ok_or_else(|| unusable("it names too much that does not exist"))?;
+        self.voids_left =
+            left.ok_or_else(|| perm_error("it names too much that does not exist"))?;
         Ok(Vec::new())
     }
 
@@ -299,30 +304,30 @@ impl Check {
     }
 
     /// Parses the policy in a TXT answer and starts to evaluate it.
-    fn enter(&mut self, domain: String, part: Part, answer: Answer) -> Turn {
+    fn enter(&mut self, domain: String, part: PolicySource, answer: SpfAnswer) -> StepResult {
         let texts = match answer {
-            Answer::Texts(texts) => texts,
-            Answer::Failed(why) => return Err(Judgement::new(Verdict::TempError, why)),
-            Answer::Addresses(_) | Answer::Nothing => Vec::new(),
+            SpfAnswer::Texts(texts) => texts,
+            SpfAnswer::Failed(why) => return Err(AuthCheckResult::new(Verdict::TempError, why)),
+            SpfAnswer::Addresses(_) | SpfAnswer::Nothing => Vec::new(),
         };
-        let policy = match (Policy::among(&texts), part) {
+        let policy = match (Policy::from_txt_records(&texts), part) {
             (Ok(Some(policy)), _) => policy,
-            (Ok(None), Part::First) => return Err(Verdict::None.into()),
-            (Ok(None), Part::Included | Part::Instead) => {
-                return Err(unusable(format!("{domain} has no policy")));
+            (Ok(None), PolicySource::First) => return Err(Verdict::None.into()),
+            (Ok(None), PolicySource::Included | PolicySource::Redirect) => {
+                return Err(perm_error(format!("{domain} has no policy")));
             }
-            (Err(fault), _) => return Err(unusable(format!("{domain}: {fault}"))),
+            (Err(error), _) => return Err(perm_error(format!("{domain}: {error}"))),
         };
-        if part == Part::Instead {
-            self.open.pop();
+        if part == PolicySource::Redirect {
+            self.stack.pop();
         }
-        self.open.push(Open { domain, policy, next: 0 });
-        self.go_on()
+        self.stack.push(PolicyFrame { domain, policy, next: 0 });
+        self.resume()
     }
 
     /// Evaluates the current policy's terms until one matches or needs a DNS lookup.
-    fn go_on(&mut self) -> Turn {
-        while let Some(open) = self.open.last_mut() {
+    fn resume(&mut self) -> StepResult {
+        while let Some(open) = self.stack.last_mut() {
             let Some(directive) = open.policy.directives.get(open.next) else {
                 return self.end();
             };
@@ -333,99 +338,102 @@ impl Check {
                     return self.decide(true);
                 }
                 Mechanism::Network(_) => {}
-                asking => {
-                    let asking = asking.clone();
-                    return self.ask(&asking);
+                needs_lookup => {
+                    let needs_lookup = needs_lookup.clone();
+                    return self.ask(&needs_lookup);
                 }
             }
         }
         Ok(Step::Done(Verdict::Neutral.into()))
     }
 
-    fn ask(&mut self, mechanism: &Mechanism) -> Turn {
+    fn ask(&mut self, mechanism: &Mechanism) -> StepResult {
         self.count_term()?;
-        let name = |spec: Option<&Spec>| match spec {
+        let name = |spec: Option<&DomainSpec>| match spec {
             Some(spec) => spec.expand(&self.facts, self.domain()),
             None => self.domain().to_owned(),
         };
         let (waiting, question) = match mechanism {
-            Mechanism::All | Mechanism::Network(_) => return self.go_on(),
+            Mechanism::All | Mechanism::Network(_) => return self.resume(),
             Mechanism::Include(spec) => {
                 let domain = name(Some(spec));
-                return Ok(self.ask_policy(domain, Part::Included));
+                return Ok(self.ask_policy(domain, PolicySource::Included));
             }
             Mechanism::Addresses(spec, prefixes) => {
-                (Waiting::Addresses(*prefixes), self.addresses_of(name(spec.as_ref())))
+                (PendingQuery::Addresses(*prefixes), self.addresses_of(name(spec.as_ref())))
             }
             Mechanism::Exchangers(spec, prefixes) => {
-                (Waiting::Exchangers(*prefixes), Question::Exchangers(name(spec.as_ref())))
+                (PendingQuery::Exchangers(*prefixes), SpfQuery::Exchangers(name(spec.as_ref())))
             }
             Mechanism::Exists(spec) => {
                 // `exists` always queries A records, even for an IPv6 client (RFC 7208 5.7).
-                (Waiting::Existence, Question::Addresses { host: name(Some(spec)), of_ipv6: false })
+                (
+                    PendingQuery::Existence,
+                    SpfQuery::Addresses { host: name(Some(spec)), of_ipv6: false },
+                )
             }
             Mechanism::Names(spec) => {
                 let domain = name(spec.as_ref()).to_ascii_lowercase();
-                (Waiting::Names(domain), Question::Names(self.facts.client))
+                (PendingQuery::Names(domain), SpfQuery::Names(self.facts.client))
             }
         };
         self.waiting = waiting;
         Ok(Step::Ask(question))
     }
 
-    fn ask_policy(&mut self, domain: String, part: Part) -> Step {
-        self.waiting = Waiting::Policy(domain.clone(), part);
-        Step::Ask(Question::Texts(domain))
+    fn ask_policy(&mut self, domain: String, part: PolicySource) -> Step {
+        self.waiting = PendingQuery::Policy(domain.clone(), part);
+        Step::Ask(SpfQuery::Texts(domain))
     }
 
-    fn count_term(&mut self) -> Result<(), Judgement> {
+    fn count_term(&mut self) -> Result<(), AuthCheckResult> {
         let left = self.terms_left.checked_sub(1);
-        self.terms_left = left.ok_or_else(|| unusable("it asks the DNS more than 10 times"))?;
+        self.terms_left = left.ok_or_else(|| perm_error("it asks the DNS more than 10 times"))?;
         Ok(())
     }
 
     /// The domain of the current policy.
     fn domain(&self) -> &str {
-        self.open.last().map_or(&self.facts.domain, |open| &open.domain)
+        self.stack.last().map_or(&self.facts.domain, |open| &open.domain)
     }
 
     /// Handles the end of a policy in which nothing matched: follows `redirect=`, or else gives
     /// `neutral`.
-    fn end(&mut self) -> Turn {
-        let redirect = self.open.last().and_then(|open| open.policy.redirect.as_ref());
+    fn end(&mut self) -> StepResult {
+        let redirect = self.stack.last().and_then(|open| open.policy.redirect.as_ref());
         let Some(domain) = redirect.map(|spec| spec.expand(&self.facts, self.domain())) else {
             return self.leave(Verdict::Neutral);
         };
         self.count_term()?;
-        Ok(self.ask_policy(domain, Part::Instead))
+        Ok(self.ask_policy(domain, PolicySource::Redirect))
     }
 
     /// Ends the policy with the current term's qualifier if the term matched; otherwise continues
     /// with the next term.
-    fn decide(&mut self, matches: bool) -> Turn {
-        let term = self.open.last().and_then(|open| {
+    fn decide(&mut self, matches: bool) -> StepResult {
+        let term = self.stack.last().and_then(|open| {
             let directive = open.policy.directives.get(open.next.checked_sub(1)?)?;
             Some(directive.qualifier.verdict())
         });
         match term {
             Some(verdict) if matches => self.leave(verdict),
-            Some(_) | None => self.go_on(),
+            Some(_) | None => self.resume(),
         }
     }
 
     /// Ends the current policy. The `include` that led to it matches only if the result is `pass`
     /// (RFC 7208 5.2).
-    fn leave(&mut self, verdict: Verdict) -> Turn {
-        self.open.pop();
-        if self.open.is_empty() {
+    fn leave(&mut self, verdict: Verdict) -> StepResult {
+        self.stack.pop();
+        if self.stack.is_empty() {
             return Ok(Step::Done(verdict.into()));
         }
         self.decide(verdict == Verdict::Pass)
     }
 }
 
-fn unusable(why: impl Into<String>) -> Judgement {
-    Judgement::new(Verdict::PermError, why)
+fn perm_error(why: impl Into<String>) -> AuthCheckResult {
+    AuthCheckResult::new(Verdict::PermError, why)
 }
 
 #[cfg(test)]

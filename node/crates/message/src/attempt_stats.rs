@@ -12,10 +12,10 @@ pub const SUBJECTS: [&str; 8] =
     ["other", "address", "mailbox", "system", "network", "protocol", "content", "policy"];
 
 /// Upper bounds of the histogram buckets for the time from reception to delivery, in seconds.
-pub const BOUNDS_S: [u64; 7] = [1, 10, 60, 600, 3600, 21_600, 86_400];
+pub const DELIVERY_TIME_BOUNDS_S: [u64; 7] = [1, 10, 60, 600, 3600, 21_600, 86_400];
 
 /// The time window for each queue's counts of recent delivery outcomes.
-pub const LATELY: Duration = Duration::from_secs(300);
+pub const RECENT_WINDOW: Duration = Duration::from_secs(300);
 
 /// Numbers of recipients by delivery outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub struct Attempts {
     /// Histogram of delivered recipients by delivery time. Each is counted under the first bound of
     /// `DELIVERY_TIME_BOUNDS_S` that its time does not exceed; the extra last bucket takes the
     /// rest.
-    pub delivered: [u64; BOUNDS_S.len() + 1],
+    pub delivered: [u64; DELIVERY_TIME_BOUNDS_S.len() + 1],
     /// Total time from reception to delivery of all delivered recipients, in seconds.
     pub delivered_after_s: f64,
     /// Recipients that are held because their delivery result could not be recorded.
@@ -77,8 +77,9 @@ impl Attempts {
 
     /// Counts `recipients` as delivered. `after` is the time from reception to delivery.
     pub fn deliver(&mut self, recipients: u64, after: Duration) {
-        let kept = BOUNDS_S.iter().position(|bound| after <= Duration::from_secs(*bound));
-        self.delivered[kept.unwrap_or(BOUNDS_S.len())] += recipients;
+        let bucket =
+            DELIVERY_TIME_BOUNDS_S.iter().position(|bound| after <= Duration::from_secs(*bound));
+        self.delivered[bucket.unwrap_or(DELIVERY_TIME_BOUNDS_S.len())] += recipients;
         self.delivered_after_s += after.as_secs_f64() * recipients as f64;
     }
 }

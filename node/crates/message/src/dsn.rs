@@ -10,8 +10,8 @@ use convoy_base::id::MessageId;
 use mail_builder::headers::{Header, address, text};
 use mail_parser::MessageParser;
 
-use self::template::{Fact, fill, period};
-pub use self::template::{TEMPLATE_NAMES, Wording};
+pub use self::template::{DsnTemplates, TEMPLATE_NAMES};
+use self::template::{Variable, fill, format_duration};
 use crate::headers::Headers;
 use crate::{Class, Envelope, Outcome, RequireTls, Ret, received};
 
@@ -43,7 +43,7 @@ pub enum Kind {
 
 /// The part of a DSN that concerns one recipient.
 #[derive(Clone, Debug)]
-pub struct Reported<'a> {
+pub struct DsnRecipient<'a> {
     /// Index of the recipient in the envelope.
     pub recipient: usize,
     /// The delivery outcome.
@@ -55,7 +55,7 @@ pub struct Reported<'a> {
 
 /// All the data needed to compose a DSN.
 #[derive(Clone, Debug)]
-pub struct Notice<'a> {
+pub struct Dsn<'a> {
     /// Whether the DSN reports a failure, a delay or a success.
     pub kind: Kind,
     /// Message id of the DSN itself.
@@ -63,7 +63,7 @@ pub struct Notice<'a> {
     /// Envelope of the original message.
     pub envelope: &'a Envelope,
     /// The recipients to report on; at least one.
-    pub reported: Vec<Reported<'a>>,
+    pub reported: Vec<DsnRecipient<'a>>,
     /// The original message. Empty if it cannot be read, in which case the DSN returns none of it.
     pub original: &'a [u8],
     /// Name of this host.
@@ -77,7 +77,7 @@ pub struct Notice<'a> {
     /// For a delay DSN: the time at which the message expires.
     pub give_up_at: Option<Timestamp>,
     /// For a failure DSN: the operator's templates.
-    pub wording: Wording<'a>,
+    pub wording: DsnTemplates<'a>,
     /// Whether to write only human-readable text, without the machine-readable part (`dsn-format
     /// plain-text`).
     pub is_plain: bool,
@@ -85,28 +85,28 @@ pub struct Notice<'a> {
 
 /// Composes the DSN as a complete message, with header and CRLF line endings.
 #[must_use]
-pub fn compose(notice: &Notice<'_>) -> Vec<u8> {
+pub fn compose(dsn: &Dsn<'_>) -> Vec<u8> {
     let mut text = String::new();
-    push_header(&mut text, notice);
-    if notice.is_plain {
-        text.push_str(PLAIN);
-        push_explanation(&mut text, notice);
-        push_header_section(&mut text, notice.original);
+    push_header(&mut text, dsn);
+    if dsn.is_plain {
+        text.push_str(TEXT_PART_HEADER);
+        push_explanation(&mut text, dsn);
+        push_header_section(&mut text, dsn.original);
         return text.into_bytes();
     }
-    let boundary = format!("=_{}", notice.id);
-    push_frame(&mut text, &boundary);
-    text.push_str(PLAIN);
-    push_explanation(&mut text, notice);
-    push_status(&mut text, notice, &boundary);
+    let boundary = format!("=_{}", dsn.id);
+    push_multipart_start(&mut text, &boundary);
+    text.push_str(TEXT_PART_HEADER);
+    push_explanation(&mut text, dsn);
+    push_status(&mut text, dsn, &boundary);
     let mut message = text.into_bytes();
-    push_original(&mut message, notice, &boundary);
+    push_original(&mut message, dsn, &boundary);
     message.extend_from_slice(format!("\r\n--{boundary}--\r\n").as_bytes());
     message
 }
 
 /// The MIME header fields and the blank line that precede the human-readable text.
-const PLAIN: &str =
+const TEXT_PART_HEADER: &str =
     "Content-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n";
 
 /// Appends formatted text; writing to a `String` cannot fail.
@@ -116,30 +116,31 @@ macro_rules! put {
     };
 }
 
-fn push_header(text: &mut String, notice: &Notice<'_>) {
-    let host = notice.host_name;
-    let subject = match notice.kind {
+fn push_header(text: &mut String, dsn: &Dsn<'_>) {
+    let host = dsn.host_name;
+    let subject = match dsn.kind {
         Kind::Failure => "Delivery failure",
         Kind::Delay => "Delivery delayed",
         Kind::Success => "Delivery report",
     };
     let default_from = format!("Mail Delivery System <MAILER-DAEMON@{host}>");
-    let from = worded(notice, notice.wording.from).map(|from| mailbox(clean(&from)));
-    let from = from.as_deref().or(notice.from).unwrap_or(&default_from);
+    let from =
+        expand_template(dsn, dsn.wording.from).map(|from| sanitize_from(strip_controls(&from)));
+    let from = from.as_deref().or(dsn.from).unwrap_or(&default_from);
     put!(text, "From: {from}\r\n");
-    put!(text, "To: {}\r\n", notice.envelope.sender.standard());
-    let subject = worded(notice, notice.wording.subject)
-        .map_or_else(|| subject.to_owned(), |subject| heading(&clean(&subject)));
-    put!(text, "Subject: {subject}\r\nDate: {}\r\n", received::date(notice.at));
-    put!(text, "Message-ID: <{}@{host}>\r\n", notice.id);
-    if let Some(id) = Headers::parse(notice.original).get("message-id") {
+    put!(text, "To: {}\r\n", dsn.envelope.sender.standard());
+    let subject = expand_template(dsn, dsn.wording.subject)
+        .map_or_else(|| subject.to_owned(), |subject| format_subject(&strip_controls(&subject)));
+    put!(text, "Subject: {subject}\r\nDate: {}\r\n", received::date(dsn.at));
+    put!(text, "Message-ID: <{}@{host}>\r\n", dsn.id);
+    if let Some(id) = Headers::parse(dsn.original).get("message-id") {
         put!(text, "In-Reply-To: {id}\r\n");
     }
     put!(text, "Auto-Submitted: auto-replied\r\nMIME-Version: 1.0\r\n");
 }
 
 /// Appends the multipart `Content-Type`, the preamble and the first boundary.
-fn push_frame(text: &mut String, boundary: &str) {
+fn push_multipart_start(text: &mut String, boundary: &str) {
     put!(text, "Content-Type: multipart/report; report-type=delivery-status;\r\n");
     put!(text, "\tboundary=\"{boundary}\"\r\n\r\n");
     put!(text, "This is a delivery status notification in MIME format.\r\n");
@@ -147,48 +148,48 @@ fn push_frame(text: &mut String, boundary: &str) {
 }
 
 /// Expands an operator's template. Returns `None` if there is none or if this is not a failure DSN.
-fn worded(notice: &Notice<'_>, template: Option<&str>) -> Option<String> {
-    let template = template.filter(|_| notice.kind == Kind::Failure)?;
-    Some(fill(template, &facts(notice)))
+fn expand_template(dsn: &Dsn<'_>, template: Option<&str>) -> Option<String> {
+    let template = template.filter(|_| dsn.kind == Kind::Failure)?;
+    Some(fill(template, &template_variables(dsn)))
 }
 
 /// The value of each variable in [`TEMPLATE_NAMES`].
-fn facts(notice: &Notice<'_>) -> [Fact; 9] {
-    let recipients = notice.reported.iter().map(|one| {
-        let recipient = &notice.envelope.recipients[one.recipient];
+fn template_variables(dsn: &Dsn<'_>) -> [Variable; 9] {
+    let recipients = dsn.reported.iter().map(|one| {
+        let recipient = &dsn.envelope.recipients[one.recipient];
         recipient.address.to_string()
     });
-    let responses = notice.reported.iter().map(|one| match one.outcome.reply.as_str() {
+    let responses = dsn.reported.iter().map(|one| match one.outcome.reply.as_str() {
         "" => one.outcome.reason.clone(),
         reply => reply.to_owned(),
     });
-    let subject = Headers::parse(notice.original).get("subject").unwrap_or_default();
+    let subject = Headers::parse(dsn.original).get("subject").unwrap_or_default();
     // The sender controls the subject, so limit its length.
     let subject: String = subject.chars().take(RETURNED_SUBJECT_CHARS_MAX).collect();
     [
-        ("hostname", notice.host_name.to_owned()),
-        ("originator", notice.envelope.sender.to_string()),
-        ("recipient", listed(recipients.collect())),
-        ("subject", clean(&readable(&subject))),
-        ("retryAfter", period(notice.wording.retry_after)),
-        ("bounceAfter", period(notice.wording.bounce_after)),
-        ("date", received::date(notice.at)),
-        ("timeQueued", received::date(notice.envelope.received_at)),
-        ("response", listed(responses.collect())),
+        ("hostname", dsn.host_name.to_owned()),
+        ("originator", dsn.envelope.sender.to_string()),
+        ("recipient", join_values(recipients.collect())),
+        ("subject", strip_controls(&decode_subject(&subject))),
+        ("retryAfter", format_duration(dsn.wording.retry_after)),
+        ("bounceAfter", format_duration(dsn.wording.bounce_after)),
+        ("date", received::date(dsn.at)),
+        ("timeQueued", received::date(dsn.envelope.received_at)),
+        ("response", join_values(responses.collect())),
     ]
 }
 
-fn listed(mut values: Vec<String>) -> String {
+fn join_values(mut values: Vec<String>) -> String {
     values.dedup();
     if values.len() > VALUES_MAX {
         values.truncate(VALUES_MAX);
         values.push("...".to_owned());
     }
-    clean(&values.join(", "))
+    strip_controls(&values.join(", "))
 }
 
 /// Decodes the encoded words (RFC 2047) in a subject.
-fn readable(subject: &str) -> String {
+fn decode_subject(subject: &str) -> String {
     let field = format!("Subject: {subject}\r\n\r\n");
     let read = MessageParser::new().parse_headers(&field);
     read.and_then(|message| message.subject().map(str::to_owned)).unwrap_or_default()
@@ -196,24 +197,24 @@ fn readable(subject: &str) -> String {
 
 /// Formats a header value, with encoded words where needed. `column` is the number of characters
 /// already on the line.
-fn written(value: &impl Header, column: usize) -> String {
+fn encode_header_value(value: &impl Header, column: usize) -> String {
     let mut text = Vec::new();
     value.write_header(&mut text, column);
     String::from_utf8_lossy(&text).trim_end().to_owned()
 }
 
 /// Formats a subject for the header: truncates it, then folds or encodes it.
-fn heading(value: &str) -> String {
+fn format_subject(value: &str) -> String {
     let value: String = value.chars().take(HEADER_CHARS_MAX).collect();
     if value.is_ascii() {
         return fold(&value);
     }
-    written(&text::Text::new(value), "Subject: ".len())
+    encode_header_value(&text::Text::new(value), "Subject: ".len())
 }
 
 /// Makes a `From` value safe by quoting or encoding the display name, which a template may have
 /// filled with arbitrary text.
-fn mailbox(value: String) -> String {
+fn sanitize_from(value: String) -> String {
     let Some((name, address)) = value.rsplit_once('<') else { return value };
     let name = name.trim();
     let bare = name.strip_prefix('"').and_then(|name| name.strip_suffix('"')).unwrap_or(name);
@@ -223,7 +224,7 @@ fn mailbox(value: String) -> String {
     }
     let bare: String = bare.chars().take(HEADER_CHARS_MAX).collect();
     let address = address.trim_end().trim_end_matches('>');
-    written(&address::Address::new_address(Some(bare), address), "From: ".len())
+    encode_header_value(&address::Address::new_address(Some(bare), address), "From: ".len())
 }
 
 /// Appends the original header section inline, because a plain-text DSN has no MIME part for it.
@@ -236,28 +237,28 @@ fn push_header_section(text: &mut String, original: &[u8]) {
     put!(text, "\r\nThe header of your message:\r\n\r\n{}", String::from_utf8_lossy(section));
 }
 
-fn push_explanation(text: &mut String, notice: &Notice<'_>) {
-    if let Some(words) = worded(notice, notice.wording.body) {
-        for line in words.lines().flat_map(pieces) {
+fn push_explanation(text: &mut String, dsn: &Dsn<'_>) {
+    if let Some(words) = expand_template(dsn, dsn.wording.body) {
+        for line in words.lines().flat_map(split_long_line) {
             // Servers reject a bare CR, which old text files may contain.
-            put!(text, "{}\r\n", clean(line));
+            put!(text, "{}\r\n", strip_controls(line));
         }
         return;
     }
-    put!(text, "This is the mail system at {}.\r\n\r\n", notice.host_name);
-    text.push_str(match notice.kind {
+    put!(text, "This is the mail system at {}.\r\n\r\n", dsn.host_name);
+    text.push_str(match dsn.kind {
         Kind::Failure => "Your message could not be delivered to:\r\n\r\n",
         Kind::Delay => "Your message has not been delivered yet to:\r\n\r\n",
         Kind::Success => "Your message was delivered to:\r\n\r\n",
     });
-    for reported in &notice.reported {
-        let recipient = &notice.envelope.recipients[reported.recipient];
+    for reported in &dsn.reported {
+        let recipient = &dsn.envelope.recipients[reported.recipient];
         put!(text, "    {}\r\n", recipient.address);
         for line in explanation(reported.outcome) {
             put!(text, "        {line}\r\n");
         }
     }
-    if let (Kind::Delay, Some(until)) = (notice.kind, notice.give_up_at) {
+    if let (Kind::Delay, Some(until)) = (dsn.kind, dsn.give_up_at) {
         put!(text, "\r\nDelivery will be tried again until {}.\r\n", received::date(until));
         text.push_str("You need not send the message again.\r\n");
     }
@@ -265,7 +266,7 @@ fn push_explanation(text: &mut String, notice: &Notice<'_>) {
 
 /// Splits a long line into pieces of at most `LINE_CHARS_MAX` characters. An empty line gives one
 /// empty piece.
-fn pieces(mut line: &str) -> Vec<&str> {
+fn split_long_line(mut line: &str) -> Vec<&str> {
     let mut pieces = Vec::new();
     while let Some((end, _)) = line.char_indices().nth(LINE_CHARS_MAX) {
         let (piece, rest) = line.split_at(end);
@@ -283,8 +284,8 @@ fn explanation(outcome: &Outcome) -> Vec<String> {
     if !outcome.mta.is_empty() {
         lines[0].push_str(&format!(" from {}", outcome.mta));
     }
-    let said = if outcome.reply.is_empty() { &outcome.reason } else { &outcome.reply };
-    let mut rest = clean(said);
+    let detail = if outcome.reply.is_empty() { &outcome.reason } else { &outcome.reply };
+    let mut rest = strip_controls(detail);
     while !rest.is_empty() {
         let cut = rest.char_indices().nth(300).map_or(rest.len(), |(n, _)| n);
         lines.push(rest[..cut].to_owned());
@@ -293,48 +294,48 @@ fn explanation(outcome: &Outcome) -> Vec<String> {
     lines
 }
 
-fn push_status(text: &mut String, notice: &Notice<'_>, boundary: &str) {
-    let envelope = notice.envelope;
+fn push_status(text: &mut String, dsn: &Dsn<'_>, boundary: &str) {
+    let envelope = dsn.envelope;
     let kind = if envelope.smtputf8 { "global-delivery-status" } else { "delivery-status" };
     put!(text, "\r\n--{boundary}\r\nContent-Type: message/{kind}\r\n\r\n");
     if let Some(envid) = &envelope.envid {
-        put!(text, "Original-Envelope-Id: {}\r\n", clean(envid));
+        put!(text, "Original-Envelope-Id: {}\r\n", strip_controls(envid));
     }
-    put!(text, "Reporting-MTA: dns; {}\r\n", notice.host_name);
+    put!(text, "Reporting-MTA: dns; {}\r\n", dsn.host_name);
     put!(text, "Arrival-Date: {}\r\n", received::date(envelope.received_at));
-    for reported in &notice.reported {
-        push_recipient(text, notice, reported);
+    for reported in &dsn.reported {
+        push_recipient(text, dsn, reported);
     }
 }
 
-fn push_recipient(text: &mut String, notice: &Notice<'_>, reported: &Reported<'_>) {
-    let recipient = &notice.envelope.recipients[reported.recipient];
+fn push_recipient(text: &mut String, dsn: &Dsn<'_>, reported: &DsnRecipient<'_>) {
+    let recipient = &dsn.envelope.recipients[reported.recipient];
     let outcome = reported.outcome;
     text.push_str("\r\n");
     if let Some(original) = &recipient.orcpt {
         let (kind, address) = original.split_once(';').unwrap_or(("rfc822", original));
-        put!(text, "Original-Recipient: {}; {}\r\n", clean(kind), clean(address));
+        put!(text, "Original-Recipient: {}; {}\r\n", strip_controls(kind), strip_controls(address));
     }
     let utf8 = !recipient.address.to_string().is_ascii();
     let kind = if utf8 { "utf-8" } else { "rfc822" };
     put!(text, "Final-Recipient: {kind}; {}\r\n", recipient.address);
     put!(text, "Action: {}\r\nStatus: {}\r\n", action(reported), outcome.status);
     if let Some((name, _)) = outcome.mta.split_once(' ') {
-        put!(text, "Remote-MTA: dns; {}\r\n", clean(name));
+        put!(text, "Remote-MTA: dns; {}\r\n", strip_controls(name));
     }
     let diagnostic = outcome.diagnostic();
-    if let Some((kind, said)) = diagnostic.split_once(';') {
+    if let Some((kind, detail)) = diagnostic.split_once(';') {
         // DSNs go to third parties, so mark a locally generated diagnostic as Convoy's own.
         let kind = if outcome.reply.is_empty() { "X-Convoy" } else { kind };
-        put!(text, "Diagnostic-Code: {kind}; {}\r\n", fold(&clean(said)));
+        put!(text, "Diagnostic-Code: {kind}; {}\r\n", fold(&strip_controls(detail)));
     }
-    put!(text, "Last-Attempt-Date: {}\r\n", received::date(notice.at));
-    if let Some(until) = notice.give_up_at {
+    put!(text, "Last-Attempt-Date: {}\r\n", received::date(dsn.at));
+    if let Some(until) = dsn.give_up_at {
         put!(text, "Will-Retry-Until: {}\r\n", received::date(until));
     }
 }
 
-const fn action(reported: &Reported<'_>) -> &'static str {
+const fn action(reported: &DsnRecipient<'_>) -> &'static str {
     match (reported.outcome.class, reported.final_delivery) {
         (Class::Bounced, _) => "failed",
         (Class::Deferred, _) => "delayed",
@@ -346,20 +347,20 @@ const fn action(reported: &Reported<'_>) -> &'static str {
 /// Appends the last MIME part: the whole message if the sender requested it and it is small,
 /// otherwise its header section. Only a failure DSN returns the whole message (RFC 3461 4.3), and
 /// never one that was sent with REQUIRETLS (RFC 8689 5).
-fn push_original(message: &mut Vec<u8>, notice: &Notice<'_>, boundary: &str) {
-    if notice.original.is_empty() {
+fn push_original(message: &mut Vec<u8>, dsn: &Dsn<'_>, boundary: &str) {
+    if dsn.original.is_empty() {
         return;
     }
-    let wish = notice.envelope.ret.unwrap_or(notice.default_return);
-    let whole = wish == Ret::Full
-        && notice.envelope.require_tls != RequireTls::Required
-        && notice.kind == Kind::Failure
-        && notice.original.len() <= RETURNED_BYTES_MAX;
-    let global = notice.envelope.smtputf8;
+    let requested = dsn.envelope.ret.unwrap_or(dsn.default_return);
+    let whole = requested == Ret::Full
+        && dsn.envelope.require_tls != RequireTls::Required
+        && dsn.kind == Kind::Failure
+        && dsn.original.len() <= RETURNED_BYTES_MAX;
+    let global = dsn.envelope.smtputf8;
     let (kind, bytes) = if whole {
-        (if global { "message/global" } else { "message/rfc822" }, notice.original)
+        (if global { "message/global" } else { "message/rfc822" }, dsn.original)
     } else {
-        let section = Headers::parse(notice.original).section();
+        let section = Headers::parse(dsn.original).section();
         let end = section.len().min(RETURNED_BYTES_MAX);
         let kind = if global { "message/global-headers" } else { "text/rfc822-headers" };
         (kind, whole_lines(&section[..end]))
@@ -378,7 +379,7 @@ fn whole_lines(bytes: &[u8]) -> &[u8] {
 }
 
 /// Replaces control characters with spaces, so that untrusted text cannot end a header line.
-fn clean(text: &str) -> String {
+fn strip_controls(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
@@ -403,7 +404,7 @@ mod tests {
 
     use super::*;
     use crate::address::{Address, ReversePath};
-    use crate::report::{self, Action, Reading};
+    use crate::report::{self, Action, ParsedReport};
     use crate::{Notify, Recipient, Status};
 
     fn address(text: &str) -> Address {
@@ -435,19 +436,19 @@ mod tests {
         }
     }
 
-    fn notice<'a>(envelope: &'a Envelope, outcome: &'a Outcome, original: &'a [u8]) -> Notice<'a> {
-        Notice {
+    fn notice<'a>(envelope: &'a Envelope, outcome: &'a Outcome, original: &'a [u8]) -> Dsn<'a> {
+        Dsn {
             kind: Kind::Failure,
             id: MessageId(9),
             envelope,
-            reported: vec![Reported { recipient: 0, outcome, final_delivery: false }],
+            reported: vec![DsnRecipient { recipient: 0, outcome, final_delivery: false }],
             original,
             host_name: "mta.example.com",
             from: None,
             default_return: Ret::Headers,
             at: Timestamp(1000),
             give_up_at: None,
-            wording: Wording::default(),
+            wording: DsnTemplates::default(),
             is_plain: false,
         }
     }
@@ -496,8 +497,8 @@ mod tests {
     #[test]
     fn a_plain_text_dsn_has_a_single_part() {
         let (envelope, outcome) = (envelope(), outcome());
-        let notice = Notice { is_plain: true, ..notice(&envelope, &outcome, ORIGINAL) };
-        let text = String::from_utf8(compose(&notice)).unwrap();
+        let dsn = Dsn { is_plain: true, ..notice(&envelope, &outcome, ORIGINAL) };
+        let text = String::from_utf8(compose(&dsn)).unwrap();
         for part in [
             "Content-Type: text/plain;",
             "550 5.1.1 no such",
@@ -512,16 +513,16 @@ mod tests {
     #[test]
     fn templates_apply_only_to_failure_dsns() {
         let (envelope, outcome) = (envelope(), outcome());
-        let wording = Wording {
+        let wording = DsnTemplates {
             from: Some("Mail at ${hostname} <post@example.com>"),
             subject: Some("Nicht zugestellt für ${recipient}: ${subject}"),
             body: Some("Sorry, ${originator}.\n\n${response}\n"),
-            ..Wording::default()
+            ..DsnTemplates::default()
         };
-        let mut notice = Notice { wording, ..notice(&envelope, &outcome, ORIGINAL) };
-        let text = String::from_utf8(compose(&notice)).unwrap();
+        let mut dsn = Dsn { wording, ..notice(&envelope, &outcome, ORIGINAL) };
+        let text = String::from_utf8(compose(&dsn)).unwrap();
         let read = report::read(text.as_bytes());
-        assert!(matches!(read, Reading::Delivery(_)), "the DSN must remain machine-readable");
+        assert!(matches!(read, ParsedReport::Delivery(_)), "the DSN must remain machine-readable");
         for part in [
             "From: Mail at mta.example.com <post@example.com>\r\n",
             "Subject: =?utf-8?",
@@ -530,27 +531,27 @@ mod tests {
             assert!(text.contains(part), "no {part:?} in\n{text}");
         }
         assert!(!text.contains("This is the mail system") && !text.contains("\r\nInjected:"));
-        notice.kind = Kind::Delay;
-        assert!(String::from_utf8_lossy(&compose(&notice)).contains("Subject: Delivery delayed"));
+        dsn.kind = Kind::Delay;
+        assert!(String::from_utf8_lossy(&compose(&dsn)).contains("Subject: Delivery delayed"));
     }
 
     #[test]
     fn every_template_variable_has_a_value() {
         let (envelope, outcome) = (envelope(), outcome());
-        let known = facts(&notice(&envelope, &outcome, ORIGINAL));
+        let known = template_variables(&notice(&envelope, &outcome, ORIGINAL));
         assert_eq!(known.map(|(name, _)| name), TEMPLATE_NAMES);
     }
 
     #[test]
     fn subjects_are_truncated_and_folded_or_encoded() {
-        assert_eq!(heading("short"), "short");
-        let long = heading(&"word ".repeat(100));
+        assert_eq!(format_subject("short"), "short");
+        let long = format_subject(&"word ".repeat(100));
         assert!(long.lines().all(|line| line.len() <= 78) && long.contains("\r\n "), "{long}");
         assert_eq!(long.replace("\r\n ", "").len(), HEADER_CHARS_MAX);
         for text in ["ü".repeat(60), "für alle".repeat(20)] {
-            let words = heading(&text);
+            let words = format_subject(&text);
             assert!(words.is_ascii() && words.lines().all(|line| line.len() <= 78), "{words}");
-            assert_eq!(readable(&words), text);
+            assert_eq!(decode_subject(&words), text);
         }
     }
 
@@ -562,7 +563,7 @@ mod tests {
             ("Re: =?iso-8859-1?q?J=F6rg_=3F?= here", "Re: Jörg ? here"),
             ("=?utf-8?B?w7w=?=  =?utf-8?B?w7w=?= b", "üü b"),
         ] {
-            assert_eq!(readable(subject), expected);
+            assert_eq!(decode_subject(subject), expected);
         }
     }
 
@@ -575,7 +576,7 @@ mod tests {
             ("x@b.example, y <post@a.example>", "\"x@b.example, y\" <post@a.example>"),
             ("Jörg <post@a.example>", "=?utf-8?B?SsO2cmc=?= <post@a.example>"),
         ] {
-            assert_eq!(mailbox(value.to_owned()), expected);
+            assert_eq!(sanitize_from(value.to_owned()), expected);
         }
     }
 
@@ -594,12 +595,12 @@ mod tests {
     fn the_bounce_parser_reads_a_generated_dsn() {
         let (envelope, outcome) = (envelope(), outcome());
         let text = compose(&notice(&envelope, &outcome, ORIGINAL));
-        let Reading::Delivery(report) = report::read(&text) else { panic!("no report") };
+        let ParsedReport::Delivery(report) = report::read(&text) else { panic!("no report") };
         assert_eq!((report.envid.as_str(), report.recipients.len()), ("env-1", 1));
-        let told = &report.recipients[0];
-        assert_eq!((told.action, told.status), (Action::Failed, outcome.status));
-        assert_eq!(told.recipient, "user@example.org");
-        assert_eq!(told.original_recipient, "rfc822;original@example.org");
+        let parsed = &report.recipients[0];
+        assert_eq!((parsed.action, parsed.status), (Action::Failed, outcome.status));
+        assert_eq!(parsed.recipient, "user@example.org");
+        assert_eq!(parsed.original_recipient, "rfc822;original@example.org");
         assert_eq!(report.original.values(&["Subject".to_owned()])[0].1, "hi");
     }
 }

@@ -41,7 +41,7 @@ pub struct Envelope {
     /// The sender's TLS requirement (RFC 8689).
     pub require_tls: RequireTls,
     /// DKIM options from the message's own header, if its source is allowed to set them.
-    pub dkim: Option<Box<DkimWishes>>,
+    pub dkim: Option<Box<MessageDkimOptions>>,
     /// Whether a header with the name of the virtual MTA is added on delivery
     /// (`add-x-virtual-mta-header`).
     pub names_vmta: bool,
@@ -87,7 +87,7 @@ impl Envelope {
 /// Per-message DKIM options from the headers `x-dkim-options:` (as in `s=s1; d=example.com;
 /// i=news@example.com`) and `x-dkim-key:`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DkimWishes {
+pub struct MessageDkimOptions {
     /// `s`: the selector.
     pub selector: Option<String>,
     /// `d`: the signing domain.
@@ -102,24 +102,24 @@ pub struct DkimWishes {
     pub key: Option<KeyText>,
 }
 
-impl DkimWishes {
+impl MessageDkimOptions {
     /// Parses the value of `x-dkim-options:`. Unknown options are ignored.
     #[must_use]
     pub fn parse(options: &str) -> Self {
-        let mut wishes = Self::default();
+        let mut parsed = Self::default();
         for (name, value) in options.split(';').filter_map(|option| option.split_once('=')) {
-            let wish = match name.trim().to_ascii_lowercase().as_str() {
-                "s" => &mut wishes.selector,
-                "d" => &mut wishes.domain,
-                "i" => &mut wishes.identity,
-                "q" => &mut wishes.query_method,
-                "key-list" => &mut wishes.key_list,
+            let slot = match name.trim().to_ascii_lowercase().as_str() {
+                "s" => &mut parsed.selector,
+                "d" => &mut parsed.domain,
+                "i" => &mut parsed.identity,
+                "q" => &mut parsed.query_method,
+                "key-list" => &mut parsed.key_list,
                 _ => continue,
             };
             let value = value.trim();
-            *wish = (!value.is_empty()).then(|| value.to_owned());
+            *slot = (!value.is_empty()).then(|| value.to_owned());
         }
-        wishes
+        parsed
     }
 }
 
@@ -210,10 +210,10 @@ mod tests {
     #[test]
     fn dkim_options_are_parsed_and_unknown_ones_ignored() {
         let some = |text: &str| Some(text.to_owned());
-        let wishes = DkimWishes::parse(
+        let parsed = MessageDkimOptions::parse(
             "s=s1; d = example.com;i=a=b@example.com; Q=dns/txt; key-list=c7; x=1; n; ",
         );
-        let expected = DkimWishes {
+        let expected = MessageDkimOptions {
             selector: some("s1"),
             domain: some("example.com"),
             identity: some("a=b@example.com"),
@@ -221,8 +221,8 @@ mod tests {
             key_list: some("c7"),
             key: None,
         };
-        assert_eq!(wishes, expected);
-        assert_eq!(DkimWishes::parse("s=;"), DkimWishes::default());
+        assert_eq!(parsed, expected);
+        assert_eq!(MessageDkimOptions::parse("s=;"), MessageDkimOptions::default());
     }
 
     #[test]

@@ -51,7 +51,7 @@ fn domains(field: &[u8], from: usize) -> Vec<Range<usize>> {
             b'<' => in_brackets = true,
             b'>' => in_brackets = false,
             b'@' => {
-                let end = at + field[at..].iter().take_while(|byte| is_of_name(**byte)).count();
+                let end = at + field[at..].iter().take_while(|byte| is_domain_byte(**byte)).count();
                 let place = if in_brackets { &mut bracketed } else { &mut plain };
                 *place = Some(at..end);
                 at = end;
@@ -64,7 +64,7 @@ fn domains(field: &[u8], from: usize) -> Vec<Range<usize>> {
     found
 }
 
-const fn is_of_name(byte: u8) -> bool {
+const fn is_domain_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_' | 0x80..)
 }
 

@@ -58,9 +58,9 @@ impl<'a> Headers<'a> {
     /// Like `parse`, but returns `None` if the section is longer than `max_bytes`. The parsed
     /// fields can take many times the memory of their text.
     #[must_use]
-    pub fn within(message: &'a [u8], most_bytes: usize) -> Option<Self> {
-        let is_short = message.len() <= most_bytes
-            || Fields { message, at: 0 }.all(|field| field.whole.end <= most_bytes);
+    pub fn within(message: &'a [u8], max_bytes: usize) -> Option<Self> {
+        let is_short = message.len() <= max_bytes
+            || Fields { message, at: 0 }.all(|field| field.whole.end <= max_bytes);
         is_short.then(|| Self::parse(message))
     }
 
@@ -281,13 +281,13 @@ mod tests {
     #[test]
     fn the_size_limit_applies_only_to_the_header() {
         let long = "A: 1\r\n".repeat(10);
-        for (message, is_taken) in [
+        for (message, is_accepted) in [
             (format!("{}\r\n{long}", &long[..18]), true),
             (format!("no field\r\n{long}"), true),
             (long, false),
             (format!("A: {}", "x".repeat(20)), false),
         ] {
-            assert_eq!(Headers::within(message.as_bytes(), 18).is_some(), is_taken, "{message}");
+            assert_eq!(Headers::within(message.as_bytes(), 18).is_some(), is_accepted, "{message}");
             assert!(Headers::within(message.as_bytes(), message.len()).is_some());
         }
     }

@@ -21,9 +21,10 @@ pub mod tls_stats;
 
 pub use self::attempt_stats::{Attempts, Outcomes};
 pub use self::envelope::{
-    BodyType, DkimWishes, Envelope, KeyText, Notify, Origin, Recipient, RequireTls, Ret, TlsInfo,
+    BodyType, Envelope, KeyText, MessageDkimOptions, Notify, Origin, Recipient, RequireTls, Ret,
+    TlsInfo,
 };
 pub use self::outcome::{Class, Outcome, Status};
-pub use self::record::{Record, RecordType, ReportFacts};
-pub use self::schedule::{Schedule, Span, Turn};
-pub use self::tls_stats::{Counts, TlsFailures, TlsLately, TlsTally};
+pub use self::record::{Record, RecordType, ReportFields};
+pub use self::schedule::{Schedule, ScheduleState, Span};
+pub use self::tls_stats::{Counts, RecentTlsStats, TlsFailures, TlsStats};

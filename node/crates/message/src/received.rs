@@ -21,7 +21,7 @@ thread_local! {
 
 /// The values that go into a `Received` field.
 #[derive(Clone, Debug)]
-pub struct ReceivedFacts<'a> {
+pub struct ReceivedInfo<'a> {
     /// The name given in EHLO or HELO. It is reduced to printable ASCII when the field is written.
     pub helo: &'a str,
     /// The client's address, or `None` if `hide-message-source` omits it.
@@ -82,7 +82,7 @@ impl Protocol {
 
 /// Formats the `Received` field, folded and with its final CRLF.
 #[must_use]
-pub fn received(facts: &ReceivedFacts<'_>) -> String {
+pub fn received(facts: &ReceivedInfo<'_>) -> String {
     let mut field = String::with_capacity(USUAL_BYTES);
     field.push_str("Received: from ");
     field.extend(printable(facts.helo));
@@ -165,8 +165,8 @@ fn printable(name: &str) -> impl Iterator<Item = char> {
 mod tests {
     use super::*;
 
-    fn facts<'a>() -> ReceivedFacts<'a> {
-        ReceivedFacts {
+    fn facts<'a>() -> ReceivedInfo<'a> {
+        ReceivedInfo {
             helo: "client.example",
             client: Some(IpAddr::from([192, 0, 2, 1])),
             by: "mx.example",
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_hostile_helo_name_cannot_inject_headers() {
-        let field = received(&ReceivedFacts { helo: "x\r\nY: (z\"", ..facts() });
+        let field = received(&ReceivedInfo { helo: "x\r\nY: (z\"", ..facts() });
         assert!(field.starts_with("Received: from x??Y:??z? "), "{field}");
         assert_eq!(field.matches("\r\n").count(), field.matches("\r\n\t").count() + 1);
     }

@@ -166,12 +166,12 @@ pub struct Record {
     /// value. Only headers that an accounting file requests are included.
     pub headers: Vec<(String, String)>,
     /// Extra fields for rows that come from an inbound bounce or complaint.
-    pub report: Option<Box<ReportFacts>>,
+    pub report: Option<Box<ReportFields>>,
 }
 
 /// The accounting fields that only inbound bounces and complaints have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReportFacts {
+pub struct ReportFields {
     /// `format`: the format of the report.
     pub format: String,
     /// `dsnReportingMta` and `reportingMta`.

@@ -15,35 +15,35 @@ mod mime;
 use std::borrow::Cow;
 
 pub use self::arf::Complaint;
-pub use self::custom_pattern::{Fact, Words, names};
+pub use self::custom_pattern::{NamedCapture, ReportText, capture_names};
 pub use self::extract::verp;
 use self::mime::Part;
 use crate::Status;
 use crate::headers::Headers;
 
 /// Maximum number of bytes of a message to parse. Reports put the relevant data first.
-const READ_BYTES: usize = 512 << 10;
+const MAX_PARSED_BYTES: usize = 512 << 10;
 /// Maximum number of recipients in a report. A report with more is treated as malformed.
 pub const RECIPIENTS_MAX: usize = 1000;
 /// Maximum number of bytes to keep of the original message's header.
-const ORIGINAL_BYTES: usize = 64 << 10;
+const MAX_ORIGINAL_BYTES: usize = 64 << 10;
 
 /// The result of parsing a message as a report.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reading {
+pub enum ParsedReport {
     /// A bounce or other delivery status report.
     Delivery(DeliveryReport),
     /// An FBL complaint.
     Complaint(Complaint),
     /// A report of the given kind that is malformed, with the reason.
-    Broken(About, &'static str),
+    Broken(ReportKind, &'static str),
     /// The message is not a report.
     Other,
 }
 
 /// The kind of an inbound report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum About {
+pub enum ReportKind {
     /// A bounce or other delivery status report.
     Delivery,
     /// An FBL complaint.
@@ -64,14 +64,14 @@ pub struct DeliveryReport {
     /// The MTA that generated the report. Like all strings here, it may be empty.
     pub reporting_mta: String,
     /// The reported recipients; at least one.
-    pub recipients: Vec<Reported>,
+    pub recipients: Vec<RecipientStatus>,
     /// The header of the original message.
-    pub original: Original,
+    pub original: OriginalHeader,
 }
 
 /// The reported status of one recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reported {
+pub struct RecipientStatus {
     /// The DSN action, such as `failed` or `delayed`.
     pub action: Action,
     /// The recipient's final address.
@@ -119,13 +119,13 @@ impl Action {
 
 /// As much of the original message's header as the report returned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Original(Vec<u8>);
+pub struct OriginalHeader(Vec<u8>);
 
-impl Original {
+impl OriginalHeader {
     /// Copies the header section at the start of `text`.
     fn new(text: &[u8]) -> Self {
         let section = Headers::parse(text.trim_ascii_start()).section();
-        let mut end = section.len().min(ORIGINAL_BYTES);
+        let mut end = section.len().min(MAX_ORIGINAL_BYTES);
         if end < section.len() {
             end = section[..end].iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         }
@@ -133,7 +133,7 @@ impl Original {
     }
 
     /// Takes the header from the first MIME part that holds the original message or its header.
-    fn among(parts: &[Part<'_>]) -> Self {
+    fn from_parts(parts: &[Part<'_>]) -> Self {
         const KINDS: [&str; 6] = [
             "message/rfc822",
             "text/rfc822-headers",
@@ -166,20 +166,20 @@ impl Original {
 
 /// Parses a complete message (header, blank line and body, with CRLF line endings) as a report.
 #[must_use]
-pub fn read(message: &[u8]) -> Reading {
-    let message = &message[..message.len().min(READ_BYTES)];
+pub fn read(message: &[u8]) -> ParsedReport {
+    let message = &message[..message.len().min(MAX_PARSED_BYTES)];
     let parts = mime::leaves(message);
     let of_kind = |kinds: [&str; 2]| parts.iter().find(|part| kinds.contains(&part.kind.as_str()));
     if let Some(part) = of_kind(["message/feedback-report", "application/feedback-report"]) {
-        return arf::read(&part.content(), Original::among(&parts));
+        return arf::read(&part.content(), OriginalHeader::from_parts(&parts));
     }
     if let Some(part) = of_kind(["message/delivery-status", "message/global-delivery-status"]) {
-        return dsn::read(&part.content(), Original::among(&parts));
+        return dsn::read(&part.content(), OriginalHeader::from_parts(&parts));
     }
     let headers = Headers::parse(message);
-    arf::of_jmrp(&headers, &parts)
+    arf::parse_jmrp(&headers, &parts)
         .or_else(|| legacy_bounce::read(&headers, &parts))
-        .unwrap_or(Reading::Other)
+        .unwrap_or(ParsedReport::Other)
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ pub struct Schedule(Vec<Span>);
 
 /// Whether a schedule allows sending at a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum ScheduleState {
     /// The message may be sent.
     Now,
     /// The message must wait until the given time.
@@ -82,12 +82,12 @@ impl Schedule {
 
     /// Returns whether the message may be sent at `now` and, if not, when it next may be.
     #[must_use]
-    pub fn turn(&self, now: Timestamp) -> Turn {
+    pub fn turn(&self, now: Timestamp) -> ScheduleState {
         if self.0.iter().any(|span| span.from <= now && now < span.until) {
-            return Turn::Now;
+            return ScheduleState::Now;
         }
         let later = self.0.iter().map(|span| span.from).filter(|from| *from > now);
-        later.min().map_or(Turn::Over, Turn::From)
+        later.min().map_or(ScheduleState::Over, ScheduleState::From)
     }
 
     /// The end of the last span.
@@ -105,15 +105,15 @@ mod tests {
     fn a_message_waits_for_the_next_span_and_expires_after_the_last() {
         let span = |from, until| Span { from: Timestamp(from), until: Timestamp(until) };
         let schedule = Schedule::new(vec![span(50, 60), span(10, 20), span(15, 30)]).unwrap();
-        let at = |moment| Turn::From(Timestamp(moment));
+        let at = |moment| ScheduleState::From(Timestamp(moment));
         for (now, expected) in [
             (0, at(10)),
-            (10, Turn::Now),
-            (29, Turn::Now),
+            (10, ScheduleState::Now),
+            (29, ScheduleState::Now),
             (30, at(50)),
-            (59, Turn::Now),
-            (60, Turn::Over),
-            (1000, Turn::Over),
+            (59, ScheduleState::Now),
+            (60, ScheduleState::Over),
+            (1000, ScheduleState::Over),
         ] {
             assert_eq!(schedule.turn(Timestamp(now)), expected, "{now}");
         }

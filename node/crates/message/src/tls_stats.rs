@@ -58,7 +58,7 @@ pub struct TlsFailures {
 
 /// Counts of sessions and failures.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TlsTally {
+pub struct TlsStats {
     /// Sessions that used TLS.
     pub encrypted: u64,
     /// TLS sessions that resumed an earlier session.
@@ -81,7 +81,7 @@ pub struct TlsTally {
     pub failures: Vec<(String, TlsFailures)>,
 }
 
-impl TlsTally {
+impl TlsStats {
     /// The total number of sessions, encrypted or not.
     #[must_use]
     pub const fn sessions(&self) -> u64 {
@@ -127,13 +127,13 @@ impl TlsTally {
 
 /// Recent TLS statistics, by domain.
 #[derive(Clone, Debug, Default)]
-pub struct TlsLately {
+pub struct RecentTlsStats {
     /// The time window that the statistics cover.
     pub window: Duration,
     /// Statistics for each domain.
-    pub domains: BTreeMap<String, TlsTally>,
+    pub domains: BTreeMap<String, TlsStats>,
     /// Combined statistics of the domains that exceed the limit on individually tracked domains.
-    pub others: TlsTally,
+    pub others: TlsStats,
 }
 
 #[cfg(test)]
@@ -142,10 +142,10 @@ mod tests {
 
     #[test]
     fn merging_adds_counts_and_keeps_the_latest_failure_reason() {
-        let mut one = TlsTally { encrypted: 2, clear: 1, ..TlsTally::default() };
+        let mut one = TlsStats { encrypted: 2, clear: 1, ..TlsStats::default() };
         one.protocols.add("TLSv1.3", 2);
         one.fail("handshake", Timestamp(20), "later");
-        let mut two = TlsTally { encrypted: 1, resumed: 1, failed: 3, ..TlsTally::default() };
+        let mut two = TlsStats { encrypted: 1, resumed: 1, failed: 3, ..TlsStats::default() };
         two.protocols.add("TLSv1.3", 1);
         two.protocols.add("TLSv1.2", 5);
         two.fail("handshake", Timestamp(10), "earlier");
@@ -160,15 +160,15 @@ mod tests {
 
     #[test]
     fn lists_are_bounded() {
-        let mut tally = TlsTally::default();
+        let mut stats = TlsStats::default();
         for n in 0..100 {
-            tally.groups.add(&format!("group {n}"), 1);
-            tally.fail(&format!("kind {n}"), Timestamp(n), &"x".repeat(1000));
+            stats.groups.add(&format!("group {n}"), 1);
+            stats.fail(&format!("kind {n}"), Timestamp(n), &"x".repeat(1000));
         }
-        assert_eq!(tally.groups.0.len(), NAMES_MAX + 1);
-        assert_eq!(tally.groups.of(OTHER), 100 - NAMES_MAX as u64);
-        assert_eq!(tally.failures.len(), NAMES_MAX + 1);
-        let (kind, other) = tally.failures.last().unwrap();
+        assert_eq!(stats.groups.0.len(), NAMES_MAX + 1);
+        assert_eq!(stats.groups.of(OTHER), 100 - NAMES_MAX as u64);
+        assert_eq!(stats.failures.len(), NAMES_MAX + 1);
+        let (kind, other) = stats.failures.last().unwrap();
         assert_eq!((kind.as_str(), other.count), (OTHER, 100 - NAMES_MAX as u64));
         assert_eq!((other.last_at, other.last_reason.len()), (Timestamp(99), REASON_MAX));
     }

@@ -24,20 +24,20 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use convoy_base::clock::Instant;
 
-use self::auth::{Login, Progress};
+use self::auth::{AuthExchange, Progress};
 use self::body::BodyWriter;
-pub use self::event::{Event, Line};
+pub use self::event::{ClientTranscriptLine, Event};
 pub use self::extension::Extensions;
-pub use self::failure::{Failure, Lack, Phase, Verdict};
-pub use self::options::Profile;
+pub use self::failure::{Failure, MissingCapability, Phase, RcptResult};
+pub use self::options::SmtpClientOptions;
 use self::quirks::Pix;
-use self::reply_parser::AnswerReader;
-pub use self::reply_parser::{Answer, AnswerError};
-use self::transaction::{Course, Next};
+use self::reply_parser::ReplyParser;
+pub use self::reply_parser::{RemoteReply, ReplyParseError};
+use self::transaction::{ActiveTransaction, Next};
 pub use self::transaction::{Rcpt, Transaction};
 
 /// Maximum number of transcript lines buffered for the caller.
-const DIALOGUE_MAX: usize = 2000;
+const MAX_TRANSCRIPT_LINES: usize = 2000;
 
 #[derive(Debug)]
 enum State {
@@ -46,57 +46,57 @@ enum State {
         by_helo: bool,
     },
     /// The server has replied to EHLO, and the caller must decide whether to use TLS.
-    Choosing,
+    AwaitTlsDecision,
     StartTls,
     Handshake,
-    Login(Login),
+    Login(AuthExchange),
     Ready,
-    Envelope(Box<Course>),
-    Body(Box<Course>, BodyWriter),
+    Envelope(Box<ActiveTransaction>),
+    Body(Box<ActiveTransaction>, BodyWriter),
     /// Waiting for the caller's approval to send the end of the message.
-    Finishing(Box<Course>, BodyWriter),
+    Finishing(Box<ActiveTransaction>, BodyWriter),
     /// The whole message has been output, possibly followed by the pipelined first commands of the
     /// next message.
-    End(Box<Course>, Option<Box<Course>>),
+    End(Box<ActiveTransaction>, Option<Box<ActiveTransaction>>),
     /// The server has refused the session. Only QUIT can still be sent.
     Refused,
     Quit,
-    Gone,
+    Closed,
 }
 
 /// One SMTP session with a remote server.
 #[derive(Debug)]
 pub struct Client {
-    profile: Profile,
+    options: SmtpClientOptions,
     state: State,
     in_tls: bool,
     extensions: Extensions,
     needs_reset: bool,
-    reader: AnswerReader,
+    reader: ReplyParser,
     pix: Pix,
     out: VecDeque<Bytes>,
     events: VecDeque<Event>,
-    dialogue: VecDeque<Line>,
-    replies: VecDeque<(Phase, Answer)>,
+    transcript: VecDeque<ClientTranscriptLine>,
+    replies: VecDeque<(Phase, RemoteReply)>,
     deadline: Option<Instant>,
 }
 
 impl Client {
     /// Creates a session for a new connection. It starts by waiting for the server's greeting.
     #[must_use]
-    pub fn new(profile: Profile, now: Instant) -> Self {
+    pub fn new(profile: SmtpClientOptions, now: Instant) -> Self {
         let deadline = Some(now + profile.timeout(Phase::Greeting));
         Self {
-            profile,
+            options: profile,
             state: State::Greeting,
             in_tls: false,
             extensions: Extensions::default(),
             needs_reset: false,
-            reader: AnswerReader::default(),
+            reader: ReplyParser::default(),
             pix: Pix::default(),
             out: VecDeque::new(),
             events: VecDeque::new(),
-            dialogue: VecDeque::new(),
+            transcript: VecDeque::new(),
             replies: VecDeque::new(),
             deadline,
         }
@@ -120,13 +120,13 @@ impl Client {
     }
 
     /// Returns the next line of the SMTP transcript, if the options enable recording it.
-    pub fn take_line(&mut self) -> Option<Line> {
-        self.dialogue.pop_front()
+    pub fn take_line(&mut self) -> Option<ClientTranscriptLine> {
+        self.transcript.pop_front()
     }
 
     /// Returns the next reply and the phase that it belongs to, if the options enable recording
     /// replies. The number buffered is bounded by the number of pipelined commands.
-    pub fn take_reply(&mut self) -> Option<(Phase, Answer)> {
+    pub fn take_reply(&mut self) -> Option<(Phase, RemoteReply)> {
         self.replies.pop_front()
     }
 
@@ -138,11 +138,11 @@ impl Client {
         }
         let State::Body(_, writer) = &mut self.state else { return None };
         if !writer.is_at_end() {
-            self.deadline = Some(now + self.profile.timeout(Phase::Body));
+            self.deadline = Some(now + self.options.timeout(Phase::Body));
             return writer.next();
         }
-        if let State::Body(course, writer) = std::mem::replace(&mut self.state, State::Gone) {
-            self.state = State::Finishing(course, writer);
+        if let State::Body(active, writer) = std::mem::replace(&mut self.state, State::Closed) {
+            self.state = State::Finishing(active, writer);
             self.events.push_back(Event::Finishing);
         }
         None
@@ -157,17 +157,17 @@ impl Client {
     /// Reports that all output from [`Self::transmit`] has been written. The reply timeout starts
     /// now.
     pub fn transmitted(&mut self, now: Instant) {
-        self.let_end_follow();
+        self.release_end_of_data();
         if self.deadline.is_some() {
-            self.wait(now);
+            self.reset_deadline(now);
         }
     }
 
     /// Processes bytes received from the server.
     pub fn receive(&mut self, now: Instant, mut input: &[u8]) {
-        while !input.is_empty() && !matches!(self.state, State::Gone) {
+        while !input.is_empty() && !matches!(self.state, State::Closed) {
             match self.reader.read(&mut input) {
-                Ok(Some(answer)) => self.answered(now, answer, !input.is_empty()),
+                Ok(Some(answer)) => self.on_reply(now, answer, !input.is_empty()),
                 Ok(None) => return self.await_rest(now),
                 Err(cause) => self.fail(Failure::Garbled { phase: self.phase(), cause }),
             }
@@ -178,21 +178,21 @@ impl Client {
     /// orderly close.
     pub fn connection_closed(&mut self, cause: &str) {
         let phase = self.phase();
-        self.over(Failure::Closed { phase, cause: cause.to_owned() });
+        self.terminate(Failure::Closed { phase, cause: cause.to_owned() });
     }
 
     /// Fails the session with a timeout if its deadline has passed.
     pub fn expire(&mut self, now: Instant) {
         if self.deadline.is_some_and(|deadline| deadline <= now) {
-            self.over(Failure::TimedOut(self.phase()));
+            self.terminate(Failure::TimedOut(self.phase()));
         }
     }
 
-    fn over(&mut self, failure: Failure) {
+    fn terminate(&mut self, failure: Failure) {
         match self.state {
-            State::Gone => {}
+            State::Closed => {}
             State::Quit => {
-                self.state = State::Gone;
+                self.state = State::Closed;
                 self.deadline = None;
                 self.events.push_back(Event::Closed);
             }
@@ -202,7 +202,8 @@ impl Client {
 
     /// Sends STARTTLS. Call this after [`Event::Hello`].
     pub fn start_tls(&mut self, now: Instant) {
-        if matches!(self.state, State::Choosing) && self.extensions.starttls && !self.in_tls {
+        if matches!(self.state, State::AwaitTlsDecision) && self.extensions.starttls && !self.in_tls
+        {
             self.state = State::StartTls;
             self.command(now, "STARTTLS");
         }
@@ -214,7 +215,7 @@ impl Client {
         if matches!(self.state, State::Handshake) {
             self.in_tls = true;
             self.extensions = Extensions::default();
-            self.reader = AnswerReader::default();
+            self.reader = ReplyParser::default();
             self.hello(now);
         }
     }
@@ -222,17 +223,17 @@ impl Client {
     /// Continues without starting TLS, and authenticates if credentials are configured. Call this
     /// after [`Event::Hello`].
     pub fn proceed(&mut self, now: Instant) {
-        if !matches!(self.state, State::Choosing) {
+        if !matches!(self.state, State::AwaitTlsDecision) {
             return;
         }
-        let Some(credentials) = self.profile.credentials.clone() else {
+        let Some(credentials) = self.options.credentials.clone() else {
             return self.ready();
         };
-        let allows_clear = self.in_tls || self.profile.login_in_clear;
-        match Login::start(credentials, &self.extensions.auth, allows_clear) {
+        let allows_plaintext = self.in_tls || self.options.login_in_clear;
+        match AuthExchange::start(credentials, &self.extensions.auth, allows_plaintext) {
             Ok((login, line)) => {
                 self.state = State::Login(login);
-                self.secret(now, &line);
+                self.send_auth_line(now, &line);
             }
             Err(failure) => self.refused(failure),
         }
@@ -243,36 +244,38 @@ impl Client {
         if !matches!(self.state, State::Ready) {
             return;
         }
-        let course = Course::plan(transaction, &self.extensions, &self.profile, self.needs_reset);
-        if course.is_decided() {
-            self.events.push_back(Event::Done(course.verdicts()));
+        let active =
+            ActiveTransaction::plan(transaction, &self.extensions, &self.options, self.needs_reset);
+        if active.is_decided() {
+            self.events.push_back(Event::Done(active.into_results()));
             return self.ready();
         }
         self.needs_reset = false;
-        self.send_commands(now, Box::new(course));
+        self.send_commands(now, Box::new(active));
     }
 
     /// Sends the end of the message. Call this after [`Event::Finishing`].
     pub fn finish(&mut self, now: Instant) {
-        let State::Finishing(course, mut writer) = std::mem::replace(&mut self.state, State::Gone)
+        let State::Finishing(active, mut writer) =
+            std::mem::replace(&mut self.state, State::Closed)
         else {
             return self.fail(Failure::TimedOut(Phase::Body));
         };
         while let Some(slice) = writer.next() {
             self.out.push_back(slice);
         }
-        if !course.is_by_bdat() {
-            self.end_with(writer.terminator());
+        if !active.is_by_bdat() {
+            self.queue_end_of_data(writer.terminator());
         }
-        self.note(|| Line::Sent("(end of message)".to_owned()));
-        self.state = State::End(course, None);
-        self.wait(now);
+        self.record_line(|| ClientTranscriptLine::Sent("(end of message)".to_owned()));
+        self.state = State::End(active, None);
+        self.reset_deadline(now);
     }
 
     /// Whether the session can still be ended cleanly with QUIT.
     #[must_use]
     pub const fn may_quit(&self) -> bool {
-        matches!(self.state, State::Ready | State::Choosing | State::Refused)
+        matches!(self.state, State::Ready | State::AwaitTlsDecision | State::Refused)
     }
 
     /// Ends the session with QUIT. Call this after [`Event::Ready`], or after a failure that leaves
@@ -284,42 +287,48 @@ impl Client {
         }
     }
 
-    fn answered(&mut self, now: Instant, answer: Answer, more_input: bool) {
+    fn on_reply(&mut self, now: Instant, answer: RemoteReply, more_input: bool) {
         for (i, line) in answer.lines.iter().enumerate() {
             let separator = if i + 1 == answer.lines.len() { ' ' } else { '-' };
-            self.note(|| Line::Received(format!("{}{separator}{line}", answer.code)));
+            self.record_line(|| {
+                ClientTranscriptLine::Received(format!("{}{separator}{line}", answer.code))
+            });
         }
-        if self.profile.keeps_replies {
+        if self.options.keeps_replies {
             self.replies.push_back((self.phase(), answer.clone()));
         }
         if answer.closes_service() && !matches!(self.state, State::Quit) {
             let phase = self.phase();
             return self.fail(Failure::ServiceClosed { phase, answer });
         }
-        match std::mem::replace(&mut self.state, State::Gone) {
-            State::Greeting if answer.code == 220 => self.greeted(now, &answer),
+        match std::mem::replace(&mut self.state, State::Closed) {
+            State::Greeting if answer.code == 220 => self.on_greeting(now, &answer),
             State::Greeting => self.refused(Failure::Greeting(answer)),
-            State::Hello { by_helo } => self.hello_answered(now, by_helo, &answer),
-            State::StartTls => self.start_tls_answered(answer, more_input),
-            State::Login(login) => self.login_answered(now, login, &answer),
-            State::Envelope(course) => self.envelope_answered(now, course, answer),
-            State::Body(course, _) | State::Finishing(course, _) => {
-                self.answered_early(*course, answer);
+            State::Hello { by_helo } => self.on_hello_reply(now, by_helo, &answer),
+            State::StartTls => self.on_starttls_reply(answer, more_input),
+            State::Login(login) => self.on_auth_reply(now, login, &answer),
+            State::Envelope(active) => self.on_envelope_reply(now, active, answer),
+            State::Body(active, _) | State::Finishing(active, _) => {
+                self.on_early_reply(*active, answer);
             }
-            State::End(course, _) if self.pix.holds_end() => self.answered_early(*course, answer),
-            State::End(course, next) => {
+            State::End(active, _) if self.pix.holds_end() => self.on_early_reply(*active, answer),
+            State::End(active, next) => {
                 self.deadline = None;
-                self.events.push_back(Event::Done(course.ended(&answer)));
+                self.events.push_back(Event::Done(active.on_final_reply(&answer)));
                 match next {
                     None => self.ready(),
-                    Some(next) => self.go_on_with(now, next),
+                    Some(next) => self.switch_to_pipelined(now, next),
                 }
             }
             State::Quit => {
                 self.deadline = None;
                 self.events.push_back(Event::Closed);
             }
-            State::Choosing | State::Handshake | State::Ready | State::Refused | State::Gone => {
+            State::AwaitTlsDecision
+            | State::Handshake
+            | State::Ready
+            | State::Refused
+            | State::Closed => {
                 self.fail(Failure::Unexpected { phase: Phase::Idle, answer });
             }
         }
@@ -327,27 +336,27 @@ impl Client {
 
     fn hello(&mut self, now: Instant) {
         self.state = State::Hello { by_helo: false };
-        let line = format!("EHLO {}", self.profile.helo);
+        let line = format!("EHLO {}", self.options.helo);
         self.command(now, &line);
     }
 
-    fn hello_answered(&mut self, now: Instant, by_helo: bool, answer: &Answer) {
+    fn on_hello_reply(&mut self, now: Instant, by_helo: bool, answer: &RemoteReply) {
         if answer.is_positive() {
             self.extensions =
                 if by_helo { Extensions::default() } else { Extensions::read(answer) };
-            self.state = State::Choosing;
+            self.state = State::AwaitTlsDecision;
             self.deadline = None;
             self.events.push_back(Event::Hello);
         } else if answer.is_permanent() && !by_helo {
             self.state = State::Hello { by_helo: true };
-            let line = format!("HELO {}", self.profile.helo);
+            let line = format!("HELO {}", self.options.helo);
             self.command(now, &line);
         } else {
             self.refused(Failure::Hello(answer.clone()));
         }
     }
 
-    fn start_tls_answered(&mut self, answer: Answer, more_input: bool) {
+    fn on_starttls_reply(&mut self, answer: RemoteReply, more_input: bool) {
         self.deadline = None;
         match answer.code {
             220 if more_input => self.fail(Failure::Injected),
@@ -356,18 +365,18 @@ impl Client {
                 self.events.push_back(Event::StartTls);
             }
             400..600 => {
-                self.state = State::Choosing;
+                self.state = State::AwaitTlsDecision;
                 self.events.push_back(Event::TlsRefused(answer));
             }
             _ => self.fail(Failure::Unexpected { phase: Phase::StartTls, answer }),
         }
     }
 
-    fn login_answered(&mut self, now: Instant, mut login: Login, answer: &Answer) {
-        match login.answered(answer) {
+    fn on_auth_reply(&mut self, now: Instant, mut login: AuthExchange, answer: &RemoteReply) {
+        match login.on_reply(answer) {
             Progress::Send(line) => {
                 self.state = State::Login(login);
-                self.secret(now, &line);
+                self.send_auth_line(now, &line);
             }
             Progress::Done => self.ready(),
             Progress::Failed(failure) if answer.code >= 400 => self.refused(failure),
@@ -375,37 +384,42 @@ impl Client {
         }
     }
 
-    fn envelope_answered(&mut self, now: Instant, mut course: Box<Course>, answer: Answer) {
-        match course.answered(answer) {
+    fn on_envelope_reply(
+        &mut self,
+        now: Instant,
+        mut active: Box<ActiveTransaction>,
+        answer: RemoteReply,
+    ) {
+        match active.on_reply(answer) {
             Next::Wait => {
-                self.state = State::Envelope(course);
-                self.wait(now);
+                self.state = State::Envelope(active);
+                self.reset_deadline(now);
             }
-            Next::Send => self.send_commands(now, course),
-            Next::Body => self.start_body(now, course),
+            Next::Send => self.send_commands(now, active),
+            Next::Body => self.start_body(now, active),
             Next::EmptyEnd => {
-                self.state = State::Envelope(course);
+                self.state = State::Envelope(active);
                 self.command(now, ".");
             }
             Next::Done { needs_reset } => {
                 self.needs_reset = needs_reset;
-                self.events.push_back(Event::Done(course.verdicts()));
+                self.events.push_back(Event::Done(active.into_results()));
                 self.ready();
             }
             Next::Failed(failure) => {
-                self.state = State::Envelope(course);
+                self.state = State::Envelope(active);
                 self.fail(failure);
             }
         }
     }
 
-    fn start_body(&mut self, now: Instant, course: Box<Course>) {
-        let (command, writer) = course.body();
-        self.state = State::Body(course, writer);
+    fn start_body(&mut self, now: Instant, active: Box<ActiveTransaction>) {
+        let (command, writer) = active.body();
+        self.state = State::Body(active, writer);
         if let Some(command) = command {
             self.command(now, &command);
         }
-        self.wait(now);
+        self.reset_deadline(now);
     }
 
     fn ready(&mut self) {
@@ -414,48 +428,50 @@ impl Client {
         self.events.push_back(Event::Ready);
     }
 
-    fn send_commands(&mut self, now: Instant, mut course: Box<Course>) {
-        let group = course.commands();
-        self.state = State::Envelope(course);
-        self.say(group);
-        self.wait(now);
+    fn send_commands(&mut self, now: Instant, mut active: Box<ActiveTransaction>) {
+        let group = active.commands();
+        self.state = State::Envelope(active);
+        self.send_group(group);
+        self.reset_deadline(now);
     }
 
     /// Queues a group of command lines for sending.
-    fn say(&mut self, group: String) {
-        if self.profile.keeps_dialogue {
-            group.lines().for_each(|line| self.note(|| Line::Sent(line.to_owned())));
+    fn send_group(&mut self, group: String) {
+        if self.options.keeps_dialogue {
+            group
+                .lines()
+                .for_each(|line| self.record_line(|| ClientTranscriptLine::Sent(line.to_owned())));
         }
         self.out.push_back(Bytes::from(group));
     }
 
     fn command(&mut self, now: Instant, line: &str) {
-        self.note(|| Line::Sent(line.to_owned()));
+        self.record_line(|| ClientTranscriptLine::Sent(line.to_owned()));
         self.out.push_back(Bytes::from(format!("{line}\r\n")));
-        self.wait(now);
+        self.reset_deadline(now);
     }
 
     /// Sends a line of an AUTH exchange, with the credentials masked in the transcript.
-    fn secret(&mut self, now: Instant, line: &str) {
-        self.note(|| {
+    fn send_auth_line(&mut self, now: Instant, line: &str) {
+        self.record_line(|| {
             let shown: Vec<_> = line.split(' ').take(2).collect();
             match shown.first() {
-                Some(&"AUTH") => Line::Sent(format!("{} ****", shown.join(" "))),
-                Some(_) | None => Line::Sent("****".to_owned()),
+                Some(&"AUTH") => ClientTranscriptLine::Sent(format!("{} ****", shown.join(" "))),
+                Some(_) | None => ClientTranscriptLine::Sent("****".to_owned()),
             }
         });
         self.out.push_back(Bytes::from(format!("{line}\r\n")));
-        self.wait(now);
+        self.reset_deadline(now);
     }
 
     fn fail(&mut self, failure: Failure) {
-        let state = std::mem::replace(&mut self.state, State::Gone);
-        if let State::Envelope(course)
-        | State::Body(course, _)
-        | State::Finishing(course, _)
-        | State::End(course, _) = state
+        let state = std::mem::replace(&mut self.state, State::Closed);
+        if let State::Envelope(active)
+        | State::Body(active, _)
+        | State::Finishing(active, _)
+        | State::End(active, _) = state
         {
-            self.events.push_back(Event::Done(course.broken(&failure)));
+            self.events.push_back(Event::Done(active.on_failure(&failure)));
         }
         self.out.clear();
         self.deadline = None;
@@ -468,13 +484,13 @@ impl Client {
         self.state = State::Refused;
     }
 
-    fn wait(&mut self, now: Instant) {
-        self.deadline = Some(now + self.profile.timeout(self.phase()));
+    fn reset_deadline(&mut self, now: Instant) {
+        self.deadline = Some(now + self.options.timeout(self.phase()));
     }
 
-    fn note(&mut self, line: impl FnOnce() -> Line) {
-        if self.profile.keeps_dialogue && self.dialogue.len() < DIALOGUE_MAX {
-            self.dialogue.push_back(line());
+    fn record_line(&mut self, line: impl FnOnce() -> ClientTranscriptLine) {
+        if self.options.keeps_dialogue && self.transcript.len() < MAX_TRANSCRIPT_LINES {
+            self.transcript.push_back(line());
         }
     }
 
@@ -484,8 +500,8 @@ impl Client {
             State::Hello { .. } => Phase::Hello,
             State::StartTls | State::Handshake => Phase::StartTls,
             State::Login(_) => Phase::Login,
-            State::Choosing | State::Ready | State::Refused | State::Gone => Phase::Idle,
-            State::Envelope(course) => course.phase(),
+            State::AwaitTlsDecision | State::Ready | State::Refused | State::Closed => Phase::Idle,
+            State::Envelope(active) => active.phase(),
             State::Body(..) | State::Finishing(..) => Phase::Body,
             State::End(..) => Phase::End,
             State::Quit => Phase::Quit,

@@ -153,7 +153,7 @@ impl CommandError {
 }
 
 /// HTTP methods, which reveal that the peer is a browser or a proxy.
-const FOREIGN_VERBS: [&str; 9] =
+const HTTP_METHODS: [&str; 9] =
     ["GET", "POST", "CONNECT", "HEAD", "PUT", "OPTIONS", "DELETE", "TRACE", "PATCH"];
 
 /// The maximum length, including CRLF, of a command line that begins with `start`.
@@ -199,17 +199,17 @@ impl Command {
             "EHLO" => helo_name(arguments, "syntax: EHLO name").map(Self::Ehlo),
             "MAIL" => MailFrom::parse(arguments).map(Self::Mail),
             "RCPT" => RcptTo::parse(arguments).map(Self::Rcpt),
-            "DATA" => bare(Self::Data, arguments),
+            "DATA" => without_arguments(Self::Data, arguments),
             "BDAT" => bdat(arguments),
-            "STARTTLS" => bare(Self::StartTls, arguments),
+            "STARTTLS" => without_arguments(Self::StartTls, arguments),
             "AUTH" => auth(arguments),
-            "RSET" => bare(Self::Rset, arguments),
+            "RSET" => without_arguments(Self::Rset, arguments),
             "NOOP" => Ok(Self::Noop),
-            "QUIT" => bare(Self::Quit, arguments),
+            "QUIT" => without_arguments(Self::Quit, arguments),
             "VRFY" => Ok(Self::Vrfy),
             "EXPN" => Ok(Self::Expn),
             "HELP" => Ok(Self::Help),
-            foreign if FOREIGN_VERBS.contains(&foreign) => Err(CommandError::NotSmtp),
+            foreign if HTTP_METHODS.contains(&foreign) => Err(CommandError::NotSmtp),
             _ => Err(CommandError::Unknown),
         }
     }
@@ -229,7 +229,7 @@ pub(crate) fn verb_and_arguments(line: &[u8]) -> Result<(Cow<'_, str>, &str), Co
     Ok((if is_upper { verb.into() } else { verb.to_ascii_uppercase().into() }, arguments))
 }
 
-fn bare(command: Command, arguments: &str) -> Result<Command, CommandError> {
+fn without_arguments(command: Command, arguments: &str) -> Result<Command, CommandError> {
     if arguments.is_empty() {
         Ok(command)
     } else {

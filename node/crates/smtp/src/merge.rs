@@ -11,7 +11,7 @@ mod template;
 mod variables;
 mod verp;
 
-pub use self::batch::{Batch, Personal, Terms};
+pub use self::batch::{Batch, ExpandOptions, MergeRecipient};
 pub use self::command::MergeCommand;
 pub use self::variables::Variables;
-pub use self::verp::{Posting, with_return_paths};
+pub use self::verp::{MessageOrBatch, apply_verp};

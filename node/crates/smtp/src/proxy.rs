@@ -26,9 +26,9 @@ const MAX_BLOCK_BYTES: usize = 4096;
 pub enum Header {
     /// The header has no addresses: the connection is the proxy's own, or the client is unknown.
     /// The socket's addresses apply.
-    Unnamed,
+    NoAddresses,
     /// The header gives the addresses of the client's connection.
-    Named {
+    Proxied {
         /// The client's address.
         source: SocketAddr,
         /// The address that the client connected to.
@@ -38,7 +38,7 @@ pub enum Header {
 
 /// Why the input is not a valid PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum ProxyParseError {
     /// The input belongs to another protocol.
     #[error("the connection does not begin with a PROXY header")]
     NotAHeader,
@@ -52,11 +52,11 @@ pub enum Fault {
 
 /// The result of feeding a piece of input to the parser.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fed {
+pub enum ParseProgress {
     /// The whole piece was consumed, and the header is not yet complete.
-    More,
+    Incomplete,
     /// The header is complete, and ended with the first `taken` bytes of the piece.
-    Whole { taken: usize, header: Header },
+    Complete { taken: usize, header: Header },
 }
 
 /// An incremental parser for a PROXY header.
@@ -72,14 +72,14 @@ impl Reader {
     ///
     /// Fails if the input can no longer become a valid header. The parser must not be fed again
     /// after that.
-    pub fn feed(&mut self, piece: &[u8]) -> Result<Fed, Fault> {
+    pub fn feed(&mut self, piece: &[u8]) -> Result<ParseProgress, ProxyParseError> {
         for (before, byte) in piece.iter().enumerate() {
             self.bytes.push(*byte);
-            if let Some(header) = look(&self.bytes)? {
-                return Ok(Fed::Whole { taken: before + 1, header });
+            if let Some(header) = try_parse(&self.bytes)? {
+                return Ok(ParseProgress::Complete { taken: before + 1, header });
             }
         }
-        Ok(Fed::More)
+        Ok(ParseProgress::Incomplete)
     }
 }
 
@@ -109,101 +109,104 @@ pub fn header(source: SocketAddr, destination: SocketAddr, version: ProxyVersion
 }
 
 /// Parses the bytes received so far. Returns `None` if the header is not yet complete.
-fn look(bytes: &[u8]) -> Result<Option<Header>, Fault> {
+fn try_parse(bytes: &[u8]) -> Result<Option<Header>, ProxyParseError> {
     let agrees = |start: &[u8]| bytes.iter().zip(start).all(|(one, other)| one == other);
     if agrees(LINE_START) {
-        line(bytes)
+        parse_v1(bytes)
     } else if agrees(SIGNATURE) {
-        block(bytes)
+        parse_v2(bytes)
     } else {
-        Err(Fault::NotAHeader)
+        Err(ProxyParseError::NotAHeader)
     }
 }
 
 /// Parses a version 1 header, which is one line of text.
-fn line(bytes: &[u8]) -> Result<Option<Header>, Fault> {
+fn parse_v1(bytes: &[u8]) -> Result<Option<Header>, ProxyParseError> {
     if bytes.last() != Some(&b'\n') {
         let full = bytes.len() >= MAX_LINE_BYTES;
-        return if full { Err(Fault::TooLong) } else { Ok(None) };
+        return if full { Err(ProxyParseError::TooLong) } else { Ok(None) };
     }
     let text = bytes.strip_suffix(b"\r\n").and_then(|line| line.strip_prefix(LINE_START));
     let text = text.and_then(|line| std::str::from_utf8(line).ok());
-    let text = text.ok_or(Fault::Malformed("not a line of text ending in CRLF"))?;
+    let text = text.ok_or(ProxyParseError::Malformed("not a line of text ending in CRLF"))?;
     let (family, rest) = text.split_once(' ').unwrap_or((text, ""));
     match family {
-        "TCP4" => named::<Ipv4Addr>(rest).map(Some),
-        "TCP6" => named::<Ipv6Addr>(rest).map(Some),
+        "TCP4" => parse_v1_addresses::<Ipv4Addr>(rest).map(Some),
+        "TCP6" => parse_v1_addresses::<Ipv6Addr>(rest).map(Some),
         // The specification says to ignore the rest of the line.
-        "UNKNOWN" => Ok(Some(Header::Unnamed)),
-        _ => Err(Fault::Malformed("the protocol is not TCP4, TCP6 or UNKNOWN")),
+        "UNKNOWN" => Ok(Some(Header::NoAddresses)),
+        _ => Err(ProxyParseError::Malformed("the protocol is not TCP4, TCP6 or UNKNOWN")),
     }
 }
 
 /// Parses the two addresses and two ports of a version 1 header.
-fn named<A: std::str::FromStr + Into<IpAddr>>(text: &str) -> Result<Header, Fault> {
+fn parse_v1_addresses<A: std::str::FromStr + Into<IpAddr>>(
+    text: &str,
+) -> Result<Header, ProxyParseError> {
     let mut words = text.split(' ');
-    let mut next = || words.next().ok_or(Fault::Malformed("missing address or port"));
+    let mut next = || words.next().ok_or(ProxyParseError::Malformed("missing address or port"));
     let (source, destination, source_port, destination_port) = (next()?, next()?, next()?, next()?);
     if next().is_ok() {
-        return Err(Fault::Malformed("extra data after the ports"));
+        return Err(ProxyParseError::Malformed("extra data after the ports"));
     }
     let end = |address: &str, digits: &str| {
-        let address = address.parse::<A>().map_err(|_| Fault::Malformed("invalid address"))?;
+        let address =
+            address.parse::<A>().map_err(|_| ProxyParseError::Malformed("invalid address"))?;
         Ok(SocketAddr::new(address.into(), port(digits)?))
     };
-    Ok(Header::Named {
+    Ok(Header::Proxied {
         source: end(source, source_port)?,
         destination: end(destination, destination_port)?,
     })
 }
 
-fn port(digits: &str) -> Result<u16, Fault> {
+fn port(digits: &str) -> Result<u16, ProxyParseError> {
     let only_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
     let port = digits.parse().ok().filter(|_| only_digits);
-    port.ok_or(Fault::Malformed("invalid port"))
+    port.ok_or(ProxyParseError::Malformed("invalid port"))
 }
 
 /// Parses a version 2 header: a fixed part, followed by a block whose length it gives.
-fn block(bytes: &[u8]) -> Result<Option<Header>, Fault> {
+fn parse_v2(bytes: &[u8]) -> Result<Option<Header>, ProxyParseError> {
     let Some((fixed, block)) = bytes.split_first_chunk::<FIXED_BYTES>() else { return Ok(None) };
     let [.., version_and_command, family, high, low] = *fixed;
     let local = match version_and_command {
         0x20 => true,
         0x21 => false,
-        _ => return Err(Fault::Malformed("unknown version or command")),
+        _ => return Err(ProxyParseError::Malformed("unknown version or command")),
     };
     let length = usize::from(u16::from_be_bytes([high, low]));
     if length > MAX_BLOCK_BYTES {
-        return Err(Fault::TooLong);
+        return Err(ProxyParseError::TooLong);
     }
     if block.len() < length {
         return Ok(None);
     }
     if local {
         // The address family is ignored for the LOCAL command.
-        return Ok(Some(Header::Unnamed));
+        return Ok(Some(Header::NoAddresses));
     }
     match family {
         // The family is unspecified, or the client used a Unix socket of the proxy.
-        0x00 | 0x31 => Ok(Some(Header::Unnamed)),
-        0x11 => addresses::<4>(block).map(Some),
-        0x21 => addresses::<16>(block).map(Some),
-        _ => Err(Fault::Malformed("the address family is not TCP over IPv4 or IPv6")),
+        0x00 | 0x31 => Ok(Some(Header::NoAddresses)),
+        0x11 => parse_v2_addresses::<4>(block).map(Some),
+        0x21 => parse_v2_addresses::<16>(block).map(Some),
+        _ => Err(ProxyParseError::Malformed("the address family is not TCP over IPv4 or IPv6")),
     }
 }
 
 /// Parses two addresses of `N` bytes each and two ports. The extensions that follow are ignored.
-fn addresses<const N: usize>(block: &[u8]) -> Result<Header, Fault>
+fn parse_v2_addresses<const N: usize>(block: &[u8]) -> Result<Header, ProxyParseError>
 where
     IpAddr: From<[u8; N]>,
 {
-    let short = Fault::Malformed("truncated addresses");
+    let short = ProxyParseError::Malformed("truncated addresses");
     let (source, rest) = block.split_first_chunk::<N>().ok_or(short)?;
     let (destination, rest) = rest.split_first_chunk::<N>().ok_or(short)?;
     let ([a, b, c, d], _) = rest.split_first_chunk::<4>().ok_or(short)?;
     let end =
         |address: &[u8; N], port| SocketAddr::new(IpAddr::from(*address), u16::from_be_bytes(port));
-    Ok(Header::Named { source: end(source, [*a, *b]), destination: end(destination, [*c, *d]) })
+    Ok(Header::Proxied { source: end(source, [*a, *b]), destination: end(destination, [*c, *d]) })
 }
 
 #[cfg(test)]

@@ -45,11 +45,11 @@ impl Credentials {
     pub fn prove(&self, password: &str) -> bool {
         match self {
             Self::Password { password: given, .. } => {
-                same_bytes(given.as_bytes(), password.as_bytes())
+                constant_time_eq(given.as_bytes(), password.as_bytes())
             }
             Self::CramMd5 { challenge, digest, .. } => {
                 let expected = cram_md5_digest(password, challenge);
-                same_bytes(digest.to_ascii_lowercase().as_bytes(), expected.as_bytes())
+                constant_time_eq(digest.to_ascii_lowercase().as_bytes(), expected.as_bytes())
             }
         }
     }
@@ -63,7 +63,7 @@ impl fmt::Debug for Credentials {
 }
 
 /// Constant-time comparison: the running time does not reveal where the inputs differ.
-fn same_bytes(one: &[u8], other: &[u8]) -> bool {
+fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     let mut differ = usize::from(one.len() != other.len());
     for (i, byte) in one.iter().enumerate() {
         let against = other.get(i).copied().unwrap_or(0);

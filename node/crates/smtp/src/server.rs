@@ -35,13 +35,13 @@ use convoy_base::clock::Instant;
 use convoy_config::settings::SourceSettings;
 
 pub use self::action::{
-    Action, AuthResult, Choices, Claim, Conditions, Greeting, Identity, Incoming, LogLine, Policy,
-    SubmitResult, Tls,
+    Action, AuthResult, Conditions, Greeting, Identity, Incoming, LogLine, MessageOverrides,
+    Policy, SenderClaim, SubmitResult, Tls,
 };
 pub use self::buffer::HEADROOM_BYTES;
 use self::data_reader::Line;
 pub use self::limits::MAX_HEADER_BYTES;
-use self::state::{Dialogue, Login, Session, State};
+use self::state::{Login, MailState, Session, State};
 use crate::command::{self, Command, CommandError};
 use crate::merge::MergeCommand;
 use crate::reply::Reply;
@@ -68,7 +68,7 @@ pub struct Setup {
 
 /// The kind of server that a session presents itself as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Guise {
+enum Persona {
     /// A real mail server.
     Server,
     /// The SMTP sink (dummy service), which discards all mail.
@@ -78,7 +78,7 @@ enum Guise {
 /// The server side of one SMTP session.
 pub struct Server {
     setup: Setup,
-    guise: Guise,
+    persona: Persona,
     session: Session,
     state: State,
     conditions: Conditions,
@@ -96,9 +96,9 @@ impl Server {
     pub fn new(now: Instant, setup: Setup) -> Self {
         Self {
             setup,
-            guise: Guise::Server,
+            persona: Persona::Server,
             session: Session::new(now, None),
-            state: State::Silent,
+            state: State::BeforeGreeting,
             conditions: Conditions::default(),
             unsent: BytesMut::new(),
             log: VecDeque::new(),
@@ -110,7 +110,7 @@ impl Server {
     /// Turns this into a session of the SMTP sink, which identifies itself in the greeting. Must be
     /// called before [`Self::greet`].
     pub const fn pose_as_dummy(&mut self, has_pipelining: bool, has_verp: bool) {
-        self.guise = Guise::Dummy { has_pipelining, has_verp };
+        self.persona = Persona::Dummy { has_pipelining, has_verp };
     }
 
     /// Sends the greeting, or a rejection if the source has `smtp-service` disabled.
@@ -121,13 +121,13 @@ impl Server {
             return self.close_with(Reply::plain(521, text));
         }
         let version = convoy_base::VERSION;
-        let service = match self.guise {
-            Guise::Server => "service ready",
-            Guise::Dummy { .. } => "dummy service, throws all mail away",
+        let service = match self.persona {
+            Persona::Server => "service ready",
+            Persona::Dummy { .. } => "dummy service, throws all mail away",
         };
         let text = format!("{host} (Convoy v{version}) ESMTP {service}");
         self.send(&Reply::plain(220, text));
-        self.await_command(now, Dialogue::Ungreeted);
+        self.await_command(now, MailState::Ungreeted);
     }
 
     /// Sends `reply` and closes the session, for example in place of the greeting.
@@ -143,13 +143,13 @@ impl Server {
             return 0;
         }
         match std::mem::replace(&mut self.state, State::Closed) {
-            State::Silent => {
+            State::BeforeGreeting => {
                 self.close_with(Reply::new(554, 5, 1, "client spoke before the greeting"));
                 input.len()
             }
-            State::Command(dialogue) => self.receive_command(now, dialogue, input),
-            State::SkippingLine { dialogue, skipped_bytes } => {
-                self.skip_line(now, dialogue, skipped_bytes, input)
+            State::Command(mail_state) => self.receive_command(now, mail_state, input),
+            State::SkippingLine { dialogue: mail_state, skipped_bytes } => {
+                self.skip_line(now, mail_state, skipped_bytes, input)
             }
             State::Sasl(greeting, exchange) => self.receive_sasl(now, greeting, exchange, input),
             State::Data { transaction, reader, transfer } => {
@@ -195,7 +195,7 @@ impl Server {
                 Some(transfer.deadline(settings.smtp_data_timeout))
             }
             State::Part(part) => Some(part.transfer.deadline(settings.smtp_data_timeout)),
-            State::Silent
+            State::BeforeGreeting
             | State::AwaitTls
             | State::AwaitAuth(_)
             | State::AwaitCheck(..)
@@ -210,7 +210,7 @@ impl Server {
         match &self.state {
             State::Data { transfer, .. } | State::Chunk { transfer, .. } => transfer.octets > 0,
             State::Part(part) => part.transfer.octets > 0,
-            State::Silent
+            State::BeforeGreeting
             | State::Command(_)
             | State::SkippingLine { .. }
             | State::Sasl(..)
@@ -232,10 +232,10 @@ impl Server {
         self.draining = true;
         let idle = matches!(
             self.state,
-            State::Silent | State::Command(Dialogue::Ungreeted | Dialogue::Idle(_))
+            State::BeforeGreeting | State::Command(MailState::Ungreeted | MailState::Idle(_))
         );
         if idle {
-            self.close_stopping();
+            self.close_for_shutdown();
         }
     }
 
@@ -248,7 +248,7 @@ impl Server {
     /// 3207 4.2).
     pub fn tls_started(&mut self, now: Instant, tls: Tls) {
         self.session = Session::new(now, Some(tls));
-        self.await_command(now, Dialogue::Ungreeted);
+        self.await_command(now, MailState::Ungreeted);
     }
 
     /// Marks the session as using implicit TLS (`immediate-tls`). Must be called before
@@ -263,17 +263,21 @@ impl Server {
             return self.close_with(Reply::new(421, 3, 0, "internal error"));
         };
         match result {
-            SubmitResult::Accepted(id) => self.take(now, format!("message received as {id}")),
-            SubmitResult::ThrownAway => self.take(now, "message thrown away".to_owned()),
+            SubmitResult::Accepted(id) => {
+                self.acknowledge_message(now, format!("message received as {id}"))
+            }
+            SubmitResult::ThrownAway => {
+                self.acknowledge_message(now, "message thrown away".to_owned())
+            }
             SubmitResult::Refused(reply) => self.send(&reply),
         }
-        self.await_command(now, Dialogue::Idle(greeting));
+        self.await_command(now, MailState::Idle(greeting));
     }
 
     /// Acknowledges an accepted message, and resets the abuse counters and the idle session timer.
-    fn take(&mut self, now: Instant, text: String) {
+    fn acknowledge_message(&mut self, now: Instant, text: String) {
         self.session.mail_since = now;
-        self.session.tally.mail_received();
+        self.session.abuse_counters.mail_received();
         self.send(&Reply::new(250, 6, 0, text));
     }
 
@@ -299,14 +303,14 @@ impl Server {
         }
     }
 
-    fn receive_command(&mut self, now: Instant, dialogue: Dialogue, input: &[u8]) -> usize {
-        self.session.silence.begin(input);
-        let octets = self.receive_line(now, dialogue, input);
-        self.session.silence.end(&input[..octets]);
+    fn receive_command(&mut self, now: Instant, mail_state: MailState, input: &[u8]) -> usize {
+        self.session.suppression.begin(input);
+        let octets = self.receive_line(now, mail_state, input);
+        self.session.suppression.end(&input[..octets]);
         octets
     }
 
-    fn receive_line(&mut self, now: Instant, mut dialogue: Dialogue, input: &[u8]) -> usize {
+    fn receive_line(&mut self, now: Instant, mut mail_state: MailState, input: &[u8]) -> usize {
         // Input that cannot start a verb, such as a TLS `ClientHello` or a binary PROXY header, is
         // rejected without waiting for a line ending.
         if !input[0].is_ascii_alphabetic() && !matches!(input[0], b'\r' | b'\n') {
@@ -318,7 +322,7 @@ impl Server {
         let max_bytes = max_bytes.unwrap_or_else(|| command::max_line_bytes(input));
         match data_reader::first_line(input, max_bytes) {
             Line::Partial => {
-                self.state = State::Command(dialogue);
+                self.state = State::Command(mail_state);
                 0
             }
             Line::BareLf => {
@@ -326,10 +330,11 @@ impl Server {
                 input.len()
             }
             Line::TooLong(octets) => {
-                dialogue.misread(input);
-                self.fault(Reply::new(500, 5, 6, "line too long"));
+                mail_state.on_parse_error(input);
+                self.send_error(Reply::new(500, 5, 6, "line too long"));
                 if !self.is_closing() {
-                    self.state = State::SkippingLine { dialogue, skipped_bytes: octets };
+                    self.state =
+                        State::SkippingLine { dialogue: mail_state, skipped_bytes: octets };
                 }
                 octets
             }
@@ -337,11 +342,11 @@ impl Server {
                 self.log_received(line);
                 let more_follows = octets < input.len();
                 match merges.then(|| MergeCommand::parse(line)).flatten() {
-                    Some(Ok(command)) => self.obey_merge(now, dialogue, command, more_follows),
-                    Some(Err(error)) => self.reject(now, dialogue, line, &error),
-                    None => match self.read(line) {
-                        Ok(command) => self.obey(now, dialogue, command, more_follows),
-                        Err(error) => self.reject(now, dialogue, line, &error),
+                    Some(Ok(command)) => self.execute_merge(now, mail_state, command, more_follows),
+                    Some(Err(error)) => self.reject(now, mail_state, line, &error),
+                    None => match self.parse_command(line) {
+                        Ok(command) => self.execute(now, mail_state, command, more_follows),
+                        Err(error) => self.reject(now, mail_state, line, &error),
                     },
                 }
                 octets
@@ -351,7 +356,7 @@ impl Server {
 
     /// Parses a command. Malformed recipients are accepted only from clients that may relay and
     /// have `accept-invalid-recipients`.
-    fn read(&self, line: &[u8]) -> Result<Command, CommandError> {
+    fn parse_command(&self, line: &[u8]) -> Result<Command, CommandError> {
         let settings = self.settings();
         if settings.accept_invalid_recipients && settings.always_allow_relaying {
             return Command::parse_with_malformed(line);
@@ -360,14 +365,20 @@ impl Server {
     }
 
     /// Replies to a line that is not a valid command.
-    fn reject(&mut self, now: Instant, mut dialogue: Dialogue, line: &[u8], error: &CommandError) {
-        dialogue.misread(line);
+    fn reject(
+        &mut self,
+        now: Instant,
+        mut mail_state: MailState,
+        line: &[u8],
+        error: &CommandError,
+    ) {
+        mail_state.on_parse_error(line);
         match error {
             // The input that follows cannot be distinguished from commands, so close the session.
             CommandError::NotSmtp | CommandError::BadChunk => self.close_with(error.reply()),
             CommandError::Recipient(_) => {
                 self.refuse_recipient(error.reply());
-                self.await_command(now, dialogue);
+                self.await_command(now, mail_state);
             }
             CommandError::InvalidCharacters
             | CommandError::Unknown
@@ -375,8 +386,8 @@ impl Server {
             | CommandError::Sender(_)
             | CommandError::UnknownParameter
             | CommandError::BadParameter(_) => {
-                self.fault(error.reply());
-                self.await_command(now, dialogue);
+                self.send_error(error.reply());
+                self.await_command(now, mail_state);
             }
         }
     }
@@ -384,33 +395,33 @@ impl Server {
     fn skip_line(
         &mut self,
         now: Instant,
-        dialogue: Dialogue,
+        mail_state: MailState,
         skipped_bytes: usize,
         input: &[u8],
     ) -> usize {
         if let Some(end) = memchr::memchr(b'\n', input) {
-            self.await_command(now, dialogue);
+            self.await_command(now, mail_state);
             return end + 1;
         }
         let skipped_bytes = skipped_bytes + input.len();
         if skipped_bytes > limits::MAX_SKIPPED_BYTES {
             self.close_with(Reply::new(421, 7, 0, "line too long"));
         } else {
-            self.state = State::SkippingLine { dialogue, skipped_bytes };
+            self.state = State::SkippingLine { dialogue: mail_state, skipped_bytes };
         }
         input.len()
     }
 
     /// Waits for the next command, unless a reply has closed the session.
-    fn await_command(&mut self, now: Instant, dialogue: Dialogue) {
+    fn await_command(&mut self, now: Instant, mail_state: MailState) {
         if self.is_closing() {
             return;
         }
-        let between_mails = matches!(dialogue, Dialogue::Ungreeted | Dialogue::Idle(_));
+        let between_mails = matches!(mail_state, MailState::Ungreeted | MailState::Idle(_));
         if self.draining && between_mails {
-            return self.close_stopping();
+            return self.close_for_shutdown();
         }
         self.session.waiting_since = now;
-        self.state = State::Command(dialogue);
+        self.state = State::Command(mail_state);
     }
 }

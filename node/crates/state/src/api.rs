@@ -9,10 +9,10 @@ mod outbox;
 mod peers;
 mod submit;
 
-pub use self::delivery::{Doubts, MarkUnknown, ReportError, Ticket, Work};
+pub use self::delivery::{DeliverySource, InDoubtHandle, MarkUnknown, ReportError, TrackInDoubt};
 pub use self::export::Export;
-pub use self::inspect::{AuditError, AuditPoint, Examine, Inspect, Located};
-pub use self::meta::{Groups, Meta};
+pub use self::inspect::{AuditError, AuditPartitions, AuditPoint, Inspect, Located};
+pub use self::meta::{Meta, RaftGroups};
 pub use self::outbox::{Outbox, Propose};
-pub use self::peers::{Alone, MESSAGE_BYTES, Peers};
+pub use self::peers::{MESSAGE_BYTES, NoPeers, Peers};
 pub use self::submit::Inbox;

@@ -25,7 +25,8 @@ pub use self::pause::{read_switch_change, read_switches, switch_change, switches
 pub(crate) use self::record::flag_possible_duplicate;
 pub use self::record::{encode_record, read_record, record};
 use crate::model::{
-    FinalDot, Operation, RecipientResult, Report, Submission, Target, UnknownAttempt, Waiting,
+    AttemptReport, FinalDot, OpenRecipient, Operation, RecipientResult, Submission, Target,
+    UnknownAttempt,
 };
 
 /// From this format on, possible duplicates are counted and flagged in accounting rows.
@@ -134,7 +135,7 @@ pub fn envelope(e: &Envelope) -> proto::Envelope {
             RequireTls::NotRequired => proto::RequireTls::NotRequired,
         }
         .into(),
-        dkim: e.dkim.as_deref().map(dkim::wishes),
+        dkim: e.dkim.as_deref().map(dkim::options),
         names_vmta: e.names_vmta,
         dated_when_sent: e.dated_when_sent,
         schedule: e.schedule.iter().flat_map(|schedule| schedule.spans()).map(span).collect(),
@@ -182,7 +183,7 @@ pub fn read_envelope(bytes: &[u8]) -> Result<Envelope> {
             proto::RequireTls::Required => RequireTls::Required,
             proto::RequireTls::NotRequired => RequireTls::NotRequired,
         },
-        dkim: e.dkim.map(|wishes| Box::new(dkim::read_wishes(wishes))),
+        dkim: e.dkim.map(|wishes| Box::new(dkim::read_options(wishes))),
         names_vmta: e.names_vmta,
         dated_when_sent: e.dated_when_sent,
         schedule: Schedule::new(e.schedule.into_iter().map(read_span).collect()).map(Box::new),
@@ -191,12 +192,15 @@ pub fn read_envelope(bytes: &[u8]) -> Result<Envelope> {
 
 /// The placeholder stored for a malformed recipient address. Nodes that do not know the `malformed`
 /// field use it as the address, and it can never be delivered to (RFC 2606 2).
-const STAND_IN: &str = "malformed@recipient.invalid";
+const MALFORMED_PLACEHOLDER: &str = "malformed@recipient.invalid";
 
 fn recipient(r: &Recipient) -> proto::Recipient {
     let malformed = r.address.is_malformed().then(|| r.address.to_string());
-    let (address, given) =
-        if malformed.is_some() { (STAND_IN.to_owned(), None) } else { address(&r.address) };
+    let (address, given) = if malformed.is_some() {
+        (MALFORMED_PLACEHOLDER.to_owned(), None)
+    } else {
+        address(&r.address)
+    };
     proto::Recipient {
         address,
         malformed,
@@ -290,7 +294,7 @@ pub fn submit(s: &Submission, body: Vec<proto::BodyRef>) -> proto::Submit {
 /// Encodes delivery results. The caller encodes the DSN (`notice`) separately, because its body is
 /// attached to the entry.
 #[must_use]
-pub fn report(r: &Report, notice: Option<proto::Submit>) -> proto::Report {
+pub fn report(r: &AttemptReport, notice: Option<proto::Submit>) -> proto::Report {
     let result = |r: &RecipientResult| proto::RecipientResult {
         recipient: r.recipient.into(),
         outcome: Some(outcome(&r.outcome)),
@@ -359,8 +363,8 @@ pub fn operation(operation: &Operation) -> proto::Operation {
 }
 
 /// Decodes the state of an open recipient.
-pub fn read_waiting(recipient: u16, row: proto::RecipientRow) -> Result<Waiting> {
-    Ok(Waiting {
+pub fn read_waiting(recipient: u16, row: proto::RecipientRow) -> Result<OpenRecipient> {
+    Ok(OpenRecipient {
         recipient,
         due: Timestamp(row.due),
         attempts: row.attempts,

@@ -15,8 +15,8 @@ use prost::Message;
 use crate::codec;
 use crate::codec::entry_size::MAX_ENTRY_BYTES;
 use crate::meta::model::Change;
-use crate::meta::pause::SwitchChange;
-use crate::model::{FinalDot, Operation, OutboxPosition, Report, Submission};
+use crate::meta::pause::PauseChange;
+use crate::model::{AttemptReport, FinalDot, Operation, OutboxPosition, Submission};
 
 /// Bodies larger than this are replicated in chunks of this size.
 pub const CHUNK_BYTES: usize = 1 << 20;
@@ -95,7 +95,7 @@ impl Draft {
 
     /// A command that records delivery results; `pieces` are the chunks of the mail (such as a DSN)
     /// that is stored with them.
-    pub fn report(report: &Report, pieces: Option<Vec<proto::BodyRef>>) -> Self {
+    pub fn report(report: &AttemptReport, pieces: Option<Vec<proto::BodyRef>>) -> Self {
         let (mut bodies, mut rows) = (Vec::new(), report.results.len());
         let notice = report.with_results().map(|notice| {
             let body;
@@ -130,7 +130,7 @@ impl Draft {
     }
 
     /// A command that changes the pause rules.
-    pub fn switch(change: &SwitchChange) -> Self {
+    pub fn switch(change: &PauseChange) -> Self {
         let kind = proto::command::Kind::SwitchChange(codec::switch_change(change));
         Self::new(kind, Vec::new(), 0)
     }

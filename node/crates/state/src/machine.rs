@@ -126,7 +126,7 @@ pub struct BodyPart {
 
 /// A committed entry.
 #[derive(Clone, Debug)]
-pub struct Committed {
+pub struct CommittedEntry {
     /// The group.
     pub group: GroupId,
     /// The log index. Indexes increase but have gaps, because blank and membership entries are not
@@ -145,7 +145,7 @@ pub struct Committed {
 
 /// The result of applying one command, returned to the waiting proposer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum CommandResult {
     /// The command succeeded and has no further result.
     Done,
     /// A message was stored at this locator.
@@ -166,7 +166,7 @@ pub enum Answer {
 ///
 /// All methods are called on the group's own applier thread, one at a time. They may block on file
 /// I/O, but on nothing else.
-pub trait Machine: Send + 'static {
+pub trait StateMachine: Send + 'static {
     /// Called at startup, and again after a snapshot has replaced the state. Rebuilds the in-memory
     /// data and brings the state machine's own files in line with the state.
     fn opened(&mut self, view: &dyn View) -> Result<(), MachineError>;
@@ -177,9 +177,9 @@ pub trait Machine: Send + 'static {
     /// state that preceded them.
     fn apply(
         &mut self,
-        entry: &Committed,
+        entry: &CommittedEntry,
         changes: &mut dyn Changes,
-    ) -> Result<Vec<Answer>, MachineError>;
+    ) -> Result<Vec<CommandResult>, MachineError>;
 
     /// Whether changes may be buffered in memory briefly before they are written. Readers see them
     /// immediately in either case.

@@ -99,20 +99,20 @@ pub struct Due {
 
 /// The position at which a read of the due index starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Start {
+pub struct DueCursor {
     /// Recipients due before this time are skipped.
     pub at: Timestamp,
     /// The first message to read among those due exactly at `at`; `None` to read all of them.
     pub message: Option<Locator>,
 }
 
-impl From<Timestamp> for Start {
+impl From<Timestamp> for DueCursor {
     fn from(at: Timestamp) -> Self {
         Self { at, message: None }
     }
 }
 
-impl From<&Due> for Start {
+impl From<&Due> for DueCursor {
     fn from(row: &Due) -> Self {
         Self { at: row.at, message: Some(row.locator) }
     }
@@ -120,7 +120,7 @@ impl From<&Due> for Start {
 
 /// The state of one recipient that is not finished yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Waiting {
+pub struct OpenRecipient {
     /// Number of the recipient in the envelope, from 0.
     pub recipient: u16,
     /// The earliest time for the next attempt.
@@ -173,12 +173,12 @@ pub struct Stored {
     /// The envelope and other metadata.
     pub envelope: Envelope,
     /// The open recipients, by number.
-    pub waiting: Vec<Waiting>,
+    pub waiting: Vec<OpenRecipient>,
 }
 
 /// A message with its body, as loaded for an attempt.
 #[derive(Clone, Debug)]
-pub struct Whole {
+pub struct LoadedMessage {
     /// The envelope and open recipients.
     pub stored: Stored,
     /// The body; `None` if it exceeds the requested size or has a [`BodyFault`].
@@ -196,7 +196,7 @@ pub enum BodyFault {
 
 /// The results of one delivery attempt for one message.
 #[derive(Clone, Debug)]
-pub struct Report {
+pub struct AttemptReport {
     /// The message.
     pub locator: Locator,
     /// The result for each recipient. A recipient that is already finished is skipped together with
@@ -210,7 +210,7 @@ pub struct Report {
     pub copy: Option<Submission>,
 }
 
-impl Report {
+impl AttemptReport {
     /// Creates results without a DSN or copy.
     #[must_use]
     pub const fn of(locator: Locator, results: Vec<RecipientResult>) -> Self {
@@ -306,7 +306,7 @@ pub struct Target {
 
 /// The cluster-wide pause rules set by operators, kept in the meta group.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Switches {
+pub struct PauseRules {
     /// Queue patterns (`domain/vmta` with `*`) that are paused.
     pub paused_queues: Vec<String>,
     /// Jobs that are paused.
@@ -315,7 +315,7 @@ pub struct Switches {
 
 /// Statistics of one queue in one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct QueueFigures {
+pub struct QueueStats {
     /// Open recipients.
     pub recipients: u64,
     /// Bytes of their messages, counted once per recipient.
@@ -336,7 +336,7 @@ pub struct Oldest {
 
 /// The status of a Raft group as seen by one of its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GroupFigures {
+pub struct RaftGroupStatus {
     /// The group.
     pub group: GroupId,
     /// The current leader, if known.
@@ -378,7 +378,7 @@ pub struct InSync {
     pub nodes: BTreeSet<NodeId>,
 }
 
-impl GroupFigures {
+impl RaftGroupStatus {
     /// A node that is silent for longer than this is considered down. If it was the leader, another
     /// has been elected by then, unless the quorum is lost.
     pub const SILENCE: Duration = Duration::from_secs(3);
@@ -442,7 +442,7 @@ impl GroupFigures {
 
 /// The progress of a group towards its target placement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Moved {
+pub enum MoveProgress {
     /// The placement is reached.
     There,
     /// A membership change was made; the text describes it.
@@ -497,7 +497,7 @@ pub struct OutboxPosition {
 
 /// The deduplication window: the minimum time for which a message id is remembered. It is also how
 /// long an unclaimed chunk of a large body is kept.
-pub const REMEMBERED: Duration = Duration::from_secs(720);
+pub const DEDUP_WINDOW: Duration = Duration::from_secs(720);
 
 #[cfg(test)]
 mod tests {
@@ -521,8 +521,8 @@ mod tests {
                 (*node, Duration::from_secs(ago_s))
             };
             let heard = others.map(since).collect();
-            let figures = GroupFigures { voters, heard, ..GroupFigures::default() };
-            assert_eq!(figures.spare(NodeId(1), GroupFigures::SILENCE), expected, "{figures:?}");
+            let figures = RaftGroupStatus { voters, heard, ..RaftGroupStatus::default() };
+            assert_eq!(figures.spare(NodeId(1), RaftGroupStatus::SILENCE), expected, "{figures:?}");
         }
     }
 }

@@ -8,23 +8,24 @@ use convoy_message::{Class, Envelope, Notify, Outcome, Recipient, Record, Record
 
 use crate::codec;
 use crate::machine::{
-    Answer, Changes, Committed, LiveBodies, Machine, MachineError, Table, View, no_bodies,
+    Changes, CommandResult, CommittedEntry, LiveBodies, MachineError, StateMachine, Table, View,
+    no_bodies,
 };
-use crate::model::{RecipientResult, Report, Submission};
+use crate::model::{AttemptReport, RecipientResult, Submission};
 
 /// A state machine that only stores the payload of the last entry.
-pub struct Last;
+pub struct LastPayloadMachine;
 
-impl Machine for Last {
+impl StateMachine for LastPayloadMachine {
     fn opened(&mut self, _view: &dyn View) -> Result<(), MachineError> {
         Ok(())
     }
 
     fn apply(
         &mut self,
-        entry: &Committed,
+        entry: &CommittedEntry,
         changes: &mut dyn Changes,
-    ) -> Result<Vec<Answer>, MachineError> {
+    ) -> Result<Vec<CommandResult>, MachineError> {
         changes.put(Table::State, b"last", &entry.payload);
         Ok(Vec::new())
     }
@@ -90,6 +91,6 @@ pub fn result(recipient: u16, class: Class) -> RecipientResult {
     }
 }
 
-pub fn report(locator: Locator, results: Vec<RecipientResult>) -> Report {
-    Report::of(locator, results)
+pub fn report(locator: Locator, results: Vec<RecipientResult>) -> AttemptReport {
+    AttemptReport::of(locator, results)
 }

@@ -21,9 +21,9 @@ pub mod salvage;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
-pub use self::api::status::{Space, space};
+pub use self::api::status::{DiskSpace, space};
 pub use self::forward::proposals::PeerService;
-pub use self::maintenance::force_new_cluster::survive;
+pub use self::maintenance::force_new_cluster::force_new_cluster;
 pub use self::queue::{Queue, QueueError, QueueOptions};
 
 #[cfg(test)]

@@ -7,11 +7,11 @@ use std::thread;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::storage as proto;
 use convoy_state::damage::DamageLog;
-use convoy_state::machine::Machine;
+use convoy_state::machine::StateMachine;
 use convoy_state::meta::apply::{MetaMachine, MetaView};
 use convoy_state::partition::apply::partition::PartitionMachine;
 use convoy_state::partition::index::Index;
-use convoy_state::partition::recent_cache::Fresh;
+use convoy_state::partition::recent_cache::RecentCache;
 use prost::Message;
 
 use crate::db::applier::Applier;
@@ -36,7 +36,7 @@ pub(crate) struct Opened {
     pub(crate) threads: Arc<Threads>,
     pub(crate) reader: Reader,
     pub(crate) index: Arc<Index>,
-    pub(crate) fresh: Arc<Fresh>,
+    pub(crate) fresh: Arc<RecentCache>,
     pub(crate) meta: MetaView,
     pub(crate) groups: Vec<(GroupId, Arc<GroupLog>, Applier)>,
     pub(crate) fatal: FatalHook,
@@ -62,9 +62,9 @@ pub(crate) fn open_store(options: QueueOptions, damage: &DamageLog) -> Result<Op
         .map_err(io("starting the committer of"))?;
     let (readers, reader) =
         Reader::start(&database, READERS).map_err(io("starting the readers of"))?;
-    let (index, fresh) = (Arc::<Index>::default(), Arc::<Fresh>::default());
+    let (index, fresh) = (Arc::<Index>::default(), Arc::<RecentCache>::default());
     let (machine, meta) = MetaMachine::new();
-    let mut machines: Vec<(GroupId, Box<dyn Machine>)> =
+    let mut machines: Vec<(GroupId, Box<dyn StateMachine>)> =
         vec![(GroupId::META, Box::new(machine)), (GroupId::ACCOUNTING, options.accounting)];
     for number in 0..partitions {
         let group = GroupId::partition(number);
@@ -72,7 +72,7 @@ pub(crate) fn open_store(options: QueueOptions, damage: &DamageLog) -> Result<Op
             .push((group, Box::new(PartitionMachine::new(group, index.clone(), fresh.clone()))));
     }
     let tail = options.sizes.tail_bytes;
-    let open = |(group, machine): (GroupId, Box<dyn Machine>)| {
+    let open = |(group, machine): (GroupId, Box<dyn StateMachine>)| {
         let (committer, reader) = (committer.clone(), reader.clone());
         let log = Arc::new(GroupLog::open(group, &database, committer, reader, tail)?);
         if rebuild.is_some() {

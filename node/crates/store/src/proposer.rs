@@ -17,7 +17,7 @@ use convoy_base::clock::{self, Instant};
 use convoy_base::id::Locator;
 use convoy_state::command::{self, Draft, ENTRY_BYTES, ENTRY_COMMANDS, ENTRY_ROWS};
 use convoy_state::format::FORMATS;
-use convoy_state::machine::Answer;
+use convoy_state::machine::CommandResult;
 use convoy_state::meta::model::Cluster;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
@@ -33,9 +33,9 @@ const FULL_IN_FLIGHT: u32 = 3;
 /// An entry of this size counts as full, as does one with the maximum number of commands.
 const FULL_BYTES: usize = ENTRY_BYTES / 2;
 /// The maximum number of waiting commands.
-const WAITING: usize = 4096;
+const MAX_WAITING: usize = 4096;
 /// The maximum total size of waiting and in-flight commands, in KiB.
-const WAITING_KIB: u32 = 64 << 10;
+const MAX_WAITING_KIB: u32 = 64 << 10;
 /// How long a proposal is retried while this node's leadership is unconfirmed.
 const RETRY_FOR: Duration = Duration::from_secs(2);
 /// The delay between retries of a proposal.
@@ -43,7 +43,7 @@ const RETRY_EVERY: Duration = Duration::from_millis(20);
 
 /// Why a command was not committed, or may not have been.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Failure {
+pub(crate) enum ProposalFailure {
     /// Too many commands are waiting; nothing was stored.
     Busy,
     /// This node is not the leader; nothing was stored.
@@ -59,7 +59,7 @@ pub(crate) enum Failure {
 
 /// The stage at which a proposed command is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum When {
+pub(crate) enum AckWhen {
     /// When a quorum has stored it.
     Committed,
     /// When this node has applied it.
@@ -68,39 +68,39 @@ pub(crate) enum When {
 
 /// The acknowledgement of a committed command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct ProposalReceipt {
     /// The command's log entry and its slot within that entry.
     pub at: Locator,
     /// The state machine's result, if the caller waited until the command was applied.
-    pub answer: Option<Answer>,
+    pub answer: Option<CommandResult>,
 }
 
 /// A watch on the cluster metadata, which determines the format in which entries are written.
-pub(crate) type Level = watch::Receiver<Arc<Cluster>>;
+pub(crate) type ClusterWatch = watch::Receiver<Arc<Cluster>>;
 
 /// The state that proposing needs: the target group, the cluster format and the linger policy.
 #[derive(Clone)]
-struct Way {
+struct ProposerContext {
     group: Arc<Group>,
-    level: Level,
+    level: ClusterWatch,
     linger: Arc<Linger>,
 }
 
-struct Item {
+struct PendingCommand {
     draft: Draft,
     /// Whether the command is a client's submission, so that the client may send another once it is
     /// acknowledged.
     is_offered: bool,
-    when: When,
+    when: AckWhen,
     /// Whether an earlier attempt may have been committed.
     in_doubt: bool,
-    tx: oneshot::Sender<Result<Told, Failure>>,
+    tx: oneshot::Sender<Result<ProposalReceipt, ProposalFailure>>,
     _bytes: OwnedSemaphorePermit,
 }
 
 /// A handle to the proposer task of one group.
 pub(crate) struct Proposer {
-    tx: mpsc::Sender<Item>,
+    tx: mpsc::Sender<PendingCommand>,
     /// The remaining capacity for commands, one permit per KiB.
     pub(crate) bytes: Arc<Semaphore>,
     linger: Arc<Linger>,
@@ -110,45 +110,56 @@ pub(crate) struct Proposer {
 
 impl Proposer {
     /// Spawns the proposer on the current runtime.
-    pub(crate) fn start(group: Arc<Group>, level: Level) -> Self {
-        let (tx, rx) = mpsc::channel(WAITING);
+    pub(crate) fn start(group: Arc<Group>, level: ClusterWatch) -> Self {
+        let (tx, rx) = mpsc::channel(MAX_WAITING);
         let (stop, stopped) = watch::channel(false);
         let idle = Arc::new(Semaphore::new(0));
         let linger = Arc::<Linger>::default();
-        tokio::spawn(run(Way { group, level, linger: linger.clone() }, rx, stopped, idle.clone()));
-        Self { tx, bytes: Arc::new(Semaphore::new(WAITING_KIB as usize)), linger, stop, idle }
+        tokio::spawn(run(
+            ProposerContext { group, level, linger: linger.clone() },
+            rx,
+            stopped,
+            idle.clone(),
+        ));
+        Self { tx, bytes: Arc::new(Semaphore::new(MAX_WAITING_KIB as usize)), linger, stop, idle }
     }
 
     /// Queues a command without waiting; fails with `Busy` if there is no room.
     pub(crate) fn offer(
         &self,
         draft: Draft,
-        when: When,
-    ) -> Result<oneshot::Receiver<Result<Told, Failure>>, Failure> {
+        when: AckWhen,
+    ) -> Result<oneshot::Receiver<Result<ProposalReceipt, ProposalFailure>>, ProposalFailure> {
         check_size(&draft)?;
         let bytes = self.bytes.clone().try_acquire_many_owned(kib(&draft));
-        let bytes = bytes.map_err(|_| Failure::Busy)?;
+        let bytes = bytes.map_err(|_| ProposalFailure::Busy)?;
         let (tx, rx) = oneshot::channel();
-        let item = Item { draft, is_offered: true, when, in_doubt: false, tx, _bytes: bytes };
+        let item =
+            PendingCommand { draft, is_offered: true, when, in_doubt: false, tx, _bytes: bytes };
         match self.tx.try_send(item) {
             Ok(()) => {
-                self.linger.came();
+                self.linger.record_arrival();
                 Ok(rx)
             }
-            Err(mpsc::error::TrySendError::Full(_)) => Err(Failure::Busy),
-            Err(mpsc::error::TrySendError::Closed(_)) => Err(Failure::Stopping),
+            Err(mpsc::error::TrySendError::Full(_)) => Err(ProposalFailure::Busy),
+            Err(mpsc::error::TrySendError::Closed(_)) => Err(ProposalFailure::Stopping),
         }
     }
 
     /// Queues a command, waiting for room if necessary, and waits for its result.
-    pub(crate) async fn propose(&self, draft: Draft, when: When) -> Result<Told, Failure> {
+    pub(crate) async fn propose(
+        &self,
+        draft: Draft,
+        when: AckWhen,
+    ) -> Result<ProposalReceipt, ProposalFailure> {
         check_size(&draft)?;
         let bytes = self.bytes.clone().acquire_many_owned(kib(&draft)).await;
-        let bytes = bytes.map_err(|_| Failure::Stopping)?;
+        let bytes = bytes.map_err(|_| ProposalFailure::Stopping)?;
         let (tx, rx) = oneshot::channel();
-        let item = Item { draft, is_offered: false, when, in_doubt: false, tx, _bytes: bytes };
-        self.tx.send(item).await.map_err(|_| Failure::Stopping)?;
-        rx.await.unwrap_or(Err(Failure::Unknown))
+        let item =
+            PendingCommand { draft, is_offered: false, when, in_doubt: false, tx, _bytes: bytes };
+        self.tx.send(item).await.map_err(|_| ProposalFailure::Stopping)?;
+        rx.await.unwrap_or(Err(ProposalFailure::Unknown))
     }
 
     /// Stops accepting commands and waits until the pending ones have completed.
@@ -161,7 +172,7 @@ impl Proposer {
 
 /// The final size check before the log: an entry that peers refuse to receive would block its
 /// group.
-pub(crate) fn check_size(draft: &Draft) -> Result<(), Failure> {
+pub(crate) fn check_size(draft: &Draft) -> Result<(), ProposalFailure> {
     if draft.fits_an_entry() {
         return Ok(());
     }
@@ -169,17 +180,17 @@ pub(crate) fn check_size(draft: &Draft) -> Result<(), Failure> {
     tracing::warn!(
         "refused a command of {size_bytes} bytes and {rows} rows: too large to replicate"
     );
-    Err(Failure::TooLarge)
+    Err(ProposalFailure::TooLarge)
 }
 
 fn kib(draft: &Draft) -> u32 {
     let kib = u32::try_from(draft.size_bytes / 1024 + 1).unwrap_or(u32::MAX);
-    kib.min(WAITING_KIB)
+    kib.min(MAX_WAITING_KIB)
 }
 
 async fn run(
-    way: Way,
-    mut rx: mpsc::Receiver<Item>,
+    context: ProposerContext,
+    mut rx: mpsc::Receiver<PendingCommand>,
     mut stopped: watch::Receiver<bool>,
     idle: Arc<Semaphore>,
 ) {
@@ -193,7 +204,7 @@ async fn run(
         let first = match carried.take() {
             Some(item) => item,
             None => {
-                way.linger.wait(ENTRY_COMMANDS.saturating_sub(rx.len())).await;
+                context.linger.wait(ENTRY_COMMANDS.saturating_sub(rx.len())).await;
                 let Some(item) = next(&mut rx, &mut stopped).await else { break };
                 item
             }
@@ -204,7 +215,7 @@ async fn run(
         // start immediately.
         let place =
             if is_full(&batch) { full_flights.clone().try_acquire_owned().ok() } else { None };
-        propose(&way, batch, place.unwrap_or(flight)).await;
+        propose(&context, batch, place.unwrap_or(flight)).await;
     }
     // Wait until every entry in flight has returned its permit.
     let _ = flights.acquire_many(IN_FLIGHT).await;
@@ -213,7 +224,10 @@ async fn run(
 }
 
 /// Receives the next command; `None` once the proposer is stopping and no command is left.
-async fn next(rx: &mut mpsc::Receiver<Item>, stopped: &mut watch::Receiver<bool>) -> Option<Item> {
+async fn next(
+    rx: &mut mpsc::Receiver<PendingCommand>,
+    stopped: &mut watch::Receiver<bool>,
+) -> Option<PendingCommand> {
     tokio::select! {
         biased;
         item = rx.recv() => return item,
@@ -225,7 +239,10 @@ async fn next(rx: &mut mpsc::Receiver<Item>, stopped: &mut watch::Receiver<bool>
 }
 
 /// Collects waiting commands into one batch. Also returns the first command that did not fit.
-fn gather(first: Item, rx: &mut mpsc::Receiver<Item>) -> (Vec<Item>, Option<Item>) {
+fn gather(
+    first: PendingCommand,
+    rx: &mut mpsc::Receiver<PendingCommand>,
+) -> (Vec<PendingCommand>, Option<PendingCommand>) {
     let (mut size, mut rows) = (first.draft.size_bytes, first.draft.rows);
     let mut term = first.draft.term;
     let mut batch = Vec::with_capacity(ENTRY_COMMANDS.min(1 + rx.len()));
@@ -244,59 +261,66 @@ fn gather(first: Item, rx: &mut mpsc::Receiver<Item>) -> (Vec<Item>, Option<Item
     (batch, None)
 }
 
-fn is_full(batch: &[Item]) -> bool {
+fn is_full(batch: &[PendingCommand]) -> bool {
     batch.len() >= ENTRY_COMMANDS
         || batch.iter().map(|item| item.draft.size_bytes).sum::<usize>() >= FULL_BYTES
 }
 
 /// Proposes a batch and spawns a task to complete it, so that the next batch can follow
 /// immediately.
-async fn propose(way: &Way, mut batch: Vec<Item>, flight: OwnedSemaphorePermit) {
+async fn propose(
+    context: &ProposerContext,
+    mut batch: Vec<PendingCommand>,
+    flight: OwnedSemaphorePermit,
+) {
     let mut began = clock::monotonic();
-    let proposed = start(way, &mut batch).await;
-    let way = way.clone();
+    let proposed = start(context, &mut batch).await;
+    let context = context.clone();
     tokio::spawn(async move {
         let until = began + RETRY_FOR;
         let mut attempt = Some((batch, proposed));
         while let Some((batch, proposed)) = attempt.take() {
-            let mut left = finish(&way, batch, proposed, began).await;
+            let mut left = finish(&context, batch, proposed, began).await;
             if left.is_empty() {
                 break;
             }
-            if clock::monotonic() >= until || way.group.is_led_elsewhere() {
-                fail(left, Failure::NotLeader);
+            if clock::monotonic() >= until || context.group.is_led_elsewhere() {
+                fail(left, ProposalFailure::NotLeader);
                 break;
             }
             tokio::time::sleep(RETRY_EVERY).await;
             began = clock::monotonic();
-            let proposed = start(&way, &mut left).await;
+            let proposed = start(&context, &mut left).await;
             attempt = Some((left, proposed));
         }
         drop(flight);
     });
 }
 
-async fn start(way: &Way, batch: &mut [Item]) -> Result<Proposed, ProposeError> {
+async fn start(
+    context: &ProposerContext,
+    batch: &mut [PendingCommand],
+) -> Result<Proposed, ProposeError> {
     let term = batch.iter().find_map(|item| item.draft.term);
     let drafts = batch.iter_mut().map(|item| &mut item.draft);
-    let format = FORMATS.to_write(way.level.borrow().level);
-    way.group.propose(term, command::entry(format, way.group.now(), drafts)).await
+    let format = FORMATS.to_write(context.level.borrow().level);
+    context.group.propose(term, command::entry(format, context.group.now(), drafts)).await
 }
 
 /// Waits for an entry and acknowledges its commands. Returns those that should be proposed again.
 async fn finish(
-    Way { group, linger, .. }: &Way,
-    batch: Vec<Item>,
+    ProposerContext { group, linger, .. }: &ProposerContext,
+    batch: Vec<PendingCommand>,
     proposed: Result<Proposed, ProposeError>,
     began: Instant,
-) -> Vec<Item> {
+) -> Vec<PendingCommand> {
     let mut proposed = match proposed {
         Ok(proposed) => proposed,
-        Err(error) => return again(batch, error),
+        Err(error) => return retain_retryable(batch, error),
     };
     let entry = match proposed.committed().await {
         Ok(id) => id,
-        Err(error) => return again(batch, error),
+        Err(error) => return retain_retryable(batch, error),
     };
     if !is_full(&batch) {
         let clients = batch.iter().filter(|item| item.is_offered).count();
@@ -307,28 +331,30 @@ async fn finish(
         let at = Locator { group: group.id(), index: entry.index, slot };
         match item.when {
             // The send fails if the caller has gone, for example because its connection closed.
-            When::Committed => drop(item.tx.send(Ok(Told { at, answer: None }))),
-            When::Applied => waiting.push((at, item)),
+            AckWhen::Committed => drop(item.tx.send(Ok(ProposalReceipt { at, answer: None }))),
+            AckWhen::Applied => waiting.push((at, item)),
         }
     }
     match proposed.applied().await {
         Ok(answers) => {
             for (at, item) in waiting {
                 let answer = answers.get(usize::from(at.slot)).copied();
-                let _ = item.tx.send(Ok(Told { at, answer }));
+                let _ = item.tx.send(Ok(ProposalReceipt { at, answer }));
             }
         }
-        Err(_) => fail(waiting.into_iter().map(|(_, item)| item).collect(), Failure::Unknown),
+        Err(_) => {
+            fail(waiting.into_iter().map(|(_, item)| item).collect(), ProposalFailure::Unknown)
+        }
     }
     Vec::new()
 }
 
 /// Fails the commands that cannot be retried after `error`, and returns the others.
-fn again(batch: Vec<Item>, error: ProposeError) -> Vec<Item> {
+fn retain_retryable(batch: Vec<PendingCommand>, error: ProposeError) -> Vec<PendingCommand> {
     let (mut left, mut lost) = (Vec::new(), Vec::new());
     let failure = match error {
-        ProposeError::NotLeader => Failure::NotLeader,
-        ProposeError::Discarded | ProposeError::Stopped => Failure::Unknown,
+        ProposeError::NotLeader => ProposalFailure::NotLeader,
+        ProposeError::Discarded | ProposeError::Stopped => ProposalFailure::Unknown,
     };
     for mut item in batch {
         let retry = match error {
@@ -343,7 +369,7 @@ fn again(batch: Vec<Item>, error: ProposeError) -> Vec<Item> {
         if error == ProposeError::Discarded {
             // The first attempt may have been committed; only the state machine can tell which
             // attempt took effect.
-            (item.when, item.in_doubt) = (When::Applied, true);
+            (item.when, item.in_doubt) = (AckWhen::Applied, true);
         }
         left.push(item);
     }
@@ -351,11 +377,11 @@ fn again(batch: Vec<Item>, error: ProposeError) -> Vec<Item> {
     left
 }
 
-fn fail(items: Vec<Item>, failure: Failure) {
+fn fail(items: Vec<PendingCommand>, failure: ProposalFailure) {
     for item in items {
         // If an in-doubt command were reported as not stored, the caller would store it elsewhere
         // and create a duplicate.
-        let failure = if item.in_doubt { Failure::Unknown } else { failure };
+        let failure = if item.in_doubt { ProposalFailure::Unknown } else { failure };
         let _ = item.tx.send(Err(failure));
     }
 }
@@ -371,21 +397,27 @@ mod tests {
     #[tokio::test]
     async fn a_possibly_committed_command_is_never_reported_as_not_stored() {
         for (errors, expected) in [
-            (vec![ProposeError::NotLeader], Failure::NotLeader),
-            (vec![ProposeError::Discarded], Failure::Unknown),
-            (vec![ProposeError::Discarded, ProposeError::NotLeader], Failure::Unknown),
+            (vec![ProposeError::NotLeader], ProposalFailure::NotLeader),
+            (vec![ProposeError::Discarded], ProposalFailure::Unknown),
+            (vec![ProposeError::Discarded, ProposeError::NotLeader], ProposalFailure::Unknown),
         ] {
             let (tx, rx) = oneshot::channel();
             let bytes = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-            let (draft, when) = (Draft::expire(Timestamp(1)), When::Committed);
-            let mut left =
-                vec![Item { draft, is_offered: true, when, in_doubt: false, tx, _bytes: bytes }];
+            let (draft, when) = (Draft::expire(Timestamp(1)), AckWhen::Committed);
+            let mut left = vec![PendingCommand {
+                draft,
+                is_offered: true,
+                when,
+                in_doubt: false,
+                tx,
+                _bytes: bytes,
+            }];
             for error in &errors {
-                left = again(left, *error);
+                left = retain_retryable(left, *error);
                 assert_eq!(left.len(), 1, "it is tried again after {errors:?}");
             }
             // Another node is the leader, so a further retry is pointless.
-            fail(left, Failure::NotLeader);
+            fail(left, ProposalFailure::NotLeader);
             assert_eq!(rx.await.unwrap(), Err(expected), "{errors:?}");
         }
     }

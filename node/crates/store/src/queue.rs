@@ -14,30 +14,30 @@ use convoy_state::api::Peers;
 use convoy_state::command::Draft;
 use convoy_state::damage::DamageLog;
 use convoy_state::format::FORMATS;
-use convoy_state::machine::{Machine, MachineError};
+use convoy_state::machine::{MachineError, StateMachine};
 use convoy_state::meta::apply::MetaView;
 use convoy_state::model::Pressure;
 use convoy_state::partition::index::Index;
-use convoy_state::partition::recent_cache::Fresh;
+use convoy_state::partition::recent_cache::RecentCache;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
 use crate::api::meta::{self, addresses};
-use crate::api::submit::Uncertain;
+use crate::api::submit::InDoubtIds;
 use crate::db::database::Sizes;
 use crate::db::reader::Reader;
 use crate::db::suspects::Suspects;
 use crate::db::threads::Threads;
 use crate::db::{FatalHook, StoreError};
-use crate::forward::leader_cache::{self, Leaders};
-use crate::maintenance::disk_space::Room;
+use crate::forward::leader_cache::{self, LeaderCache};
+use crate::maintenance::disk_space::DiskBudget;
 use crate::maintenance::{housekeeping, replica_gc};
 use crate::open::{LAYOUT, open_store};
-use crate::proposer::{Failure, Proposer, Told, When};
-use crate::raft::group::{Group, Parts, Timing};
-use crate::raft::heartbeat::Beats;
+use crate::proposer::{AckWhen, ProposalFailure, ProposalReceipt, Proposer};
+use crate::raft::group::{Group, GroupDeps, Timing};
+use crate::raft::heartbeat::HeartbeatBatcher;
 use crate::raft::progress::{self, Progress};
 use crate::raft::ticks;
 use crate::repair::{bodies, rebuild, scrub};
@@ -46,15 +46,15 @@ use crate::repair::{bodies, rebuild, scrub};
 const CORES_PER_PARTITION: usize = 4;
 /// The maximum number of large bodies stored into one group concurrently. If all were interleaved,
 /// each would stay in the store until all were complete, which is too long for the write buffer.
-const LONG_BODIES: usize = 2;
+const MAX_CONCURRENT_LARGE_BODIES: usize = 2;
 /// How long startup may take to recover the previously committed entries.
-const RECOVERY: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// At shutdown, a quorum that has been silent for longer than this is considered lost.
-const HEARD: Duration = Duration::from_secs(1);
+const QUORUM_SILENCE: Duration = Duration::from_secs(1);
 /// How long shutdown waits for pending proposals.
-const DRAIN: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a command waits for a leader.
-const LEADER_PATIENCE: Duration = Duration::from_secs(5);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which a waiting command checks for a leader.
 const LEADER_POLL: Duration = Duration::from_millis(20);
 
@@ -71,7 +71,7 @@ pub struct QueueOptions {
     /// The number of partitions of a new database. An existing database keeps its number.
     pub partitions: u32,
     /// The state machine of the accounting group (group 1).
-    pub accounting: Box<dyn Machine>,
+    pub accounting: Box<dyn StateMachine>,
     /// Memory that the database may use.
     pub sizes: Sizes,
     /// Raft's heartbeat and election timing.
@@ -148,7 +148,7 @@ impl QueueError {
 }
 
 /// The local replica of a group, with its proposer.
-pub(crate) struct Member {
+pub(crate) struct LocalReplica {
     pub group: Arc<Group>,
     pub proposer: Proposer,
     /// Limits the number of large bodies that are stored concurrently.
@@ -161,22 +161,22 @@ pub(crate) struct Member {
 
 /// A node's replicated queue. The methods of its interface traits may be called from any runtime.
 pub struct Queue {
-    pub(crate) members: Arc<BTreeMap<GroupId, Member>>,
+    pub(crate) members: Arc<BTreeMap<GroupId, LocalReplica>>,
     pub(crate) groups: Arc<BTreeMap<GroupId, Arc<Group>>>,
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) index: Arc<Index>,
-    pub(crate) fresh: Arc<Fresh>,
+    pub(crate) fresh: Arc<RecentCache>,
     pub(crate) reader: Reader,
     pub(crate) meta: MetaView,
-    pub(crate) leaders: Leaders,
+    pub(crate) leaders: LeaderCache,
     pub(crate) progress: Progress,
     pub(crate) node: NodeId,
     pub(crate) pressure: watch::Receiver<Pressure>,
-    pub(crate) room: Arc<Room>,
-    pub(crate) uncertain: Arc<Uncertain>,
+    pub(crate) room: Arc<DiskBudget>,
+    pub(crate) uncertain: Arc<InDoubtIds>,
     pub(crate) commit_timeout: Duration,
     /// The number of partitions that receive new messages concurrently.
-    pub(crate) abreast: u64,
+    pub(crate) concurrent_partitions: u64,
     pub(crate) stopping: AtomicBool,
     pub(crate) fatal: FatalHook,
     pub(crate) faults: bodies::Faults,
@@ -209,18 +209,18 @@ impl Queue {
     ) -> Result<Arc<Self>, QueueError> {
         let (node, timing, commit_timeout) = (options.node, options.timing, options.commit_timeout);
         let dir = options.dir.clone();
-        let room = Arc::new(Room::new(options.min_free_bytes, options.max_recipients));
+        let room = Arc::new(DiskBudget::new(options.min_free_bytes, options.max_recipients));
         let log_bytes = options.sizes.log_bytes;
         let (peers, founder) = (options.peers.clone(), options.founder);
         let opened = tokio::task::spawn_blocking(move || open_store(options, &damage))
             .await
             .map_err(|e| QueueError::Group(e.to_string()))??;
         peers.learn(&addresses(&opened.meta.cluster.borrow()));
-        let beats = Beats::new(peers.clone());
+        let beats = HeartbeatBatcher::new(peers.clone());
         let mut members = BTreeMap::new();
         let (mut groups, mut alone) = (BTreeMap::new(), Vec::new());
         for (id, log, applier) in opened.groups {
-            let parts = Parts {
+            let parts = GroupDeps {
                 group: id,
                 node,
                 timing,
@@ -240,14 +240,14 @@ impl Queue {
             let proposer = Proposer::start(group.clone(), opened.meta.cluster.clone());
             groups.insert(id, group.clone());
             let (epoch, open_from) = (applier.epoch(), AtomicU64::default());
-            let long_bodies = Semaphore::new(LONG_BODIES);
-            members.insert(id, Member { group, proposer, long_bodies, epoch, open_from });
+            let long_bodies = Semaphore::new(MAX_CONCURRENT_LARGE_BODIES);
+            members.insert(id, LocalReplica { group, proposer, long_bodies, epoch, open_from });
         }
         // Do not wait for the accounting group: unwritable accounting files must block only
         // accounting.
         alone.retain(|group| group.id() != GroupId::ACCOUNTING);
         for group in &alone {
-            group.recovered(RECOVERY).await.map_err(QueueError::Group)?;
+            group.recovered(RECOVERY_TIMEOUT).await.map_err(QueueError::Group)?;
         }
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let (pressure_tx, pressure) = watch::channel(Pressure::Normal);
@@ -259,14 +259,14 @@ impl Queue {
             fresh: opened.fresh,
             reader: opened.reader,
             meta: opened.meta,
-            leaders: Leaders::default(),
+            leaders: LeaderCache::default(),
             progress: Progress::default(),
             node,
             pressure,
             room,
             uncertain: Arc::default(),
             commit_timeout,
-            abreast: cores.div_ceil(CORES_PER_PARTITION) as u64,
+            concurrent_partitions: cores.div_ceil(CORES_PER_PARTITION) as u64,
             stopping: AtomicBool::new(false),
             fatal: opened.fatal,
             faults: bodies::Faults::default(),
@@ -279,21 +279,21 @@ impl Queue {
         });
         queue.lead(&alone).await?;
         let watching = housekeeping::watch_pressure(&queue, dir, pressure_tx);
-        queue.keep_house(watching, timing);
+        queue.spawn_background_tasks(watching, timing);
         Ok(queue)
     }
 
     /// Starts the background tasks, which run until the queue stops.
-    fn keep_house(self: &Arc<Self>, watching: JoinHandle<()>, timing: Timing) {
+    fn spawn_background_tasks(self: &Arc<Self>, watching: JoinHandle<()>, timing: Timing) {
         *self.housekeeping.lock() = vec![
             watching,
             housekeeping::expire(Arc::downgrade(self)),
             housekeeping::bound_logs(Arc::downgrade(self), self.threads.committer.grown()),
             housekeeping::drop_finished(self.reader.clone()),
             meta::follow_addresses(self),
-            ticks::keep(Arc::clone(&self.groups), timing),
-            leader_cache::follow(self),
-            replica_gc::follow(self),
+            ticks::spawn(Arc::clone(&self.groups), timing),
+            leader_cache::spawn(self),
+            replica_gc::spawn(self),
             tokio::spawn(progress::sample(Arc::downgrade(self))),
             bodies::spawn(self),
             rebuild::spawn(self),
@@ -309,7 +309,7 @@ impl Queue {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(RECOVERY, led)
+        tokio::time::timeout(RECOVERY_TIMEOUT, led)
             .await
             .map_err(|_| QueueError::Group("no leader was elected".to_owned()))
     }
@@ -324,10 +324,11 @@ impl Queue {
             task.abort();
         }
         // Do not wait for groups without a quorum: their proposals would never complete.
-        let at_work = |member: &&Member| member.group.figures().is_at_work(self.node, HEARD);
-        let waited_for = self.members.values().filter(at_work);
+        let has_quorum =
+            |member: &&LocalReplica| member.group.figures().is_at_work(self.node, QUORUM_SILENCE);
+        let waited_for = self.members.values().filter(has_quorum);
         let drained = join_all(waited_for.map(|member| member.proposer.stop()));
-        if tokio::time::timeout(DRAIN, drained).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             tracing::warn!(
                 "timed out waiting for pending commands at shutdown, some were not answered"
             );
@@ -346,10 +347,10 @@ impl Queue {
         let log_bytes = if full { 0 } else { self.log_bytes };
         let share = log_bytes / self.members.len().max(1) as u64;
         let mut purges = Vec::new();
-        for Member { group, .. } in self.members.values() {
-            purges.extend(group.bound_log(share).await.map(|upto| group.bounded(upto)));
+        for LocalReplica { group, .. } in self.members.values() {
+            purges.extend(group.bound_log(share).await.map(|upto| group.wait_for_purge(upto)));
         }
-        if let Err(error) = self.turn_buffer(join_all(purges)).await {
+        if let Err(error) = self.flush_body_buffer(join_all(purges)).await {
             tracing::warn!(
                 "cannot flush the buffer of message bodies, write amplification will rise: {error}"
             );
@@ -365,10 +366,10 @@ impl Queue {
     /// Flushes the write buffer of message bodies right after a purge, when few of them are still
     /// live. If the buffer were left to fill up, every body received since the last purge would be
     /// written to disk a second time.
-    async fn turn_buffer(&self, purged: impl Future) -> Result<(), StoreError> {
-        if self.reader.read(|database| database.wants_turn()).await? {
+    async fn flush_body_buffer(&self, purged: impl Future) -> Result<(), StoreError> {
+        if self.reader.read(|database| database.should_flush_bodies()).await? {
             purged.await;
-            self.reader.read(|database| database.turn()).await?;
+            self.reader.read(|database| database.flush_bodies()).await?;
         }
         Ok(())
     }
@@ -379,26 +380,29 @@ impl Queue {
         &self,
         group: GroupId,
         draft: Draft,
-        mut when: When,
-    ) -> Result<Told, Failure> {
+        mut when: AckWhen,
+    ) -> Result<ProposalReceipt, ProposalFailure> {
         if draft.term.is_some() {
             return self.propose_here(group, draft, when).await;
         }
-        let until = clock::monotonic() + LEADER_PATIENCE;
+        let until = clock::monotonic() + LEADER_TIMEOUT;
         loop {
-            let told = self.propose_once(group, &draft, when).await;
-            let again = match told {
-                Err(Failure::NotLeader) => true,
+            let result = self.propose_once(group, &draft, when).await;
+            let again = match result {
+                Err(ProposalFailure::NotLeader) => true,
                 // The first attempt may have been committed; only the state machine can tell which
                 // attempt took effect.
-                Err(Failure::Unknown) => draft.is_repeatable(),
-                Ok(_) | Err(Failure::Busy | Failure::Stopping | Failure::TooLarge) => false,
+                Err(ProposalFailure::Unknown) => draft.is_repeatable(),
+                Ok(_)
+                | Err(
+                    ProposalFailure::Busy | ProposalFailure::Stopping | ProposalFailure::TooLarge,
+                ) => false,
             };
             if !again || clock::monotonic() >= until {
-                return told;
+                return result;
             }
-            if told == Err(Failure::Unknown) {
-                when = When::Applied;
+            if result == Err(ProposalFailure::Unknown) {
+                when = AckWhen::Applied;
             }
             tokio::time::sleep(LEADER_POLL).await;
         }
@@ -408,8 +412,8 @@ impl Queue {
         &self,
         group: GroupId,
         draft: &Draft,
-        when: When,
-    ) -> Result<Told, Failure> {
+        when: AckWhen,
+    ) -> Result<ProposalReceipt, ProposalFailure> {
         match self.leader_of(group) {
             Some(node) if node != self.node && !self.stopping.load(Ordering::Acquire) => {
                 self.propose_at(node, group, draft, when).await
@@ -422,12 +426,12 @@ impl Queue {
         &self,
         group: GroupId,
         draft: Draft,
-        when: When,
-    ) -> Result<Told, Failure> {
+        when: AckWhen,
+    ) -> Result<ProposalReceipt, ProposalFailure> {
         if self.stopping.load(Ordering::Acquire) {
-            return Err(Failure::Stopping);
+            return Err(ProposalFailure::Stopping);
         }
-        let member = self.members.get(&group).ok_or(Failure::NotLeader)?;
+        let member = self.members.get(&group).ok_or(ProposalFailure::NotLeader)?;
         member.proposer.propose(draft, when).await
     }
 

@@ -31,16 +31,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use convoy_state::command::Proposal;
-use convoy_state::machine::Answer;
+use convoy_state::machine::CommandResult;
 
-pub(crate) use self::network::is_unheard;
+pub(crate) use self::network::is_connect_error;
 pub(crate) use self::service::RaftService;
 
 openraft::declare_raft_types!(
     /// The openraft type configuration shared by all groups.
     pub(crate) TypeConfig:
         D = AppData,
-        R = Answers,
+        R = EntryResults,
         NodeId = u64,
         Node = openraft::impls::BasicNode,
         Term = u64,
@@ -63,7 +63,7 @@ impl fmt::Display for AppData {
 
 /// The state machine's results for the commands of one entry.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Answers(pub(crate) Vec<Answer>);
+pub(crate) struct EntryResults(pub(crate) Vec<CommandResult>);
 
 #[cfg(test)]
 mod tests;

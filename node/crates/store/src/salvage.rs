@@ -15,13 +15,13 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::storage as proto;
 use convoy_state::damage::DamageLog;
-use convoy_state::machine::{Committed, Machine, MachineError, Table};
+use convoy_state::machine::{CommittedEntry, MachineError, StateMachine, Table};
 use convoy_state::meta::apply::MetaMachine;
 use prost::Message as _;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::compression;
-use crate::db::database::salvage::Wreck;
+use crate::db::database::salvage::DamagedDatabase;
 use crate::db::database::{Database, Family, Sizes, decode, lock};
 use crate::db::entry::{LogEntry, LogId, Payload};
 use crate::db::overlay::Overlay;
@@ -146,7 +146,7 @@ fn build(
     partitions: u32,
 ) -> Result<(SalvageReport, Vec<NodeId>), MachineError> {
     let database = Database::open(dir, &Sizes::default())?;
-    let mut wreck = Wreck::open(source, scratch)?;
+    let mut wreck = DamagedDatabase::open(source, scratch)?;
     wreck.copy_to(&database)?;
     let mut report = SalvageReport { unreadable: wreck.unreadable.clone(), ..Default::default() };
     let partitions = restore_identity(&database, node, partitions)?;
@@ -250,7 +250,7 @@ impl<'a> Replica<'a> {
 
     /// Reads an entry for the state machine, with empty parts in place of its bodies; `None` if it
     /// has no commands.
-    fn entry(&self, index: u64) -> Result<Option<Committed>, MachineError> {
+    fn entry(&self, index: u64) -> Result<Option<CommittedEntry>, MachineError> {
         let record = self.database.message(Family::Log, &keys::log(self.group, index))?;
         let entry = record.map(|record| LogEntry::from_record(index, record, |_, _| Ok(None)));
         let Some(LogEntry {
@@ -260,10 +260,10 @@ impl<'a> Replica<'a> {
         else {
             return Ok(None);
         };
-        let payload = compression::unpack(&proposal.payload)
+        let payload = compression::decompress_payload(&proposal.payload)
             .map_err(|damaged| MachineError::Inconsistent(damaged.to_string()))?;
         let bodies = proposal.bodies.clone();
-        Ok(Some(Committed {
+        Ok(Some(CommittedEntry {
             group: self.group,
             index,
             term: id.term,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::NodeId;
-use convoy_state::api::Alone;
-use convoy_state::testing::Last;
+use convoy_state::api::NoPeers;
+use convoy_state::testing::LastPayloadMachine;
 
 use crate::QueueOptions;
 use crate::db::FatalHook;
@@ -18,10 +18,10 @@ pub fn options(dir: &Path, partitions: u32) -> QueueOptions {
     QueueOptions {
         dir: dir.to_owned(),
         node: NodeId(1),
-        peers: Arc::new(Alone),
+        peers: Arc::new(NoPeers),
         founder: true,
         partitions,
-        accounting: Box::new(Last),
+        accounting: Box::new(LastPayloadMachine),
         sizes: SIZES,
         timing: Timing::default(),
         commit_timeout: Duration::from_secs(30),

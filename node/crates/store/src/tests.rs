@@ -13,16 +13,18 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId, QueueName, Role};
 use convoy_message::{Class, RecordType};
-use convoy_state::api::{Inbox, Inspect, Meta as _, Outbox, Peers, Propose, ReportError, Work};
+use convoy_state::api::{
+    DeliverySource, Inbox, Inspect, Meta as _, Outbox, Peers, Propose, ReportError,
+};
 use convoy_state::command::Draft;
 use convoy_state::machine::{BodyPart, Table};
 use convoy_state::meta::model::{
-    Change, Changed, Description, Identity, OperatorPass, Placement, Serial,
+    Change, ChangeOutcome, Identity, NodeDescription, OperatorCertRecord, Placement, Serial,
 };
-use convoy_state::meta::pause::{Switch, SwitchChange, Switched, Turn};
+use convoy_state::meta::pause::{PauseAction, PauseChange, PauseKind, PauseOutcome};
 use convoy_state::model::{
-    Accepted, FullNodes, Oldest, Operation, OutboxPosition, Pressure, Start, Submission,
-    SubmitError, Switches, Target, Wake, Whole,
+    Accepted, DueCursor, FullNodes, LoadedMessage, Oldest, Operation, OutboxPosition, PauseRules,
+    Pressure, Submission, SubmitError, Target, Wake,
 };
 use convoy_state::partition::keys as partition_keys;
 use convoy_state::{codec, testing};
@@ -35,7 +37,7 @@ use crate::db::database::{Family, Sizes};
 use crate::db::keys;
 use crate::db::testing::SIZES;
 use crate::maintenance::housekeeping;
-use crate::proposer::{Failure, When};
+use crate::proposer::{AckWhen, ProposalFailure};
 use crate::testing::options;
 
 const FOREVER: Timestamp = Timestamp(u64::MAX - 1);
@@ -57,7 +59,7 @@ async fn submit(queue: &Queue, submission: Submission) -> Locator {
 }
 
 fn term(queue: &Queue) -> u64 {
-    Work::led(queue)[0].1
+    DeliverySource::led(queue)[0].1
 }
 
 async fn due(queue: &Queue, name: &str) -> Vec<(Locator, u16)> {
@@ -72,7 +74,7 @@ async fn settle(queue: &Queue) {
         recipient: 0,
         record: None,
     };
-    let targets = Work::led(queue).into_iter().map(target).collect();
+    let targets = DeliverySource::led(queue).into_iter().map(target).collect();
     assert_eq!(queue.operate(Operation::Hold { targets, held: true }).await, Ok(0));
 }
 
@@ -118,7 +120,7 @@ async fn the_due_index_can_be_read_from_a_given_message() {
     let all = queue.due(GROUP, name(), Timestamp(0), FOREVER, 100).await;
     assert_eq!(all.len(), 6);
     for (number, first) in [(0, 0), (2, 2), (3, 2), (5, 4)] {
-        let from = Start::from(&all[number]);
+        let from = DueCursor::from(&all[number]);
         let (rest, _) = queue.due_page(GROUP, name(), from, FOREVER, 100).await;
         assert_eq!(rest, all[first..], "from row {number}");
     }
@@ -156,7 +158,7 @@ async fn a_message_is_submitted_deferred_and_finished() {
     assert_eq!(stored.waiting[0].attempts, 1);
     assert_eq!(stored.waiting[0].due, Timestamp(1_000_000));
     let name = queue_name("y.example/v1");
-    let page = queue.due_page(GROUP, name, Start::default(), Timestamp(0), 9).await;
+    let page = queue.due_page(GROUP, name, DueCursor::default(), Timestamp(0), 9).await;
     assert_eq!(page, (vec![], Some(Timestamp(1_000_000))));
 
     let results = vec![testing::result(1, Class::Bounced)];
@@ -221,9 +223,10 @@ async fn the_state_survives_a_restart() {
     let results = vec![testing::result(0, Class::Delivered)];
     queue.report(term(&queue), &testing::report(places[0], results)).await.unwrap();
     settle(&queue).await;
-    let switches = Switches { paused_jobs: vec!["j".to_owned()], ..Switches::default() };
-    let pause = SwitchChange { switch: Switch::PausedJobs, turn: Turn::On, what: "j".to_owned() };
-    assert_eq!(queue.switch(pause).await, Ok(Switched::Changed));
+    let switches = PauseRules { paused_jobs: vec!["j".to_owned()], ..PauseRules::default() };
+    let pause =
+        PauseChange { switch: PauseKind::PausedJobs, turn: PauseAction::On, what: "j".to_owned() };
+    assert_eq!(queue.switch(pause).await, Ok(PauseOutcome::Changed));
     // The queue does not wait for accounting when it opens.
     while queue.leads(GroupId::ACCOUNTING).is_none() {
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -256,7 +259,7 @@ async fn a_large_body_is_stored_in_chunks() {
     let queue = open(&dir).await;
     let body: Bytes = (0..3_500_000u32).map(|i| (i % 251) as u8).collect();
     let at = submit(&queue, testing::submission(1, &["a@x.example"], body.clone())).await;
-    let Whole { stored, body: at_hand } = queue.whole(at, 0).await.unwrap();
+    let LoadedMessage { stored, body: at_hand } = queue.whole(at, 0).await.unwrap();
     assert_eq!(
         at_hand.unwrap().as_ptr(),
         body.as_ptr(),
@@ -264,7 +267,7 @@ async fn a_large_body_is_stored_in_chunks() {
     );
     assert_eq!(stored.envelope.size_bytes, body.len() as u64);
     assert_eq!(queue.whole(at, 3_499_999).await.unwrap().body, None);
-    let Whole { stored, body: read } = queue.whole(at, 3_500_000).await.unwrap();
+    let LoadedMessage { stored, body: read } = queue.whole(at, 3_500_000).await.unwrap();
     assert_eq!(read.unwrap(), body, "read from the store");
     assert_eq!(stored.envelope.size_bytes, body.len() as u64);
     let results = vec![testing::result(0, Class::Delivered)];
@@ -363,14 +366,14 @@ async fn a_possibly_stored_message_is_never_reported_as_refused() {
         assert!(futures_util::future::poll_immediate(&mut given_up).await.is_none());
     }
     queue.shutdown().await;
-    let told = [queue.submit(message(1)).await, queue.submit(message(2)).await];
-    assert_eq!(told, [Err(SubmitError::Unknown), Err(SubmitError::Stopping)]);
+    let outcome = [queue.submit(message(1)).await, queue.submit(message(2)).await];
+    assert_eq!(outcome, [Err(SubmitError::Unknown), Err(SubmitError::Stopping)]);
     // The free space is no longer measured after shutdown, so the disk stays full.
     queue.room.measured(0, 0);
-    let told = [queue.submit(message(1)).await, queue.submit(message(2)).await];
-    assert_eq!(told, [Err(SubmitError::Unknown), Err(SubmitError::Busy)]);
-    let told = queue.submit_once(message(3)).await;
-    assert_eq!(told, Err(SubmitError::Busy), "it will be retried under the same id");
+    let outcome = [queue.submit(message(1)).await, queue.submit(message(2)).await];
+    assert_eq!(outcome, [Err(SubmitError::Unknown), Err(SubmitError::Busy)]);
+    let outcome = queue.submit_once(message(3)).await;
+    assert_eq!(outcome, Err(SubmitError::Busy), "it will be retried under the same id");
 }
 
 /// Expiry must keep up with new message ids, or the store grows until the disk is full.
@@ -385,7 +388,7 @@ async fn a_large_number_of_deduplication_keys_all_expire() {
         futures_util::future::join_all(stored).await;
     }
     let later = Timestamp::now() + Duration::from_secs(1);
-    housekeeping::forget(&queue, GROUP, later).await;
+    housekeeping::expire_partition(&queue, GROUP, later).await;
     let (from, to) = partition_keys::tokens_before(later.0);
     let left = queue.read(GROUP, move |state| {
         let tokens = state.rows(Table::Token, &from, &to, usize::MAX)?;
@@ -531,7 +534,7 @@ async fn a_directory_keeps_its_node_id_and_partition_count() {
     let refused = Queue::open(other).await.err().unwrap();
     assert!(matches!(refused, QueueError::WrongNode { owner: NodeId(1), .. }), "{refused}");
     let queue = Queue::open(options(dir.path(), 4)).await.unwrap();
-    assert_eq!(Work::led(&*queue).len(), 1);
+    assert_eq!(DeliverySource::led(&*queue).len(), 1);
     queue.shutdown().await;
 }
 
@@ -561,7 +564,7 @@ async fn a_full_disk_on_another_member_causes_backpressure() {
     let identity = Identity { id: "test".to_owned(), ..Identity::default() };
     let description = |disk_full| {
         let address = "a:1".to_owned();
-        Description { address, level: 1, disk_full, ..Description::default() }
+        NodeDescription { address, level: 1, disk_full, ..NodeDescription::default() }
     };
     let (me, other) = (NodeId(1), NodeId(2));
     let placement = Placement { voters: vec![me, other], ..Placement::default() };
@@ -575,7 +578,7 @@ async fn a_full_disk_on_another_member_causes_backpressure() {
         (Change::describe(other, &description(true)), Pressure::OthersFull(full)),
         (Change::describe(other, &description(false)), Pressure::Normal),
     ] {
-        assert_ne!(queue.change(change).await.unwrap(), Changed::Refused);
+        assert_ne!(queue.change(change).await.unwrap(), ChangeOutcome::Refused);
         pressure.wait_for(|pressure| *pressure == expected).await.unwrap();
     }
     queue.shutdown().await;
@@ -693,8 +696,8 @@ async fn a_command_for_an_unreachable_node_is_reported_as_not_stored() {
     let options = QueueOptions { peers: Arc::new(Down), ..options(dir.path(), 1) };
     let queue = Queue::open(options).await.unwrap();
     let draft = Draft::expire(Timestamp(1));
-    let told = queue.propose_at(NodeId(2), GROUP, &draft, When::Applied).await;
-    assert_eq!(told, Err(Failure::NotLeader), "it is safe to try another partition");
+    let outcome = queue.propose_at(NodeId(2), GROUP, &draft, AckWhen::Applied).await;
+    assert_eq!(outcome, Err(ProposalFailure::NotLeader), "it is safe to try another partition");
     queue.shutdown().await;
 }
 
@@ -707,9 +710,9 @@ async fn a_clock_that_is_ahead_does_not_undo_a_revocation() {
     let queue = open(&dir).await;
     let days_ago = |days: u64| Timestamp::now() - Duration::from_secs(days * 86_400);
     for other in [NodeId(2), NodeId(3)] {
-        queue.groups[&GroupId::META].clocks().hear(other, days_ago(365));
+        queue.groups[&GroupId::META].clocks().record(other, days_ago(365));
     }
-    let pass = |expires_at| OperatorPass {
+    let pass = |expires_at| OperatorCertRecord {
         name: "anna".to_owned(),
         role: Role::Admin,
         made_at: days_ago(366),
@@ -718,10 +721,10 @@ async fn a_clock_that_is_ahead_does_not_undo_a_revocation() {
     };
     let (revoked, next) = (Serial(vec![1]), Serial(vec![2]));
     for (change, expected) in [
-        (Change::add_pass(&revoked, &pass(days_ago(300))), Changed::Done),
-        (Change::revoke_serial(&revoked), Changed::Number(1)),
+        (Change::add_pass(&revoked, &pass(days_ago(300))), ChangeOutcome::Done),
+        (Change::revoke_serial(&revoked), ChangeOutcome::Number(1)),
         // Adding a certificate deletes the records of expired ones.
-        (Change::add_pass(&next, &pass(days_ago(200))), Changed::Done),
+        (Change::add_pass(&next, &pass(days_ago(200))), ChangeOutcome::Done),
     ] {
         assert_eq!(queue.change(change).await, Ok(expected));
     }

@@ -23,25 +23,25 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 
 use self::sni::Certificates;
-use self::tickets::{Binding, TicketSecrets, Tickets};
+use self::tickets::{TicketBinding, TicketSecrets, Ticketer};
 use crate::TlsError;
-use crate::cert::crl::{self, CrlFault};
-use crate::cert::inventory::Facts;
+use crate::cert::crl::{self, CrlError};
+use crate::cert::inventory::CertInfo;
 use crate::cert::roots::Roots;
 use crate::cert::summary;
-use crate::connector::verify::{Fault, Verdict};
-use crate::suite::error_text::spaced;
+use crate::connector::verify::{CertError, Verdict};
+use crate::suite::error_text::camel_case_to_words;
 use crate::suite::provider::{protocol_versions, provider};
 
 /// The loaded TLS configuration of a listener.
 #[derive(Debug)]
-pub struct Acceptance {
+pub struct ListenerTlsConfig {
     /// The rustls configuration for handshakes.
     pub config: Arc<ServerConfig>,
     /// The verifier for client certificates.
-    pub authorities: Arc<ClientAuthorities>,
+    pub authorities: Arc<ClientCas>,
     /// The certificates that the listener presents.
-    pub certificates: Vec<Facts>,
+    pub certificates: Vec<CertInfo>,
 }
 
 /// Like [`load`], but returns only the rustls configuration.
@@ -73,17 +73,17 @@ pub fn load(
     tls: &ServerTls,
     ask_client_certificate: bool,
     secrets: &Arc<TicketSecrets>,
-) -> Result<Acceptance, TlsError> {
+) -> Result<ListenerTlsConfig, TlsError> {
     let versions = protocol_versions(tls.versions)?;
     let provider = provider(tls.versions, &tls.ciphers, tls.ciphersuites.as_deref(), &tls.groups)?;
     let certificates = Certificates::load(tls)?;
     let facts = certificates.facts(Timestamp::now());
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions)?;
-    let authorities = Arc::new(ClientAuthorities::load(tls)?);
+    let authorities = Arc::new(ClientCas::load(tls)?);
     let asks = ask_client_certificate || tls.ca_file.is_some();
     let builder = if asks {
-        builder.with_client_cert_verifier(Arc::new(Ask::new(&provider, &authorities)))
+        builder.with_client_cert_verifier(Arc::new(RequestClientCert::new(&provider, &authorities)))
     } else {
         builder.with_no_client_auth()
     };
@@ -95,9 +95,9 @@ pub fn load(
     config.max_early_data_size = 0;
     // Choose ciphers in the configured order, not in the client's order of preference.
     config.ignore_client_order = true;
-    config.ticketer = Arc::new(Tickets::new(Arc::clone(secrets), authorities.binding(asks)));
+    config.ticketer = Arc::new(Ticketer::new(Arc::clone(secrets), authorities.binding(asks)));
     config.send_tls13_tickets = 1;
-    Ok(Acceptance { config: Arc::new(config), authorities, certificates: facts })
+    Ok(ListenerTlsConfig { config: Arc::new(config), authorities, certificates: facts })
 }
 
 /// Like [`load`], but for an HTTP listener. Clients are asked for a certificate if there is a
@@ -109,11 +109,11 @@ pub fn load(
 pub fn load_for_http(
     tls: &ServerTls,
     secrets: &Arc<TicketSecrets>,
-) -> Result<Acceptance, TlsError> {
+) -> Result<ListenerTlsConfig, TlsError> {
     let acceptance = load(tls, false, secrets)?;
     let mut config = (*acceptance.config).clone();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(Acceptance { config: Arc::new(config), ..acceptance })
+    Ok(ListenerTlsConfig { config: Arc::new(config), ..acceptance })
 }
 
 /// Loads the TLS configuration of the web monitor, and returns it with a description of its
@@ -123,7 +123,7 @@ pub fn load_for_http(
 /// # Errors
 ///
 /// Fails in the same cases as [`load`].
-pub fn for_browsers(tls: &ServerTls) -> Result<(Arc<ServerConfig>, Vec<Facts>), TlsError> {
+pub fn for_browsers(tls: &ServerTls) -> Result<(Arc<ServerConfig>, Vec<CertInfo>), TlsError> {
     let versions = protocol_versions(tls.versions)?;
     let provider = provider(tls.versions, &tls.ciphers, tls.ciphersuites.as_deref(), &tls.groups)?;
     let certificates = Certificates::load(tls)?;
@@ -131,9 +131,12 @@ pub fn for_browsers(tls: &ServerTls) -> Result<(Arc<ServerConfig>, Vec<Facts>), 
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions)?;
     let builder = if tls.ca_file.is_some() {
-        let authorities = Arc::new(ClientAuthorities::load(tls)?);
-        let asking = Ask { verifies: true, ..Ask::new(&provider, &authorities) };
-        builder.with_client_cert_verifier(Arc::new(asking))
+        let authorities = Arc::new(ClientCas::load(tls)?);
+        let verifier = RequestClientCert {
+            must_verify: true,
+            ..RequestClientCert::new(&provider, &authorities)
+        };
+        builder.with_client_cert_verifier(Arc::new(verifier))
     } else {
         builder.with_no_client_auth()
     };
@@ -147,7 +150,7 @@ pub fn for_browsers(tls: &ServerTls) -> Result<(Arc<ServerConfig>, Vec<Facts>), 
 
 /// The CAs and CRLs against which a listener verifies client certificates.
 #[derive(Debug)]
-pub struct ClientAuthorities {
+pub struct ClientCas {
     roots: Option<(Roots, Option<Arc<dyn ClientCertVerifier>>)>,
     revocations: Vec<CertificateRevocationListDer<'static>>,
     /// Whether the handshake fails without a valid client certificate.
@@ -156,11 +159,11 @@ pub struct ClientAuthorities {
 
 /// The result of verifying a client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Judgement {
+pub struct ClientCertResult {
     /// The level of trust. There is no name to check, so the best possible value is `Trusted`.
     pub verdict: Verdict,
     /// The reason why verification failed, if it did.
-    pub fault: Option<Fault>,
+    pub fault: Option<CertError>,
     /// The result as worded in the `Received` field, or `None` if the client presented no
     /// certificate.
     pub words: Option<&'static str>,
@@ -170,10 +173,10 @@ pub struct Judgement {
     pub in_force: bool,
 }
 
-impl Judgement {
+impl ClientCertResult {
     const fn of(
         verdict: Verdict,
-        fault: Option<Fault>,
+        fault: Option<CertError>,
         words: Option<&'static str>,
         in_force: bool,
     ) -> Self {
@@ -181,7 +184,7 @@ impl Judgement {
     }
 }
 
-impl ClientAuthorities {
+impl ClientCas {
     /// Reads the CA and CRL files. Without a CA file, every certificate is untrusted.
     ///
     /// # Errors
@@ -214,7 +217,8 @@ impl ClientAuthorities {
         }
         let verifier = builder.build().map_err(|error| match (error, &tls.crl_file) {
             (VerifierBuilderError::InvalidCrl(error), Some(path)) => {
-                let fault = CrlFault::Damaged(format!(": {}", spaced(&format!("{error:?}"))));
+                let fault =
+                    CrlError::Damaged(format!(": {}", camel_case_to_words(&format!("{error:?}"))));
                 TlsError::Revocations { path: path.clone(), fault }
             }
             (error, _) => TlsError::Setup(error.to_string()),
@@ -226,27 +230,31 @@ impl ClientAuthorities {
     /// `now`. The handshake has already proved that the client holds the key of the first
     /// certificate.
     #[must_use]
-    pub fn judge(&self, presented: Option<&[CertificateDer<'_>]>, now: UnixTime) -> Judgement {
+    pub fn judge(
+        &self,
+        presented: Option<&[CertificateDer<'_>]>,
+        now: UnixTime,
+    ) -> ClientCertResult {
         let Some([end_entity, intermediates @ ..]) = presented else {
-            return Judgement::of(Verdict::Anonymous, None, None, false);
+            return ClientCertResult::of(Verdict::Anonymous, None, None, false);
         };
         let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
-        if !legacy_client_cert::is_provable(end_entity, &algorithms) {
-            let fault = Some(Fault::Signature);
-            return Judgement::of(Verdict::Untrusted, fault, Some(UNUSABLE), false);
+        if !legacy_client_cert::has_supported_key(end_entity, &algorithms) {
+            let fault = Some(CertError::Signature);
+            return ClientCertResult::of(Verdict::Untrusted, fault, Some(UNUSABLE), false);
         }
         let in_date = summary::is_in_date(end_entity, now);
         if self.roots.is_none() {
             let words = Some("not verified, no authorities");
-            return Judgement::of(Verdict::Untrusted, None, words, in_date);
+            return ClientCertResult::of(Verdict::Untrusted, None, words, in_date);
         }
         match self.verify(end_entity, intermediates, now) {
-            Ok(()) => Judgement::of(Verdict::Trusted, None, Some("verified"), in_date),
+            Ok(()) => ClientCertResult::of(Verdict::Trusted, None, Some("verified"), in_date),
             Err(error) => {
                 let fault = fault(&error, end_entity);
                 let words = words(&error, &fault);
                 let in_force = in_date && ![REVOKED, REVOCATION_UNKNOWN].contains(&words);
-                Judgement::of(Verdict::Untrusted, Some(fault), Some(words), in_force)
+                ClientCertResult::of(Verdict::Untrusted, Some(fault), Some(words), in_force)
             }
         }
     }
@@ -273,7 +281,7 @@ impl ClientAuthorities {
                     Err(error) => Err(error.into()),
                 }
             }
-            Err(_) if legacy_client_cert::is_first_version(end_entity) => {
+            Err(_) if legacy_client_cert::is_x509_v1(end_entity) => {
                 legacy_client_cert::verify(end_entity, roots.issuers(), now)?;
                 Ok(crl::check(&self.revocations, end_entity, now)?)
             }
@@ -284,7 +292,7 @@ impl ClientAuthorities {
     /// The value to which session tickets are bound. A resumed session skips verification of the
     /// client certificate, so a ticket must be valid only under the same client certificate mode,
     /// CAs and CRLs.
-    fn binding(&self, asks: bool) -> Binding {
+    fn binding(&self, asks: bool) -> TicketBinding {
         let how: &[u8] = match (asks, self.required) {
             (false, _) => b"do not ask",
             (true, false) => b"ask",
@@ -292,7 +300,7 @@ impl ClientAuthorities {
         };
         let certificates = self.roots.iter().flat_map(|(roots, _)| roots.certificates());
         let lists = self.revocations.iter().map(AsRef::as_ref);
-        Binding::of(std::iter::once(how).chain(certificates.map(AsRef::as_ref)).chain(lists))
+        TicketBinding::of(std::iter::once(how).chain(certificates.map(AsRef::as_ref)).chain(lists))
     }
 
     fn hints(&self) -> Vec<DistinguishedName> {
@@ -300,19 +308,19 @@ impl ClientAuthorities {
     }
 }
 
-fn fault(error: &Error, end_entity: &CertificateDer<'_>) -> Fault {
+fn fault(error: &Error, end_entity: &CertificateDer<'_>) -> CertError {
     match error {
         Error::InvalidCertificate(CertificateError::Revoked) => {
-            Fault::Other("it has been revoked".to_owned())
+            CertError::Other("it has been revoked".to_owned())
         }
         Error::InvalidCertificate(CertificateError::UnknownRevocationStatus) => {
-            Fault::Other("no revocation list covers it".to_owned())
+            CertError::Other("no revocation list covers it".to_owned())
         }
         Error::InvalidCertificate(
             CertificateError::ExpiredRevocationList
             | CertificateError::ExpiredRevocationListContext { .. },
-        ) => Fault::Other("the revocation list is out of date".to_owned()),
-        other => Fault::of(other, end_entity),
+        ) => CertError::Other("the revocation list is out of date".to_owned()),
+        other => CertError::of(other, end_entity),
     }
 }
 
@@ -321,7 +329,7 @@ const REVOKED: &str = "not verified, revoked";
 const REVOCATION_UNKNOWN: &str = "not verified, revocation unknown";
 
 /// The fixed wording of a verification failure, for software that parses `Received` fields.
-const fn words(error: &Error, fault: &Fault) -> &'static str {
+const fn words(error: &Error, fault: &CertError) -> &'static str {
     match (error, fault) {
         (Error::InvalidCertificate(CertificateError::Revoked), _) => REVOKED,
         (
@@ -332,10 +340,10 @@ const fn words(error: &Error, fault: &Fault) -> &'static str {
             ),
             _,
         ) => REVOCATION_UNKNOWN,
-        (_, Fault::SelfSigned) => "not verified, self-signed",
-        (_, Fault::UnknownIssuer { .. }) => "not verified, unknown issuer",
-        (_, Fault::Expired) => "not verified, expired",
-        (_, Fault::NotYetValid) => "not verified, not valid yet",
+        (_, CertError::SelfSigned) => "not verified, self-signed",
+        (_, CertError::UnknownIssuer { .. }) => "not verified, unknown issuer",
+        (_, CertError::Expired) => "not verified, expired",
+        (_, CertError::NotYetValid) => "not verified, not valid yet",
         _ => UNUSABLE,
     }
 }
@@ -344,19 +352,19 @@ const fn words(error: &Error, fault: &Fault) -> &'static str {
 /// accepts any certificate for which the client proves possession of the key, or for which that
 /// proof cannot be checked. `ClientCas::judge` treats the latter as untrusted.
 #[derive(Debug)]
-struct Ask {
+struct RequestClientCert {
     algorithms: WebPkiSupportedAlgorithms,
     hints: Vec<DistinguishedName>,
-    authorities: Arc<ClientAuthorities>,
+    authorities: Arc<ClientCas>,
     /// Whether a presented certificate must pass verification.
-    verifies: bool,
+    must_verify: bool,
 }
 
-impl Ask {
-    fn new(provider: &CryptoProvider, authorities: &Arc<ClientAuthorities>) -> Self {
+impl RequestClientCert {
+    fn new(provider: &CryptoProvider, authorities: &Arc<ClientCas>) -> Self {
         let algorithms = provider.signature_verification_algorithms;
         let (hints, verifies) = (authorities.hints(), authorities.required);
-        Self { algorithms, hints, authorities: Arc::clone(authorities), verifies }
+        Self { algorithms, hints, authorities: Arc::clone(authorities), must_verify: verifies }
     }
 
     /// Rechecks a handshake signature that rustls could not verify because of the certificate's
@@ -369,9 +377,10 @@ impl Ask {
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let Err(Error::InvalidCertificate(error)) = checked else { return checked };
-        let signed = legacy_client_cert::is_first_version(cert)
+        let signed = legacy_client_cert::is_x509_v1(cert)
             && legacy_client_cert::has_signed(cert, message, dss, &self.algorithms);
-        let tolerated = !self.verifies && !legacy_client_cert::is_provable(cert, &self.algorithms);
+        let tolerated =
+            !self.must_verify && !legacy_client_cert::has_supported_key(cert, &self.algorithms);
         if signed || tolerated {
             Ok(HandshakeSignatureValid::assertion())
         } else {
@@ -380,7 +389,7 @@ impl Ask {
     }
 }
 
-impl ClientCertVerifier for Ask {
+impl ClientCertVerifier for RequestClientCert {
     fn client_auth_mandatory(&self) -> bool {
         self.authorities.required
     }
@@ -395,7 +404,7 @@ impl ClientCertVerifier for Ask {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.verifies {
+        if self.must_verify {
             self.authorities.verify(end_entity, intermediates, now)?;
         }
         Ok(ClientCertVerified::assertion())

@@ -17,12 +17,12 @@ use convoy_dns::hickory;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 
-use crate::acceptor::{self, ClientAuthorities};
+use crate::acceptor::{self, ClientCas};
 use crate::cert::roots::{self, Roots};
 use crate::cert::{chain, crl, key};
 use crate::connector::Connector;
 use crate::suite::cipher;
-use crate::{TlsError, Use};
+use crate::{CertPurpose, TlsError};
 
 /// Maximum number of diagnostics, so that a problem is not repeated for thousands of sections.
 const DIAGNOSTICS_MAX: usize = 200;
@@ -36,7 +36,8 @@ pub type CheckHeaders = fn(&Path) -> Result<(), String>;
 /// Validates all TLS settings of a configuration. This reads files.
 #[must_use]
 pub fn check_with(config: &Config, now: Timestamp, check_headers: CheckHeaders) -> Vec<Diagnostic> {
-    let mut check = Check { config, now, check_headers, said: HashSet::new(), found: Vec::new() };
+    let mut check =
+        Checker { config, now, check_headers, reported: HashSet::new(), found: Vec::new() };
     check.cipher_lists();
     config.listener_tls().for_each(|tls| check.server(tls));
     let web = &config.server.web;
@@ -63,7 +64,7 @@ pub fn check_with(config: &Config, now: Timestamp, check_headers: CheckHeaders) 
         match Roots::load(path) {
             Ok(roots) if roots.store().is_empty() => {
                 let message = format!("{}: no CA certificate in this file", path.display());
-                check.say(Severity::Error, Some(path), message);
+                check.report(Severity::Error, Some(path), message);
             }
             Ok(_) => check.roots(path),
             Err(error) => check.error(&error),
@@ -83,15 +84,15 @@ pub fn check_with(config: &Config, now: Timestamp, check_headers: CheckHeaders) 
     check.found
 }
 
-struct Check<'a> {
+struct Checker<'a> {
     config: &'a Config,
     now: Timestamp,
     check_headers: CheckHeaders,
-    said: HashSet<(Option<PathBuf>, String)>,
+    reported: HashSet<(Option<PathBuf>, String)>,
     found: Vec<Diagnostic>,
 }
 
-impl Check<'_> {
+impl Checker<'_> {
     /// Warns about parts of cipher lists that have no effect. A list that selects nothing is
     /// reported where it is used.
     fn cipher_lists(&mut self) {
@@ -119,8 +120,9 @@ impl Check<'_> {
             self.error(&error);
         }
         let files = std::iter::once(&tls.certificate).chain(&tls.further_certificates);
-        let chains: Vec<_> =
-            files.filter_map(|file| self.certificate(file, &tls.key_files, Use::Server)).collect();
+        let chains: Vec<_> = files
+            .filter_map(|file| self.certificate(file, &tls.key_files, CertPurpose::Server))
+            .collect();
         // Check the host name only if all certificates loaded, since a missing one might cover it.
         let all = chains.len() > tls.further_certificates.len();
         let leaves = chains.iter().filter_map(|certified| certified.cert.first());
@@ -131,7 +133,7 @@ impl Check<'_> {
         if let Some(path) = &tls.ca_file {
             self.roots(path);
         }
-        match ClientAuthorities::load(tls) {
+        match ClientCas::load(tls) {
             Ok(_) => self.revocations(tls.crl_file.as_deref()),
             Err(error) => self.error(&error),
         }
@@ -139,7 +141,7 @@ impl Check<'_> {
 
     fn revocations(&mut self, path: Option<&Path>) {
         let lists = path.map(crl::load).and_then(Result::ok).unwrap_or_default();
-        for issuer in crl::overdue(&lists, self.now) {
+        for issuer in crl::expired_issuers(&lists, self.now) {
             let message = format!(
                 "the revocation list of {issuer} is out of date: all certificates from this CA \
                  fail verification"
@@ -154,7 +156,7 @@ impl Check<'_> {
             self.error(&error);
         }
         if let Some(file) = &to.tls.certificate {
-            self.certificate(file, &[], Use::Client);
+            self.certificate(file, &[], CertPurpose::Client);
         }
         if let Some(path) = &to.tls.ca_file {
             self.roots(path);
@@ -162,7 +164,7 @@ impl Check<'_> {
         if let Some(path) = &to.extra_headers
             && let Err(message) = (self.check_headers)(path)
         {
-            self.say(Severity::Error, Some(path), message);
+            self.report(Severity::Error, Some(path), message);
         }
     }
 
@@ -174,7 +176,7 @@ impl Check<'_> {
             Ok(_) => {}
         }
         if let Some(file) = &tls.certificate {
-            self.certificate(file, &[], Use::Client);
+            self.certificate(file, &[], CertPurpose::Client);
         }
         if let Some(path) = &tls.ca_file {
             self.roots(path);
@@ -184,10 +186,10 @@ impl Check<'_> {
     /// Reports that all TLS versions are disabled, at the last directive that disables one.
     fn no_versions(&mut self, domain: &str, vmta: &str) {
         let settings = self.config.show_settings(domain, vmta).into_iter();
-        let switches = settings.filter(|(name, ..)| VERSIONS.contains(&name.as_str()));
-        let last = switches.filter_map(|(_, _, place)| place).max();
+        let directives = settings.filter(|(name, ..)| VERSIONS.contains(&name.as_str()));
+        let last = directives.filter_map(|(_, _, place)| place).max();
         let message = TlsError::NoVersions.to_string();
-        if self.said.insert((None, message.clone())) {
+        if self.reported.insert((None, message.clone())) {
             let width = VERSIONS[0].len();
             self.found.push(diagnostic(Severity::Error, message, last.as_ref(), width));
         }
@@ -196,13 +198,13 @@ impl Check<'_> {
     fn anchors(&mut self) {
         let Some(path) = &self.config.server.dnssec_trust_anchors else { return };
         if let Err(error) = hickory::anchors(path) {
-            self.say(Severity::Error, Some(path.clone().as_path()), error.to_string());
+            self.report(Severity::Error, Some(path.clone().as_path()), error.to_string());
         }
     }
 
     fn user(&mut self, path: &Path) {
         match roots::certificates(path) {
-            Ok(certificates) => self.chain(path, &certificates[..1], Use::User),
+            Ok(certificates) => self.chain(path, &certificates[..1], CertPurpose::User),
             Err(error) => self.error(&error),
         }
     }
@@ -213,7 +215,7 @@ impl Check<'_> {
         &mut self,
         file: &CertificateFile,
         key_files: &[CertificateFile],
-        used: Use,
+        used: CertPurpose,
     ) -> Option<Arc<CertifiedKey>> {
         let loaded = match key::load_with(file, key_files) {
             Ok(loaded) => loaded,
@@ -229,8 +231,8 @@ impl Check<'_> {
         Some(loaded.certified)
     }
 
-    fn chain(&mut self, path: &Path, chain: &[CertificateDer<'_>], used: Use) {
-        for flaw in chain::flaws(chain, used, self.now, roots::is_known_here) {
+    fn chain(&mut self, path: &Path, chain: &[CertificateDer<'_>], used: CertPurpose) {
+        for flaw in chain::chain_problems(chain, used, self.now, roots::is_in_system_bundle) {
             if flaw.is_fatal() {
                 self.error(&TlsError::Chain { path: path.to_owned(), flaw });
             } else {
@@ -252,7 +254,7 @@ impl Check<'_> {
 
     fn warn(&mut self, path: &Path, message: &str) {
         let message = format!("{}: {message}", path.display());
-        self.say(Severity::Warning, Some(path), message);
+        self.report(Severity::Warning, Some(path), message);
     }
 
     fn error(&mut self, error: &TlsError) {
@@ -265,7 +267,7 @@ impl Check<'_> {
             TlsError::Cipher(cipher) => return self.cipher_error(cipher),
             TlsError::NoVersions | TlsError::NoClientRoots(_) | TlsError::Setup(_) => None,
         };
-        self.say(Severity::Error, path, error.to_string());
+        self.report(Severity::Error, path, error.to_string());
     }
 
     /// Reports a cipher error at every directive that gives the list. A list without a position
@@ -273,7 +275,7 @@ impl Check<'_> {
     fn cipher_error(&mut self, error: &cipher::CipherError) {
         let lists = self.config.cipher_positions.iter().filter(|list| list.list == error.text());
         let places: Vec<_> = lists.map(|list| list.position.clone()).collect();
-        if !self.said.insert((None, error.to_string())) {
+        if !self.reported.insert((None, error.to_string())) {
             return;
         }
         let width = error.text().chars().count();
@@ -288,8 +290,8 @@ impl Check<'_> {
 
     /// Adds a diagnostic at the first directive that names the file, unless it was already
     /// reported.
-    fn say(&mut self, severity: Severity, path: Option<&Path>, message: String) {
-        if !self.said.insert((path.map(Path::to_owned), message.clone())) {
+    fn report(&mut self, severity: Severity, path: Option<&Path>, message: String) {
+        if !self.reported.insert((path.map(Path::to_owned), message.clone())) {
             return;
         }
         let mut places = self.config.file_positions.iter();

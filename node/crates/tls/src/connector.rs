@@ -21,13 +21,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::client::TlsStream;
 
 pub use self::failure::HandshakeError;
-pub use self::handshake::{Handshake, Offered};
-use self::session_cache::{Keeper, Key, Sessions};
-use self::verify::{Check, Fault, Verdict, Verifier};
+pub use self::handshake::{Handshake, OfferedSession};
+use self::session_cache::{ConnectionSessionStore, SessionCache, SessionKey};
+use self::verify::{CertError, Verdict, Verifier, VerifyMode};
 use crate::TlsError;
 use crate::cert::key;
 use crate::cert::roots::Roots;
-use crate::policy::Seen;
+use crate::policy::HandshakeResult;
 use crate::suite::provider::{protocol_versions, provider};
 
 /// The negotiated parameters and verification result of an outbound handshake.
@@ -42,9 +42,9 @@ pub struct Established {
     /// The verification result of the server's certificate.
     pub verdict: Verdict,
     /// The reason why verification failed, if it did.
-    pub fault: Option<Fault>,
+    pub fault: Option<CertError>,
     /// The verification result as input for the TLS policy decision.
-    pub seen: Seen,
+    pub seen: HandshakeResult,
     /// The TLSA record that the certificate matched.
     pub record: Option<String>,
     /// For the log: `TLSv1.2 connected with 128-bit ECDHE-RSA-AES128-GCM-SHA256`.
@@ -64,7 +64,7 @@ pub struct Connector {
     roots: Option<Arc<Roots>>,
     /// A unique id that separates this connector's cached sessions from those of others.
     number: u64,
-    sessions: Arc<Sessions>,
+    sessions: Arc<SessionCache>,
 }
 
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
@@ -85,7 +85,7 @@ impl Connector {
         let algorithms = provider.signature_verification_algorithms;
         let verifier = Verifier {
             roots: roots.clone(),
-            check: Check::Record,
+            check: VerifyMode::Record,
             algorithms,
             finding: Arc::default(),
         };
@@ -117,7 +117,7 @@ impl Connector {
         &self,
         stream: S,
         host: &str,
-        check: &Check,
+        check: &VerifyMode,
     ) -> Result<(TlsStream<S>, Established), HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -137,16 +137,16 @@ impl Connector {
     pub fn handshake(
         &self,
         host: &str,
-        kept: Option<SocketAddr>,
-        check: &Check,
+        cache_address: Option<SocketAddr>,
+        check: &VerifyMode,
     ) -> Result<Handshake, HandshakeError> {
         let name = server_name(host)?;
         let pkix = match check {
-            Check::Tlsa(_) => None,
-            Check::Pkix => Some(true),
-            Check::Record => Some(false),
+            VerifyMode::Tlsa(_) => None,
+            VerifyMode::Pkix => Some(true),
+            VerifyMode::Record => Some(false),
         };
-        let key = kept.zip(pkix).map(|(address, pkix)| Key {
+        let key = cache_address.zip(pkix).map(|(address, pkix)| SessionKey {
             connector: self.number,
             pkix,
             name: name.clone(),
@@ -160,19 +160,20 @@ impl Connector {
         Ok(match self.sessions.take(&key) {
             Some(taken) => {
                 let verified_at = taken.full_at;
-                let keeper = Keeper::offering(sessions, key, taken);
-                Handshake::keeping(self.base.clone(), name, keeper, Some(verified_at))
+                let store = ConnectionSessionStore::offering(sessions, key, taken);
+                Handshake::with_cache(self.base.clone(), name, store, Some(verified_at))
             }
             None => {
-                let keeper = Keeper::new(sessions, key, Arc::new(self.verifier(check)?));
-                Handshake::keeping(self.base.clone(), name, keeper, None)
+                let store =
+                    ConnectionSessionStore::new(sessions, key, Arc::new(self.verifier(check)?));
+                Handshake::with_cache(self.base.clone(), name, store, None)
             }
         })
     }
 
     /// Creates the verifier for one connection and for those that later resume its session.
-    fn verifier(&self, check: &Check) -> Result<Verifier, HandshakeError> {
-        if self.roots.is_none() && matches!(check, Check::Pkix) {
+    fn verifier(&self, check: &VerifyMode) -> Result<Verifier, HandshakeError> {
+        if self.roots.is_none() && matches!(check, VerifyMode::Pkix) {
             return Err(HandshakeError::NoAuthorities);
         }
         Ok(Verifier {
@@ -209,7 +210,7 @@ const CONNECTORS_MAX: usize = 256;
 pub struct Connectors {
     known: Mutex<HashMap<ClientTls, Arc<Connector>>>,
     system: Mutex<Option<Arc<Roots>>>,
-    sessions: Arc<Sessions>,
+    sessions: Arc<SessionCache>,
 }
 
 impl Connectors {

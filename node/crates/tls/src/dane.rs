@@ -16,12 +16,12 @@ use rustls_pki_types::{CertificateDer, Der, ServerName, TrustAnchor, UnixTime};
 use sha2::{Digest as _, Sha256, Sha512};
 
 use crate::cert::summary;
-use crate::connector::verify::Fault;
+use crate::connector::verify::CertError;
 
 const DANE_TA: u8 = 2;
 const DANE_EE: u8 = 3;
-const WHOLE: u8 = 0;
-const KEY: u8 = 1;
+const SELECTOR_CERT: u8 = 0;
+const SELECTOR_SPKI: u8 = 1;
 const FULL: u8 = 0;
 const SHA_256: u8 = 1;
 const SHA_512: u8 = 2;
@@ -29,9 +29,10 @@ const SHA_512: u8 = 2;
 /// Whether a record is usable: its parameters are supported and its data is well-formed.
 #[must_use]
 pub fn is_usable(record: &Tlsa) -> bool {
-    let kind = matches!(record.usage, DANE_TA | DANE_EE) && matches!(record.selector, WHOLE | KEY);
+    let kind = matches!(record.usage, DANE_TA | DANE_EE)
+        && matches!(record.selector, SELECTOR_CERT | SELECTOR_SPKI);
     let data = match record.matching {
-        FULL => is_whole(record),
+        FULL => has_valid_full_data(record),
         SHA_256 => record.data.len() == 32,
         SHA_512 => record.data.len() == 64,
         _ => false,
@@ -41,9 +42,9 @@ pub fn is_usable(record: &Tlsa) -> bool {
 
 /// Whether the data of a full-match record is the certificate or public key that its selector
 /// announces.
-fn is_whole(record: &Tlsa) -> bool {
+fn has_valid_full_data(record: &Tlsa) -> bool {
     match record.selector {
-        WHOLE => summary::parse(&CertificateDer::from(record.data.as_slice())).is_some(),
+        SELECTOR_CERT => summary::parse(&CertificateDer::from(record.data.as_slice())).is_some(),
         _ => summary::is_public_key(&record.data),
     }
 }
@@ -54,23 +55,23 @@ fn is_whole(record: &Tlsa) -> bool {
 #[must_use]
 pub fn select(records: &[Tlsa]) -> Vec<Tlsa> {
     let usable: Vec<&Tlsa> = records.iter().filter(|record| is_usable(record)).collect();
-    let outdone = |record: &Tlsa| {
+    let is_superseded = |record: &Tlsa| {
         record.matching == SHA_256
             && usable.iter().any(|other| {
                 (other.usage, other.selector, other.matching)
                     == (record.usage, record.selector, SHA_512)
             })
     };
-    usable.iter().filter(|record| !outdone(record)).map(|record| (*record).clone()).collect()
+    usable.iter().filter(|record| !is_superseded(record)).map(|record| (*record).clone()).collect()
 }
 
 /// Whether the record matches this certificate.
 #[must_use]
-pub fn names(record: &Tlsa, der: &CertificateDer<'_>) -> bool {
+pub fn matches_certificate(record: &Tlsa, der: &CertificateDer<'_>) -> bool {
     let Some(parsed) = summary::parse(der) else { return false };
     let part = match record.selector {
-        WHOLE => der.as_ref(),
-        KEY => parsed.tbs_certificate.subject_pki.raw,
+        SELECTOR_CERT => der.as_ref(),
+        SELECTOR_SPKI => parsed.tbs_certificate.subject_pki.raw,
         _ => return false,
     };
     match record.matching {
@@ -115,33 +116,34 @@ impl Check {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
         algorithms: WebPkiSupportedAlgorithms,
-    ) -> Result<&Tlsa, Fault> {
+    ) -> Result<&Tlsa, CertError> {
         let own = self.records.iter().filter(|record| record.usage == DANE_EE);
         // DANE-EE ignores names and validity dates (RFC 7672 3.1.1).
-        if let Some(record) = own.into_iter().find(|record| names(record, end_entity)) {
+        if let Some(record) = own.into_iter().find(|record| matches_certificate(record, end_entity))
+        {
             return Ok(record);
         }
-        let mut fault = Fault::NoTlsaRecord;
+        let mut fault = CertError::NoTlsaRecord;
         for record in self.records.iter().filter(|record| record.usage == DANE_TA) {
-            match self.by_authority(record, end_entity, intermediates, now, algorithms) {
+            match self.verify_dane_ta(record, end_entity, intermediates, now, algorithms) {
                 Ok(()) => return Ok(record),
-                Err(Fault::NoTlsaRecord) => {}
+                Err(CertError::NoTlsaRecord) => {}
                 Err(other) => fault = other,
             }
         }
         Err(fault)
     }
 
-    fn by_authority(
+    fn verify_dane_ta(
         &self,
         record: &Tlsa,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
         algorithms: WebPkiSupportedAlgorithms,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), CertError> {
         let anchors = anchors(record, end_entity, intermediates, now)?;
-        let failed = |error: &Error| Fault::of(error, end_entity);
+        let failed = |error: &Error| CertError::of(error, end_entity);
         let parsed = ParsedCertificate::try_from(end_entity).map_err(|error| failed(&error))?;
         let store = RootCertStore { roots: anchors };
         verify_server_cert_signed_by_trust_anchor(
@@ -160,7 +162,7 @@ impl Check {
                 Err(wrong) => error = error.or(Some(wrong)),
             }
         }
-        Err(error.map_or(Fault::NoTlsaRecord, |error| failed(&error)))
+        Err(error.map_or(CertError::NoTlsaRecord, |error| failed(&error)))
     }
 }
 
@@ -172,11 +174,12 @@ fn anchors(
     end_entity: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
     now: UnixTime,
-) -> Result<Vec<TrustAnchor<'static>>, Fault> {
+) -> Result<Vec<TrustAnchor<'static>>, CertError> {
     let mut store = RootCertStore::empty();
-    let sent: Vec<_> = intermediates.iter().filter(|der| names(record, der)).collect();
-    let carried = CertificateDer::from(record.data.as_slice());
-    let mut fault = Fault::NoTlsaRecord;
+    let sent: Vec<_> =
+        intermediates.iter().filter(|der| matches_certificate(record, der)).collect();
+    let from_record = CertificateDer::from(record.data.as_slice());
+    let mut fault = CertError::NoTlsaRecord;
     for der in &sent {
         if let Err(out_of_date) = add(&mut store, der, now) {
             fault = out_of_date;
@@ -186,9 +189,11 @@ fn anchors(
         match record.selector {
             // The server's own certificate cannot be its own trust anchor. Its key can, but only if
             // the certificate is self-signed.
-            WHOLE if names(record, end_entity) => {}
-            KEY if names(record, end_entity) && !summary::issued(end_entity, end_entity) => {}
-            WHOLE => add(&mut store, &carried, now)?,
+            SELECTOR_CERT if matches_certificate(record, end_entity) => {}
+            SELECTOR_SPKI
+                if matches_certificate(record, end_entity)
+                    && !summary::issued(end_entity, end_entity) => {}
+            SELECTOR_CERT => add(&mut store, &from_record, now)?,
             _ => store.roots.extend(bare_key(record, end_entity, intermediates)),
         }
     }
@@ -198,9 +203,13 @@ fn anchors(
 /// Adds a trust anchor. As in OpenSSL, a root must be within its validity period, while an
 /// intermediate need not be; rustls checks neither. An unparsable certificate is skipped, since
 /// another may still match.
-fn add(store: &mut RootCertStore, der: &CertificateDer<'_>, now: UnixTime) -> Result<(), Fault> {
+fn add(
+    store: &mut RootCertStore,
+    der: &CertificateDer<'_>,
+    now: UnixTime,
+) -> Result<(), CertError> {
     if summary::issued(der, der) && !summary::is_in_date(der, now) {
-        return Err(Fault::Expired);
+        return Err(CertError::Expired);
     }
     let _unreadable = store.add(der.clone().into_owned());
     Ok(())
@@ -220,8 +229,8 @@ fn bare_key(
         top = next;
     }
     let parsed = summary::parse(top)?;
-    let subject = summary::content(parsed.issuer().as_raw())?.to_vec();
-    let key = summary::content(&record.data)?.to_vec();
+    let subject = summary::sequence_contents(parsed.issuer().as_raw())?.to_vec();
+    let key = summary::sequence_contents(&record.data)?.to_vec();
     Some(TrustAnchor {
         subject: Der::from(subject),
         subject_public_key_info: Der::from(key),

@@ -21,12 +21,12 @@ pub mod tlsrpt_event;
 use std::io;
 use std::path::{Path, PathBuf};
 
-pub use self::cert::chain::{Flaw, Use};
-pub use self::cert::crl::CrlFault;
-pub use self::cert::key::KeyFault;
+pub use self::cert::chain::{CertPurpose, ChainProblem};
+pub use self::cert::crl::CrlError;
+pub use self::cert::key::KeyError;
 use self::cert::roots;
 use self::suite::cipher;
-pub use self::suite::error_text::phrase;
+pub use self::suite::error_text::describe_session_error;
 
 /// An error in the TLS settings. Every message names the file or the directive's value.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +45,7 @@ pub enum TlsError {
         /// The file.
         path: PathBuf,
         /// The problem with the certificate or key.
-        fault: KeyFault,
+        fault: KeyError,
     },
     /// A certificate chain that no client could verify.
     #[error("{}: {flaw}", path.display())]
@@ -53,7 +53,7 @@ pub enum TlsError {
         /// The file.
         path: PathBuf,
         /// The problem with the chain.
-        flaw: Flaw,
+        flaw: ChainProblem,
     },
     /// A CRL file cannot be used.
     #[error("{}: {fault}", path.display())]
@@ -61,7 +61,7 @@ pub enum TlsError {
         /// The file.
         path: PathBuf,
         /// The problem with the CRLs.
-        fault: CrlFault,
+        fault: CrlError,
     },
     /// A CA file contains no usable certificate.
     #[error("{}: {fault}", path.display())]
@@ -69,7 +69,7 @@ pub enum TlsError {
         /// The file.
         path: PathBuf,
         /// The problem with the CA file.
-        fault: roots::RootsFault,
+        fault: roots::CaFileError,
     },
     /// A cipher list selects nothing or has a syntax error.
     #[error(transparent)]

@@ -115,7 +115,7 @@ pub struct Policy {
 
 /// An error from parsing a policy file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PolicyFault {
+pub enum PolicyError {
     /// The file exceeds the size limit.
     #[error("the policy is longer than {POLICY_MAX_BYTES} bytes")]
     TooLong,
@@ -150,14 +150,14 @@ struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    fn of(text: &'a str) -> Result<Self, PolicyFault> {
+    fn of(text: &'a str) -> Result<Self, PolicyError> {
         let mut fields = Self::default();
         for (number, line) in text.split('\n').enumerate() {
             let line = line.strip_suffix('\r').unwrap_or(line).trim_end_matches([' ', '\t']);
             if line.is_empty() {
                 continue;
             }
-            let bad = PolicyFault::Line(number + 1);
+            let bad = PolicyError::Line(number + 1);
             let Some((name, value)) = line.split_once(':') else { return Err(bad) };
             if !is_field_name(name) {
                 return Err(bad);
@@ -192,27 +192,27 @@ impl Policy {
     /// # Errors
     ///
     /// Fails if the policy is invalid. The sender must then act as if it could not be fetched.
-    pub fn parse(text: &str) -> Result<Self, PolicyFault> {
+    pub fn parse(text: &str) -> Result<Self, PolicyError> {
         if text.len() > POLICY_MAX_BYTES {
-            return Err(PolicyFault::TooLong);
+            return Err(PolicyError::TooLong);
         }
         let fields = Fields::of(text)?;
         if fields.version != Some("STSv1") {
-            return Err(PolicyFault::Version);
+            return Err(PolicyError::Version);
         }
         let mode = match fields.mode {
             Some("none") => Mode::None,
             Some("testing") => Mode::Testing,
             Some("enforce") => Mode::Enforce,
-            Some(_) | None => return Err(PolicyFault::Mode),
+            Some(_) | None => return Err(PolicyError::Mode),
         };
-        let max_age = fields.max_age.and_then(seconds).ok_or(PolicyFault::MaxAge)?;
+        let max_age = fields.max_age.and_then(seconds).ok_or(PolicyError::MaxAge)?;
         let count = fields.mx.len();
         if count > PATTERNS_MAX || (count == 0 && mode != Mode::None) {
-            return Err(PolicyFault::Count(count));
+            return Err(PolicyError::Count(count));
         }
         let pattern = |text: &&str| {
-            Pattern::parse(text).ok_or_else(|| PolicyFault::Mx(text.chars().take(80).collect()))
+            Pattern::parse(text).ok_or_else(|| PolicyError::Mx(text.chars().take(80).collect()))
         };
         let mx = fields.mx.iter().map(pattern).collect::<Result<_, _>>()?;
         Ok(Self { id: String::new(), mode, max_age, mx })

@@ -17,10 +17,13 @@ use convoy_config::DomainSettings;
 use convoy_config::settings::TlsFallback;
 use convoy_message::RequireTls;
 
-pub use self::event::{Cause, Decision, Demand, Event, Leave, Seen, Step, Told};
-use self::event::{bounce, leave, wait};
-pub use self::labels::{Applied, Clear};
-pub use self::reuse::{Proof, Protection, Unfit};
+pub use self::event::{
+    Decision, Event, HandshakeResult, RequiredVerification, SkipHost, Step, TlsRptResult,
+    VerifyFailure,
+};
+use self::event::{bounce, defer, leave};
+pub use self::labels::{AppliedPolicy, PlaintextReason};
+pub use self::reuse::{ConnectionSecurity, ReuseError, ServerAuthentication};
 use crate::tlsrpt_event::ResultType;
 
 /// The TLS security level that a domain's settings specify.
@@ -40,7 +43,7 @@ pub enum Level {
 }
 
 impl Level {
-    const fn from_switches(use_starttls: bool, require_starttls: bool, ca_file: bool) -> Self {
+    const fn from_directives(use_starttls: bool, require_starttls: bool, ca_file: bool) -> Self {
         match (use_starttls, require_starttls, ca_file) {
             (false, _, _) => Self::None,
             (true, false, false) => Self::May,
@@ -55,7 +58,7 @@ impl Level {
     #[must_use]
     pub const fn of(settings: &DomainSettings) -> Self {
         let ca_file = settings.tls.ca_file.is_some();
-        Self::from_switches(settings.use_starttls, settings.require_starttls, ca_file)
+        Self::from_directives(settings.use_starttls, settings.require_starttls, ca_file)
     }
 }
 
@@ -95,7 +98,7 @@ pub enum Sts {
 
 /// All inputs of the policy decision that are known before TLS negotiation starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Situation {
+pub struct PolicyInput {
     /// The configured level.
     pub level: Level,
     /// Whether `auth-username` is set and `use-unencrypted-plain-auth` is not. A fallback to
@@ -120,7 +123,7 @@ pub struct Situation {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Tls {
+enum TlsMode {
     Off,
     Optional,
     Needed,
@@ -128,15 +131,15 @@ enum Tls {
 
 /// The effective TLS requirements for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Rule {
+pub struct TlsRequirement {
     /// The policy that determined the requirements.
-    pub applied: Applied,
+    pub applied: AppliedPolicy,
     /// The required certificate verification.
-    pub demand: Demand,
-    tls: Tls,
+    pub demand: RequiredVerification,
+    tls: TlsMode,
 }
 
-impl Situation {
+impl PolicyInput {
     /// Creates the inputs from the settings alone, without DNS results or any knowledge of the
     /// host.
     #[must_use]
@@ -167,42 +170,57 @@ impl Situation {
 
     /// Determines which policy applies and what it requires.
     #[must_use]
-    pub const fn rule(&self) -> Rule {
-        let heeds = self.heeds_domain();
-        let dane = if heeds { self.dane } else { Dane::NotAsked };
-        let sts = if heeds { self.sts } else { Sts::None };
+    pub const fn rule(&self) -> TlsRequirement {
+        let uses_domain_policy = self.heeds_domain();
+        let dane = if uses_domain_policy { self.dane } else { Dane::NotAsked };
+        let sts = if uses_domain_policy { self.sts } else { Sts::None };
         let (tls, demand) = match self.level {
-            Level::None => (Tls::Off, Demand::Nothing),
-            Level::May => (Tls::Optional, Demand::Nothing),
-            Level::MayVerify => (Tls::Optional, Demand::Pkix),
-            Level::Encrypt => (Tls::Needed, Demand::Nothing),
-            Level::Verify => (Tls::Needed, Demand::Pkix),
+            Level::None => (TlsMode::Off, RequiredVerification::Nothing),
+            Level::May => (TlsMode::Optional, RequiredVerification::Nothing),
+            Level::MayVerify => (TlsMode::Optional, RequiredVerification::Pkix),
+            Level::Encrypt => (TlsMode::Needed, RequiredVerification::Nothing),
+            Level::Verify => (TlsMode::Needed, RequiredVerification::Pkix),
         };
         let rule = match (dane, sts) {
-            (Dane::Usable | Dane::Bogus, _) => {
-                Rule { applied: Applied::Dane, demand: Demand::Tlsa, tls: Tls::Needed }
-            }
-            (_, Sts::Enforce { .. }) => {
-                Rule { applied: Applied::Sts, demand: Demand::Pkix, tls: Tls::Needed }
-            }
+            (Dane::Usable | Dane::Bogus, _) => TlsRequirement {
+                applied: AppliedPolicy::Dane,
+                demand: RequiredVerification::Tlsa,
+                tls: TlsMode::Needed,
+            },
+            (_, Sts::Enforce { .. }) => TlsRequirement {
+                applied: AppliedPolicy::Sts,
+                demand: RequiredVerification::Pkix,
+                tls: TlsMode::Needed,
+            },
             // Require encryption without authentication (RFC 7672 2.2), unless the configured level
             // requires verification.
             (Dane::Unusable, _) => {
                 let strict = matches!(self.level, Level::Verify);
-                let demand = if strict { Demand::Pkix } else { Demand::Nothing };
-                Rule { applied: Applied::DaneUnusable, demand, tls: Tls::Needed }
+                let demand =
+                    if strict { RequiredVerification::Pkix } else { RequiredVerification::Nothing };
+                TlsRequirement {
+                    applied: AppliedPolicy::DaneUnusable,
+                    demand,
+                    tls: TlsMode::Needed,
+                }
             }
-            (_, Sts::Testing { .. }) => Rule { applied: Applied::StsTesting, demand, tls },
+            (_, Sts::Testing { .. }) => {
+                TlsRequirement { applied: AppliedPolicy::StsTesting, demand, tls }
+            }
             (Dane::NotAsked | Dane::Absent, Sts::None | Sts::Failed(_)) => {
-                Rule { applied: Applied::of(self.level), demand, tls }
+                TlsRequirement { applied: AppliedPolicy::of(self.level), demand, tls }
             }
         };
         match (self.require, rule.demand) {
-            (RequireTls::Required, Demand::Nothing | Demand::Pkix) => {
-                Rule { applied: Applied::RequireTls, demand: Demand::Pkix, tls: Tls::Needed }
+            (RequireTls::Required, RequiredVerification::Nothing | RequiredVerification::Pkix) => {
+                TlsRequirement {
+                    applied: AppliedPolicy::RequireTls,
+                    demand: RequiredVerification::Pkix,
+                    tls: TlsMode::Needed,
+                }
             }
-            (RequireTls::NotRequired, _) if self.is_set_aside() => {
-                Rule { applied: Applied::SetAside, ..rule }
+            (RequireTls::NotRequired, _) if self.has_domain_policy() => {
+                TlsRequirement { applied: AppliedPolicy::SetAside, ..rule }
             }
             _ => rule,
         }
@@ -212,9 +230,9 @@ impl Situation {
     /// a session that was opened with these inputs. A session opened for `TLS-Required: no`
     /// bypasses a policy that blocked other messages, and does not look it up again.
     #[must_use]
-    pub const fn applied_to(&self, message: RequireTls) -> Applied {
+    pub const fn applied_to(&self, message: RequireTls) -> AppliedPolicy {
         match self.require {
-            RequireTls::NotRequired => Applied::SetAside,
+            RequireTls::NotRequired => AppliedPolicy::SetAside,
             _ => Self { require: message, ..*self }.rule().applied,
         }
     }
@@ -226,7 +244,7 @@ impl Situation {
     }
 
     /// Whether the domain has a policy for `TLS-Required: no` to override.
-    const fn is_set_aside(&self) -> bool {
+    const fn has_domain_policy(&self) -> bool {
         let dane = matches!(self.dane, Dane::Unusable | Dane::Usable | Dane::Bogus);
         dane || matches!(self.sts, Sts::Enforce { .. } | Sts::Testing { .. })
     }
@@ -236,20 +254,20 @@ impl Situation {
     /// # Errors
     ///
     /// Returns the decision to skip the host.
-    pub const fn admits(&self) -> Result<Rule, Decision> {
+    pub const fn admits(&self) -> Result<TlsRequirement, Decision> {
         let rule = self.rule();
-        let heeds = self.heeds_domain();
-        if heeds && matches!(self.dane, Dane::Bogus) {
+        let uses_domain_policy = self.heeds_domain();
+        if uses_domain_policy && matches!(self.dane, Dane::Bogus) {
             let reason = "DNSSEC answers about the host do not validate";
-            return Err(leave(wait(5, reason), ResultType::DnssecInvalid));
+            return Err(leave(defer(5, reason), ResultType::DnssecInvalid));
         }
-        let unnamed = matches!(self.sts, Sts::Enforce { names: false });
-        if heeds && unnamed && !matches!(self.dane, Dane::Usable) {
+        let unlisted = matches!(self.sts, Sts::Enforce { names: false });
+        if uses_domain_policy && unlisted && !matches!(self.dane, Dane::Usable) {
             let reason = "the domain's MTA-STS policy does not name the host";
-            return Err(leave(wait(5, reason), ResultType::ValidationFailure));
+            return Err(leave(defer(5, reason), ResultType::ValidationFailure));
         }
         let required = matches!(self.require, RequireTls::Required);
-        if required && !self.sound_route && !matches!(rule.demand, Demand::Tlsa) {
+        if required && !self.sound_route && !matches!(rule.demand, RequiredVerification::Tlsa) {
             let reason = "the sender requires TLS, and neither DNSSEC nor MTA-STS vouches for the \
                           host's name";
             return Err(leave(bounce(reason), ResultType::ValidationFailure));
@@ -269,108 +287,139 @@ impl Situation {
             Event::NotOffered => self.not_offered(rule),
             Event::Refused => {
                 let told = ResultType::StarttlsNotSupported;
-                let leave = self.required_or(wait(4, "the server refused STARTTLS"));
-                let clear = Step::ClearHere(Clear::Refused);
-                self.failed(rule, clear, leave.held(self.held(rule)), told)
+                let leave = self.required_or(defer(4, "the server refused STARTTLS"));
+                let clear = Step::ClearHere(PlaintextReason::Refused);
+                self.failed(rule, clear, leave.held(self.no_fallback_reason(rule)), told)
             }
             Event::HandshakeFailed => {
                 let told = ResultType::ValidationFailure;
-                let leave = self.required_or(wait(5, "the TLS handshake failed"));
-                let clear = Step::ClearOnNewConnection(Clear::HandshakeFailed);
-                self.failed(rule, clear, leave.held(self.held(rule)), told)
+                let leave = self.required_or(defer(5, "the TLS handshake failed"));
+                let clear = Step::ClearOnNewConnection(PlaintextReason::HandshakeFailed);
+                self.failed(rule, clear, leave.held(self.no_fallback_reason(rule)), told)
             }
             Event::Unverified(cause) => self.unverified(rule, cause),
             Event::Secured(seen) => self.secured(rule, seen),
         }
     }
 
-    const fn offered(&self, rule: Rule) -> Decision {
+    const fn offered(&self, rule: TlsRequirement) -> Decision {
         match rule.tls {
-            Tls::Off => Decision { step: Step::ClearHere(Clear::Off), told: Told::Nothing },
+            TlsMode::Off => Decision {
+                step: Step::ClearHere(PlaintextReason::Off),
+                told: TlsRptResult::Nothing,
+            },
             // Skip the handshake with a host that is known to fail it, but only if plaintext is
             // acceptable.
-            Tls::Optional if self.broken && self.falls_back(rule) => {
-                let told = Told::Failure(ResultType::ValidationFailure);
-                Decision { step: Step::ClearHere(Clear::Remembered), told: self.tell(told) }
+            TlsMode::Optional if self.broken && self.falls_back(rule) => {
+                let told = TlsRptResult::Failure(ResultType::ValidationFailure);
+                Decision {
+                    step: Step::ClearHere(PlaintextReason::Remembered),
+                    told: self.reportable(told),
+                }
             }
-            Tls::Optional | Tls::Needed => Decision { step: Step::StartTls, told: Told::Nothing },
+            TlsMode::Optional | TlsMode::Needed => {
+                Decision { step: Step::StartTls, told: TlsRptResult::Nothing }
+            }
         }
     }
 
     /// Decides for a server that does not offer STARTTLS. Credentials are not considered here: the
     /// server's AUTH mechanisms determine later whether authentication without TLS is possible.
-    const fn not_offered(&self, rule: Rule) -> Decision {
-        let told = self.tell(Told::Failure(ResultType::StarttlsNotSupported));
+    const fn not_offered(&self, rule: TlsRequirement) -> Decision {
+        let told = self.reportable(TlsRptResult::Failure(ResultType::StarttlsNotSupported));
         match rule.tls {
-            Tls::Off => Decision { step: Step::ClearHere(Clear::Off), told: Told::Nothing },
-            Tls::Optional => Decision { step: Step::ClearHere(Clear::NotOffered), told },
-            Tls::Needed => {
-                let leave = self.required_or(wait(4, "the server does not offer STARTTLS"));
-                Decision { step: Step::Leave(leave.held(self.held(rule))), told }
+            TlsMode::Off => Decision {
+                step: Step::ClearHere(PlaintextReason::Off),
+                told: TlsRptResult::Nothing,
+            },
+            TlsMode::Optional => {
+                Decision { step: Step::ClearHere(PlaintextReason::NotOffered), told }
+            }
+            TlsMode::Needed => {
+                let leave = self.required_or(defer(4, "the server does not offer STARTTLS"));
+                Decision { step: Step::Leave(leave.held(self.no_fallback_reason(rule))), told }
             }
         }
     }
 
-    const fn unverified(&self, rule: Rule, cause: Cause) -> Decision {
+    const fn unverified(&self, rule: TlsRequirement, cause: VerifyFailure) -> Decision {
         let reason = match rule.demand {
-            Demand::Tlsa => "the server's certificate does not verify by DANE",
-            Demand::Pkix | Demand::Nothing => "the server's certificate cannot be verified",
+            RequiredVerification::Tlsa => "the server's certificate does not verify by DANE",
+            RequiredVerification::Pkix | RequiredVerification::Nothing => {
+                "the server's certificate cannot be verified"
+            }
         };
-        let clear = Step::ClearOnNewConnection(Clear::Unverified);
-        let leave = self.required_or(wait(5, reason));
+        let clear = Step::ClearOnNewConnection(PlaintextReason::Unverified);
+        let leave = self.required_or(defer(5, reason));
         // If TLS is mandatory, the verification failure needs no further explanation.
-        let held = if matches!(rule.tls, Tls::Needed) { "" } else { self.held(rule) };
+        let held =
+            if matches!(rule.tls, TlsMode::Needed) { "" } else { self.no_fallback_reason(rule) };
         self.failed(rule, clear, leave.held(held), cause.result())
     }
 
-    const fn secured(&self, rule: Rule, seen: Seen) -> Decision {
+    const fn secured(&self, rule: TlsRequirement, seen: HandshakeResult) -> Decision {
         match (rule.demand, seen) {
             // The verifier aborts such a handshake itself. This is a safeguard that sends nothing
             // if it did not.
-            (Demand::Tlsa, Seen::Verified) => return self.unverified(rule, Cause::Tlsa),
-            (Demand::Tlsa | Demand::Pkix, Seen::Unverified(cause)) => {
+            (RequiredVerification::Tlsa, HandshakeResult::Verified) => {
+                return self.unverified(rule, VerifyFailure::Tlsa);
+            }
+            (
+                RequiredVerification::Tlsa | RequiredVerification::Pkix,
+                HandshakeResult::Unverified(cause),
+            ) => {
                 return self.unverified(rule, cause);
             }
-            (Demand::Pkix, Seen::Matched) => return self.unverified(rule, Cause::Other),
-            (Demand::Nothing, _)
-            | (Demand::Tlsa, Seen::Matched)
-            | (Demand::Pkix, Seen::Verified) => {}
+            (RequiredVerification::Pkix, HandshakeResult::Matched) => {
+                return self.unverified(rule, VerifyFailure::Other);
+            }
+            (RequiredVerification::Nothing, _)
+            | (RequiredVerification::Tlsa, HandshakeResult::Matched)
+            | (RequiredVerification::Pkix, HandshakeResult::Verified) => {}
         }
         let told = match (rule.applied, self.sts, seen) {
-            (Applied::DaneUnusable, _, _) => Told::Failure(ResultType::TlsaInvalid),
-            (Applied::StsTesting, Sts::Testing { names: false }, _) => {
-                Told::Failure(ResultType::ValidationFailure)
+            (AppliedPolicy::DaneUnusable, _, _) => TlsRptResult::Failure(ResultType::TlsaInvalid),
+            (AppliedPolicy::StsTesting, Sts::Testing { names: false }, _) => {
+                TlsRptResult::Failure(ResultType::ValidationFailure)
             }
-            (Applied::StsTesting, _, Seen::Unverified(cause)) => Told::Failure(cause.result()),
-            (Applied::Dane, _, _) => Told::Success,
-            (_, Sts::Failed(result), _) => Told::Failure(result),
-            _ => Told::Success,
+            (AppliedPolicy::StsTesting, _, HandshakeResult::Unverified(cause)) => {
+                TlsRptResult::Failure(cause.result())
+            }
+            (AppliedPolicy::Dane, _, _) => TlsRptResult::Success,
+            (_, Sts::Failed(result), _) => TlsRptResult::Failure(result),
+            _ => TlsRptResult::Success,
         };
-        Decision { step: Step::GoOn, told: self.tell(told) }
+        Decision { step: Step::GoOn, told: self.reportable(told) }
     }
 
     /// Decides after a TLS failure: falls back to plaintext if that is allowed, and otherwise skips
     /// the host.
-    const fn failed(&self, rule: Rule, clear: Step, leave: Leave, result: ResultType) -> Decision {
-        let told = self.tell(Told::Failure(result));
+    const fn failed(
+        &self,
+        rule: TlsRequirement,
+        clear: Step,
+        leave: SkipHost,
+        result: ResultType,
+    ) -> Decision {
+        let told = self.reportable(TlsRptResult::Failure(result));
         let step = if self.falls_back(rule) { clear } else { Step::Leave(leave) };
         Decision { step, told }
     }
 
     /// Whether a TLS failure may fall back to plaintext now.
-    const fn falls_back(&self, rule: Rule) -> bool {
+    const fn falls_back(&self, rule: TlsRequirement) -> bool {
         let now = match self.fallback {
             TlsFallback::AtOnce => true,
             TlsFallback::AfterDelay => self.waited || self.broken,
             TlsFallback::Never => false,
         };
-        now && matches!(rule.tls, Tls::Optional | Tls::Off) && !self.guards_credentials
+        now && matches!(rule.tls, TlsMode::Optional | TlsMode::Off) && !self.guards_credentials
     }
 
     /// The phrase that explains why a failure does not fall back to plaintext, or not yet.
-    const fn held(&self, rule: Rule) -> &'static str {
+    const fn no_fallback_reason(&self, rule: TlsRequirement) -> &'static str {
         match (rule.tls, self.guards_credentials, self.fallback) {
-            (Tls::Needed, _, _) => " and TLS is required",
+            (TlsMode::Needed, _, _) => " and TLS is required",
             (_, true, _) => " and a login must not go in clear",
             (_, false, TlsFallback::Never) => " and nothing goes in clear (tls-fallback never)",
             (_, false, TlsFallback::AfterDelay) => {
@@ -381,7 +430,7 @@ impl Situation {
     }
 
     /// With REQUIRETLS, a failure bounces the message instead of deferring it (RFC 8689 4.2.1).
-    const fn required_or(&self, leave: Leave) -> Leave {
+    const fn required_or(&self, leave: SkipHost) -> SkipHost {
         match self.require {
             RequireTls::Required => bounce(leave.reason),
             RequireTls::Unasked | RequireTls::NotRequired => leave,
@@ -389,8 +438,8 @@ impl Situation {
     }
 
     /// Suppresses the TLS report result if the domain's policy was overridden.
-    const fn tell(&self, told: Told) -> Told {
-        if self.heeds_domain() { told } else { Told::Nothing }
+    const fn reportable(&self, told: TlsRptResult) -> TlsRptResult {
+        if self.heeds_domain() { told } else { TlsRptResult::Nothing }
     }
 }
 

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use convoy_accounting::{FoundRow, PostFigures, RotateError};
+use convoy_accounting::{FoundRow, RotateError, WebhookStats};
 use convoy_admin::Ports;
 use convoy_admin::node::window::Tally;
 use convoy_admin::ports::{
-    AccountingPort, AcctFigures, AcctRows, CheckSource, ConnectionFigures, IngressPort,
-    NodeFigures, Refusal, RunState, RuntimePort,
+    AccountingPort, AcctRows, CheckSource, ConnectionCounts, IngressPort, LocalAcctStatus,
+    NodeSnapshot, Refusal, RunState, RuntimePort,
 };
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, MessageId};
@@ -16,8 +16,8 @@ use convoy_cluster::egress;
 use convoy_config as config;
 use convoy_config::model::domain_keys::DomainKey;
 use convoy_config::settings::{Rate, SourceHost};
-use convoy_config::{Config, InForce};
-use convoy_message::TlsTally;
+use convoy_config::{ActiveConfigVersion, Config};
+use convoy_message::TlsStats;
 use convoy_proto::admin as proto;
 use convoy_state::api::{Inbox as _, Meta};
 use convoy_state::model::{OutboxPosition, Pressure};
@@ -36,15 +36,19 @@ use crate::runtime::config::{reload, versions};
 pub(crate) fn of(parts: &Arc<Parts>) -> Ports {
     Ports {
         queue: parts.queue.clone(),
-        ingress: Arc::new(Ingress(Arc::clone(parts))),
+        ingress: Arc::new(IngressAdapter(Arc::clone(parts))),
         examine: parts.queue.clone(),
-        cluster: Arc::new(super::cluster::Port(Arc::clone(parts))),
-        delivery: Arc::new(super::delivery::Port(Arc::clone(parts))),
-        accounting: Arc::new(Accounts(Arc::clone(parts))),
-        runtime: Arc::new(Runtime(Arc::clone(parts))),
-        certificates: Arc::new(crate::runtime::config::certificates::Port(Arc::clone(parts))),
-        founding: Arc::new(crate::runtime::cluster::bootstrap::Port(Arc::clone(parts))),
-        tls: Arc::new(crate::runtime::cluster::tls_policies::Port(Arc::clone(&parts.encryption))),
+        cluster: Arc::new(super::cluster::ClusterAdapter(Arc::clone(parts))),
+        delivery: Arc::new(super::delivery::DeliveryAdapter(Arc::clone(parts))),
+        accounting: Arc::new(AccountingAdapter(Arc::clone(parts))),
+        runtime: Arc::new(RuntimeAdapter(Arc::clone(parts))),
+        certificates: Arc::new(crate::runtime::config::certificates::CertificateAdapter(
+            Arc::clone(parts),
+        )),
+        founding: Arc::new(crate::runtime::cluster::bootstrap::BootstrapAdapter(Arc::clone(parts))),
+        tls: Arc::new(crate::runtime::cluster::tls_policies::TlsAdapter(Arc::clone(
+            &parts.encryption,
+        ))),
         dns: parts.names.clone(),
         monitor: Arc::default(),
         meta: parts.queue.clone(),
@@ -52,20 +56,20 @@ pub(crate) fn of(parts: &Arc<Parts>) -> Ports {
     }
 }
 
-struct Ingress(Arc<Parts>);
+struct IngressAdapter(Arc<Parts>);
 
-impl IngressPort for Ingress {
+impl IngressPort for IngressAdapter {
     fn accepted(&self) -> Tally {
         let figures = self.0.ingress.counters().figures();
         Tally { recipients: figures.recipients, messages: figures.messages, bytes: figures.bytes }
     }
 
-    fn connections(&self) -> ConnectionFigures {
+    fn connections(&self) -> ConnectionCounts {
         let figures = self.0.ingress.counters().figures();
-        ConnectionFigures { current: figures.connections, top: figures.top_connections }
+        ConnectionCounts { current: figures.connections, top: figures.top_connections }
     }
 
-    fn tls_since_start(&self) -> TlsTally {
+    fn tls_since_start(&self) -> TlsStats {
         self.0.ingress.counters().tls()
     }
 
@@ -74,9 +78,9 @@ impl IngressPort for Ingress {
     }
 }
 
-struct Accounts(Arc<Parts>);
+struct AccountingAdapter(Arc<Parts>);
 
-impl AccountingPort for Accounts {
+impl AccountingPort for AccountingAdapter {
     fn rotate(&self, file: Option<String>) -> BoxFuture<'_, Result<u64, Refusal>> {
         async move {
             match self.0.accounting.rotate(file.as_deref()).await {
@@ -88,7 +92,7 @@ impl AccountingPort for Accounts {
         .boxed()
     }
 
-    fn figures(&self) -> BoxFuture<'_, AcctFigures> {
+    fn figures(&self) -> BoxFuture<'_, LocalAcctStatus> {
         async move {
             let status = self.0.accounting.status().await;
             let (error, mut posts) = (status.error.unwrap_or_default(), status.posts);
@@ -120,7 +124,7 @@ impl AccountingPort for Accounts {
                 waiting_rows: status.waiting_rows as u64,
                 error,
             };
-            AcctFigures { collector, here }
+            LocalAcctStatus { collector, here }
         }
         .boxed()
     }
@@ -149,7 +153,7 @@ impl AccountingPort for Accounts {
 }
 
 /// The webhook delivery status of the accounting file that is configured as `path`.
-fn webhook(config: &Config, path: &str, posts: PostFigures) -> Option<proto::AcctWebhook> {
+fn webhook(config: &Config, path: &str, posts: WebhookStats) -> Option<proto::AcctWebhook> {
     let (failing_at, error) = posts.failing.unwrap_or_default();
     Some(proto::AcctWebhook {
         url: webhooks::find(config, path)?.endpoint.url.to_string(),
@@ -161,7 +165,7 @@ fn webhook(config: &Config, path: &str, posts: PostFigures) -> Option<proto::Acc
     })
 }
 
-fn tunnels(figures: &egress::Figures) -> proto::Tunnels {
+fn tunnels(figures: &egress::TunnelStats) -> proto::Tunnels {
     proto::Tunnels {
         open: figures.open as u64,
         opened: figures.opened,
@@ -174,10 +178,10 @@ fn tunnels(figures: &egress::Figures) -> proto::Tunnels {
     }
 }
 
-struct Runtime(Arc<Parts>);
+struct RuntimeAdapter(Arc<Parts>);
 
-impl RuntimePort for Runtime {
-    fn figures(&self) -> NodeFigures {
+impl RuntimePort for RuntimeAdapter {
+    fn figures(&self) -> NodeSnapshot {
         let parts = &self.0;
         let config = parts.config.load();
         let is_low = parts.ingress.is_low_on_memory();
@@ -192,7 +196,7 @@ impl RuntimePort for Runtime {
             term: term.unwrap_or_default(),
             leader: if term.is_some() { node.0 } else { 0 },
         });
-        let figures = NodeFigures {
+        let figures = NodeSnapshot {
             node,
             host_name: config.server.host_name.clone(),
             most_inbound: config.server.total_max_smtp_in,
@@ -209,7 +213,7 @@ impl RuntimePort for Runtime {
             refusing: None,
             damage: parts.queue.damage().records(),
         };
-        NodeFigures { refusing: super::health::refusing(parts, &figures), ..figures }
+        NodeSnapshot { refusing: super::health::unready_reason(parts, &figures), ..figures }
     }
 
     fn config(&self) -> Arc<Config> {
@@ -224,7 +228,7 @@ impl RuntimePort for Runtime {
         }
         let shown = |settings: Vec<(String, String, Option<config::Position>)>| {
             let setting = |(name, value, position): (String, String, Option<config::Position>)| {
-                let origin = position.as_ref().map_or_else(|| "default".to_owned(), place);
+                let origin = position.as_ref().map_or_else(|| "default".to_owned(), file_and_line);
                 proto::Setting { name, value, origin }
             };
             settings.into_iter().map(setting).collect()
@@ -268,7 +272,7 @@ impl RuntimePort for Runtime {
         .boxed()
     }
 
-    fn in_force(&self) -> watch::Receiver<InForce> {
+    fn in_force(&self) -> watch::Receiver<ActiveConfigVersion> {
         self.0.in_force.subscribe()
     }
 
@@ -283,7 +287,7 @@ impl RuntimePort for Runtime {
             parts.set_state(RunState::Draining);
             parts.ingress.decline(true);
             reconciler::describe_now(parts);
-            let left = reconciler::hand_over(&parts.steward).await;
+            let left = reconciler::transfer_all_leadership(&parts.steward).await;
             let (handed_over, kept) = (left.handed.len() as u64, left.kept.len() as u64);
             Ok(proto::DrainReply { handed_over, kept })
         }
@@ -292,13 +296,13 @@ impl RuntimePort for Runtime {
 
     fn undrain(&self) {
         self.0.undrain();
-        reconciler::decline_or_not(&self.0);
+        reconciler::update_admission(&self.0);
         reconciler::describe_now(&self.0);
     }
 }
 
 /// Formats a position as `FILE:LINE`.
-fn place(at: &config::Position) -> String {
+fn file_and_line(at: &config::Position) -> String {
     format!("{}:{}", at.file().display(), at.line())
 }
 
@@ -338,7 +342,7 @@ fn vmta_settings(config: &Config, domain: &str, vmta: &str) -> Vec<proto::Settin
         let key = |key: &DomainKey| {
             let DomainKey { selector, domains, file, position } = key;
             let value = format!("{selector}, {domains}, {}", file.path.display());
-            proto::Setting { origin: place(position), ..setting("domain-key", value) }
+            proto::Setting { origin: file_and_line(position), ..setting("domain-key", value) }
         };
         settings.extend(config.domain_keys.of(&vmta.name).map(key));
     }

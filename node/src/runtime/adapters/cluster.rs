@@ -4,20 +4,22 @@ use std::sync::Arc;
 
 use convoy_admin::ports::{ClusterPort, Refusal};
 use convoy_base::id::{GroupId, NodeId};
-use convoy_state::api::{Groups as _, Meta as _};
-use convoy_state::meta::model::{Change, Changed, Cluster, ReplicationFactor, Standing};
-use convoy_state::model::GroupFigures;
+use convoy_state::api::{Meta as _, RaftGroups as _};
+use convoy_state::meta::model::{
+    Change, ChangeOutcome, Cluster, MemberLifecycle, ReplicationFactor,
+};
+use convoy_state::model::RaftGroupStatus;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tonic::transport::Channel;
 
-use crate::runtime::cluster::bootstrap::{seen, unavailable};
+use crate::runtime::cluster::bootstrap::{unavailable, wait_until_applied};
 use crate::runtime::components::Parts;
 
 /// The admin service's view of the cluster.
-pub(crate) struct Port(pub(crate) Arc<Parts>);
+pub(crate) struct ClusterAdapter(pub(crate) Arc<Parts>);
 
-impl ClusterPort for Port {
+impl ClusterPort for ClusterAdapter {
     fn me(&self) -> NodeId {
         self.0.queue.me()
     }
@@ -33,29 +35,33 @@ impl ClusterPort for Port {
         others.map(|node| (*node, peers.channel(*node))).collect()
     }
 
-    fn groups(&self) -> Vec<GroupFigures> {
+    fn groups(&self) -> Vec<RaftGroupStatus> {
         self.0.queue.figures()
     }
 
     fn transfer(&self, group: GroupId, node: NodeId) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
-            let handed = self.0.steward.hand_over(group, node).await;
-            handed.map_err(|kept| Refusal::Unavailable(kept.to_string()))
+            let transferred = self.0.steward.hand_over(group, node).await;
+            transferred.map_err(|error| Refusal::Unavailable(error.to_string()))
         }
         .boxed()
     }
 
-    fn set_standing(&self, node: NodeId, standing: Standing) -> BoxFuture<'_, Result<(), Refusal>> {
+    fn set_standing(
+        &self,
+        node: NodeId,
+        standing: MemberLifecycle,
+    ) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
             match self.0.queue.change(Change::set_standing(node, standing)).await {
-                Ok(Changed::Done | Changed::Number(_)) => {
-                    let is_so = |cluster: &Cluster| {
+                Ok(ChangeOutcome::Done | ChangeOutcome::Number(_)) => {
+                    let is_applied = |cluster: &Cluster| {
                         cluster.members.get(&node).is_none_or(|member| member.standing == standing)
                     };
-                    seen(&self.0.queue, is_so).await;
+                    wait_until_applied(&self.0.queue, is_applied).await;
                     Ok(())
                 }
-                Ok(Changed::Refused) => Err(Refusal::Refused(format!(
+                Ok(ChangeOutcome::Refused) => Err(Refusal::Refused(format!(
                     "cannot change the state of {node}: it is already being removed, or no node \
                      would be left to take its replicas"
                 ))),
@@ -68,8 +74,8 @@ impl ClusterPort for Port {
     fn raise_level(&self, level: u32) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
             match self.0.queue.change(Change::raise_level(level)).await {
-                Ok(Changed::Done | Changed::Number(_)) => Ok(()),
-                Ok(Changed::Refused) => Err(Refusal::Unavailable(format!(
+                Ok(ChangeOutcome::Done | ChangeOutcome::Number(_)) => Ok(()),
+                Ok(ChangeOutcome::Refused) => Err(Refusal::Unavailable(format!(
                     "the cluster is already at level {level}, or a member was downgraded to a \
                      version that is too old: try again"
                 ))),
@@ -86,11 +92,11 @@ impl ClusterPort for Port {
     fn set_replication_factor(&self, to: ReplicationFactor) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
             let changed = self.0.queue.change(Change::set_replication_factor(to)).await;
-            if changed.map_err(unavailable)? == Changed::Refused {
+            if changed.map_err(unavailable)? == ChangeOutcome::Refused {
                 let text = "the cluster's level does not allow it: see mtactl cluster upgrade";
                 return Err(Refusal::Refused(text.to_owned()));
             }
-            seen(&self.0.queue, |cluster| cluster.replication_factor == to).await;
+            wait_until_applied(&self.0.queue, |cluster| cluster.replication_factor == to).await;
             Ok(())
         }
         .boxed()

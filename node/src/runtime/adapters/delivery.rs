@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_admin::node::window::Tally;
-use convoy_admin::ports::{ConnectionFigures, DeliveryPort, LimitFigures, Refusal, Visit};
+use convoy_admin::ports::{ConnectionCounts, DeliveryPort, HostProbe, LimitUsage, Refusal};
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, NodeId, QueueName};
-use convoy_cluster::limits::{Sight as LimitSight, State};
+use convoy_cluster::limits::{LimitStatus as LimitSight, State};
 use convoy_delivery as delivery;
-use convoy_delivery::Sight;
+use convoy_delivery::ProbeEvent;
 use convoy_dns::mx_route::Candidate;
-use convoy_message::{Attempts, Outcomes, TlsLately, TlsTally};
+use convoy_message::{Attempts, Outcomes, RecentTlsStats, TlsStats};
 use convoy_proto::admin as proto;
 use convoy_state::activity::Activity;
 use convoy_state::meta::model::BrokenHost;
@@ -26,12 +26,12 @@ use crate::runtime::components::Parts;
 const STEPS_MAX: usize = 64;
 
 /// How long an admin request waits for the MX lookup of a domain.
-const EXCHANGERS_TIMEOUT: Duration = Duration::from_secs(3);
+const MX_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The admin service's view of delivery.
-pub(crate) struct Port(pub(crate) Arc<Parts>);
+pub(crate) struct DeliveryAdapter(pub(crate) Arc<Parts>);
 
-impl DeliveryPort for Port {
+impl DeliveryPort for DeliveryAdapter {
     fn delivered(&self) -> Tally {
         let (recipients, messages, bytes) = self.0.delivery.counters().delivered();
         Tally { recipients, messages, bytes }
@@ -45,9 +45,9 @@ impl DeliveryPort for Port {
         self.0.delivery.counters().lately()
     }
 
-    fn connections(&self) -> ConnectionFigures {
+    fn connections(&self) -> ConnectionCounts {
         let counters = self.0.delivery.counters();
-        ConnectionFigures { current: counters.connections(), top: counters.connections_top() }
+        ConnectionCounts { current: counters.connections(), top: counters.connections_top() }
     }
 
     fn reset_top(&self) {
@@ -67,10 +67,10 @@ impl DeliveryPort for Port {
         self.0.delivery.trace(queue).ok_or_else(too_many)
     }
 
-    fn visit(&self, visit: Visit) -> mpsc::Receiver<proto::ResolveStep> {
-        let Visit { queue, host, address, domain, connect, use_dane, use_mta_sts } = visit;
+    fn visit(&self, visit: HostProbe) -> mpsc::Receiver<proto::ResolveStep> {
+        let HostProbe { queue, host, address, domain, connect, use_dane, use_mta_sts } = visit;
         let candidate = Candidate { host, address, preference: 0, domain };
-        let visit = delivery::Visit { queue, candidate, connect, use_dane, use_mta_sts };
+        let visit = delivery::ProbeOptions { queue, candidate, connect, use_dane, use_mta_sts };
         let (steps, receiver) = mpsc::channel(STEPS_MAX);
         let mut seen = self.0.delivery.visit(visit);
         self.0.runtime.spawn(async move {
@@ -83,11 +83,11 @@ impl DeliveryPort for Port {
         receiver
     }
 
-    fn tls(&self) -> TlsLately {
+    fn tls(&self) -> RecentTlsStats {
         self.0.delivery.tls_lately()
     }
 
-    fn tls_since_start(&self) -> TlsTally {
+    fn tls_since_start(&self) -> TlsStats {
         self.0.delivery.tls_since_start()
     }
 
@@ -103,7 +103,7 @@ impl DeliveryPort for Port {
         self.0.delivery.forget_broken_tls(word).boxed()
     }
 
-    fn limits(&self) -> Vec<LimitFigures> {
+    fn limits(&self) -> Vec<LimitUsage> {
         self.0.limits.sights().into_iter().map(limit).collect()
     }
 
@@ -112,8 +112,8 @@ impl DeliveryPort for Port {
             let config = self.0.config.load_full();
             let QueueName { domain, vmta } = queue;
             let exchangers = &self.0.names.exchangers;
-            let finding = exchangers.home(&config, &domain, &vmta);
-            let domain = match tokio::time::timeout(EXCHANGERS_TIMEOUT, finding).await {
+            let lookup = exchangers.home(&config, &domain, &vmta);
+            let domain = match tokio::time::timeout(MX_LOOKUP_TIMEOUT, lookup).await {
                 Ok(Ok(home)) => home,
                 Ok(Err(_)) | Err(_) => exchangers.queue_domain(&config, &domain, &vmta),
             };
@@ -131,23 +131,23 @@ impl DeliveryPort for Port {
     }
 }
 
-fn step(sight: Sight) -> proto::ResolveStep {
+fn step(sight: ProbeEvent) -> proto::ResolveStep {
     let (kind, text) = match sight {
-        Sight::Fact(text) => (proto::StepKind::Fact, text),
-        Sight::Problem(text) => (proto::StepKind::Problem, text),
-        Sight::Sent(text) => (proto::StepKind::Sent, text),
-        Sight::Received(text) => (proto::StepKind::Received, text),
+        ProbeEvent::Fact(text) => (proto::StepKind::Fact, text),
+        ProbeEvent::Problem(text) => (proto::StepKind::Problem, text),
+        ProbeEvent::Sent(text) => (proto::StepKind::Sent, text),
+        ProbeEvent::Received(text) => (proto::StepKind::Received, text),
     };
     proto::ResolveStep { kind: kind.into(), text }
 }
 
 /// Converts a limit's state for the admin service. Its key consists of a directive, a queue and
 /// optionally a source address.
-fn limit((sight, coordinator): (LimitSight, Option<NodeId>)) -> LimitFigures {
+fn limit((sight, coordinator): (LimitSight, Option<NodeId>)) -> LimitUsage {
     let mut words = sight.key.as_str().split(' ').map(str::to_owned);
     let name = words.next().unwrap_or_default();
     let Ok(queue) = words.next().unwrap_or_default().parse::<QueueName>();
-    LimitFigures {
+    LimitUsage {
         name,
         queue,
         source: words.next().unwrap_or_default(),

@@ -8,18 +8,18 @@ use anyhow::{Context as _, Result};
 use convoy_config::settings::Server;
 use convoy_dns::dnssec::Validate;
 use convoy_dns::hickory::SystemResolver;
-use convoy_dns::mx_cache::Exchangers;
+use convoy_dns::mx_cache::MxCache;
 use convoy_dns::{DnsError, Mx, Resolve};
 use futures_util::future::BoxFuture;
 
 /// The default resolver, together with the other components that cache DNS results.
-pub(crate) struct Names {
+pub(crate) struct Resolvers {
     pub(crate) usual: Arc<dyn Resolve>,
     pub(crate) validating: Arc<dyn Validate>,
-    pub(crate) exchangers: Arc<Exchangers>,
+    pub(crate) exchangers: Arc<MxCache>,
 }
 
-impl Names {
+impl Resolvers {
     /// Creates the configured resolvers, and returns them with the future that runs MX lookups.
     /// Must be called within the multi-thread runtime.
     pub(crate) fn new(server: &Server) -> Result<(Self, impl Future<Output = ()> + use<>)> {
@@ -29,12 +29,12 @@ impl Names {
         let anchors = server.dnssec_trust_anchors.as_deref();
         let validating = SystemResolver::validating(servers, udp_bytes, anchors);
         let validating = Arc::new(validating.context("cannot set up DNSSEC")?);
-        let (exchangers, looking) = Exchangers::new(Arc::clone(&usual));
-        Ok((Self { usual, validating, exchangers }, looking))
+        let (exchangers, lookup_task) = MxCache::new(Arc::clone(&usual));
+        Ok((Self { usual, validating, exchangers }, lookup_task))
     }
 }
 
-impl Resolve for Names {
+impl Resolve for Resolvers {
     fn mx(&self, domain: String) -> BoxFuture<'_, Result<Vec<Mx>, DnsError>> {
         self.usual.mx(domain)
     }

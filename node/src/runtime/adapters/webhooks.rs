@@ -4,35 +4,39 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use convoy_accounting::{Answer, Batch, WebServers};
+use convoy_accounting::{Batch, WebhookClient, WebhookResponse};
 use convoy_base::clock::monotonic;
 use convoy_config::Config;
 use convoy_config::settings::{AcctTarget, Webhook};
-use convoy_http::post::{Post, Posting, Reply};
+use convoy_http::post::{HttpPoster, Post, Reply};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tracing::info;
 
 /// Maximum number of characters of a response body to log.
-const TEXT_SHOWN: usize = 300;
+const MAX_LOGGED_CHARS: usize = 300;
 
 /// Posts accounting batches to the configured webhooks.
-pub(crate) struct ToWebServers {
+pub(crate) struct WebhookAdapter {
     pub(crate) config: Arc<ArcSwap<Config>>,
-    pub(crate) posting: Posting,
+    pub(crate) posting: HttpPoster,
 }
 
 /// The webhook of the accounting file that is configured as `path`.
 pub(crate) fn find<'a>(config: &'a Config, path: &str) -> Option<&'a Webhook> {
-    let is_it = |target: &AcctTarget| match target {
+    let matches_path = |target: &AcctTarget| match target {
         AcctTarget::File(known) => known.to_string_lossy() == path,
         AcctTarget::Pipe(_) => false,
     };
-    config.acct_files.iter().find(|file| is_it(&file.target))?.webhook.as_ref()
+    config.acct_files.iter().find(|file| matches_path(&file.target))?.webhook.as_ref()
 }
 
-impl WebServers for ToWebServers {
-    fn post<'a>(&'a self, path: &'a str, batch: Batch) -> BoxFuture<'a, Result<Answer, String>> {
+impl WebhookClient for WebhookAdapter {
+    fn post<'a>(
+        &'a self,
+        path: &'a str,
+        batch: Batch,
+    ) -> BoxFuture<'a, Result<WebhookResponse, String>> {
         async move {
             let config = self.config.load_full();
             let to =
@@ -41,20 +45,20 @@ impl WebServers for ToWebServers {
             let (began, length_bytes) = (monotonic(), body.len());
             let posted = self.posting.post(&to.endpoint, Post { media_type, key, body }).await;
             let reply = posted.map_err(|why| format!("{}: {why}", to.endpoint.url))?;
-            let text = said(to, &reply);
+            let text = describe_response(to, &reply);
             if to.log_verbose && (200..300).contains(&reply.status) {
                 let ms = began.elapsed().as_millis();
                 info!("posted {name}, {length_bytes} bytes, in {ms} ms: {text}");
             }
-            Ok(Answer { status: reply.status, text, retry_after: reply.retry_after })
+            Ok(WebhookResponse { status: reply.status, text, retry_after: reply.retry_after })
         }
         .boxed()
     }
 }
 
 /// Summarizes a response for the log, including its body if verbose logging is on.
-fn said(to: &Webhook, reply: &Reply) -> String {
-    let text: String = reply.text.trim().chars().take(TEXT_SHOWN).collect();
+fn describe_response(to: &Webhook, reply: &Reply) -> String {
+    let text: String = reply.text.trim().chars().take(MAX_LOGGED_CHARS).collect();
     let url = &to.endpoint.url;
     if to.log_verbose && !text.is_empty() {
         format!("{url}: {}: {text:?}", reply.phrase)

@@ -4,17 +4,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_admin::ports::{Founded, FoundingPort, Pass, Refusal, Revoke, Succession};
+use convoy_admin::ports::{
+    BootstrapPort, BootstrappedCluster, CaRotationStep, IssuedCredential, Refusal, Revoke,
+};
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{NodeId, Role};
 use convoy_cluster::membership::token::JoinToken;
-use convoy_cluster::pki::ca::{self, Authority};
+use convoy_cluster::pki::ca::{self, ClusterCa};
 use convoy_cluster::pki::subject;
 use convoy_config::syntax::host_port;
 use convoy_state::api::{Meta as _, ReportError};
 use convoy_state::format::FORMAT;
 use convoy_state::meta::model::{
-    Change, Changed, Cluster, Description, Identity, OperatorPass, Serial,
+    Change, ChangeOutcome, Cluster, Identity, NodeDescription, OperatorCertRecord, Serial,
 };
 use convoy_store::Queue;
 use futures_util::FutureExt as _;
@@ -24,30 +26,30 @@ use rustls_pki_types::pem::PemObject as _;
 use tracing::info;
 
 use crate::runtime::components::Parts;
-use crate::runtime::servers::cluster_rpc::Listening;
+use crate::runtime::servers::cluster_rpc::ClusterListenerState;
 
 /// How long the cluster listener may take to start after bootstrap.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a change that the leader has committed to be applied locally. It usually
 /// takes one heartbeat.
-const SEEN: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits until a change is applied on this node, so that the client's next read sees its own write.
-pub(crate) async fn seen(queue: &Queue, is_there: impl Fn(&Cluster) -> bool) {
+pub(crate) async fn wait_until_applied(queue: &Queue, is_applied: impl Fn(&Cluster) -> bool) {
     let mut cluster = queue.cluster();
-    let seeing = cluster.wait_for(|cluster| is_there(cluster));
+    let applied = cluster.wait_for(|cluster| is_applied(cluster));
     // A timeout means that another change has already superseded this one.
-    drop(tokio::time::timeout(SEEN, seeing).await);
+    drop(tokio::time::timeout(APPLY_TIMEOUT, applied).await);
 }
 
 /// The node's description, with the fields that are known at startup.
-pub(crate) fn description(host_name: &str, address: String) -> Description {
-    Description {
+pub(crate) fn description(host_name: &str, address: String) -> NodeDescription {
+    NodeDescription {
         address,
         name: host_name.to_owned(),
         level: FORMAT,
         version: convoy_base::VERSION.to_owned(),
-        ..Description::default()
+        ..NodeDescription::default()
     }
 }
 
@@ -73,7 +75,7 @@ pub(crate) fn next_step(parts: &Parts) -> Option<&'static str> {
 }
 
 /// Adapter that implements the admin service's bootstrap and admission operations.
-pub(crate) struct Port(pub(crate) Arc<Parts>);
+pub(crate) struct BootstrapAdapter(pub(crate) Arc<Parts>);
 
 fn refused(text: impl Into<String>) -> Refusal {
     Refusal::Refused(text.into())
@@ -92,7 +94,7 @@ pub(crate) fn unavailable(error: ReportError) -> Refusal {
     })
 }
 
-impl Port {
+impl BootstrapAdapter {
     fn identity(&self) -> Result<Identity, Refusal> {
         let cluster = self.0.queue.cluster().borrow().clone();
         cluster.identity.clone().ok_or_else(|| {
@@ -100,11 +102,11 @@ impl Port {
         })
     }
 
-    fn authority(&self) -> Result<Authority, Refusal> {
-        Authority::of(&self.identity()?).map_err(|error| Refusal::Failed(error.to_string()))
+    fn authority(&self) -> Result<ClusterCa, Refusal> {
+        ClusterCa::of(&self.identity()?).map_err(|error| Refusal::Failed(error.to_string()))
     }
 
-    async fn found(&self, given: Option<String>) -> Result<Founded, Refusal> {
+    async fn bootstrap(&self, given: Option<String>) -> Result<BootstrappedCluster, Refusal> {
         let config = self.0.config.load_full();
         let own = config.server.reached_at().ok_or_else(|| {
             refused(
@@ -120,32 +122,32 @@ impl Port {
         }
         host_port::split(&own).map_err(|error| refused(error.to_string()))?;
         let address = own;
-        let identity =
-            ca::found(Timestamp::now()).map_err(|error| Refusal::Failed(error.to_string()))?;
+        let identity = ca::create_cluster_ca(Timestamp::now())
+            .map_err(|error| Refusal::Failed(error.to_string()))?;
         let first = description(&config.server.host_name, address.clone());
         let queue = &self.0.queue;
         let change = Change::found(&identity, queue.me(), &first);
         match queue.change(change).await.map_err(unavailable)? {
-            Changed::Done | Changed::Number(_) => {}
-            Changed::Refused => {
+            ChangeOutcome::Done | ChangeOutcome::Number(_) => {}
+            ChangeOutcome::Refused => {
                 let known = self.identity().map_or_else(|_| String::new(), |known| known.id);
                 return Err(refused(format!("this node already belongs to cluster {known}")));
             }
         }
         info!("cluster {} created by administrator", identity.id);
-        self.listening().await?;
-        Ok(Founded { cluster: identity.id, address })
+        self.wait_for_listener().await?;
+        Ok(BootstrappedCluster { cluster: identity.id, address })
     }
 
     /// Waits until the cluster listener accepts connections.
-    async fn listening(&self) -> Result<(), Refusal> {
+    async fn wait_for_listener(&self) -> Result<(), Refusal> {
         let mut listening = self.0.listening.subscribe();
-        let settled = listening.wait_for(|now| *now != Listening::Off);
-        let why = match tokio::time::timeout(PATIENCE, settled).await {
+        let settled = listening.wait_for(|now| *now != ClusterListenerState::Off);
+        let why = match tokio::time::timeout(LISTEN_TIMEOUT, settled).await {
             Ok(Ok(now)) => match &*now {
-                Listening::On(_) => return Ok(()),
-                Listening::Failed(address, reason) => format!("{address}: {reason}"),
-                Listening::Off => "it is off".to_owned(),
+                ClusterListenerState::On(_) => return Ok(()),
+                ClusterListenerState::Failed(address, reason) => format!("{address}: {reason}"),
+                ClusterListenerState::Off => "it is off".to_owned(),
             },
             Ok(Err(_)) | Err(_) => "its certificate is not ready; see the log".to_owned(),
         };
@@ -155,21 +157,30 @@ impl Port {
         )))
     }
 
-    async fn make_token(&self, ttl: Duration, replaces: Option<NodeId>) -> Result<Pass, Refusal> {
+    async fn make_token(
+        &self,
+        ttl: Duration,
+        replaces: Option<NodeId>,
+    ) -> Result<IssuedCredential, Refusal> {
         let expires_at = Timestamp::now() + ttl;
         let token = JoinToken::generate(self.authority()?.fingerprint(), expires_at);
         let queue = &self.0.queue;
         let change = Change::add_token(token.hash(), expires_at, replaces);
         match queue.change(change).await.map_err(unavailable)? {
-            Changed::Done | Changed::Number(_) => {}
-            Changed::Refused => return Err(self.why_no_token(replaces)),
+            ChangeOutcome::Done | ChangeOutcome::Number(_) => {}
+            ChangeOutcome::Refused => return Err(self.token_error(replaces)),
         }
-        Ok(Pass { text: token.text(), expires_at })
+        Ok(IssuedCredential { text: token.text(), expires_at })
     }
 
     /// Issues an operator certificate. It is recorded in the cluster before it is handed out, so
     /// that it can always be revoked.
-    async fn make_pass(&self, name: String, role: Role, ttl: Duration) -> Result<Pass, Refusal> {
+    async fn issue_operator_certificate(
+        &self,
+        name: String,
+        role: Role,
+        ttl: Duration,
+    ) -> Result<IssuedCredential, Refusal> {
         let authority = self.authority()?;
         let made_at = Timestamp::now();
         let failed = |error: String| Refusal::Failed(error);
@@ -180,63 +191,63 @@ impl Port {
         let serial = subject::serial_of(&certificate);
         let serial = serial.ok_or_else(|| failed("the certificate cannot be read".to_owned()))?;
         let expires_at = made_at + ttl;
-        let pass = OperatorPass { name, role, made_at, expires_at, revoked_at: None };
+        let pass = OperatorCertRecord { name, role, made_at, expires_at, revoked_at: None };
         let change = Change::add_pass(&serial, &pass);
-        if self.0.queue.change(change).await.map_err(unavailable)? == Changed::Refused {
+        if self.0.queue.change(change).await.map_err(unavailable)? == ChangeOutcome::Refused {
             return Err(refused(
                 "too many operator certificates exist: they are removed when they expire",
             ));
         }
-        seen(&self.0.queue, |cluster| cluster.passes.contains_key(&serial)).await;
+        wait_until_applied(&self.0.queue, |cluster| cluster.passes.contains_key(&serial)).await;
         let own = format!("{}{}", pair.certificate_pem, pair.key_pem);
-        Ok(Pass { text: format!("{own}{}", authority.certificate_pem()), expires_at })
+        Ok(IssuedCredential { text: format!("{own}{}", authority.certificate_pem()), expires_at })
     }
 
     /// Revokes operator certificates and returns their number.
-    async fn take_back(&self, what: Revoke) -> Result<u64, Refusal> {
+    async fn revoke_certificates(&self, what: Revoke) -> Result<u64, Refusal> {
         let change = match &what {
             Revoke::Operator(name) => Change::revoke_operator(name),
             Revoke::Serial(serial) => Change::revoke_serial(serial),
         };
         let count = match self.0.queue.change(change).await.map_err(unavailable)? {
-            Changed::Number(count) => count,
-            Changed::Done | Changed::Refused => 0,
+            ChangeOutcome::Number(count) => count,
+            ChangeOutcome::Done | ChangeOutcome::Refused => 0,
         };
-        let is_good = |(serial, pass): (&Serial, &OperatorPass)| {
-            let is_meant = match &what {
+        let is_unrevoked = |(serial, pass): (&Serial, &OperatorCertRecord)| {
+            let is_selected = match &what {
                 Revoke::Operator(name) => pass.name == *name,
                 Revoke::Serial(one) => serial == one,
             };
-            is_meant && pass.revoked_at.is_none()
+            is_selected && pass.revoked_at.is_none()
         };
-        seen(&self.0.queue, |cluster| !cluster.passes.iter().any(is_good)).await;
+        wait_until_applied(&self.0.queue, |cluster| !cluster.passes.iter().any(is_unrevoked)).await;
         Ok(count)
     }
 
-    async fn succeed(&self, step: Succession) -> Result<(), Refusal> {
+    async fn rotate_ca(&self, step: CaRotationStep) -> Result<(), Refusal> {
         let identity = self.identity()?;
         let other = identity.other.as_ref();
         let change = match (step, other.map(|other| other.key_pem.is_some())) {
-            (Succession::Begin, None) => {
-                let next = ca::succeed(&identity, Timestamp::now());
+            (CaRotationStep::Begin, None) => {
+                let next = ca::create_next_ca(&identity, Timestamp::now());
                 Change::next_authority(&next.map_err(|error| Refusal::Failed(error.to_string()))?)
             }
-            (Succession::Begin, Some(_)) => {
+            (CaRotationStep::Begin, Some(_)) => {
                 return Err(refused(
                     "a CA rotation is already in progress: see mtactl cluster authority",
                 ));
             }
-            (Succession::End, Some(false)) => Change::forget_authority(),
-            (Succession::End, Some(true)) => {
+            (CaRotationStep::End, Some(false)) => Change::forget_authority(),
+            (CaRotationStep::End, Some(true)) => {
                 return Err(refused(
                     "the new CA is not in use yet, because a node does not trust it",
                 ));
             }
-            (Succession::End, None) => return Err(refused("there is no previous CA")),
+            (CaRotationStep::End, None) => return Err(refused("there is no previous CA")),
         };
         match self.0.queue.change(change).await.map_err(unavailable)? {
-            Changed::Done | Changed::Number(_) => {}
-            Changed::Refused => {
+            ChangeOutcome::Done | ChangeOutcome::Number(_) => {}
+            ChangeOutcome::Refused => {
                 return Err(refused(
                     "a node has no certificate from the new CA yet: see mtactl cluster authority",
                 ));
@@ -244,13 +255,13 @@ impl Port {
         }
         let is_replaced = |cluster: &Cluster| {
             let other = cluster.identity.as_ref().and_then(|identity| identity.other.as_ref());
-            other.is_some() == (step == Succession::Begin)
+            other.is_some() == (step == CaRotationStep::Begin)
         };
-        seen(&self.0.queue, is_replaced).await;
+        wait_until_applied(&self.0.queue, is_replaced).await;
         Ok(())
     }
 
-    fn why_no_token(&self, replaces: Option<NodeId>) -> Refusal {
+    fn token_error(&self, replaces: Option<NodeId>) -> Refusal {
         let cluster = self.0.queue.cluster().borrow().clone();
         match replaces.filter(|node| !cluster.members.contains_key(node)) {
             Some(node) => refused(format!("{node} is not a member, so it cannot be replaced")),
@@ -259,16 +270,16 @@ impl Port {
     }
 }
 
-impl FoundingPort for Port {
-    fn init(&self, address: Option<String>) -> BoxFuture<'_, Result<Founded, Refusal>> {
-        self.found(address).boxed()
+impl BootstrapPort for BootstrapAdapter {
+    fn init(&self, address: Option<String>) -> BoxFuture<'_, Result<BootstrappedCluster, Refusal>> {
+        self.bootstrap(address).boxed()
     }
 
     fn token(
         &self,
         ttl: Duration,
         replaces: Option<NodeId>,
-    ) -> BoxFuture<'_, Result<Pass, Refusal>> {
+    ) -> BoxFuture<'_, Result<IssuedCredential, Refusal>> {
         self.make_token(ttl, replaces).boxed()
     }
 
@@ -277,16 +288,16 @@ impl FoundingPort for Port {
         name: &str,
         role: Role,
         ttl: Duration,
-    ) -> BoxFuture<'_, Result<Pass, Refusal>> {
-        self.make_pass(name.to_owned(), role, ttl).boxed()
+    ) -> BoxFuture<'_, Result<IssuedCredential, Refusal>> {
+        self.issue_operator_certificate(name.to_owned(), role, ttl).boxed()
     }
 
     fn revoke(&self, what: Revoke) -> BoxFuture<'_, Result<u64, Refusal>> {
-        self.take_back(what).boxed()
+        self.revoke_certificates(what).boxed()
     }
 
-    fn succession(&self, step: Succession) -> BoxFuture<'_, Result<(), Refusal>> {
-        self.succeed(step).boxed()
+    fn succession(&self, step: CaRotationStep) -> BoxFuture<'_, Result<(), Refusal>> {
+        self.rotate_ca(step).boxed()
     }
 
     fn address(&self) -> String {

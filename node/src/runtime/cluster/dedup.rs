@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::id::{MessageId, NodeId};
-use convoy_ingress::{Ingress, Others, Told, ToldFate};
+use convoy_ingress::{DedupPeers, DedupStatus, DedupUpdate, Ingress};
 use convoy_proto::repeats as proto;
 use convoy_proto::repeats::repeats_client::RepeatsClient;
 use convoy_proto::repeats::repeats_server::{Repeats, RepeatsServer};
@@ -15,37 +15,37 @@ use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 
 /// Capacity of the queue of pending announcements. Any excess is dropped.
-const WAITING: usize = 4096;
+const MAX_PENDING: usize = 4096;
 /// Maximum number of announcements per call.
-const AT_ONCE: usize = 256;
+const MAX_BATCH: usize = 256;
 /// Timeout of a call. A node that does not respond in time misses the announcements.
-const PATIENCE: Duration = Duration::from_millis(500);
+const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Queues announcements for the other nodes.
-pub(crate) struct Teller(mpsc::Sender<Told>);
+pub(crate) struct Announcer(mpsc::Sender<DedupUpdate>);
 
-impl Others for Teller {
-    fn tell(&self, told: Told) {
+impl DedupPeers for Announcer {
+    fn tell(&self, announcement: DedupUpdate) {
         // If the queue is full, drop the announcement: deduplication across nodes is best effort.
-        let _ = self.0.try_send(told);
+        let _ = self.0.try_send(announcement);
     }
 }
 
 /// Creates the announcer, and the receiver to pass to [`run`].
-pub(crate) fn teller() -> (Arc<Teller>, mpsc::Receiver<Told>) {
-    let (tell, waiting) = mpsc::channel(WAITING);
-    (Arc::new(Teller(tell)), waiting)
+pub(crate) fn announcer() -> (Arc<Announcer>, mpsc::Receiver<DedupUpdate>) {
+    let (tell, waiting) = mpsc::channel(MAX_PENDING);
+    (Arc::new(Announcer(tell)), waiting)
 }
 
 /// Sends announcements to the other members until the task is aborted.
 pub(crate) async fn run(
-    mut waiting: mpsc::Receiver<Told>,
+    mut waiting: mpsc::Receiver<DedupUpdate>,
     meta: Arc<dyn Meta>,
     peers: Arc<dyn Peers>,
 ) {
     let mut batch = Vec::new();
-    while waiting.recv_many(&mut batch, AT_ONCE).await > 0 {
-        let submissions: Vec<_> = batch.drain(..).map(wire).collect();
+    while waiting.recv_many(&mut batch, MAX_BATCH).await > 0 {
+        let submissions: Vec<_> = batch.drain(..).map(to_proto).collect();
         let members: Vec<NodeId> = meta.cluster().borrow().members.keys().copied().collect();
         let others = members.into_iter().filter(|node| *node != meta.me());
         join_all(others.map(|node| tell(peers.as_ref(), node, submissions.clone()))).await;
@@ -55,32 +55,32 @@ pub(crate) async fn run(
 async fn tell(peers: &dyn Peers, node: NodeId, submissions: Vec<proto::Submission>) {
     let Ok(channel) = peers.channel(node) else { return };
     let mut client = RepeatsClient::new(channel);
-    let told = client.tell(proto::TellRequest { submissions });
+    let announcement = client.tell(proto::TellRequest { submissions });
     // Best effort: the client may retry at this node, or not at all.
-    let _ = tokio::time::timeout(PATIENCE, told).await;
+    let _ = tokio::time::timeout(CALL_TIMEOUT, announcement).await;
 }
 
-fn wire(told: Told) -> proto::Submission {
-    let fate = match told.fate {
-        ToldFate::Stored => proto::Fate::Stored,
-        ToldFate::Forgotten => proto::Fate::Forgotten,
+fn to_proto(announcement: DedupUpdate) -> proto::Submission {
+    let fate = match announcement.fate {
+        DedupStatus::Stored => proto::Fate::Stored,
+        DedupStatus::Forgotten => proto::Fate::Forgotten,
     };
     proto::Submission {
-        fingerprint: told.fingerprint.to_vec().into(),
-        message_id: told.id.0.to_be_bytes().to_vec().into(),
+        fingerprint: announcement.fingerprint.to_vec().into(),
+        message_id: announcement.id.0.to_be_bytes().to_vec().into(),
         fate: fate.into(),
     }
 }
 
-fn read(submission: &proto::Submission) -> Option<Told> {
+fn from_proto(submission: &proto::Submission) -> Option<DedupUpdate> {
     let fate = match submission.fate() {
-        proto::Fate::Stored => ToldFate::Stored,
-        proto::Fate::Forgotten => ToldFate::Forgotten,
+        proto::Fate::Stored => DedupStatus::Stored,
+        proto::Fate::Forgotten => DedupStatus::Forgotten,
         proto::Fate::Unspecified => return None,
     };
     let fingerprint = submission.fingerprint.as_ref().try_into().ok()?;
     let id = u128::from_be_bytes(submission.message_id.as_ref().try_into().ok()?);
-    Some(Told { fingerprint, id: MessageId(id), fate })
+    Some(DedupUpdate { fingerprint, id: MessageId(id), fate })
 }
 
 /// The gRPC service that receives announcements from other nodes.
@@ -100,7 +100,11 @@ impl Repeats for RepeatsService {
         request: Request<proto::TellRequest>,
     ) -> Result<Response<proto::TellReply>, Status> {
         let submissions = request.into_inner().submissions;
-        submissions.iter().take(AT_ONCE).filter_map(read).for_each(|told| self.0.hear(told));
+        submissions
+            .iter()
+            .take(MAX_BATCH)
+            .filter_map(from_proto)
+            .for_each(|announcement| self.0.hear(announcement));
         Ok(Response::new(proto::TellReply {}))
     }
 }
@@ -111,13 +115,17 @@ mod tests {
 
     #[test]
     fn announcements_survive_a_protobuf_round_trip() {
-        for fate in [ToldFate::Stored, ToldFate::Forgotten] {
-            let told = Told { fingerprint: [7; 32], id: MessageId(3 << 90), fate };
-            assert_eq!(read(&wire(told)), Some(told));
+        for fate in [DedupStatus::Stored, DedupStatus::Forgotten] {
+            let announcement = DedupUpdate { fingerprint: [7; 32], id: MessageId(3 << 90), fate };
+            assert_eq!(from_proto(&to_proto(announcement)), Some(announcement));
         }
-        let whole = wire(Told { fingerprint: [7; 32], id: MessageId(1), fate: ToldFate::Stored });
+        let whole = to_proto(DedupUpdate {
+            fingerprint: [7; 32],
+            id: MessageId(1),
+            fate: DedupStatus::Stored,
+        });
         let short = proto::Submission { fingerprint: vec![1].into(), ..whole.clone() };
         let unknown = proto::Submission { fate: 9, ..whole };
-        assert_eq!((read(&short), read(&unknown)), (None, None));
+        assert_eq!((from_proto(&short), from_proto(&unknown)), (None, None));
     }
 }

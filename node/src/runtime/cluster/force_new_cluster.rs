@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
-use convoy_accounting::Foundation;
+use convoy_accounting::AccountingSetup;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_cluster::rpc::dial::transport;
 use convoy_config::Config;
@@ -16,7 +16,7 @@ use convoy_store::db::FatalHook;
 
 use crate::runtime::config::versions;
 use crate::runtime::store::repair;
-use crate::runtime::{say, startup};
+use crate::runtime::{print_line, startup};
 
 /// Makes the node configured in `path` the only member of its cluster. The node must not be
 /// running. Returns false if the configuration is rejected; the diagnostics have then been printed.
@@ -25,7 +25,7 @@ use crate::runtime::{say, startup};
 ///
 /// Fails if another member still responds, if this node lacks part of the queue, or if the store
 /// cannot be opened or written.
-pub fn survive(path: &Path) -> Result<bool> {
+pub fn force_new_cluster(path: &Path) -> Result<bool> {
     let path = &std::path::absolute(path).context("cannot determine the working directory")?;
     let Some(opening) = versions::open(path, false) else {
         eprintln!("mtad: {} is refused", path.display());
@@ -36,9 +36,9 @@ pub fn survive(path: &Path) -> Result<bool> {
     let Some(card) = credentials.card() else {
         bail!("this node is not a member of a cluster, so there are no other members to remove");
     };
-    go_on_alone(&opening.local, &credentials, &repair::store_dir(spool))?;
+    make_sole_member(&opening.local, &credentials, &repair::store_dir(spool))?;
     repair::write_peers(spool, &BTreeMap::new()).context("cannot write the list of peers")?;
-    say(format_args!(
+    print_line(format_args!(
         "mtad: {} is now the only member of its cluster and can be started",
         card.node
     ));
@@ -46,14 +46,14 @@ pub fn survive(path: &Path) -> Result<bool> {
 }
 
 /// Rewrites the store in `dir` so that this node is the only member of its cluster.
-pub(crate) fn go_on_alone(
+pub(crate) fn make_sole_member(
     config: &Config,
     credentials: &Arc<Credentials>,
     dir: &Path,
 ) -> Result<()> {
     let spool = &config.server.spool;
     let base = std::env::current_dir().context("cannot determine the working directory")?;
-    let foundation = Foundation::new(base, spool.join("accounting"));
+    let foundation = AccountingSetup::new(base, spool.join("accounting"));
     let peers: Arc<dyn Peers> = transport(credentials);
     let fatal = FatalHook::new(|reason| eprintln!("mtad: {reason}"));
     let options =
@@ -62,7 +62,7 @@ pub(crate) fn go_on_alone(
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    runtime.block_on(queue::survive(options)).with_context(|| {
+    runtime.block_on(queue::force_new_cluster(options)).with_context(|| {
         format!("cannot force a single-node cluster for the queue in {}", spool.display())
     })
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use convoy_cluster::in_doubt::{self, Foreign, Journal};
+use convoy_cluster::in_doubt::{self, Journal, PeerTransactions};
 use convoy_store::Queue;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -15,9 +15,9 @@ use tokio::task::JoinHandle;
 const MARK_GRACE: Duration = Duration::from_secs(2);
 
 /// The state of in-doubt deliveries, both local and reported by other nodes.
-pub(crate) struct Doubting {
+pub(crate) struct InDoubtTracking {
     pub(crate) journal: Arc<Journal>,
-    pub(crate) foreign: Arc<Foreign>,
+    pub(crate) foreign: Arc<PeerTransactions>,
     pub(crate) tasks: Vec<JoinHandle<()>>,
 }
 
@@ -27,11 +27,11 @@ pub(crate) struct Doubting {
 /// # Errors
 ///
 /// Fails if the journal cannot be opened.
-pub(crate) async fn keep_doubts(
+pub(crate) async fn start_in_doubt_tracking(
     spool: &Path,
     queue: &Arc<Queue>,
     runtime: &Handle,
-) -> Result<Doubting> {
+) -> Result<InDoubtTracking> {
     let path = spool.join("in-doubt");
     let journal = Journal::open_reporting(&path, queue.damage())
         .with_context(|| format!("cannot open {}", path.display()))?;
@@ -40,17 +40,17 @@ pub(crate) async fn keep_doubts(
     let marking = runtime.spawn(async move {
         let marked = in_doubt::mark_left_open(&open, mark.as_ref(), mark.as_ref());
         // If no leader is known yet, the background tasks finish the marking.
-        let _late = tokio::time::timeout(MARK_GRACE, marked).await;
+        let _timed_out = tokio::time::timeout(MARK_GRACE, marked).await;
     });
     marking.await.context("the async runtime has shut down")?;
-    let around = in_doubt::Surroundings {
+    let deps = in_doubt::InDoubtDeps {
         mark: queue.clone(),
         work: queue.clone(),
         meta: queue.clone(),
         peers: queue.peers(),
     };
-    let foreign = Arc::new(Foreign::default());
+    let foreign = Arc::new(PeerTransactions::default());
     let _inside = runtime.enter();
-    let tasks = in_doubt::start(&journal, &foreign, around);
-    Ok(Doubting { journal, foreign, tasks })
+    let tasks = in_doubt::start(&journal, &foreign, deps);
+    Ok(InDoubtTracking { journal, foreign, tasks })
 }

@@ -12,7 +12,7 @@ use convoy_state::format::OLDEST_FORMAT;
 use tokio::runtime::Handle;
 
 use super::bootstrap;
-use crate::runtime::say;
+use crate::runtime::print_line;
 
 /// The command-line options for joining a cluster.
 #[derive(Clone, Debug)]
@@ -69,7 +69,7 @@ pub(crate) async fn join(
         join_client::join(&with.address, &token, applicant, &credentials, waiting).await
     });
     let card = joining.await.context("the async runtime has shut down")??;
-    say(format_args!("mtad: joined cluster {} as {}", card.cluster, card.node));
+    print_line(format_args!("mtad: joined cluster {} as {}", card.cluster, card.node));
     tracing::info!("joined cluster {} as {}", card.cluster, card.node);
     Ok(())
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use convoy_admin::ports::{Refusal, TlsPort};
-use convoy_cluster::tls::mta_sts::{self, Policies};
+use convoy_cluster::tls::mta_sts::{self, StsCache};
 use convoy_cluster::tls::tlsrpt::counter::Counter;
-use convoy_cluster::tls::tlsrpt::sender::{self, Maker};
+use convoy_cluster::tls::tlsrpt::sender::{self, ReportSender};
 use convoy_config::Config;
 use convoy_dns::Resolve;
-use convoy_http::client::Web;
+use convoy_http::client::HttpsClient;
 use convoy_state::meta::model::tls::StsPolicy;
 use convoy_store::Queue;
 use futures_util::FutureExt as _;
@@ -21,18 +21,18 @@ use tokio::task::JoinHandle;
 use tracing::warn;
 
 /// How long shutdown waits for the TLS report counters to be flushed.
-const LAST_COUNTS: Duration = Duration::from_secs(5);
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The MTA-STS policy cache, the TLS report counters and the report sender.
-pub(crate) struct Encryption {
+pub(crate) struct TlsServices {
     /// The MTA-STS policies that delivery looks up.
-    pub(crate) policies: Arc<Policies>,
+    pub(crate) policies: Arc<StsCache>,
     /// The counters to which delivery reports the TLS result of each session.
     pub(crate) counter: Arc<Counter>,
-    maker: Arc<Maker>,
+    report_sender: Arc<ReportSender>,
 }
 
-impl Encryption {
+impl TlsServices {
     /// Creates the components for use by delivery, without starting their tasks.
     pub(crate) fn new(
         queue: &Arc<Queue>,
@@ -40,8 +40,8 @@ impl Encryption {
         config: &Arc<ArcSwap<Config>>,
         runtime: &Handle,
     ) -> Arc<Self> {
-        let web = Arc::new(Web::new(Arc::clone(dns)));
-        let policies = Policies::new(mta_sts::Surroundings {
+        let web = Arc::new(HttpsClient::new(Arc::clone(dns)));
+        let policies = StsCache::new(mta_sts::StsCacheDeps {
             meta: queue.clone(),
             dns: Arc::clone(dns),
             web: Arc::clone(&web),
@@ -49,7 +49,7 @@ impl Encryption {
             runtime: runtime.clone(),
         });
         let counter = Counter::new(queue.clone(), Arc::clone(config));
-        let maker = Maker::new(sender::Surroundings {
+        let maker = ReportSender::new(sender::ReportSenderDeps {
             meta: queue.clone(),
             inbox: queue.clone(),
             inspect: queue.clone(),
@@ -57,37 +57,37 @@ impl Encryption {
             web,
             config: Arc::clone(config),
         });
-        Arc::new(Self { policies, counter, maker })
+        Arc::new(Self { policies, counter, report_sender: maker })
     }
 
     /// Starts the tasks that refresh policies, flush counters and send reports.
-    pub(crate) fn begin(&self, runtime: &Handle) -> Vec<JoinHandle<()>> {
+    pub(crate) fn spawn_tasks(&self, runtime: &Handle) -> Vec<JoinHandle<()>> {
         vec![
             runtime.spawn(Arc::clone(&self.policies).renew()),
             runtime.spawn(Arc::clone(&self.counter).run()),
-            runtime.spawn(Arc::clone(&self.maker).run()),
+            runtime.spawn(Arc::clone(&self.report_sender).run()),
         ]
     }
 
     /// Flushes the counts of the last sessions.
-    pub(crate) async fn end(&self) {
-        if tokio::time::timeout(LAST_COUNTS, self.counter.tell()).await.is_err() {
+    pub(crate) async fn flush(&self) {
+        if tokio::time::timeout(FINAL_FLUSH_TIMEOUT, self.counter.tell()).await.is_err() {
             warn!("timed out flushing the TLS report counters, the latest counts are lost");
         }
     }
 }
 
 /// Adapter that implements the admin service's MTA-STS and TLS report operations.
-pub(crate) struct Port(pub(crate) Arc<Encryption>);
+pub(crate) struct TlsAdapter(pub(crate) Arc<TlsServices>);
 
-impl TlsPort for Port {
+impl TlsPort for TlsAdapter {
     fn refresh_policy(&self, domain: String) -> BoxFuture<'_, Result<Option<StsPolicy>, Refusal>> {
         async move {
             let policies = &self.0.policies;
             match policies.refresh(&domain).await {
-                Ok(Some(policy)) => Ok(Some(mta_sts::as_kept(&domain, &policy))),
+                Ok(Some(policy)) => Ok(Some(mta_sts::to_stored(&domain, &policy))),
                 Ok(None) => Ok(None),
-                Err(fault) => Err(Refusal::Failed(fault.to_string())),
+                Err(error) => Err(Refusal::Failed(error.to_string())),
             }
         }
         .boxed()
@@ -97,7 +97,7 @@ impl TlsPort for Port {
         async move {
             // Flush first, so that the preview includes this node's latest counts.
             self.0.counter.tell().await;
-            let preview = self.0.maker.preview(day, &domain).await;
+            let preview = self.0.report_sender.preview(day, &domain).await;
             preview.map_err(|none| Refusal::Refused(none.to_string()))
         }
         .boxed()

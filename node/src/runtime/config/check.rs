@@ -11,7 +11,7 @@ use convoy_http::config_check;
 use convoy_tls as tls;
 
 use super::{dsn_template, writable};
-use crate::runtime::say;
+use crate::runtime::print_line;
 use crate::runtime::servers::sink;
 
 /// A loaded configuration with its diagnostics.
@@ -80,11 +80,11 @@ fn read_with(path: &Path, files: &dyn Files, shared: Option<&Shared>) -> Checked
         Some(Shared { bundle, version }) => config::load_with(path, files, bundle, *version),
         None => config::load_own(path, files),
     };
-    look_around(loaded, Severity::Error)
+    check_referenced_files(loaded, Severity::Error)
 }
 
 /// Loads and checks the files and directories that a configuration names.
-fn look_around(loaded: Loaded, unwritable: Severity) -> Checked {
+fn check_referenced_files(loaded: Loaded, unwritable: Severity) -> Checked {
     let mut diagnostics = loaded.diagnostics;
     let Some(mut config) = loaded.config else {
         return Checked { config: None, diagnostics };
@@ -127,9 +127,9 @@ pub fn print(path: &Path, shared: Option<&Path>) -> bool {
     };
     // Unwritable directories are only warnings here, because the check may run as a different user
     // from the node.
-    let checked = look_around(loaded, Severity::Warning);
+    let checked = check_referenced_files(loaded, Severity::Warning);
     for diagnostic in &checked.diagnostics {
-        say(format_args!("{diagnostic}\n"));
+        print_line(format_args!("{diagnostic}\n"));
     }
     let errors = checked.diagnostics.iter().filter(|d| d.is_error()).count();
     let warnings = checked.diagnostics.len() - errors;
@@ -139,7 +139,7 @@ pub fn print(path: &Path, shared: Option<&Path>) -> bool {
         None => "is refused",
     };
     let with = shared.map(|shared| format!(" with {}", shared.display())).unwrap_or_default();
-    say(format_args!(
+    print_line(format_args!(
         "{}{with} {verdict}: {}, {}",
         path.display(),
         counted(errors, "error"),
@@ -158,7 +158,7 @@ fn counted(n: usize, noun: &str) -> String {
 pub fn print_ciphers(string: &str) -> bool {
     match tls::suite::cipher::select(string) {
         Ok(selection) => {
-            say(format_args!("{}", selection.list().replace(':', "\n")));
+            print_line(format_args!("{}", selection.list().replace(':', "\n")));
             for note in &selection.notes {
                 eprintln!("warning: {note}");
             }

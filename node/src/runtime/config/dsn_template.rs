@@ -59,8 +59,8 @@ mod tests {
             let found = load(&mut config);
             assert_eq!(found.is_empty(), expected.is_empty(), "{name}: {found:?}");
             assert_eq!(config.server.failure_notice.body.is_some(), expected.is_empty(), "{name}");
-            let said = found.into_iter().next().map(|error| error.message).unwrap_or_default();
-            assert!(said.contains(expected), "{name}: {said}");
+            let message = found.into_iter().next().map(|error| error.message).unwrap_or_default();
+            assert!(message.contains(expected), "{name}: {message}");
         }
     }
 
@@ -71,11 +71,11 @@ mod tests {
         let text = "Dear ${originator},\n\nfür ${recpient}: ${Response}, ${${date}}, ${open\n";
         std::fs::write(&path, text).unwrap();
         let mut config = Config::from_text(&format!("{DIRECTIVE} {}", path.display())).unwrap();
-        let told = load(&mut config);
-        let [told] = told.as_slice() else { panic!("{told:?}") };
+        let warnings = load(&mut config);
+        let [warnings] = warnings.as_slice() else { panic!("{warnings:?}") };
         let expected = format!("{}:3:5: warning: `${{recpient}}` stands for", path.display());
-        assert!(told.to_string().starts_with(&expected), "{told}");
-        assert_eq!(told.help.as_deref(), Some("did you mean `recipient`?"));
+        assert!(warnings.to_string().starts_with(&expected), "{warnings}");
+        assert_eq!(warnings.help.as_deref(), Some("did you mean `recipient`?"));
         assert!(config.server.failure_notice.body.is_some());
     }
 }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use convoy_admin::ports::Refusal;
-use convoy_config::{Config, Diagnostic, InForce};
+use convoy_config::{ActiveConfigVersion, Config, Diagnostic};
 use convoy_proto::admin as proto;
 use convoy_state::api::Meta as _;
-use convoy_tls::cert::file_watch::Stamps;
+use convoy_tls::cert::file_watch::FileSnapshot;
 use tracing::{error, info, warn};
 
 use super::check::{self, Checked};
@@ -19,11 +19,11 @@ use crate::runtime::open_files;
 /// contain an error, nothing has changed.
 pub(crate) async fn reload(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusal> {
     let _one_at_a_time = parts.reloading.lock().await;
-    put_to_use(parts).await
+    reload_locked(parts).await
 }
 
 /// Reloads whenever a new version of the shared configuration is applied on this node.
-pub(crate) async fn follow(parts: Arc<Parts>) {
+pub(crate) async fn watch_shared_config(parts: Arc<Parts>) {
     let mut cluster = parts.queue.cluster();
     loop {
         let active = cluster.borrow_and_update().configuration.as_ref().map_or(0, |c| c.version);
@@ -33,9 +33,9 @@ pub(crate) async fn follow(parts: Arc<Parts>) {
             // Check again, since a manual reload may have got there first. The diagnostics are
             // logged.
             if active > tried()
-                && let Err(failed) = put_to_use(&parts).await
+                && let Err(failed) = reload_locked(&parts).await
             {
-                refused(&parts, active, &failed.to_string());
+                record_rejection(&parts, active, &failed.to_string());
             }
         }
         if cluster.changed().await.is_err() {
@@ -44,14 +44,14 @@ pub(crate) async fn follow(parts: Arc<Parts>) {
     }
 }
 
-async fn put_to_use(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusal> {
+async fn reload_locked(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusal> {
     let shared = versions::active(&*parts.queue)?;
     let version = shared.as_ref().and_then(|shared| shared.version).unwrap_or(0);
     let path = parts.path.clone();
     let checking = move || {
         let checked = check::read(&path, shared.as_ref());
         // Any change to the files after this snapshot triggers a certificate reload.
-        let files = checked.config.as_ref().map(Stamps::named_by).unwrap_or_default();
+        let files = checked.config.as_ref().map(FileSnapshot::named_by).unwrap_or_default();
         (checked, files)
     };
     let (Checked { config, diagnostics }, files) = read(checking).await?;
@@ -59,7 +59,7 @@ async fn put_to_use(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusa
     let mut findings: Vec<proto::Diagnostic> = diagnostics.iter().map(to_proto).collect();
     let Some(config) = config else {
         error!("the configuration is refused; the old one stays in force");
-        refused(parts, version, &versions::reason(&diagnostics));
+        record_rejection(parts, version, &versions::reason(&diagnostics));
         return Ok(findings);
     };
     let old = parts.config.load_full();
@@ -74,7 +74,7 @@ async fn put_to_use(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusa
     if let Err(failed) = parts.ingress.reconfigure() {
         parts.config.store(old);
         error!("{failed}; the old configuration stays in force");
-        refused(parts, version, &failed.to_string());
+        record_rejection(parts, version, &failed.to_string());
         findings.push(general(proto::Severity::Error, failed.to_string()));
         return Ok(findings);
     }
@@ -86,7 +86,11 @@ async fn put_to_use(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusa
     parts.delivery.config_changed();
     parts.certificates.read(files);
     parts.certificates.loaded(&parts.config.load());
-    parts.in_force.send_replace(InForce { version, tried: version, refused: String::new() });
+    parts.in_force.send_replace(ActiveConfigVersion {
+        version,
+        tried: version,
+        refused: String::new(),
+    });
     match version {
         0 => info!("configuration reloaded"),
         version => info!("configuration in force: the node's own, and version {version}"),
@@ -96,14 +100,14 @@ async fn put_to_use(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusa
 
 /// Records that a version was rejected. A failed reload of the version that is already in effect
 /// does not mark it as rejected.
-fn refused(parts: &Parts, version: u64, reason: &str) {
+fn record_rejection(parts: &Parts, version: u64, reason: &str) {
     parts.in_force.send_if_modified(|in_force| {
-        let news = in_force.version != version;
-        if news {
+        let is_new_version = in_force.version != version;
+        if is_new_version {
             in_force.tried = version;
             in_force.refused = reason.to_owned();
         }
-        news
+        is_new_version
     });
 }
 

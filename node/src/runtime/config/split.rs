@@ -12,7 +12,7 @@ use convoy_config::source::normalized;
 use convoy_config::split::{CLUSTER_FILE, NODE_FILE, split};
 
 use super::check;
-use crate::runtime::say;
+use crate::runtime::print_line;
 
 /// Writes the node file and the cluster file into `out` and prints which settings went where.
 /// Returns true if the two files are valid together. Existing files are never overwritten.
@@ -26,7 +26,7 @@ pub fn print(path: &Path, out: &Path) -> Result<bool> {
         Ok(parts) => parts,
         Err(diagnostics) => {
             for diagnostic in &diagnostics {
-                say(format_args!("{diagnostic}\n"));
+                print_line(format_args!("{diagnostic}\n"));
             }
             eprintln!("mtad: {} cannot be split until its errors are fixed", path.display());
             return Ok(false);
@@ -43,12 +43,12 @@ pub fn print(path: &Path, out: &Path) -> Result<bool> {
         let is_made = [NODE_FILE, CLUSTER_FILE].contains(&name.as_str());
         is_made || !is_same(&root.join(name), &out.join(name))
     };
-    let there = |(name, _): &(String, String)| {
+    let existing = |(name, _): &(String, String)| {
         let file = out.join(name);
         file.exists().then_some(file)
     };
     let files: Vec<_> = parts.files.iter().filter(is_new).collect();
-    if let Some(file) = files.iter().copied().find_map(there) {
+    if let Some(file) = files.iter().copied().find_map(existing) {
         anyhow::bail!("{} already exists: choose another directory", file.display());
     }
     for (name, text) in files {
@@ -57,7 +57,7 @@ pub fn print(path: &Path, out: &Path) -> Result<bool> {
             .with_context(|| format!("cannot write {}", file.display()))?;
     }
     for line in &parts.told {
-        say(line);
+        print_line(line);
     }
     let [node, cluster]: [PathBuf; 2] = [NODE_FILE, CLUSTER_FILE].map(|name| out.join(name));
     Ok(check::print(&node, Some(&cluster)))

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use convoy_admin::ports::Refusal;
 use convoy_cluster::pki::credentials::Credentials;
-use convoy_config::{Bundle, Config, Diagnostic, InForce};
+use convoy_config::{ActiveConfigVersion, Bundle, Config, Diagnostic};
 use convoy_state::api::Meta;
 use convoy_state::meta::model::{Change, Cluster, Configuration};
 use convoy_store::Queue;
@@ -21,43 +21,43 @@ use tracing::{error, info, warn};
 use super::check::{self, Checked, Shared};
 use super::reload;
 use crate::runtime::cluster::bootstrap;
-use crate::runtime::servers::cluster_rpc::Early;
+use crate::runtime::servers::cluster_rpc::RaftOnlyServer;
 
 /// A node's own configuration file, as loaded before the store is open.
-pub(crate) struct Opening {
+pub(crate) struct LocalConfig {
     pub(crate) path: PathBuf,
     /// The file loaded on its own: either a complete configuration, or the node's part in a cluster
     /// that has no shared configuration yet.
-    alone: Checked,
+    standalone: Checked,
     /// The node-local settings needed to open the store.
     pub(crate) local: Config,
 }
 
 /// How long a new member waits for the shared configuration.
-const NEWCOMER_PATIENCE: Duration = Duration::from_secs(60);
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often to check whether a rebuild has restored the cluster's state.
 const REBUILD_POLL: Duration = Duration::from_millis(50);
 /// How often a new member announces its address if that has changed.
-const SAY_EVERY: Duration = Duration::from_secs(2);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Loads the node's own file for startup. Returns `None` if no shared configuration could make it
 /// valid; the diagnostics have then been printed.
-pub(crate) fn open(path: &Path, joining: bool) -> Option<Opening> {
+pub(crate) fn open(path: &Path, joining: bool) -> Option<LocalConfig> {
     let alone = check::read(path, None);
     let local = alone.config.clone().or_else(|| {
         // The missing settings may be in the shared configuration, which is unknown until the store
         // is open.
         let possible = |config: &Config| {
-            let there = |name| config.server.spool.join(name).is_dir();
-            joining || there("store") || there("cluster")
+            let exists = |name| config.server.spool.join(name).is_dir();
+            joining || exists("store") || exists("cluster")
         };
         check::read_local(path).filter(possible)
     });
     if local.is_none() {
         print(&alone.diagnostics);
     }
-    Some(Opening { path: path.to_owned(), alone, local: local? })
+    Some(LocalConfig { path: path.to_owned(), standalone: alone, local: local? })
 }
 
 /// Loads the complete configuration of a starting node, using the newest shared version that is
@@ -67,12 +67,12 @@ pub(crate) fn open(path: &Path, joining: bool) -> Option<Opening> {
 ///
 /// Fails if no version is usable or the node's file is rejected. The diagnostics have then been
 /// printed.
-pub(crate) async fn settle(
-    opening: Opening,
+pub(crate) async fn load_full_config(
+    opening: LocalConfig,
     credentials: Arc<Credentials>,
     queue: Arc<Queue>,
-) -> Result<(Config, InForce)> {
-    let Opening { path, alone, local } = opening;
+) -> Result<(Config, ActiveConfigVersion)> {
+    let LocalConfig { path, standalone: alone, local } = opening;
     let joined = credentials.card().is_some_and(|card| !card.founder);
     if queue.awaits_rebuild_of_meta() {
         await_rebuild(&local, &credentials, &queue).await?;
@@ -84,7 +84,7 @@ pub(crate) async fn settle(
     let Some(active) = cluster.configuration.as_ref().map(|c| c.version) else {
         print(&alone.diagnostics);
         let Some(config) = alone.config else { bail!("{} is refused", path.display()) };
-        return Ok((config, InForce::default()));
+        return Ok((config, ActiveConfigVersion::default()));
     };
     newest_usable(&path, &cluster, active, &*queue).await
 }
@@ -97,7 +97,7 @@ async fn await_rebuild(
     queue: &Arc<Queue>,
 ) -> Result<()> {
     let address = local.server.cluster_listener.context("a member needs a cluster-listener")?;
-    let early = Early::start(address, credentials, queue)
+    let early = RaftOnlyServer::start(address, credentials, queue)
         .await
         .with_context(|| format!("cluster-listener {address}"))?;
     info!("waiting for the other nodes to send the cluster's state");
@@ -116,7 +116,7 @@ async fn await_admission(
     queue: &Arc<Queue>,
 ) -> Result<()> {
     let address = local.server.cluster_listener.context("a member needs a cluster-listener")?;
-    let early = Early::start(address, credentials, queue)
+    let early = RaftOnlyServer::start(address, credentials, queue)
         .await
         .with_context(|| format!("cluster-listener {address}"))?;
     info!("waiting for the cluster's shared configuration");
@@ -125,8 +125,8 @@ async fn await_admission(
     let admitted = cluster.wait_for(|cluster| cluster.members.contains_key(&me));
     let admitted = async {
         tokio::select! {
-            known = timeout(NEWCOMER_PATIENCE, admitted) => known.is_ok_and(|known| known.is_ok()),
-            () = say_where(local, credentials, queue) => false,
+            known = timeout(ADMISSION_TIMEOUT, admitted) => known.is_ok_and(|known| known.is_ok()),
+            () = announce_address(local, credentials, queue) => false,
         }
     };
     let in_time = admitted.await;
@@ -136,7 +136,7 @@ async fn await_admission(
             "the cluster did not reach this node at {} within {} s: check that cluster-listener \
              and cluster-address are correct",
             local.server.reached_at().unwrap_or_default(),
-            NEWCOMER_PATIENCE.as_secs()
+            ADMISSION_TIMEOUT.as_secs()
         );
     }
     Ok(())
@@ -144,16 +144,17 @@ async fn await_admission(
 
 /// Announces this node's address if it has changed since the join. Otherwise a new member that
 /// moved before the cluster first reached it would wait in vain. Runs until it is dropped.
-async fn say_where(local: &Config, credentials: &Credentials, queue: &Queue) {
-    let told = credentials.card().map(|card| card.address);
-    let Some(address) = local.server.reached_at().filter(|now| Some(now) != told.as_ref()) else {
+async fn announce_address(local: &Config, credentials: &Credentials, queue: &Queue) {
+    let joined_as = credentials.card().map(|card| card.address);
+    let Some(address) = local.server.reached_at().filter(|now| Some(now) != joined_as.as_ref())
+    else {
         return std::future::pending().await;
     };
     let description = bootstrap::description(&local.server.host_name, address);
     loop {
         // This succeeds once a member has told this node which node is the leader.
         let _later = queue.change(Change::describe(queue.me(), &description)).await;
-        tokio::time::sleep(SAY_EVERY).await;
+        tokio::time::sleep(ANNOUNCE_INTERVAL).await;
     }
 }
 
@@ -162,7 +163,7 @@ async fn newest_usable(
     cluster: &Cluster,
     active: u64,
     meta: &dyn Meta,
-) -> Result<(Config, InForce)> {
+) -> Result<(Config, ActiveConfigVersion)> {
     let mut refused = String::new();
     for version in cluster.history.iter().rev().map(|note| note.version) {
         let Some(configuration) = meta.configuration(version).await else { continue };
@@ -174,7 +175,7 @@ async fn newest_usable(
             if version != active {
                 warn!("version {version} of the configuration is in force instead of {active}");
             }
-            return Ok((config, InForce { version, tried: active, refused }));
+            return Ok((config, ActiveConfigVersion { version, tried: active, refused }));
         }
         error!("version {version} of the configuration is refused");
         if version == active {
@@ -235,7 +236,7 @@ mod tests {
         // Whether the file is accepted and, if so, whether it still needs the shared part.
         let begins = |text: &str| {
             std::fs::write(&path, text).unwrap();
-            open(&path, false).map(|opening| opening.alone.config.map(|config| config.is_part))
+            open(&path, false).map(|opening| opening.standalone.config.map(|config| config.is_part))
         };
         assert_eq!(begins(&founder), Some(Some(true)));
         let named = "<source customers>\n always-allow-relaying yes\n</source>\n";

@@ -18,7 +18,7 @@ pub(crate) fn check(files: &[AcctFile], unwritable: Severity) -> Vec<Diagnostic>
     for file in files {
         let AcctTarget::File(path) = &file.target else { continue };
         for directory in path.parent().into_iter().chain(file.move_to.as_deref()) {
-            let Some(fault) = fault(directory, unwritable) else { continue };
+            let Some(fault) = directory_problem(directory, unwritable) else { continue };
             found.push(diagnostic(&format!("acct-file {}", path.display()), fault));
         }
     }
@@ -27,21 +27,22 @@ pub(crate) fn check(files: &[AcctFile], unwritable: Severity) -> Vec<Diagnostic>
 
 /// Checks the store's directory and the log file.
 pub(crate) fn check_own(server: &Server, unwritable: Severity) -> Vec<Diagnostic> {
-    let store = fault(&server.spool.join("store"), unwritable);
+    let store = directory_problem(&server.spool.join("store"), unwritable);
     let log = server.log_file.as_deref().and_then(|file| match access(file, Access::WRITE_OK) {
         Ok(()) => None,
-        Err(Errno::NOENT) => fault(file.parent()?, unwritable),
-        Err(refused) => Some((unwritable, closed(file, refused))),
+        Err(Errno::NOENT) => directory_problem(file.parent()?, unwritable),
+        Err(errno) => Some((unwritable, not_writable(file, errno))),
     });
-    let faults = [("spool", store), ("log-file", log)].into_iter();
-    faults.filter_map(|(name, fault)| Some(diagnostic(name, fault?))).collect()
+    let problems = [("spool", store), ("log-file", log)].into_iter();
+    problems.filter_map(|(name, fault)| Some(diagnostic(name, fault?))).collect()
 }
 
 /// Checks the `pickup` directories, which are also created if they are missing.
 pub(crate) fn check_pickup(pickup: &Pickup, unwritable: Severity) -> Vec<Diagnostic> {
     let directories = [&pickup.directory, &pickup.bad_directory];
-    let faults = directories.into_iter().filter_map(|directory| fault(directory, unwritable));
-    faults.map(|fault| diagnostic("pickup", fault)).collect()
+    let problems =
+        directories.into_iter().filter_map(|directory| directory_problem(directory, unwritable));
+    problems.map(|fault| diagnostic("pickup", fault)).collect()
 }
 
 /// Builds the diagnostic for the directive `name`. A warning gets a note that it would be an error
@@ -54,7 +55,7 @@ fn diagnostic(name: &str, (severity, fault): (Severity, String)) -> Diagnostic {
 
 /// Checks the nearest existing ancestor of `directory`. Missing directories below it are created on
 /// demand.
-fn fault(directory: &Path, unwritable: Severity) -> Option<(Severity, String)> {
+fn directory_problem(directory: &Path, unwritable: Severity) -> Option<(Severity, String)> {
     let here = |path: &Path| path.as_os_str().is_empty();
     let mut ancestors = directory.ancestors().map(|a| if here(a) { Path::new(".") } else { a });
     let (nearest, metadata) =
@@ -62,12 +63,12 @@ fn fault(directory: &Path, unwritable: Severity) -> Option<(Severity, String)> {
     if !metadata.is_dir() {
         return Some((Severity::Error, format!("{} is not a directory", nearest.display())));
     }
-    let refused = access(nearest, Access::WRITE_OK | Access::EXEC_OK).err()?;
-    Some((unwritable, closed(nearest, refused)))
+    let errno = access(nearest, Access::WRITE_OK | Access::EXEC_OK).err()?;
+    Some((unwritable, not_writable(nearest, errno)))
 }
 
-fn closed(path: &Path, refused: Errno) -> String {
-    format!("{} cannot be written to: {refused}", path.display())
+fn not_writable(path: &Path, errno: Errno) -> String {
+    format!("{} cannot be written to: {errno}", path.display())
 }
 
 #[cfg(test)]
@@ -112,8 +113,9 @@ mod tests {
 
     #[test]
     fn a_permission_warning_explains_when_it_is_an_error() {
-        let fault =
-            |severity| diagnostic("spool", (severity, closed(Path::new("/x"), Errno::ACCESS)));
+        let fault = |severity| {
+            diagnostic("spool", (severity, not_writable(Path::new("/x"), Errno::ACCESS)))
+        };
         let warning = fault(Severity::Warning);
         assert!(warning.message.starts_with("spool: /x cannot be written to: "), "{warning:?}");
         assert!(warning.help.is_some() && fault(Severity::Error).help.is_none());

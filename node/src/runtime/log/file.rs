@@ -104,12 +104,13 @@ fn last_written(path: &Path) -> Option<Date> {
 
 fn open(path: &Path, world_readable: bool) -> io::Result<BufWriter<File>> {
     let mode = if world_readable { 0o644 } else { 0o640 };
-    let told = |error: io::Error| {
+    let with_path = |error: io::Error| {
         io::Error::new(error.kind(), format!("log-file {}: {error}", path.display()))
     };
     // Create the directory if needed, as for accounting files and the store.
-    std::fs::create_dir_all(path.parent().unwrap_or(path)).map_err(told)?;
-    let file = OpenOptions::new().append(true).create(true).mode(mode).open(path).map_err(told)?;
+    std::fs::create_dir_all(path.parent().unwrap_or(path)).map_err(with_path)?;
+    let file =
+        OpenOptions::new().append(true).create(true).mode(mode).open(path).map_err(with_path)?;
     // This fails if another user owns the file, which is no reason not to write to it.
     let _not_ours = file.set_permissions(Permissions::from_mode(mode));
     Ok(BufWriter::with_capacity(64 * 1024, file))

@@ -135,7 +135,7 @@ fn dropped_lines_are_counted_in_the_log() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
     let (lines, waiting) = sync_channel(2);
-    let (commands, orders) = sync_channel(1);
+    let (commands, command_receiver) = sync_channel(1);
     let dropped = Arc::new(AtomicU64::new(0));
     let queue = Arc::new(Queue { lines, dropped: Arc::clone(&dropped) });
     let subscriber = tracing_subscriber::registry().with(LogLayer { queue });
@@ -147,7 +147,7 @@ fn dropped_lines_are_counted_in_the_log() {
     // Nothing has read the channel so far. Now run the writer, with a stop command already queued.
     commands.send(Command::Stop).unwrap();
     let target = Target::open(settings(&path, 1), Timestamp::now()).unwrap();
-    writer::run(target, &waiting, &orders, &dropped);
+    writer::run(target, &waiting, &command_receiver, &dropped);
     let text = read(&path, "").unwrap();
     let texts: Vec<&str> = text.lines().map(|line| &line[20..]).collect();
     assert_eq!(texts[..2], ["line 0", "line 1"]);

@@ -6,14 +6,14 @@ use tracing::Event;
 use tracing::field::{Field, Visit};
 
 /// Maximum line length in bytes; the rest is truncated. Remote replies can be long.
-const LONGEST: usize = 8 * 1024;
+const MAX_LINE_BYTES: usize = 8 * 1024;
 
 /// Formats the message, followed by any fields as `name=value`. Only events from libraries have
 /// fields.
 pub(super) fn of(event: &Event<'_>) -> String {
     let mut text = Text::default();
     event.record(&mut text);
-    safe(&if text.fields.is_empty() { text.message } else { text.message + &text.fields })
+    sanitize(&if text.fields.is_empty() { text.message } else { text.message + &text.fields })
 }
 
 #[derive(Default)]
@@ -45,10 +45,10 @@ impl Visit for Text {
 
 /// Keeps the text on one line by escaping control characters, which a remote host may have sent, as
 /// `\xNN`.
-fn safe(text: &str) -> String {
-    let mut line = String::with_capacity(text.len().min(LONGEST) + 16);
+fn sanitize(text: &str) -> String {
+    let mut line = String::with_capacity(text.len().min(MAX_LINE_BYTES) + 16);
     for c in text.trim_end().chars() {
-        if line.len() >= LONGEST {
+        if line.len() >= MAX_LINE_BYTES {
             line.push_str(" [cut]");
             break;
         }
@@ -73,9 +73,9 @@ mod tests {
             ("tab\tkept", "tab\tkept"),
             ("\u{1b}[31m", "\\x1B[31m"),
         ] {
-            assert_eq!(safe(text), expected);
+            assert_eq!(sanitize(text), expected);
         }
-        let long = safe(&"x".repeat(LONGEST * 2));
-        assert!(long.len() < LONGEST + 10 && long.ends_with(" [cut]"));
+        let long = sanitize(&"x".repeat(MAX_LINE_BYTES * 2));
+        assert!(long.len() < MAX_LINE_BYTES + 10 && long.ends_with(" [cut]"));
     }
 }

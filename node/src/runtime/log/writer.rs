@@ -33,11 +33,11 @@ pub(super) fn run(
             Err(RecvTimeoutError::Timeout) => false,
             Err(RecvTimeoutError::Disconnected) => true,
         };
-        count(dropped, target.rotate_at_midnight(Timestamp::now()));
-        tell_dropped(&mut target, dropped);
-        count(dropped, target.flush());
+        count_error(dropped, target.rotate_at_midnight(Timestamp::now()));
+        report_dropped(&mut target, dropped);
+        count_error(dropped, target.flush());
         for command in commands.try_iter() {
-            if obey(&mut target, lines, dropped, command) == Then::Stop {
+            if execute(&mut target, lines, dropped, command) == Flow::Stop {
                 return;
             }
         }
@@ -48,8 +48,13 @@ pub(super) fn run(
 }
 
 /// Writes up to `max_lines` pending lines.
-fn write_waiting(target: &mut Target, lines: &Receiver<Item>, dropped: &AtomicU64, most: usize) {
-    for item in lines.try_iter().take(most) {
+fn write_waiting(
+    target: &mut Target,
+    lines: &Receiver<Item>,
+    dropped: &AtomicU64,
+    max_lines: usize,
+) {
+    for item in lines.try_iter().take(max_lines) {
         write(target, dropped, item);
     }
 }
@@ -57,22 +62,22 @@ fn write_waiting(target: &mut Target, lines: &Receiver<Item>, dropped: &AtomicU6
 fn write(target: &mut Target, dropped: &AtomicU64, item: Item) {
     match item {
         Item::Line(at, text) => {
-            count(dropped, target.rotate_at_midnight(at));
-            count(dropped, target.write(at, &text));
+            count_error(dropped, target.rotate_at_midnight(at));
+            count_error(dropped, target.write(at, &text));
         }
         Item::Nudge => {}
     }
 }
 
 /// Counts an I/O error as one dropped line, since there is nowhere else to report it.
-fn count(dropped: &AtomicU64, result: io::Result<()>) {
+fn count_error(dropped: &AtomicU64, result: io::Result<()>) {
     if result.is_err() {
         dropped.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 /// Logs the number of lines dropped since the last such report.
-fn tell_dropped(target: &mut Target, dropped: &AtomicU64) {
+fn report_dropped(target: &mut Target, dropped: &AtomicU64) {
     let lost = dropped.load(Ordering::Relaxed);
     if lost == 0 {
         return;
@@ -85,21 +90,21 @@ fn tell_dropped(target: &mut Target, dropped: &AtomicU64) {
 }
 
 #[derive(PartialEq, Eq)]
-enum Then {
-    GoOn,
+enum Flow {
+    Continue,
     Stop,
 }
 
 /// Executes a command, after writing the lines that were logged before it.
-fn obey(
+fn execute(
     target: &mut Target,
     lines: &Receiver<Item>,
     dropped: &AtomicU64,
     command: Command,
-) -> Then {
-    write_waiting(target, lines, dropped, super::LINES_WAITING);
-    tell_dropped(target, dropped);
-    count(dropped, target.flush());
+) -> Flow {
+    write_waiting(target, lines, dropped, super::LINE_CAPACITY);
+    report_dropped(target, dropped);
+    count_error(dropped, target.flush());
     // The caller may have stopped waiting; the command is executed anyway.
     match command {
         Command::Rotate(answer) => drop(answer.send(target.rotate())),
@@ -107,7 +112,7 @@ fn obey(
             drop(answer.send(target.configure(settings, Timestamp::now())));
         }
         Command::Flush(answer) => drop(answer.send(())),
-        Command::Stop => return Then::Stop,
+        Command::Stop => return Flow::Stop,
     }
-    Then::GoOn
+    Flow::Continue
 }

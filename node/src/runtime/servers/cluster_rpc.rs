@@ -16,7 +16,7 @@ use convoy_cluster::in_doubt::InDoubtService;
 use convoy_cluster::membership::join_service;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_cluster::rpc::accept::accept;
-use convoy_cluster::rpc::authorize::{Gate, Need};
+use convoy_cluster::rpc::authorize::{AuthorizeLayer, RequiredAccess};
 use convoy_state::api::Meta as _;
 use convoy_store::Queue;
 use tokio::net::TcpListener;
@@ -30,27 +30,27 @@ use crate::runtime::cluster::dedup::RepeatsService;
 use crate::runtime::components::{Parts, partitions};
 
 /// How often the configuration is polled for a change of the listener.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long in-flight calls may take to finish at shutdown.
 const GRACE: Duration = Duration::from_secs(2);
 /// HTTP/2 keepalive interval and timeout. It is as short as on the connecting side, so that both
 /// ends notice a partitioned leader equally soon.
 const KEEPALIVE: Duration = Duration::from_secs(2);
 /// Maximum HTTP/2 frame size in bytes. Most log entries fit into one frame.
-const FRAME: u32 = 256 << 10;
+const MAX_FRAME_BYTES: u32 = 256 << 10;
 /// HTTP/2 flow control windows in bytes, per stream and per connection.
 const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 /// Maximum number of concurrent streams per connection.
-const STREAMS: u32 = 4096;
+const MAX_STREAMS: u32 = 4096;
 /// Maximum number of streams that the peer has reset before this node accepted them. On a busy
 /// machine, many such resets are not an attack: the peer is a member, and the connection carries
 /// the heartbeats of every Raft group.
-const RESETS: usize = 4096;
+const MAX_PENDING_RESETS: usize = 4096;
 
 /// The state of the cluster listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Listening {
+pub(crate) enum ClusterListenerState {
     /// Not listening: no listener is configured, or the node is not in a cluster.
     Off,
     /// Listening on this address.
@@ -68,9 +68,9 @@ pub(crate) struct ClusterRpc {
 impl ClusterRpc {
     /// Starts the task, which listens as soon as the node has a listener and a cluster. Must be
     /// called within the multi-thread runtime.
-    pub(crate) fn start(parts: Arc<Parts>, asked: Arc<admin::Ports>) -> Self {
+    pub(crate) fn start(parts: Arc<Parts>, admin_ports: Arc<admin::Ports>) -> Self {
         let (stop, stopped) = watch::channel(false);
-        Self { stop, task: tokio::spawn(supervise(parts, asked, stopped)) }
+        Self { stop, task: tokio::spawn(supervise(parts, admin_ports, stopped)) }
     }
 
     /// Stops accepting calls and shuts down. Streams that are still open after the grace period are
@@ -84,7 +84,7 @@ impl ClusterRpc {
 }
 
 /// All services of the cluster listener. `required_access` defines the access rules.
-fn services(parts: &Arc<Parts>, asked: &Arc<admin::Ports>) -> Routes {
+fn services(parts: &Arc<Parts>, admin_ports: &Arc<admin::Ports>) -> Routes {
     let partitions = partitions(&parts.queue);
     let mut services = Routes::builder();
     services
@@ -95,31 +95,31 @@ fn services(parts: &Arc<Parts>, asked: &Arc<admin::Ports>) -> Routes {
         .add_service(InDoubtService::server(Arc::clone(&parts.foreign)))
         .add_service(parts.tunnels.server())
         .add_service(RepeatsService::server(Arc::clone(&parts.ingress)))
-        .add_service(admin::server(admin::Service::new(Arc::clone(asked))))
-        .add_service(admin::backup::service::server(Arc::clone(asked), parts.queue.clone()))
+        .add_service(admin::server(admin::Service::new(Arc::clone(admin_ports))))
+        .add_service(admin::backup::service::server(Arc::clone(admin_ports), parts.queue.clone()))
         .add_service(join_service::server(parts.queue.clone(), partitions));
     services.routes()
 }
 
 /// The authorization that a call requires. Services that are not listed here are restricted to
 /// nodes.
-fn need(path: &str) -> Need {
+fn required_access(path: &str) -> RequiredAccess {
     let mut words = path.split('/').skip(1);
     match (words.next(), words.next()) {
         (Some("convoy.admin.v1.Admin"), Some(call)) => {
-            access::role_for(call).map_or(Need::Node, Need::Role)
+            access::role_for(call).map_or(RequiredAccess::Node, RequiredAccess::Role)
         }
-        (Some("convoy.backup.v1.Backups"), Some(_)) => Need::Role(Role::Admin),
-        (Some("convoy.join.v1.Join"), Some(_)) => Need::Nothing,
-        _ => Need::Node,
+        (Some("convoy.backup.v1.Backups"), Some(_)) => RequiredAccess::Role(Role::Admin),
+        (Some("convoy.join.v1.Join"), Some(_)) => RequiredAccess::Nothing,
+        _ => RequiredAccess::Node,
     }
 }
 
 /// A temporary server with only the Raft peer service, which runs while a new member waits for the
 /// shared configuration.
-pub(crate) struct Early(Serving);
+pub(crate) struct RaftOnlyServer(RunningServer);
 
-impl Early {
+impl RaftOnlyServer {
     /// Starts the server. Must be called within the multi-thread runtime.
     pub(crate) async fn start(
         address: SocketAddr,
@@ -129,7 +129,7 @@ impl Early {
         let listener = TcpListener::bind(address).await?;
         let mut services = Routes::builder();
         services.add_service(queue.peer_service());
-        Ok(Self(Serving::start(listener, credentials, queue, services.routes())))
+        Ok(Self(RunningServer::start(listener, credentials, queue, services.routes())))
     }
 
     /// Stops the server, which frees the address for the full one.
@@ -139,12 +139,12 @@ impl Early {
 }
 
 /// A running gRPC server.
-struct Serving {
+struct RunningServer {
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
-impl Serving {
+impl RunningServer {
     fn start(
         listener: TcpListener,
         credentials: &Arc<Credentials>,
@@ -156,12 +156,12 @@ impl Serving {
         let router = Server::builder()
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
-            .max_frame_size(FRAME)
-            .max_concurrent_streams(STREAMS)
-            .http2_max_pending_accept_reset_streams(Some(RESETS))
+            .max_frame_size(MAX_FRAME_BYTES)
+            .max_concurrent_streams(MAX_STREAMS)
+            .http2_max_pending_accept_reset_streams(Some(MAX_PENDING_RESETS))
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE))
-            .layer(Gate(need))
+            .layer(AuthorizeLayer(required_access))
             .add_routes(routes);
         let served = router.serve_with_incoming_shutdown(incoming, async move {
             // If the sender was dropped, the node has stopped.
@@ -185,19 +185,19 @@ impl Serving {
 
 async fn supervise(
     parts: Arc<Parts>,
-    asked: Arc<admin::Ports>,
+    admin_ports: Arc<admin::Ports>,
     mut stopped: watch::Receiver<bool>,
 ) {
     let mut credentials = parts.credentials.watch();
-    let mut serving: Option<Serving> = None;
+    let mut serving: Option<RunningServer> = None;
     loop {
-        let founded = credentials.borrow_and_update().is_some();
-        let wanted = parts.config.load().server.cluster_listener.filter(|_| founded);
-        follow(wanted, &parts, &asked, &mut serving).await;
+        let is_member = credentials.borrow_and_update().is_some();
+        let wanted = parts.config.load().server.cluster_listener.filter(|_| is_member);
+        update_listener(wanted, &parts, &admin_ports, &mut serving).await;
         tokio::select! {
             _ = stopped.wait_for(|stop| *stop) => break,
             _ = credentials.changed() => {}
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
     if let Some(serving) = serving {
@@ -206,39 +206,40 @@ async fn supervise(
 }
 
 /// Starts, moves or stops the server so that it listens on exactly the `wanted` address.
-async fn follow(
+async fn update_listener(
     wanted: Option<SocketAddr>,
     parts: &Arc<Parts>,
-    asked: &Arc<admin::Ports>,
-    serving: &mut Option<Serving>,
+    admin_ports: &Arc<admin::Ports>,
+    serving: &mut Option<RunningServer>,
 ) {
     let now = parts.listening.borrow().clone();
-    let there = match &now {
-        Listening::Off | Listening::Failed(..) => None,
-        Listening::On(address) => Some(*address),
+    let bound = match &now {
+        ClusterListenerState::Off | ClusterListenerState::Failed(..) => None,
+        ClusterListenerState::On(address) => Some(*address),
     };
-    if there == wanted {
+    if bound == wanted {
         return;
     }
     if let Some(old) = serving.take() {
         old.stop().await;
     }
     let next = match wanted {
-        None => Listening::Off,
+        None => ClusterListenerState::Off,
         Some(address) => match TcpListener::bind(address).await {
             Ok(listener) => {
-                let routes = services(parts, asked);
-                *serving = Some(Serving::start(listener, &parts.credentials, &parts.queue, routes));
+                let routes = services(parts, admin_ports);
+                *serving =
+                    Some(RunningServer::start(listener, &parts.credentials, &parts.queue, routes));
                 info!("cluster listener on {address}");
-                Listening::On(address)
+                ClusterListenerState::On(address)
             }
-            Err(refused) => Listening::Failed(address, refused.to_string()),
+            Err(bind_error) => ClusterListenerState::Failed(address, bind_error.to_string()),
         },
     };
     if next == now {
         return;
     }
-    if let Listening::Failed(address, reason) = &next {
+    if let ClusterListenerState::Failed(address, reason) = &next {
         error!("cluster-listener {address}: {reason}; retrying every second");
     }
     parts.listening.send_replace(next);
@@ -251,23 +252,23 @@ mod tests {
     #[test]
     fn each_call_requires_the_right_authorization() {
         for (path, needed) in [
-            ("/convoy.admin.v1.Admin/Status", Need::Role(Role::Monitor)),
-            ("/convoy.admin.v1.Admin/Delete", Need::Role(Role::Operator)),
-            ("/convoy.admin.v1.Admin/ClusterToken", Need::Role(Role::Admin)),
-            ("/convoy.admin.v1.Admin/New", Need::Node),
-            ("/convoy.admin.v1.Admin/ConfigPush", Need::Role(Role::Admin)),
-            ("/convoy.admin.v1.Admin/ConfigVerify", Need::Node),
-            ("/convoy.admin.v1.Admin", Need::Node),
-            ("/convoy.backup.v1.Backups/Save", Need::Role(Role::Admin)),
-            ("/convoy.backup.v1.Backups/Restore", Need::Role(Role::Admin)),
-            ("/convoy.peer.v1.Peer/Append", Need::Node),
-            ("/convoy.accounting.v1.AccountingCollector/Collect", Need::Node),
-            ("/convoy.egress.v1.Egress/Open", Need::Node),
-            ("/convoy.join.v1.Join/Join", Need::Nothing),
-            ("/convoy.join.v1.Joint/Join", Need::Node),
-            ("", Need::Node),
+            ("/convoy.admin.v1.Admin/Status", RequiredAccess::Role(Role::Monitor)),
+            ("/convoy.admin.v1.Admin/Delete", RequiredAccess::Role(Role::Operator)),
+            ("/convoy.admin.v1.Admin/ClusterToken", RequiredAccess::Role(Role::Admin)),
+            ("/convoy.admin.v1.Admin/New", RequiredAccess::Node),
+            ("/convoy.admin.v1.Admin/ConfigPush", RequiredAccess::Role(Role::Admin)),
+            ("/convoy.admin.v1.Admin/ConfigVerify", RequiredAccess::Node),
+            ("/convoy.admin.v1.Admin", RequiredAccess::Node),
+            ("/convoy.backup.v1.Backups/Save", RequiredAccess::Role(Role::Admin)),
+            ("/convoy.backup.v1.Backups/Restore", RequiredAccess::Role(Role::Admin)),
+            ("/convoy.peer.v1.Peer/Append", RequiredAccess::Node),
+            ("/convoy.accounting.v1.AccountingCollector/Collect", RequiredAccess::Node),
+            ("/convoy.egress.v1.Egress/Open", RequiredAccess::Node),
+            ("/convoy.join.v1.Join/Join", RequiredAccess::Nothing),
+            ("/convoy.join.v1.Joint/Join", RequiredAccess::Node),
+            ("", RequiredAccess::Node),
         ] {
-            assert_eq!(need(path), needed, "{path}");
+            assert_eq!(required_access(path), needed, "{path}");
         }
     }
 }

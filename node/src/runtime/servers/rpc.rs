@@ -22,7 +22,7 @@ use tonic::transport::{Channel, Endpoint, Server, Uri};
 use super::admin_socket;
 
 /// Connects to the collector, which is the leader of the accounting group.
-pub(crate) struct ToCollector {
+pub(crate) struct CollectorConnector {
     /// Provides the current leader.
     pub(crate) meta: Arc<dyn Meta>,
     /// Connections to the other nodes.
@@ -31,7 +31,7 @@ pub(crate) struct ToCollector {
     pub(crate) socket: PathBuf,
 }
 
-impl Connect for ToCollector {
+impl Connect for CollectorConnector {
     fn leader(&self) -> Option<NodeId> {
         self.meta.leader(GroupId::ACCOUNTING)
     }

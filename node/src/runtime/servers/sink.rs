@@ -10,7 +10,7 @@ use std::sync::Arc;
 use actix_rt::ArbiterHandle;
 use convoy_config::settings::DummySmtp;
 use convoy_config::{Config, Diagnostic};
-use convoy_ingress::sink::{Dummy, Manners, Refusals};
+use convoy_ingress::sink::{SinkOptions, SinkRejections, SmtpSink};
 use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 
@@ -32,7 +32,7 @@ pub(crate) fn check(config: &Config) -> Option<Diagnostic> {
 /// Binds the port if the sink is configured. Must be called before mail is sent, or a queue that
 /// routes to the sink would fail to connect and wait for a retry.
 pub(crate) fn bind(config: &Config) -> Option<io::Result<TcpListener>> {
-    config.server.dummy_smtp.as_ref().map(|settings| Dummy::bind(settings.address))
+    config.server.dummy_smtp.as_ref().map(|settings| SmtpSink::bind(settings.address))
 }
 
 /// Starts the sink if it is configured, and a task that applies configuration changes until it is
@@ -48,14 +48,14 @@ pub(crate) fn start(
 ) -> (Option<SocketAddr>, JoinHandle<()>) {
     let parts = Arc::clone(parts);
     let mut reloads = parts.in_force.subscribe();
-    let wanted = manners(&parts.config.load()).zip(bound);
+    let wanted = sink_options(&parts.config.load()).zip(bound);
     let mut open = wanted.and_then(|(now, bound)| listen(&parts, &arbiters, now, bound));
-    let address = open.as_ref().map(Dummy::address);
-    let following = tokio::spawn(async move {
+    let address = open.as_ref().map(SmtpSink::address);
+    let reload_task = tokio::spawn(async move {
         while reloads.changed().await.is_ok() {
             let config = parts.config.load_full();
             // This reads a file, so it may block.
-            let read = tokio::task::spawn_blocking(move || manners(&config)).await;
+            let read = tokio::task::spawn_blocking(move || sink_options(&config)).await;
             let wanted = read.unwrap_or_default();
             open = match (open.take(), wanted) {
                 (Some(open), Some((address, manners))) if open.address() == address => {
@@ -68,23 +68,24 @@ pub(crate) fn start(
                         old.close().await;
                     }
                     wanted.and_then(|now| {
-                        let bound = Dummy::bind(now.0);
+                        let bound = SmtpSink::bind(now.0);
                         listen(&parts, &arbiters, now, bound)
                     })
                 }
             };
         }
     });
-    (address, following)
+    (address, reload_task)
 }
 
 fn listen(
     parts: &Parts,
     arbiters: &[ArbiterHandle],
-    (address, manners): (SocketAddr, Manners),
+    (address, manners): (SocketAddr, SinkOptions),
     bound: io::Result<TcpListener>,
-) -> Option<Dummy> {
-    let start = |socket| Dummy::start(socket, manners, arbiters.to_vec(), parts.ingress.counters());
+) -> Option<SmtpSink> {
+    let start =
+        |socket| SmtpSink::start(socket, manners, arbiters.to_vec(), parts.ingress.counters());
     match bound.and_then(start) {
         Ok(dummy) => {
             warn!("the dummy smtp service listens on {address} and discards all mail");
@@ -98,29 +99,29 @@ fn listen(
 }
 
 /// The sink's address and options, if it is configured.
-fn manners(config: &Config) -> Option<(SocketAddr, Manners)> {
+fn sink_options(config: &Config) -> Option<(SocketAddr, SinkOptions)> {
     let settings = config.server.dummy_smtp.clone()?;
-    let refusals = refusals(&settings);
-    Some((settings.address, Manners::new(config, settings, refusals)))
+    let refusals = rejection_replies(&settings);
+    Some((settings.address, SinkOptions::new(config, settings, refusals)))
 }
 
-fn refusals(settings: &DummySmtp) -> Refusals {
+fn rejection_replies(settings: &DummySmtp) -> SinkRejections {
     let Some(path) = settings.replies_file.as_deref().filter(|_| settings.refused_percent > 0)
     else {
-        return Refusals::default();
+        return SinkRejections::default();
     };
     let file = path.display();
-    let (refusals, odd) = match read(path) {
-        Ok(text) => Refusals::read(&text),
+    let (refusals, invalid) = match read(path) {
+        Ok(text) => SinkRejections::read(&text),
         Err(failed) => {
             error!("{DIRECTIVE} {file}: {failed}; using the default replies instead");
-            return Refusals::default();
+            return SinkRejections::default();
         }
     };
-    if odd > 0 {
-        warn!("{DIRECTIVE} {file}: {odd} lines are not valid rejection replies");
+    if invalid > 0 {
+        warn!("{DIRECTIVE} {file}: {invalid} lines are not valid rejection replies");
     }
-    if refusals.is_empty() { Refusals::default() } else { refusals }
+    if refusals.is_empty() { SinkRejections::default() } else { refusals }
 }
 
 fn read(path: &Path) -> io::Result<String> {

@@ -17,9 +17,9 @@ use tracing::{error, info};
 use crate::runtime::components::Parts;
 
 /// The web monitor's view of the node.
-struct Port(Arc<Parts>);
+struct WebAdapter(Arc<Parts>);
 
-impl WebPort for Port {
+impl WebPort for WebAdapter {
     fn config(&self) -> Arc<Config> {
         self.0.config.load_full()
     }
@@ -32,13 +32,13 @@ impl WebPort for Port {
         if !self.0.config.load().server.web.log_tls {
             return;
         }
-        let said = match ended {
+        let summary = match ended {
             Ok(connection) => Negotiated::of(connection).map_or_else(String::new, |n| n.summary()),
             Err(error) => {
-                format!("handshake failed: {}: {}", failure::kind(error), failure::why(error))
+                format!("handshake failed: {}: {}", failure::kind(error), failure::describe(error))
             }
         };
-        info!("web monitor: {client} tls:{said}");
+        info!("web monitor: {client} tls:{summary}");
     }
 }
 
@@ -47,15 +47,18 @@ impl WebPort for Port {
 ///
 /// A monitor that cannot start does not hold up mail: the failure is logged, and the next reload
 /// tries again.
-pub(crate) fn start(parts: &Arc<Parts>, asked: &Arc<Ports>) -> (Vec<SocketAddr>, JoinHandle<()>) {
+pub(crate) fn start(
+    parts: &Arc<Parts>,
+    admin_ports: &Arc<Ports>,
+) -> (Vec<SocketAddr>, JoinHandle<()>) {
     let parts = Arc::clone(parts);
-    let port = Arc::new(Port(Arc::clone(&parts)));
-    let pages = Arc::new(Pages::new(Arc::clone(asked), port));
+    let port = Arc::new(WebAdapter(Arc::clone(&parts)));
+    let pages = Arc::new(Pages::new(Arc::clone(admin_ports), port));
     let mut reloads = parts.in_force.subscribe();
     let mut wanted = parts.config.load().server.web.addresses();
     let mut open = listen(&wanted, &pages);
     let addresses = open.iter().map(Web::address).collect();
-    let following = tokio::spawn(async move {
+    let reload_task = tokio::spawn(async move {
         while reloads.changed().await.is_ok() {
             let now = parts.config.load().server.web.addresses();
             if now == wanted && !open.is_empty() {
@@ -69,7 +72,7 @@ pub(crate) fn start(parts: &Arc<Parts>, asked: &Arc<Ports>) -> (Vec<SocketAddr>,
             wanted = now;
         }
     });
-    (addresses, following)
+    (addresses, reload_task)
 }
 
 fn listen(addresses: &[SocketAddr], pages: &Arc<Pages>) -> Vec<Web> {

@@ -14,7 +14,7 @@ use std::{fs, io};
 use anyhow::{Context as _, Result, anyhow};
 use convoy_base::id::NodeId;
 use convoy_cluster::pki::credentials::Credentials;
-use convoy_state::api::{Groups, Meta as _};
+use convoy_state::api::{Meta as _, RaftGroups};
 use convoy_state::damage::{DamageLog, FileKind};
 use convoy_store::Queue;
 use convoy_store::repair::rebuild::{self, Remedy};
@@ -86,7 +86,7 @@ pub(crate) async fn record_peers(spool: PathBuf, queue: Weak<Queue>) {
 fn current_peers(queue: &Queue) -> Option<Addresses> {
     let (me, cluster) = (queue.me(), queue.cluster().borrow().clone());
     cluster.members.get(&me)?;
-    let groups = Groups::figures(queue);
+    let groups = RaftGroups::figures(queue);
     let has_only_copy = groups.iter().any(|group| group.voters.iter().eq([&me]));
     let others = cluster.members.iter().filter(|(node, _)| **node != me && !has_only_copy);
     Some(others.map(|(node, member)| (*node, member.address.clone())).collect())

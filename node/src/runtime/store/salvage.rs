@@ -12,7 +12,7 @@ use convoy_store::salvage::SalvageReport;
 use super::repair;
 use crate::runtime::cluster::force_new_cluster;
 use crate::runtime::config::versions;
-use crate::runtime::{say, survive};
+use crate::runtime::{force_new_cluster, print_line};
 
 /// The error that explains why a cluster member is not salvaged by default.
 const HAS_PEERS: &str = "other nodes have replicas of this store, and a salvaged one would \
@@ -45,15 +45,15 @@ pub fn salvage(path: &Path, others_are_lost: bool) -> Result<bool> {
     let salvaged = convoy_store::salvage::salvage(&dir, node, partitions);
     let Some(salvaged) = salvaged.with_context(|| format!("cannot salvage {}", dir.display()))?
     else {
-        say(format_args!(
+        print_line(format_args!(
             "mtad: no log, table or manifest in {} is damaged; nothing was changed",
             dir.display()
         ));
-        return if others_are_lost { survive(path) } else { Ok(true) };
+        return if others_are_lost { force_new_cluster(path) } else { Ok(true) };
     };
     let alone = match (salvaged.others.is_empty(), others_are_lost) {
         (true, _) => Ok(()),
-        (false, true) => force_new_cluster::go_on_alone(config, &credentials, &salvaged.dir),
+        (false, true) => force_new_cluster::make_sole_member(config, &credentials, &salvaged.dir),
         (false, false) => Err(anyhow::anyhow!(HAS_PEERS)),
     };
     if let Err(error) = alone {
@@ -66,7 +66,7 @@ pub fn salvage(path: &Path, others_are_lost: bool) -> Result<bool> {
         repair::write_peers(spool, &BTreeMap::new()).context("cannot write the list of peers")?;
     }
     let text = describe(&report, &kept);
-    say(&text);
+    print_line(&text);
     let copy = kept.join("SALVAGE-REPORT");
     std::fs::write(&copy, text + "\n")
         .with_context(|| format!("cannot write {}", copy.display()))?;

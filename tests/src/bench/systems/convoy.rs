@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use anyhow::{Context, Result, ensure};
 use tokio::time::Instant;
 
-use super::{End, Kind, Running, Setting};
-use crate::cluster::{Cluster, Plan};
+use super::{Kind, Running, Shutdown, SystemSetup};
+use crate::cluster::{Cluster, ClusterSpec};
 use crate::programs::free_port;
 
-pub(super) async fn start(setting: &Setting, nodes: u8) -> Result<Running> {
+pub(super) async fn start(setting: &SystemSetup, nodes: u8) -> Result<Running> {
     // Only a single node gets an implicit TLS listener: cluster nodes share their configuration and
     // cannot all bind the same port.
     let encrypted: Option<SocketAddr> =
@@ -22,7 +22,7 @@ pub(super) async fn start(setting: &Setting, nodes: u8) -> Result<Running> {
         // Two partitions per node, so that every node leads the same number.
         shared += &format!("queue-partitions {}\n", 2 * nodes);
     }
-    let cluster = Cluster::found(Plan::new(nodes, &setting.directory, shared)).await?;
+    let cluster = Cluster::bootstrap(ClusterSpec::new(nodes, &setting.directory, shared)).await?;
     Ok(Running {
         listeners: cluster.listeners(),
         encrypted: encrypted.into_iter().collect(),
@@ -48,11 +48,11 @@ pub(super) async fn stop(mut cluster: Cluster) -> Result<()> {
 }
 
 /// Restarts a single node. Returns the time of the restart and the new process id.
-pub(super) async fn restart(cluster: &mut Cluster, end: End) -> Result<(Instant, Vec<u32>)> {
+pub(super) async fn restart(cluster: &mut Cluster, end: Shutdown) -> Result<(Instant, Vec<u32>)> {
     ensure!(cluster.all().len() == 1, "only a single node can be restarted, not a whole cluster");
     match end {
-        End::Orderly => cluster.terminate(0).await?,
-        End::Killed => _ = cluster.kill(0).await?,
+        Shutdown::Graceful => cluster.terminate(0).await?,
+        Shutdown::Killed => _ = cluster.kill(0).await?,
     }
     let began = Instant::now();
     cluster.restart(0).await?;
@@ -62,7 +62,7 @@ pub(super) async fn restart(cluster: &mut Cluster, end: End) -> Result<(Instant,
 /// Convoy's configuration. Accounting is on, as in any real deployment. Retries are quick, because
 /// the benchmark waits for every message. Each node gets as many concurrent deliveries as the other
 /// servers.
-fn configuration(setting: &Setting, nodes: u8) -> String {
+fn configuration(setting: &SystemSetup, nodes: u8) -> String {
     format!(
         "smtp-server-tls-certificate {}\ntotal-max-smtp-in 2000\n\
          <source 0/0>\n always-allow-relaying yes\n allow-starttls yes\n</source>\n\

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Result;
 use tokio::process::Command;
 
-use super::{Running, Setting};
+use super::{Running, SystemSetup};
 use crate::programs::{free_port, run};
 use crate::shim::ALWAYS_SLOW;
 
@@ -15,7 +15,7 @@ use crate::shim::ALWAYS_SLOW;
 const USER: &str = "Debian-exim:x:64999:64999::/nonexistent:/usr/sbin/nologin";
 const GROUP: &str = "Debian-exim:x:64999:";
 
-pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running> {
+pub(super) async fn start(setting: &SystemSetup, installed: &Path) -> Result<Running> {
     let (directory, port) = (&setting.directory, free_port()?);
     for (name, line) in [("passwd", USER), ("group", GROUP)] {
         let text = std::fs::read_to_string(Path::new("/etc").join(name))?;
@@ -46,7 +46,7 @@ exec \"$2/exim/usr/sbin/exim4\" -C \"$2/exim.conf\" -bdf -q10s";
 
 /// Exim's configuration. Every message is delivered immediately, however many preceded it on the
 /// same connection.
-fn configuration(setting: &Setting, port: u16) -> String {
+fn configuration(setting: &SystemSetup, port: u16) -> String {
     format!(
         "primary_hostname = exim.example\n\
          keep_environment = LD_LIBRARY_PATH : LD_PRELOAD : {ALWAYS_SLOW}\n\

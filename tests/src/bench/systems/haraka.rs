@@ -5,10 +5,10 @@ use std::path::Path;
 use anyhow::Result;
 use tokio::process::Command;
 
-use super::{Running, Setting};
+use super::{Running, SystemSetup};
 use crate::programs::{free_port, run};
 
-pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running> {
+pub(super) async fn start(setting: &SystemSetup, installed: &Path) -> Result<Running> {
     let (directory, port) = (&setting.directory, free_port()?);
     for part in ["config", "plugins", "queue"] {
         std::fs::create_dir_all(directory.join(part))?;
@@ -42,7 +42,7 @@ pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running
 }
 
 /// A plugin that allows relaying for every client and routes all mail to the target.
-fn plugin(setting: &Setting) -> String {
+fn plugin(setting: &SystemSetup) -> String {
     format!(
         "exports.hook_connect = (next, connection) => {{ connection.relaying = true; next(); }};\n\
          exports.hook_rcpt = (next) => next(OK);\n\

@@ -6,10 +6,10 @@ use std::path::Path;
 use anyhow::Result;
 use tokio::process::Command;
 
-use super::{Running, Setting};
+use super::{Running, SystemSetup};
 use crate::programs::free_port;
 
-pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running> {
+pub(super) async fn start(setting: &SystemSetup, installed: &Path) -> Result<Running> {
     let (directory, port) = (&setting.directory, free_port()?);
     std::fs::write(directory.join("init.lua"), policy(setting, port))?;
     let mut command = Command::new(installed);
@@ -26,7 +26,7 @@ pub(super) async fn start(setting: &Setting, installed: &Path) -> Result<Running
 /// of one thread on two CPUs halves the throughput. The ready queue is large enough for all mail,
 /// because overflow would wait for up to a minute. Like Convoy, it logs only deliveries and
 /// bounces.
-fn policy(setting: &Setting, port: u16) -> String {
+fn policy(setting: &SystemSetup, port: u16) -> String {
     let (certificate, target) = (setting.certificate.display(), setting.target);
     format!(
         "local kumo = require 'kumo'

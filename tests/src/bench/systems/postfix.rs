@@ -2,11 +2,11 @@
 
 use anyhow::{Context, Result};
 
-use super::{Kind, Running, Setting};
+use super::{Kind, Running, SystemSetup};
 use crate::programs::{Postfix, free_port};
 use crate::shim::ALWAYS_SLOW;
 
-pub(super) async fn start(setting: &Setting) -> Result<Running> {
+pub(super) async fn start(setting: &SystemSetup) -> Result<Running> {
     let (port, encrypted) = (free_port()?, free_port()?);
     let settings = format!(
         "relayhost = [{}]:{}\n\

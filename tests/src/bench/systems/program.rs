@@ -13,18 +13,18 @@ use tokio::process::{Child, Command};
 use crate::node::eventually;
 
 /// How long the server may take to exit.
-const PATIENCE: Duration = Duration::from_secs(20);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running server. Dropping it kills its whole process group, so that leftover children take no
 /// CPU time from the next run.
 #[derive(Debug)]
-pub(super) struct Program {
+pub(super) struct ServerProcess {
     child: Child,
     group: Pid,
     output: PathBuf,
 }
 
-impl Program {
+impl ServerProcess {
     /// Starts the server with its output in a file in `directory`, and waits until it listens.
     pub(super) async fn start(
         mut command: Command,
@@ -44,7 +44,7 @@ impl Program {
         let group = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         let program = Self { child, group: group.context("the server has no process id")?, output };
         let listens = async || TcpStream::connect(listener).await.ok();
-        eventually("the server", listens).await.with_context(|| program.said())?;
+        eventually("the server", listens).await.with_context(|| program.output_text())?;
         Ok(program)
     }
 
@@ -53,21 +53,21 @@ impl Program {
     }
 
     /// The server's output so far.
-    pub(super) fn said(&self) -> String {
+    pub(super) fn output_text(&self) -> String {
         std::fs::read_to_string(&self.output).unwrap_or_default()
     }
 
     /// Sends SIGTERM, then SIGKILL if the server does not exit in time.
     pub(super) async fn stop(mut self) -> Result<()> {
         kill_process(self.group, Signal::TERM)?;
-        if tokio::time::timeout(PATIENCE, self.child.wait()).await.is_err() {
+        if tokio::time::timeout(STOP_TIMEOUT, self.child.wait()).await.is_err() {
             self.child.kill().await?;
         }
         Ok(())
     }
 }
 
-impl Drop for Program {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
         // Usually the group is already gone.
         let _ = kill_process_group(self.group, Signal::KILL);
@@ -89,7 +89,7 @@ mod tests {
         let child = format!("echo; exec sleep 600) >/dev/tcp/127.0.0.1/{}", address.port());
         let mut command = Command::new("bash");
         command.args(["-c", &format!("({child} & wait")]);
-        let program = Program::start(command, directory.path(), address).await?;
+        let program = ServerProcess::start(command, directory.path(), address).await?;
         let mut held = loop {
             let (mut stream, _) = ours.accept().await?;
             if stream.read_u8().await.is_ok() {
@@ -97,7 +97,7 @@ mod tests {
             }
         };
         program.stop().await?;
-        assert_eq!(tokio::time::timeout(PATIENCE, held.read(&mut [0])).await??, 0);
+        assert_eq!(tokio::time::timeout(STOP_TIMEOUT, held.read(&mut [0])).await??, 0);
         Ok(())
     }
 }

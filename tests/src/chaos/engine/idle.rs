@@ -3,15 +3,15 @@
 use super::*;
 
 /// Measures the idle nodes for `time` and returns the highest CPU and memory use among them.
-pub(super) async fn idle(trial: &Trial, time: Duration) -> Result<Idle> {
+pub(super) async fn idle(trial: &TestRun, time: Duration) -> Result<IdleUsage> {
     if time.is_zero() {
-        return Ok(Idle::default());
+        return Ok(IdleUsage::default());
     }
     let nodes = trial.cluster.all_running();
     let pids: Vec<u32> = nodes.iter().filter_map(|node| trial.cluster.pid(*node)).collect();
     let before = pids.iter().map(|pid| cpu(*pid)).collect::<Result<Vec<_>>>()?;
     sleep(time).await;
-    let mut most = Idle::default();
+    let mut most = IdleUsage::default();
     for (pid, before) in pids.iter().zip(before) {
         let used = cpu(*pid)?.saturating_sub(before);
         most.cpu_percent = most.cpu_percent.max(used.as_secs_f64() / time.as_secs_f64() * 100.0);

@@ -129,7 +129,7 @@ impl File {
 
 /// The way in which a file is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum Corruption {
     /// One bit is flipped.
     Flip,
     /// One page of 4 KiB is zeroed.
@@ -140,7 +140,7 @@ pub enum Fault {
     Delete,
 }
 
-impl Fault {
+impl Corruption {
     pub(super) const ALL: [Self; 4] = [Self::Flip, Self::Zero, Self::Truncate, Self::Delete];
 
     pub(super) const fn name(self) -> &'static str {
@@ -207,7 +207,7 @@ impl Damaged {
 /// hits a message that is still queued, so that it always matters.
 pub(super) fn damage(
     node: &Path,
-    (file, fault): (File, Fault),
+    (file, fault): (File, Corruption),
     queued: &BTreeSet<u32>,
     seed: u64,
 ) -> Result<Damaged> {
@@ -255,15 +255,15 @@ mod tests {
     #[test]
     fn each_fault_changes_only_its_bytes() {
         let content = [0xff; 10_000];
-        let changed = |fault: Fault, offset| {
+        let changed = |fault: Corruption, offset| {
             let after = fault.apply(&content, offset).unwrap();
             (after.len(), after.iter().map(|byte| byte.count_zeros()).sum::<u32>())
         };
-        assert_eq!(changed(Fault::Flip, 5000), (10_000, 1));
-        assert_eq!(changed(Fault::Zero, 5000), (10_000, 4096 * 8));
-        assert_eq!(changed(Fault::Zero, 9000), (10_000, (10_000 - 8192) * 8));
-        assert_eq!(changed(Fault::Truncate, 5000), (5000, 0));
-        assert_eq!(Fault::Delete.apply(&content, 5000), None);
+        assert_eq!(changed(Corruption::Flip, 5000), (10_000, 1));
+        assert_eq!(changed(Corruption::Zero, 5000), (10_000, 4096 * 8));
+        assert_eq!(changed(Corruption::Zero, 9000), (10_000, (10_000 - 8192) * 8));
+        assert_eq!(changed(Corruption::Truncate, 5000), (5000, 0));
+        assert_eq!(Corruption::Delete.apply(&content, 5000), None);
     }
 
     #[test]

@@ -6,16 +6,20 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tokio::time::{Instant, sleep};
 
-use super::stage::Stage;
-use super::{Fault, File};
-use crate::invariants::Judgement;
+use super::stage::CellFixture;
+use super::{Corruption, File};
+use crate::invariants::CheckResult;
 use crate::node::eventually;
 
 /// Longer than the recovery target, so that a slow repair is still measured instead of timing out.
 const REPAIR_TIME: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(200);
 
-pub(super) async fn run(stage: &mut Stage, file: File, fault: Fault) -> Result<Judgement> {
+pub(super) async fn run(
+    stage: &mut CellFixture,
+    file: File,
+    fault: Corruption,
+) -> Result<CheckResult> {
     let cluster = &stage.trial.cluster;
     cluster.wait_redundant().await?;
     let node = cluster.wait_leader("p0").await?;
@@ -41,7 +45,7 @@ pub(super) async fn run(stage: &mut Stage, file: File, fault: Fault) -> Result<J
     stage.deliver_from(node).await.with_context(|| format!("after the repair of {}", damaged.name))
 }
 
-async fn check_repaired(stage: &Stage, node: u8) -> Result<()> {
+async fn check_repaired(stage: &CellFixture, node: u8) -> Result<()> {
     for record in stage.damage_records(node).await? {
         ensure!(record["repair"] == "repaired", "the damage is not repaired: {record}");
     }

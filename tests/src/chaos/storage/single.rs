@@ -9,10 +9,10 @@ use anyhow::{Context, Result, ensure};
 use regex::Regex;
 
 use super::files::Damaged;
-use super::stage::Stage;
-use super::{Fault, File};
+use super::stage::CellFixture;
+use super::{Corruption, File};
 use crate::history::{At, History, Recipient, Row};
-use crate::invariants::{Judgement, Law, Tolerance, Violation, judge};
+use crate::invariants::{CheckResult, Invariant, Tolerance, Violation, check_invariants};
 use crate::node::{EarlyExit, eventually, program};
 use crate::{programs, test_message};
 
@@ -22,12 +22,16 @@ const MAX_LOST_BY_A_PAGE: usize = 25;
 /// How long accounting rows may take to get from the queue into the file.
 const ROWS_TIME: Duration = Duration::from_secs(30);
 
-pub(super) async fn run(stage: &mut Stage, file: File, fault: Fault) -> Result<Judgement> {
+pub(super) async fn run(
+    stage: &mut CellFixture,
+    file: File,
+    fault: Corruption,
+) -> Result<CheckResult> {
     let directory = stage.trial.cluster.member(NODE).directory.clone();
     let earlier_rows = crate::test_run::read(&directory)?;
     let damaged = stage.damage(NODE, file, fault).await?;
     let needs_salvage = matches!(file, File::Log | File::Table | File::Manifest | File::Current);
-    let is_cut = matches!(fault, Fault::Truncate | Fault::Delete);
+    let is_cut = matches!(fault, Corruption::Truncate | Corruption::Delete);
     let mut reported_loss = false;
     if let Some(status) = start(stage, &damaged, needs_salvage).await? {
         // The store does not open without all of its blob files.
@@ -39,26 +43,26 @@ pub(super) async fn run(stage: &mut Stage, file: File, fault: Fault) -> Result<J
         let lacks_rows = is_cut && matches!(file, File::Log | File::Table);
         reported_loss = needs_salvage && (lists_losses || lacks_rows);
         // Results may be lost too, so any earlier delivery may be repeated.
-        stage.trial.note("salvage", None, At::ZERO);
+        stage.trial.record_fault("salvage", None, At::ZERO);
         stage.trial.cluster.restart(NODE).await.context("after the salvage")?;
     } else {
         stage.check_named(NODE, &damaged).await?;
     }
     let history = deliver(stage, &earlier_rows, needs_salvage || file == File::Accounting).await?;
     let bounces = needless_bounces(&history, &damaged, reported_loss);
-    let mut judgement = judge_survivors(history, reported_loss);
+    let mut judgement = check_surviving_messages(history, reported_loss);
     judgement.violations.extend(bounces);
-    let lost = judgement.figures.lost_and_reported;
+    let lost = judgement.counts.lost_and_reported;
     if file == File::Log && !is_cut && lost > MAX_LOST_BY_A_PAGE {
         let what = format!("{lost} messages are lost with one page of the log");
-        judgement.violations.push(Violation::new(Law::NothingLost, what));
+        judgement.violations.push(Violation::new(Invariant::NothingLost, what));
     }
     Ok(judgement)
 }
 
 /// Starts the node and waits until it detects the damage. Returns its exit status if it exits.
 async fn start(
-    stage: &mut Stage,
+    stage: &mut CellFixture,
     damaged: &Damaged,
     must_exit: bool,
 ) -> Result<Option<ExitStatus>> {
@@ -77,11 +81,14 @@ fn stderr(directory: &Path) -> String {
     std::fs::read_to_string(directory.join("stderr")).unwrap_or_default()
 }
 
-fn check_refusal(stage: &Stage, damaged: &Damaged, status: ExitStatus) -> Result<()> {
-    let said = stderr(&stage.trial.cluster.member(NODE).directory);
-    ensure!(status.code() == Some(1), "the node exited with {status}: {said}");
+fn check_refusal(stage: &CellFixture, damaged: &Damaged, status: ExitStatus) -> Result<()> {
+    let output = stderr(&stage.trial.cluster.member(NODE).directory);
+    ensure!(status.code() == Some(1), "the node exited with {status}: {output}");
     for expected in [&damaged.name, "--salvage"] {
-        ensure!(said.contains(expected), "the node's error does not mention {expected}: {said}");
+        ensure!(
+            output.contains(expected),
+            "the node's error does not mention {expected}: {output}"
+        );
     }
     Ok(())
 }
@@ -103,22 +110,22 @@ async fn salvage(directory: &Path, damaged: &Damaged) -> Result<bool> {
 
 /// Delivers the queue and returns the history. With `is_lossy`, the accounting files may be damaged
 /// or rewritten, so the history takes one row per recipient from any readable source.
-async fn deliver(stage: &mut Stage, earlier_rows: &[Row], is_lossy: bool) -> Result<History> {
+async fn deliver(stage: &mut CellFixture, earlier_rows: &[Row], is_lossy: bool) -> Result<History> {
     // This fails if the pause itself was lost, which is harmless.
     let resumed = stage.resume().await;
     let cluster = &stage.trial.cluster;
     let is_empty = async || (cluster.queued().await.ok()? == 0).then_some(());
     eventually("an empty queue", is_empty).await.with_context(|| format!("resume: {resumed:?}"))?;
-    if let Err(error) = cluster.ask(&["audit"]).await {
+    if let Err(error) = cluster.mtactl_any(&["audit"]).await {
         // This error means that the audit's totals match, but a file has no intact copy.
         ensure!(error.to_string().contains("damaged file(s) are not repaired"), error);
     }
     if !is_lossy {
-        stage.trial.settle(&stage.sent, ROWS_TIME).await;
+        stage.trial.wait_for_rows(&stage.sent, ROWS_TIME).await;
         return stage.trial.history(stage.sent.clone()).await;
     }
     let directory = cluster.member(NODE).directory.clone();
-    let delivered = stage.trial.ledger.answered(At::MAX);
+    let delivered = stage.trial.receiver_log.answered(At::MAX);
     eventually("a row for every delivery", async || {
         let rows = readable_rows(&directory, earlier_rows).ok()?;
         delivered.is_subset(&rows.iter().map(|row| row.recipient).collect()).then_some(())
@@ -154,19 +161,23 @@ fn needless_bounces(
     let is_sound = |to: &Recipient| !reported_loss && !damaged.messages.contains(&to.id);
     let bounced = history.rows.iter().filter(|row| !row.delivered).map(|row| row.recipient);
     let needless: Vec<_> = bounced.filter(is_sound).collect();
-    Violation::about(Law::NothingLost, "bounced although their body was not damaged", &needless)
+    Violation::about(
+        Invariant::NothingLost,
+        "bounced although their body was not damaged",
+        &needless,
+    )
 }
 
 /// Checks the invariants. After a reported loss, messages that left no trace are counted and
 /// excluded from the check.
-fn judge_survivors(mut history: History, reported_loss: bool) -> Judgement {
+fn check_surviving_messages(mut history: History, reported_loss: bool) -> CheckResult {
     let accepted = history.sent.len();
     if reported_loss {
         let survivors: BTreeSet<u32> = history.rows.iter().map(|row| row.recipient.id).collect();
         history.sent.retain(|sent| survivors.contains(&sent.id));
     }
-    let mut judgement = judge(&history, Tolerance::default());
-    judgement.figures.lost_and_reported = accepted - history.sent.len();
-    judgement.figures.accepted = accepted;
+    let mut judgement = check_invariants(&history, Tolerance::default());
+    judgement.counts.lost_and_reported = accepted - history.sent.len();
+    judgement.counts.accepted = accepted;
     judgement
 }

@@ -10,13 +10,13 @@ use anyhow::{Context, Result, ensure};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::files::{self, File};
-use super::stage::{QUEUED_DOMAIN, Stage};
+use super::stage::{CellFixture, QUEUED_DOMAIN};
 use crate::client::Client;
 use crate::cluster::Cluster;
-use crate::history::{Answer, Attempt, Recipient, Sent};
-use crate::invariants::Judgement;
+use crate::history::{Attempt, Recipient, Sent, SubmitResult};
+use crate::invariants::CheckResult;
 use crate::node::eventually;
-use crate::proxy::Way;
+use crate::proxy::LinkConditions;
 use crate::shim::Control;
 use crate::test_message::{self, Kind};
 
@@ -33,7 +33,7 @@ const UNCOMMITTED: std::ops::Range<u32> = MESSAGES..MESSAGES + 5;
 const UNCOMMITTED_BYTES: usize = 600_000;
 /// The duration of each fsync while the snapshot is installed.
 const SLOW_SYNC: Duration = Duration::from_millis(400);
-const PATIENCE: Duration = Duration::from_secs(60);
+const LOG_TIMEOUT: Duration = Duration::from_secs(60);
 /// Makes a node treat its disk as full, so that it purges as much of its log as it can.
 const DISK_FULL: &str = "spool-min-free-space 4000000000\n";
 
@@ -120,7 +120,10 @@ impl Interruption {
     }
 }
 
-pub(super) async fn run(stage: &mut Stage, interruption: Interruption) -> Result<Judgement> {
+pub(super) async fn run(
+    stage: &mut CellFixture,
+    interruption: Interruption,
+) -> Result<CheckResult> {
     let Interruption(role, phase, signal) = interruption;
     let receiver = leave_behind(stage, role).await?;
     let others = [(receiver + 1) % 3, (receiver + 2) % 3];
@@ -142,7 +145,7 @@ pub(super) async fn run(stage: &mut Stage, interruption: Interruption) -> Result
         let status = cluster.wait_ended(node).await?;
         ensure!(status.success(), "after SIGTERM the node exited with {status}");
     }
-    cluster.set_way(Way::default())?;
+    cluster.set_conditions(LinkConditions::default())?;
 
     let started = Instant::now();
     cluster.restart(node).await?;
@@ -155,7 +158,7 @@ pub(super) async fn run(stage: &mut Stage, interruption: Interruption) -> Result
 }
 
 /// Kills the node that will need the snapshot, and returns its number.
-async fn leave_behind(stage: &mut Stage, role: Role) -> Result<u8> {
+async fn leave_behind(stage: &mut CellFixture, role: Role) -> Result<u8> {
     let cluster = &mut stage.trial.cluster;
     let leader = cluster.wait_leader("p0").await?;
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
@@ -168,7 +171,7 @@ async fn leave_behind(stage: &mut Stage, role: Role) -> Result<u8> {
         clients.push(send_all_but_the_dot(cluster, leader, id).await?);
     }
     // The proxies hold back the leader's replication traffic, and the kills then discard it.
-    cluster.set_way(Way { stalled: true, ..Way::default() })?;
+    cluster.set_conditions(LinkConditions { stalled: true, ..LinkConditions::default() })?;
     for client in &mut clients {
         client.send(".").await?;
         // Space the messages out, because those that arrive together would share one Raft entry.
@@ -184,10 +187,14 @@ async fn leave_behind(stage: &mut Stage, role: Role) -> Result<u8> {
     for node in [leader, followers[0], followers[1]] {
         cluster.kill(node).await?;
     }
-    cluster.set_way(Way::default())?;
+    cluster.set_conditions(LinkConditions::default())?;
     cluster.restart_all(&followers).await?;
-    let attempt =
-        Attempt { node: leader, dot: None, ended: stage.trial.now(), answer: Answer::Unknown };
+    let attempt = Attempt {
+        node: leader,
+        dot: None,
+        ended: stage.trial.now(),
+        result: SubmitResult::Unknown,
+    };
     let in_doubt = |id| Sent { id, recipients: 1, refused: Vec::new(), attempts: vec![attempt] };
     stage.sent.extend(UNCOMMITTED.map(in_doubt));
     Ok(leader)
@@ -259,10 +266,13 @@ impl Transfer {
     /// Starts the receiver, and waits until its proxy has stalled the snapshot.
     async fn begin(cluster: &mut Cluster, receiver: u8, phase: Phase) -> Result<Self> {
         let half = u64::from(MESSAGES) * MESSAGE_BYTES as u64 / 2;
-        let stall_after = |bytes| Way { stalled_after_bytes: Some(bytes), ..Way::default() };
+        let stall_after = |bytes| LinkConditions {
+            stalled_after_bytes: Some(bytes),
+            ..LinkConditions::default()
+        };
         // The leader first probes the receiver's log with entries of unpredictable size, so the
         // start of the snapshot has no known offset in the connection.
-        let throttled = Way { delay: THROTTLE, ..Way::default() };
+        let throttled = LinkConditions { delay: THROTTLE, ..LinkConditions::default() };
         let is_start = phase == Phase::Start;
         cluster.proxy(receiver)?.set(if is_start { throttled } else { stall_after(half) });
         let transfer = Self { receiver, log_starts: [0, 1, 2].map(|n| cluster.log(n).len()) };
@@ -294,7 +304,7 @@ impl Transfer {
             }
             Phase::Done => INSTALLED,
         };
-        cluster.set_way(Way::default())?;
+        cluster.set_conditions(LinkConditions::default())?;
         self.wait_logged(cluster, line).await
     }
 
@@ -312,6 +322,8 @@ impl Transfer {
                 sleep(Duration::from_millis(2)).await;
             }
         };
-        timeout(PATIENCE, logged).await.with_context(|| format!("timed out waiting for `{line}`"))
+        timeout(LOG_TIMEOUT, logged)
+            .await
+            .with_context(|| format!("timed out waiting for `{line}`"))
     }
 }

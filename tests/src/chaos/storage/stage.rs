@@ -9,14 +9,14 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::files::{self, Damaged};
-use super::{Cell, Fault, File};
+use super::{Cell, Corruption, File};
 use crate::history::{Sent, Transaction};
-use crate::invariants::{Judgement, Tolerance, judge};
+use crate::invariants::{CheckResult, Tolerance, check_invariants};
 use crate::load::Load;
 use crate::node::eventually;
-use crate::place::Place;
+use crate::place::Topology;
 use crate::shim::Shim;
-use crate::test_run::{Setting, Target, Trial};
+use crate::test_run::{RunSpec, Target, TestRun};
 
 /// Mail to this domain stays queued until the fault is over.
 pub(super) const QUEUED_DOMAIN: &str = "queued.example";
@@ -30,8 +30,8 @@ const DELIVERY_TIME: Duration = Duration::from_secs(60);
 const TIME_PER_MESSAGE: Duration = Duration::from_millis(10);
 
 /// The nodes of a cell and the mail submitted to them.
-pub(super) struct Stage {
-    pub(super) trial: Trial,
+pub(super) struct CellFixture {
+    pub(super) trial: TestRun,
     pub(super) sent: Vec<Sent>,
     /// See [`crate::chaos::Outcome::recovery`].
     pub(super) recovery: Option<Duration>,
@@ -40,16 +40,16 @@ pub(super) struct Stage {
     seed: u64,
 }
 
-impl Stage {
+impl CellFixture {
     /// Starts the nodes that a cell needs, and pauses the queue.
     pub(super) async fn start(cell: Cell, directory: &Path, seed: u64) -> Result<Self> {
         let target = |domain: &str| Target { domain: domain.to_owned(), ..Target::default() };
         let targets = vec![target(QUEUED_DOMAIN), target(DELIVERED_DOMAIN)];
-        let mut setting = Setting::new(3, Place::loopback(), directory.to_owned(), targets);
-        setting.more = match cell {
+        let mut setting = RunSpec::new(3, Topology::loopback(), directory.to_owned(), targets);
+        setting.extra_config = match cell {
             Cell::Single(..) => {
                 setting.nodes = 1;
-                format!("queue-partitions 2\ncluster-listener {}\n", setting.place.free_port(0)?)
+                format!("queue-partitions 2\ncluster-listener {}\n", setting.topology.free_port(0)?)
             }
             Cell::Replicated(..) => "queue-partitions 2\n".to_owned(),
             Cell::Snapshot(_) => {
@@ -58,12 +58,12 @@ impl Stage {
             }
             Cell::Backlog => String::new(),
         };
-        let trial = Trial::start(setting).await?;
+        let trial = TestRun::start(setting).await?;
         if matches!(cell, Cell::Single(..)) {
             // A node has identity files only after it has bootstrapped a cluster.
-            trial.cluster.ask(&["cluster", "init"]).await?;
+            trial.cluster.mtactl_any(&["cluster", "init"]).await?;
         }
-        trial.cluster.ask(&["pause", "queue", QUEUES]).await?;
+        trial.cluster.mtactl_any(&["pause", "queue", QUEUES]).await?;
         // A node that has not applied the pause yet would still deliver.
         if !matches!(cell, Cell::Single(..)) {
             trial.cluster.wait_redundant().await?;
@@ -91,7 +91,7 @@ impl Stage {
         self.queued = (0..count).step_by(2).collect();
         let delivered = self.sent.iter().filter(|sent| !self.queued.contains(&sent.id));
         let delivered: Vec<_> = delivered.cloned().collect();
-        let missing = self.trial.settle(&delivered, DELIVERY_TIME).await;
+        let missing = self.trial.wait_for_rows(&delivered, DELIVERY_TIME).await;
         ensure!(missing.is_empty(), "before the fault, {} rows are missing", missing.len());
         Ok(())
     }
@@ -108,7 +108,12 @@ impl Stage {
 
     /// Stops a node and damages one of its files. Only a killed node still has mail in its
     /// write-ahead log, and only a cleanly stopped one is sure to have it in table and blob files.
-    pub(super) async fn damage(&mut self, node: u8, file: File, fault: Fault) -> Result<Damaged> {
+    pub(super) async fn damage(
+        &mut self,
+        node: u8,
+        file: File,
+        fault: Corruption,
+    ) -> Result<Damaged> {
         if file == File::Log {
             self.trial.kill(node).await?;
         } else {
@@ -116,7 +121,7 @@ impl Stage {
         }
         let directory = &self.trial.cluster.member(node).directory;
         // Use a fixed port, because the node may reopen its listeners during the repair.
-        let health = self.trial.cluster.place.free_port(node)?;
+        let health = self.trial.cluster.topology.free_port(node)?;
         let config = std::fs::read_to_string(directory.join("config"))?;
         std::fs::write(directory.join("config"), format!("{config}health-listener {health}\n"))?;
         files::damage(directory, (file, fault), &self.queued, self.seed)
@@ -141,7 +146,7 @@ impl Stage {
         let shown = async || self.damage_records(node).await.ok()?.into_iter().find(is_it);
         eventually(&format!("the status to name {name}"), shown).await?;
         eventually(&format!("a metric to name {name}"), async || {
-            let metrics = cluster.node(node).ok()?.ask_health("/metrics").await.ok()?;
+            let metrics = cluster.node(node).ok()?.get_health("/metrics").await.ok()?;
             let mut damaged = metrics.lines().filter(|l| l.starts_with("convoy_damaged_files{"));
             damaged.any(|line| line.contains(name)).then_some(())
         })
@@ -150,7 +155,7 @@ impl Stage {
 
     /// Resumes delivery of the queued mail.
     pub(super) async fn resume(&self) -> Result<()> {
-        self.trial.cluster.ask(&["resume", "queue", QUEUES]).await.map(drop)
+        self.trial.cluster.mtactl_any(&["resume", "queue", QUEUES]).await.map(drop)
     }
 
     /// Waits for full redundancy, and records how long it took since `started`.
@@ -162,7 +167,7 @@ impl Stage {
 
     /// Verifies the replicas on `repaired`. Another node is killed, so that nothing can commit
     /// without `repaired`, which then leads every partition and delivers the queue.
-    pub(super) async fn deliver_from(&mut self, repaired: u8) -> Result<Judgement> {
+    pub(super) async fn deliver_from(&mut self, repaired: u8) -> Result<CheckResult> {
         let known = self.trial.cluster.damage_reports(repaired).len();
         let other = (repaired + 1) % 3;
         self.trial.kill(other).await?;
@@ -173,11 +178,11 @@ impl Stage {
         }
         let resumed_at = self.trial.now();
         self.resume().await?;
-        let patience = DELIVERY_TIME + TIME_PER_MESSAGE * u32::try_from(self.sent.len())?;
-        let missing = self.trial.settle(&self.sent, patience).await;
+        let timeout = DELIVERY_TIME + TIME_PER_MESSAGE * u32::try_from(self.sent.len())?;
+        let missing = self.trial.wait_for_rows(&self.sent, timeout).await;
         ensure!(missing.is_empty(), "{} recipients were not delivered", missing.len());
         let by_repaired = |transaction: &Transaction| transaction.node == Some(repaired);
-        let first = self.trial.ledger.first_taken(resumed_at, by_repaired);
+        let first = self.trial.receiver_log.first_accepted(resumed_at, by_repaired);
         ensure!(first.is_some(), "the repaired node delivered nothing");
         let more = cluster.damage_reports(repaired).split_off(known);
         ensure!(more.is_empty(), "the repaired node found more damage: {more:?}");
@@ -186,8 +191,9 @@ impl Stage {
         self.trial.cluster.restart(other).await?;
         self.trial.cluster.wait_redundant().await?;
         self.trial.cluster.wait_audited().await?;
-        let judgement = judge(&self.trial.history(self.sent.clone()).await?, Tolerance::default());
-        let bounced = judgement.figures.bounced;
+        let judgement =
+            check_invariants(&self.trial.history(self.sent.clone()).await?, Tolerance::default());
+        let bounced = judgement.counts.bounced;
         ensure!(bounced == 0, "{bounced} recipients bounced although good replicas exist");
         Ok(judgement)
     }

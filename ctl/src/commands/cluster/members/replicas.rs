@@ -4,9 +4,9 @@ use convoy_proto::admin::{ClusterStatusReply, SetReplicationFactorRequest};
 use serde_json::json;
 
 use crate::client::Client;
-use crate::commands::Done;
+use crate::commands::CommandStatus;
 use crate::error::Error;
-use crate::output::{Answer, Output};
+use crate::output::{CommandOutput, Output};
 
 pub(super) const EXAMPLES: &str = "Examples:
   mtactl cluster replicas
@@ -16,8 +16,8 @@ With 3 replicas the cluster tolerates the loss of any one node, with 5 of any tw
 returns at once; replicas are added or removed in the background while mail flows, and
 `cluster status` shows the progress.";
 
-pub(super) async fn show(mut client: Client, output: &Output) -> Done {
-    let reply = super::ask(&mut client).await?;
+pub(super) async fn show(mut client: Client, output: &Output) -> CommandStatus {
+    let reply = super::fetch_status(&mut client).await?;
     if reply.members.is_empty() {
         let text = "the replication factor belongs to the whole cluster: leave out --local";
         return Err(Error::Local(text.to_owned()));
@@ -26,10 +26,10 @@ pub(super) async fn show(mut client: Client, output: &Output) -> Done {
         "replicationFactor": reply.replication_factor,
         "configuredReplicationFactor": configured(&reply),
     });
-    Ok(output.answer(&Answer::data(format!("{}\n", line(&reply)), data))?)
+    Ok(output.answer(&CommandOutput::data(format!("{}\n", line(&reply)), data))?)
 }
 
-pub(super) async fn set(mut client: Client, output: &Output, factor: u32) -> Done {
+pub(super) async fn set(mut client: Client, output: &Output, factor: u32) -> CommandStatus {
     let reply = client.set_replication_factor(SetReplicationFactorRequest { factor }).await?;
     let previous = reply.into_inner().previous;
     let message = if previous == factor {
@@ -41,7 +41,7 @@ pub(super) async fn set(mut client: Client, output: &Output, factor: u32) -> Don
         )
     };
     let data = json!({"configuredReplicationFactor": factor, "changed": previous != factor});
-    Ok(output.answer(&Answer { text: String::new(), data, message })?)
+    Ok(output.answer(&CommandOutput { text: String::new(), data, message })?)
 }
 
 /// The configured factor. An older node does not send it, and supports only 3.

@@ -89,7 +89,7 @@ fn fault_tolerance_is_shown_as_a_sentence() {
         (2, vec![1, 2], "Can lose: any 2 of n1 n2"),
     ] {
         let reply = ClusterStatusReply { can_lose_any: any, can_lose: single, ..reply() };
-        assert_eq!(survival(&reply), expected);
+        assert_eq!(fault_tolerance(&reply), expected);
     }
 }
 
@@ -99,24 +99,27 @@ fn a_node_that_drained_itself_is_distinguished_from_a_lost_one() {
     for member in &mut reply.members {
         member.leaving = true;
     }
-    let standings: Vec<&str> = reply.members.iter().map(standing).collect();
+    let standings: Vec<&str> = reply.members.iter().map(member_state).collect();
     assert_eq!(standings, ["leaving", "leaving", "stopped"]);
-    assert_eq!(removed(&reply), "");
+    assert_eq!(removal_hint(&reply), "");
     reply.members[1].set_standing(MemberStanding::MemberRemoving);
-    assert!(removed(&reply).starts_with("n2, the connected node, is being removed."));
+    assert!(removal_hint(&reply).starts_with("n2, the connected node, is being removed."));
 }
 
 #[test]
 fn an_unreachable_node_is_not_considered_drained() {
     let reply = reply();
-    assert_eq!(Draining::of(&reply, 1), Draining::Leads(vec!["p0"]));
-    assert_eq!(Draining::of(&reply, 2), Draining::Leads(vec![]));
-    let silent = Draining::of(&reply, 3);
-    assert_eq!(silent, Draining::Silent("timed out"));
-    assert!(silent.fault(3).starts_with("n3 does not answer: timed out. "), "{silent:?}");
+    assert_eq!(DrainState::of(&reply, 1), DrainState::Leads(vec!["p0"]));
+    assert_eq!(DrainState::of(&reply, 2), DrainState::Leads(vec![]));
+    let silent = DrainState::of(&reply, 3);
+    assert_eq!(silent, DrainState::Unreachable("timed out"));
+    assert!(silent.timeout_message(3).starts_with("n3 does not answer: timed out. "), "{silent:?}");
     assert_eq!(silent.data(3)["reachable"], false);
-    assert!(undrained(&silent, 3).contains("when it is back"));
-    assert_eq!(undrained(&Draining::of(&reply, 2), 2), "n2 accepts mail and leads groups again.");
+    assert!(undrain_message(&silent, 3).contains("when it is back"));
+    assert_eq!(
+        undrain_message(&DrainState::of(&reply, 2), 2),
+        "n2 accepts mail and leads groups again."
+    );
 }
 
 #[test]

@@ -12,7 +12,7 @@ pub(super) fn are_used(reply: &ClusterStatusReply) -> bool {
 }
 
 /// The line that says which zones the cluster can afford to lose. Empty in a cluster without zones.
-pub(super) fn survival(reply: &ClusterStatusReply) -> String {
+pub(super) fn fault_tolerance(reply: &ClusterStatusReply) -> String {
     if !are_used(reply) {
         return String::new();
     }

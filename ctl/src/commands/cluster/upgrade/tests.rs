@@ -48,7 +48,7 @@ fn the_summary_names_the_next_step() {
         (reply(&[2, 1], &["n2 is"]), "Level: 1. It cannot be raised to 2 yet:\nn2 is"),
         (reply(&[2, 2], &[]), "Level: 1. All members read format 2: `mtactl cluster upgrade --fi"),
     ] {
-        assert!(verdict(&reply).starts_with(expected), "{}", verdict(&reply));
+        assert!(progress_summary(&reply).starts_with(expected), "{}", progress_summary(&reply));
     }
 }
 
@@ -61,7 +61,7 @@ fn the_finish_message_states_the_outcome() {
         (reply(&[2, 2], &[]), true, "The level would be raised from 1 to 2. Nothing was done."),
         (raised, false, "The level is 2 now."),
     ] {
-        let said = done(&reply, dry_run);
+        let said = finish_message(&reply, dry_run);
         assert!(said.starts_with(expected), "{said}");
     }
 }

@@ -18,7 +18,12 @@ const REWINDS_MAX: usize = 8;
 /// Checks whether an entry continues the history that the checkpoint records. If not, records a
 /// rewind so that the checkpoint continues from this entry, and returns true. `marks` are the
 /// high-water marks in the group's state before the entry.
-pub(crate) fn follow(ledger: &mut wire::Ledger, index: u64, now: Timestamp, marks: &Marks) -> bool {
+pub(crate) fn detect_rewind(
+    ledger: &mut wire::Ledger,
+    index: u64,
+    now: Timestamp,
+    marks: &Marks,
+) -> bool {
     let latest_ms = ledger.latest_ms.max(ledger.now_ms);
     let went_back = if index <= ledger.applied {
         now.as_millis() > latest_ms

@@ -8,44 +8,45 @@ use convoy_base::id::GroupId;
 use convoy_message::Record;
 use convoy_state::codec;
 use convoy_state::machine::{
-    Answer, Changes, Committed, Files, LiveBodies, Machine, MachineError, Table, View, no_bodies,
+    Changes, CommandResult, CommittedEntry, Files, LiveBodies, MachineError, StateMachine, Table,
+    View, no_bodies,
 };
 use prost::Message as _;
 use tracing::error;
 
-use super::status::{Board, Standing, UntilStopped};
+use super::status::{AppliedState, RetryUntilStopped, SharedState};
 use crate::files::disk::{Disk, SystemDisk};
-use crate::files::writer::{Archive, Job, Marks, Place};
+use crate::files::writer::{AccountingDirs, FileWriter, Job, Marks};
 use crate::format::row::Format;
 use crate::wire;
 
 const LAYOUT_KEY: &[u8] = b"layout";
-const FOUNDING_KEY: &[u8] = b"founding";
+const LOG_ID_KEY: &[u8] = b"founding";
 const MARK_PREFIX: &[u8] = b"mark/";
 const MARKS_END: &[u8] = b"mark0";
 /// Scan limit for high-water marks, above the partition count of any cluster.
 const MARKS_MAX: usize = 1 << 16;
 
 /// The state machine of [`GroupId::ACCOUNTING`].
-pub struct CollectorMachine(Collecting<SystemDisk>);
+pub struct CollectorMachine(CollectorCore<SystemDisk>);
 
 impl CollectorMachine {
-    pub(crate) fn new(place: Place, board: Arc<Board>) -> Self {
-        let patience = Box::new(UntilStopped(Arc::clone(&board)));
-        Self(Collecting::new(Archive::new(SystemDisk, place, patience), board))
+    pub(crate) fn new(dirs: AccountingDirs, shared: Arc<SharedState>) -> Self {
+        let retry_policy = Box::new(RetryUntilStopped(Arc::clone(&shared)));
+        Self(CollectorCore::new(FileWriter::new(SystemDisk, dirs, retry_policy), shared))
     }
 }
 
-impl Machine for CollectorMachine {
+impl StateMachine for CollectorMachine {
     fn opened(&mut self, view: &dyn View) -> Result<(), MachineError> {
         self.0.opened(view)
     }
 
     fn apply(
         &mut self,
-        entry: &Committed,
+        entry: &CommittedEntry,
         changes: &mut dyn Changes,
-    ) -> Result<Vec<Answer>, MachineError> {
+    ) -> Result<Vec<CommandResult>, MachineError> {
         self.0.apply(entry, changes)
     }
 
@@ -54,7 +55,7 @@ impl Machine for CollectorMachine {
     }
 
     fn settle(&mut self) -> Result<(), MachineError> {
-        self.0.settle()
+        self.0.sync()
     }
 
     fn written(&mut self) -> Result<(), MachineError> {
@@ -77,9 +78,9 @@ impl Machine for CollectorMachine {
 }
 
 /// The state machine's implementation, generic over the file system.
-pub(crate) struct Collecting<D: Disk> {
-    archive: Archive<D>,
-    board: Arc<Board>,
+pub(crate) struct CollectorCore<D: Disk> {
+    writer: FileWriter<D>,
+    shared: Arc<SharedState>,
     founding: Option<u64>,
     layout: Arc<wire::Layout>,
     marks: Marks,
@@ -88,11 +89,11 @@ pub(crate) struct Collecting<D: Disk> {
     pipe_rows: Vec<(Vec<String>, Vec<u8>)>,
 }
 
-impl<D: Disk> Collecting<D> {
-    pub(crate) fn new(archive: Archive<D>, board: Arc<Board>) -> Self {
+impl<D: Disk> CollectorCore<D> {
+    pub(crate) fn new(writer: FileWriter<D>, shared: Arc<SharedState>) -> Self {
         Self {
-            archive: archive.reporting_to(Arc::clone(&board.integrity)),
-            board,
+            writer: writer.reporting_to(Arc::clone(&shared.integrity)),
+            shared,
             founding: None,
             layout: Arc::default(),
             marks: Marks::new(),
@@ -102,28 +103,28 @@ impl<D: Disk> Collecting<D> {
     }
 
     pub(crate) fn opened(&mut self, view: &dyn View) -> Result<(), MachineError> {
-        self.founding = match view.get(Table::State, FOUNDING_KEY)? {
+        self.founding = match view.get(Table::State, LOG_ID_KEY)? {
             None => None,
             Some(bytes) => Some(u64::from_be_bytes(fixed(&bytes)?)),
         };
         self.marks = read_marks(view)?;
         let layout = view.get(Table::State, LAYOUT_KEY)?.unwrap_or_default();
-        self.set_layout(wire::Layout::decode(layout.as_slice()).map_err(unreadable)?);
-        self.archive.open(self.founding, &self.layout, &self.marks)?;
+        self.set_layout(wire::Layout::decode(layout.as_slice()).map_err(decode_error)?);
+        self.writer.open(self.founding, &self.layout, &self.marks)?;
         self.written();
         Ok(())
     }
 
     pub(crate) fn files(&self) -> Arc<dyn Files> {
-        Arc::new(self.archive.cargo())
+        Arc::new(self.writer.snapshot_files())
     }
 
     pub(crate) fn install_files(&mut self) -> Result<(), MachineError> {
-        self.archive.install()
+        self.writer.install()
     }
 
-    pub(crate) fn settle(&mut self) -> Result<(), MachineError> {
-        self.archive.settle()
+    pub(crate) fn sync(&mut self) -> Result<(), MachineError> {
+        self.writer.sync()
     }
 
     fn set_layout(&mut self, layout: wire::Layout) {
@@ -138,12 +139,12 @@ impl<D: Disk> Collecting<D> {
 
     pub(crate) fn apply(
         &mut self,
-        committed: &Committed,
+        committed: &CommittedEntry,
         changes: &mut dyn Changes,
-    ) -> Result<Vec<Answer>, MachineError> {
-        let mut entry = wire::Entry::decode(committed.payload.clone()).map_err(unreadable)?;
+    ) -> Result<Vec<CommandResult>, MachineError> {
+        let mut entry = wire::Entry::decode(committed.payload.clone()).map_err(decode_error)?;
         let founding = *self.founding.get_or_insert_with(|| {
-            changes.put(Table::State, FOUNDING_KEY, &entry.founding.to_be_bytes());
+            changes.put(Table::State, LOG_ID_KEY, &entry.founding.to_be_bytes());
             entry.founding
         });
         let layout = entry.layout.take();
@@ -151,12 +152,12 @@ impl<D: Disk> Collecting<D> {
             changes.put(Table::State, LAYOUT_KEY, &layout.encode_to_vec());
             self.set_layout(layout.clone());
         }
-        self.archive.expect(&entry, founding, committed.index, &self.marks);
+        self.writer.prepare_entry(&entry, founding, committed.index, &self.marks);
         let mut rows = Vec::new();
         for batch in &entry.batches {
-            self.take(batch, &mut rows, changes);
+            self.accept_batch(batch, &mut rows, changes);
         }
-        self.archive.apply(&Job {
+        self.writer.apply(&Job {
             index: committed.index,
             now: Timestamp(entry.now_ms),
             utc_offset_s: entry.utc_offset_s,
@@ -167,7 +168,7 @@ impl<D: Disk> Collecting<D> {
             rows: &rows,
             marks: &self.marks,
         })?;
-        if entry.proposer == self.board.proposer {
+        if entry.proposer == self.shared.proposer {
             self.keep_for_pipes(&rows, entry.utc_offset_s);
         }
         Ok(Vec::new())
@@ -175,7 +176,12 @@ impl<D: Disk> Collecting<D> {
 
     /// Appends the new rows of a batch to `rows`. A batch that starts beyond the high-water mark
     /// would leave a gap, so it is ignored entirely and its sender restarts from the mark.
-    fn take(&mut self, batch: &wire::Batch, rows: &mut Vec<Record>, changes: &mut dyn Changes) {
+    fn accept_batch(
+        &mut self,
+        batch: &wire::Batch,
+        rows: &mut Vec<Record>,
+        changes: &mut dyn Changes,
+    ) {
         let partition = wire::partition(batch.partition);
         let before = self.marks.get(&partition).copied().unwrap_or_default();
         if wire::position(batch.previous) > before {
@@ -189,7 +195,7 @@ impl<D: Disk> Collecting<D> {
             }
             mark = at;
             match codec::read_record(&row.record) {
-                Ok(record) if self.archive.has_row(partition, at, &record) => {}
+                Ok(record) if self.writer.has_row(partition, at, &record) => {}
                 Ok(record) => rows.push(record),
                 Err(error) => error!(
                     "cannot decode accounting row {partition}:{}.{}, skipping it: {error}",
@@ -215,17 +221,17 @@ impl<D: Disk> Collecting<D> {
     }
 
     pub(crate) fn written(&mut self) {
-        self.board.publish(Standing {
+        self.shared.publish(AppliedState {
             founding: self.founding,
-            applied: self.archive.applied(),
-            now: self.archive.now(),
+            applied: self.writer.applied(),
+            now: self.writer.now(),
             layout: Arc::clone(&self.layout),
             marks: self.marks.clone(),
-            rotations: self.archive.rotations(),
-            files: self.archive.figures(),
+            rotations: self.writer.rotations(),
+            files: self.writer.file_stats(),
         });
         for (command, line) in self.pipe_rows.drain(..) {
-            self.board.pipes.feed(&command, line);
+            self.shared.pipes.feed(&command, line);
         }
     }
 }
@@ -238,7 +244,7 @@ fn read_marks(view: &dyn View) -> Result<Marks, MachineError> {
     let mut marks = Marks::new();
     for row in view.scan(Table::State, MARK_PREFIX, MARKS_END, MARKS_MAX)? {
         let number = u32::from_be_bytes(fixed(&row.key[MARK_PREFIX.len()..])?);
-        let position = wire::Position::decode(row.value.as_slice()).map_err(unreadable)?;
+        let position = wire::Position::decode(row.value.as_slice()).map_err(decode_error)?;
         marks.insert(wire::partition(number), wire::position(Some(position)));
     }
     Ok(marks)
@@ -250,7 +256,7 @@ fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], MachineError> {
         .map_err(|_| MachineError::Inconsistent("a stored number has the wrong length".into()))
 }
 
-fn unreadable(error: prost::DecodeError) -> MachineError {
+fn decode_error(error: prost::DecodeError) -> MachineError {
     MachineError::Inconsistent(format!("cannot decode an accounting entry: {error}"))
 }
 

@@ -10,9 +10,9 @@ use tracing::{error, info};
 
 use crate::export::pipe::Pipes;
 use crate::files::integrity::Integrity;
-use crate::files::output::FileFigures;
+use crate::files::output::AccountingFileStats;
 use crate::files::rotation::Rotations;
-use crate::files::writer::{Marks, Patience};
+use crate::files::writer::{IoRetryPolicy, Marks};
 use crate::wire;
 
 /// Delay before a failed file operation is retried.
@@ -20,19 +20,19 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// State shared between the state machine and the other accounting components.
 #[derive(Debug)]
-pub(crate) struct Board {
+pub(crate) struct SharedState {
     /// Random ID that distinguishes the entries proposed by this process from all others.
     pub proposer: u64,
     pub pipes: Pipes,
     pub integrity: Arc<Integrity>,
-    standing: Mutex<Standing>,
-    trouble: Mutex<Trouble>,
+    applied_state: Mutex<AppliedState>,
+    retry_state: Mutex<RetryState>,
     stopped: Condvar,
 }
 
 /// The state of the accounting group as this node has applied it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Standing {
+pub(crate) struct AppliedState {
     pub founding: Option<u64>,
     /// Index of the last entry written to the files. `now` is the latest timestamp of any entry.
     pub applied: u64,
@@ -40,65 +40,65 @@ pub(crate) struct Standing {
     pub layout: Arc<wire::Layout>,
     pub marks: Marks,
     pub rotations: Rotations,
-    pub files: Vec<FileFigures>,
+    pub files: Vec<AccountingFileStats>,
 }
 
 #[derive(Debug, Default)]
-struct Trouble {
+struct RetryState {
     stopping: bool,
     /// The error that currently prevents rows from being written.
     error: Option<String>,
 }
 
-impl Board {
+impl SharedState {
     pub(crate) fn new(proposer: u64, integrity: Integrity) -> Arc<Self> {
         Arc::new(Self {
             proposer,
             integrity: Arc::new(integrity),
             pipes: Pipes::default(),
-            standing: Mutex::default(),
-            trouble: Mutex::default(),
+            applied_state: Mutex::default(),
+            retry_state: Mutex::default(),
             stopped: Condvar::new(),
         })
     }
 
-    pub(crate) fn standing(&self) -> Standing {
-        self.standing.lock().clone()
+    pub(crate) fn applied_state(&self) -> AppliedState {
+        self.applied_state.lock().clone()
     }
 
-    pub(crate) fn publish(&self, standing: Standing) {
-        *self.standing.lock() = standing;
+    pub(crate) fn publish(&self, applied_state: AppliedState) {
+        *self.applied_state.lock() = applied_state;
     }
 
     /// The error that currently prevents rows from being written, if any.
     pub(crate) fn error(&self) -> Option<String> {
-        self.trouble.lock().error.clone()
+        self.retry_state.lock().error.clone()
     }
 
     /// Aborts the retries of failed file operations.
     pub(crate) fn stop(&self) {
-        self.trouble.lock().stopping = true;
+        self.retry_state.lock().stopping = true;
         self.stopped.notify_all();
     }
 }
 
 /// A retry policy that keeps retrying until the node stops, giving the operator time to free disk
 /// space.
-pub(crate) struct UntilStopped(pub(crate) Arc<Board>);
+pub(crate) struct RetryUntilStopped(pub(crate) Arc<SharedState>);
 
-impl Patience for UntilStopped {
+impl IoRetryPolicy for RetryUntilStopped {
     fn failed(&mut self, what: &str) -> bool {
         error!("accounting is blocked: {what}; retrying in {} s", RETRY_AFTER.as_secs());
-        let mut trouble = self.0.trouble.lock();
-        trouble.error = Some(what.to_owned());
-        if !trouble.stopping {
-            self.0.stopped.wait_for(&mut trouble, RETRY_AFTER);
+        let mut retry_state = self.0.retry_state.lock();
+        retry_state.error = Some(what.to_owned());
+        if !retry_state.stopping {
+            self.0.stopped.wait_for(&mut retry_state, RETRY_AFTER);
         }
-        !trouble.stopping
+        !retry_state.stopping
     }
 
     fn recovered(&mut self) {
         info!("accounting files can be written again");
-        self.0.trouble.lock().error = None;
+        self.0.retry_state.lock().error = None;
     }
 }

@@ -6,33 +6,33 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
-use convoy_state::api::Groups;
-use convoy_state::model::GroupFigures;
+use convoy_state::api::RaftGroups;
+use convoy_state::model::RaftGroupStatus;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 
-use super::status::Board;
+use super::status::SharedState;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long writes may fail before leadership is transferred, and the interval between transfer
 /// attempts.
-const PATIENCE: Duration = Duration::from_secs(5);
+const STEP_DOWN_AFTER: Duration = Duration::from_secs(5);
 
 /// The task that transfers leadership of the accounting group when this node cannot write its
 /// files.
-pub(crate) struct GiveWay {
-    pub board: Arc<Board>,
-    pub groups: Arc<dyn Groups>,
+pub(crate) struct StepDown {
+    pub board: Arc<SharedState>,
+    pub groups: Arc<dyn RaftGroups>,
     pub me: NodeId,
     /// Becomes true when the node stops.
     pub stopping: watch::Receiver<bool>,
 }
 
-impl GiveWay {
+impl StepDown {
     /// Runs until the node stops.
     pub(crate) async fn run(mut self) {
-        let mut tick = interval(LOOK_EVERY);
+        let mut tick = interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut since: Option<Instant> = None;
         loop {
@@ -42,20 +42,20 @@ impl GiveWay {
             }
             if self.board.error().is_none() {
                 since = None;
-            } else if since.get_or_insert_with(monotonic).elapsed() >= PATIENCE {
+            } else if since.get_or_insert_with(monotonic).elapsed() >= STEP_DOWN_AFTER {
                 since = Some(monotonic());
-                self.look().await;
+                self.transfer_if_leader().await;
             }
         }
     }
 
-    async fn look(&self) {
+    async fn transfer_if_leader(&self) {
         let group = GroupId::ACCOUNTING;
-        let figures = self.groups.figures();
-        let of_group = |f: &&GroupFigures| f.group == group;
+        let stats = self.groups.figures();
+        let of_group = |f: &&RaftGroupStatus| f.group == group;
         // Use Raft's own view: a leader that cannot apply entries is not reported as leader to
         // other components.
-        if figures.iter().find(of_group).and_then(|f| f.leader) != Some(self.me) {
+        if stats.iter().find(of_group).and_then(|f| f.leader) != Some(self.me) {
             return;
         }
         let Some(next) = self.groups.successors(group).first().copied() else {

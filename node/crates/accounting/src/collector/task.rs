@@ -21,15 +21,15 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use tonic::Status;
 
-use super::status::{Board, Standing};
+use super::status::{AppliedState, SharedState};
 use crate::export::webhook::Webhooks;
 use crate::files::rotation;
 use crate::wire;
 
 /// Capacity of the collector's request channel.
-pub(crate) const ASKS_MAX: usize = 256;
+pub(crate) const MAX_PENDING_REQUESTS: usize = 256;
 /// Row and byte limits of one entry. An entry may exceed them by one batch.
-const ENTRY_ROWS: usize = 4096;
+const MAX_ENTRY_ROWS: usize = 4096;
 const ENTRY_BYTES: usize = 1 << 20;
 /// How often the collector checks for time-based rotation and configuration changes.
 const TICK: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ const TICK: Duration = Duration::from_secs(1);
 pub(crate) type LayoutSource = Arc<dyn Fn() -> Arc<wire::Layout> + Send + Sync>;
 
 /// A request to include in a log entry, with the channel for its response.
-pub(crate) enum Ask {
+pub(crate) enum CollectorRequest {
     Batch(wire::Batch, oneshot::Sender<Result<wire::CollectResponse, Status>>),
     Rotate(wire::Rotate, oneshot::Sender<Result<wire::Rotated, Status>>),
     /// A web server has accepted a webhook batch.
@@ -46,7 +46,7 @@ pub(crate) enum Ask {
 }
 
 pub(crate) struct Collector {
-    pub board: Arc<Board>,
+    pub board: Arc<SharedState>,
     pub propose: Arc<dyn Propose>,
     pub layouts: LayoutSource,
     pub webhooks: Arc<Webhooks>,
@@ -56,7 +56,7 @@ pub(crate) struct Collector {
 
 /// The requests that go into one log entry.
 #[derive(Default)]
-struct Gathered {
+struct EntryRequests {
     batches: Vec<(wire::Batch, oneshot::Sender<Result<wire::CollectResponse, Status>>)>,
     rotate: Option<(wire::Rotate, oneshot::Sender<Result<wire::Rotated, Status>>)>,
     posted: Vec<(wire::Posted, oneshot::Sender<Result<(), Status>>)>,
@@ -64,18 +64,18 @@ struct Gathered {
     bytes: usize,
 }
 
-impl Gathered {
-    fn add(&mut self, ask: Ask) {
-        match ask {
-            Ask::Batch(batch, answer) => {
+impl EntryRequests {
+    fn add(&mut self, request: CollectorRequest) {
+        match request {
+            CollectorRequest::Batch(batch, reply) => {
                 self.rows += batch.rows.len();
                 self.bytes += batch.encoded_len();
-                self.batches.push((batch, answer));
+                self.batches.push((batch, reply));
             }
-            Ask::Rotate(rotate, answer) => self.rotate = Some((rotate, answer)),
-            Ask::Posted(posted, answer) => {
+            CollectorRequest::Rotate(rotate, reply) => self.rotate = Some((rotate, reply)),
+            CollectorRequest::Posted(posted, reply) => {
                 self.bytes += posted.encoded_len();
-                self.posted.push((posted, answer));
+                self.posted.push((posted, reply));
             }
         }
     }
@@ -83,23 +83,23 @@ impl Gathered {
     /// Whether the entry can take no more requests. An entry holds at most one rotation, so a
     /// rotation fills it.
     const fn is_full(&self) -> bool {
-        self.rotate.is_some() || self.rows >= ENTRY_ROWS || self.bytes >= ENTRY_BYTES
+        self.rotate.is_some() || self.rows >= MAX_ENTRY_ROWS || self.bytes >= ENTRY_BYTES
     }
 
     const fn is_empty(&self) -> bool {
         self.rotate.is_none() && self.batches.is_empty() && self.posted.is_empty()
     }
 
-    fn refuse(self) {
-        for (_, answer) in self.batches {
+    fn reject(self) {
+        for (_, reply) in self.batches {
             // The requester may have gone away.
-            let _ = answer.send(Err(not_collector()));
+            let _ = reply.send(Err(not_collector()));
         }
-        if let Some((_, answer)) = self.rotate {
-            let _ = answer.send(Err(not_collector()));
+        if let Some((_, reply)) = self.rotate {
+            let _ = reply.send(Err(not_collector()));
         }
-        for (_, answer) in self.posted {
-            let _ = answer.send(Err(not_collector()));
+        for (_, reply) in self.posted {
+            let _ = reply.send(Err(not_collector()));
         }
     }
 }
@@ -111,52 +111,52 @@ pub(crate) fn not_collector() -> Status {
 
 impl Collector {
     /// Runs until the node stops.
-    pub(crate) async fn run(mut self, mut asks: mpsc::Receiver<Ask>) {
+    pub(crate) async fn run(mut self, mut requests: mpsc::Receiver<CollectorRequest>) {
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let mut gathered = Gathered::default();
+            let mut gathered = EntryRequests::default();
             tokio::select! {
-                ask = asks.recv() => match ask {
-                    Some(ask) => gathered.add(ask),
+                request = requests.recv() => match request {
+                    Some(request) => gathered.add(request),
                     None => break,
                 },
                 _ = tick.tick() => {}
                 _ = self.stopping.wait_for(|stopping| *stopping) => break,
             }
             while !gathered.is_full()
-                && let Ok(ask) = asks.try_recv()
+                && let Ok(request) = requests.try_recv()
             {
-                gathered.add(ask);
+                gathered.add(request);
             }
             self.step(gathered).await;
         }
-        self.rest();
+        self.stop_exports();
     }
 
     /// Stops pipes and webhooks; the next collector takes them over.
-    fn rest(&self) {
+    fn stop_exports(&self) {
         self.board.pipes.set(&wire::Layout::default());
         self.webhooks.set(&wire::Layout::default());
     }
 
-    async fn step(&self, gathered: Gathered) {
+    async fn step(&self, gathered: EntryRequests) {
         if self.propose.leads(GroupId::ACCOUNTING).is_none() {
-            self.rest();
-            gathered.refuse();
+            self.stop_exports();
+            gathered.reject();
             return;
         }
         let layout = (self.layouts)();
         self.board.pipes.set(&layout);
         self.webhooks.set(&layout);
-        let standing = self.board.standing();
+        let state = self.board.applied_state();
         let now = Timestamp::now();
         let utc_offset_s = now.local().offset().seconds();
         // The very first entry assigns the log's ID, so it is proposed even if no file is
         // configured.
-        let new_layout = (standing.founding.is_none() || *layout != *standing.layout)
+        let new_layout = (state.founding.is_none() || *layout != *state.layout)
             .then(|| wire::Layout::clone(&layout));
-        let due = standing.rotations.due(now, utc_offset_s);
+        let due = state.rotations.due(now, utc_offset_s);
         if gathered.is_empty() && new_layout.is_none() && !due {
             return;
         }
@@ -167,14 +167,14 @@ impl Collector {
             layout: new_layout,
             batches: gathered.batches.iter().map(|(batch, _)| batch.clone()).collect(),
             rotate: gathered.rotate.as_ref().map(|(rotate, _)| rotate.clone()),
-            founding: standing.founding.unwrap_or_else(rand::random),
+            founding: state.founding.unwrap_or_else(rand::random),
             posted: gathered.posted.iter().map(|(posted, _)| posted.clone()).collect(),
         };
-        let rotated = gathered.rotate.as_ref().map(|(rotate, _)| rotated(rotate, &standing));
+        let rotated = gathered.rotate.as_ref().map(|(rotate, _)| rotated(rotate, &state));
         if self.commit(&entry).await {
-            self.answer(gathered, rotated);
+            self.respond(gathered, rotated);
         } else {
-            gathered.refuse();
+            gathered.reject();
         }
     }
 
@@ -201,36 +201,36 @@ impl Collector {
 
     /// Responds to the requests of an applied entry. The published high-water marks show the
     /// outcome of each batch.
-    fn answer(&self, gathered: Gathered, rotated: Option<Result<wire::Rotated, Status>>) {
-        let standing = self.board.standing();
-        for (batch, answer) in gathered.batches {
+    fn respond(&self, gathered: EntryRequests, rotated: Option<Result<wire::Rotated, Status>>) {
+        let state = self.board.applied_state();
+        for (batch, reply) in gathered.batches {
             let last = wire::position(batch.rows.last().and_then(|row| row.position));
-            let _ = answer.send(Ok(stands(&standing, batch.partition, last)));
+            let _ = reply.send(Ok(progress_response(&state, batch.partition, last)));
         }
-        if let (Some((_, answer)), Some(rotated)) = (gathered.rotate, rotated) {
-            let _ = answer.send(rotated);
+        if let (Some((_, reply)), Some(rotated)) = (gathered.rotate, rotated) {
+            let _ = reply.send(rotated);
         }
-        for (_, answer) in gathered.posted {
-            let _ = answer.send(Ok(()));
+        for (_, reply) in gathered.posted {
+            let _ = reply.send(Ok(()));
         }
     }
 }
 
 /// Builds the response for a sender that has sent rows up to `last`: the partition's high-water
 /// mark, and whether the sender must rewind to it.
-pub(crate) fn stands(
-    standing: &Standing,
+pub(crate) fn progress_response(
+    state: &AppliedState,
     partition: u32,
     last: OutboxPosition,
 ) -> wire::CollectResponse {
-    let mark = standing.marks.get(&wire::partition(partition)).copied().unwrap_or_default();
+    let mark = state.marks.get(&wire::partition(partition)).copied().unwrap_or_default();
     wire::CollectResponse { partition, upto: Some(wire::position_of(mark)), rewind: mark < last }
 }
 
-fn rotated(rotate: &wire::Rotate, standing: &Standing) -> Result<wire::Rotated, Status> {
-    let mut files = standing.layout.files.iter().filter(|file| file.command.is_empty());
-    if !rotate.file.is_empty() && !files.any(|file| rotation::names(rotate, file)) {
+fn rotated(rotate: &wire::Rotate, state: &AppliedState) -> Result<wire::Rotated, Status> {
+    let mut files = state.layout.files.iter().filter(|file| file.command.is_empty());
+    if !rotate.file.is_empty() && !files.any(|file| rotation::selects(rotate, file)) {
         return Err(Status::not_found(format!("no accounting file \"{}\"", rotate.file)));
     }
-    Ok(wire::Rotated { files: standing.rotations.told_by(rotate) })
+    Ok(wire::Rotated { files: state.rotations.selected_by(rotate) })
 }

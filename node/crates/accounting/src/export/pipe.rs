@@ -21,18 +21,18 @@ use crate::format::row::Format;
 use crate::wire;
 
 /// Maximum bytes of rows buffered for one program, enough for a burst of about 200,000 deliveries.
-const WAITING_BYTES_MAX: usize = 64 << 20;
+const MAX_BUFFERED_BYTES: usize = 64 << 20;
 /// How long a program may take to exit after its input is closed.
-const END_TIMEOUT: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pipe programs that are currently running.
 #[derive(Debug, Default)]
 pub(crate) struct Pipes {
-    running: Mutex<HashMap<Vec<String>, Feed>>,
+    running: Mutex<HashMap<Vec<String>, PipeHandle>>,
 }
 
 #[derive(Debug)]
-struct Feed {
+struct PipeHandle {
     definition: wire::AcctFile,
     /// Bounded by `waiting_bytes`.
     rows: mpsc::UnboundedSender<Vec<u8>>,
@@ -40,12 +40,12 @@ struct Feed {
     lost: Arc<AtomicU64>,
 }
 
-impl Feed {
+impl PipeHandle {
     fn add(&self, mut row: Vec<u8>) {
         row.shrink_to_fit();
         let bytes = row.len();
         let before = self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if before + bytes > WAITING_BYTES_MAX || self.rows.send(row).is_err() {
+        if before + bytes > MAX_BUFFERED_BYTES || self.rows.send(row).is_err() {
             self.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
             self.lost.fetch_add(1, Ordering::Relaxed);
         }
@@ -73,7 +73,7 @@ impl Pipes {
     }
 }
 
-fn start(file: &wire::AcctFile) -> Feed {
+fn start(file: &wire::AcctFile) -> PipeHandle {
     let (rows, waiting) = mpsc::unbounded_channel();
     let (waiting_bytes, lost) = (Arc::<AtomicUsize>::default(), Arc::<AtomicU64>::default());
     let pipe = Pipe {
@@ -87,7 +87,7 @@ fn start(file: &wire::AcctFile) -> Feed {
         lost: Arc::clone(&lost),
     };
     tokio::spawn(pipe.run());
-    Feed { definition: file.clone(), rows, waiting_bytes, lost }
+    PipeHandle { definition: file.clone(), rows, waiting_bytes, lost }
 }
 
 struct Pipe {
@@ -103,7 +103,7 @@ struct Pipe {
 }
 
 /// Why a program stopped receiving rows.
-enum End {
+enum PipeExit {
     /// The configuration or the leadership changed.
     Closed,
     /// The operation that failed, and the error.
@@ -114,10 +114,10 @@ impl Pipe {
     async fn run(mut self) {
         loop {
             match self.feed_once().await {
-                End::Closed => return,
-                End::Failed(doing, why) => error!("error {doing} \"{}\": {why}", self.name),
+                PipeExit::Closed => return,
+                PipeExit::Failed(doing, why) => error!("error {doing} \"{}\": {why}", self.name),
             }
-            if !self.lose_meanwhile().await {
+            if !self.discard_until_retry().await {
                 return;
             }
         }
@@ -131,30 +131,30 @@ impl Pipe {
     }
 
     /// Starts the program and feeds it rows until it fails or the pipe is closed.
-    async fn feed_once(&mut self) -> End {
+    async fn feed_once(&mut self) -> PipeExit {
         let (mut child, mut input) = match self.spawn() {
             Ok(started) => started,
-            Err(e) => return End::Failed("starting", e.to_string()),
+            Err(e) => return PipeExit::Failed("starting", e.to_string()),
         };
         let mut next = Some(self.header.clone());
         while let Some(row) = next {
             if let Err(why) = self.write(&mut input, &row).await {
-                return self.broken(child, why).await;
+                return self.write_failed(child, why).await;
             }
             self.report_lost();
             next = tokio::select! {
                 row = self.next() => row,
                 status = child.wait() => {
                     let why = status.map_or_else(|e| e.to_string(), |s| s.to_string());
-                    return End::Failed("executing", why);
+                    return PipeExit::Failed("executing", why);
                 }
             };
         }
         drop(input);
-        if timeout(END_TIMEOUT, child.wait()).await.is_err() {
+        if timeout(EXIT_TIMEOUT, child.wait()).await.is_err() {
             warn!("\"{}\" did not exit after its input was closed, killing it", self.name);
         }
-        End::Closed
+        PipeExit::Closed
     }
 
     fn spawn(&self) -> std::io::Result<(Child, ChildStdin)> {
@@ -187,16 +187,16 @@ impl Pipe {
 
     /// Handles a failed write. Waits briefly for the program's exit status, which may explain the
     /// failure.
-    async fn broken(&self, mut child: Child, why: String) -> End {
+    async fn write_failed(&self, mut child: Child, why: String) -> PipeExit {
         match timeout(Duration::from_secs(1), child.wait()).await {
-            Ok(Ok(status)) => End::Failed("writing to", format!("{why} ({status})")),
-            Ok(Err(_)) | Err(_) => End::Failed("writing to", why),
+            Ok(Ok(status)) => PipeExit::Failed("writing to", format!("{why} ({status})")),
+            Ok(Err(_)) | Err(_) => PipeExit::Failed("writing to", why),
         }
     }
 
     /// Discards rows until the retry interval has passed. Returns false if the pipe has been
     /// closed.
-    async fn lose_meanwhile(&mut self) -> bool {
+    async fn discard_until_retry(&mut self) -> bool {
         let pause = sleep(self.retry_interval);
         tokio::pin!(pause);
         loop {
@@ -310,7 +310,7 @@ mod tests {
         let command = script(directory.path(), "exec sleep 1000");
         let pipes = Pipes::default();
         pipes.set(&layout(&command));
-        for _ in 0..=WAITING_BYTES_MAX >> 20 {
+        for _ in 0..=MAX_BUFFERED_BYTES >> 20 {
             pipes.feed(&command, vec![b'x'; 1 << 20]);
         }
         let lost = pipes.running.lock()[&command].lost.load(Ordering::Relaxed);

@@ -20,15 +20,19 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use self::poster::Poster;
-use crate::collector::status::Board;
-use crate::collector::task::Ask;
+use crate::collector::status::SharedState;
+use crate::collector::task::CollectorRequest;
 use crate::wire;
 
 /// The HTTP client that posts to the webhooks of accounting files.
-pub trait WebServers: Send + Sync + 'static {
+pub trait WebhookClient: Send + Sync + 'static {
     /// Posts a batch to the webhook of the file configured as `path`. An error means that the
     /// server is not known to have received the batch; its text includes the server's address.
-    fn post<'a>(&'a self, path: &'a str, batch: Batch) -> BoxFuture<'a, Result<Answer, String>>;
+    fn post<'a>(
+        &'a self,
+        path: &'a str,
+        batch: Batch,
+    ) -> BoxFuture<'a, Result<WebhookResponse, String>>;
 }
 
 /// A batch of records to post.
@@ -46,7 +50,7 @@ pub struct Batch {
 
 /// The HTTP response of a web server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct WebhookResponse {
     /// The HTTP status code.
     pub status: u16,
     /// A description of the response that includes the server's address.
@@ -57,7 +61,7 @@ pub struct Answer {
 
 /// Statistics of one file's webhook.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PostFigures {
+pub struct WebhookStats {
     /// Number of finished batches that have not been posted yet.
     pub waiting: u64,
     /// Number of batches accepted since this node started posting.
@@ -70,15 +74,15 @@ pub struct PostFigures {
 
 /// The running webhook tasks, keyed by configured path.
 pub(crate) struct Webhooks {
-    board: Arc<Board>,
-    asks: mpsc::Sender<Ask>,
-    web: Arc<dyn WebServers>,
+    shared: Arc<SharedState>,
+    requests: mpsc::Sender<CollectorRequest>,
+    web: Arc<dyn WebhookClient>,
     running: Mutex<HashMap<String, Running>>,
 }
 
 struct Running {
     definition: wire::AcctFile,
-    figures: Arc<Mutex<PostFigures>>,
+    stats: Arc<Mutex<WebhookStats>>,
     task: JoinHandle<()>,
 }
 
@@ -91,11 +95,11 @@ impl Drop for Running {
 
 impl Webhooks {
     pub(crate) fn new(
-        board: Arc<Board>,
-        asks: mpsc::Sender<Ask>,
-        web: Arc<dyn WebServers>,
+        shared: Arc<SharedState>,
+        requests: mpsc::Sender<CollectorRequest>,
+        web: Arc<dyn WebhookClient>,
     ) -> Self {
-        Self { board, asks, web, running: Mutex::default() }
+        Self { shared, requests, web, running: Mutex::default() }
     }
 
     /// Starts the webhooks of the layout that are not running yet, and stops those that were
@@ -109,21 +113,21 @@ impl Webhooks {
     }
 
     fn start(&self, file: &wire::AcctFile) -> Running {
-        let figures = Arc::<Mutex<PostFigures>>::default();
+        let stats = Arc::<Mutex<WebhookStats>>::default();
         let poster = Poster {
             path: file.path.clone(),
             longest_pause: Duration::from_millis(file.retry_interval_ms),
-            board: Arc::clone(&self.board),
-            asks: self.asks.clone(),
+            board: Arc::clone(&self.shared),
+            asks: self.requests.clone(),
             web: Arc::clone(&self.web),
-            figures: Arc::clone(&figures),
+            figures: Arc::clone(&stats),
         };
-        Running { definition: file.clone(), figures, task: tokio::spawn(poster.run()) }
+        Running { definition: file.clone(), stats, task: tokio::spawn(poster.run()) }
     }
 
     /// Webhook statistics by configured path. Empty if another node is the collector.
-    pub(crate) fn figures(&self) -> HashMap<String, PostFigures> {
+    pub(crate) fn stats(&self) -> HashMap<String, WebhookStats> {
         let running = self.running.lock();
-        running.iter().map(|(path, one)| (path.clone(), one.figures.lock().clone())).collect()
+        running.iter().map(|(path, one)| (path.clone(), one.stats.lock().clone())).collect()
     }
 }

@@ -14,32 +14,32 @@ use crate::files::naming::Naming;
 use crate::wire;
 
 /// The date and number in a file name. Files are written in this order.
-type Turn = (String, u64);
+type FileOrder = (String, u64);
 
 /// The range of files in a series that are pending webhook batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Staged {
+pub(crate) struct PendingBatches {
     naming: Naming,
-    first: Turn,
+    first: FileOrder,
     /// Date and number of the next file to be created; the exclusive end of the range.
-    next: Turn,
+    next: FileOrder,
     open: Option<String>,
 }
 
-impl Staged {
+impl PendingBatches {
     /// Returns `None` if the series does not belong to a webhook.
     pub(crate) fn of(base: &Path, series: &wire::Series) -> Option<Self> {
         let naming = Naming::new(base, &series.path);
-        let first = turn(&naming, &series.posts_from)?;
+        let first = file_order(&naming, &series.posts_from)?;
         let next = (series.date.clone(), u64::from(series.next_number));
         let open = series.open.as_ref().map(|open| open.name.clone());
         Some(Self { naming, first, next, open })
     }
 
     /// Whether `name` is the name of a finished batch.
-    pub(crate) fn holds(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         let is_open = self.open.as_deref() == Some(name);
-        !is_open && turn(&self.naming, name).is_some_and(|t| self.first <= t && t < self.next)
+        !is_open && file_order(&self.naming, name).is_some_and(|t| self.first <= t && t < self.next)
     }
 
     /// The directory that holds the batches.
@@ -54,26 +54,30 @@ impl Staged {
             listed => listed?,
         };
         let names = listed.into_iter().map(|(name, _)| name);
-        let mut batches: Vec<String> = names.filter(|name| self.holds(name)).collect();
-        batches.sort_by_cached_key(|name| turn(&self.naming, name));
+        let mut batches: Vec<String> = names.filter(|name| self.contains(name)).collect();
+        batches.sort_by_cached_key(|name| file_order(&self.naming, name));
         Ok(batches)
     }
 }
 
-fn turn(naming: &Naming, name: &str) -> Option<Turn> {
+fn file_order(naming: &Naming, name: &str) -> Option<FileOrder> {
     naming.parts(name).map(|(date, number)| (date.to_owned(), number))
 }
 
 /// Adds all pending batches on disk to a copy of the checkpoint, for callers that need the complete
 /// list of files.
-pub(crate) fn tell_all(disk: &impl Disk, base: &Path, ledger: &mut wire::Ledger) -> io::Result<()> {
+pub(crate) fn add_all_batches(
+    disk: &impl Disk,
+    base: &Path,
+    ledger: &mut wire::Ledger,
+) -> io::Result<()> {
     for series in &mut ledger.series {
-        let Some(staged) = Staged::of(base, series) else { continue };
+        let Some(pending) = PendingBatches::of(base, series) else { continue };
         let known = series.closed.drain(..).filter(|file| file.checksum.is_some());
         let mut known: HashMap<_, _> = known.map(|file| (file.name.clone(), file)).collect();
-        for name in staged.list(disk)? {
+        for name in pending.list(disk)? {
             // The batch may just have been posted and removed.
-            let Some(length_bytes) = disk.length(&staged.directory().join(&name))? else {
+            let Some(length_bytes) = disk.length(&pending.directory().join(&name))? else {
                 continue;
             };
             let unlisted = wire::Finished { name, length_bytes, ..wire::Finished::default() };
@@ -103,10 +107,10 @@ mod tests {
             }),
             ..wire::Series::default()
         };
-        assert_eq!(Staged::of(base, &series), None);
+        assert_eq!(PendingBatches::of(base, &series), None);
         series.posts_from = "h-2026-01-01-9999.csv".to_owned();
-        let staged = Staged::of(base, &series).expect("a series of batches");
-        assert_eq!(staged.list(&disk).expect("a list"), [""; 0]);
+        let pending = PendingBatches::of(base, &series).expect("a series of batches");
+        assert_eq!(pending.list(&disk).expect("a list"), [""; 0]);
         for name in [
             "h-2026-01-01-9998.csv",
             "h-2026-01-01-10000.csv",
@@ -122,10 +126,11 @@ mod tests {
             disk.create(&base.join("hooks").join(name), b"x", Mode::Group).expect("a file");
         }
         let expected = ["h-2026-01-01-9999.csv", "h-2026-01-01-10000.csv", "h-2026-01-02-0010.csv"];
-        assert_eq!(staged.list(&disk).expect("a list"), expected);
+        assert_eq!(pending.list(&disk).expect("a list"), expected);
         let mut ledger = wire::Ledger { series: vec![series], ..wire::Ledger::default() };
-        tell_all(&disk, base, &mut ledger).expect("the batches can be listed");
-        let told: Vec<_> = ledger.series[0].closed.iter().map(|f| f.name.as_str()).collect();
-        assert_eq!(told, expected);
+        add_all_batches(&disk, base, &mut ledger).expect("the batches can be listed");
+        let listed_names: Vec<_> =
+            ledger.series[0].closed.iter().map(|f| f.name.as_str()).collect();
+        assert_eq!(listed_names, expected);
     }
 }

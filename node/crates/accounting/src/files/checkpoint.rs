@@ -16,18 +16,18 @@ use super::integrity::{MISMATCH, MISSING};
 use crate::wire;
 
 /// Size of a slot's header: the sequence number, the checkpoint's length, and a checksum.
-const HEAD_BYTES: usize = 16;
+const HEADER_BYTES: usize = 16;
 
 /// The two on-disk slots of the checkpoint, and the content last written to them.
 #[derive(Debug)]
-pub(crate) struct LedgerSlots {
+pub(crate) struct CheckpointSlots {
     directory: PathBuf,
     sequence: u64,
     /// The expected content of both slots; empty before the first write.
     bytes: Vec<u8>,
 }
 
-impl LedgerSlots {
+impl CheckpointSlots {
     /// Reads the newest intact slot. If neither slot is intact, the checkpoint is empty.
     pub(crate) fn load(disk: &impl Disk, directory: PathBuf) -> io::Result<(Self, wire::Ledger)> {
         let read = |slot| read_slot(disk, &directory.join(slot_name(slot)));
@@ -107,7 +107,7 @@ fn slot_name(slot: u64) -> String {
 pub(crate) fn encode(sequence: u64, ledger: &wire::Ledger) -> Vec<u8> {
     let body = ledger.encode_to_vec();
     let length = u32::try_from(body.len()).expect("a checkpoint is far smaller than 4 GiB");
-    let mut bytes = Vec::with_capacity(HEAD_BYTES + body.len());
+    let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
     bytes.extend(sequence.to_be_bytes());
     bytes.extend(length.to_be_bytes());
     bytes.extend(checksum(sequence, &body).to_be_bytes());
@@ -117,7 +117,7 @@ pub(crate) fn encode(sequence: u64, ledger: &wire::Ledger) -> Vec<u8> {
 
 /// Decodes a sequence number and checkpoint. Returns `None` if the data is truncated or corrupt.
 pub(crate) fn decode(bytes: &[u8]) -> Option<(u64, wire::Ledger)> {
-    let (head, rest) = bytes.split_at_checked(HEAD_BYTES)?;
+    let (head, rest) = bytes.split_at_checked(HEADER_BYTES)?;
     let sequence = u64::from_be_bytes(head[..8].try_into().ok()?);
     let length = u32::from_be_bytes(head[8..12].try_into().ok()?);
     let crc = u32::from_be_bytes(head[12..].try_into().ok()?);
@@ -145,21 +145,25 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let place = || directory.path().to_owned();
         let ledger = |applied| wire::Ledger { applied, ..wire::Ledger::default() };
-        let (mut slots, empty) = LedgerSlots::load(&SystemDisk, place()).unwrap();
+        let (mut slots, empty) = CheckpointSlots::load(&SystemDisk, place()).unwrap();
         assert_eq!(empty, wire::Ledger::default());
         for applied in 1..=5 {
             slots.store(&mut SystemDisk, &ledger(applied)).unwrap();
-            assert_eq!(LedgerSlots::load(&SystemDisk, place()).unwrap().1, ledger(applied));
+            assert_eq!(CheckpointSlots::load(&SystemDisk, place()).unwrap().1, ledger(applied));
         }
         let newest = directory.path().join("ledger.1");
         let whole = std::fs::read(&newest).unwrap();
-        for cut in [0, 7, HEAD_BYTES, whole.len() - 1] {
+        for cut in [0, 7, HEADER_BYTES, whole.len() - 1] {
             std::fs::write(&newest, &whole[..cut]).unwrap();
-            assert_eq!(LedgerSlots::load(&SystemDisk, place()).unwrap().1, ledger(5), "cut {cut}");
+            assert_eq!(
+                CheckpointSlots::load(&SystemDisk, place()).unwrap().1,
+                ledger(5),
+                "cut {cut}"
+            );
         }
         let mut flipped = whole;
         flipped[0] ^= 1;
         std::fs::write(&newest, &flipped).unwrap();
-        assert_eq!(LedgerSlots::load(&SystemDisk, place()).unwrap().1, ledger(5));
+        assert_eq!(CheckpointSlots::load(&SystemDisk, place()).unwrap().1, ledger(5));
     }
 }

@@ -12,20 +12,20 @@ use convoy_base::clock::Timestamp;
 /// A file system. Clones refer to the same file system.
 pub(crate) trait Disk: Clone + Send + Sync + 'static {
     /// An open file, which stays readable after it is renamed or removed.
-    type Held: Held;
+    type Held: ReadHandle;
 
     /// A directory lock that other nodes on this machine can detect. Dropping it releases the lock.
     type Claim: Send + 'static;
 
     /// Takes a shared lock to show that this node writes to a directory. Returns `None` if the
     /// directory does not exist.
-    fn claim(&self, directory: &Path) -> io::Result<Option<Self::Claim>>;
+    fn lock_directory(&self, directory: &Path) -> io::Result<Option<Self::Claim>>;
 
     /// Whether this node is the only one that holds a lock on the directory.
-    fn is_alone(&self, claim: &Self::Claim) -> io::Result<bool>;
+    fn is_sole_writer(&self, claim: &Self::Claim) -> io::Result<bool>;
 
     /// Opens a file for reading. Returns `None` if it does not exist.
-    fn hold(&self, path: &Path) -> io::Result<Option<Self::Held>>;
+    fn open_for_reading(&self, path: &Path) -> io::Result<Option<Self::Held>>;
 
     /// The length of a file in bytes, or `None` if it does not exist.
     fn length(&self, path: &Path) -> io::Result<Option<u64>>;
@@ -67,7 +67,7 @@ pub(crate) trait Disk: Clone + Send + Sync + 'static {
 }
 
 /// A file that is open for reading.
-pub(crate) trait Held: Send + 'static {
+pub(crate) trait ReadHandle: Send + 'static {
     /// The file's current length in bytes.
     fn length(&self) -> io::Result<u64>;
 
@@ -89,7 +89,7 @@ pub(crate) enum Mode {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SystemDisk;
 
-impl Held for File {
+impl ReadHandle for File {
     fn length(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
     }
@@ -105,20 +105,20 @@ impl Disk for SystemDisk {
     type Held = File;
     type Claim = File;
 
-    fn claim(&self, directory: &Path) -> io::Result<Option<File>> {
+    fn lock_directory(&self, directory: &Path) -> io::Result<Option<File>> {
         let Some(claim) = absent_is_none(File::open(directory))? else { return Ok(None) };
         claim.try_lock_shared()?;
         Ok(Some(claim))
     }
 
-    fn is_alone(&self, claim: &File) -> io::Result<bool> {
+    fn is_sole_writer(&self, claim: &File) -> io::Result<bool> {
         let alone = claim.try_lock().is_ok();
         // The attempt released the shared lock whether or not it succeeded, so take it again.
         claim.try_lock_shared()?;
         Ok(alone)
     }
 
-    fn hold(&self, path: &Path) -> io::Result<Option<File>> {
+    fn open_for_reading(&self, path: &Path) -> io::Result<Option<File>> {
         absent_is_none(File::open(path))
     }
 
@@ -131,11 +131,11 @@ impl Disk for SystemDisk {
     }
 
     fn create(&mut self, path: &Path, content: &[u8], mode: Mode) -> io::Result<()> {
-        make(path, mode, true, |mut file| file.write_all(content))
+        create_synced(path, mode, true, |mut file| file.write_all(content))
     }
 
     fn pad(&mut self, path: &Path, length: u64, mode: Mode) -> io::Result<()> {
-        make(path, mode, false, |file| {
+        create_synced(path, mode, false, |file| {
             if file.metadata()?.len() < length { file.set_len(length) } else { Ok(()) }
         })
     }
@@ -186,7 +186,7 @@ impl Disk for SystemDisk {
 }
 
 /// Opens or creates a file, lets `fill` write it, and syncs the file and its directory.
-fn make(
+fn create_synced(
     path: &Path,
     mode: Mode,
     truncate: bool,
@@ -213,9 +213,9 @@ fn make(
 fn write(path: &Path, at: u64, bytes: &[u8]) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let rest = file.metadata()?.len().checked_sub(at).ok_or(io::ErrorKind::UnexpectedEof)?;
-    let mut there = vec![0; usize::try_from(rest).unwrap_or(usize::MAX).min(bytes.len())];
-    file.read_exact_at(&mut there, at)?;
-    if !bytes.starts_with(&there) {
+    let mut existing = vec![0; usize::try_from(rest).unwrap_or(usize::MAX).min(bytes.len())];
+    file.read_exact_at(&mut existing, at)?;
+    if !bytes.starts_with(&existing) {
         file.set_len(at)?;
     }
     file.write_all_at(bytes, at)?;

@@ -21,8 +21,8 @@ use tonic::{Code, Request, Response, Status};
 use super::disk::{Disk as _, SystemDisk};
 use super::integrity::{checksum_of, read_chunks};
 use super::naming::Naming;
-use super::snapshot::Item;
-use crate::collector::status::Board;
+use super::snapshot::ListedFile;
+use crate::collector::status::SharedState;
 use crate::wire;
 use crate::wire::accounting_files_client::AccountingFilesClient;
 pub use crate::wire::accounting_files_server::AccountingFilesServer;
@@ -40,7 +40,7 @@ type Chunks = mpsc::Sender<Result<wire::FileChunk, Status>>;
 /// Serves this node's accounting files to other replicas.
 #[derive(Clone)]
 pub struct FileService {
-    pub(crate) board: Arc<Board>,
+    pub(crate) shared: Arc<SharedState>,
 }
 
 #[tonic::async_trait]
@@ -65,7 +65,7 @@ impl wire::accounting_files_server::AccountingFiles for FileService {
 
 impl FileService {
     fn send(&self, request: &wire::FetchRequest, chunks: &Chunks) -> Result<(), Status> {
-        let is_behind = self.board.integrity.ledger.lock().applied < request.applied;
+        let is_behind = self.shared.integrity.ledger.lock().applied < request.applied;
         let unavailable = |error: io::Error| Status::unavailable(error.to_string());
         let file = match self.good_copy(request).map_err(unavailable)? {
             Some(file) => file,
@@ -80,8 +80,8 @@ impl FileService {
     }
 
     fn good_copy(&self, request: &wire::FetchRequest) -> io::Result<Option<File>> {
-        for path in self.places(request) {
-            if let Some(file) = SystemDisk.hold(&path)?
+        for path in self.candidate_paths(request) {
+            if let Some(file) = SystemDisk.open_for_reading(&path)?
                 && checksum_of(&file, request.length_bytes, |_| Ok(())).ok()
                     == Some(request.checksum)
             {
@@ -93,18 +93,18 @@ impl FileService {
 
     /// The possible paths of the file: its original directory first, then its `move-to` directory.
     /// Empty unless the request names an accounting file.
-    fn places(&self, request: &wire::FetchRequest) -> Vec<PathBuf> {
-        let layout = self.board.standing().layout;
+    fn candidate_paths(&self, request: &wire::FetchRequest) -> Vec<PathBuf> {
+        let layout = self.shared.applied_state().layout;
         let mut files = layout.files.iter().filter(|file| file.command.is_empty());
         let configured = files.find(|file| file.path == request.path);
         let is_listed =
-            self.board.integrity.ledger.lock().series.iter().any(|one| one.path == request.path);
-        let naming = Naming::new(&self.board.integrity.base, &request.path);
+            self.shared.integrity.ledger.lock().series.iter().any(|one| one.path == request.path);
+        let naming = Naming::new(&self.shared.integrity.base, &request.path);
         if !(is_listed || configured.is_some()) || !naming.owns(&request.name) {
             return Vec::new();
         }
         let moves = configured.filter(|file| !file.move_to.is_empty());
-        let moved = moves.map(|file| self.board.integrity.base.join(&file.move_to));
+        let moved = moves.map(|file| self.shared.integrity.base.join(&file.move_to));
         let directories = std::iter::once(naming.directory).chain(moved);
         directories.map(|directory| directory.join(&request.name)).collect()
     }
@@ -139,7 +139,11 @@ fn failed(error: impl std::fmt::Display) -> FetchError {
 
 /// Overwrites `file` with the copy from the replica at `channel`. `applied` is the index of the
 /// last entry in this node's files.
-pub(crate) async fn fetch(channel: Channel, file: &Item, applied: u64) -> Result<(), FetchError> {
+pub(crate) async fn fetch(
+    channel: Channel,
+    file: &ListedFile,
+    applied: u64,
+) -> Result<(), FetchError> {
     let request = wire::FetchRequest {
         path: file.series.clone(),
         name: file.name.clone(),
@@ -170,7 +174,7 @@ pub(crate) async fn fetch(channel: Channel, file: &Item, applied: u64) -> Result
 
 /// Writes one chunk, and syncs after the last one. A finished file that has been removed in the
 /// meantime is not recreated.
-fn write(file: &Item, opened: Option<File>, at: u64, bytes: &[u8]) -> io::Result<File> {
+fn write(file: &ListedFile, opened: Option<File>, at: u64, bytes: &[u8]) -> io::Result<File> {
     let open = || {
         if file.is_open {
             SystemDisk.pad(&file.path, 0, file.mode)?;

@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use convoy_state::damage::{DamageLog, FileKind, Repair};
 use parking_lot::Mutex;
 
-use super::checkpoint::LedgerSlots;
-use super::disk::{Disk, Held};
-use super::snapshot::{self, Item};
+use super::checkpoint::CheckpointSlots;
+use super::disk::{Disk, ReadHandle};
+use super::snapshot::{self, ListedFile};
 use crate::wire;
 
 /// Chunk size for reading files.
@@ -33,11 +33,11 @@ pub(crate) struct Integrity {
     /// The checkpoint that the file writer published last.
     pub ledger: Mutex<wire::Ledger>,
     /// The checkpoint's slots on disk; `None` until the file writer is opened.
-    pub slots: Mutex<Option<LedgerSlots>>,
+    pub slots: Mutex<Option<CheckpointSlots>>,
     /// Whether there are other replicas, which may have good copies.
     has_peers: AtomicBool,
     /// Damaged files that wait for a good copy.
-    wanted: Mutex<BTreeMap<PathBuf, Item>>,
+    awaiting_repair: Mutex<BTreeMap<PathBuf, ListedFile>>,
 }
 
 impl Integrity {
@@ -56,23 +56,23 @@ impl Integrity {
     }
 
     /// The files that the checkpoint lists.
-    pub(crate) fn files(&self) -> Vec<Item> {
-        snapshot::items(&self.ledger.lock(), &self.base)
+    pub(crate) fn files(&self) -> Vec<ListedFile> {
+        snapshot::listed_files(&self.ledger.lock(), &self.base)
     }
 
     /// The file at `path`, if the checkpoint lists it.
-    pub(crate) fn file(&self, path: &Path) -> Option<Item> {
+    pub(crate) fn file(&self, path: &Path) -> Option<ListedFile> {
         self.files().into_iter().find(|file| file.path == path)
     }
 
     /// Records a damaged file as awaiting repair, or as lost if no good copy can be fetched.
-    pub(crate) fn report(&self, file: &Item, problem: &str) {
+    pub(crate) fn report(&self, file: &ListedFile, problem: &str) {
         if !self.can_fetch(file.checksum) {
             return self.report_lost(&file.path, problem);
         }
         self.damage.found(FileKind::Accounting, &file.path, problem);
         if self.is_being_repaired(&file.path) {
-            self.wanted.lock().insert(file.path.clone(), file.clone());
+            self.awaiting_repair.lock().insert(file.path.clone(), file.clone());
         }
     }
 
@@ -90,14 +90,14 @@ impl Integrity {
     }
 
     /// The damaged files that wait for a good copy.
-    pub(crate) fn wanted(&self) -> Vec<Item> {
-        let mut wanted = self.wanted.lock();
+    pub(crate) fn awaiting_repair(&self) -> Vec<ListedFile> {
+        let mut wanted = self.awaiting_repair.lock();
         wanted.retain(|path, _| self.is_being_repaired(path));
         wanted.values().cloned().collect()
     }
 
     /// Verifies both copies of the checkpoint and restores a damaged one.
-    pub(crate) fn check_ledger(&self, disk: &mut impl Disk) {
+    pub(crate) fn verify_checkpoint(&self, disk: &mut impl Disk) {
         if let Some(slots) = &*self.slots.lock() {
             slots.check(disk, &self.damage);
         }
@@ -113,7 +113,7 @@ pub(crate) fn extend(checksum: u32, bytes: &[u8]) -> u32 {
 
 /// Passes the first `length` bytes of a file to `each`, in chunks.
 pub(crate) fn read_chunks(
-    file: &impl Held,
+    file: &impl ReadHandle,
     length: u64,
     mut each: impl FnMut(Vec<u8>) -> io::Result<()>,
 ) -> io::Result<()> {
@@ -126,14 +126,14 @@ pub(crate) fn read_chunks(
 /// The checksum of the first `length` bytes of a file. `throttle` is called with the size of each
 /// chunk.
 pub(crate) fn checksum_of(
-    file: &impl Held,
+    file: &impl ReadHandle,
     length: u64,
-    mut pace: impl FnMut(usize) -> io::Result<()>,
+    mut throttle: impl FnMut(usize) -> io::Result<()>,
 ) -> io::Result<u32> {
     let mut checksum = 0;
     read_chunks(file, length, |chunk| {
         checksum = extend(checksum, &chunk);
-        pace(chunk.len())
+        throttle(chunk.len())
     })?;
     Ok(checksum)
 }
@@ -141,12 +141,12 @@ pub(crate) fn checksum_of(
 /// Verifies a file and describes its damage, if any. A finished file that is missing does not count
 /// as damaged, because operators move and delete such files. An `Err` means that the file could not
 /// be verified, not that it is damaged.
-pub(crate) fn problem_of(
+pub(crate) fn verify_file(
     disk: &impl Disk,
-    file: &Item,
-    pace: impl FnMut(usize) -> io::Result<()>,
+    file: &ListedFile,
+    throttle: impl FnMut(usize) -> io::Result<()>,
 ) -> io::Result<Option<String>> {
-    let Some(held) = disk.hold(&file.path)? else {
+    let Some(held) = disk.open_for_reading(&file.path)? else {
         return Ok(file.is_open.then(|| MISSING.to_owned()));
     };
     let length = held.length()?;
@@ -154,7 +154,7 @@ pub(crate) fn problem_of(
         return Ok(Some(truncated(length, file.length_bytes)));
     }
     let Some(expected) = file.checksum else { return Ok(None) };
-    match checksum_of(&held, file.length_bytes, pace) {
+    match checksum_of(&held, file.length_bytes, throttle) {
         Ok(found) => Ok((found != expected).then(|| MISMATCH.to_owned())),
         Err(error) if error.kind() == io::ErrorKind::Interrupted => Err(error),
         Err(error) => Ok(Some(format!("the file cannot be read: {error}"))),

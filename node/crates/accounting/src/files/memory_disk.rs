@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::disk::{Disk, Held, Mode};
+use super::disk::{Disk, Mode, ReadHandle};
 
 /// A handle; clones share the files.
 #[derive(Clone, Debug)]
@@ -26,11 +26,11 @@ struct Content {
     syncs: usize,
     random: Xoshiro256PlusPlus,
     /// Number of changes left before the power fails, or `None` if no failure is scheduled.
-    left: Option<u64>,
+    changes_left: Option<u64>,
     /// Whether the power has failed.
-    dark: bool,
+    powered_off: bool,
     /// Whether the next fsync of rows fails and discards them.
-    forgets: bool,
+    fail_next_sync: bool,
 }
 
 impl MemoryDisk {
@@ -40,35 +40,35 @@ impl MemoryDisk {
             synced: BTreeMap::new(),
             syncs: 0,
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
-            left: None,
-            dark: false,
-            forgets: false,
+            changes_left: None,
+            powered_off: false,
+            fail_next_sync: false,
         })))
     }
 
     /// Schedules a power failure during the change that follows the next `changes` changes.
     pub(crate) fn fail_after(&self, changes: u64) {
-        self.0.lock().left = Some(changes);
+        self.0.lock().changes_left = Some(changes);
     }
 
     /// Makes the next fsync of rows fail and discard them.
-    pub(crate) fn forget_once(&self) {
-        self.0.lock().forgets = true;
+    pub(crate) fn fail_next_sync(&self) {
+        self.0.lock().fail_next_sync = true;
     }
 
     /// Whether the power has failed.
-    pub(crate) fn is_dark(&self) -> bool {
-        self.0.lock().dark
+    pub(crate) fn is_powered_off(&self) -> bool {
+        self.0.lock().powered_off
     }
 
     /// Restores the power. Returns whether it had failed.
     pub(crate) fn restart(&self) -> bool {
         let mut content = self.0.lock();
-        content.left = None;
-        if content.dark {
+        content.changes_left = None;
+        if content.powered_off {
             content.lose_unsynced();
         }
-        std::mem::take(&mut content.dark)
+        std::mem::take(&mut content.powered_off)
     }
 
     /// Creates an independent disk with the same files.
@@ -92,10 +92,10 @@ impl MemoryDisk {
 impl Content {
     /// Counts one change. Returns true if the power fails during it.
     fn fails_now(&mut self) -> io::Result<bool> {
-        self.lit()?;
-        match &mut self.left {
+        self.check_power()?;
+        match &mut self.changes_left {
             Some(0) => {
-                self.dark = true;
+                self.powered_off = true;
                 Ok(true)
             }
             Some(left) => {
@@ -106,8 +106,8 @@ impl Content {
         }
     }
 
-    fn lit(&self) -> io::Result<()> {
-        if self.dark { Err(io::Error::other("the power has failed")) } else { Ok(()) }
+    fn check_power(&self) -> io::Result<()> {
+        if self.powered_off { Err(io::Error::other("the power has failed")) } else { Ok(()) }
     }
 
     /// Simulates a torn write: returns a prefix of `bytes`, possibly followed by zeros.
@@ -137,7 +137,7 @@ fn power_fails<T>() -> io::Result<T> {
     Err(io::Error::other("the power failed during this operation"))
 }
 
-impl Held for Vec<u8> {
+impl ReadHandle for Vec<u8> {
     fn length(&self) -> io::Result<u64> {
         Ok(self.len() as u64)
     }
@@ -153,27 +153,27 @@ impl Disk for MemoryDisk {
     type Held = Vec<u8>;
     type Claim = ();
 
-    fn claim(&self, _: &Path) -> io::Result<Option<()>> {
+    fn lock_directory(&self, _: &Path) -> io::Result<Option<()>> {
         Ok(Some(()))
     }
 
-    fn is_alone(&self, (): &()) -> io::Result<bool> {
+    fn is_sole_writer(&self, (): &()) -> io::Result<bool> {
         Ok(true)
     }
 
-    fn hold(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
+    fn open_for_reading(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         self.read(path)
     }
 
     fn length(&self, path: &Path) -> io::Result<Option<u64>> {
         let content = self.0.lock();
-        content.lit()?;
+        content.check_power()?;
         Ok(content.files.get(path).map(|bytes| bytes.len() as u64))
     }
 
     fn read(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
         let content = self.0.lock();
-        content.lit()?;
+        content.check_power()?;
         Ok(content.files.get(path).cloned())
     }
 
@@ -214,7 +214,7 @@ impl Disk for MemoryDisk {
         self.write_unsynced(path, at, bytes)?;
         let mut content = self.0.lock();
         let before = content.synced.remove(path);
-        if std::mem::take(&mut content.forgets) {
+        if std::mem::take(&mut content.fail_next_sync) {
             content.files.extend(before.map(|before| (path.to_owned(), before)));
             return Err(io::Error::other("no space left for the written data"));
         }
@@ -242,7 +242,7 @@ impl Disk for MemoryDisk {
 
     fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let mut content = self.0.lock();
-        content.lit()?;
+        content.check_power()?;
         if !content.files.contains_key(from) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -269,7 +269,7 @@ impl Disk for MemoryDisk {
 
     fn list(&self, directory: &Path) -> io::Result<Vec<(String, Timestamp)>> {
         let content = self.0.lock();
-        content.lit()?;
+        content.check_power()?;
         let inside = content.files.keys().filter(|path| path.parent() == Some(directory));
         let names = inside.filter_map(|path| path.file_name());
         Ok(names.map(|n| (n.to_string_lossy().into_owned(), Timestamp(u64::MAX))).collect())

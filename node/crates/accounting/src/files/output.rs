@@ -7,7 +7,7 @@ use convoy_base::clock::Timestamp;
 use convoy_message::RecordType;
 
 use super::naming::Naming;
-use crate::export::webhook_batches::Staged;
+use crate::export::webhook_batches::PendingBatches;
 use crate::format::row::Format;
 use crate::wire;
 
@@ -28,23 +28,23 @@ impl OutFile {
     }
 
     /// The status of this file, given its series in the checkpoint.
-    pub(crate) fn figures(&self, base: &Path, series: Option<&wire::Series>) -> FileFigures {
+    pub(crate) fn stats(&self, base: &Path, series: Option<&wire::Series>) -> AccountingFileStats {
         let open = series.and_then(|s| s.open.as_ref());
-        FileFigures {
+        AccountingFileStats {
             target: self.definition.path.clone(),
             directory: self.naming.directory.clone(),
             current: open.map(|o| self.naming.directory.join(&o.name)),
             rows: open.map_or(0, |o| o.rows),
             length_bytes: open.map_or(0, |o| o.length_bytes),
             last_row_at: open.filter(|o| o.rows > 0).map(|o| Timestamp(o.last_row_ms)),
-            staged: series.and_then(|series| Staged::of(base, series)),
+            pending_batches: series.and_then(|series| PendingBatches::of(base, series)),
         }
     }
 }
 
 /// The status of a configured accounting file, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FileFigures {
+pub struct AccountingFileStats {
     /// The path as configured.
     pub target: String,
     /// The directory that holds the files on this node.
@@ -58,27 +58,27 @@ pub struct FileFigures {
     /// When the last row of the open file was written.
     pub last_row_at: Option<Timestamp>,
     /// The batches that still have to be posted, if the file is a webhook.
-    pub(crate) staged: Option<Staged>,
+    pub(crate) pending_batches: Option<PendingBatches>,
 }
 
 /// Buffers the rows to be written to one file.
-pub(crate) struct Writer<'a> {
+pub(crate) struct RowBuffer<'a> {
     pub file: &'a OutFile,
     pub series: &'a mut wire::Series,
     pub now: Timestamp,
     pub today: String,
-    pub waiting: Option<Waiting>,
+    pub waiting: Option<BufferedRows>,
 }
 
 #[derive(Default)]
-pub(crate) struct Waiting {
+pub(crate) struct BufferedRows {
     pub bytes: Vec<u8>,
     pub rows: u64,
     /// Row counts by record type, if `count-moved-records` is set.
     pub counts: Vec<wire::TypeCount>,
 }
 
-impl Writer<'_> {
+impl RowBuffer<'_> {
     /// Whether another row would exceed `max-size`. A file always gets at least one row.
     pub(crate) fn is_full(&self, row_bytes: usize) -> bool {
         let (bytes, rows) = self.waiting.as_ref().map_or((0, 0), |w| (w.bytes.len(), w.rows));
@@ -109,7 +109,7 @@ pub(crate) fn count(counts: &mut Vec<wire::TypeCount>, kind: &str, rows: u64) {
 }
 
 /// Formats row counts for the log, such as `12 d, 3 b`.
-pub(crate) fn counted(counts: &[wire::TypeCount]) -> String {
+pub(crate) fn format_counts(counts: &[wire::TypeCount]) -> String {
     let words = counts.iter().map(|of_type| format!("{} {}", of_type.rows, of_type.r#type));
     words.collect::<Vec<_>>().join(", ")
 }
@@ -117,7 +117,7 @@ pub(crate) fn counted(counts: &[wire::TypeCount]) -> String {
 /// Whether both definitions produce the same header and rows for the same consumer (webhook or
 /// plain file). Row counting must match too, because a file is counted from its first row or not at
 /// all.
-pub(crate) fn same_form(old: &wire::AcctFile, new: &wire::AcctFile) -> bool {
+pub(crate) fn same_format(old: &wire::AcctFile, new: &wire::AcctFile) -> bool {
     let posts = |file: &wire::AcctFile| file.post_interval_s.is_some();
     old.records == new.records
         && old.iso_times == new.iso_times

@@ -32,9 +32,9 @@ impl Rotations {
     }
 
     /// The names of the open files that the `rotate` command closes.
-    pub(crate) fn told_by(&self, rotate: &wire::Rotate) -> Vec<String> {
-        let told = self.0.iter().filter(|(definition, _)| names(rotate, definition));
-        told.filter_map(|(_, series)| Some(series.open.as_ref()?.name.clone())).collect()
+    pub(crate) fn selected_by(&self, rotate: &wire::Rotate) -> Vec<String> {
+        let selected = self.0.iter().filter(|(definition, _)| selects(rotate, definition));
+        selected.filter_map(|(_, series)| Some(series.open.as_ref()?.name.clone())).collect()
     }
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn is_due(
     let age_s = now.since(Timestamp(open.opened_ms)).as_secs();
     let moves = !file.move_to.is_empty() && file.move_interval_s > 0;
     let day_is_over = series.date.as_str() < today;
-    let was_wrong = is_wrong(Timestamp(open.opened_ms), now);
+    let was_wrong = is_clock_error(Timestamp(open.opened_ms), now);
     let posts = file.post_interval_s.is_some_and(|interval_s| age_s >= interval_s);
     day_is_over || was_wrong || posts || (moves && age_s >= file.move_interval_s)
 }
@@ -60,16 +60,16 @@ pub(crate) fn is_due(
 /// However, a previous time more than a day ahead is treated as a clock error, so that it does not
 /// suspend rotation until that date.
 pub(crate) fn time_after(last: Timestamp, next: Timestamp) -> Timestamp {
-    if is_wrong(last, next) { next } else { last.max(next) }
+    if is_clock_error(last, next) { next } else { last.max(next) }
 }
 
-fn is_wrong(earlier: Timestamp, now: Timestamp) -> bool {
+fn is_clock_error(earlier: Timestamp, now: Timestamp) -> bool {
     earlier.as_millis() > now.as_millis().saturating_add(DAY_MS)
 }
 
 /// Whether the rotate command selects this file, by full path or by file name. An empty name
 /// selects all files.
-pub(crate) fn names(rotate: &wire::Rotate, file: &wire::AcctFile) -> bool {
+pub(crate) fn selects(rotate: &wire::Rotate, file: &wire::AcctFile) -> bool {
     let last = Path::new(&file.path).file_name().map(|n| n.to_string_lossy());
     rotate.file.is_empty() || rotate.file == file.path || last.is_some_and(|n| n == rotate.file)
 }
@@ -94,7 +94,7 @@ pub(crate) fn finish(series: &mut wire::Series, move_to: &str) {
 
 /// Whether another series has a file with this name that has not been moved yet. Both may be moved
 /// to the same directory, where the second would overwrite the first.
-pub(crate) fn has_another(ledger: &wire::Ledger, path: &str, name: &str) -> bool {
+pub(crate) fn is_used_by_other_series(ledger: &wire::Ledger, path: &str, name: &str) -> bool {
     let mut others = ledger.series.iter().filter(|series| series.path != path);
     others.any(|series| {
         let open = series.open.iter().map(|open| &open.name);
@@ -105,7 +105,7 @@ pub(crate) fn has_another(ledger: &wire::Ledger, path: &str, name: &str) -> bool
 
 /// Limits the list of rotated files that stay in place by dropping its oldest entries.
 pub(crate) fn forget_old(series: &mut wire::Series) {
-    let most = if series.posts_from.is_empty() { CLOSED_MAX } else { BATCHES_MAX };
-    let beyond = series.closed.len().saturating_sub(most);
-    series.closed.drain(..beyond);
+    let limit = if series.posts_from.is_empty() { CLOSED_MAX } else { BATCHES_MAX };
+    let excess = series.closed.len().saturating_sub(limit);
+    series.closed.drain(..excess);
 }

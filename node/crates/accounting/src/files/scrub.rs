@@ -17,8 +17,8 @@ use tracing::{info, warn};
 
 use super::disk::{Disk as _, SystemDisk};
 use super::fetch::{FetchError, fetch};
-use super::integrity::{Integrity, problem_of};
-use super::snapshot::Item;
+use super::integrity::{Integrity, verify_file};
+use super::snapshot::ListedFile;
 
 /// Maximum read rate of a scrub pass.
 const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
@@ -26,7 +26,7 @@ const BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 const PAUSE_FACTOR: u32 = 10;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(10);
 /// Interval between attempts to repair damaged files.
-const REPAIR_EVERY: Duration = Duration::from_secs(1);
+const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Verifies the files of one node. Its methods block.
 #[derive(Clone)]
@@ -39,11 +39,11 @@ pub(crate) struct Verifier {
 impl Verifier {
     /// Verifies the checkpoint and every file that it lists, open files first.
     pub(crate) fn pass(&self) {
-        self.integrity.check_ledger(&mut SystemDisk);
+        self.integrity.verify_checkpoint(&mut SystemDisk);
         let mut files = self.integrity.files();
         files.sort_by_key(|file| !file.is_open);
         for file in files.iter().filter(|file| !self.integrity.is_being_repaired(&file.path)) {
-            match problem_of(&SystemDisk, file, |bytes| self.pace(bytes)) {
+            match verify_file(&SystemDisk, file, |bytes| self.throttle(bytes)) {
                 Ok(None) => self.forget_loss(file),
                 Ok(Some(_)) => self.confirm(file),
                 Err(_) if *self.stopping.borrow() => return,
@@ -52,7 +52,7 @@ impl Verifier {
         }
     }
 
-    fn pace(&self, bytes: usize) -> io::Result<()> {
+    fn throttle(&self, bytes: usize) -> io::Result<()> {
         if *self.stopping.borrow() {
             return Err(io::ErrorKind::Interrupted.into());
         }
@@ -62,11 +62,11 @@ impl Verifier {
 
     /// Verifies a suspect file again before reporting it: it may have been rotated, moved or
     /// replaced since the pass began.
-    fn confirm(&self, suspect: &Item) {
+    fn confirm(&self, suspect: &ListedFile) {
         let listed = || self.integrity.file(&suspect.path);
         if !self.integrity.is_damaged(&suspect.path)
             && let Some(file) = listed()
-            && let Ok(Some(problem)) = problem_of(&SystemDisk, &file, |bytes| self.pace(bytes))
+            && let Ok(Some(problem)) = verify_file(&SystemDisk, &file, |bytes| self.throttle(bytes))
             && listed().is_some_and(|now| now.is_open == file.is_open)
         {
             self.integrity.report(&file, &problem);
@@ -74,7 +74,7 @@ impl Verifier {
     }
 
     /// Clears the damage record of a lost file that an operator has restored from a good copy.
-    fn forget_loss(&self, file: &Item) {
+    fn forget_loss(&self, file: &ListedFile) {
         if self.integrity.damage.state(&file.path) == Some(Repair::Impossible)
             && file.checksum.is_some()
             && matches!(SystemDisk.length(&file.path), Ok(Some(_)))
@@ -133,7 +133,7 @@ impl Scrub {
             if let Some(mut others) = self.replicas() {
                 others.retain(|node| *node != self.meta.me());
                 integrity.set_has_peers(!others.is_empty());
-                let wanted = integrity.wanted();
+                let wanted = integrity.awaiting_repair();
                 logged.retain(|path| wanted.iter().any(|file| file.path == *path));
                 for file in wanted {
                     if let Err(reasons) = self.repair(&file, &others).await
@@ -143,19 +143,19 @@ impl Scrub {
                     }
                 }
             }
-            sleep(REPAIR_EVERY).await;
+            sleep(REPAIR_INTERVAL).await;
         }
     }
 
     /// Tries to fetch the file from each replica in sequence. An error gives the reasons why the
     /// repair must be retried.
-    async fn repair(&self, reported: &Item, others: &[NodeId]) -> Result<(), String> {
+    async fn repair(&self, reported: &ListedFile, others: &[NodeId]) -> Result<(), String> {
         let integrity = &self.verifier.integrity;
         let file = match integrity.file(&reported.path) {
             Some(listed) if listed.length_bytes >= reported.length_bytes => listed,
             // The entry during which the damage was found is still being applied.
             Some(_) => reported.clone(),
-            None => Item { is_open: false, ..reported.clone() },
+            None => ListedFile { is_open: false, ..reported.clone() },
         };
         if !file.is_open && matches!(tokio::fs::try_exists(&file.path).await, Ok(false)) {
             info!("{} was removed before it could be repaired", file.path.display());
@@ -180,11 +180,11 @@ impl Scrub {
         Ok(())
     }
 
-    async fn repair_from(&self, node: NodeId, file: &Item) -> Result<(), FetchError> {
+    async fn repair_from(&self, node: NodeId, file: &ListedFile) -> Result<(), FetchError> {
         let applied = self.verifier.integrity.ledger.lock().applied;
         fetch(self.peers.bulk(node).map_err(FetchError::Failed)?, file, applied).await?;
         let file = file.clone();
-        match spawn_blocking(move || problem_of(&SystemDisk, &file, |_| Ok(()))).await {
+        match spawn_blocking(move || verify_file(&SystemDisk, &file, |_| Ok(()))).await {
             Ok(Ok(None)) => Ok(()),
             _ => Err(FetchError::Failed("the fetched copy failed verification".to_owned())),
         }

@@ -11,9 +11,9 @@ use convoy_base::id::MessageId;
 use super::naming::{self, Naming};
 
 /// Maximum number of bytes that a search reads.
-const BYTES_MOST: u64 = 256 << 20;
+const MAX_BYTES: u64 = 256 << 20;
 /// Maximum number of rows that a search returns.
-const ROWS_MOST: usize = 1000;
+const MAX_ROWS: usize = 1000;
 /// The column that holds the message ID.
 pub(crate) const COLUMN: &str = "messageId";
 /// Margin for selecting files by date, to allow for time zones and clock skew.
@@ -40,7 +40,7 @@ pub struct FoundRow {
 
 /// The result of a search.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct SearchResult {
     /// The matching rows, newest file first, and in file order within each file.
     pub rows: Vec<FoundRow>,
     /// Whether the search reached its limit and skipped older files.
@@ -56,11 +56,11 @@ pub(crate) struct Series {
 }
 
 /// Searches the files that may contain rows of the message. This function blocks.
-pub(crate) fn search(series: &[Series], id: MessageId) -> Found {
-    search_within(series, id, BYTES_MOST)
+pub(crate) fn search(series: &[Series], id: MessageId) -> SearchResult {
+    search_within(series, id, MAX_BYTES)
 }
 
-fn search_within(series: &[Series], id: MessageId, most: u64) -> Found {
+fn search_within(series: &[Series], id: MessageId, max_bytes: u64) -> SearchResult {
     let since = naming::date(Timestamp(id.time().0.saturating_sub(SLACK_MS)), 0);
     let mut files: Vec<(String, u64, PathBuf)> = Vec::new();
     for one in series {
@@ -78,11 +78,11 @@ fn search_within(series: &[Series], id: MessageId, most: u64) -> Found {
         }
     }
     files.sort_by(|a, b| b.cmp(a));
-    let (mut found, mut left) = (Found::default(), most);
+    let (mut found, mut left) = (SearchResult::default(), max_bytes);
     for (_, _, path) in files {
         // Ignore errors: the file may have been moved or deleted in the meantime.
         let _gone = read(&path, id, &mut left, &mut found);
-        if left == 0 || found.rows.len() >= ROWS_MOST {
+        if left == 0 || found.rows.len() >= MAX_ROWS {
             found.cut = true;
             break;
         }
@@ -90,7 +90,7 @@ fn search_within(series: &[Series], id: MessageId, most: u64) -> Found {
     found
 }
 
-fn read(path: &Path, id: MessageId, left: &mut u64, found: &mut Found) -> io::Result<()> {
+fn read(path: &Path, id: MessageId, left: &mut u64, found: &mut SearchResult) -> io::Result<()> {
     let mut bytes = BufReader::new(File::open(path)?).take(*left);
     {
         let mut rows = csv::ReaderBuilder::new().flexible(true).from_reader(&mut bytes);
@@ -114,7 +114,7 @@ fn read(path: &Path, id: MessageId, left: &mut u64, found: &mut Found) -> io::Re
             });
             let file = file.clone().into_owned();
             found.rows.push(FoundRow { kind, logged, rcpt, status, diag, mta, file });
-            if found.rows.len() >= ROWS_MOST {
+            if found.rows.len() >= MAX_ROWS {
                 break;
             }
         }

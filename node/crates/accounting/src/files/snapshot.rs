@@ -24,32 +24,32 @@ use bytes::Bytes;
 use convoy_state::machine::{FilePart, Files, HeldFiles, MachineError, ReceivedFiles};
 use prost::Message as _;
 
-use self::receive::Received;
+use self::receive::IncomingFiles;
 use super::checkpoint;
-use super::disk::{Disk, Held, Mode};
+use super::disk::{Disk, Mode, ReadHandle};
 use super::integrity::{self, Integrity, MISMATCH};
 use super::naming::Naming;
-use super::writer::Place;
+use super::writer::AccountingDirs;
 use crate::export::webhook_batches;
 use crate::wire;
 
 /// The key of the checkpoint among the files of a snapshot. All other keys contain a slash.
-const LEDGER: &str = "ledger";
+const CHECKPOINT_KEY: &str = "ledger";
 /// Maximum number of files that one snapshot keeps open. Older files are omitted.
-const HELD_MAX: usize = 256;
+const MAX_OPEN_FILES: usize = 256;
 /// Maximum number of attempts to open files that are being renamed concurrently.
-const HOLD_TRIES: usize = 10;
+const MAX_OPEN_ATTEMPTS: usize = 10;
 
 /// Gives snapshots access to the accounting files of a replica.
-pub(crate) struct Cargo<D> {
+pub(crate) struct SnapshotFiles<D> {
     disk: D,
-    place: Place,
+    dirs: AccountingDirs,
     integrity: Arc<Integrity>,
 }
 
 /// An accounting file that a checkpoint lists.
 #[derive(Clone, Debug)]
-pub(crate) struct Item {
+pub(crate) struct ListedFile {
     /// The file's name within a snapshot.
     pub key: String,
     /// The configured path of the file's series.
@@ -71,33 +71,33 @@ pub(crate) struct Item {
 }
 
 /// The files that a checkpoint lists.
-pub(crate) fn items(ledger: &wire::Ledger, base: &Path) -> Vec<Item> {
+pub(crate) fn listed_files(ledger: &wire::Ledger, base: &Path) -> Vec<ListedFile> {
     let mut items = Vec::new();
     for (number, one) in ledger.series.iter().enumerate() {
-        let finished = one.finished.iter().chain(&one.closed).map(|file| Item {
+        let finished = one.finished.iter().chain(&one.closed).map(|file| ListedFile {
             may_be_gone: !one.posts_from.is_empty(),
             checksum: file.checksum,
-            ..item(one, base, &file.name, file.length_bytes)
+            ..listed_file(one, base, &file.name, file.length_bytes)
         });
-        let all = open_item(one, base).into_iter().chain(finished);
-        items.extend(all.map(|item| Item { key: key(number, &item.name), ..item }));
+        let all = open_file(one, base).into_iter().chain(finished);
+        items.extend(all.map(|item| ListedFile { key: key(number, &item.name), ..item }));
     }
     items
 }
 
 /// The open file of a series. Its `key` is left empty.
-pub(crate) fn open_item(series: &wire::Series, base: &Path) -> Option<Item> {
-    series.open.as_ref().map(|open| Item {
+pub(crate) fn open_file(series: &wire::Series, base: &Path) -> Option<ListedFile> {
+    series.open.as_ref().map(|open| ListedFile {
         may_be_gone: open.withheld,
         checksum: open.checksum,
         is_open: true,
-        ..item(series, base, &open.name, open.length_bytes)
+        ..listed_file(series, base, &open.name, open.length_bytes)
     })
 }
 
-fn item(series: &wire::Series, base: &Path, name: &str, length_bytes: u64) -> Item {
+fn listed_file(series: &wire::Series, base: &Path, name: &str, length_bytes: u64) -> ListedFile {
     let directory = Naming::new(base, &series.path).directory;
-    Item {
+    ListedFile {
         key: String::new(),
         series: series.path.clone(),
         name: name.to_owned(),
@@ -118,61 +118,70 @@ fn key(series: usize, name: &str) -> String {
 }
 
 /// The path at which a received checkpoint is kept until it is installed.
-fn incoming(place: &Place) -> PathBuf {
-    place.ledger.join("incoming")
+fn incoming(dirs: &AccountingDirs) -> PathBuf {
+    dirs.ledger.join("incoming")
 }
 
 /// Loads the checkpoint of a received snapshot, if there is one.
-pub(crate) fn load(disk: &impl Disk, place: &Place) -> io::Result<Option<wire::Ledger>> {
-    let bytes = disk.read(&incoming(place))?;
+pub(crate) fn load(disk: &impl Disk, dirs: &AccountingDirs) -> io::Result<Option<wire::Ledger>> {
+    let bytes = disk.read(&incoming(dirs))?;
     Ok(bytes.and_then(|bytes| checkpoint::decode(&bytes)).map(|(_, ledger)| ledger))
 }
 
 /// Removes received files that were not installed.
-pub(crate) fn discard(disk: &mut impl Disk, place: &Place) -> io::Result<()> {
+pub(crate) fn discard(disk: &mut impl Disk, dirs: &AccountingDirs) -> io::Result<()> {
     // If the checkpoint is incomplete, there is no file to remove: it is written before any of
     // them.
-    for item in load(disk, place)?.iter().flat_map(|ledger| items(ledger, &place.base)) {
+    for item in load(disk, dirs)?.iter().flat_map(|ledger| listed_files(ledger, &dirs.base)) {
         disk.remove(&item.staged)?;
     }
-    disk.remove(&incoming(place))
+    disk.remove(&incoming(dirs))
 }
 
-impl<D: Disk> Cargo<D> {
+impl<D: Disk> SnapshotFiles<D> {
     /// Creates the handle. `integrity` supplies the file writer's latest checkpoint.
-    pub(crate) const fn new(disk: D, place: Place, integrity: Arc<Integrity>) -> Self {
-        Self { disk, place, integrity }
+    pub(crate) const fn new(disk: D, dirs: AccountingDirs, integrity: Arc<Integrity>) -> Self {
+        Self { disk, dirs, integrity }
     }
 
     /// Opens the files that a checkpoint lists. The returned flag is true if none of the files
     /// still being written is missing.
-    fn take(&self, mut ledger: wire::Ledger) -> io::Result<(Cases<D>, bool)> {
-        webhook_batches::tell_all(&self.disk, &self.place.base, &mut ledger)?;
-        let mut whole = true;
-        let mut cases = VecDeque::new();
+    fn open_files(&self, mut ledger: wire::Ledger) -> io::Result<(OutgoingFiles<D>, bool)> {
+        webhook_batches::add_all_batches(&self.disk, &self.dirs.base, &mut ledger)?;
+        let mut complete = true;
+        let mut outgoing = VecDeque::new();
         for (number, one) in ledger.series.iter_mut().enumerate() {
-            let directory = Naming::new(&self.place.base, &one.path).directory;
-            let mut pack = |name: &str, length: &mut u64| -> io::Result<bool> {
-                if cases.len() >= HELD_MAX || self.integrity.is_damaged(&directory.join(name)) {
+            let directory = Naming::new(&self.dirs.base, &one.path).directory;
+            let mut add_file = |name: &str, length: &mut u64| -> io::Result<bool> {
+                if outgoing.len() >= MAX_OPEN_FILES
+                    || self.integrity.is_damaged(&directory.join(name))
+                {
                     return Ok(false);
                 }
-                let Some(file) = self.disk.hold(&directory.join(name))? else { return Ok(false) };
-                let there = file.length()?;
+                let Some(file) = self.disk.open_for_reading(&directory.join(name))? else {
+                    return Ok(false);
+                };
+                let actual_length = file.length()?;
                 if *length == 0 {
-                    *length = there;
+                    *length = actual_length;
                 }
-                if there < *length {
+                if actual_length < *length {
                     return Ok(false);
                 }
                 let content = Content::File(file);
                 let key = key(number, name);
-                cases.push_back(Case { key, content, sent_bytes: 0, length_bytes: *length });
+                outgoing.push_back(OutgoingFile {
+                    key,
+                    content,
+                    sent_bytes: 0,
+                    length_bytes: *length,
+                });
                 Ok(true)
             };
             if let Some(open) = &mut one.open
-                && !pack(&open.name, &mut open.length_bytes)?
+                && !add_file(&open.name, &mut open.length_bytes)?
             {
-                whole = false;
+                complete = false;
                 open.withheld = true;
                 // Without a checksum, the receiver could not verify a copy from another replica.
                 one.open.take_if(|open| open.checksum.is_none());
@@ -182,7 +191,7 @@ impl<D: Disk> Cargo<D> {
             for list in std::iter::once(&mut one.finished).chain(closed) {
                 let mut kept = VecDeque::new();
                 for mut file in std::mem::take(list).into_iter().rev() {
-                    if pack(&file.name, &mut file.length_bytes)? {
+                    if add_file(&file.name, &mut file.length_bytes)? {
                         kept.push_front(file);
                     }
                 }
@@ -190,45 +199,51 @@ impl<D: Disk> Cargo<D> {
             }
             one.begun.clear();
             one.abandoned.clear();
-            let is_sound =
+            let is_intact =
                 |file: &&wire::Finished| !self.integrity.is_damaged(&directory.join(&file.name));
-            let batches = one.closed.iter().filter(|_| posts).filter(is_sound);
-            cases.extend(batches.map(|file| Case {
+            let batches = one.closed.iter().filter(|_| posts).filter(is_intact);
+            outgoing.extend(batches.map(|file| OutgoingFile {
                 key: key(number, &file.name),
-                content: Content::Later(directory.join(&file.name)),
+                content: Content::Unopened(directory.join(&file.name)),
                 sent_bytes: 0,
                 length_bytes: file.length_bytes,
             }));
         }
-        let files = items(&ledger, &self.place.base);
+        let files = listed_files(&ledger, &self.dirs.base);
         let files = files.into_iter().map(|file| (file.key.clone(), file)).collect();
         let ledger = Bytes::from(ledger.encode_to_vec());
         let length_bytes = ledger.len() as u64;
-        let content = Content::Ledger(ledger);
-        cases.push_front(Case { key: LEDGER.to_owned(), content, sent_bytes: 0, length_bytes });
+        let content = Content::Checkpoint(ledger);
+        outgoing.push_front(OutgoingFile {
+            key: CHECKPOINT_KEY.to_owned(),
+            content,
+            sent_bytes: 0,
+            length_bytes,
+        });
         let (disk, integrity) = (self.disk.clone(), Arc::clone(&self.integrity));
-        Ok((Cases { disk, cases, files, checksum: 0, integrity }, whole))
+        Ok((OutgoingFiles { disk, remaining: outgoing, files, checksum: 0, integrity }, complete))
     }
 }
 
-impl<D: Disk> Files for Cargo<D> {
+impl<D: Disk> Files for SnapshotFiles<D> {
     fn hold(&self) -> Result<Box<dyn HeldFiles>, MachineError> {
         let mut tries = 0;
         loop {
             tries += 1;
             let ledger = self.integrity.ledger.lock().clone();
-            let (cases, whole) = self.take(ledger.clone()).map_err(io_error)?;
+            let (outgoing, complete) = self.open_files(ledger.clone()).map_err(io_error)?;
             // If a listed file is missing, either it has just been rotated and moved, in which case
             // the checkpoint has changed and a retry helps, or another process removed it, and rows
             // will soon go to a new file.
-            if whole || tries == HOLD_TRIES || *self.integrity.ledger.lock() == ledger {
-                return Ok(Box::new(cases));
+            if complete || tries == MAX_OPEN_ATTEMPTS || *self.integrity.ledger.lock() == ledger {
+                return Ok(Box::new(outgoing));
             }
         }
     }
 
     fn receive(&self) -> Result<Box<dyn ReceivedFiles>, MachineError> {
-        let received = Received::begin(self.disk.clone(), self.place.clone()).map_err(io_error)?;
+        let received =
+            IncomingFiles::begin(self.disk.clone(), self.dirs.clone()).map_err(io_error)?;
         Ok(Box::new(received))
     }
 }
@@ -238,17 +253,17 @@ fn io_error(source: io::Error) -> MachineError {
 }
 
 /// The files of a snapshot that remain to be sent, in sending order.
-struct Cases<D: Disk> {
+struct OutgoingFiles<D: Disk> {
     disk: D,
-    cases: VecDeque<Case<D::Held>>,
+    remaining: VecDeque<OutgoingFile<D::Held>>,
     /// The expected length and checksum of each file, by key.
-    files: HashMap<String, Item>,
+    files: HashMap<String, ListedFile>,
     /// Running checksum of the bytes sent so far from the current file.
     checksum: u32,
     integrity: Arc<Integrity>,
 }
 
-struct Case<H> {
+struct OutgoingFile<H> {
     key: String,
     content: Content<H>,
     sent_bytes: u64,
@@ -257,54 +272,54 @@ struct Case<H> {
 }
 
 enum Content<H> {
-    Ledger(Bytes),
+    Checkpoint(Bytes),
     File(H),
     /// A file that is not opened until it is about to be sent.
-    Later(PathBuf),
+    Unopened(PathBuf),
 }
 
-impl<H: Held> Content<H> {
+impl<H: ReadHandle> Content<H> {
     fn read_at(&self, at: u64, length: usize) -> io::Result<Bytes> {
         match self {
             Self::File(file) => file.read_at(at, length).map(Bytes::from),
-            Self::Ledger(bytes) => {
+            Self::Checkpoint(bytes) => {
                 let at = usize::try_from(at).map_err(|_| io::ErrorKind::UnexpectedEof)?;
                 Ok(bytes.slice(at..at + length))
             }
-            Self::Later(_) => Err(io::ErrorKind::NotFound.into()),
+            Self::Unopened(_) => Err(io::ErrorKind::NotFound.into()),
         }
     }
 }
 
-impl<D: Disk> Cases<D> {
+impl<D: Disk> OutgoingFiles<D> {
     /// Opens the next file if it is not open yet, skipping files that no longer exist.
     fn open_next(&mut self) -> io::Result<()> {
-        while let Some(case) = self.cases.front_mut()
-            && let Content::Later(path) = &case.content
+        while let Some(current) = self.remaining.front_mut()
+            && let Content::Unopened(path) = &current.content
         {
-            match self.disk.hold(path)? {
-                Some(file) if file.length()? >= case.length_bytes => {
-                    case.content = Content::File(file);
+            match self.disk.open_for_reading(path)? {
+                Some(file) if file.length()? >= current.length_bytes => {
+                    current.content = Content::File(file);
                 }
-                Some(_) | None => drop(self.cases.pop_front()),
+                Some(_) | None => drop(self.remaining.pop_front()),
             }
         }
         Ok(())
     }
 }
 
-impl<D: Disk> HeldFiles for Cases<D> {
+impl<D: Disk> HeldFiles for OutgoingFiles<D> {
     fn next_part(&mut self, limit: usize) -> Result<Option<FilePart>, MachineError> {
         self.open_next().map_err(io_error)?;
-        let Some(case) = self.cases.front_mut() else { return Ok(None) };
-        let left = case.length_bytes - case.sent_bytes;
+        let Some(current) = self.remaining.front_mut() else { return Ok(None) };
+        let left = current.length_bytes - current.sent_bytes;
         let length = usize::try_from(left).unwrap_or(usize::MAX).min(limit);
-        let bytes = case.content.read_at(case.sent_bytes, length).map_err(io_error)?;
-        let part = FilePart { name: case.key.clone(), offset: case.sent_bytes, bytes };
-        case.sent_bytes += length as u64;
+        let bytes = current.content.read_at(current.sent_bytes, length).map_err(io_error)?;
+        let part = FilePart { name: current.key.clone(), offset: current.sent_bytes, bytes };
+        current.sent_bytes += length as u64;
         self.checksum = integrity::extend(self.checksum, &part.bytes);
-        if case.sent_bytes == case.length_bytes {
-            self.cases.pop_front();
+        if current.sent_bytes == current.length_bytes {
+            self.remaining.pop_front();
             let sent = std::mem::take(&mut self.checksum);
             if let Some(file) = self.files.get(&part.name)
                 && file.checksum.is_some_and(|expected| expected != sent)

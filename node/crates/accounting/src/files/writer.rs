@@ -30,13 +30,13 @@ use convoy_state::model::OutboxPosition;
 use tracing::{error, warn};
 
 use self::sync::Unsynced;
-use super::checkpoint::LedgerSlots;
+use super::checkpoint::CheckpointSlots;
 use super::disk::{Disk, Mode};
 use super::integrity::{self, Integrity};
 use super::naming;
-use super::output::{self, FileFigures, OutFile, Writer};
+use super::output::{self, AccountingFileStats, OutFile, RowBuffer};
 use super::rotation::{self, Rotations, finish};
-use super::snapshot::Cargo;
+use super::snapshot::SnapshotFiles;
 use crate::collector::rewind;
 use crate::wire;
 
@@ -45,7 +45,7 @@ use crate::wire;
 pub(crate) type Marks = BTreeMap<GroupId, OutboxPosition>;
 
 /// The retry policy for file system errors.
-pub(crate) trait Patience: Send + 'static {
+pub(crate) trait IoRetryPolicy: Send + 'static {
     /// Reports the failure `what` and waits before the next attempt. Returns false if the caller
     /// should give up because the node is stopping.
     fn failed(&mut self, what: &str) -> bool;
@@ -56,7 +56,7 @@ pub(crate) trait Patience: Send + 'static {
 
 /// The directories that accounting uses.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct AccountingDirs {
     /// Base directory for relative paths in the configuration.
     pub base: PathBuf,
     /// The directory that holds the checkpoint.
@@ -80,43 +80,43 @@ pub(crate) struct Job<'a> {
     pub marks: &'a Marks,
 }
 
-pub(crate) struct Archive<D: Disk> {
+pub(crate) struct FileWriter<D: Disk> {
     disk: D,
-    place: Place,
-    patience: Box<dyn Patience>,
+    dirs: AccountingDirs,
+    retry_policy: Box<dyn IoRetryPolicy>,
     ledger: wire::Ledger,
     /// Holds the checkpoint as published to other threads, its slots on disk, and the damage log.
     integrity: Arc<Integrity>,
     /// Whether the checkpoint on disk matches the one in memory, except for files that were moved
     /// since.
-    settled: bool,
+    synced: bool,
     unsynced: BTreeMap<PathBuf, Unsynced>,
     /// Whether crash recovery has made the files consistent with the checkpoint.
     repaired: bool,
     files: Vec<OutFile>,
     /// Files that could not be moved, remembered so that each failure is logged only once.
-    complained: HashSet<String>,
+    failed_moves: HashSet<String>,
     /// Directory locks that show other nodes on this machine which directories are in use.
-    claims: HashMap<PathBuf, D::Claim>,
+    directory_locks: HashMap<PathBuf, D::Claim>,
     /// Whether the existing files were written by another cluster.
-    others_were_here: bool,
+    has_foreign_files: bool,
 }
 
-impl<D: Disk> Archive<D> {
-    pub(crate) fn new(disk: D, place: Place, patience: Box<dyn Patience>) -> Self {
+impl<D: Disk> FileWriter<D> {
+    pub(crate) fn new(disk: D, dirs: AccountingDirs, retry_policy: Box<dyn IoRetryPolicy>) -> Self {
         Self {
             disk,
-            place,
-            patience,
+            dirs,
+            retry_policy,
             ledger: wire::Ledger::default(),
             integrity: Arc::default(),
-            settled: true,
+            synced: true,
             unsynced: BTreeMap::new(),
             repaired: false,
             files: Vec::new(),
-            complained: HashSet::new(),
-            claims: HashMap::new(),
-            others_were_here: false,
+            failed_moves: HashSet::new(),
+            directory_locks: HashMap::new(),
+            has_foreign_files: false,
         }
     }
 
@@ -136,19 +136,19 @@ impl<D: Disk> Archive<D> {
         if self.integrity.slots.lock().is_none() {
             self.discard_received();
         }
-        let directory = self.place.ledger.clone();
-        let loaded = self.insist("read the accounting checkpoint", |disk| {
-            LedgerSlots::load(disk, directory.clone())
+        let directory = self.dirs.ledger.clone();
+        let loaded = self.retry("read the accounting checkpoint", |disk| {
+            CheckpointSlots::load(disk, directory.clone())
         })?;
         *self.integrity.slots.lock() = Some(loaded.0);
-        self.integrity.check_ledger(&mut self.disk);
+        self.integrity.verify_checkpoint(&mut self.disk);
         self.ledger = loaded.1;
         self.files = self.out_files(layout);
-        self.claim_all();
+        self.lock_directories();
         let recovered = self.recover_if_behind(marks);
-        self.repair_if_it_works();
+        self.try_repair();
         if let Some(founding) = founding {
-            self.follow(founding);
+            self.bind_to_log(founding);
         }
         if self.add_checksums() || recovered {
             self.store_amended();
@@ -158,8 +158,8 @@ impl<D: Disk> Archive<D> {
     }
 
     /// Returns the handle through which snapshots send and receive the files.
-    pub(crate) fn cargo(&self) -> Cargo<D> {
-        Cargo::new(self.disk.clone(), self.place.clone(), Arc::clone(&self.integrity))
+    pub(crate) fn snapshot_files(&self) -> SnapshotFiles<D> {
+        SnapshotFiles::new(self.disk.clone(), self.dirs.clone(), Arc::clone(&self.integrity))
     }
 
     fn publish(&self) {
@@ -168,13 +168,13 @@ impl<D: Disk> Archive<D> {
 
     fn out_files(&self, layout: &wire::Layout) -> Vec<OutFile> {
         let files = layout.files.iter().filter(|definition| definition.command.is_empty());
-        files.map(|definition| OutFile::new(&self.place.base, definition)).collect()
+        files.map(|definition| OutFile::new(&self.dirs.base, definition)).collect()
     }
 
-    fn claim_all(&mut self) {
+    fn lock_directories(&mut self) {
         let directories = self.files.iter().map(|file| file.naming.directory.clone());
         for directory in directories.collect::<Vec<_>>() {
-            self.claim(&directory);
+            self.lock_directory(&directory);
         }
     }
 
@@ -185,20 +185,26 @@ impl<D: Disk> Archive<D> {
 
     /// Binds the checkpoint to the log with this ID. A checkpoint of a different log is discarded,
     /// and its files are left untouched.
-    fn follow(&mut self, founding: u64) {
+    fn bind_to_log(&mut self, founding: u64) {
         if self.ledger.founding != 0 && self.ledger.founding != founding {
             warn!("the accounting checkpoint belongs to another cluster, starting new files");
             self.ledger = wire::Ledger::default();
-            self.others_were_here = true;
+            self.has_foreign_files = true;
         }
         self.ledger.founding = founding;
     }
 
     /// Detects a change of log or a rewind of the store. Call this before selecting the entry's
     /// rows, with the high-water marks from before the entry.
-    pub(crate) fn expect(&mut self, entry: &wire::Entry, founding: u64, index: u64, marks: &Marks) {
-        self.follow(founding);
-        if rewind::follow(&mut self.ledger, index, Timestamp(entry.now_ms), marks) {
+    pub(crate) fn prepare_entry(
+        &mut self,
+        entry: &wire::Entry,
+        founding: u64,
+        index: u64,
+        marks: &Marks,
+    ) {
+        self.bind_to_log(founding);
+        if rewind::detect_rewind(&mut self.ledger, index, Timestamp(entry.now_ms), marks) {
             warn!(
                 "the store is older than the accounting files, rows already in the files will be \
                  skipped"
@@ -213,7 +219,7 @@ impl<D: Disk> Archive<D> {
 
     /// Applies a log entry to the files, unless it has already been applied.
     pub(crate) fn apply(&mut self, job: &Job<'_>) -> Result<(), MachineError> {
-        self.follow(job.founding);
+        self.bind_to_log(job.founding);
         let before = job.layout.map(|layout| {
             let files = self.out_files(layout);
             std::mem::replace(&mut self.files, files)
@@ -227,12 +233,12 @@ impl<D: Disk> Archive<D> {
         next.latest_ms = next.latest_ms.max(next.now_ms).max(job.now.as_millis());
         next.now_ms = rotation::time_after(Timestamp(next.now_ms), job.now).as_millis();
         next.marks = wire::marks(job.marks);
-        for one in &mut next.series {
-            one.begun.clear();
-            one.abandoned.clear();
+        for series_entry in &mut next.series {
+            series_entry.begun.clear();
+            series_entry.abandoned.clear();
             // Check before rotating: a file that is missing after rotation is assumed to have been
             // removed by the operator.
-            self.keep_open(one)?;
+            self.keep_open(series_entry)?;
         }
         if let Some(before) = before {
             self.finish_changed(&mut next, &before);
@@ -251,23 +257,23 @@ impl<D: Disk> Archive<D> {
 
     /// Closes files that are no longer configured or whose format has changed.
     fn finish_changed(&self, next: &mut wire::Ledger, before: &[OutFile]) {
-        for one in &mut next.series {
-            let old = before.iter().find(|f| f.definition.path == one.path);
-            let new = self.files.iter().find(|f| f.definition.path == one.path);
+        for series_entry in &mut next.series {
+            let old = before.iter().find(|f| f.definition.path == series_entry.path);
+            let new = self.files.iter().find(|f| f.definition.path == series_entry.path);
             let move_to = old.or(new).map_or("", |f| f.definition.move_to.as_str());
             let same = match (old, new) {
-                (Some(old), Some(new)) => output::same_form(&old.definition, &new.definition),
+                (Some(old), Some(new)) => output::same_format(&old.definition, &new.definition),
                 (None, Some(_)) => true,
                 (_, None) => false,
             };
             if !same {
-                finish(one, move_to);
+                finish(series_entry, move_to);
             }
             // If a webhook has become a plain file, its pending batches are left to the operator. A
             // webhook that was removed from the configuration keeps them, and resumes if it is
             // added again.
             if new.is_some_and(|f| f.definition.post_interval_s.is_none()) {
-                one.posts_from.clear();
+                series_entry.posts_from.clear();
             }
         }
     }
@@ -279,19 +285,21 @@ impl<D: Disk> Archive<D> {
         let today = naming::date(now, job.utc_offset_s);
         for file in &self.files {
             let definition = &file.definition;
-            let Some(one) = next.series.iter_mut().find(|s| s.path == definition.path) else {
+            let Some(series_entry) = next.series.iter_mut().find(|s| s.path == definition.path)
+            else {
                 continue;
             };
-            let told = job.rotate.is_some_and(|rotate| rotation::names(rotate, definition));
-            if told || rotation::is_due(one, definition, now, &today) {
-                finish(one, &definition.move_to);
+            let requested = job.rotate.is_some_and(|rotate| rotation::selects(rotate, definition));
+            if requested || rotation::is_due(series_entry, definition, now, &today) {
+                finish(series_entry, &definition.move_to);
             }
         }
-        next.series.retain(|one| {
-            let configured = self.files.iter().any(|file| file.definition.path == one.path);
-            let closed = configured && !one.closed.is_empty();
-            let waits = !one.finished.is_empty() || !one.posts_from.is_empty();
-            one.open.is_some() || waits || closed || one.date >= today
+        next.series.retain(|series_entry| {
+            let configured =
+                self.files.iter().any(|file| file.definition.path == series_entry.path);
+            let closed = configured && !series_entry.closed.is_empty();
+            let waits = !series_entry.finished.is_empty() || !series_entry.posts_from.is_empty();
+            series_entry.open.is_some() || waits || closed || series_entry.date >= today
         });
     }
 
@@ -308,7 +316,7 @@ impl<D: Disk> Archive<D> {
         }
         let now = Timestamp(next.now_ms);
         let today = naming::date(now, job.utc_offset_s);
-        let mut writer = Writer {
+        let mut writer = RowBuffer {
             file,
             series: output::series(next, &file.definition.path),
             now,
@@ -326,16 +334,16 @@ impl<D: Disk> Archive<D> {
     }
 
     /// Writes the buffered rows to the open file, creating a new file if none is open.
-    fn flush(&mut self, writer: &mut Writer<'_>) -> Result<(), MachineError> {
+    fn flush(&mut self, writer: &mut RowBuffer<'_>) -> Result<(), MachineError> {
         let Some(waiting) = writer.waiting.take() else { return Ok(()) };
         loop {
             if writer.series.open.is_none() {
-                self.begin(writer, &waiting.bytes)?;
+                self.create_file(writer, &waiting.bytes)?;
             }
             let open = writer.series.open.as_mut().expect("a file has just been created");
             let path = writer.file.naming.directory.join(&open.name);
             let at = open.length_bytes;
-            let written = self.insist("write to an accounting file", |disk| {
+            let written = self.retry("write to an accounting file", |disk| {
                 match disk.write_unsynced(&path, at, &waiting.bytes) {
                     Err(e) if is_interference(&e) => Ok(false),
                     result => result.map(|()| true),
@@ -362,7 +370,7 @@ impl<D: Disk> Archive<D> {
     /// Creates a file with the day's next free number. The name is recorded in the checkpoint
     /// before the file exists, so a file with a name that the checkpoint does not list was not
     /// created by this writer.
-    fn begin(&mut self, writer: &mut Writer<'_>, rows: &[u8]) -> Result<(), MachineError> {
+    fn create_file(&mut self, writer: &mut RowBuffer<'_>, rows: &[u8]) -> Result<(), MachineError> {
         let OutFile { definition, format, naming } = writer.file;
         let series = &mut *writer.series;
         if series.date < writer.today {
@@ -371,17 +379,17 @@ impl<D: Disk> Archive<D> {
         }
         let header = format.header();
         let start = [&header[..], rows].concat();
-        let moved = self.place.base.join(&definition.move_to);
+        let moved = self.dirs.base.join(&definition.move_to);
         let mut places = vec![&naming.directory];
         places.extend((!definition.move_to.is_empty()).then_some(&moved));
         let name = loop {
             let name = naming.file(&series.date, series.next_number);
             series.next_number += 1;
             let mut taken = !definition.move_to.is_empty()
-                && rotation::has_another(&self.ledger, &definition.path, &name);
-            for place in &places {
-                self.claim(place);
-                taken = taken || self.is_taken(&place.join(&name), header.len(), &start)?;
+                && rotation::is_used_by_other_series(&self.ledger, &definition.path, &name);
+            for dirs in &places {
+                self.lock_directory(dirs);
+                taken = taken || self.is_taken(&dirs.join(&name), header.len(), &start)?;
             }
             if !taken {
                 break name;
@@ -397,9 +405,9 @@ impl<D: Disk> Archive<D> {
         let mode = if definition.world_readable { Mode::World } else { Mode::Group };
         let path = naming.directory.join(&name);
         let what = format!("create the accounting file {}", path.display());
-        self.insist(&what, |disk| disk.create(&path, &header, mode))?;
+        self.retry(&what, |disk| disk.create(&path, &header, mode))?;
         // The directory may have just been created, so lock it now.
-        self.claim(&naming.directory);
+        self.lock_directory(&naming.directory);
         series.open = Some(wire::Segment {
             name,
             length_bytes: header.len() as u64,
@@ -416,7 +424,7 @@ impl<D: Disk> Archive<D> {
 
     /// Retries `operation` until it succeeds or the node stops. Accepted rows must be written, so
     /// the group waits in the meantime.
-    fn insist<T>(
+    fn retry<T>(
         &mut self,
         what: &str,
         mut operation: impl FnMut(&mut D) -> io::Result<T>,
@@ -426,13 +434,13 @@ impl<D: Disk> Archive<D> {
             match operation(&mut self.disk) {
                 Ok(value) => {
                     if failed {
-                        self.patience.recovered();
+                        self.retry_policy.recovered();
                     }
                     return Ok(value);
                 }
                 Err(source) => {
                     failed = true;
-                    if !self.patience.failed(&format!("cannot {what}: {source}")) {
+                    if !self.retry_policy.failed(&format!("cannot {what}: {source}")) {
                         return Err(MachineError::Io { context: what.to_owned(), source });
                     }
                 }
@@ -451,18 +459,18 @@ impl<D: Disk> Archive<D> {
     }
 
     /// The status of each configured file.
-    pub(crate) fn figures(&self) -> Vec<FileFigures> {
+    pub(crate) fn file_stats(&self) -> Vec<AccountingFileStats> {
         let series = |path: &str| self.ledger.series.iter().find(|s| s.path == path);
-        let figures =
-            |file: &OutFile| file.figures(&self.place.base, series(&file.definition.path));
+        let figures = |file: &OutFile| file.stats(&self.dirs.base, series(&file.definition.path));
         self.files.iter().map(figures).collect()
     }
 
     /// The open files with their rotation settings.
     pub(crate) fn rotations(&self) -> Rotations {
         Rotations::new(self.files.iter().filter_map(|file| {
-            let one = self.ledger.series.iter().find(|s| s.path == file.definition.path)?;
-            Some((file.definition.clone(), one.clone()))
+            let series_entry =
+                self.ledger.series.iter().find(|s| s.path == file.definition.path)?;
+            Some((file.definition.clone(), series_entry.clone()))
         }))
     }
 }

@@ -26,7 +26,7 @@ pub(crate) fn resolve(kind: RecordType, items: &[FieldItem]) -> Vec<String> {
         match item {
             FieldItem::Default => columns.add_defaults(kind),
             FieldItem::Without(name) => columns.remove(name),
-            FieldItem::Named(name) => columns.add(&spelled(name)),
+            FieldItem::Named(name) => columns.add(&canonical_name(name)),
         }
     }
     columns.names
@@ -58,7 +58,7 @@ impl<'a> Selection<'a> {
     }
 }
 
-fn spelled(name: &str) -> String {
+fn canonical_name(name: &str) -> String {
     fields::find(name).map_or_else(|| name.to_owned(), |field| field.name.to_owned())
 }
 

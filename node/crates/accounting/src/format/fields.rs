@@ -16,7 +16,7 @@ use crate::files::search;
 
 /// The per-file settings that affect field values.
 #[derive(Clone, Debug)]
-pub(crate) struct Style<'a> {
+pub(crate) struct ValueOptions<'a> {
     /// `iso-times`: whether times are written as dates instead of Unix seconds.
     pub iso_times: bool,
     /// Offset in seconds east of UTC of the time zone in which dates are written.
@@ -24,16 +24,16 @@ pub(crate) struct Style<'a> {
     /// The file's `user-string` setting.
     pub user_string: &'a str,
     /// Cache of the last date formatted for this file.
-    pub last_date: &'a LastDate,
+    pub last_date: &'a DateCache,
 }
 
 /// A one-entry cache of a formatted date, keyed by second and UTC offset. It hits often, because
 /// mail that is sent immediately is queued and logged in the same second, as are the neighbouring
 /// rows.
 #[derive(Debug, Default)]
-pub(crate) struct LastDate(RefCell<Option<(u64, i32, String)>>);
+pub(crate) struct DateCache(RefCell<Option<(u64, i32, String)>>);
 
-impl LastDate {
+impl DateCache {
     /// Formats `at` as `YYYY-MM-DD HH:MM:SS±ZZZZ`.
     fn text(&self, at: Timestamp, utc_offset_s: i32) -> String {
         let mut last = self.0.borrow_mut();
@@ -48,7 +48,7 @@ impl LastDate {
     }
 }
 
-impl Style<'_> {
+impl ValueOptions<'_> {
     /// Formats a time as a date or as Unix seconds, depending on `iso-times`.
     fn time(&self, at: Timestamp) -> String {
         if !self.iso_times {
@@ -71,7 +71,7 @@ pub(crate) fn local(at: Timestamp, utc_offset_s: i32) -> jiff::ZonedDateTime {
         .to_zoned_datetime(offset.to_time_zone())
 }
 
-type Value = for<'a> fn(&'a Record, &Style<'a>) -> Cow<'a, str>;
+type Value = for<'a> fn(&'a Record, &ValueOptions<'a>) -> Cow<'a, str>;
 
 /// The definition of an accounting field.
 pub(crate) struct Field {
@@ -92,7 +92,7 @@ const DBT_TQ_REMOTE: &[RecordType] =
 const DBT_REMOTE: &[RecordType] = &[Delivery, Bounce, Transient, RemoteBounce, RemoteStatus];
 const DBT_R_REMOTE: &[RecordType] =
     &[Delivery, Bounce, Transient, Receipt, RemoteBounce, RemoteStatus];
-const ALL_BUT_TQ: &[RecordType] =
+const ALL_EXCEPT_TQ: &[RecordType] =
     &[Delivery, Bounce, Transient, Receipt, RemoteBounce, RemoteStatus, FeedbackLoop];
 const REMOTE: &[RecordType] = &[RemoteBounce, RemoteStatus];
 const REPORTS: &[RecordType] = &[RemoteBounce, RemoteStatus, FeedbackLoop];
@@ -124,8 +124,8 @@ pub(crate) const FIELDS: &[Field] = &[
     // mostly to exclude it.
     field("timeImprinted", DBT, |_, _| Cow::Borrowed("")),
     field("totalSecondsQueued", DBT, total_seconds_queued),
-    field("orig", ALL_BUT_TQ, text!(orig)),
-    field("rcpt", ALL_BUT_TQ, text!(rcpt)),
+    field("orig", ALL_EXCEPT_TQ, text!(orig)),
+    field("rcpt", ALL_EXCEPT_TQ, text!(rcpt)),
     field("orcpt", DBT_R_REMOTE, text!(orcpt)),
     field("dsnAction", &[Delivery, Bounce, Transient, RemoteStatus], text!(dsn_action)),
     field("dsnStatus", DBT_TQ_REMOTE, text!(dsn_status)),
@@ -148,7 +148,7 @@ pub(crate) const FIELDS: &[Field] = &[
     }),
     field("vmta", DBT_TQ_R, text!(vmta)),
     field("jobId", DBT_R, text!(job_id)),
-    field("envId", ALL_BUT_TQ, text!(env_id)),
+    field("envId", ALL_EXCEPT_TQ, text!(env_id)),
     field("queue", DBT_TQ, text!(queue)),
     field("vmtaPool", DBT_R, text!(vmta_pool)),
     field("rcvSourceIp", &[Receipt], text!(rcv_source_ip)),
@@ -180,7 +180,7 @@ pub(crate) const FIELDS: &[Field] = &[
     field("reportedDomain", &[FeedbackLoop], reported!(reported_domain)),
 ];
 
-fn total_seconds_queued<'a>(record: &'a Record, _: &Style<'a>) -> Cow<'a, str> {
+fn total_seconds_queued<'a>(record: &'a Record, _: &ValueOptions<'a>) -> Cow<'a, str> {
     record.queued_at.map_or(Cow::Borrowed(""), |queued| {
         Cow::Owned(record.logged_at.as_secs().saturating_sub(queued.as_secs()).to_string())
     })
@@ -285,9 +285,9 @@ mod tests {
 
     #[test]
     fn times_are_written_in_the_given_zone() {
-        let last_date = &LastDate::default();
+        let last_date = &DateCache::default();
         let check = |iso_times, utc_offset_s, expected: &str| {
-            let style = Style { iso_times, utc_offset_s, user_string: "", last_date };
+            let style = ValueOptions { iso_times, utc_offset_s, user_string: "", last_date };
             assert_eq!(style.time(Timestamp(1_464_477_051_999)), expected);
         };
         check(true, 0, "2016-05-28 23:10:51+0000");
@@ -304,8 +304,9 @@ mod tests {
         let check = |queued: Option<u64>, expected: &str| {
             let mut record = Record::new(Delivery, Timestamp(5_000));
             record.queued_at = queued.map(Timestamp);
-            let last_date = &LastDate::default();
-            let style = Style { iso_times: true, utc_offset_s: 0, user_string: "", last_date };
+            let last_date = &DateCache::default();
+            let style =
+                ValueOptions { iso_times: true, utc_offset_s: 0, user_string: "", last_date };
             assert_eq!(total_seconds_queued(&record, &style), expected);
         };
         check(None, "");

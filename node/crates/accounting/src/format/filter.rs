@@ -59,13 +59,13 @@ impl QueueFilter {
         let (domain, vmta) = (domain.to_lowercase(), vmta.to_lowercase());
         self.patterns
             .iter()
-            .find(|p| holds(&p.domain, &domain) && matches(&p.vmta, &vmta))
+            .find(|p| domain_matches(&p.domain, &domain) && matches(&p.vmta, &vmta))
             .is_some_and(|p| !p.negated)
     }
 }
 
 /// Matches a domain against a pattern. `[*.]base` matches `base` and all its subdomains.
-fn holds(pattern: &str, domain: &str) -> bool {
+fn domain_matches(pattern: &str, domain: &str) -> bool {
     let Some(base) = pattern.strip_prefix("[*.]") else { return matches(pattern, domain) };
     let above = domain.strip_suffix(base);
     above.is_some_and(|above| above.is_empty() || above.ends_with('.'))

@@ -25,7 +25,7 @@ const MIN_WORD_BYTES: usize = 3;
 
 /// Columns in which every address is that of a recipient, though not necessarily this row's
 /// recipient.
-const OF_RECIPIENTS: &[&str] = &[
+const RECIPIENT_COLUMNS: &[&str] = &[
     "header_To",
     "header_Cc",
     "header_Delivered-To",
@@ -45,7 +45,7 @@ impl fmt::Debug for Privacy {
 }
 
 /// Redacts the values of one row.
-pub(crate) struct Veil<'a> {
+pub(crate) struct Redactor<'a> {
     privacy: &'a Privacy,
     /// The lower-case local part and domain of each address of the recipient (`rcpt` and `orcpt`).
     names: Vec<(String, String)>,
@@ -70,7 +70,7 @@ impl Privacy {
     }
 
     /// Creates the redactor for this record's row.
-    pub(crate) fn veil(&self, record: &Record) -> Veil<'_> {
+    pub(crate) fn redactor(&self, record: &Record) -> Redactor<'_> {
         let original = record.orcpt.split_once(';').map_or("", |(_, address)| address);
         let name = |address: &str| {
             let (local, domain) = address.rsplit_once('@').unwrap_or((address, ""));
@@ -80,12 +80,12 @@ impl Privacy {
         let mut names: Vec<_> = own.into();
         names.dedup();
         names.retain(|(local, _)| !local.is_empty());
-        Veil { privacy: self, names }
+        Redactor { privacy: self, names }
     }
 
     /// The replacement for a local part. Case is ignored, as nearly all servers ignore it, and so
     /// are unnecessary quotes.
-    fn stand_in(&self, local: &str) -> String {
+    fn replacement(&self, local: &str) -> String {
         let local = unquoted(local).to_ascii_lowercase();
         match &self.0 {
             Method::Text(text) => text.clone(),
@@ -105,31 +105,31 @@ impl Privacy {
 
     fn address(&self, address: &str) -> String {
         match address.rsplit_once('@') {
-            Some((local, domain)) => format!("{}@{domain}", self.stand_in(local)),
-            None => self.stand_in(address),
+            Some((local, domain)) => format!("{}@{domain}", self.replacement(local)),
+            None => self.replacement(address),
         }
     }
 
     /// Redacts every address in the text.
     fn addresses(&self, text: &str) -> String {
-        let mut shown = String::with_capacity(text.len());
+        let mut redacted = String::with_capacity(text.len());
         let mut rest = text;
         while let Some((before, after)) = rest.split_once('@') {
             let local = local_part(before);
-            shown += &before[..before.len() - local.len()];
+            redacted += &before[..before.len() - local.len()];
             if !local.is_empty() {
-                shown += &self.stand_in(local);
+                redacted += &self.replacement(local);
             }
-            shown.push('@');
+            redacted.push('@');
             rest = after;
         }
-        shown + rest
+        redacted + rest
     }
 }
 
-impl Veil<'_> {
+impl Redactor<'_> {
     /// Redacts the value of one column.
-    pub(crate) fn over<'v>(&self, column: &str, value: Cow<'v, str>) -> Cow<'v, str> {
+    pub(crate) fn redact<'v>(&self, column: &str, value: Cow<'v, str>) -> Cow<'v, str> {
         if value.is_empty() {
             return value;
         }
@@ -140,12 +140,14 @@ impl Veil<'_> {
                 None => self.privacy.address(&value),
             },
             "dsnDiag" => self.diagnostic(&value),
-            _ if OF_RECIPIENTS.iter().any(|name| name.eq_ignore_ascii_case(column)) => {
+            _ if RECIPIENT_COLUMNS.iter().any(|name| name.eq_ignore_ascii_case(column)) => {
                 self.privacy.addresses(&value)
             }
             _ => {
                 let hide = |text: String, (local, domain): &(String, String)| {
-                    self.replace(&text, local, |before, after| is_of(before, after, domain))
+                    self.replace(&text, local, |before, after| {
+                        is_followed_by_domain(before, after, domain)
+                    })
                 };
                 self.names.iter().fold(value.into_owned(), hide)
             }
@@ -156,10 +158,10 @@ impl Veil<'_> {
     /// to. Some give only the local part, so the text after the reply code is also searched for
     /// that.
     fn diagnostic(&self, text: &str) -> String {
-        let shown = self.privacy.addresses(text);
-        let said = shown.find(';').map_or(shown.as_str(), |end| &shown[end + 1..]);
-        let words = said.trim_start_matches(|c: char| c.is_ascii_digit());
-        let code = &shown[..shown.len() - words.len()];
+        let redacted = self.privacy.addresses(text);
+        let reply = redacted.find(';').map_or(redacted.as_str(), |end| &redacted[end + 1..]);
+        let words = reply.trim_start_matches(|c: char| c.is_ascii_digit());
+        let code = &redacted[..redacted.len() - words.len()];
         let long = self.names.iter().filter(|(local, _)| local.len() >= MIN_WORD_BYTES);
         let hide =
             |text: String, (local, _): &(String, String)| self.replace(&text, local, is_word);
@@ -170,37 +172,37 @@ impl Veil<'_> {
     /// and after it.
     fn replace(&self, text: &str, local: &str, fits: impl Fn(&str, &str) -> bool) -> String {
         let lower = text.to_ascii_lowercase();
-        let (mut shown, mut done) = (String::with_capacity(text.len()), 0);
+        let (mut redacted, mut done) = (String::with_capacity(text.len()), 0);
         for (at, _) in lower.match_indices(local) {
             let end = at + local.len();
             if fits(&lower[..at], &lower[end..]) {
-                shown += &text[done..at];
-                shown += &self.privacy.stand_in(local);
+                redacted += &text[done..at];
+                redacted += &self.privacy.replacement(local);
                 done = end;
             }
         }
-        shown + &text[done..]
+        redacted + &text[done..]
     }
 }
 
 /// Whether the local part is followed by the domain, either as an address (`local@domain`) or in a
 /// VERP return path (`prefix-local=domain`).
-fn is_of(before: &str, after: &str, domain: &str) -> bool {
+fn is_followed_by_domain(before: &str, after: &str, domain: &str) -> bool {
     let follows =
         |sign: char| after.strip_prefix(sign).is_some_and(|rest| rest.starts_with(domain));
-    (begins(before) && follows('@')) || (!domain.is_empty() && follows('='))
+    (at_word_start(before) && follows('@')) || (!domain.is_empty() && follows('='))
 }
 
 /// Whether the match is a whole word. It may be followed by a full stop.
 fn is_word(before: &str, after: &str) -> bool {
-    begins(before) && !after.strip_prefix('.').unwrap_or(after).starts_with(is_of_word)
+    at_word_start(before) && !after.strip_prefix('.').unwrap_or(after).starts_with(is_word_char)
 }
 
-fn begins(before: &str) -> bool {
-    !before.ends_with(|c: char| is_of_word(c) || c == '.')
+fn at_word_start(before: &str) -> bool {
+    !before.ends_with(|c: char| is_word_char(c) || c == '.')
 }
 
-fn is_of_word(c: char) -> bool {
+fn is_word_char(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
@@ -235,15 +237,15 @@ mod tests {
         // SipHash-2-4 of the bytes 0 to 7 under the key 0 to 15, from its authors' test vectors.
         let key = std::array::from_fn(|n| u8::try_from(n).unwrap());
         let input: String = (0..8u8).map(char::from).collect();
-        assert_eq!(privacy(&Configured::SipHash(key)).stand_in(&input), "93f5f5799a932462");
+        assert_eq!(privacy(&Configured::SipHash(key)).replacement(&input), "93f5f5799a932462");
         // RFC 4231, test case 2, whose input is all lower case.
         let hmac = privacy(&Configured::HmacSha256(b"Jefe".to_vec()));
         assert_eq!(
-            hmac.stand_in("what do ya want for nothing?"),
+            hmac.replacement("what do ya want for nothing?"),
             "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843"
         );
-        assert_eq!(hmac.stand_in("Ann"), hmac.stand_in("ann"));
-        assert_eq!(hmac.stand_in("\"a..b\""), hmac.stand_in("a..b"));
+        assert_eq!(hmac.replacement("Ann"), hmac.replacement("ann"));
+        assert_eq!(hmac.replacement("\"a..b\""), hmac.replacement("a..b"));
     }
 
     #[test]
@@ -261,8 +263,8 @@ mod tests {
                     "smtp;550 <X@b.example>: no X here",
                 ),
             ] {
-                let shown = privacy.veil(&record).over(column, Cow::Borrowed(value));
-                assert_eq!(shown, expected, "{column} {value}");
+                let redacted = privacy.redactor(&record).redact(column, Cow::Borrowed(value));
+                assert_eq!(redacted, expected, "{column} {value}");
             }
         }
     }
@@ -297,8 +299,8 @@ mod tests {
             ("dsnDiag", "x-pmta;ann.lee is late", "x-pmta;X is late"),
             ("dsnDiag", "smtp;550 see information", "smtp;550 see information"),
         ] {
-            let shown = privacy.veil(&record).over(column, Cow::Borrowed(value));
-            assert_eq!(shown, expected, "{column} {value}");
+            let redacted = privacy.redactor(&record).redact(column, Cow::Borrowed(value));
+            assert_eq!(redacted, expected, "{column} {value}");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use convoy_message::{Record, RecordType};
 
 use super::columns::{self, HEADER_PREFIX, REPORT_PREFIX};
-use super::fields::{self, Field, LastDate, Style};
+use super::fields::{self, DateCache, Field, ValueOptions};
 use super::filter::QueueFilter;
 use super::privacy::Privacy;
 use crate::wire;
@@ -17,7 +17,7 @@ pub(crate) struct Format {
     columns: Vec<String>,
     /// For each record type in the file, the source of each column.
     types: Vec<(RecordType, Vec<Cell>)>,
-    last_date: LastDate,
+    date_cache: DateCache,
     filter: QueueFilter,
     iso_times: bool,
     user_string: String,
@@ -78,7 +78,7 @@ impl Format {
         Self {
             columns,
             types,
-            last_date: LastDate::default(),
+            date_cache: DateCache::default(),
             filter: QueueFilter::new(&file.queue_filter),
             iso_times: file.iso_times,
             user_string: file.user_string.clone(),
@@ -102,16 +102,17 @@ impl Format {
         if !self.filter.passes(record.kind, &record.queue) {
             return None;
         }
-        let style = Style {
+        let style = ValueOptions {
             iso_times: self.iso_times,
             utc_offset_s,
             user_string: &self.user_string,
-            last_date: &self.last_date,
+            last_date: &self.date_cache,
         };
         let values = cells.iter().map(|cell| cell.value(record, &style));
         let Some(privacy) = &self.privacy else { return Some(self.line(cells, values)) };
-        let veil = privacy.veil(record);
-        let hidden = self.columns.iter().zip(values).map(|(name, value)| veil.over(name, value));
+        let redactor = privacy.redactor(record);
+        let hidden =
+            self.columns.iter().zip(values).map(|(name, value)| redactor.redact(name, value));
         Some(self.line(cells, hidden))
     }
 
@@ -140,13 +141,13 @@ fn cell(file: &wire::AcctFile, kind: RecordType, name: &str, listed: bool) -> Ce
     let source = match fields::find(name) {
         Some(field) if field.types.contains(&kind) => Source::Field(field),
         Some(_) => Source::Nothing,
-        None => behind_prefix(name),
+        None => prefixed_source(name),
     };
     Cell::Filled { instead, source }
 }
 
 /// Resolves a column name that is not a known field by its `header_` or `arf_` prefix.
-fn behind_prefix(name: &str) -> Source {
+fn prefixed_source(name: &str) -> Source {
     if let Some(header) = name.strip_prefix(HEADER_PREFIX) {
         return Source::Header(header.to_owned());
     }
@@ -155,7 +156,7 @@ fn behind_prefix(name: &str) -> Source {
 }
 
 impl Cell {
-    fn value<'a>(&'a self, record: &'a Record, style: &Style<'a>) -> Cow<'a, str> {
+    fn value<'a>(&'a self, record: &'a Record, style: &ValueOptions<'a>) -> Cow<'a, str> {
         let Self::Filled { instead, source } = self else {
             return Cow::Borrowed("");
         };

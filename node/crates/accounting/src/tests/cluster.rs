@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use convoy_base::clock::monotonic;
 use convoy_base::id::NodeId;
 use convoy_message::{Record, RecordType};
-use convoy_state::api::{Peers, Work as _};
+use convoy_state::api::{DeliverySource as _, Peers};
 use convoy_state::meta::model::Placement;
-use convoy_state::model::Moved;
+use convoy_state::model::MoveProgress;
 use convoy_store::db::database::Sizes;
 use convoy_store::testing::options;
 use convoy_store::{Queue, QueueOptions};
@@ -39,7 +39,7 @@ struct Network {
     addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
     cut: Mutex<BTreeSet<NodeId>>,
     links: Mutex<Vec<(NodeId, NodeId, AbortHandle)>>,
-    hook: Arc<Hook>,
+    hook: Arc<FlakyWebServer>,
 }
 
 impl Network {
@@ -81,19 +81,23 @@ impl Network {
 /// A web server that all nodes can reach. It sometimes fails, and sometimes accepts a batch but
 /// loses the response.
 #[derive(Default)]
-struct Hook {
+struct FlakyWebServer {
     posts: AtomicU64,
-    taken: Mutex<BTreeSet<String>>,
+    accepted: Mutex<BTreeSet<String>>,
 }
 
-impl WebServers for Hook {
-    fn post<'a>(&'a self, _: &'a str, batch: Batch) -> BoxFuture<'a, Result<Answer, String>> {
-        let answer = |status| Answer { status, ..Answer::default() };
+impl WebhookClient for FlakyWebServer {
+    fn post<'a>(
+        &'a self,
+        _: &'a str,
+        batch: Batch,
+    ) -> BoxFuture<'a, Result<WebhookResponse, String>> {
+        let answer = |status| WebhookResponse { status, ..WebhookResponse::default() };
         let result = match self.posts.fetch_add(1, Ordering::SeqCst) % 4 {
             1 => Ok(answer(503)),
             n => {
                 let files = BTreeMap::from([(batch.name, batch.body.to_vec())]);
-                self.taken.lock().extend(rows(&files));
+                self.accepted.lock().extend(rows(&files));
                 if n == 2 { Err("the response was lost".to_owned()) } else { Ok(answer(200)) }
             }
         };
@@ -102,19 +106,19 @@ impl WebServers for Hook {
 }
 
 /// One node's channels to the other nodes.
-struct Ways {
+struct TestPeers {
     me: NodeId,
     network: Arc<Network>,
     channels: Mutex<BTreeMap<NodeId, Channel>>,
 }
 
-impl Ways {
+impl TestPeers {
     fn new(me: NodeId, network: &Arc<Network>) -> Arc<Self> {
         Arc::new(Self { me, network: Arc::clone(network), channels: Mutex::default() })
     }
 }
 
-impl Peers for Ways {
+impl Peers for TestPeers {
     fn channel(&self, node: NodeId) -> Result<Channel, String> {
         let (me, network) = (self.me, Arc::clone(&self.network));
         let connect = || {
@@ -209,10 +213,11 @@ fn layout(directory: &Path) -> Arc<wire::Layout> {
 impl Node {
     async fn start(id: NodeId, network: &Arc<Network>, pipes: &Path) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let foundation = Foundation::new(directory.path().into(), directory.path().join("state"));
+        let foundation =
+            AccountingSetup::new(directory.path().into(), directory.path().join("state"));
         let options = QueueOptions {
             node: id,
-            peers: Ways::new(id, network),
+            peers: TestPeers::new(id, network),
             founder: id == NodeId(1),
             accounting: Box::new(foundation.machine()),
             sizes: sizes(),
@@ -281,7 +286,7 @@ struct Cluster {
     nodes: Vec<Node>,
     /// Rows known to be stored. `in_doubt` has the rows whose outcome is unknown.
     stored: BTreeSet<String>,
-    doubtful: BTreeSet<String>,
+    in_doubt: BTreeSet<String>,
 }
 
 impl Cluster {
@@ -293,9 +298,9 @@ impl Cluster {
             nodes.push(Node::start(NodeId(id), &network, pipes.path()).await);
         }
         let (stored, doubtful) = Default::default();
-        let cluster = Self { network, pipes, nodes, stored, doubtful };
+        let cluster = Self { network, pipes, nodes, stored, in_doubt: doubtful };
         for group in Self::groups() {
-            cluster.spread(group).await;
+            cluster.replicate_everywhere(group).await;
         }
         cluster
     }
@@ -310,12 +315,12 @@ impl Cluster {
     }
 
     /// Places a replica of the group on every node.
-    async fn spread(&self, group: GroupId) {
+    async fn replicate_everywhere(&self, group: GroupId) {
         let voters = (1..=NODES).map(NodeId).collect();
         let placement = Placement { voters, ..Placement::default() };
         let queue = &self.nodes[0].queue;
         let moved = async {
-            while queue.move_to(group, placement.clone()).await != Ok(Moved::There) {
+            while queue.move_to(group, placement.clone()).await != Ok(MoveProgress::There) {
                 sleep(Duration::from_millis(10)).await;
             }
         };
@@ -348,12 +353,12 @@ impl Cluster {
         let group = GroupId::partition(partition);
         let recording = self.nodes[node].queue.record(group, vec![record]);
         let stored = matches!(timeout(Duration::from_secs(2), recording).await, Ok(Ok(())));
-        let rows = if stored { &mut self.stored } else { &mut self.doubtful };
+        let rows = if stored { &mut self.stored } else { &mut self.in_doubt };
         rows.insert(name);
     }
 
     /// Waits until all rows are in the files of all nodes.
-    async fn settle(&self) {
+    async fn wait_until_converged(&self) {
         let settled = async {
             loop {
                 let mut files = Vec::new();
@@ -386,7 +391,7 @@ impl Cluster {
             }
         };
         timeout(LONG, posted).await.expect("batches are removed once they are posted");
-        let taken = self.network.hook.taken.lock();
+        let taken = self.network.hook.accepted.lock();
         let missing: Vec<_> = self.stored.difference(&taken).collect();
         assert!(missing.is_empty(), "{missing:?} were not posted");
     }
@@ -403,7 +408,7 @@ impl Cluster {
         assert_eq!(all.len(), once.len(), "{context}: duplicate row");
         let missing: Vec<_> = self.stored.difference(&once).collect();
         assert!(missing.is_empty(), "{context}: {missing:?} are missing");
-        let known: BTreeSet<_> = self.stored.union(&self.doubtful).cloned().collect();
+        let known: BTreeSet<_> = self.stored.union(&self.in_doubt).cloned().collect();
         assert!(once.is_subset(&known), "{context}: found rows that were never recorded");
         for partition in 0..PARTITIONS {
             let prefix = format!("{partition}-");
@@ -465,7 +470,7 @@ async fn rows_of_all_nodes_are_written_once_across_leader_changes() {
         }
     }
     cluster.network.heal();
-    cluster.settle().await;
+    cluster.wait_until_converged().await;
     cluster.check(&format!("seed {seed}"));
     let stored = cluster.stored.len();
     assert!(stored > 300, "only {stored} rows were stored");
@@ -482,31 +487,31 @@ async fn follower_that_cannot_write_does_not_block_other_nodes() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader(GroupId::ACCOUNTING).unwrap();
     let term = cluster.node(leader).queue.leads(GroupId::ACCOUNTING);
-    let hindered = cluster.nodes.iter().position(|node| node.id != leader).unwrap();
+    let failing = cluster.nodes.iter().position(|node| node.id != leader).unwrap();
     // A regular file prevents the node from creating its accounting directory.
-    let obstacle = cluster.nodes[hindered].directory.path().join("files");
+    let obstacle = cluster.nodes[failing].directory.path().join("files");
     std::fs::write(&obstacle, "").unwrap();
     for number in 0..50 {
-        cluster.record(hindered, number % PARTITIONS, format!("{}-{number}", number % 3)).await;
+        cluster.record(failing, number % PARTITIONS, format!("{}-{number}", number % 3)).await;
     }
     assert_eq!(cluster.stored.len(), 50, "all rows are stored despite the failing replica");
     for node in &cluster.nodes {
         timeout(LONG, node.accounting.drain()).await.expect("the collector accepts all rows");
     }
-    let complains = async {
-        while cluster.nodes[hindered].accounting.hindrance().is_none() {
+    let reports_error = async {
+        while cluster.nodes[failing].accounting.hindrance().is_none() {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(LONG, complains).await.expect("the replica reports its write error");
-    assert!(cluster.nodes[hindered].files().is_empty());
+    timeout(LONG, reports_error).await.expect("the replica reports its write error");
+    assert!(cluster.nodes[failing].files().is_empty());
     let still = cluster.node(leader).queue.leads(GroupId::ACCOUNTING);
     assert_eq!((still, term.is_some()), (term, true), "no election took place");
     assert_eq!(cluster.node(leader).accounting.hindrance(), None);
     std::fs::remove_file(&obstacle).unwrap();
-    cluster.settle().await;
+    cluster.wait_until_converged().await;
     cluster.check("hindered");
-    assert_eq!(cluster.nodes[hindered].accounting.hindrance(), None);
+    assert_eq!(cluster.nodes[failing].accounting.hindrance(), None);
     cluster.stop().await;
 }
 
@@ -526,7 +531,7 @@ async fn collector_that_cannot_write_steps_down() {
     assert!(second.is_some_and(|second| second != first), "{second:?}");
     assert!(!cluster.node(second.unwrap()).files().is_empty());
     std::fs::remove_file(&obstacle).unwrap();
-    cluster.settle().await;
+    cluster.wait_until_converged().await;
     cluster.check("after stepping down");
     cluster.stop().await;
 }

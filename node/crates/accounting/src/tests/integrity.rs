@@ -11,17 +11,17 @@ use convoy_message::{Record, RecordType};
 use convoy_state::codec;
 use convoy_state::damage::{DamageLog, Repair};
 use convoy_state::machine::Memory;
-use convoy_state::machine::{Committed, Machine as _, MachineError};
+use convoy_state::machine::{CommittedEntry, MachineError, StateMachine as _};
 use prost::Message as _;
 use tokio::sync::watch;
 use tokio_stream::StreamExt as _;
 use tonic::Request;
 
-use crate::files::checkpoint::LedgerSlots;
+use crate::files::checkpoint::CheckpointSlots;
 use crate::files::disk::SystemDisk;
 use crate::files::scrub::Verifier;
 use crate::wire::accounting_files_server::AccountingFiles as _;
-use crate::{CollectorMachine, FileService, Foundation, wire};
+use crate::{AccountingSetup, CollectorMachine, FileService, wire};
 
 const NOON: u64 = 1_464_523_200_000; // 2016-05-29 12:00:00 UTC
 const FIRST: &str = "acct-2016-05-29-0000.csv";
@@ -30,7 +30,7 @@ const FIRST: &str = "acct-2016-05-29-0000.csv";
 struct Replica {
     directory: tempfile::TempDir,
     is_member: bool,
-    foundation: Foundation,
+    foundation: AccountingSetup,
     machine: CollectorMachine,
     state: Memory,
     index: u64,
@@ -75,7 +75,7 @@ fn rotation() -> wire::Entry {
 impl Replica {
     fn new(is_member: bool, log: &[wire::Entry]) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let foundation = Foundation::new(PathBuf::new(), PathBuf::new());
+        let foundation = AccountingSetup::new(PathBuf::new(), PathBuf::new());
         let (machine, state, damage) =
             (foundation.machine(), Memory::default(), DamageLog::default());
         let mut replica =
@@ -87,7 +87,7 @@ impl Replica {
 
     fn restart(&mut self) {
         self.damage = DamageLog::default();
-        let foundation = Foundation::new(self.directory.path().to_owned(), self.path("state"));
+        let foundation = AccountingSetup::new(self.directory.path().to_owned(), self.path("state"));
         self.foundation = foundation.reporting_to(self.damage.clone(), self.is_member);
         self.machine = self.foundation.machine();
         self.machine.opened(&self.state).unwrap();
@@ -105,7 +105,7 @@ impl Replica {
         for entry in log {
             self.index += 1;
             let (group, payload) = (GroupId::ACCOUNTING, entry.encode_to_vec().into());
-            let entry = Committed {
+            let entry = CommittedEntry {
                 group,
                 index: self.index,
                 term: 1,
@@ -137,7 +137,7 @@ impl Replica {
 
     /// Runs one scrub pass and returns all damage reported since startup.
     fn scrub(&self) -> Vec<(PathBuf, Repair)> {
-        let integrity = Arc::clone(&self.foundation.board.integrity);
+        let integrity = Arc::clone(&self.foundation.shared.integrity);
         Verifier { integrity, stopping: watch::channel(false).1 }.pass();
         self.damage.records().into_iter().map(|one| (one.path, one.repair)).collect()
     }
@@ -181,7 +181,8 @@ fn single_node_reports_a_damaged_file_as_lost_and_continues() {
         }
         assert_eq!(replica.scrub(), [(replica.path(FIRST), Repair::Impossible)]);
         replica.apply(&[entry(6, &[(5, 6, "e")])]);
-        let text = fs::read(replica.foundation.board.standing().files[0].current.clone().unwrap());
+        let text =
+            fs::read(replica.foundation.shared.applied_state().files[0].current.clone().unwrap());
         assert!(text.unwrap().ends_with(b"d,e\r\n"));
     }
 }
@@ -246,7 +247,7 @@ fn a_snapshot_does_not_spread_damage() {
         flip(&sender.path(FIRST));
         let mut receiver = Replica::new(true, &[]);
         let refusal = receiver.receive_snapshot(&sender).unwrap_err();
-        assert!(sender.foundation.board.integrity.is_damaged(&sender.path(FIRST)), "{refusal}");
+        assert!(sender.foundation.shared.integrity.is_damaged(&sender.path(FIRST)), "{refusal}");
         receiver.receive_snapshot(&sender).unwrap();
         assert_eq!(receiver.rows(), [""; 0]);
         let wanted = (!finished).then(|| (receiver.path(FIRST), Repair::Pending));
@@ -259,7 +260,7 @@ async fn only_good_copies_of_accounting_files_are_served() {
     let replica = Replica::new(true, &log(definition()));
     let good = fs::read(replica.path(FIRST)).unwrap();
     fs::write(replica.path("other.csv"), &good).unwrap();
-    let service = FileService { board: Arc::clone(&replica.foundation.board) };
+    let service = FileService { shared: Arc::clone(&replica.foundation.shared) };
     let fetch = async |name: &str, applied| {
         let request = wire::FetchRequest {
             path: "acct.csv".to_owned(),
@@ -310,7 +311,8 @@ fn lost_or_outdated_checkpoint_loses_no_rows_or_batches() {
         assert!(replica.scrub().contains(&(replica.path("state"), Repair::Impossible)));
         replica.apply(&[entry(6, &[(5, 6, "e")])]);
         assert_eq!(replica.rows(), ["abcd", "e"]);
-        let staged = replica.foundation.board.standing().files.remove(0).staged.unwrap();
+        let staged =
+            replica.foundation.shared.applied_state().files.remove(0).pending_batches.unwrap();
         assert_eq!(staged.list(&SystemDisk).unwrap(), [FIRST]);
         replica.restart();
         assert_eq!(replica.scrub(), []);
@@ -320,7 +322,8 @@ fn lost_or_outdated_checkpoint_loses_no_rows_or_batches() {
 #[test]
 fn an_open_file_of_an_older_release_gets_a_checksum() {
     let mut replica = Replica::new(false, &log(definition()));
-    let (mut slots, mut ledger) = LedgerSlots::load(&SystemDisk, replica.path("state")).unwrap();
+    let (mut slots, mut ledger) =
+        CheckpointSlots::load(&SystemDisk, replica.path("state")).unwrap();
     ledger.series[0].open.as_mut().unwrap().checksum = None;
     slots.store(&mut SystemDisk, &ledger).unwrap();
     replica.restart();

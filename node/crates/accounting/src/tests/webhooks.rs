@@ -1,7 +1,7 @@
 //! Tests of webhook delivery against a scripted web server.
 
 use super::*;
-use crate::{Answer, Batch, WebServers, wire};
+use crate::{Batch, WebhookClient, WebhookResponse, wire};
 
 /// A web server that rejects batches containing the `unwanted` text and returns a fixed status for
 /// all others.
@@ -10,7 +10,7 @@ struct Server {
     status: AtomicU64,
     unwanted: Mutex<Option<String>>,
     tries: AtomicU64,
-    taken: Mutex<Vec<Batch>>,
+    accepted: Mutex<Vec<Batch>>,
 }
 
 impl Server {
@@ -20,7 +20,7 @@ impl Server {
 
     /// The recipients in the accepted batches, in order of arrival.
     fn recipients(&self) -> Vec<String> {
-        let taken = self.taken.lock();
+        let taken = self.accepted.lock();
         let mut recipients = Vec::new();
         for batch in &*taken {
             let mut reader = csv::Reader::from_reader(&batch.body[..]);
@@ -30,8 +30,12 @@ impl Server {
     }
 }
 
-impl WebServers for Server {
-    fn post<'a>(&'a self, path: &'a str, batch: Batch) -> BoxFuture<'a, Result<Answer, String>> {
+impl WebhookClient for Server {
+    fn post<'a>(
+        &'a self,
+        path: &'a str,
+        batch: Batch,
+    ) -> BoxFuture<'a, Result<WebhookResponse, String>> {
         assert_eq!(path, "acct.csv");
         self.tries.fetch_add(1, Ordering::SeqCst);
         let unwanted = self.unwanted.lock().clone();
@@ -44,10 +48,10 @@ impl WebServers for Server {
             return async { Err("https://hook.example/: no connection".to_owned()) }.boxed();
         }
         if status == 200 {
-            self.taken.lock().push(batch);
+            self.accepted.lock().push(batch);
         }
         let text = format!("https://hook.example/: {status}");
-        let answer = Answer { status: status as u16, text, retry_after: None };
+        let answer = WebhookResponse { status: status as u16, text, retry_after: None };
         async { Ok(answer) }.boxed()
     }
 }
@@ -65,17 +69,17 @@ async fn batch(node: &Node, index: u64) {
 }
 
 /// Waits until the webhook statistics satisfy `wanted`.
-async fn until(node: &Node, wanted: impl Fn(&PostFigures) -> bool) -> PostFigures {
-    let looking = async {
+async fn until(node: &Node, wanted: impl Fn(&WebhookStats) -> bool) -> WebhookStats {
+    let polling = async {
         loop {
             let posts = node.accounting.status().await.posts;
-            if let Some(figures) = posts.get("acct.csv").filter(|figures| wanted(figures)) {
-                return figures.clone();
+            if let Some(stats) = posts.get("acct.csv").filter(|stats| wanted(stats)) {
+                return stats.clone();
             }
             tokio::task::yield_now().await;
         }
     };
-    let found = timeout(LONG, looking).await;
+    let found = timeout(LONG, polling).await;
     found.unwrap_or_else(|_| panic!("timed out waiting for the webhook statistics"))
 }
 
@@ -86,8 +90,8 @@ async fn server_receives_every_batch_in_order_after_an_outage() {
     for index in 1..=3 {
         batch(&node, index).await;
     }
-    let figures = until(&node, |f| f.waiting == 3 && f.failing.is_some()).await;
-    assert_eq!(figures.failing.unwrap().1, "https://hook.example/: no connection");
+    let stats = until(&node, |f| f.waiting == 3 && f.failing.is_some()).await;
+    assert_eq!(stats.failing.unwrap().1, "https://hook.example/: no connection");
     server.status.store(503, Ordering::SeqCst);
     let tries = server.tries.load(Ordering::SeqCst);
     until(&node, |_| server.tries.load(Ordering::SeqCst) > tries + 1).await;
@@ -96,7 +100,7 @@ async fn server_receives_every_batch_in_order_after_an_outage() {
     until(&node, |f| f.posted == 3 && f.waiting == 0 && f.failing.is_none()).await;
     assert_eq!(server.recipients(), ["p0.1.0", "p0.2.0", "p0.3.0"]);
     assert_eq!(node.written(), [""; 0]);
-    let keys: Vec<String> = server.taken.lock().iter().map(|batch| batch.key.clone()).collect();
+    let keys: Vec<String> = server.accepted.lock().iter().map(|batch| batch.key.clone()).collect();
     assert!(keys[0].ends_with("-0000.csv") && keys[0] != keys[1], "{keys:?}");
 }
 
@@ -108,8 +112,8 @@ async fn rejected_batch_does_not_block_later_ones() {
     for index in 1..=3 {
         batch(&node, index).await;
     }
-    let figures = until(&node, |f| f.posted == 2 && f.waiting == 1).await;
-    assert_eq!(figures.failing.unwrap().1, "https://hook.example/: 422");
+    let stats = until(&node, |f| f.posted == 2 && f.waiting == 1).await;
+    assert_eq!(stats.failing.unwrap().1, "https://hook.example/: 422");
     assert_eq!(node.written(), ["p0.1.0"]);
     *server.unwanted.lock() = None;
     until(&node, |f| f.waiting == 0 && f.failing.is_none()).await;

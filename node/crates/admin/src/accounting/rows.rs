@@ -23,12 +23,12 @@ pub struct AcctRows {
 }
 
 /// Finds a message's accounting rows on this node, or else on the first other node that has any.
-pub(crate) async fn in_files(ports: &Ports, scope: Scope, id: MessageId) -> proto::MessageReply {
-    let mut own = filed(ports, id).await;
+pub(crate) async fn find_rows(ports: &Ports, scope: Scope, id: MessageId) -> proto::MessageReply {
+    let mut own = find_local_rows(ports, id).await;
     if scope == Scope::Here || !own.outcomes.is_empty() {
         return own;
     }
-    let (others, _) = fan_out::ask(ports, scope, DEADLINE, |mut peer| async move {
+    let (others, _) = fan_out::call_all(ports, scope, DEADLINE, |mut peer| async move {
         let request = proto::MessageRequest { id: id.to_string(), in_files: true };
         Ok(peer.message(request).await?.into_inner())
     })
@@ -44,7 +44,7 @@ pub(crate) async fn in_files(ports: &Ports, scope: Scope, id: MessageId) -> prot
 }
 
 /// Finds a message's rows in this node's accounting files.
-pub(crate) async fn filed(ports: &Ports, id: MessageId) -> proto::MessageReply {
+pub(crate) async fn find_local_rows(ports: &Ports, id: MessageId) -> proto::MessageReply {
     let found = ports.accounting.find(id).await;
     proto::MessageReply {
         id: id.to_string(),

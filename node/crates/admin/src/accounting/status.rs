@@ -5,22 +5,22 @@ use convoy_base::id::NodeId;
 use convoy_proto::admin as proto;
 
 use crate::Ports;
-use crate::ports::AcctFigures;
+use crate::ports::LocalAcctStatus;
 use crate::rpc::fan_out::{self, Scope};
 
 /// The accounting status of the nodes in `scope`.
 pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::AcctStatusReply {
-    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         Ok(peer.acct_status(proto::AcctStatusRequest {}).await?.into_inner())
     });
     let (own, (others, missing)) = tokio::join!(own_status(ports), others);
     let gone = missing.into_iter().map(|gone| (NodeId(gone.node), Err(gone.reason)));
-    together(own, others.into_iter().map(|(node, reply)| (node, Ok(reply))).chain(gone).collect())
+    merge(own, others.into_iter().map(|(node, reply)| (node, Ok(reply))).chain(gone).collect())
 }
 
 /// This node's own status, as a reply with one replica.
 async fn own_status(ports: &Ports) -> proto::AcctStatusReply {
-    let AcctFigures { collector, here } = ports.accounting.figures().await;
+    let LocalAcctStatus { collector, here } = ports.accounting.figures().await;
     let reply = proto::AcctStatusReply {
         collector: collector.map_or(0, |node| node.0),
         here: here.collector,
@@ -28,11 +28,11 @@ async fn own_status(ports: &Ports) -> proto::AcctStatusReply {
         files: here.files.clone(),
         replicas: vec![here],
     };
-    together(reply, Vec::new())
+    merge(reply, Vec::new())
 }
 
 /// Merges this node's reply with the local status, or the error, of each other node.
-fn together(
+fn merge(
     own: proto::AcctStatusReply,
     others: Vec<(NodeId, Result<proto::AcctStatusReply, String>)>,
 ) -> proto::AcctStatusReply {
@@ -88,13 +88,13 @@ mod tests {
             (NodeId(4), Ok(of(4, false, 0))),
         ];
         // Node 1 does not know yet that it is no longer the collector.
-        let all = together(of(1, true, 47), others);
+        let all = merge(of(1, true, 47), others);
         let lags: Vec<Option<u64>> = all.replicas.iter().map(|r| r.lag_entries).collect();
         assert_eq!(lags, [Some(3), Some(0), None, None]);
         assert_eq!((all.collector, all.waiting_rows), (2, 7));
         assert_eq!(all.replicas[2].error, "it does not answer");
 
-        let alone = together(of(1, false, 47), Vec::new());
+        let alone = merge(of(1, false, 47), Vec::new());
         assert_eq!(alone.replicas[0].lag_entries, None, "there is no collector to compare with");
     }
 }

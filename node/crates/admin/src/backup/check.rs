@@ -7,7 +7,7 @@ use convoy_base::DAYS_MAX;
 use convoy_config::Bundle;
 use convoy_proto::storage as proto;
 use convoy_state::meta::model::throttle::read as read_word;
-use convoy_state::meta::model::{BrokenHost, Configuration, OperatorPass, ReplicationFactor};
+use convoy_state::meta::model::{BrokenHost, Configuration, OperatorCertRecord, ReplicationFactor};
 use convoy_state::meta::queue_pattern::QueuePattern;
 use prost::Message;
 
@@ -37,7 +37,7 @@ pub(super) fn check(backup: &Backup) -> Result<(), String> {
     each("host with broken TLS", &backup.broken_tls, |row| BrokenHost::read(row.clone()).is_ok())?;
     each("TLS report", &backup.tls_days, |_| true)?;
     each("operator", &backup.operators, |row| {
-        !row.serial.is_empty() && OperatorPass::read(row.clone()).is_ok()
+        !row.serial.is_empty() && OperatorCertRecord::read(row.clone()).is_ok()
     })
 }
 

@@ -19,7 +19,7 @@ const CHECKSUM_BYTES: usize = 32;
 
 /// Why a backup file cannot be decoded or encoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FileError {
+pub enum BackupFileError {
     /// The file does not start with the magic bytes of a backup.
     #[error("the file is not a Convoy backup; `mtactl backup` makes one")]
     Foreign,
@@ -45,10 +45,10 @@ pub enum FileError {
 /// # Errors
 ///
 /// Fails if the file would be larger than [`MAX_FILE_BYTES`].
-pub fn encode(backup: &Backup) -> Result<Vec<u8>, FileError> {
+pub fn encode(backup: &Backup) -> Result<Vec<u8>, BackupFileError> {
     let length = backup.encoded_len();
     if HEADER_BYTES + length + CHECKSUM_BYTES > MAX_FILE_BYTES {
-        return Err(FileError::TooLarge);
+        return Err(BackupFileError::TooLarge);
     }
     let mut file = [MAGIC, &VERSION.to_be_bytes(), &(length as u64).to_be_bytes()].concat();
     file.extend(backup.encode_to_vec());
@@ -62,21 +62,22 @@ pub fn encode(backup: &Backup) -> Result<Vec<u8>, FileError> {
 /// # Errors
 ///
 /// Fails if the file is not a backup, or is truncated, damaged, of another version or invalid.
-pub fn decode(file: &[u8]) -> Result<Backup, FileError> {
-    let truncated = || FileError::Truncated(file.len());
-    let rest = file.strip_prefix(MAGIC).ok_or(FileError::Foreign)?;
+pub fn decode(file: &[u8]) -> Result<Backup, BackupFileError> {
+    let truncated = || BackupFileError::Truncated(file.len());
+    let rest = file.strip_prefix(MAGIC).ok_or(BackupFileError::Foreign)?;
     let (version, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
     let (length, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
     let (content, checksum) = rest.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(truncated)?;
     if Sha256::digest(&file[..file.len() - CHECKSUM_BYTES])[..] != checksum[..] {
         let is_short = (content.len() as u64) < u64::from_be_bytes(*length);
-        return Err(if is_short { truncated() } else { FileError::Damaged });
+        return Err(if is_short { truncated() } else { BackupFileError::Damaged });
     }
     match u32::from_be_bytes(*version) {
         VERSION => {}
-        other => return Err(FileError::Version(other)),
+        other => return Err(BackupFileError::Version(other)),
     }
-    let backup = Backup::decode(content).map_err(|error| FileError::Invalid(error.to_string()))?;
-    check::check(&backup).map_err(FileError::Invalid)?;
+    let backup =
+        Backup::decode(content).map_err(|error| BackupFileError::Invalid(error.to_string()))?;
+    check::check(&backup).map_err(BackupFileError::Invalid)?;
     Ok(backup)
 }

@@ -6,7 +6,7 @@
 
 use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change::{Kind, Restore};
-use convoy_state::meta::apply::members::VERSIONS;
+use convoy_state::meta::apply::members::MAX_CONFIG_VERSIONS;
 use convoy_state::meta::model::Change;
 
 /// The configuration versions that a restore adds.
@@ -33,7 +33,7 @@ impl Versions {
             if is_active { before } else { last.version.max(before + missing.len() as u64 + 1) };
         let is_free = |number: &u64| current.iter().all(|has| has.version != *number);
         // Versions beyond the history limit would be dropped immediately, so they are not added.
-        let numbers = (1..after).rev().take(VERSIONS - 1).filter(is_free);
+        let numbers = (1..after).rev().take(MAX_CONFIG_VERSIONS - 1).filter(is_free);
         let numbered =
             |row: &proto::Configuration, version| proto::Configuration { version, ..row.clone() };
         let earlier = missing.into_iter().zip(numbers).map(|(row, n)| numbered(row, n)).collect();

@@ -13,7 +13,7 @@ use convoy_state::meta::apply::tls::is_kept as is_kept_tls_day;
 use convoy_state::meta::apply::warm_up::{is_kept as is_kept_warm_up, merged as merged_warm_up};
 use convoy_state::meta::model::tls::day_of;
 use convoy_state::meta::model::{Change, ReplicationFactor, Serial};
-use convoy_state::meta::pause::{Switch, SwitchChange, Turn};
+use convoy_state::meta::pause::{PauseAction, PauseChange, PauseKind};
 use convoy_state::meta::queue_pattern::QueuePattern;
 use prost::Message;
 
@@ -72,9 +72,9 @@ pub type Counts = BTreeMap<Kind, usize>;
 
 /// The changes that a restore has to propose.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct RestorePlan {
     /// The queues and jobs to pause.
-    pub switches: Vec<SwitchChange>,
+    pub switches: Vec<PauseChange>,
     /// The changes for all kinds that have no field of their own, in the order in which they must
     /// be proposed.
     pub changes: Vec<Change>,
@@ -88,7 +88,7 @@ pub struct Plan {
     pub operators_to_renew: BTreeSet<String>,
 }
 
-impl Plan {
+impl RestorePlan {
     /// Counts the items in a backup, by kind.
     #[must_use]
     pub fn contents(backup: &Backup) -> Counts {
@@ -113,10 +113,10 @@ impl Plan {
         let counts = Counts::from([(Kind::Configurations, versions.count())]);
         let mut plan = Self { versions, counts, ..Self::default() };
         let queues = (&saved.paused_queues[..], &current.paused_queues[..]);
-        plan.pauses(Kind::PausedQueues, Switch::PausedQueues, queues);
+        plan.pauses(Kind::PausedQueues, PauseKind::PausedQueues, queues);
         plan.pauses(
             Kind::PausedJobs,
-            Switch::PausedJobs,
+            PauseKind::PausedJobs,
             (&saved.paused_jobs, &current.paused_jobs),
         );
         plan.restraints(saved, current);
@@ -132,10 +132,11 @@ impl Plan {
         plan
     }
 
-    fn pauses(&mut self, kind: Kind, switch: Switch, (saved, current): (&[String], &[String])) {
+    fn pauses(&mut self, kind: Kind, switch: PauseKind, (saved, current): (&[String], &[String])) {
         let missing: Vec<_> = saved.iter().filter(|what| !current.contains(what)).collect();
         self.counts.insert(kind, missing.len());
-        let pause = |what: &String| SwitchChange { switch, turn: Turn::On, what: what.clone() };
+        let pause =
+            |what: &String| PauseChange { switch, turn: PauseAction::On, what: what.clone() };
         self.switches.extend(missing.into_iter().map(pause));
     }
 
@@ -143,7 +144,7 @@ impl Plan {
     /// differs, all are replayed in their original order.
     fn restraints(&mut self, saved: &Backup, current: &Backup) {
         let has = by_key(&current.restraints, |row| (row.source.clone(), row.queues.clone()));
-        let mut rows = effective_restraints(&saved.restraints);
+        let mut rows = effective_throttles(&saved.restraints);
         let differs = |row: &&proto::Restraint| {
             let known = has.get(&(row.source.clone(), row.queues.clone()));
             known.is_none_or(|known| {
@@ -252,7 +253,7 @@ impl Plan {
 
 /// Returns the back-off and source settings in the order in which they were made. A setting that
 /// lifts a restriction is kept only if it is an exception to an earlier pattern.
-fn effective_restraints(all: &[proto::Restraint]) -> Vec<proto::Restraint> {
+fn effective_throttles(all: &[proto::Restraint]) -> Vec<proto::Restraint> {
     let pattern = |row: &proto::Restraint| QueuePattern::parse(&row.queues).ok();
     let holding = all.iter().filter(|row| row.holds).filter_map(|row| Some((row, pattern(row)?)));
     let open: Vec<_> = holding.filter(|(_, pattern)| pattern.is_open()).collect();

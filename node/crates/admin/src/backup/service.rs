@@ -10,11 +10,11 @@ use convoy_proto::admin::{
 use convoy_proto::backup as proto;
 use convoy_proto::backup::backups_server::{Backups, BackupsServer};
 use convoy_state::api::Export;
-use convoy_state::meta::model::{Changed, Configuration, ReplicationFactor};
+use convoy_state::meta::model::{ChangeOutcome, Configuration, ReplicationFactor};
 use tonic::{Code, Request, Status};
 
 use super as backup;
-use super::{Backup, Counts, MAX_FILE_BYTES, Plan, RESTORE_LEVEL, Versions};
+use super::{Backup, Counts, MAX_FILE_BYTES, RESTORE_LEVEL, RestorePlan, Versions};
 use crate::cluster::bootstrap;
 use crate::config::push;
 use crate::node::control::is_valid;
@@ -23,7 +23,7 @@ use crate::rpc::reply::{Reply, not_recorded, refused, reply};
 use crate::{LOCAL_KEY, Ports};
 
 /// How long this node may take to catch up with the meta group.
-const CATCH_UP: Duration = Duration::from_secs(15);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Allowance, in bytes, for the fields of a request other than the backup file.
 const REQUEST_OVERHEAD: usize = 1024;
 
@@ -45,30 +45,30 @@ impl Backups for Service {
     async fn save(&self, request: Request<proto::SaveRequest>) -> Reply<proto::SaveReply> {
         let is_local = request.metadata().contains_key(LOCAL_KEY);
         let who = caller::name(&request).await;
-        reply(self.make(is_local, who)).await
+        reply(self.create_backup(is_local, who)).await
     }
 
     async fn restore(&self, request: Request<proto::RestoreRequest>) -> Reply<proto::RestoreReply> {
         let who = caller::name(&request).await;
-        reply(self.bring_back(request.into_inner(), who)).await
+        reply(self.restore_backup(request.into_inner(), who)).await
     }
 }
 
 impl Service {
-    async fn make(&self, is_local: bool, who: String) -> Result<proto::SaveReply, Status> {
+    async fn create_backup(&self, is_local: bool, who: String) -> Result<proto::SaveReply, Status> {
         if !is_local {
             let hint = "; `mtactl --local backup` saves this node's copy, which may be out of date";
             self.catch_up(hint).await?;
         }
         let state = self.export().await?;
-        let saved = counts(Plan::contents(&state));
+        let saved = counts(RestorePlan::contents(&state));
         let file = off_thread(move || backup::encode(&state)).await?;
         let file = file.map_err(|error| Status::failed_precondition(error.to_string()))?;
         tracing::info!("a backup of {} bytes was made for {who}", file.len());
         Ok(proto::SaveReply { file: file.into(), saved })
     }
 
-    async fn bring_back(
+    async fn restore_backup(
         &self,
         request: proto::RestoreRequest,
         who: String,
@@ -106,10 +106,10 @@ impl Service {
     }
 
     /// Computes the changes that a restore would make to the current cluster state.
-    async fn plan(&self, saved: &Arc<Backup>) -> Result<Plan, Status> {
+    async fn plan(&self, saved: &Arc<Backup>) -> Result<RestorePlan, Status> {
         self.catch_up("").await?;
         let (saved, current, now) = (Arc::clone(saved), self.export().await?, self.queue.now());
-        off_thread(move || Plan::new(&saved, &current, now)).await
+        off_thread(move || RestorePlan::new(&saved, &current, now)).await
     }
 
     fn check_level(&self) -> Result<(), Status> {
@@ -143,7 +143,8 @@ impl Service {
         pushed: Option<&mut ConfigPushReply>,
     ) -> Result<(), Status> {
         if let Some((activation, pushed)) = versions.activation().zip(pushed) {
-            if self.queue.change(activation).await.map_err(not_recorded)? == Changed::Refused {
+            if self.queue.change(activation).await.map_err(not_recorded)? == ChangeOutcome::Refused
+            {
                 return Err(Status::aborted(
                     "the active configuration changed during the restore. The items restored so \
                      far are kept; repeat the command",
@@ -172,7 +173,7 @@ impl Service {
     }
 
     async fn catch_up(&self, hint: &str) -> Result<(), Status> {
-        match tokio::time::timeout(CATCH_UP, self.queue.catch_up()).await {
+        match tokio::time::timeout(CATCH_UP_TIMEOUT, self.queue.catch_up()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(Status::unavailable(format!(
                 "no majority of the nodes answers (mtactl cluster status){hint}"

@@ -5,7 +5,7 @@ use convoy_base::id::GroupId;
 use convoy_proto::storage as proto;
 use convoy_state::command::{Draft, entry};
 use convoy_state::machine::Memory;
-use convoy_state::machine::{Answer, Committed, Machine as _, Table, View as _};
+use convoy_state::machine::{CommandResult, CommittedEntry, StateMachine as _, Table, View as _};
 use convoy_state::meta::apply::{MetaMachine, MetaView, export};
 use convoy_state::meta::model::tls::day_start;
 use convoy_state::meta::model::{Change, Configuration, Serial};
@@ -28,22 +28,28 @@ impl Meta {
     fn new() -> Self {
         let (machine, view) = MetaMachine::new();
         let mut meta = Self { machine, view, state: Memory::default(), index: 0 };
-        assert_eq!(meta.change(&Change::raise_level(RESTORE_LEVEL)), Answer::Done);
+        assert_eq!(meta.change(&Change::raise_level(RESTORE_LEVEL)), CommandResult::Done);
         meta
     }
 
-    fn propose(&mut self, mut draft: Draft) -> Answer {
+    fn propose(&mut self, mut draft: Draft) -> CommandResult {
         self.index += 1;
         let payload = entry(RESTORE_LEVEL, NOW, std::iter::once(&mut draft)).payload;
         let (group, index) = (GroupId::META, self.index);
-        let committed =
-            Committed { group, index, term: 1, format: RESTORE_LEVEL, payload, bodies: Vec::new() };
+        let committed = CommittedEntry {
+            group,
+            index,
+            term: 1,
+            format: RESTORE_LEVEL,
+            payload,
+            bodies: Vec::new(),
+        };
         let answers = self.machine.apply(&committed, &mut self.state).unwrap();
         self.machine.written().unwrap();
         answers[0]
     }
 
-    fn change(&mut self, change: &Change) -> Answer {
+    fn change(&mut self, change: &Change) -> CommandResult {
         self.propose(Draft::cluster(change))
     }
 
@@ -68,8 +74,8 @@ impl Meta {
         kept.into_iter().map(|row| (row.version, row.files[0].text.clone())).collect()
     }
 
-    fn plan(&self, saved: &Backup) -> Plan {
-        Plan::new(&decode(&encode(saved).unwrap()).unwrap(), &self.export(), NOW)
+    fn plan(&self, saved: &Backup) -> RestorePlan {
+        RestorePlan::new(&decode(&encode(saved).unwrap()).unwrap(), &self.export(), NOW)
     }
 
     /// Runs a complete restore and returns the number of items changed.
@@ -82,7 +88,7 @@ impl Meta {
         }
         let active = self.active();
         for change in plan.versions.history() {
-            assert_eq!(self.change(&change), Answer::Done);
+            assert_eq!(self.change(&change), CommandResult::Done);
             assert_eq!(self.active(), active, "an old version must never become active");
         }
         let again = self.plan(saved);
@@ -134,7 +140,7 @@ fn full() -> Backup {
 #[test]
 fn every_kind_is_restored_and_a_second_restore_changes_nothing() {
     let (saved, mut meta) = (full(), Meta::new());
-    assert_eq!(meta.restore(&saved), Plan::contents(&saved).values().sum::<usize>());
+    assert_eq!(meta.restore(&saved), RestorePlan::contents(&saved).values().sum::<usize>());
     let mut restored = meta.export();
     assert!(restored.restraints[0].index < restored.restraints[1].index);
     (restored.restraints[0].index, restored.restraints[1].index) = (1, 2);
@@ -150,8 +156,8 @@ fn restored_versions_are_numbered_after_the_existing_ones() {
     meta.push("own");
     // A restore that was interrupted after the activation.
     let activation = meta.plan(&saved).versions.activation().unwrap();
-    assert_eq!(meta.change(&activation), Answer::Done);
-    assert_eq!(meta.change(&activation), Answer::Refused);
+    assert_eq!(meta.change(&activation), CommandResult::Done);
+    assert_eq!(meta.change(&activation), CommandResult::Refused);
     assert_eq!(meta.restore(&saved), 2);
     let expected = [(1, "own"), (2, "a"), (3, "b"), (4, "c")].map(|(n, text)| (n, text.into()));
     assert_eq!(meta.history(), expected);
@@ -218,10 +224,11 @@ fn every_flipped_bit_and_every_truncation_is_refused() {
         let mut damaged = file.clone();
         damaged[at] ^= 1 << (at % 8);
         assert!(decode(&damaged).is_err(), "byte {at}");
-        let expected = if at < 14 { FileError::Foreign } else { FileError::Truncated(at) };
+        let expected =
+            if at < 14 { BackupFileError::Foreign } else { BackupFileError::Truncated(at) };
         assert_eq!(decode(&file[..at]), Err(expected));
     }
-    assert_eq!(decode(&[&file[..], b"\n"].concat()), Err(FileError::Damaged));
+    assert_eq!(decode(&[&file[..], b"\n"].concat()), Err(BackupFileError::Damaged));
 }
 
 #[test]
@@ -231,7 +238,7 @@ fn a_newer_file_version_is_reported() {
     file[17] = 2;
     let checksum = Sha256::digest(&file);
     file.extend_from_slice(&checksum);
-    assert_eq!(decode(&file), Err(FileError::Version(2)));
+    assert_eq!(decode(&file), Err(BackupFileError::Version(2)));
 }
 
 #[test]
@@ -247,6 +254,6 @@ fn items_that_would_stop_the_state_machine_are_refused() {
     for spoil in spoilers {
         let mut backup = full();
         spoil(&mut backup);
-        assert!(matches!(decode(&encode(&backup).unwrap()), Err(FileError::Invalid(_))));
+        assert!(matches!(decode(&encode(&backup).unwrap()), Err(BackupFileError::Invalid(_))));
     }
 }

@@ -9,22 +9,22 @@ use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::admin as proto;
 use convoy_state::api::{AuditError, AuditPoint};
 use convoy_state::codec::DUPLICATES_FORMAT;
-use convoy_state::model::{GroupFigures, OutboxPosition};
-use convoy_state::partition::audit::{AuditFigures, Audited};
+use convoy_state::model::{OutboxPosition, RaftGroupStatus};
+use convoy_state::partition::audit::{AuditTotals, PartitionAudit};
 use data_encoding::HEXLOWER;
 use tonic::Status;
 
-use super::members::{self, Told};
+use super::members::{self, NodeReports};
 use crate::rpc::fan_out::{self, Scope};
 use crate::service::Ports;
 
 /// Default timeout for the audit of one partition.
-const MOST: Duration = Duration::from_secs(60);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Additional time for a replica to reach the audit's log index.
-const REACH: Duration = Duration::from_secs(15);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How many entries ahead of the log the audit index is placed on successive attempts. A busier
 /// partition needs a larger distance.
-const AHEAD: [u64; 4] = [16, 128, 1024, 16_384];
+const INDEX_LEADS: [u64; 4] = [16, 128, 1024, 16_384];
 
 /// Audits all partitions, or only the local replica of one if the request has an audit point.
 pub(crate) async fn audit(
@@ -35,17 +35,17 @@ pub(crate) async fn audit(
     if let Some(point) = request.point {
         let group = GroupId(point.group);
         let index = (point.index > 0).then_some(point.index);
-        let one = here(ports, &request, group, index).await?;
+        let one = audit_local(ports, &request, group, index).await?;
         return Ok(with_marks(ports, one));
     }
-    let Told { views, missing, .. } = members::told(ports, scope).await;
+    let NodeReports { views, missing, .. } = members::collect_reports(ports, scope).await;
     let counts_duplicates = ports.meta.cluster().borrow().level >= DUPLICATES_FORMAT;
     let mut reply =
         proto::AuditReply { missing, counts_duplicates, ..proto::AuditReply::default() };
     let mut marks = read_marks(marks(ports));
     for (group, replicas) in partitions(&views) {
-        let said = compare(ports, &request, group, &replicas, &mut marks).await;
-        reply.partitions.push(said);
+        let results = compare(ports, &request, group, &replicas, &mut marks).await;
+        reply.partitions.push(results);
     }
     for partition in &mut reply.partitions {
         check_marks(partition, &marks);
@@ -55,8 +55,8 @@ pub(crate) async fn audit(
 
 /// Maps each partition to its replicas on the nodes that responded. The map of a partition may be
 /// empty.
-fn partitions(views: &members::Views) -> BTreeMap<GroupId, BTreeMap<NodeId, GroupFigures>> {
-    let mut partitions: BTreeMap<GroupId, BTreeMap<NodeId, GroupFigures>> = BTreeMap::new();
+fn partitions(views: &members::Views) -> BTreeMap<GroupId, BTreeMap<NodeId, RaftGroupStatus>> {
+    let mut partitions: BTreeMap<GroupId, BTreeMap<NodeId, RaftGroupStatus>> = BTreeMap::new();
     for (node, seen) in views {
         for one in seen.iter().filter(|one| one.group.is_partition()) {
             let replicas = partitions.entry(one.group).or_default();
@@ -73,60 +73,64 @@ async fn compare(
     ports: &Ports,
     request: &proto::AuditRequest,
     group: GroupId,
-    replicas: &BTreeMap<NodeId, GroupFigures>,
+    replicas: &BTreeMap<NodeId, RaftGroupStatus>,
     marks: &mut BTreeMap<GroupId, OutboxPosition>,
 ) -> proto::AuditedPartition {
     let leads = replicas.iter().filter(|(node, one)| one.leader == Some(**node));
     let leader = leads.max_by_key(|(_, one)| one.term);
     let leader = leader.map(|(node, _)| *node);
-    let known = || newest(&ports.cluster.groups(), group, replicas);
+    let known = || last_index(&ports.cluster.groups(), group, replicas);
     let mut last = known();
     let alone = replicas.len() == 1;
-    let mut said = Vec::new();
-    for ahead in AHEAD {
+    let mut results = Vec::new();
+    for ahead in INDEX_LEADS {
         // Without a leader the log does not advance, so each replica is read at its current index.
         let index = (!alone && leader.is_some()).then_some(last + ahead);
-        said = ask_replicas(ports, request, group, index, replicas).await;
-        let missed = said.iter().any(|(_, one)| matches!(one, Err(text) if text == TOO_LATE));
+        results = ask_replicas(ports, request, group, index, replicas).await;
+        let missed = results.iter().any(|(_, one)| matches!(one, Err(text) if text == TOO_LATE));
         if !missed {
             break;
         }
-        last = said
+        last = results
             .iter()
             .filter_map(|(_, one)| Some(one.as_ref().ok()?.partitions.first()?.applied))
             .fold(known().max(last + ahead), u64::max);
     }
-    for (_, one) in &said {
+    for (_, one) in &results {
         for (group, at) in one.iter().flat_map(|reply| read_marks(reply.marks.clone())) {
             let known = marks.entry(group).or_default();
             *known = at.max(*known);
         }
     }
-    put_together(group, leader, said)
+    merge_results(group, leader, results)
 }
 
 /// The last log index of a partition that this node knows of. The local view is included because
 /// the other nodes' views have aged while earlier partitions were audited.
-fn newest(own: &[GroupFigures], group: GroupId, replicas: &BTreeMap<NodeId, GroupFigures>) -> u64 {
+fn last_index(
+    own: &[RaftGroupStatus],
+    group: GroupId,
+    replicas: &BTreeMap<NodeId, RaftGroupStatus>,
+) -> u64 {
     let own = own.iter().filter(|one| one.group == group).map(|one| one.last);
     replicas.values().map(|one| one.last).chain(own).max().unwrap_or(0)
 }
 
 const TOO_LATE: &str = "the replica is beyond the entry";
 
-type Said = Vec<(NodeId, Result<proto::AuditReply, String>)>;
+type ReplicaResults = Vec<(NodeId, Result<proto::AuditReply, String>)>;
 
 async fn ask_replicas(
     ports: &Ports,
     request: &proto::AuditRequest,
     group: GroupId,
     index: Option<u64>,
-    replicas: &BTreeMap<NodeId, GroupFigures>,
-) -> Said {
+    replicas: &BTreeMap<NodeId, RaftGroupStatus>,
+) -> ReplicaResults {
     let point = proto::AuditPoint { group: group.0, index: index.unwrap_or(0) };
     let passed = proto::AuditRequest { point: Some(point), ..*request };
-    let deadline = most(request) + REACH;
-    let others = fan_out::ask_some(
+    let deadline = partition_timeout(request) + CATCH_UP_TIMEOUT;
+    let others = fan_out::call_some(
         ports,
         deadline,
         |node| replicas.contains_key(&node),
@@ -136,25 +140,30 @@ async fn ask_replicas(
         if !replicas.contains_key(&ports.cluster.me()) {
             return None;
         }
-        Some(here(ports, request, group, index).await)
+        Some(audit_local(ports, request, group, index).await)
     };
     let (own, (others, missing)) = tokio::join!(own, others);
-    let mut said: Said = others.into_iter().map(|(node, reply)| (node, Ok(reply))).collect();
-    said.extend(missing.into_iter().map(|gone| (NodeId(gone.node), Err(gone.reason))));
+    let mut results: ReplicaResults =
+        others.into_iter().map(|(node, reply)| (node, Ok(reply))).collect();
+    results.extend(missing.into_iter().map(|gone| (NodeId(gone.node), Err(gone.reason))));
     if let Some(own) = own {
         let own = own.map(|one| with_marks(ports, one));
-        said.push((ports.cluster.me(), own.map_err(|status| status.message().to_owned())));
+        results.push((ports.cluster.me(), own.map_err(|status| status.message().to_owned())));
     }
-    said.sort_by_key(|(node, _)| *node);
-    said
+    results.sort_by_key(|(node, _)| *node);
+    results
 }
 
 /// Merges the results of a partition's replicas. The leader's result is authoritative, and the
 /// others must have the same state.
-fn put_together(group: GroupId, leader: Option<NodeId>, said: Said) -> proto::AuditedPartition {
+fn merge_results(
+    group: GroupId,
+    leader: Option<NodeId>,
+    results: ReplicaResults,
+) -> proto::AuditedPartition {
     let mut audited: Vec<(NodeId, proto::AuditedPartition)> = Vec::new();
     let mut failed = Vec::new();
-    for (node, one) in said {
+    for (node, one) in results {
         match one.map(|reply| reply.partitions.into_iter().next()) {
             Ok(Some(one)) => audited.push((node, one)),
             Ok(None) => failed.push(format!("{node} returned no result")),
@@ -205,13 +214,14 @@ fn put_together(group: GroupId, leader: Option<NodeId>, said: Said) -> proto::Au
 }
 
 /// Audits this node's replica of one partition.
-async fn here(
+async fn audit_local(
     ports: &Ports,
     request: &proto::AuditRequest,
     group: GroupId,
     index: Option<u64>,
 ) -> Result<proto::AuditedPartition, Status> {
-    let point = AuditPoint { group, index, bodies: !request.no_bodies, most: most(request) };
+    let point =
+        AuditPoint { group, index, bodies: !request.no_bodies, most: partition_timeout(request) };
     let node = ports.cluster.me().0;
     match ports.examine.audit(point).await {
         Ok(audited) => Ok(partition(node, audited)),
@@ -222,7 +232,7 @@ async fn here(
             unfinished: true,
             findings: vec![format!(
                 "the scan did not finish within {} s: see --timeout",
-                most(request).as_secs()
+                partition_timeout(request).as_secs()
             )],
             ..proto::AuditedPartition::default()
         }),
@@ -232,9 +242,9 @@ async fn here(
     }
 }
 
-fn most(request: &proto::AuditRequest) -> Duration {
+fn partition_timeout(request: &proto::AuditRequest) -> Duration {
     match request.most_ms {
-        0 => MOST,
+        0 => DEFAULT_TIMEOUT,
         ms => Duration::from_millis(ms),
     }
 }
@@ -276,7 +286,7 @@ fn read_marks(marks: Vec<proto::AuditMark>) -> BTreeMap<GroupId, OutboxPosition>
     marks.iter().map(|mark| (GroupId(mark.group), read_mark(mark))).collect()
 }
 
-fn partition(node: u64, audited: Audited) -> proto::AuditedPartition {
+fn partition(node: u64, audited: PartitionAudit) -> proto::AuditedPartition {
     proto::AuditedPartition {
         name: audited.group.to_string(),
         group: audited.group.0,
@@ -294,7 +304,7 @@ fn partition(node: u64, audited: Audited) -> proto::AuditedPartition {
     }
 }
 
-const fn figures(f: AuditFigures) -> proto::AuditFigures {
+const fn figures(f: AuditTotals) -> proto::AuditFigures {
     proto::AuditFigures {
         accepted: f.accepted,
         delivered: f.delivered,

@@ -6,18 +6,18 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{NodeId, Role};
 use convoy_proto::admin as proto;
-use convoy_state::meta::model::{Cluster, ReplicationFactor, Standing, TOPOLOGY_LEVEL};
+use convoy_state::meta::model::{Cluster, MemberLifecycle, ReplicationFactor, TOPOLOGY_LEVEL};
 use tonic::Status;
 
 use crate::ports::Revoke;
 use crate::service::Ports;
 
 /// Maximum lifetime of a join token, to limit the risk from a leaked one.
-const TOKEN_MOST: Duration = Duration::from_secs(7 * 86_400);
+const MAX_TOKEN_TTL: Duration = Duration::from_secs(7 * 86_400);
 /// Maximum lifetime of an operator's credentials.
-const CREDENTIALS_MOST: Duration = Duration::from_secs(825 * 86_400);
+const MAX_CREDENTIALS_TTL: Duration = Duration::from_secs(825 * 86_400);
 /// Maximum length of an operator's name.
-const NAME_MOST: usize = 64;
+const MAX_NAME_LEN: usize = 64;
 
 /// Bootstraps a cluster from this node.
 pub(crate) async fn init(
@@ -37,7 +37,7 @@ pub(crate) async fn token(
     ports: &Ports,
     request: proto::ClusterTokenRequest,
 ) -> Result<proto::ClusterTokenReply, Status> {
-    let ttl = ttl(request.ttl_ms, TOKEN_MOST)?;
+    let ttl = ttl(request.ttl_ms, MAX_TOKEN_TTL)?;
     let replaces = (request.replaces != 0).then_some(NodeId(request.replaces));
     let pass = ports.founding.token(ttl, replaces).await?;
     tracing::info!("join token issued by administrator, valid until {}", pass.expires_at);
@@ -64,10 +64,10 @@ pub(crate) async fn operator(
     let name = request.name.as_str();
     if !is_name(name) {
         return Err(Status::invalid_argument(format!(
-            "`{name}` is not a valid operator name: use 1 to {NAME_MOST} letters, digits and .-_@"
+            "`{name}` is not a valid operator name: use 1 to {MAX_NAME_LEN} letters, digits and .-_@"
         )));
     }
-    let ttl = ttl(request.ttl_ms, CREDENTIALS_MOST)?;
+    let ttl = ttl(request.ttl_ms, MAX_CREDENTIALS_TTL)?;
     let pass = ports.founding.operator(name, role, ttl).await?;
     tracing::info!("credentials issued for {name} ({role}), valid until {}", pass.expires_at);
     Ok(proto::ClusterOperatorReply { credentials: pass.text, expires_ms: pass.expires_at.0 })
@@ -99,7 +99,9 @@ pub(crate) async fn revoke(
 ) -> Result<proto::OperatorRevokeReply, Status> {
     let what = match (request.name.as_str(), request.serial.as_str()) {
         ("", "") => {
-            return Err(Status::invalid_argument("an operator name or a serial number is required"));
+            return Err(Status::invalid_argument(
+                "an operator name or a serial number is required",
+            ));
         }
         ("", serial) => Revoke::Serial(serial.parse().map_err(|_| {
             Status::invalid_argument(format!("`{serial}` is not a valid serial number"))
@@ -141,7 +143,8 @@ fn check_factor(cluster: &Cluster, factor: ReplicationFactor) -> Result<(), Stri
              first (mtactl cluster upgrade)"
         ));
     }
-    let members = cluster.members.values().filter(|m| m.standing != Standing::Removing).count();
+    let members =
+        cluster.members.values().filter(|m| m.standing != MemberLifecycle::Removing).count();
     if voters > cluster.replication_factor.voters() && members < voters {
         return Err(format!(
             "a replication factor of {voters} needs {voters} nodes, and the cluster has {}",
@@ -154,13 +157,13 @@ fn check_factor(cluster: &Cluster, factor: ReplicationFactor) -> Result<(), Stri
 /// Whether `name` is a valid operator name. It must be safe in the certificate's URI and in logs.
 fn is_name(name: &str) -> bool {
     let good = |c: char| c.is_ascii_alphanumeric() || ".-_@".contains(c);
-    (1..=NAME_MOST).contains(&name.len()) && name.chars().all(good)
+    (1..=MAX_NAME_LEN).contains(&name.len()) && name.chars().all(good)
 }
 
-fn ttl(ms: u64, most: Duration) -> Result<Duration, Status> {
+fn ttl(ms: u64, max_ttl: Duration) -> Result<Duration, Status> {
     let ttl = Duration::from_millis(ms);
-    if ttl.is_zero() || ttl > most {
-        let days = most.as_secs() / 86_400;
+    if ttl.is_zero() || ttl > max_ttl {
+        let days = max_ttl.as_secs() / 86_400;
         return Err(Status::invalid_argument(format!(
             "--ttl must be greater than zero and at most {days}d"
         )));
@@ -204,8 +207,8 @@ mod tests {
 
     #[test]
     fn lifetimes_are_bounded() {
-        assert!(ttl(0, TOKEN_MOST).is_err());
-        assert!(ttl(1, TOKEN_MOST).is_ok());
-        assert!(ttl(u64::MAX, TOKEN_MOST).is_err());
+        assert!(ttl(0, MAX_TOKEN_TTL).is_err());
+        assert!(ttl(1, MAX_TOKEN_TTL).is_ok());
+        assert!(ttl(u64::MAX, MAX_TOKEN_TTL).is_err());
     }
 }

@@ -6,13 +6,13 @@ use convoy_state::meta::model::Cluster;
 use tonic::Status;
 
 use super::members::known_cluster;
-use crate::ports::Succession;
+use crate::ports::CaRotationStep;
 use crate::service::Ports;
 
 /// How long `replace` waits for the nodes to adopt the new CA. Reachable nodes need less.
-const PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
+const ROTATION_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 /// Interval between polls of the rotation's progress.
-const LOOK: std::time::Duration = std::time::Duration::from_millis(100);
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// Shows the CA, starts a rotation, or stops trusting the previous CA.
 pub(crate) async fn authority(
@@ -23,12 +23,12 @@ pub(crate) async fn authority(
     match request.step() {
         Step::Show => {}
         Step::Replace => {
-            ports.founding.succession(Succession::Begin).await?;
+            ports.founding.succession(CaRotationStep::Begin).await?;
             tracing::info!("new cluster CA created by administrator");
-            settled(ports).await;
+            await_rotation(ports).await;
         }
         Step::Forget => {
-            ports.founding.succession(Succession::End).await?;
+            ports.founding.succession(CaRotationStep::End).await?;
             tracing::info!("previous cluster CA removed by administrator");
         }
     }
@@ -38,8 +38,8 @@ pub(crate) async fn authority(
 }
 
 /// Waits until all nodes use the new CA, or until the timeout if a node is unreachable.
-async fn settled(ports: &Ports) {
-    let until = clock::monotonic() + PATIENCE;
+async fn await_rotation(ports: &Ports) {
+    let until = clock::monotonic() + ROTATION_TIMEOUT;
     let is_under_way = || {
         let cluster = known_cluster(ports);
         let other = cluster.identity.as_ref().and_then(|identity| identity.other.as_ref());
@@ -47,7 +47,7 @@ async fn settled(ports: &Ports) {
         is_next || cluster.distrustful().next().is_some()
     };
     while is_under_way() && clock::monotonic() < until {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -86,12 +86,12 @@ mod tests {
 
     use convoy_base::id::{NodeId, Role};
     use convoy_state::meta::model::{
-        Identity, Member, OperatorPass, OtherAuthority, Serial, trust_mark,
+        Identity, InactiveCa, Member, OperatorCertRecord, Serial, trust_fingerprint,
     };
 
     use super::*;
 
-    fn cluster(other: Option<OtherAuthority>) -> Cluster {
+    fn cluster(other: Option<InactiveCa>) -> Cluster {
         let identity = Identity {
             id: "c".to_owned(),
             authority_certificate_pem: "one".to_owned(),
@@ -99,8 +99,8 @@ mod tests {
             founded_at: Timestamp(1),
             other,
         };
-        let trust = trust_mark(&identity.trusted_pem());
-        let pass = |made: u64| OperatorPass {
+        let trust = trust_fingerprint(&identity.trusted_pem());
+        let pass = |made: u64| OperatorCertRecord {
             name: format!("made at {made}"),
             role: Role::Admin,
             made_at: Timestamp(made),
@@ -115,7 +115,7 @@ mod tests {
             passes: BTreeMap::from([
                 (Serial(vec![1]), pass(5)),
                 (Serial(vec![2]), pass(15)),
-                (Serial(vec![3]), OperatorPass { name: pass(15).name, ..pass(4) }),
+                (Serial(vec![3]), OperatorCertRecord { name: pass(15).name, ..pass(4) }),
             ]),
             identity: Some(identity),
             ..Cluster::default()
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn the_reply_lists_pending_nodes_and_operators_who_would_lose_access() {
-        let other = |key_pem| OtherAuthority {
+        let other = |key_pem| InactiveCa {
             certificate_pem: "two".to_owned(),
             key_pem,
             bridge_pem: String::new(),

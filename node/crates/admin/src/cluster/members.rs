@@ -11,13 +11,13 @@ use std::time::Duration;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::admin as proto;
 use convoy_state::format::FORMAT;
-use convoy_state::meta::model::{Cluster, Member, Standing};
-use convoy_state::model::GroupFigures;
+use convoy_state::meta::model::{Cluster, Member, MemberLifecycle};
+use convoy_state::model::RaftGroupStatus;
 use tonic::Status;
 
 use self::warnings::warnings;
 use self::wire::{read_view, view};
-use super::quorum::{Electorate, survival, survives};
+use super::quorum::{GroupVoters, fault_tolerance, keeps_quorum};
 use super::upgrade::{self, Programs};
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::refused;
@@ -25,13 +25,13 @@ use crate::service::Ports;
 
 /// A replica that lags by more entries than this is catching up. A smaller lag means nothing,
 /// because the nodes are not polled at the same instant.
-const BEHIND: u64 = 1_000;
+const MAX_LAG: u64 = 1_000;
 
 /// Each responding node's view of the Raft groups.
-pub(crate) type Views = BTreeMap<NodeId, Vec<GroupFigures>>;
+pub(crate) type Views = BTreeMap<NodeId, Vec<RaftGroupStatus>>;
 
 /// The status reports collected from all nodes.
-pub(crate) struct Told {
+pub(crate) struct NodeReports {
     pub views: Views,
     pub programs: Programs,
     /// The `cluster-zone` of each node that has one, whether or not it is in effect.
@@ -40,8 +40,8 @@ pub(crate) struct Told {
 }
 
 /// Asks all nodes for their Raft groups, versions and zones.
-pub(crate) async fn told(ports: &Ports, scope: Scope) -> Told {
-    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+pub(crate) async fn collect_reports(ports: &Ports, scope: Scope) -> NodeReports {
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         Ok(peer.cluster_status(proto::ClusterStatusRequest {}).await?.into_inner())
     });
     // Take the local view before waiting, so that an unresponsive node does not make the other
@@ -58,7 +58,7 @@ pub(crate) async fn told(ports: &Ports, scope: Scope) -> Told {
             zones.insert(node, reply.zone);
         }
     }
-    Told { views, programs, zones, missing }
+    NodeReports { views, programs, zones, missing }
 }
 
 /// Handles `cluster status`.
@@ -70,7 +70,7 @@ pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::ClusterStatusR
         let zone = ports.cluster.zone().unwrap_or_default();
         return proto::ClusterStatusReply { me: me.0, views, program, zone, ..Default::default() };
     }
-    let Told { views, programs, zones, missing } = told(ports, scope).await;
+    let NodeReports { views, programs, zones, missing } = collect_reports(ports, scope).await;
     let cluster = known_cluster(ports);
     let programs = upgrade::members(&cluster, &programs, &missing);
     let mut reply = overview(me, &cluster, &views, missing);
@@ -101,9 +101,9 @@ fn overview(
 ) -> proto::ClusterStatusReply {
     let groups = groups(views);
     let reachable: BTreeSet<NodeId> = views.keys().copied().collect();
-    let electorates: Vec<_> = groups.values().map(electorate).collect();
-    let survival = survival(&electorates, &reachable);
-    let zones = zones::survival(cluster, &electorates, &reachable);
+    let electorates: Vec<_> = groups.values().map(group_voters).collect();
+    let survival = fault_tolerance(&electorates, &reachable);
+    let zones = zones::fault_tolerance(cluster, &electorates, &reachable);
     let voter_sets = electorates.iter().flat_map(|group| group.voters);
     let factor = voter_sets.map(BTreeSet::len).min().unwrap_or(0);
     let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
@@ -128,8 +128,8 @@ fn overview(
 
 /// For each group, the authoritative view (the leader's, or else the newest) and the view of every
 /// node.
-type Groups<'a> = BTreeMap<GroupId, OfGroup<'a>>;
-type OfGroup<'a> = (&'a GroupFigures, BTreeMap<NodeId, &'a GroupFigures>);
+type Groups<'a> = BTreeMap<GroupId, GroupViews<'a>>;
+type GroupViews<'a> = (&'a RaftGroupStatus, BTreeMap<NodeId, &'a RaftGroupStatus>);
 
 fn groups(views: &Views) -> Groups<'_> {
     let mut groups = Groups::new();
@@ -140,7 +140,7 @@ fn groups(views: &Views) -> Groups<'_> {
         }
     }
     for (best, of) in groups.values_mut() {
-        let rank = |(node, view): &(&NodeId, &&GroupFigures)| {
+        let rank = |(node, view): &(&NodeId, &&RaftGroupStatus)| {
             (view.leader == Some(**node), view.term, view.applied)
         };
         if let Some((_, newest)) = of.iter().max_by_key(rank) {
@@ -150,8 +150,8 @@ fn groups(views: &Views) -> Groups<'_> {
     groups
 }
 
-fn is_behind(leading: &GroupFigures, replica: &GroupFigures) -> bool {
-    leading.last.saturating_sub(replica.last) > BEHIND
+fn is_behind(leading: &RaftGroupStatus, replica: &RaftGroupStatus) -> bool {
+    leading.last.saturating_sub(replica.last) > MAX_LAG
 }
 
 /// The replicas that count towards fault tolerance. Empty while the group has no leader.
@@ -159,35 +159,35 @@ fn is_behind(leading: &GroupFigures, replica: &GroupFigures) -> bool {
 /// The leader's in-sync set is checked against each replica's own report, which is the first to
 /// show that a replica has lost entries. A leader on an older version reports no such set, so only
 /// the lag decides then.
-fn in_sync(leading: &GroupFigures, of: &BTreeMap<NodeId, &GroupFigures>) -> BTreeSet<NodeId> {
+fn in_sync(leading: &RaftGroupStatus, of: &BTreeMap<NodeId, &RaftGroupStatus>) -> BTreeSet<NodeId> {
     if leader(of).is_none() {
         return BTreeSet::new();
     }
     let required = leading.in_sync.as_ref().map_or(0, |set| set.index);
-    let counts = |(node, view): &(&NodeId, &&GroupFigures)| {
+    let counts = |(node, view): &(&NodeId, &&RaftGroupStatus)| {
         leading.is_in_sync(**node) && view.last >= required && !is_behind(leading, view)
     };
     of.iter().filter(counts).map(|(node, _)| *node).collect()
 }
 
-fn electorate<'a>((leading, of): &OfGroup<'a>) -> Electorate<'a> {
-    Electorate { voters: leading.voter_sets(), fit: in_sync(leading, of) }
+fn group_voters<'a>((leading, of): &GroupViews<'a>) -> GroupVoters<'a> {
+    GroupVoters { voters: leading.voter_sets(), fit: in_sync(leading, of) }
 }
 
 /// The node that reports itself as leader, with the highest term.
-fn leader(of: &BTreeMap<NodeId, &GroupFigures>) -> Option<NodeId> {
+fn leader(of: &BTreeMap<NodeId, &RaftGroupStatus>) -> Option<NodeId> {
     let leads = of.iter().filter(|(node, view)| view.leader == Some(**node));
     leads.max_by_key(|(_, view)| view.term).map(|(node, _)| *node)
 }
 
-fn replicas(view: &GroupFigures) -> BTreeSet<NodeId> {
+fn replicas(view: &RaftGroupStatus) -> BTreeSet<NodeId> {
     view.voters.union(&view.learners).copied().collect()
 }
 
 fn group(
     cluster: &Cluster,
-    leading: &GroupFigures,
-    of: &BTreeMap<NodeId, &GroupFigures>,
+    leading: &RaftGroupStatus,
+    of: &BTreeMap<NodeId, &RaftGroupStatus>,
 ) -> proto::ClusterGroup {
     let current = in_sync(leading, of);
     let replica = |node: NodeId| {
@@ -223,7 +223,7 @@ fn members(
     groups: &Groups<'_>,
     missing: &[proto::Missing],
 ) -> Vec<proto::ClusterMember> {
-    let count = |counted: &dyn Fn(&OfGroup<'_>) -> bool| {
+    let count = |counted: &dyn Fn(&GroupViews<'_>) -> bool| {
         u32::try_from(groups.values().filter(|group| counted(group)).count()).unwrap_or(u32::MAX)
     };
     let member = |(node, member): (&NodeId, &Member)| {
@@ -263,27 +263,30 @@ pub(crate) async fn set_standing(
     let node = NodeId(request.node);
     let standing = match request.standing() {
         proto::MemberStanding::Unspecified => return Err(refused("a member state is required")),
-        proto::MemberStanding::MemberActive => Standing::Active,
-        proto::MemberStanding::MemberDraining => Standing::Draining,
-        proto::MemberStanding::MemberRemoving => Standing::Removing,
+        proto::MemberStanding::MemberActive => MemberLifecycle::Active,
+        proto::MemberStanding::MemberDraining => MemberLifecycle::Draining,
+        proto::MemberStanding::MemberRemoving => MemberLifecycle::Removing,
     };
     let cluster = ports.cluster.cluster();
     // A standalone node has no membership to update, so it only undrains itself.
-    if standing == Standing::Active && cluster.identity.is_none() && node == ports.cluster.me() {
+    if standing == MemberLifecycle::Active
+        && cluster.identity.is_none()
+        && node == ports.cluster.me()
+    {
         ports.runtime.undrain();
         return Ok(proto::SetStandingReply::default());
     }
-    known(&cluster, node)?;
-    if standing == Standing::Removing && !request.yes {
-        let Told { views, .. } = told(ports, Scope::Everywhere).await;
-        let objections = objections(&ports.cluster.cluster(), &views, node);
+    require_member(&cluster, node)?;
+    if standing == MemberLifecycle::Removing && !request.yes {
+        let NodeReports { views, .. } = collect_reports(ports, Scope::Everywhere).await;
+        let objections = removal_blockers(&ports.cluster.cluster(), &views, node);
         if !objections.is_empty() {
             return Ok(proto::SetStandingReply { objections });
         }
     }
     ports.cluster.set_standing(node, standing).await?;
     tracing::info!("{node} is set to {standing:?} by administrator");
-    if standing == Standing::Active {
+    if standing == MemberLifecycle::Active {
         undrain(ports, node).await;
     }
     Ok(proto::SetStandingReply::default())
@@ -296,7 +299,7 @@ async fn undrain(ports: &Ports, node: NodeId) {
         return ports.runtime.undrain();
     }
     let standing = proto::MemberStanding::MemberActive.into();
-    let asked = fan_out::ask_some(
+    let asked = fan_out::call_some(
         ports,
         fan_out::DEADLINE,
         |other| other == node,
@@ -308,7 +311,7 @@ async fn undrain(ports: &Ports, node: NodeId) {
     let _silent = asked.await;
 }
 
-fn known(cluster: &Cluster, node: NodeId) -> Result<(), Status> {
+fn require_member(cluster: &Cluster, node: NodeId) -> Result<(), Status> {
     if cluster.identity.is_none() {
         return Err(Status::failed_precondition(
             "this node is not a member of a cluster: see mtactl cluster init",
@@ -322,7 +325,7 @@ fn known(cluster: &Cluster, node: NodeId) -> Result<(), Status> {
 }
 
 /// The reasons why removing `node` would be unsafe. Performs no I/O.
-fn objections(cluster: &Cluster, views: &Views, node: NodeId) -> Vec<String> {
+fn removal_blockers(cluster: &Cluster, views: &Views, node: NodeId) -> Vec<String> {
     let mut reachable: BTreeSet<NodeId> = views.keys().copied().collect();
     reachable.remove(&node);
     let (mut last, mut stuck) = (Vec::new(), Vec::new());
@@ -333,7 +336,7 @@ fn objections(cluster: &Cluster, views: &Views, node: NodeId) -> Vec<String> {
         }
         if all.is_disjoint(&reachable) {
             last.push(id);
-        } else if !survives(&[electorate(&group)], |other| other == node) {
+        } else if !keeps_quorum(&[group_voters(&group)], |other| other == node) {
             stuck.push(id);
         }
     }
@@ -354,7 +357,7 @@ fn objections(cluster: &Cluster, views: &Views, node: NodeId) -> Vec<String> {
     let staying = cluster
         .members
         .iter()
-        .filter(|(id, member)| **id != node && member.standing != Standing::Removing);
+        .filter(|(id, member)| **id != node && member.standing != MemberLifecycle::Removing);
     let (left, factor) = (staying.count(), cluster.replication_factor.voters());
     if left < factor {
         objections.push(format!(
@@ -365,7 +368,7 @@ fn objections(cluster: &Cluster, views: &Views, node: NodeId) -> Vec<String> {
 }
 
 /// Timeout for a leadership transfer, which first waits for sessions to finish.
-const HAND_OVER: Duration = Duration::from_secs(45);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Handles `cluster transfer` by forwarding it to the group's leader. The leader is determined from
 /// the views of all nodes, because this node may have no replica of the group.
@@ -375,8 +378,8 @@ pub(crate) async fn transfer(
     request: &proto::TransferGroupRequest,
 ) -> Result<proto::TransferGroupReply, Status> {
     let (node, me) = (NodeId(request.node), ports.cluster.me());
-    known(&ports.cluster.cluster(), node)?;
-    let Told { views, .. } = told(ports, scope).await;
+    require_member(&ports.cluster.cluster(), node)?;
+    let NodeReports { views, .. } = collect_reports(ports, scope).await;
     let groups = groups(&views);
     let Some((group, (leading, of))) =
         groups.iter().find(|(id, _)| id.to_string() == request.group)
@@ -398,22 +401,22 @@ pub(crate) async fn transfer(
     if let Some(leader) = leader.filter(|leader| *leader != me)
         && scope == Scope::Everywhere
     {
-        return pass_on(ports, leader, group, request).await;
+        return forward_transfer(ports, leader, group, request).await;
     }
     ports.cluster.transfer(group, node).await?;
     tracing::info!("leadership of {group} transferred to {node} by administrator");
     Ok(proto::TransferGroupReply {})
 }
 
-async fn pass_on(
+async fn forward_transfer(
     ports: &Ports,
     leader: NodeId,
     group: GroupId,
     request: &proto::TransferGroupRequest,
 ) -> Result<proto::TransferGroupReply, Status> {
-    let asked = fan_out::ask_some(
+    let asked = fan_out::call_some(
         ports,
-        HAND_OVER,
+        TRANSFER_TIMEOUT,
         |node| node == leader,
         |mut peer| {
             let request = request.clone();
@@ -434,7 +437,7 @@ async fn pass_on(
 /// Handles `cluster balance`: every node transfers the groups whose preferred leader is another
 /// node.
 pub(crate) async fn balance(ports: &Ports, scope: Scope) -> Result<proto::BalanceReply, Status> {
-    let others = fan_out::ask(ports, scope, HAND_OVER, |mut peer| async move {
+    let others = fan_out::call_all(ports, scope, TRANSFER_TIMEOUT, |mut peer| async move {
         Ok(peer.balance(proto::BalanceRequest {}).await?.into_inner().moved)
     });
     let (own, (others, missing)) = tokio::join!(ports.cluster.balance(), others);
@@ -442,11 +445,11 @@ pub(crate) async fn balance(ports: &Ports, scope: Scope) -> Result<proto::Balanc
     Ok(proto::BalanceReply { moved, missing })
 }
 
-const fn wire_standing(standing: Standing) -> proto::MemberStanding {
+const fn wire_standing(standing: MemberLifecycle) -> proto::MemberStanding {
     match standing {
-        Standing::Active => proto::MemberStanding::MemberActive,
-        Standing::Draining => proto::MemberStanding::MemberDraining,
-        Standing::Removing => proto::MemberStanding::MemberRemoving,
+        MemberLifecycle::Active => proto::MemberStanding::MemberActive,
+        MemberLifecycle::Draining => proto::MemberStanding::MemberDraining,
+        MemberLifecycle::Removing => proto::MemberStanding::MemberRemoving,
     }
 }
 

@@ -13,7 +13,7 @@ use convoy_base::id::NodeId;
 
 /// Which node failures the cluster tolerates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Survival {
+pub(crate) struct FaultTolerance {
     /// How many of the reachable nodes may fail at once, whichever they are.
     pub any: u32,
     /// The nodes whose failure, one at a time, is tolerated.
@@ -21,7 +21,7 @@ pub(crate) struct Survival {
 }
 
 /// A group's voters and which of its nodes are in sync.
-pub(crate) struct Electorate<'a> {
+pub(crate) struct GroupVoters<'a> {
     /// The voters. There are two sets during joint consensus.
     pub voters: &'a [BTreeSet<NodeId>],
     /// The nodes that are reachable and in sync.
@@ -29,21 +29,24 @@ pub(crate) struct Electorate<'a> {
 }
 
 /// Computes which of the reachable nodes the cluster can afford to lose.
-pub(crate) fn survival(groups: &[Electorate<'_>], reachable: &BTreeSet<NodeId>) -> Survival {
+pub(crate) fn fault_tolerance(
+    groups: &[GroupVoters<'_>],
+    reachable: &BTreeSet<NodeId>,
+) -> FaultTolerance {
     let sets =
         || groups.iter().flat_map(|one| one.voters.iter().map(move |voters| (voters, &one.fit)));
     // A group with a single voter has no spare: losing that node loses everything.
     let spare = sets().map(|(voters, fit)| spare(voters, fit)).min().unwrap_or(0);
-    let safe = |node: &&NodeId| survives(groups, |other| other == **node);
-    Survival {
+    let safe = |node: &&NodeId| keeps_quorum(groups, |other| other == **node);
+    FaultTolerance {
         any: u32::try_from(spare).unwrap_or(u32::MAX),
         single: reachable.iter().filter(safe).copied().collect(),
     }
 }
 
 /// Whether every group keeps a majority when the nodes for which `is_lost` holds are lost together.
-pub(crate) fn survives(groups: &[Electorate<'_>], is_lost: impl Fn(NodeId) -> bool) -> bool {
-    let goes_on = |group: &Electorate<'_>| {
+pub(crate) fn keeps_quorum(groups: &[GroupVoters<'_>], is_lost: impl Fn(NodeId) -> bool) -> bool {
+    let goes_on = |group: &GroupVoters<'_>| {
         let left = group.fit.iter().copied().filter(|node| !is_lost(*node)).collect();
         group.voters.iter().all(|voters| has_majority(voters, &left))
     };
@@ -71,10 +74,14 @@ mod tests {
     fn check(groups: &[&[&[u64]]], reachable: &[u64], any: u32, single: &[u64]) {
         let sets: Vec<Vec<BTreeSet<NodeId>>> =
             groups.iter().map(|sets| sets.iter().map(|voters| set(voters)).collect()).collect();
-        let electorate = |voters| Electorate { voters, fit: set(reachable) };
+        let electorate = |voters| GroupVoters { voters, fit: set(reachable) };
         let all: Vec<_> = sets.iter().map(Vec::as_slice).map(electorate).collect();
-        let expected = Survival { any, single: set(single) };
-        assert_eq!(survival(&all, &set(reachable)), expected, "{groups:?} with {reachable:?}");
+        let expected = FaultTolerance { any, single: set(single) };
+        assert_eq!(
+            fault_tolerance(&all, &set(reachable)),
+            expected,
+            "{groups:?} with {reachable:?}"
+        );
     }
 
     #[test]

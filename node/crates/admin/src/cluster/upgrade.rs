@@ -13,7 +13,7 @@ use convoy_state::format::{FORMATS, Formats};
 use convoy_state::meta::model::Cluster;
 use tonic::Status;
 
-use super::members::{Told, known_cluster, told};
+use super::members::{NodeReports, collect_reports, known_cluster};
 use crate::rpc::fan_out::Scope;
 use crate::service::Ports;
 
@@ -22,9 +22,9 @@ pub(crate) type Programs = BTreeMap<NodeId, proto::Program>;
 
 /// How long to wait for the cluster state to record the new version of a node that has just
 /// restarted.
-const KNOWN_WITHIN: Duration = Duration::from_secs(5);
+const VERSION_RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between polls of the cluster state during that wait.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// This node's software version and supported formats.
 pub(crate) fn own_program() -> proto::Program {
@@ -67,13 +67,13 @@ fn plan(level: u32, members: Vec<UpgradeMember>) -> proto::ClusterUpgradeReply {
     let target = members.iter().map(|member| member.newest_format).max().unwrap_or(level);
     let target = target.max(level);
     let objections = match target > level {
-        true => members.iter().filter_map(|member| objection(target, member)).collect(),
+        true => members.iter().filter_map(|member| blocker(target, member)).collect(),
         false => Vec::new(),
     };
     proto::ClusterUpgradeReply { level, target, members, objections, raised: false }
 }
 
-fn objection(target: u32, member: &UpgradeMember) -> Option<String> {
+fn blocker(target: u32, member: &UpgradeMember) -> Option<String> {
     let UpgradeMember { node, version, oldest_format, newest_format, .. } = member;
     if !member.reachable {
         let why = match member.unreachable.as_str() {
@@ -96,13 +96,13 @@ pub(crate) async fn upgrade(
     ports: &Ports,
     request: proto::ClusterUpgradeRequest,
 ) -> Result<proto::ClusterUpgradeReply, Status> {
-    let Told { programs, missing, .. } = told(ports, Scope::Everywhere).await;
+    let NodeReports { programs, missing, .. } = collect_reports(ports, Scope::Everywhere).await;
     let cluster = known_cluster(ports);
     let mut reply = plan(cluster.level.max(1), members(&cluster, &programs, &missing));
     let possible = reply.objections.is_empty() && reply.target > reply.level;
     if request.finish && !request.dry_run && possible {
         let target = reply.target;
-        known_to_read(ports, target).await;
+        await_format_support(ports, target).await;
         ports.cluster.raise_level(target).await?;
         tracing::info!("cluster level raised to {target} by administrator");
         (reply.level, reply.raised) = (target, true);
@@ -112,12 +112,12 @@ pub(crate) async fn upgrade(
 
 /// Waits until the cluster state records that all members read `format`. After a timeout, raising
 /// the level will be rejected.
-async fn known_to_read(ports: &Ports, format: u32) {
-    let until = clock::monotonic() + KNOWN_WITHIN;
+async fn await_format_support(ports: &Ports, format: u32) {
+    let until = clock::monotonic() + VERSION_RECORD_TIMEOUT;
     while ports.cluster.cluster().members.values().any(|member| member.level < format)
         && clock::monotonic() < until
     {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

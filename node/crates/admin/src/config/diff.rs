@@ -9,7 +9,7 @@ use similar::{ChangeTag, TextDiff};
 /// Number of context lines around a change.
 const CONTEXT: usize = 3;
 /// After this time the diff algorithm gives up on finding a minimal diff.
-const PATIENCE: Duration = Duration::from_secs(2);
+const DIFF_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One side of a diff: its label and its files.
 pub(crate) struct Side {
@@ -56,7 +56,7 @@ pub(crate) fn unified(old: &Side, new: &Side, secrets: bool) -> String {
 }
 
 fn hunks(before: &str, after: &str, secrets: bool, text: &mut String) {
-    let diff = TextDiff::configure().timeout(PATIENCE).diff_lines(before, after);
+    let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(before, after);
     for hunk in diff.unified_diff().context_radius(CONTEXT).iter_hunks() {
         *text += &format!("{}\n", hunk.header());
         for change in hunk.iter_changes() {
@@ -73,7 +73,7 @@ fn hunks(before: &str, after: &str, secrets: bool, text: &mut String) {
 }
 
 /// Returns the text with its secrets masked.
-pub(crate) fn hidden(text: &str) -> String {
+pub(crate) fn mask_secrets(text: &str) -> String {
     text.lines().map(|line| without_secrets(line) + "\n").collect()
 }
 
@@ -118,6 +118,6 @@ mod tests {
         let shown = unified(&old, &new, false);
         assert!(shown.contains("-password ********\n+password ********\n"), "{shown}");
         assert!(unified(&old, &new, true).contains("+password twotwo\n"));
-        assert_eq!(hidden("password one"), "password ********\n");
+        assert_eq!(mask_secrets("password one"), "password ********\n");
     }
 }

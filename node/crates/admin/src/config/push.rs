@@ -12,7 +12,7 @@ use convoy_config::diagnostic::has_masked_secret;
 use convoy_proto::admin as proto;
 use convoy_proto::admin::admin_client::AdminClient;
 use convoy_state::api::ReportError;
-use convoy_state::meta::model::{Change, Changed, Cluster, Configuration, Standing};
+use convoy_state::meta::model::{Change, ChangeOutcome, Cluster, Configuration, MemberLifecycle};
 use futures_util::future::join_all;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -24,18 +24,18 @@ use crate::service::Ports;
 /// Timeout for a member's check of a configuration.
 const VERIFY_DEADLINE: Duration = Duration::from_secs(10);
 /// Timeout for the members to apply and activate a version.
-const SWITCH_DEADLINE: Duration = Duration::from_secs(20);
+const ACTIVATE_DEADLINE: Duration = Duration::from_secs(20);
 /// Additional time for another node's reply to arrive.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
 /// How long a proposal is retried while there is no leader. The next constant is the retry
 /// interval.
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
-const PROPOSE_AGAIN: Duration = Duration::from_millis(200);
+const PROPOSE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum length of a comment, in bytes.
 const MAX_COMMENT_BYTES: usize = 1_000;
 
 /// A configuration to activate, with the options of the push.
-struct Plan {
+struct PushPlan {
     bundle: Bundle,
     author: String,
     comment: String,
@@ -69,14 +69,14 @@ pub(crate) async fn push(
     if !missing.is_empty() {
         return Ok(proto::ConfigPushReply { missing, ..Default::default() });
     }
-    let plan = Plan {
+    let plan = PushPlan {
         bundle,
         author,
         comment: request.comment,
         dry_run: request.dry_run,
         skip_unreachable: request.skip_unreachable,
     };
-    carry_out(ports, plan).await
+    execute(ports, plan).await
 }
 
 /// Reactivates an earlier version by pushing its files as a new version.
@@ -93,14 +93,14 @@ pub(crate) async fn rollback(
         none if none.is_empty() => format!("back to version {}", request.version),
         comment => comment,
     };
-    let plan = Plan {
+    let plan = PushPlan {
         bundle: Bundle::new(old.files).map_err(crate::rpc::reply::refused)?,
         author,
         comment,
         dry_run: request.dry_run,
         skip_unreachable: request.skip_unreachable,
     };
-    carry_out(ports, plan).await
+    execute(ports, plan).await
 }
 
 /// Converts the files of a request to a bundle.
@@ -133,7 +133,7 @@ pub(crate) async fn wait(
     ports: &Ports,
     request: proto::ConfigAwaitRequest,
 ) -> proto::ConfigAwaitReply {
-    let limit = Duration::from_millis(request.wait_ms.into()).min(SWITCH_DEADLINE);
+    let limit = Duration::from_millis(request.wait_ms.into()).min(ACTIVATE_DEADLINE);
     let mut in_force = ports.runtime.in_force();
     let tried = in_force.wait_for(|state| state.tried >= request.version);
     // After a timeout, the current state is reported all the same.
@@ -142,7 +142,7 @@ pub(crate) async fn wait(
     proto::ConfigAwaitReply { running: state.version, tried: state.tried, refused: state.refused }
 }
 
-async fn carry_out(ports: &Ports, plan: Plan) -> Result<proto::ConfigPushReply, Status> {
+async fn execute(ports: &Ports, plan: PushPlan) -> Result<proto::ConfigPushReply, Status> {
     use proto::ConfigOutcome as Outcome;
     if plan.comment.len() > MAX_COMMENT_BYTES {
         return Err(Status::invalid_argument(format!(
@@ -190,7 +190,7 @@ async fn carry_out(ports: &Ports, plan: Plan) -> Result<proto::ConfigPushReply, 
 /// Commits the configuration and returns its version, or `None` if another version became active
 /// first. The proposal is retried during a leader election; the expected version ensures that it
 /// takes effect at most once.
-async fn propose(ports: &Ports, expected: u64, plan: Plan) -> Result<Option<u64>, Status> {
+async fn propose(ports: &Ports, expected: u64, plan: PushPlan) -> Result<Option<u64>, Status> {
     let configuration = Configuration {
         version: expected + 1,
         pushed_at: Timestamp::now(),
@@ -202,24 +202,24 @@ async fn propose(ports: &Ports, expected: u64, plan: Plan) -> Result<Option<u64>
     let mut answer_lost = false;
     loop {
         match ports.meta.change(Change::configure(expected, &configuration)).await {
-            Ok(Changed::Number(version)) => {
+            Ok(ChangeOutcome::Number(version)) => {
                 tracing::info!(
                     "configuration, version {version}, pushed by {}",
                     configuration.author
                 );
                 return Ok(Some(version));
             }
-            Ok(Changed::Refused | Changed::Done) if answer_lost => {
-                return Ok(earlier(ports, configuration).await);
+            Ok(ChangeOutcome::Refused | ChangeOutcome::Done) if answer_lost => {
+                return Ok(committed_earlier(ports, configuration).await);
             }
-            Ok(Changed::Refused | Changed::Done) => return Ok(None),
+            Ok(ChangeOutcome::Refused | ChangeOutcome::Done) => return Ok(None),
             Err(ReportError::Stopping) => return Err(Status::unavailable("mtad is stopping")),
             Err(error @ ReportError::TooLarge) => {
                 return Err(crate::rpc::reply::not_recorded(error));
             }
             Err(ReportError::LostLeadership) if monotonic() < deadline => {
                 answer_lost = true;
-                tokio::time::sleep(PROPOSE_AGAIN).await;
+                tokio::time::sleep(PROPOSE_RETRY_INTERVAL).await;
             }
             Err(ReportError::LostLeadership) => {
                 return Err(Status::unavailable(
@@ -232,7 +232,7 @@ async fn propose(ports: &Ports, expected: u64, plan: Plan) -> Result<Option<u64>
 }
 
 /// Returns the version if `pushed` was committed by an earlier attempt whose reply was lost.
-async fn earlier(ports: &Ports, pushed: Configuration) -> Option<u64> {
+async fn committed_earlier(ports: &Ports, pushed: Configuration) -> Option<u64> {
     let version = pushed.version;
     let mut cluster = ports.meta.cluster();
     let known =
@@ -252,7 +252,7 @@ pub(crate) async fn verify_everywhere(
     let others = cluster
         .members
         .iter()
-        .filter(|(node, member)| **node != me && member.standing != Standing::Removing)
+        .filter(|(node, member)| **node != me && member.standing != MemberLifecycle::Removing)
         .map(|(node, member)| verify_there(ports, *node, member.name.clone(), Arc::clone(&files)));
     let (here, others) = tokio::join!(verify_here(ports, me, bundle.clone()), join_all(others));
     std::iter::once(here).chain(others).collect()
@@ -281,7 +281,7 @@ async fn verify_there(
     };
     let request = proto::ConfigVerifyRequest { files: files.iter().map(file).collect() };
     let asked = async move |mut client: AdminClient<Channel>| client.config_verify(request).await;
-    match ask(ports, node, VERIFY_DEADLINE, asked).await {
+    match call_peer(ports, node, VERIFY_DEADLINE, asked).await {
         Ok(reply) => member.diagnostics = reply.diagnostics,
         Err(reason) => member.unreachable = reason,
     }
@@ -295,7 +295,7 @@ pub(crate) async fn await_everywhere(
     members: &mut [proto::ConfigMember],
 ) {
     let me = ports.meta.me().0;
-    let wait_ms = u32::try_from(SWITCH_DEADLINE.as_millis()).unwrap_or(u32::MAX);
+    let wait_ms = u32::try_from(ACTIVATE_DEADLINE.as_millis()).unwrap_or(u32::MAX);
     let request = proto::ConfigAwaitRequest { version, wait_ms };
     let answers = members.iter().map(|member| async move {
         if !member.unreachable.is_empty() {
@@ -306,7 +306,7 @@ pub(crate) async fn await_everywhere(
         }
         let asked =
             async move |mut client: AdminClient<Channel>| client.config_await(request).await;
-        ask(ports, NodeId(member.node), SWITCH_DEADLINE + ANSWER_DEADLINE, asked).await
+        call_peer(ports, NodeId(member.node), ACTIVATE_DEADLINE + ANSWER_DEADLINE, asked).await
     });
     let answers = join_all(answers).await;
     for (member, answer) in members.iter_mut().zip(answers) {
@@ -321,7 +321,7 @@ pub(crate) async fn await_everywhere(
 }
 
 /// Calls the admin service of another node, with a timeout.
-async fn ask<T>(
+async fn call_peer<T>(
     ports: &Ports,
     node: NodeId,
     deadline: Duration,

@@ -3,7 +3,7 @@
 
 use convoy_config::Bundle;
 use convoy_proto::admin as proto;
-use convoy_state::meta::model::{Configuration, VersionNote};
+use convoy_state::meta::model::{ConfigVersionInfo, Configuration};
 use tonic::Status;
 
 use super::diff::{self, Side};
@@ -43,7 +43,7 @@ pub(crate) async fn show(
         comment: configuration.comment,
     };
     let shown = |(name, text): (String, String)| {
-        (name, if request.secrets { text } else { diff::hidden(&text) })
+        (name, if request.secrets { text } else { diff::mask_secrets(&text) })
     };
     let files: Vec<_> = configuration.files.into_iter().map(shown).collect();
     let several = Bundle::new(files.clone()).ok().filter(|bundle| bundle.files().len() > 1);
@@ -61,7 +61,7 @@ pub(crate) async fn show(
 pub(crate) fn history(ports: &Ports) -> proto::ConfigHistoryReply {
     let cluster = ports.meta.cluster().borrow().clone();
     let in_force = ports.runtime.in_force().borrow().clone();
-    let version = |note: &VersionNote| proto::ConfigVersion {
+    let version = |note: &ConfigVersionInfo| proto::ConfigVersion {
         version: note.version,
         pushed_ms: note.pushed_at.as_millis(),
         author: note.author.clone(),

@@ -14,7 +14,7 @@ use crate::rpc::reply::refused;
 use crate::service::Ports;
 
 /// Number of addresses looked up concurrently.
-const AT_ONCE: usize = 16;
+const CONCURRENT_LOOKUPS: usize = 16;
 /// Maximum number of PTR names checked per address. More than one is rare.
 const NAMES_MAX: usize = 10;
 /// Maximum number of blocklists queried for each address.
@@ -44,7 +44,9 @@ pub(crate) async fn check(
         let (dns, blocklists) = (&*ports.dns, &blocklists);
         async move { look_up(dns, blocklists, source, vmtas).await }
     });
-    Ok(proto::CheckSourcesReply { sources: stream::iter(checks).buffered(AT_ONCE).collect().await })
+    Ok(proto::CheckSourcesReply {
+        sources: stream::iter(checks).buffered(CONCURRENT_LOOKUPS).collect().await,
+    })
 }
 
 /// Maps each source to the virtual MTAs that use it. An empty `wanted` selects all virtual MTAs.
@@ -78,20 +80,20 @@ async fn look_up(
         });
         Vec::new()
     });
-    let mut astray = Vec::new();
+    let mut mismatches = Vec::new();
     for name in names.iter().take(NAMES_MAX) {
-        let Some(fault) = leads_astray(dns, name, address).await else {
+        let Some(fault) = forward_mismatch(dns, name, address).await else {
             // One PTR name that resolves back to the address is enough.
-            astray.clear();
+            mismatches.clear();
             break;
         };
-        astray.push(format!("its reverse DNS name is {fault}"));
+        mismatches.push(format!("its reverse DNS name is {fault}"));
     }
     // Do not report the HELO name again if it was already reported as a PTR name.
-    let is_told = !astray.is_empty() && names.contains(&greeting);
-    faults.extend(astray);
-    if !is_told {
-        let fault = leads_astray(dns, &greeting, address).await;
+    let is_reported = !mismatches.is_empty() && names.contains(&greeting);
+    faults.extend(mismatches);
+    if !is_reported {
+        let fault = forward_mismatch(dns, &greeting, address).await;
         faults.extend(fault.map(|fault| format!("it greets as {fault}")));
     }
     for list in blocklists {
@@ -101,7 +103,7 @@ async fn look_up(
 }
 
 /// Describes the problem if `name` does not resolve to `address`.
-async fn leads_astray(dns: &dyn Resolve, name: &str, address: IpAddr) -> Option<String> {
+async fn forward_mismatch(dns: &dyn Resolve, name: &str, address: IpAddr) -> Option<String> {
     match dns.addresses_in(name.to_owned(), Family::of(&address)).await {
         Ok(found) if found.contains(&address) => None,
         Ok(found) => Some(format!("{name}, which resolves to {}", joined(&found))),

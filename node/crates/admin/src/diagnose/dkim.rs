@@ -4,7 +4,7 @@
 use convoy_base::id::DEFAULT_VMTA;
 use convoy_config::settings::SigningKey;
 use convoy_dns::DnsError;
-use convoy_mailauth::dkim::{faults, record};
+use convoy_mailauth::dkim::{record, record_problems};
 use convoy_proto::admin as proto;
 use tonic::Status;
 
@@ -34,11 +34,11 @@ async fn look_up(ports: &Ports, signing: SigningKey) -> proto::DkimKey {
     let name = format!("{selector}._domainkey.{domain}");
     let (published, faults) = match ports.dns.texts(name.clone()).await {
         Ok(published) => {
-            let faults = faults(&key, &published, signs_reports);
+            let faults = record_problems(&key, &published, signs_reports);
             (published, faults)
         }
         Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {
-            (Vec::new(), faults(&key, &[], signs_reports))
+            (Vec::new(), record_problems(&key, &[], signs_reports))
         }
         Err(DnsError::Temporary(why)) => {
             (Vec::new(), vec![format!("the DNS lookup failed: {why}")])

@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::ports::Visit;
+use crate::ports::HostProbe;
 use crate::queues::pause::make_due;
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::{Stream, refused, stream};
@@ -29,7 +29,7 @@ use crate::service::Ports;
 use crate::tls::mta_sts_tlsrpt;
 
 /// Maximum number of hosts and of addresses examined in one run.
-const MOST_HOSTS: usize = 30;
+const MAX_HOSTS: usize = 30;
 
 /// Traces the next connection of a queue, on whichever node makes it. The queue is retried at once,
 /// so that there is a connection.
@@ -47,12 +47,12 @@ pub(crate) async fn trace(
         let now = Timestamp::now();
         make_due(ports, &pattern, true, now, &mut std::collections::BTreeSet::new()).await?;
     }
-    let (others, missing) = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| {
+    let (others, missing) = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| {
         let request = request.clone();
         async move { Ok(peer.trace(request).await?.into_inner()) }
     })
     .await;
-    let mut notes: Vec<String> = elsewhere(&asked, &queue).into_iter().collect();
+    let mut notes: Vec<String> = shared_queue_note(&asked, &queue).into_iter().collect();
     notes.extend(
         missing
             .into_iter()
@@ -87,7 +87,7 @@ fn one_queue(name: &str) -> Result<QueueName, Status> {
 }
 
 /// A note that names the shared queue, if the requested queue's mail is held there.
-fn elsewhere(asked: &QueueName, home: &QueueName) -> Option<String> {
+fn shared_queue_note(asked: &QueueName, home: &QueueName) -> Option<String> {
     (home != asked).then(|| format!("mail for {} is in the queue {home}", asked.domain))
 }
 
@@ -133,7 +133,7 @@ struct Route {
     hosts: Vec<Vec<RouteHost>>,
     port: u16,
     /// The template for the probe of each host.
-    visit: Visit,
+    visit: HostProbe,
 }
 
 impl Route {
@@ -150,7 +150,7 @@ impl Route {
             delivery_type: settings.delivery_type.clone(),
             hosts: settings.smtp_hosts.clone(),
             port: settings.default_smtp_port,
-            visit: Visit {
+            visit: HostProbe {
                 queue,
                 host: String::new(),
                 address: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
@@ -164,7 +164,7 @@ impl Route {
 }
 
 /// A host to resolve and probe.
-struct Stop {
+struct ProbeTarget {
     host: String,
     port: u16,
     /// The domain for which the host is an MX, if any.
@@ -180,76 +180,80 @@ pub(crate) fn resolve(
     let asked = one_queue(&format!("{}/{vmta}", request.domain))?;
     let ports = Arc::clone(ports);
     Ok(stream(move |items| async move {
-        let teller = Teller { items };
+        let reporter = StepSender { items };
         let route = Route::of(&ports, asked, &request).await;
         // An error only means that the client has disconnected.
-        let _told = follow(&teller, &route, &ports).await;
+        let _told = resolve_route(&reporter, &route, &ports).await;
         Ok(())
     }))
 }
 
 /// The client has disconnected.
-struct Gone;
+struct ClientGone;
 
 /// Sends resolution steps to the client.
-struct Teller {
+struct StepSender {
     items: Steps<proto::ResolveStep>,
 }
 
-impl Teller {
-    async fn tell(&self, kind: proto::StepKind, text: String) -> Result<(), Gone> {
+impl StepSender {
+    async fn send(&self, kind: proto::StepKind, text: String) -> Result<(), ClientGone> {
         let step = proto::ResolveStep { kind: kind.into(), text };
-        self.items.send(Ok(step)).await.map_err(|_| Gone)
+        self.items.send(Ok(step)).await.map_err(|_| ClientGone)
     }
 
-    async fn fact(&self, text: String) -> Result<(), Gone> {
-        self.tell(proto::StepKind::Fact, text).await
+    async fn fact(&self, text: String) -> Result<(), ClientGone> {
+        self.send(proto::StepKind::Fact, text).await
     }
 
-    async fn problem(&self, text: String) -> Result<(), Gone> {
-        self.tell(proto::StepKind::Problem, text).await
+    async fn problem(&self, text: String) -> Result<(), ClientGone> {
+        self.send(proto::StepKind::Problem, text).await
     }
 }
 
-async fn follow(teller: &Teller, route: &Route, ports: &Ports) -> Result<(), Gone> {
+async fn resolve_route(
+    reporter: &StepSender,
+    route: &Route,
+    ports: &Ports,
+) -> Result<(), ClientGone> {
     let dns = ports.dns.as_ref();
-    if let Some(text) = elsewhere(&route.asked, &route.visit.queue) {
-        teller.fact(format!("{text}, whose settings apply")).await?;
+    if let Some(text) = shared_queue_note(&route.asked, &route.visit.queue) {
+        reporter.fact(format!("{text}, whose settings apply")).await?;
     }
     if let Some(text) = not_by_smtp(&route.delivery_type) {
-        teller.fact(text).await?;
+        reporter.fact(text).await?;
         if let DeliveryType::Http(to) = &route.delivery_type {
-            addresses(teller, dns, &to.url.host).await?;
+            addresses(reporter, dns, &to.url.host).await?;
             let queue = &route.visit.queue;
-            teller.fact(format!("the next post is shown by mtactl trace {queue}")).await?;
+            reporter.fact(format!("the next post is shown by mtactl trace {queue}")).await?;
         }
         return Ok(());
     }
-    let mut left = MOST_HOSTS;
+    let mut left = MAX_HOSTS;
     let mut targets = Vec::new();
     if route.hosts.is_empty() && is_rollup(&route.domain) {
         let text = "holds the mail of many domains, each with its own MX hosts: name one of them";
-        return teller.problem(format!("{} {text}", route.domain)).await;
+        return reporter.problem(format!("{} {text}", route.domain)).await;
     }
     if route.hosts.is_empty() {
-        exchangers(teller, route, dns, &route.domain, &mut targets).await?;
+        add_mx_hosts(reporter, route, dns, &route.domain, &mut targets).await?;
     } else {
-        teller.fact("smtp-hosts is set: the domain's MX records are not used".into()).await?;
+        reporter.fact("smtp-hosts is set: the domain's MX records are not used".into()).await?;
         for host in route.hosts.iter().flatten() {
-            routed(teller, route, dns, host, &mut targets).await?;
+            add_route_host(reporter, route, dns, host, &mut targets).await?;
         }
     }
-    let Visit { connect, use_dane, use_mta_sts, .. } = route.visit;
+    let HostProbe { connect, use_dane, use_mta_sts, .. } = route.visit;
     for stop in targets {
-        for address in addresses(teller, dns, &stop.host).await? {
+        for address in addresses(reporter, dns, &stop.host).await? {
             if left == 0 {
-                return teller
-                    .fact(format!("only the first {MOST_HOSTS} addresses are checked"))
+                return reporter
+                    .fact(format!("only the first {MAX_HOSTS} addresses are checked"))
                     .await;
             }
             left -= 1;
             if connect || use_dane || use_mta_sts {
-                visit(teller, route, ports, &stop, address).await?;
+                visit(reporter, route, ports, &stop, address).await?;
             }
         }
     }
@@ -280,28 +284,28 @@ fn not_by_smtp(delivery_type: &DeliveryType) -> Option<String> {
 }
 
 /// Adds the targets for one `smtp-hosts` entry.
-async fn routed(
-    teller: &Teller,
+async fn add_route_host(
+    reporter: &StepSender,
     route: &Route,
     dns: &dyn Resolve,
     host: &RouteHost,
-    targets: &mut Vec<Stop>,
-) -> Result<(), Gone> {
+    targets: &mut Vec<ProbeTarget>,
+) -> Result<(), ClientGone> {
     let port = host.port.unwrap_or(route.port);
-    let mut stop = |host: String| targets.push(Stop { host, port, domain: None });
+    let mut stop = |host: String| targets.push(ProbeTarget { host, port, domain: None });
     match &host.target {
         RouteTarget::Address(address) => {
             stop(address.to_string());
-            teller.fact(format!("smtp-hosts {address}, port {port}")).await?;
+            reporter.fact(format!("smtp-hosts {address}, port {port}")).await?;
         }
         RouteTarget::Host(name) => {
             stop(name.clone());
-            teller.fact(format!("smtp-hosts {name}, port {port}")).await?;
+            reporter.fact(format!("smtp-hosts {name}, port {port}")).await?;
         }
         RouteTarget::Mx(domain) => {
-            teller.fact(format!("smtp-hosts lookup-mx:{domain}, port {port}")).await?;
+            reporter.fact(format!("smtp-hosts lookup-mx:{domain}, port {port}")).await?;
             let before = targets.len();
-            exchangers(teller, route, dns, domain, targets).await?;
+            add_mx_hosts(reporter, route, dns, domain, targets).await?;
             for target in &mut targets[before..] {
                 target.port = port;
             }
@@ -312,53 +316,59 @@ async fn routed(
 
 /// Adds the domain's MX hosts in order of preference, or the domain itself if it has no MX record
 /// (RFC 5321 5.1).
-async fn exchangers(
-    teller: &Teller,
+async fn add_mx_hosts(
+    reporter: &StepSender,
     route: &Route,
     dns: &dyn Resolve,
     domain: &str,
-    targets: &mut Vec<Stop>,
-) -> Result<(), Gone> {
+    targets: &mut Vec<ProbeTarget>,
+) -> Result<(), ClientGone> {
     match dns.mx(domain.to_owned()).await {
         Ok(mut found) => {
             found.sort();
-            found.truncate(MOST_HOSTS);
+            found.truncate(MAX_HOSTS);
             for Mx { preference, host } in found {
                 if host.is_empty() {
-                    teller.problem(format!("{domain} accepts no mail: null MX (RFC 7505)")).await?;
+                    reporter
+                        .problem(format!("{domain} accepts no mail: null MX (RFC 7505)"))
+                        .await?;
                     continue;
                 }
-                teller.fact(format!("{domain} MX {preference} {host}")).await?;
+                reporter.fact(format!("{domain} MX {preference} {host}")).await?;
                 let domain = Some(domain.to_owned());
-                targets.push(Stop { host, port: route.port, domain });
+                targets.push(ProbeTarget { host, port: route.port, domain });
             }
             Ok(())
         }
         Err(DnsError::NoRecords) => {
             let (host, of) = (domain.to_owned(), Some(domain.to_owned()));
-            targets.push(Stop { host, port: route.port, domain: of });
-            teller.fact(format!("{domain} has no MX record: its own address is used")).await
+            targets.push(ProbeTarget { host, port: route.port, domain: of });
+            reporter.fact(format!("{domain} has no MX record: its own address is used")).await
         }
         Err(error @ (DnsError::NoSuchDomain | DnsError::Temporary(_))) => {
-            teller.problem(format!("{domain} MX: {error}")).await
+            reporter.problem(format!("{domain} MX: {error}")).await
         }
     }
 }
 
-async fn addresses(teller: &Teller, dns: &dyn Resolve, host: &str) -> Result<Vec<IpAddr>, Gone> {
+async fn addresses(
+    reporter: &StepSender,
+    dns: &dyn Resolve,
+    host: &str,
+) -> Result<Vec<IpAddr>, ClientGone> {
     if let Ok(literal) = host.parse() {
         return Ok(vec![literal]);
     }
     match dns.addresses(host.to_owned()).await {
         Ok(found) => {
-            for address in found.iter().take(MOST_HOSTS) {
+            for address in found.iter().take(MAX_HOSTS) {
                 let kind = if address.is_ipv4() { "A" } else { "AAAA" };
-                teller.fact(format!("{host} {kind} {address}")).await?;
+                reporter.fact(format!("{host} {kind} {address}")).await?;
             }
             Ok(found)
         }
         Err(error) => {
-            teller.problem(format!("{host}: {error}")).await?;
+            reporter.problem(format!("{host}: {error}")).await?;
             Ok(Vec::new())
         }
     }
@@ -366,13 +376,13 @@ async fn addresses(teller: &Teller, dns: &dyn Resolve, host: &str) -> Result<Vec
 
 /// Probes one address of a host, and forwards the steps to the client.
 async fn visit(
-    teller: &Teller,
+    reporter: &StepSender,
     route: &Route,
     ports: &Ports,
-    stop: &Stop,
+    stop: &ProbeTarget,
     address: IpAddr,
-) -> Result<(), Gone> {
-    let visit = Visit {
+) -> Result<(), ClientGone> {
+    let visit = HostProbe {
         host: stop.host.clone(),
         address: SocketAddr::new(address, stop.port),
         domain: stop.domain.clone(),
@@ -381,7 +391,7 @@ async fn visit(
     let mut steps = ports.delivery.visit(visit);
     while let Some(step) = steps.recv().await {
         let text = step.text.chars().map(|c| if c.is_control() { '?' } else { c }).collect();
-        teller.tell(step.kind(), text).await?;
+        reporter.send(step.kind(), text).await?;
     }
     Ok(())
 }

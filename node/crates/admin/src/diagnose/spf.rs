@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use convoy_dns::{Family, Resolve};
-use convoy_mailauth::auth_results::{Judgement, Verdict};
-use convoy_mailauth::spf::{Answer, Ask, Facts, Question, VOIDS_MAX, judge};
+use convoy_mailauth::auth_results::{AuthCheckResult, Verdict};
+use convoy_mailauth::spf::{SpfAnswer, SpfInput, SpfQuery, SpfResolver, VOIDS_MAX, evaluate};
 use convoy_message::address::ReversePath;
 use convoy_proto::admin as proto;
 use tonic::Status;
@@ -15,7 +15,7 @@ use crate::rpc::reply::refused;
 use crate::service::Ports;
 
 /// Timeout for the evaluation, which can need a hundred DNS queries.
-const PATIENCE: Duration = Duration::from_secs(20);
+const EVALUATION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of characters shown of a DNS query and its result.
 const SHOWN_CHARS: usize = 500;
 
@@ -29,54 +29,55 @@ pub(crate) async fn check(
         client.parse().map_err(|_| refused(format_args!("`{client}` is not an IP address")))?;
     let sender = ReversePath::parse(&sender)
         .map_err(|error| refused(format_args!("`{sender}` is not a valid sender: {error}")))?;
-    let facts = Facts::new(address, &helo, &sender);
+    let facts = SpfInput::new(address, &helo, &sender);
     let domain = facts.domain.clone();
-    let mut dns = Told { dns: &*ports.dns, asked: Vec::new() };
-    let judged = tokio::time::timeout(PATIENCE, judge(facts, VOIDS_MAX, &mut dns)).await;
-    let late = |_| Judgement::new(Verdict::TempError, "the DNS lookups timed out");
-    let Judgement { verdict, reason } = judged.unwrap_or_else(late);
+    let mut dns = LoggingResolver { dns: &*ports.dns, asked: Vec::new() };
+    let judged =
+        tokio::time::timeout(EVALUATION_TIMEOUT, evaluate(facts, VOIDS_MAX, &mut dns)).await;
+    let late = |_| AuthCheckResult::new(Verdict::TempError, "the DNS lookups timed out");
+    let AuthCheckResult { verdict, reason } = judged.unwrap_or_else(late);
     Ok(proto::SpfReply { domain, verdict: verdict.name().to_owned(), reason, asked: dns.asked })
 }
 
 /// A resolver for the SPF evaluation that logs each query and its result.
-struct Told<'a> {
+struct LoggingResolver<'a> {
     dns: &'a dyn Resolve,
     asked: Vec<String>,
 }
 
-impl Ask for Told<'_> {
-    async fn ask(&mut self, question: Question) -> Answer {
+impl SpfResolver for LoggingResolver<'_> {
+    async fn ask(&mut self, question: SpfQuery) -> SpfAnswer {
         let (name, found) = match question {
-            Question::Texts(name) => {
-                (format!("TXT {name}"), self.dns.texts(name).await.map(Answer::Texts))
+            SpfQuery::Texts(name) => {
+                (format!("TXT {name}"), self.dns.texts(name).await.map(SpfAnswer::Texts))
             }
-            Question::Addresses { host, of_ipv6 } => {
+            SpfQuery::Addresses { host, of_ipv6 } => {
                 let name = format!("{} {host}", if of_ipv6 { "AAAA" } else { "A" });
                 let found = self.dns.addresses_in(host, Family::of_ipv6(of_ipv6)).await;
-                (name, found.map(Answer::Addresses))
+                (name, found.map(SpfAnswer::Addresses))
             }
-            Question::Exchangers(domain) => {
-                (format!("MX {domain}"), self.dns.exchangers(domain).await.map(Answer::Texts))
+            SpfQuery::Exchangers(domain) => {
+                (format!("MX {domain}"), self.dns.exchangers(domain).await.map(SpfAnswer::Texts))
             }
-            Question::Names(address) => {
-                (format!("PTR {address}"), self.dns.names(address).await.map(Answer::Texts))
+            SpfQuery::Names(address) => {
+                (format!("PTR {address}"), self.dns.names(address).await.map(SpfAnswer::Texts))
             }
         };
-        let answer = found.unwrap_or_else(|error| Answer::without(error.temporary()));
-        let line = format!("{name}: {}", told(&answer));
+        let answer = found.unwrap_or_else(|error| SpfAnswer::without(error.temporary()));
+        let line = format!("{name}: {}", format_answer(&answer));
         self.asked.push(line.chars().take(SHOWN_CHARS).collect());
         answer
     }
 }
 
-fn told(answer: &Answer) -> String {
+fn format_answer(answer: &SpfAnswer) -> String {
     match answer {
-        Answer::Texts(texts) => texts.join(", "),
-        Answer::Addresses(found) => {
+        SpfAnswer::Texts(texts) => texts.join(", "),
+        SpfAnswer::Addresses(found) => {
             found.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(", ")
         }
-        Answer::Nothing => "nothing".to_owned(),
-        Answer::Failed(why) => format!("failed: {why}"),
+        SpfAnswer::Nothing => "nothing".to_owned(),
+        SpfAnswer::Failed(why) => format!("failed: {why}"),
     }
 }
 
@@ -96,9 +97,9 @@ mod tests {
             ("192.0.2.7", "", Verdict::Pass, 1),
         ] {
             let sender = ReversePath::parse(sender).unwrap();
-            let facts = Facts::new(client.parse().unwrap(), "policy.example", &sender);
-            let mut dns = Told { dns: &Dns::default(), asked: Vec::new() };
-            let judgement = judge(facts, VOIDS_MAX, &mut dns).await;
+            let facts = SpfInput::new(client.parse().unwrap(), "policy.example", &sender);
+            let mut dns = LoggingResolver { dns: &Dns::default(), asked: Vec::new() };
+            let judgement = evaluate(facts, VOIDS_MAX, &mut dns).await;
             let asked = dns.asked;
             assert_eq!((judgement.verdict, asked.len()), (verdict, questions), "{asked:?}");
             assert!(asked[0].starts_with("TXT "), "{asked:?}");

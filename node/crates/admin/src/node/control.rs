@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use convoy_base::id::{DEFAULT_VMTA, NodeId, QueueName};
-use convoy_dns::evict::forget;
+use convoy_dns::evict::evict_domain;
 use convoy_proto::admin as proto;
 use tonic::{Request, Status};
 
@@ -46,7 +46,7 @@ const RELOAD_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Reloads the configuration on all nodes in `scope`.
 pub(crate) async fn reload(ports: &Ports, scope: Scope) -> Result<proto::ReloadReply, Status> {
-    let others = fan_out::ask(ports, scope, RELOAD_DEADLINE, |mut peer| async move {
+    let others = fan_out::call_all(ports, scope, RELOAD_DEADLINE, |mut peer| async move {
         Ok(peer.reload(proto::ReloadRequest {}).await?.into_inner())
     });
     let (own, (others, missing)) = tokio::join!(reload_here(ports), others);
@@ -117,7 +117,7 @@ pub(crate) async fn rotate_log(
     ports: &Ports,
     scope: Scope,
 ) -> Result<proto::RotateLogReply, Status> {
-    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         peer.rotate_log(proto::RotateLogRequest {}).await
     });
     let (own, (_, missing)) = tokio::join!(ports.runtime.rotate_log(), others);
@@ -131,14 +131,14 @@ pub(crate) async fn clear_dns_cache(
     scope: Scope,
     request: proto::ClearDnsCacheRequest,
 ) -> proto::ClearDnsCacheReply {
-    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| {
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| {
         let request = request.clone();
         async move { peer.clear_dns_cache(request).await }
     });
     let own = async {
         match request.domain.as_str() {
             "" => ports.dns.clear_cache(),
-            domain => forget(ports.dns.as_ref(), domain).await,
+            domain => evict_domain(ports.dns.as_ref(), domain).await,
         }
     };
     let ((), (_, missing)) = tokio::join!(own, others);

@@ -3,7 +3,7 @@
 
 use convoy_state::model::Pressure;
 
-use crate::ports::{Leadership, NodeFigures, RunState};
+use crate::ports::{Leadership, NodeSnapshot, RunState};
 
 /// Why the node is not ready to accept mail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,7 +46,7 @@ pub enum Unready {
 /// # Errors
 ///
 /// The reason why it would not. Of several reasons, the longest-lasting one is returned.
-pub fn ready(node: &NodeFigures, groups: &[Leadership], leaving: bool) -> Result<(), Unready> {
+pub fn ready(node: &NodeSnapshot, groups: &[Leadership], leaving: bool) -> Result<(), Unready> {
     match node.state {
         RunState::Running => {}
         RunState::Starting => return Err(Unready::Starting),
@@ -81,8 +81,8 @@ mod tests {
     use super::*;
     use crate::testing::node_figures;
 
-    fn node(state: RunState, pressure: Pressure) -> NodeFigures {
-        NodeFigures { state, pressure, ..node_figures() }
+    fn node(state: RunState, pressure: Pressure) -> NodeSnapshot {
+        NodeSnapshot { state, pressure, ..node_figures() }
     }
 
     fn group(group: GroupId, leader: Option<u64>) -> Leadership {

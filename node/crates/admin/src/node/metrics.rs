@@ -7,27 +7,27 @@ use std::fmt::{Display, Write as _};
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_message::TlsTally;
-use convoy_message::attempt_stats::{Attempts, BOUNDS_S, SUBJECTS};
+use convoy_message::TlsStats;
+use convoy_message::attempt_stats::{Attempts, DELIVERY_TIME_BOUNDS_S, SUBJECTS};
 use convoy_proto::admin as proto;
 
 use super::health::Unready;
 use super::window::Tally;
-use crate::ports::{CertificateFigures, Leadership, NodeFigures};
+use crate::ports::{CertificateExpiry, Leadership, NodeSnapshot};
 
 /// The HTTP content type of the exposition format.
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// A snapshot of all values that are exported.
-pub(crate) struct Figures {
+pub(crate) struct MetricsSnapshot {
     pub(crate) now: Timestamp,
     pub(crate) version: &'static str,
-    pub(crate) node: NodeFigures,
+    pub(crate) node: NodeSnapshot,
     pub(crate) readiness: Result<(), Unready>,
     pub(crate) groups: Vec<Leadership>,
     /// Whether each group's log is stalled, for the groups where this node can tell.
     pub(crate) stalls: Vec<(GroupId, bool)>,
-    pub(crate) certificates: Vec<CertificateFigures>,
+    pub(crate) certificates: Vec<CertificateExpiry>,
     /// Recipients marked since startup because the result of their last attempt is unknown.
     pub(crate) unknown: u64,
     /// Non-empty queues in the partitions that this node leads. The next two fields are their
@@ -51,9 +51,9 @@ pub(crate) struct Figures {
     /// The webhooks that this node posts to, by accounting file.
     pub(crate) webhooks: Vec<(String, proto::AcctWebhook)>,
     /// TLS counters of outbound sessions since startup.
-    pub(crate) tls: TlsTally,
+    pub(crate) tls: TlsStats,
     /// TLS counters of inbound handshakes since startup.
-    pub(crate) client_tls: TlsTally,
+    pub(crate) client_tls: TlsStats,
     /// DKIM signatures since startup: those made, and those requested but not made.
     pub(crate) signatures: (u64, u64),
 }
@@ -61,8 +61,8 @@ pub(crate) struct Figures {
 const SECONDS_A_DAY: f64 = 86_400.0;
 
 /// Renders all metrics.
-pub(crate) fn text(figures: &Figures) -> String {
-    let mut page = Page::default();
+pub(crate) fn text(figures: &MetricsSnapshot) -> String {
+    let mut page = MetricsWriter::default();
     node(&mut page, figures);
     damage(&mut page, &figures.node);
     mail(&mut page, figures);
@@ -87,7 +87,7 @@ pub(crate) fn text(figures: &Figures) -> String {
     page.text
 }
 
-fn node(page: &mut Page, figures: &Figures) {
+fn node(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
     let node = &figures.node;
     let labels = format!(
         "{},{},{}",
@@ -133,7 +133,7 @@ fn node(page: &mut Page, figures: &Figures) {
 
 /// Exports damaged files. The number of series is bounded because a node keeps a limited number of
 /// damage records.
-fn damage(page: &mut Page, node: &NodeFigures) {
+fn damage(page: &mut MetricsWriter, node: &NodeSnapshot) {
     let series = node.damage.iter().map(|damage| {
         let file = label("file", &damage.path.to_string_lossy());
         let (kind, state) = (damage.kind.name(), damage.repair.name());
@@ -144,7 +144,7 @@ fn damage(page: &mut Page, node: &NodeFigures) {
     page.family("convoy_damaged_files", "gauge", about, series);
 }
 
-fn mail(page: &mut Page, figures: &Figures) {
+fn mail(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
     let about = "Queued recipients in the partitions that this node leads.";
     page.one("convoy_queue_recipients", "gauge", about, figures.recipients);
     let about = "Size of the queued messages in the partitions that this node leads, counted once per \
@@ -200,7 +200,7 @@ fn mail(page: &mut Page, figures: &Figures) {
     );
 }
 
-fn attempts(page: &mut Page, attempts: &Attempts) {
+fn attempts(page: &mut MetricsWriter, attempts: &Attempts) {
     let about = "Deferrals (temporary failures) of recipients since startup; each attempt counts.";
     page.one("convoy_deferred_recipients_total", "counter", about, attempts.deferred);
     let about =
@@ -214,7 +214,10 @@ fn attempts(page: &mut Page, attempts: &Attempts) {
     );
     let name = "convoy_delivery_seconds";
     page.head(name, "histogram", "Time from receipt to delivery, for each recipient.");
-    let bounds = BOUNDS_S.into_iter().map(|bound| bound.to_string()).chain(["+Inf".to_owned()]);
+    let bounds = DELIVERY_TIME_BOUNDS_S
+        .into_iter()
+        .map(|bound| bound.to_string())
+        .chain(["+Inf".to_owned()]);
     let mut count = 0;
     for (bound, more) in bounds.zip(attempts.delivered) {
         count += more;
@@ -226,7 +229,7 @@ fn attempts(page: &mut Page, attempts: &Attempts) {
 
 /// Exports accounting metrics. There is one webhook series per configured webhook, and only on the
 /// collector.
-fn accounting(page: &mut Page, figures: &Figures) {
+fn accounting(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
     let about = "Accounting rows that the collector has not received yet.";
     page.one("convoy_accounting_rows_waiting", "gauge", about, figures.waiting_rows);
     let about = "1 while accounting rows cannot reach the collector, or accounting files cannot be \
@@ -246,7 +249,7 @@ fn accounting(page: &mut Page, figures: &Figures) {
     page.family("convoy_webhook_failing", "gauge", about, failing);
 }
 
-fn tls(page: &mut Page, tally: &TlsTally) {
+fn tls(page: &mut MetricsWriter, tally: &TlsStats) {
     // Use a fixed order, whichever protocol was seen first, so that the output is stable.
     let protocols = ["TLSv1.2", "TLSv1.3"].map(|name| (name, tally.protocols.of(name)));
     page.family(
@@ -282,7 +285,7 @@ fn tls(page: &mut Page, tally: &TlsTally) {
 }
 
 /// Exports inbound TLS metrics. A cipher or a kind of failure gets its series when it first occurs.
-fn client_tls(page: &mut Page, tally: &TlsTally) {
+fn client_tls(page: &mut MetricsWriter, tally: &TlsStats) {
     let protocols = ["TLSv1.2", "TLSv1.3"].map(|name| (name, tally.protocols.of(name)));
     page.family(
         "convoy_inbound_tls_sessions_total",
@@ -313,7 +316,7 @@ fn client_tls(page: &mut Page, tally: &TlsTally) {
 
 /// Exports tunnel metrics. The side `for` counts connections that this node makes for other nodes
 /// because it owns the source address; `through` counts its connections via other nodes.
-fn tunnels(page: &mut Page, t: proto::Tunnels) {
+fn tunnels(page: &mut MetricsWriter, t: proto::Tunnels) {
     let sides = |here: u64, through: u64| {
         [("for", here), ("through", through)].map(|(side, n)| (label("side", side), n))
     };
@@ -337,7 +340,7 @@ fn tunnels(page: &mut Page, t: proto::Tunnels) {
     page.family("convoy_tunnel_bytes_total", "counter", about, ways);
 }
 
-fn groups(page: &mut Page, groups: &[Leadership]) {
+fn groups(page: &mut MetricsWriter, groups: &[Leadership]) {
     let led = groups.iter().filter(|figures| figures.led).count();
     page.one("convoy_groups_led", "gauge", "Raft groups that this node leads.", led);
     let named = |figures: &Leadership| label("group", &figures.group.to_string());
@@ -356,7 +359,7 @@ fn groups(page: &mut Page, groups: &[Leadership]) {
     );
 }
 
-fn stalls(page: &mut Page, stalls: &[(GroupId, bool)]) {
+fn stalls(page: &mut MetricsWriter, stalls: &[(GroupId, bool)]) {
     page.family(
         "convoy_group_stalled",
         "gauge",
@@ -373,11 +376,11 @@ fn label(name: &str, value: &str) -> String {
 }
 
 #[derive(Default)]
-struct Page {
+struct MetricsWriter {
     text: String,
 }
 
-impl Page {
+impl MetricsWriter {
     /// Writes a metric without labels.
     fn one(&mut self, name: &str, kind: &str, about: &str, value: impl Display) {
         self.family(name, kind, about, [(String::new(), value)]);
@@ -418,16 +421,16 @@ mod tests {
     use super::*;
     use crate::testing::node_figures;
 
-    fn tally() -> TlsTally {
+    fn tally() -> TlsStats {
         let mut tally =
-            TlsTally { encrypted: 15, resumed: 3, clear: 16, failed: 17, ..TlsTally::default() };
+            TlsStats { encrypted: 15, resumed: 3, clear: 16, failed: 17, ..TlsStats::default() };
         tally.protocols.add("TLSv1.3", 15);
         tally.verdicts.add("Untrusted", 15);
         tally
     }
 
-    fn client_tally() -> TlsTally {
-        let mut tally = TlsTally { encrypted: 29, resumed: 30, ..TlsTally::default() };
+    fn client_tally() -> TlsStats {
+        let mut tally = TlsStats { encrypted: 29, resumed: 30, ..TlsStats::default() };
         tally.protocols.add("TLSv1.2", 31);
         tally.ciphers.add("TLS_AES_256_GCM_SHA384", 32);
         tally.ciphers.add("ECDHE-RSA-AES128-GCM-SHA256", 33);
@@ -437,10 +440,10 @@ mod tests {
 
     #[test]
     fn every_value_is_exported() {
-        let figures = Figures {
+        let figures = MetricsSnapshot {
             now: Timestamp(86_400_000),
             version: "1.2.3",
-            node: NodeFigures {
+            node: NodeSnapshot {
                 node: NodeId(2),
                 host_name: "a \"b\" \\c".to_owned(),
                 started: Timestamp(5_500),
@@ -471,7 +474,7 @@ mod tests {
                 Leadership { group: GroupId(2), leader: None, led: false, spare: None },
             ],
             stalls: vec![(GroupId(2), true)],
-            certificates: vec![CertificateFigures {
+            certificates: vec![CertificateExpiry {
                 name: "smtp".to_owned(),
                 expires_at: Timestamp(43_200_000),
             }],

@@ -9,15 +9,15 @@ use std::sync::Arc;
 use convoy_base::clock::Timestamp;
 use convoy_base::descriptors::Consumer;
 use convoy_base::id::{GroupId, QueueName};
-use convoy_state::meta::queue_pattern::Held;
-use convoy_state::model::QueueFigures;
+use convoy_state::meta::queue_pattern::PauseMatcher;
+use convoy_state::model::QueueStats;
 use hyper::{Method, StatusCode};
 use tokio::net::TcpListener;
 
 use super::health::{self, Unready};
-use super::metrics::{self, Figures};
+use super::metrics::{self, MetricsSnapshot};
 use super::process_metrics;
-use crate::http::{Answer, Asked, Listener, PLAIN, Site, reply};
+use crate::http::{HttpRequest, HttpResponse, Listener, PLAIN, Site, reply};
 use crate::ports::HealthPort;
 use crate::queues::backoff::Modes;
 use crate::service::Ports;
@@ -37,7 +37,7 @@ impl Probes {
         health: Arc<dyn HealthPort>,
     ) -> std::io::Result<Self> {
         let socket = TcpListener::bind(address).await?;
-        Ok(Self(Listener::start(socket, Arc::new(Node { ports, health }))?))
+        Ok(Self(Listener::start(socket, Arc::new(HealthSite { ports, health }))?))
     }
 
     /// The local address of the listener.
@@ -47,16 +47,16 @@ impl Probes {
     }
 }
 
-struct Node {
+struct HealthSite {
     ports: Arc<Ports>,
     health: Arc<dyn HealthPort>,
 }
 
-impl Site for Node {
+impl Site for HealthSite {
     const NAME: &'static str = "health-listener";
     const CONSUMER: Consumer = Consumer::Health;
 
-    async fn answer(&self, asked: Asked) -> Answer {
+    async fn answer(&self, asked: HttpRequest) -> HttpResponse {
         if asked.method != Method::GET && asked.method != Method::HEAD {
             return reply(
                 StatusCode::METHOD_NOT_ALLOWED,
@@ -74,7 +74,7 @@ impl Site for Node {
                 }
             },
             "/metrics" => {
-                let text = metrics::text(&self.figures().await);
+                let text = metrics::text(&self.snapshot().await);
                 let process = tokio::task::spawn_blocking(process_metrics::metrics).await;
                 let text = text + &process.unwrap_or_default();
                 reply(StatusCode::OK, metrics::CONTENT_TYPE, text)
@@ -87,7 +87,7 @@ impl Site for Node {
     }
 }
 
-impl Node {
+impl HealthSite {
     fn readiness(&self) -> Result<(), Unready> {
         let (groups, leaving) = (self.health.groups(), self.health.leaving());
         let node = self.ports.runtime.figures();
@@ -95,14 +95,13 @@ impl Node {
         node.refusing.map_or(Ok(()), Err)
     }
 
-    async fn figures(&self) -> Figures {
+    async fn snapshot(&self) -> MetricsSnapshot {
         let ports = &self.ports;
         let queues = ports.queue.queues();
-        let sum =
-            |of: fn(&QueueFigures) -> u64| queues.iter().map(|(_, figures)| of(figures)).sum();
+        let sum = |of: fn(&QueueStats) -> u64| queues.iter().map(|(_, figures)| of(figures)).sum();
         let oldest = ports.queue.oldest_of_all().await;
         let accounting = ports.accounting.figures().await.here;
-        Figures {
+        MetricsSnapshot {
             now: Timestamp::now(),
             version: convoy_base::VERSION,
             node: ports.runtime.figures(),
@@ -145,8 +144,8 @@ fn stalls(ports: &Ports) -> Vec<(GroupId, bool)> {
 }
 
 /// Counts the recipients in paused queues and in queues in back-off mode.
-fn held(ports: &Ports, queues: &[(QueueName, QueueFigures)]) -> [(&'static str, u64); 2] {
-    let (paused, modes) = (Held::new(&ports.queue.switches()), Modes::new(ports));
+fn held(ports: &Ports, queues: &[(QueueName, QueueStats)]) -> [(&'static str, u64); 2] {
+    let (paused, modes) = (PauseMatcher::new(&ports.queue.switches()), Modes::new(ports));
     let sum = |is_held: &dyn Fn(&QueueName) -> bool| {
         let held = queues.iter().filter(|(queue, _)| is_held(queue));
         held.map(|(_, figures)| figures.recipients).sum()

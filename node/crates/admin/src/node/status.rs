@@ -8,7 +8,7 @@ use convoy_proto::admin as proto;
 use convoy_state::model::Pressure;
 
 use super::window::{Tally, Windows};
-use crate::ports::{ConnectionFigures, NodeFigures, RunState};
+use crate::ports::{ConnectionCounts, NodeSnapshot, RunState};
 use crate::rpc::fan_out::{self, Scope};
 use crate::service::Ports;
 
@@ -26,7 +26,7 @@ const DOMAINS_MAX: usize = 1 << 18;
 
 /// The status, summed over the nodes in `scope`.
 pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::StatusReply {
-    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         Ok(peer.status(proto::StatusRequest {}).await?.into_inner())
     });
     let (others, missing) = others.await;
@@ -76,7 +76,7 @@ fn here(ports: &Ports) -> proto::StatusReply {
     }
 }
 
-fn damaged_files(node: &NodeFigures) -> Vec<proto::DamagedFile> {
+fn damaged_files(node: &NodeSnapshot) -> Vec<proto::DamagedFile> {
     let files = node.damage.iter().map(|damage| proto::DamagedFile {
         node: node.node.0,
         kind: damage.kind.name().to_owned(),
@@ -196,7 +196,7 @@ fn tunnels_sum(a: Option<proto::Tunnels>, b: Option<proto::Tunnels>) -> proto::T
 
 /// Resets the traffic counters and the connection peaks on all nodes in `scope`.
 pub(crate) async fn reset(ports: &Ports, scope: Scope) -> proto::ResetCountersReply {
-    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         peer.reset_counters(proto::ResetCountersRequest {}).await
     });
     reset_here(ports);
@@ -269,7 +269,7 @@ const fn run_state(state: RunState) -> proto::RunState {
 }
 
 /// Why the node is not accepting mail. Empty if it is.
-fn refusing(node: &NodeFigures) -> String {
+fn refusing(node: &NodeSnapshot) -> String {
     match &node.pressure {
         Pressure::Normal => node.refusing.map(|why| why.to_string()).unwrap_or_default(),
         Pressure::DiskFull { free_bytes } => {
@@ -286,7 +286,7 @@ fn refusing(node: &NodeFigures) -> String {
     }
 }
 
-fn connections(figures: ConnectionFigures, maximum: u32) -> proto::Connections {
+fn connections(figures: ConnectionCounts, maximum: u32) -> proto::Connections {
     proto::Connections { current: figures.current, top: figures.top, maximum: maximum.into() }
 }
 

@@ -47,7 +47,7 @@ impl Tally {
     }
 
     /// The field-wise maximum.
-    fn most(self, other: Self) -> Self {
+    fn max_fields(self, other: Self) -> Self {
         Self {
             recipients: self.recipients.max(other.recipients),
             messages: self.messages.max(other.messages),
@@ -81,7 +81,7 @@ impl Window {
         let oldest = std::mem::replace(&mut self.seconds[self.next], tally);
         self.next = (self.next + 1) % self.seconds.len();
         self.sum = self.sum.minus(oldest).plus(tally);
-        self.top = self.top.most(self.sum);
+        self.top = self.top.max_fields(self.sum);
     }
 }
 

@@ -11,7 +11,7 @@ use super::{AcctRows, Refusal};
 
 /// The accounting status of this node.
 #[derive(Clone, Debug, Default)]
-pub struct AcctFigures {
+pub struct LocalAcctStatus {
     /// The node that collects rows, if one is known.
     pub collector: Option<NodeId>,
     /// This node's replica. Its lag is not set, because that needs the other nodes' status.
@@ -24,7 +24,7 @@ pub trait AccountingPort: Send + Sync + 'static {
     fn rotate(&self, file: Option<String>) -> BoxFuture<'_, Result<u64, Refusal>>;
 
     /// Returns the accounting status of this node.
-    fn figures(&self) -> BoxFuture<'_, AcctFigures>;
+    fn figures(&self) -> BoxFuture<'_, LocalAcctStatus>;
 
     /// Searches this node's files for a message's rows. The search is bounded.
     fn find(&self, id: MessageId) -> BoxFuture<'_, AcctRows>;

@@ -12,7 +12,7 @@ use super::Refusal;
 
 /// The result of bootstrapping a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Founded {
+pub struct BootstrappedCluster {
     /// The cluster's name.
     pub cluster: String,
     /// The `HOST:PORT` that this node advertises to other nodes.
@@ -21,7 +21,7 @@ pub struct Founded {
 
 /// A join token for one node, or an operator's credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pass {
+pub struct IssuedCredential {
     /// The token, or the credentials as PEM.
     pub text: String,
     /// When the token or the credentials expire.
@@ -39,7 +39,7 @@ pub enum Revoke {
 
 /// A step in the rotation of the cluster's CA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Succession {
+pub enum CaRotationStep {
     /// Creates the next CA, which takes effect when all nodes trust it.
     Begin,
     /// Stops trusting the previous CA.
@@ -47,17 +47,17 @@ pub enum Succession {
 }
 
 /// Bootstraps a cluster, and admits nodes and operators to it.
-pub trait FoundingPort: Send + Sync + 'static {
+pub trait BootstrapPort: Send + Sync + 'static {
     /// Bootstraps a cluster from this node. Other nodes reach it at `address`, or else at the
     /// configured address.
-    fn init(&self, address: Option<String>) -> BoxFuture<'_, Result<Founded, Refusal>>;
+    fn init(&self, address: Option<String>) -> BoxFuture<'_, Result<BootstrappedCluster, Refusal>>;
 
     /// Issues a join token for one node, which optionally replaces another.
     fn token(
         &self,
         ttl: Duration,
         replaces: Option<NodeId>,
-    ) -> BoxFuture<'_, Result<Pass, Refusal>>;
+    ) -> BoxFuture<'_, Result<IssuedCredential, Refusal>>;
 
     /// Issues credentials for a remote operator.
     fn operator(
@@ -65,14 +65,14 @@ pub trait FoundingPort: Send + Sync + 'static {
         name: &str,
         role: Role,
         ttl: Duration,
-    ) -> BoxFuture<'_, Result<Pass, Refusal>>;
+    ) -> BoxFuture<'_, Result<IssuedCredential, Refusal>>;
 
     /// Revokes all credentials of an operator, or one by its serial number. Returns how many were
     /// revoked.
     fn revoke(&self, what: Revoke) -> BoxFuture<'_, Result<u64, Refusal>>;
 
     /// Performs a step of the CA rotation.
-    fn succession(&self, step: Succession) -> BoxFuture<'_, Result<(), Refusal>>;
+    fn succession(&self, step: CaRotationStep) -> BoxFuture<'_, Result<(), Refusal>>;
 
     /// The `HOST:PORT` that this node advertises to other nodes.
     fn address(&self) -> String;

@@ -9,9 +9,12 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_proto::admin as proto;
-use convoy_state::meta::model::{Change, Changed, Said};
+use convoy_state::meta::model::{Change, ChangeOutcome, ThrottleProposal};
 use convoy_state::meta::queue_pattern::QueuePattern;
-use convoy_state::meta::throttle::{End, MOST_PATTERNS, MOST_QUEUES, Restraints, Subject, Word};
+use convoy_state::meta::throttle::{
+    MAX_PATTERN_SETTINGS, MAX_QUEUE_SETTINGS, ThrottleExpiry, ThrottleSetting, ThrottleTarget,
+    Throttles,
+};
 use tonic::Status;
 
 use crate::rpc::reply::{not_recorded, refused};
@@ -23,7 +26,7 @@ const BY_OPERATOR: &str = "by administrator";
 
 /// A snapshot of the back-off state, for looking up the mode of many queues.
 pub(crate) struct Modes {
-    restraints: Arc<Restraints>,
+    restraints: Arc<Throttles>,
     config: Arc<Config>,
     now: Timestamp,
 }
@@ -62,7 +65,7 @@ impl Modes {
     }
 
     /// The queue's cluster-wide connection limit, and the directive that sets it.
-    pub(crate) fn most_connections(&self, queue: &QueueName) -> Option<(u32, &'static str)> {
+    pub(crate) fn max_connections(&self, queue: &QueueName) -> Option<(u32, &'static str)> {
         let settings = self.config.queue(&queue.domain, &queue.vmta);
         let most = match self.backoff(queue) {
             Some(_) => settings.backoff.max_smtp_out,
@@ -82,21 +85,21 @@ impl std::fmt::Display for Backoff {
     }
 }
 
-fn known(ports: &Ports) -> Arc<Restraints> {
+fn known(ports: &Ports) -> Arc<Throttles> {
     Arc::clone(&ports.meta.cluster().borrow().restraints)
 }
 
 /// Records an operator's change of a mode or a source address. The reply says whether it changed
 /// the state known to this node.
-async fn say(
+async fn record_change(
     ports: &Ports,
-    subject: Subject,
+    subject: ThrottleTarget,
     holds: bool,
-    end: End,
+    end: ThrottleExpiry,
 ) -> Result<proto::SwitchReply, Status> {
     let pattern = QueuePattern::parse(&subject.queues).map_err(refused)?;
     let (known, now) = (known(ports), Timestamp::now());
-    let held = |(other, word): (&Subject, &Word)| {
+    let held = |(other, word): (&ThrottleTarget, &ThrottleSetting)| {
         let same = QueuePattern::parse(&other.queues).is_ok_and(|other| other.touches(&pattern));
         other.source == subject.source && word.holds && same
     };
@@ -104,14 +107,16 @@ async fn say(
     // mode.
     let changed = holds || known.all().any(held);
     let reason = BY_OPERATOR.to_owned();
-    let word = Word { holds, since: now, end, reason, index: 0 };
-    let said = [Said { subject, word, instead_of: None }];
+    let word = ThrottleSetting { holds, since: now, end, reason, index: 0 };
+    let said = [ThrottleProposal { subject, word, instead_of: None }];
     match ports.meta.change(Change::restrain(&said)).await.map_err(not_recorded)? {
-        Changed::Number(0) | Changed::Refused => Err(Status::resource_exhausted(format!(
-            "the limit of {MOST_PATTERNS} patterns or {MOST_QUEUES} queues is reached: use one \
+        ChangeOutcome::Number(0) | ChangeOutcome::Refused => {
+            Err(Status::resource_exhausted(format!(
+                "the limit of {MAX_PATTERN_SETTINGS} patterns or {MAX_QUEUE_SETTINGS} queues is reached: use one \
              pattern with * instead of many"
-        ))),
-        Changed::Number(_) | Changed::Done => {
+            )))
+        }
+        ChangeOutcome::Number(_) | ChangeOutcome::Done => {
             Ok(proto::SwitchReply { changed, still_held_by: Vec::new() })
         }
     }
@@ -130,8 +135,12 @@ pub(crate) async fn set_mode(
         proto::QueueMode::Backoff => (true, "backoff"),
         proto::QueueMode::Normal => (false, "normal"),
     };
-    let reply =
-        say(ports, Subject { source: None, queues: queues.clone() }, holds, End::Configured);
+    let reply = record_change(
+        ports,
+        ThrottleTarget { source: None, queues: queues.clone() },
+        holds,
+        ThrottleExpiry::Configured,
+    );
     let reply = reply.await?;
     tracing::info!("queue(s) {queues} set to {name} mode by administrator");
     Ok(reply)
@@ -149,11 +158,11 @@ pub(crate) async fn disable(
     let source = source(&request.source)?;
     let queues = QueuePattern::parse(&request.pattern).map_err(refused)?.to_string();
     let end = match request.reenable_after_ms {
-        0 => End::Never,
-        ms => End::At(Timestamp::now() + Duration::from_millis(ms)),
+        0 => ThrottleExpiry::Never,
+        ms => ThrottleExpiry::At(Timestamp::now() + Duration::from_millis(ms)),
     };
-    let subject = Subject { source: Some(source), queues: queues.clone() };
-    let reply = say(ports, subject, true, end).await?;
+    let subject = ThrottleTarget { source: Some(source), queues: queues.clone() };
+    let reply = record_change(ports, subject, true, end).await?;
     tracing::info!("source address {source} disabled for queue(s) {queues} by administrator");
     Ok(reply)
 }
@@ -165,8 +174,8 @@ pub(crate) async fn enable(
 ) -> Result<proto::SwitchReply, Status> {
     let source = source(&request.source)?;
     let queues = QueuePattern::parse(&request.pattern).map_err(refused)?.to_string();
-    let subject = Subject { source: Some(source), queues: queues.clone() };
-    let reply = say(ports, subject, false, End::Never).await?;
+    let subject = ThrottleTarget { source: Some(source), queues: queues.clone() };
+    let reply = record_change(ports, subject, false, ThrottleExpiry::Never).await?;
     tracing::info!("source address {source} enabled for queue(s) {queues} by administrator");
     Ok(reply)
 }
@@ -181,7 +190,7 @@ pub(crate) fn disabled(
         text => QueuePattern::parse(text).map_err(refused)?,
     };
     let now = Timestamp::now();
-    let source = |(subject, word): (&Subject, &Word)| {
+    let source = |(subject, word): (&ThrottleTarget, &ThrottleSetting)| {
         let queues = QueuePattern::parse(&subject.queues).ok()?;
         let source = subject.source.filter(|_| word.holds_at(now, None))?;
         queues.touches(&wanted).then(|| proto::DisabledSource {

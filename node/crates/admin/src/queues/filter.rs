@@ -8,7 +8,7 @@ use convoy_message::address::{Address, unquoted};
 use convoy_proto::admin as proto;
 use convoy_smtp::command::without_brackets;
 use convoy_state::meta::queue_pattern::{InvalidPattern, QueuePattern, matches};
-use convoy_state::model::{Stored, Waiting};
+use convoy_state::model::{OpenRecipient, Stored};
 
 /// Conditions that a recipient must all meet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,32 +55,32 @@ impl Filter {
         &'a self,
         stored: &'a Stored,
         now: Timestamp,
-    ) -> impl Iterator<Item = (&'a Waiting, &'a Recipient)> {
-        let message_meant = self.means_message(stored, now);
+    ) -> impl Iterator<Item = (&'a OpenRecipient, &'a Recipient)> {
+        let message_matches = self.matches_message(stored, now);
         stored
             .waiting
             .iter()
-            .filter(move |waiting| message_meant && (!self.unknown || waiting.unknown.is_some()))
+            .filter(move |waiting| message_matches && (!self.unknown || waiting.unknown.is_some()))
             .filter_map(|w| Some((w, stored.envelope.recipients.get(usize::from(w.recipient))?)))
-            .filter(|(_, recipient)| self.means_recipient(recipient))
+            .filter(|(_, recipient)| self.matches_recipient(recipient))
     }
 
-    fn means_message(&self, stored: &Stored, now: Timestamp) -> bool {
+    fn matches_message(&self, stored: &Stored, now: Timestamp) -> bool {
         let envelope = &stored.envelope;
         let orig = envelope.sender.address().map(Address::unquoted).unwrap_or_default();
-        holds(self.orig.as_deref(), &orig)
-            && holds(self.job_id.as_deref(), envelope.job.as_deref().unwrap_or_default())
-            && holds(self.env_id.as_deref(), envelope.envid.as_deref().unwrap_or_default())
+        matches_if_set(self.orig.as_deref(), &orig)
+            && matches_if_set(self.job_id.as_deref(), envelope.job.as_deref().unwrap_or_default())
+            && matches_if_set(self.env_id.as_deref(), envelope.envid.as_deref().unwrap_or_default())
             && self.older_than.is_none_or(|age| now.since(envelope.received_at) >= age)
     }
 
-    fn means_recipient(&self, recipient: &Recipient) -> bool {
+    fn matches_recipient(&self, recipient: &Recipient) -> bool {
         self.queue.as_ref().is_none_or(|pattern| pattern.matches(&recipient.queue))
             && self.rcpt.as_ref().is_none_or(|p| matches(p, &recipient.address.unquoted()))
     }
 }
 
-fn holds(pattern: Option<&str>, text: &str) -> bool {
+fn matches_if_set(pattern: Option<&str>, text: &str) -> bool {
     pattern.is_none_or(|pattern| matches(pattern, text))
 }
 

@@ -6,7 +6,7 @@ use convoy_state::meta::queue_pattern::QueuePattern;
 use tonic::Status;
 
 use super::backoff::Modes;
-use crate::ports::LimitFigures;
+use crate::ports::LimitUsage;
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::refused;
 use crate::service::Ports;
@@ -21,8 +21,8 @@ pub(crate) async fn limits(
         "" => QueuePattern::all(),
         text => QueuePattern::parse(text).map_err(refused)?,
     };
-    let most = usize::try_from(request.max_items).unwrap_or(usize::MAX);
-    let (others, missing) = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| {
+    let max_rows = usize::try_from(request.max_items).unwrap_or(usize::MAX);
+    let (others, missing) = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| {
         let request = request.clone();
         async move { Ok(peer.limits(request).await?.into_inner()) }
     })
@@ -36,11 +36,11 @@ pub(crate) async fn limits(
         total += reply.end.map_or(0, |end| end.total);
         rows.extend(reply.rows);
     }
-    let place =
+    let sort_key =
         |row: &proto::LimitRow| (row.name.clone(), row.queue.clone(), row.source.clone(), row.node);
-    rows.sort_by_cached_key(place);
-    if most > 0 {
-        rows.truncate(most);
+    rows.sort_by_cached_key(sort_key);
+    if max_rows > 0 {
+        rows.truncate(max_rows);
     }
     let end = proto::ListEnd { shown: rows.len() as u64, total, missing };
     Ok(proto::LimitsReply { rows, end: Some(end) })
@@ -48,7 +48,7 @@ pub(crate) async fn limits(
 
 /// The limits in use on this node, each named after the directive that sets it in its queue's
 /// current mode. Delivery uses one name for both modes, so that the count survives a mode change.
-pub(crate) fn in_force(ports: &Ports) -> Vec<LimitFigures> {
+pub(crate) fn in_force(ports: &Ports) -> Vec<LimitUsage> {
     let modes = Modes::new(ports);
     let mut limits = ports.delivery.limits();
     for limit in &mut limits {
@@ -57,7 +57,7 @@ pub(crate) fn in_force(ports: &Ports) -> Vec<LimitFigures> {
     limits
 }
 
-fn row(limit: LimitFigures, node: NodeId) -> proto::LimitRow {
+fn row(limit: LimitUsage, node: NodeId) -> proto::LimitRow {
     proto::LimitRow {
         name: limit.name,
         queue: limit.queue.to_string(),

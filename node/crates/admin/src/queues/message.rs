@@ -8,13 +8,13 @@ use convoy_message::{Origin, Outcome, Recipient};
 use convoy_proto::admin as proto;
 use convoy_state::activity::Activity;
 use convoy_state::api::Located;
-use convoy_state::meta::queue_pattern::Held;
-use convoy_state::model::{Stored, UnknownAttempt, Waiting};
+use convoy_state::meta::queue_pattern::PauseMatcher;
+use convoy_state::model::{OpenRecipient, Stored, UnknownAttempt};
 use tonic::Status;
 
 use super::backoff::{Backoff, Modes};
-use super::why::Spent;
-use crate::accounting::rows::{filed, in_files, why_no_row};
+use super::why::ExhaustedLimits;
+use crate::accounting::rows::{find_local_rows, find_rows, why_no_row};
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::refused;
 use crate::service::Ports;
@@ -33,9 +33,9 @@ pub(crate) async fn message(
 ) -> Result<proto::MessageReply, Status> {
     let id: MessageId = request.id.trim().parse().map_err(refused)?;
     if request.in_files {
-        return Ok(filed(ports, id).await);
+        return Ok(find_local_rows(ports, id).await);
     }
-    let others = fan_out::ask(ports, scope, DEADLINE, |mut peer| async move {
+    let others = fan_out::call_all(ports, scope, DEADLINE, |mut peer| async move {
         let request = proto::MessageRequest { id: id.to_string(), in_files: false };
         match peer.message(request).await {
             Ok(reply) => Ok(Some(reply.into_inner())),
@@ -57,20 +57,20 @@ pub(crate) async fn message(
     let best = match best {
         Some(waits) if waits.finished.is_empty() => {
             let waits = proto::MessageReply { missing, ..waits };
-            return Ok(so_far(ports, scope, id, waits).await);
+            return Ok(add_history(ports, scope, id, waits).await);
         }
         best => best,
     };
-    let filed = in_files(ports, scope, id).await;
+    let filed = find_rows(ports, scope, id).await;
     let found = !filed.outcomes.is_empty();
     let best = match best {
         Some(best) => best,
         None if found => proto::MessageReply { id: id.to_string(), ..Default::default() },
-        None => return Err(Status::not_found(absent(ports, id, &missing, &filed).await)),
+        None => return Err(Status::not_found(not_found_text(ports, id, &missing, &filed).await)),
     };
     let finished = match found {
         true => FINISHED.to_owned(),
-        false => format!("{FINISHED}; {}{}", accounting_place(ports).await, why_no_row(&filed)),
+        false => format!("{FINISHED}; {}{}", accounting_hint(ports).await, why_no_row(&filed)),
     };
     let proto::MessageReply { outcomes, unnamed, cut, .. } = filed;
     Ok(proto::MessageReply { missing, finished, outcomes, unnamed, cut, ..best })
@@ -78,7 +78,7 @@ pub(crate) async fn message(
 
 /// Adds accounting rows to a message that is still queued, for its earlier attempts and its
 /// finished recipients.
-async fn so_far(
+async fn add_history(
     ports: &Ports,
     scope: Scope,
     id: MessageId,
@@ -87,14 +87,14 @@ async fn so_far(
     if !waits.recipients.iter().any(|one| one.finished || one.attempts > 1) {
         return waits;
     }
-    let proto::MessageReply { outcomes, unnamed, cut, .. } = in_files(ports, scope, id).await;
+    let proto::MessageReply { outcomes, unnamed, cut, .. } = find_rows(ports, scope, id).await;
     proto::MessageReply { outcomes, unnamed, cut, ..waits }
 }
 
 const FINISHED: &str = "all its recipients are finished";
 
 /// The error text for a message that was not found, with a hint where to look.
-async fn absent(
+async fn not_found_text(
     ports: &Ports,
     id: MessageId,
     missing: &[proto::Missing],
@@ -106,13 +106,13 @@ async fn absent(
         true => String::new(),
         false => format!(" (these nodes did not answer: {})", gone.join("; ")),
     };
-    let place = accounting_place(ports).await;
+    let place = accounting_hint(ports).await;
     let why = why_no_row(filed);
     format!("no message {id} is queued{gone}: it is finished, or was never here; {place}{why}")
 }
 
 /// A hint that names the accounting files, which have the rows of finished messages.
-async fn accounting_place(ports: &Ports) -> String {
+async fn accounting_hint(ports: &Ports) -> String {
     let figures = ports.accounting.figures().await;
     let node = figures.collector.map(|node| format!(" of {node}")).unwrap_or_default();
     let files: Vec<String> = figures.here.files.into_iter().map(|file| file.target).collect();
@@ -157,22 +157,22 @@ fn describe(
 ) -> proto::MessageReply {
     let activity = ports.delivery.activity();
     let envelope = &stored.envelope;
-    let (held, modes) = (Held::new(&ports.queue.switches()), Modes::new(ports));
+    let (held, modes) = (PauseMatcher::new(&ports.queue.switches()), Modes::new(ports));
     let now = Timestamp::now();
-    let spent = Spent::of(ports);
+    let spent = ExhaustedLimits::of(ports);
     let recipient = |number: usize| {
         let recipient = &envelope.recipients[number];
         let queue = &recipient.queue;
         let activity = activity.get(queue);
         let is_connected = activity.is_some_and(|activity| activity.connections > 0);
-        let around = Around {
+        let around = SendContext {
             held: &held,
             now,
             leader,
-            here: leader == Some(ports.cluster.me()),
+            is_leader: leader == Some(ports.cluster.me()),
             activity,
-            most: modes.most_connections(queue),
-            spent: spent.waiting_for(queue, is_connected),
+            max_connections: modes.max_connections(queue),
+            exhausted_limit: spent.waiting_for(queue, is_connected),
             backoff: modes.backoff(queue),
         };
         recipient_state(stored, number, &around)
@@ -207,21 +207,25 @@ fn origin(origin: &Origin) -> String {
 }
 
 /// The state that determines whether a recipient can be sent now.
-struct Around<'a> {
-    held: &'a Held,
+struct SendContext<'a> {
+    held: &'a PauseMatcher,
     now: Timestamp,
     leader: Option<NodeId>,
     /// Whether this node leads the partition, and therefore knows the delivery activity.
-    here: bool,
+    is_leader: bool,
     activity: Option<&'a Activity>,
     /// The queue's connection limit, and the directive that sets it.
-    most: Option<(u32, &'static str)>,
+    max_connections: Option<(u32, &'static str)>,
     /// What the queue is waiting for, if one of its limits is exhausted.
-    spent: Option<String>,
+    exhausted_limit: Option<String>,
     backoff: Option<Backoff>,
 }
 
-fn recipient_state(stored: &Stored, number: usize, around: &Around<'_>) -> proto::RecipientState {
+fn recipient_state(
+    stored: &Stored,
+    number: usize,
+    around: &SendContext<'_>,
+) -> proto::RecipientState {
     let recipient = &stored.envelope.recipients[number];
     let state = proto::RecipientState {
         rcpt: recipient.address.to_string(),
@@ -268,13 +272,22 @@ pub(crate) fn unknown(attempt: UnknownAttempt) -> proto::UnknownAttempt {
 /// Explains why the recipient is not being sent now, using the delivery activity of its queue.
 fn why_not_now(
     stored: &Stored,
-    waiting: &Waiting,
+    waiting: &OpenRecipient,
     recipient: &Recipient,
-    around: &Around<'_>,
+    around: &SendContext<'_>,
 ) -> String {
-    let Around { held, now, leader, here, activity, most, spent, .. } = around;
+    let SendContext {
+        held,
+        now,
+        leader,
+        is_leader: here,
+        activity,
+        max_connections: most,
+        exhausted_limit: spent,
+        ..
+    } = around;
     let queue = &recipient.queue;
-    let stands = waiting_for(stored, waiting, recipient, held, *now);
+    let basic_reason = waiting_for(stored, waiting, recipient, held, *now);
     let ready = !waiting.held
         && held.paused_by(queue).is_none()
         && stored.envelope.job.as_deref().is_none_or(|job| !held.is_job_paused(job))
@@ -283,7 +296,7 @@ fn why_not_now(
         return format!("for a leader of {}: see mtactl cluster status", stored.locator.group);
     }
     if !ready || !*here {
-        return stands;
+        return basic_reason;
     }
     let retry_at = activity.and_then(|activity| activity.retry_at);
     if let Some(until) = retry_at.filter(|until| until > now) {
@@ -296,23 +309,23 @@ fn why_not_now(
     if let Some(spent) = spent {
         return spent.clone();
     }
-    let Some(activity) = activity else { return stands };
+    let Some(activity) = activity else { return basic_reason };
     if let Some((_, directive)) = most.filter(|(most, _)| activity.connections >= *most) {
         let used = activity.connections;
         return format!("for one of the {used} connections of its queue: {directive}");
     }
     match activity.events.last() {
-        Some(event) => format!("{stands} (last: {})", event.text),
-        None => stands,
+        Some(event) => format!("{basic_reason} (last: {})", event.text),
+        None => basic_reason,
     }
 }
 
 /// Describes what the recipient is waiting for, and the command that ends the wait.
 pub(crate) fn waiting_for(
     stored: &Stored,
-    waiting: &Waiting,
+    waiting: &OpenRecipient,
     recipient: &Recipient,
-    held: &Held,
+    held: &PauseMatcher,
     now: Timestamp,
 ) -> String {
     let job = stored.envelope.job.as_deref().filter(|job| held.is_job_paused(job));

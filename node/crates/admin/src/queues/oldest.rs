@@ -16,7 +16,7 @@ const QUEUES_MAX: usize = 200;
 pub(crate) async fn add(ports: &Ports, scope: Scope, listed: &mut Listed<proto::QueueRow>) {
     let shown = listed.rows.iter().take(QUEUES_MAX);
     let request = proto::OldestMailRequest { queues: shown.map(|row| row.name.clone()).collect() };
-    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| {
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| {
         let request = request.clone();
         async move { Ok(peer.oldest_mail(request).await?.into_inner()) }
     });
@@ -28,9 +28,9 @@ pub(crate) async fn add(ports: &Ports, scope: Scope, listed: &mut Listed<proto::
     let replies = others.into_iter().map(|(_, reply)| reply).chain([own]);
     let replies: Vec<_> = replies.map(|reply| reply.queues).collect();
     for (n, row) in listed.rows.iter_mut().take(QUEUES_MAX).enumerate() {
-        for told in replies.iter().filter_map(|queues| queues.get(n)) {
-            row.oldest_s = row.oldest_s.max(told.oldest_s);
-            row.may_be_older |= told.may_be_older;
+        for reported in replies.iter().filter_map(|queues| queues.get(n)) {
+            row.oldest_s = row.oldest_s.max(reported.oldest_s);
+            row.may_be_older |= reported.may_be_older;
         }
         row.may_be_older |= is_partial;
     }

@@ -13,14 +13,14 @@ const PAGE: usize = 64;
 const TARGETS_PER_OPERATION: usize = 500;
 
 /// A cursor over the stored messages. Messages that arrive during the scan may or may not be seen.
-pub(crate) struct Walk {
+pub(crate) struct MessageCursor {
     store: Arc<dyn Inspect>,
     after: Option<Locator>,
     /// Number of messages seen so far.
     pub(crate) examined: u64,
 }
 
-impl Walk {
+impl MessageCursor {
     pub(crate) fn new(store: Arc<dyn Inspect>) -> Self {
         Self { store, after: None, examined: 0 }
     }

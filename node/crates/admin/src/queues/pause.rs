@@ -7,44 +7,46 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_proto::admin as proto;
-use convoy_state::meta::pause::{MOST_PATTERNS, Switch, SwitchChange, Switched, Turn};
+use convoy_state::meta::pause::{
+    MAX_PAUSE_RULES, PauseAction, PauseChange, PauseKind, PauseOutcome,
+};
 use convoy_state::meta::queue_pattern::QueuePattern;
 use convoy_state::model::{Operation, Target};
 use tonic::Status;
 
-use super::paginate::{Walk, operate};
+use super::paginate::{MessageCursor, operate};
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::{not_recorded, refused};
 use crate::service::Ports;
 
 /// Maximum length in bytes of a job id that can be paused.
-const LONGEST_JOB: usize = 512;
+const MAX_JOB_ID_BYTES: usize = 512;
 
 /// Adds or removes one pause rule, on all nodes.
 async fn change(
     ports: &Ports,
-    switch: Switch,
-    turn: Turn,
+    switch: PauseKind,
+    turn: PauseAction,
     what: &str,
 ) -> Result<proto::SwitchReply, Status> {
-    let change = SwitchChange { switch, turn, what: what.to_owned() };
+    let change = PauseChange { switch, turn, what: what.to_owned() };
     let mut known = ports.queue.switches();
     let switched = ports.queue.switch(change.clone()).await.map_err(not_recorded)?;
-    if switched == Switched::TooMany {
+    if switched == PauseOutcome::TooMany {
         return Err(Status::resource_exhausted(format!(
-            "the limit of {MOST_PATTERNS} patterns is reached: use one with * instead of many"
+            "the limit of {MAX_PAUSE_RULES} patterns is reached: use one with * instead of many"
         )));
     }
     // The local state is updated a moment later, so apply the change to a copy.
     change.apply(&mut known);
     let still_held_by = change.still_held_by(&known);
-    Ok(proto::SwitchReply { changed: switched == Switched::Changed, still_held_by })
+    Ok(proto::SwitchReply { changed: switched == PauseOutcome::Changed, still_held_by })
 }
 
 /// Pauses the matching queues, including those created later.
 pub(crate) async fn pause_queue(ports: &Ports, text: &str) -> Result<proto::SwitchReply, Status> {
     let pattern = QueuePattern::parse(text).map_err(refused)?.to_string();
-    let reply = change(ports, Switch::PausedQueues, Turn::On, &pattern).await?;
+    let reply = change(ports, PauseKind::PausedQueues, PauseAction::On, &pattern).await?;
     tracing::info!("queue(s) {pattern} paused by administrator");
     Ok(reply)
 }
@@ -52,7 +54,7 @@ pub(crate) async fn pause_queue(ports: &Ports, text: &str) -> Result<proto::Swit
 /// Resumes the matching queues.
 pub(crate) async fn resume_queue(ports: &Ports, text: &str) -> Result<proto::SwitchReply, Status> {
     let pattern = QueuePattern::parse(text).map_err(refused)?.to_string();
-    let reply = change(ports, Switch::PausedQueues, Turn::Off, &pattern).await?;
+    let reply = change(ports, PauseKind::PausedQueues, PauseAction::Off, &pattern).await?;
     tracing::info!("queue(s) {pattern} resumed by administrator");
     Ok(reply)
 }
@@ -60,7 +62,7 @@ pub(crate) async fn resume_queue(ports: &Ports, text: &str) -> Result<proto::Swi
 /// Pauses the recipients of a job.
 pub(crate) async fn pause_job(ports: &Ports, id: &str) -> Result<proto::SwitchReply, Status> {
     let id = job(id)?;
-    let reply = change(ports, Switch::PausedJobs, Turn::On, id).await?;
+    let reply = change(ports, PauseKind::PausedJobs, PauseAction::On, id).await?;
     tracing::info!("job {id} paused by administrator");
     Ok(reply)
 }
@@ -68,15 +70,15 @@ pub(crate) async fn pause_job(ports: &Ports, id: &str) -> Result<proto::SwitchRe
 /// Resumes the recipients of a job.
 pub(crate) async fn resume_job(ports: &Ports, id: &str) -> Result<proto::SwitchReply, Status> {
     let id = job(id)?;
-    let reply = change(ports, Switch::PausedJobs, Turn::Off, id).await?;
+    let reply = change(ports, PauseKind::PausedJobs, PauseAction::Off, id).await?;
     tracing::info!("job {id} resumed by administrator");
     Ok(reply)
 }
 
 fn job(id: &str) -> Result<&str, Status> {
-    if id.is_empty() || id.len() > LONGEST_JOB || id.contains(char::is_control) {
+    if id.is_empty() || id.len() > MAX_JOB_ID_BYTES || id.contains(char::is_control) {
         return Err(Status::invalid_argument(format!(
-            "a job id must be text of 1 to {LONGEST_JOB} bytes"
+            "a job id must be text of 1 to {MAX_JOB_ID_BYTES} bytes"
         )));
     }
     Ok(id)
@@ -91,7 +93,7 @@ pub(crate) async fn schedule(
     scope: Scope,
     request: &proto::ScheduleRequest,
 ) -> Result<proto::ScheduleReply, Status> {
-    let others = fan_out::ask(ports, scope, SCHEDULE_DEADLINE, |mut peer| {
+    let others = fan_out::call_all(ports, scope, SCHEDULE_DEADLINE, |mut peer| {
         let request = request.clone();
         async move { Ok(peer.schedule(request).await?.into_inner()) }
     });
@@ -158,7 +160,7 @@ pub(crate) async fn make_due(
     now: Timestamp,
     queues: &mut BTreeSet<QueueName>,
 ) -> Result<u64, Status> {
-    let mut walk = Walk::new(Arc::clone(&ports.queue));
+    let mut walk = MessageCursor::new(Arc::clone(&ports.queue));
     let mut changed = 0;
     while let Some(page) = walk.next().await {
         let mut targets = Vec::new();

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use convoy_base::id::QueueName;
 use convoy_message::Outcomes;
-use convoy_message::attempt_stats::LATELY;
+use convoy_message::attempt_stats::RECENT_WINDOW;
 use convoy_proto::admin as proto;
 use convoy_state::meta::queue_pattern::QueuePattern;
 use tonic::Status;
@@ -24,7 +24,7 @@ pub(crate) async fn rates(
         "" => QueuePattern::all(),
         text => QueuePattern::parse(text).map_err(refused)?,
     };
-    let (others, missing) = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| {
+    let (others, missing) = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| {
         let request = proto::RatesRequest { max_items: 0, ..request.clone() };
         async move { Ok(peer.rates(request).await?.into_inner()) }
     })
@@ -47,7 +47,7 @@ pub(crate) async fn rates(
     }
     let end = proto::ListEnd { shown: rows.len() as u64, total, missing };
     Ok(proto::RatesReply {
-        window_ms: u64::try_from(LATELY.as_millis()).unwrap_or(u64::MAX),
+        window_ms: u64::try_from(RECENT_WINDOW.as_millis()).unwrap_or(u64::MAX),
         all: Some(rate((String::new(), all))),
         rates: rows.into_iter().map(rate).collect(),
         end: Some(end),

@@ -11,13 +11,13 @@ use convoy_message::{Class, Envelope, Origin, Outcome, Recipient, Record, Record
 use convoy_proto::admin as proto;
 use convoy_proto::admin::list_item::Item;
 use convoy_state::codec::entry_size::SPLIT_BYTES;
-use convoy_state::meta::queue_pattern::Held;
-use convoy_state::model::{Operation, Stored, Target, Waiting};
+use convoy_state::meta::queue_pattern::PauseMatcher;
+use convoy_state::model::{OpenRecipient, Operation, Stored, Target};
 use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::filter::Filter;
-use super::paginate::{Walk, operate};
+use super::paginate::{MessageCursor, operate};
 use super::{message, reroute};
 use crate::rpc::fan_out::{self, Peer, Scope};
 use crate::rpc::reply::{refused, stream};
@@ -32,7 +32,7 @@ pub(crate) fn list(
     mut request: proto::ListRequest,
 ) -> Result<crate::rpc::reply::Stream<proto::ListItem>, Status> {
     let filter = Filter::read(request.filter.as_ref()).map_err(refused)?;
-    let goals = reroute::goals(ports, &filter, &request)?;
+    let goals = reroute::target_vmtas(ports, &filter, &request)?;
     if goals.is_some() {
         request.max_items = 0;
     }
@@ -84,8 +84,8 @@ async fn list_there(
     };
     let most = if shows(request.action()) { fan_out::DEADLINE } else { CHANGE_DEADLINE };
     let called = tokio::time::timeout(fan_out::DEADLINE, peer.list(passed)).await;
-    let mut theirs = called.map_err(|_| fan_out::late(fan_out::DEADLINE))??.into_inner();
-    let late = |_| fan_out::late(most);
+    let mut theirs = called.map_err(|_| fan_out::timed_out(fan_out::DEADLINE))??.into_inner();
+    let late = |_| fan_out::timed_out(most);
     loop {
         // The timeout restarts with every item, since the node reports progress after each page.
         let item = tokio::time::timeout(most, theirs.message()).await.map_err(late)??;
@@ -129,9 +129,9 @@ async fn list_here(
 ) -> Result<proto::ListDone, Status> {
     let action = request.action();
     let most = if request.max_items == 0 { u64::MAX } else { request.max_items };
-    let held = Held::new(&ports.queue.switches());
+    let held = PauseMatcher::new(&ports.queue.switches());
     let now = Timestamp::now();
-    let mut walk = Walk::new(Arc::clone(&ports.queue));
+    let mut walk = MessageCursor::new(Arc::clone(&ports.queue));
     let mut done = proto::ListDone::default();
     'pages: while let Some(page) = walk.next().await {
         let mut targets = Vec::new();
@@ -189,15 +189,15 @@ async fn change(
     }
 }
 
-fn target(stored: &Stored, waiting: &Waiting, record: Option<Record>) -> Target {
+fn target(stored: &Stored, waiting: &OpenRecipient, record: Option<Record>) -> Target {
     Target { locator: stored.locator, recipient: waiting.recipient, record }
 }
 
 fn row(
     stored: &Stored,
-    waiting: &Waiting,
+    waiting: &OpenRecipient,
     recipient: &Recipient,
-    held: &Held,
+    held: &PauseMatcher,
     now: Timestamp,
 ) -> proto::ListRow {
     let envelope = &stored.envelope;
@@ -261,7 +261,7 @@ async fn delete_there(
     before: &proto::DeleteProgress,
     items: &Items<proto::DeleteProgress>,
 ) -> Result<(), Status> {
-    let late = |_| fan_out::late(CHANGE_DEADLINE);
+    let late = |_| fan_out::timed_out(CHANGE_DEADLINE);
     let called = tokio::time::timeout(fan_out::DEADLINE, peer.delete(request.clone()));
     let mut theirs = called.await.map_err(late)??.into_inner();
     loop {
@@ -289,19 +289,19 @@ async fn delete_here(
     items: &Items<proto::DeleteProgress>,
 ) -> Result<Option<proto::DeleteProgress>, Status> {
     let now = Timestamp::now();
-    let mut walk = Walk::new(Arc::clone(&ports.queue));
+    let mut walk = MessageCursor::new(Arc::clone(&ports.queue));
     let mut progress = proto::DeleteProgress::default();
     while let Some(page) = walk.next().await {
         let delete = |targets| Operation::Delete { targets };
         let (mut targets, mut logged_bytes) = (Vec::new(), 0);
         for stored in &page {
-            let meant: Vec<_> = filter.select(stored, now).collect();
-            let has_rows = accounted && meant.iter().any(|&(_, one)| wants_row(ports, one));
+            let selected: Vec<_> = filter.select(stored, now).collect();
+            let has_rows = accounted && selected.iter().any(|&(_, one)| wants_row(ports, one));
             let headers = match has_rows {
                 true => headers(ports, stored.locator).await,
                 false => Vec::new(),
             };
-            for (waiting, recipient) in meant {
+            for (waiting, recipient) in selected {
                 let record = (accounted && wants_row(ports, recipient)).then(|| Record {
                     headers: headers.clone(),
                     ..deletion(ports, &stored.envelope, waiting, now)
@@ -354,7 +354,7 @@ async fn headers(ports: &Ports, message: Locator) -> Vec<(String, String)> {
 }
 
 /// Builds the accounting record of a deletion.
-fn deletion(ports: &Ports, envelope: &Envelope, waiting: &Waiting, now: Timestamp) -> Record {
+fn deletion(ports: &Ports, envelope: &Envelope, waiting: &OpenRecipient, now: Timestamp) -> Record {
     let number = usize::from(waiting.recipient);
     let config = ports.runtime.config();
     let mut record = Record::of(RecordType::Bounce, now, envelope, number);

@@ -11,13 +11,13 @@ use convoy_state::model::Stored;
 use tonic::Status;
 
 use super::filter::Filter;
-use super::paginate::Walk;
+use super::paginate::MessageCursor;
 use super::recipients::Items;
 use crate::rpc::fan_out::Scope;
 use crate::service::Ports;
 
 /// The target virtual MTAs of a reroute request, or `None` for any other action.
-pub(crate) fn goals(
+pub(crate) fn target_vmtas(
     ports: &Ports,
     filter: &Filter,
     request: &proto::ListRequest,
@@ -47,14 +47,14 @@ pub(crate) async fn here(
     items: &Items<proto::ListItem>,
 ) -> proto::ListDone {
     let now = Timestamp::now();
-    let mut walk = Walk::new(Arc::clone(&ports.queue));
+    let mut walk = MessageCursor::new(Arc::clone(&ports.queue));
     let mut done = proto::ListDone::default();
     while let Some(page) = walk.next().await {
-        let meant: Vec<_> =
+        let selected: Vec<_> =
             page.iter().filter_map(|stored| recipients(stored, filter, by, now)).collect();
-        let count: u64 = meant.iter().map(|(_, recipients)| recipients.len() as u64).sum();
+        let count: u64 = selected.iter().map(|(_, recipients)| recipients.len() as u64).sum();
         if count > 0 {
-            let moved = ports.delivery.reroute(meant, by.to_vec()).await;
+            let moved = ports.delivery.reroute(selected, by.to_vec()).await;
             done.recipients += moved;
             done.in_work += count.saturating_sub(moved);
         }
@@ -78,13 +78,13 @@ fn recipients(
     by: &[String],
     now: Timestamp,
 ) -> Option<(Locator, Vec<u16>)> {
-    let meant = filter.select(stored, now).filter(|(_, known)| leads_on(&known.queue, by));
-    let meant: Vec<u16> = meant.map(|(waiting, _)| waiting.recipient).collect();
-    (!meant.is_empty()).then_some((stored.locator, meant))
+    let selected = filter.select(stored, now).filter(|(_, known)| can_reroute(&known.queue, by));
+    let selected: Vec<u16> = selected.map(|(waiting, _)| waiting.recipient).collect();
+    (!selected.is_empty()).then_some((stored.locator, selected))
 }
 
 /// Whether `by` contains a virtual MTA other than the queue's own. Mail in a pseudo-queue that
 /// sends nothing is never rerouted.
-fn leads_on(queue: &QueueName, by: &[String]) -> bool {
+fn can_reroute(queue: &QueueName, by: &[String]) -> bool {
     !sends_nothing(&queue.domain) && by.iter().any(|vmta| *vmta != queue.vmta)
 }

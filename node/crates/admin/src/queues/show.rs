@@ -8,21 +8,21 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_proto::admin as proto;
 use convoy_state::activity::{Activity, Event, EventKind};
-use convoy_state::meta::queue_pattern::{Held, QueuePattern, matches};
-use convoy_state::model::QueueFigures;
+use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern, matches};
+use convoy_state::model::QueueStats;
 use tonic::Status;
 
 use super::backoff::Modes;
 use super::oldest;
-use super::why::{self, Around, Spent};
+use super::why::{self, ExhaustedLimits, QueueContext};
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::{Stream, refused, stream};
 use crate::service::Ports;
 
 /// One queue's contents and delivery activity.
-struct Joined {
+struct QueueSummary {
     name: QueueName,
-    figures: QueueFigures,
+    figures: QueueStats,
     activity: Activity,
     /// Whether this node has any of the queue's recipients.
     is_here: bool,
@@ -31,32 +31,32 @@ struct Joined {
 }
 
 /// Number of events shown per queue, unless a node keeps more.
-const EVENTS: usize = 10;
+const MAX_EVENTS: usize = 10;
 
 /// The matching queues, summed over the nodes in `scope` and sorted by name, and the nodes that did
 /// not respond.
-async fn joined(
+async fn summaries(
     ports: &Ports,
     scope: Scope,
     pattern: &str,
     wanted: impl Fn(&QueueName) -> bool,
-) -> (Vec<Joined>, Vec<proto::Missing>) {
+) -> (Vec<QueueSummary>, Vec<proto::Missing>) {
     let request = proto::QueuesRequest {
         pattern: pattern.to_owned(),
         unfiltered: true,
         mode_events: true,
         ..proto::QueuesRequest::default()
     };
-    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| {
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| {
         let request = request.clone();
         async move { fan_out::collect(peer.queues(request).await?.into_inner()).await }
     });
-    let own = joined_here(ports, &wanted);
+    let own = local_summaries(ports, &wanted);
     let (others, missing) = others.await;
     if others.is_empty() {
         return (own, missing);
     }
-    let mut all: BTreeMap<QueueName, Joined> =
+    let mut all: BTreeMap<QueueName, QueueSummary> =
         own.into_iter().map(|queue| (queue.name.clone(), queue)).collect();
     for (_, items) in others {
         let rows = items.into_iter().filter_map(|item| match item.item? {
@@ -76,7 +76,7 @@ async fn joined(
 }
 
 /// Converts a queue row received from another node.
-fn of_row(row: proto::QueueRow) -> Joined {
+fn of_row(row: proto::QueueRow) -> QueueSummary {
     let given = |ms: u64| (ms > 0).then_some(Timestamp(ms));
     let event = |event: proto::QueueEvent| Event {
         kind: match event.kind() {
@@ -89,9 +89,9 @@ fn of_row(row: proto::QueueRow) -> Joined {
     };
     // Parsing a queue name cannot fail.
     let Ok(name) = row.name.parse::<QueueName>();
-    Joined {
+    QueueSummary {
         name,
-        figures: QueueFigures {
+        figures: QueueStats {
             recipients: row.recipients,
             bytes: row.bytes,
             next_due: given(row.next_due_ms),
@@ -108,7 +108,7 @@ fn of_row(row: proto::QueueRow) -> Joined {
     }
 }
 
-impl Joined {
+impl QueueSummary {
     /// Whether no recipient is due. A node without recipients counts as true, so that it does not
     /// affect the merged value.
     const fn has_none_due(&self) -> bool {
@@ -129,7 +129,7 @@ impl Joined {
         {
             own.last_error = other.last_error;
         }
-        let most = EVENTS.max(own.events.len()).max(other.events.len());
+        let most = MAX_EVENTS.max(own.events.len()).max(other.events.len());
         own.events.extend(other.events);
         own.events.sort_by_key(|event| event.at);
         // Every node reports the same mode change.
@@ -140,9 +140,9 @@ impl Joined {
 }
 
 /// This node's queues that hold recipients or have delivery activity, sorted by name.
-fn joined_here(ports: &Ports, wanted: impl Fn(&QueueName) -> bool) -> Vec<Joined> {
+fn local_summaries(ports: &Ports, wanted: impl Fn(&QueueName) -> bool) -> Vec<QueueSummary> {
     let mut activity = ports.delivery.activity();
-    let mut figures: BTreeMap<QueueName, QueueFigures> = BTreeMap::new();
+    let mut figures: BTreeMap<QueueName, QueueStats> = BTreeMap::new();
     for (name, more) in ports.queue.queues() {
         if wanted(&name) {
             add(figures.entry(name).or_default(), more);
@@ -162,13 +162,13 @@ fn joined_here(ports: &Ports, wanted: impl Fn(&QueueName) -> bool) -> Vec<Joined
             }
             let is_here = figures.recipients > 0;
             let is_on_hold = is_here && ports.delivery.is_on_hold(&name);
-            Joined { name, figures, activity, is_here, is_on_hold }
+            QueueSummary { name, figures, activity, is_here, is_on_hold }
         })
         .collect()
 }
 
 /// Adds the totals of another partition.
-fn add(sum: &mut QueueFigures, more: QueueFigures) {
+fn add(sum: &mut QueueStats, more: QueueStats) {
     sum.recipients += more.recipients;
     sum.bytes += more.bytes;
     sum.next_due = match (sum.next_due, more.next_due) {
@@ -186,7 +186,7 @@ pub(crate) struct Listed<R> {
 }
 
 /// Sorts the rows by name or in descending size, and truncates them to `most` (0 keeps all).
-fn arrange<R>(
+fn sort_and_truncate<R>(
     mut rows: Vec<R>,
     sort: proto::Sort,
     most: u32,
@@ -254,19 +254,20 @@ pub(crate) async fn list_queues(
         "" => QueuePattern::all(),
         text => QueuePattern::parse(text).map_err(refused)?,
     };
-    let (held, modes) = (Held::new(&ports.queue.switches()), Modes::new(ports));
+    let (held, modes) = (PauseMatcher::new(&ports.queue.switches()), Modes::new(ports));
     let now = Timestamp::now();
-    let (all, missing) = joined(ports, scope, &request.pattern, |name| pattern.matches(name)).await;
+    let (all, missing) =
+        summaries(ports, scope, &request.pattern, |name| pattern.matches(name)).await;
     let rows = all
         .into_iter()
         .map(|queue| (queue.is_here, queue_row(queue, (&held, &modes), request, now)))
         .filter(|(_, row)| wants_queue(request, row))
         .collect();
     let size = |row: &(bool, proto::QueueRow)| (row.1.recipients, row.1.bytes);
-    let mut listed = arrange(rows, request.sort(), request.max_items, missing, size);
+    let mut listed = sort_and_truncate(rows, request.sort(), request.max_items, missing, size);
     if !request.unfiltered {
         let config = ports.runtime.config();
-        let all_spent = Spent::of(ports);
+        let all_spent = ExhaustedLimits::of(ports);
         for (is_here, row) in &mut listed.rows {
             let Ok(name) = row.name.parse::<QueueName>();
             let settings = config.queue(&name.domain, &name.vmta);
@@ -274,8 +275,8 @@ pub(crate) async fn list_queues(
             let spent =
                 is_here.then(|| all_spent.waiting_for(&name, row.connections > 0)).flatten();
             let (paused_by, spent) = (held.paused_by(&name), spent.as_deref());
-            let most = modes.most_connections(&name);
-            let around = Around { paused_by, most, spent, now };
+            let most = modes.max_connections(&name);
+            let around = QueueContext { paused_by, most, spent, now };
             row.priority = Some(u32::from(settings.priority.level));
             row.waiting_for = why::waiting_for(row, &around);
         }
@@ -285,12 +286,12 @@ pub(crate) async fn list_queues(
 }
 
 fn queue_row(
-    queue: Joined,
-    (held, modes): (&Held, &Modes),
+    queue: QueueSummary,
+    (held, modes): (&PauseMatcher, &Modes),
     request: &proto::QueuesRequest,
     now: Timestamp,
 ) -> proto::QueueRow {
-    let Joined { name, figures, activity, is_here: _, is_on_hold } = queue;
+    let QueueSummary { name, figures, activity, is_here: _, is_on_hold } = queue;
     let backoff = modes.backoff(&name);
     let idle = activity.connections == 0;
     let next_due = figures.next_due.filter(|due| idle && *due > now);
@@ -386,7 +387,7 @@ pub(crate) async fn list_domains(
     let (domain, vmta) = (any(&request.pattern), any(&request.vmta));
     let wanted = |name: &QueueName| matches(&domain, &name.domain) && matches(&vmta, &name.vmta);
     let mut rows: BTreeMap<String, proto::DomainRow> = BTreeMap::new();
-    let (all, missing) = joined(ports, scope, "", wanted).await;
+    let (all, missing) = summaries(ports, scope, "", wanted).await;
     for queue in all {
         let row = rows.entry(queue.name.domain.clone()).or_insert_with(|| proto::DomainRow {
             name: queue.name.domain.clone(),
@@ -409,7 +410,7 @@ pub(crate) async fn list_domains(
         .filter(|row| !request.errors || !row.last_error.is_empty())
         .collect();
     let size = |row: &proto::DomainRow| (row.recipients, row.bytes);
-    arrange(rows, request.sort(), request.max_items, missing, size)
+    sort_and_truncate(rows, request.sort(), request.max_items, missing, size)
 }
 
 /// Handles `show vmtas`: queue totals per virtual MTA, over all domains.
@@ -432,8 +433,8 @@ pub(crate) async fn list_vmtas(
 ) -> Listed<proto::VmtaRow> {
     let mut rows: BTreeMap<String, proto::VmtaRow> = BTreeMap::new();
     let mut all_recipients = 0;
-    let holding = |q: &Joined| q.figures.recipients > 0 || q.activity.connections > 0;
-    let (all, missing) = joined(ports, scope, "", |_| true).await;
+    let holding = |q: &QueueSummary| q.figures.recipients > 0 || q.activity.connections > 0;
+    let (all, missing) = summaries(ports, scope, "", |_| true).await;
     for queue in all.into_iter().filter(holding) {
         all_recipients += queue.figures.recipients;
         let row = rows.entry(queue.name.vmta.clone()).or_insert_with(|| proto::VmtaRow {
@@ -448,7 +449,7 @@ pub(crate) async fn list_vmtas(
     }
     let rows = rows.into_values().map(|row| proto::VmtaRow { all_recipients, ..row }).collect();
     let size = |row: &proto::VmtaRow| (row.recipients, row.bytes);
-    arrange(rows, request.sort(), request.max_items, missing, size)
+    sort_and_truncate(rows, request.sort(), request.max_items, missing, size)
 }
 
 /// Handles `show jobs`.
@@ -470,19 +471,19 @@ pub(crate) async fn list_jobs(
     request: &proto::JobsRequest,
 ) -> Listed<proto::JobRow> {
     use proto::job_item::Item;
-    let held = Held::new(&ports.queue.switches());
-    let mut figures: BTreeMap<String, QueueFigures> = BTreeMap::new();
+    let held = PauseMatcher::new(&ports.queue.switches());
+    let mut figures: BTreeMap<String, QueueStats> = BTreeMap::new();
     for (id, more) in ports.queue.jobs() {
         add(figures.entry(id).or_default(), more);
     }
-    let (others, missing) = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
-        fan_out::collect(peer.jobs(proto::JobsRequest::default()).await?.into_inner()).await
-    })
-    .await;
+    let (others, missing) =
+        fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+            fan_out::collect(peer.jobs(proto::JobsRequest::default()).await?.into_inner()).await
+        })
+        .await;
     for item in others.into_iter().flat_map(|(_, items)| items) {
         if let Some(Item::Row(row)) = item.item {
-            let more =
-                QueueFigures { recipients: row.recipients, bytes: row.bytes, next_due: None };
+            let more = QueueStats { recipients: row.recipients, bytes: row.bytes, next_due: None };
             add(figures.entry(row.id).or_default(), more);
         }
     }
@@ -496,5 +497,5 @@ pub(crate) async fn list_jobs(
         })
         .collect();
     let size = |row: &proto::JobRow| (row.recipients, row.bytes);
-    arrange(rows, request.sort(), request.max_items, missing, size)
+    sort_and_truncate(rows, request.sort(), request.max_items, missing, size)
 }

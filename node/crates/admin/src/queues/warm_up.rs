@@ -26,21 +26,22 @@ pub(crate) async fn rows(
     let known = ports.meta.warm_ups().await;
     let mut rows: Vec<_> = known
         .into_iter()
-        .filter(|one| is_meant(&pattern, one))
+        .filter(|one| is_selected(&pattern, one))
         .map(|one| row(one, today))
         .collect();
     let total = rows.len() as u64;
-    let place = |row: &proto::WarmUpRow| (Reverse(row.sent), row.domain.clone(), row.vmta.clone());
-    rows.sort_by_cached_key(place);
-    let most = usize::try_from(request.max_items).unwrap_or(usize::MAX);
-    if most > 0 {
-        rows.truncate(most);
+    let sort_key =
+        |row: &proto::WarmUpRow| (Reverse(row.sent), row.domain.clone(), row.vmta.clone());
+    rows.sort_by_cached_key(sort_key);
+    let max_rows = usize::try_from(request.max_items).unwrap_or(usize::MAX);
+    if max_rows > 0 {
+        rows.truncate(max_rows);
     }
     let end = proto::ListEnd { shown: rows.len() as u64, total, missing: Vec::new() };
     Ok(proto::WarmUpsReply { rows, end: Some(end) })
 }
 
-fn is_meant(pattern: &QueuePattern, one: &WarmUp) -> bool {
+fn is_selected(pattern: &QueuePattern, one: &WarmUp) -> bool {
     pattern.matches(&QueueName { domain: one.domain.clone(), vmta: one.vmta.clone() })
 }
 

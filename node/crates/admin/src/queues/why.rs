@@ -8,7 +8,7 @@ use convoy_proto::admin as proto;
 use convoy_state::meta::queue_pattern::QueuePattern;
 
 use super::limits;
-use crate::ports::LimitFigures;
+use crate::ports::LimitUsage;
 use crate::service::Ports;
 
 /// Limits that only affect the opening of connections.
@@ -17,29 +17,29 @@ const ON_CONNECTING: &[&str] =
 
 /// The limits that are currently exhausted on this node: its own, and its shares of cluster-wide
 /// ones. A queue's own connection limit is not included.
-pub(crate) struct Spent {
+pub(crate) struct ExhaustedLimits {
     /// The exhausted limits, by the queue that they apply to.
-    limits: HashMap<QueueName, Vec<LimitFigures>>,
+    limits: HashMap<QueueName, Vec<LimitUsage>>,
     /// The value of `total-max-smtp-out`, if it has been reached.
     total: Option<u32>,
 }
 
-impl Spent {
+impl ExhaustedLimits {
     pub(crate) fn of(ports: &Ports) -> Self {
         let most = ports.runtime.figures().most_outbound;
         let is_spent = ports.delivery.connections().current >= u64::from(most);
         Self::new(limits::in_force(ports), is_spent.then_some(most))
     }
 
-    fn new(all: Vec<LimitFigures>, total: Option<u32>) -> Self {
+    fn new(all: Vec<LimitUsage>, total: Option<u32>) -> Self {
         let mut limits: HashMap<_, Vec<_>> = HashMap::new();
-        let is_spent = |limit: &LimitFigures| match limit.period.is_zero() {
+        let is_spent = |limit: &LimitUsage| match limit.period.is_zero() {
             true => limit.queue.domain == "*" && limit.used >= limit.granted,
             false => !limit.wait.is_zero(),
         };
         // Ignore per-address limits, because another source address may still be able to send.
-        let is_meant = |limit: &LimitFigures| limit.source.is_empty() && is_spent(limit);
-        for limit in all.into_iter().filter(is_meant) {
+        let is_relevant = |limit: &LimitUsage| limit.source.is_empty() && is_spent(limit);
+        for limit in all.into_iter().filter(is_relevant) {
             limits.entry(limit.queue.clone()).or_default().push(limit);
         }
         Self { limits, total }
@@ -51,14 +51,14 @@ impl Spent {
         let of_vmta = QueueName { domain: "*".to_owned(), vmta: queue.vmta.clone() };
         let names = [queue, &of_vmta].into_iter();
         let limits = names.filter_map(|name| self.limits.get(name)).flatten();
-        let is_on_connecting = |limit: &LimitFigures| {
+        let is_on_connecting = |limit: &LimitUsage| {
             limit.period.is_zero() || ON_CONNECTING.contains(&limit.name.as_str())
         };
-        let counts = |limit: &&LimitFigures| !is_connected || !is_on_connecting(limit);
+        let counts = |limit: &&LimitUsage| !is_connected || !is_on_connecting(limit);
         // Report a connection limit first, because there is no way to tell when a slot will be
         // free.
         let worst = limits.filter(counts).max_by_key(|l| (l.period.is_zero(), l.wait));
-        let Some(LimitFigures { name, queue, limit, period, wait, .. }) = worst else {
+        let Some(LimitUsage { name, queue, limit, period, wait, .. }) = worst else {
             let total = self.total.filter(|_| !is_connected)?;
             return Some(format!("for a connection: total-max-smtp-out {total} allows no more"));
         };
@@ -73,7 +73,7 @@ impl Spent {
 
 /// The state, beyond the queue's row, that determines whether it can send.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Around<'a> {
+pub(crate) struct QueueContext<'a> {
     /// The pattern that pauses the queue, if any.
     pub paused_by: Option<&'a QueuePattern>,
     /// The queue's cluster-wide connection limit, and the directive that sets it.
@@ -85,8 +85,8 @@ pub(crate) struct Around<'a> {
 }
 
 /// Describes what a queue's recipients are waiting for. Empty if it has none.
-pub(crate) fn waiting_for(row: &proto::QueueRow, around: &Around<'_>) -> String {
-    let Around { paused_by, most, spent, now } = *around;
+pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> String {
+    let QueueContext { paused_by, most, spent, now } = *around;
     let queue = &row.name;
     if row.recipients == 0 {
         return String::new();
@@ -159,18 +159,18 @@ mod tests {
             (row(5, 0, 0, 1000), false, "mtactl show limits a.example/v"),
         ] {
             let paused_by = paused.then_some(&pattern);
-            let around = Around { paused_by, most, spent: None, now: Timestamp(1000) };
+            let around = QueueContext { paused_by, most, spent: None, now: Timestamp(1000) };
             let got = waiting_for(&row, &around);
             assert!(got.ends_with(expected), "{got}");
             assert_eq!(got.is_empty(), expected.is_empty(), "{got}");
         }
         // A due time from before the recipients were held is irrelevant.
         let on_hold = proto::QueueRow { on_hold: true, ..row(5, 0, 9000, 0) };
-        let around = Around { paused_by: None, most, spent: None, now: Timestamp(1000) };
+        let around = QueueContext { paused_by: None, most, spent: None, now: Timestamp(1000) };
         let got = waiting_for(&on_hold, &around);
         assert!(got.ends_with("mtactl list --queue a.example/v --release"), "{got}");
         let spent = Some("for max-msg-rate");
-        let around = Around { paused_by: None, most, spent, now: Timestamp(1000) };
+        let around = QueueContext { paused_by: None, most, spent, now: Timestamp(1000) };
         for (row, expected) in [
             (row(5, 2, 0, 0), "for max-msg-rate"),
             (row(5, 0, 0, 0), "for max-msg-rate"),
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn an_exhausted_limit_is_named() {
-        let limit = |name: &str, queue: &str, period_s, wait_s| LimitFigures {
+        let limit = |name: &str, queue: &str, period_s, wait_s| LimitUsage {
             name: name.into(),
             queue: queue.parse().unwrap(),
             source: String::new(),
@@ -196,8 +196,8 @@ mod tests {
             state: proto::LimitState::Alone,
         };
         let (free, of_source) = (
-            LimitFigures { used: 1, ..limit("max-smtp-out", "*/free", 0, 0) },
-            LimitFigures {
+            LimitUsage { used: 1, ..limit("max-smtp-out", "*/free", 0, 0) },
+            LimitUsage {
                 source: "192.0.2.1".into(),
                 ..limit("source-ip-max-msg-rate", "c.example/v", 60, 9)
             },
@@ -213,7 +213,7 @@ mod tests {
             free,
             of_source,
         ];
-        let spent = Spent::new(all.clone(), None);
+        let spent = ExhaustedLimits::new(all.clone(), None);
         for (queue, is_connected, expected) in [
             ("a.example/v", true, "up to 21 s for max-msg-rate: "),
             ("a.example/v", false, "up to 41 s for max-connect-rate: "),
@@ -230,7 +230,7 @@ mod tests {
             assert!(got.starts_with(expected), "{queue}: {got}");
             assert_eq!(got.is_empty(), expected.is_empty(), "{queue}: {got}");
         }
-        let spent = Spent::new(all, Some(7));
+        let spent = ExhaustedLimits::new(all, Some(7));
         let got = spent.waiting_for(&"b.example/v".parse().unwrap(), false).unwrap();
         assert_eq!(got, "for a connection: total-max-smtp-out 7 allows no more");
         assert_eq!(spent.waiting_for(&"b.example/v".parse().unwrap(), true), None);

@@ -4,7 +4,7 @@
 use convoy_base::id::Role;
 
 /// The minimum role for each call of the admin service.
-const TABLE: &[(&str, Role)] = &[
+const REQUIRED_ROLES: &[(&str, Role)] = &[
     ("Version", Role::Monitor),
     ("Status", Role::Monitor),
     ("Queues", Role::Monitor),
@@ -80,7 +80,7 @@ const TABLE: &[(&str, Role)] = &[
 /// only nodes may make.
 #[must_use]
 pub fn role_for(call: &str) -> Option<Role> {
-    TABLE.iter().find(|(name, _)| *name == call).map(|(_, role)| *role)
+    REQUIRED_ROLES.iter().find(|(name, _)| *name == call).map(|(_, role)| *role)
 }
 
 #[cfg(test)]
@@ -97,7 +97,7 @@ mod tests {
             protocol.split("service Admin {").nth(1).unwrap().split("\n}").next().unwrap();
         let calls = service.lines().filter_map(|line| line.trim().strip_prefix("rpc "));
         let mut calls: Vec<_> = calls.filter_map(|call| call.split('(').next()).collect();
-        let roles = TABLE.iter().map(|(call, _)| *call);
+        let roles = REQUIRED_ROLES.iter().map(|(call, _)| *call);
         let mut rows: Vec<_> = roles.chain(BETWEEN_NODES.iter().copied()).collect();
         calls.sort_unstable();
         rows.sort_unstable();

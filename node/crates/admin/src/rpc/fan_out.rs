@@ -26,7 +26,7 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(2);
 /// queues.
 const ITEMS_MAX: usize = 1 << 20;
 /// Maximum size of a reply. A status reply can be large because it lists all domains.
-const REPLY_BYTES: usize = 64 << 20;
+const MAX_REPLY_BYTES: usize = 64 << 20;
 
 /// The nodes that a call applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,12 +46,12 @@ impl Scope {
 
 /// An interceptor that restricts a call to its receiver. It sends no protocol version: during an
 /// upgrade the other node may be older, and then rejects only the calls that it does not know.
-type SayLocal = fn(Request<()>) -> Result<Request<()>, Status>;
+type LocalInterceptor = fn(Request<()>) -> Result<Request<()>, Status>;
 
 /// A client of another node's admin service.
-pub(crate) type Peer = AdminClient<InterceptedService<Channel, SayLocal>>;
+pub(crate) type Peer = AdminClient<InterceptedService<Channel, LocalInterceptor>>;
 
-fn say_local(mut request: Request<()>) -> Result<Request<()>, Status> {
+fn mark_local(mut request: Request<()>) -> Result<Request<()>, Status> {
     let metadata = request.metadata_mut();
     metadata.insert(LOCAL_KEY, MetadataValue::from(1));
     Ok(request)
@@ -66,8 +66,8 @@ pub(crate) fn others(ports: &Ports, scope: Scope) -> (Vec<(NodeId, Peer)>, Vec<p
     for (node, channel) in ports.cluster.others() {
         match channel {
             Ok(channel) => {
-                let client = AdminClient::with_interceptor(channel, say_local as SayLocal);
-                peers.push((node, client.max_decoding_message_size(REPLY_BYTES)));
+                let client = AdminClient::with_interceptor(channel, mark_local as LocalInterceptor);
+                peers.push((node, client.max_decoding_message_size(MAX_REPLY_BYTES)));
             }
             Err(reason) => gone.push(missing(node, &reason)),
         }
@@ -81,7 +81,7 @@ pub(crate) fn missing(node: NodeId, reason: &str) -> proto::Missing {
 }
 
 /// Calls all other nodes in `scope` concurrently, each with the timeout `deadline`.
-pub(crate) async fn ask<T, F>(
+pub(crate) async fn call_all<T, F>(
     ports: &Ports,
     scope: Scope,
     deadline: Duration,
@@ -92,12 +92,12 @@ where
 {
     match scope {
         Scope::Here => (Vec::new(), Vec::new()),
-        Scope::Everywhere => ask_some(ports, deadline, |_| true, call).await,
+        Scope::Everywhere => call_some(ports, deadline, |_| true, call).await,
     }
 }
 
 /// Calls the other nodes for which `wanted` is true, concurrently.
-pub(crate) async fn ask_some<T, F>(
+pub(crate) async fn call_some<T, F>(
     ports: &Ports,
     deadline: Duration,
     wanted: impl Fn(NodeId) -> bool,
@@ -113,7 +113,7 @@ where
         let call = call(peer);
         async move {
             let answer = tokio::time::timeout(deadline, call).await;
-            (node, answer.unwrap_or_else(|_| Err(late(deadline))))
+            (node, answer.unwrap_or_else(|_| Err(timed_out(deadline))))
         }
     });
     let mut answers = Vec::new();
@@ -128,7 +128,7 @@ where
 }
 
 /// The status for a call that timed out.
-pub(crate) fn late(deadline: Duration) -> Status {
+pub(crate) fn timed_out(deadline: Duration) -> Status {
     Status::deadline_exceeded(format!("no answer within {} s", deadline.as_secs()))
 }
 
@@ -147,11 +147,11 @@ pub(crate) fn reason(status: &Status) -> String {
     }
     let text = text.filter(|text| !text.is_empty());
     let text = text.unwrap_or_else(|| status.message().to_owned());
-    in_few_words(text)
+    shorten(text)
 }
 
 /// Shortens verbose or obscure errors of the TLS and HTTP/2 libraries.
-fn in_few_words(text: String) -> String {
+fn shorten(text: String) -> String {
     if text.contains("close_notify") {
         "it closed the connection".to_owned()
     } else if text.contains("not valid for name") {

@@ -12,7 +12,7 @@ use crate::ports::Refusal;
 pub(crate) type Stream<T> = ReceiverStream<Result<T, Status>>;
 
 /// Maximum number of items buffered for a slow client.
-const ITEMS_WAITING: usize = 64;
+const STREAM_BUFFER: usize = 64;
 
 /// Spawns a task that produces a streamed reply. When the client disconnects, sending fails and the
 /// task ends.
@@ -23,7 +23,7 @@ where
     T: Send + 'static,
     F: Future<Output = Result<(), Status>> + Send + 'static,
 {
-    let (items, reply) = mpsc::channel(ITEMS_WAITING);
+    let (items, reply) = mpsc::channel(STREAM_BUFFER);
     tokio::spawn(async move {
         if let Err(status) = produce(items.clone()).await {
             let _gone = items.send(Err(status)).await;

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 use crate::node::probes::Probes;
 use crate::node::window::Tally;
-use crate::ports::{CertificateFigures, ConnectionFigures, HealthPort, Leadership};
+use crate::ports::{CertificateExpiry, ConnectionCounts, HealthPort, Leadership};
 use crate::service::Ports;
 use crate::testing::{Ingress, Runtime, Store, ports, stored};
 
@@ -32,8 +32,8 @@ impl HealthPort for Health {
         false
     }
 
-    fn certificates(&self) -> Vec<CertificateFigures> {
-        vec![CertificateFigures { name: "smtp".into(), expires_at: Timestamp(0) }]
+    fn certificates(&self) -> Vec<CertificateExpiry> {
+        vec![CertificateExpiry { name: "smtp".into(), expires_at: Timestamp(0) }]
     }
 
     fn marked_unknown(&self) -> u64 {
@@ -93,7 +93,7 @@ async fn a_node_is_live_and_ready_when_it_can_store() {
 async fn metrics_reflect_the_values_of_the_ports() {
     let site = Site::start().await;
     *site.ingress.tally.lock() = Tally { recipients: 5, messages: 2, bytes: 900 };
-    *site.ingress.connections.lock() = ConnectionFigures { current: 3, top: 9 };
+    *site.ingress.connections.lock() = ConnectionCounts { current: 3, top: 9 };
     let (status, text) = site.ask("GET", "/metrics").await;
     assert_eq!(status, "HTTP/1.1 200 OK");
     for line in [

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use convoy_base::id::NodeId;
-use convoy_config::{Config, InForce};
+use convoy_config::{ActiveConfigVersion, Config};
 use convoy_proto::admin as proto;
 use convoy_proto::admin::admin_client::AdminClient;
 use convoy_state::api::Peers;
-use convoy_state::meta::model::{Member, Standing};
+use convoy_state::meta::model::{Member, MemberLifecycle};
 use hyper_util::rt::TokioIo;
 use proto::{ConfigOutcome as Outcome, Severity};
 use tempfile::TempDir;
@@ -18,7 +18,7 @@ use tokio_stream::wrappers::UnixListenerStream;
 use tonic::transport::{Channel, Endpoint, Server};
 
 use crate::rpc::socket;
-use crate::testing::{Board, Door, Runtime, diagnostic, ports};
+use crate::testing::{FakeMetaGroup, MetaHandle, Runtime, diagnostic, ports};
 use crate::{Ports, Service, server};
 
 /// Connects to peers through the Unix sockets in a directory.
@@ -46,7 +46,7 @@ impl Peers for Sockets {
 }
 
 struct Nodes {
-    board: Arc<Board>,
+    board: Arc<FakeMetaGroup>,
     runtimes: Vec<Arc<Runtime>>,
     client: AdminClient<Channel>,
     _directory: TempDir,
@@ -56,7 +56,7 @@ impl Nodes {
     /// Creates members n1 to n3 and starts those in `up`. The client is connected to n1.
     async fn start(up: &[u64]) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let board = Arc::new(Board::default());
+        let board = Arc::new(FakeMetaGroup::default());
         for node in 1..=3 {
             let member = Member { name: format!("mx{node}"), ..Member::default() };
             board.edit(|cluster| {
@@ -86,10 +86,15 @@ impl Nodes {
 }
 
 /// Serves the admin service of a node.
-async fn serve(node: NodeId, runtime: &Arc<Runtime>, board: &Arc<Board>, directory: PathBuf) {
+async fn serve(
+    node: NodeId,
+    runtime: &Arc<Runtime>,
+    board: &Arc<FakeMetaGroup>,
+    directory: PathBuf,
+) {
     let listener = socket::bind(&directory.join(node.to_string())).await.unwrap();
     let ports = Ports {
-        meta: Arc::new(Door { me: node, board: board.clone() }),
+        meta: Arc::new(MetaHandle { me: node, board: board.clone() }),
         peers: Arc::new(Sockets { directory }),
         ..ports(runtime.clone())
     };
@@ -98,16 +103,18 @@ async fn serve(node: NodeId, runtime: &Arc<Runtime>, board: &Arc<Board>, directo
 }
 
 /// Simulates a node that activates each new version at once, unless it has any diagnostic by then.
-async fn follow(runtime: Arc<Runtime>, board: Arc<Board>, me: NodeId) {
+async fn follow(runtime: Arc<Runtime>, board: Arc<FakeMetaGroup>, me: NodeId) {
     use convoy_state::api::Meta as _;
-    let mut cluster = Door { me, board }.cluster();
+    let mut cluster = MetaHandle { me, board }.cluster();
     loop {
         let version = cluster.borrow_and_update().configuration.as_ref().map_or(0, |c| c.version);
         let found = runtime.verified.lock().first().map(|finding| finding.text.clone());
         runtime.in_force.send_modify(|state| {
             *state = match found {
-                None => InForce { version, tried: version, refused: String::new() },
-                Some(refused) => InForce { version: state.version, tried: version, refused },
+                None => ActiveConfigVersion { version, tried: version, refused: String::new() },
+                Some(refused) => {
+                    ActiveConfigVersion { version: state.version, tried: version, refused }
+                }
             };
         });
         if cluster.changed().await.is_err() {
@@ -190,7 +197,7 @@ async fn an_unreachable_member_blocks_a_push_unless_it_is_skipped() {
 
     nodes.board.edit(|cluster| {
         let member = cluster.members.get_mut(&NodeId(2)).unwrap();
-        member.standing = Standing::Removing;
+        member.standing = MemberLifecycle::Removing;
     });
     let reply = nodes.push(text("postmaster c@d.example\n")).await;
     assert_eq!((reply.outcome(), reply.members.len()), (Outcome::Pushed, 2));

@@ -25,7 +25,7 @@ use crate::node::sampler::Monitor;
 use crate::node::window::Tally;
 use crate::rpc::socket;
 use crate::testing::{
-    Accounting, Delivery, Dns, Ingress, Others, Partitions, Runtime, Store, diagnostic, ports,
+    Accounting, Delivery, Dns, FakeCluster, Ingress, Partitions, Runtime, Store, diagnostic, ports,
     stored,
 };
 use crate::{API_KEY, Ports, Service, server};
@@ -43,7 +43,7 @@ struct Fixture {
     dns: Arc<Dns>,
     monitor: Arc<Monitor>,
     partitions: Arc<Partitions>,
-    others: Arc<Others>,
+    others: Arc<FakeCluster>,
     client: AdminClient<Channel>,
     channel: Channel,
     _directory: TempDir,
@@ -63,7 +63,7 @@ impl Fixture {
         let runtime = Arc::new(Runtime::new(Config::from_text(CONFIG).unwrap()));
         let (ingress, delivery) = (Arc::new(Ingress::default()), Arc::new(Delivery::default()));
         let partitions = Arc::new(Partitions::default());
-        let others = Arc::new(Others { me: node, ..Others::default() });
+        let others = Arc::new(FakeCluster { me: node, ..FakeCluster::default() });
         let (dns, monitor) = (Arc::new(Dns::default()), Arc::new(Monitor::default()));
         let accounting = Arc::new(Accounting::default());
         let ports = Ports {
@@ -270,15 +270,15 @@ async fn a_queue_whose_recipients_are_held_waits_for_an_operator() {
     node.delivery.on_hold.lock().push("gmail.com".parse().unwrap());
     let request = proto::QueuesRequest { pattern: "*".into(), ..proto::QueuesRequest::default() };
     let items = all(node.client.queues(request).await.unwrap().into_inner()).await;
-    let mut told = Vec::new();
+    let mut shown = Vec::new();
     for item in items {
         if let Some(Item::Row(row)) = item.item {
             let for_whom = row.waiting_for.starts_with("for an operator");
-            told.push((row.name, row.on_hold, for_whom));
+            shown.push((row.name, row.on_hold, for_whom));
         }
     }
     let expected = [("gmail.com/{default}", true, true), ("yahoo.com/{default}", false, false)];
-    assert_eq!(told, expected.map(|(name, held, told)| (name.to_owned(), held, told)));
+    assert_eq!(shown, expected.map(|(name, held, shown)| (name.to_owned(), held, shown)));
 }
 
 #[tokio::test]
@@ -391,10 +391,10 @@ async fn reroute_skips_recipients_in_flight_or_already_on_the_target() {
     assert_eq!(of_first(0), (&[0, 1][..], "vm1".to_owned()));
     assert_eq!(of_first(99), (&[2][..], "vm1 vm2".to_owned()));
 
-    for (queue, to, said) in [("*/*", "vm3", "vm3"), ("", "vm1", "--queue or --jobid")] {
+    for (queue, to, expected_text) in [("*/*", "vm3", "vm3"), ("", "vm1", "--queue or --jobid")] {
         let refused = node.client.list(request(queue, to)).await.unwrap_err();
         assert_eq!(refused.code(), Code::InvalidArgument);
-        assert!(refused.message().contains(said), "{}", refused.message());
+        assert!(refused.message().contains(expected_text), "{}", refused.message());
     }
 }
 
@@ -821,8 +821,8 @@ async fn calls_about_a_domain_use_its_shared_queue() {
     let request = proto::TraceRequest { queue: "firm.example/vm1".into(), ..Default::default() };
     let traced = node.client.trace(request).await.unwrap().into_inner();
     drop(lines);
-    let said = "mail for firm.example is in the queue big.rollup/vm1";
-    assert_eq!(all(traced).await[0].text, said);
+    let expected_text = "mail for firm.example is in the queue big.rollup/vm1";
+    assert_eq!(all(traced).await[0].text, expected_text);
     assert_eq!(node.delivery.woken.lock()[0].to_string(), "big.rollup/vm1");
 
     let text = "<domain big.rollup>\n smtp-hosts [127.0.0.1]:2525\n</domain>\n";

@@ -9,7 +9,7 @@ use crate::rpc::fan_out::{self, Scope};
 
 /// The certificates in use on a node.
 #[derive(Clone, Debug, Default)]
-pub struct CertificateFacts {
+pub struct CertificateStatus {
     /// One entry for each distinct certificate.
     pub certificates: Vec<proto::Certificate>,
     /// When the files were last loaded.
@@ -21,7 +21,7 @@ pub struct CertificateFacts {
 /// Access to the node's certificates.
 pub trait CertificatePort: Send + Sync + 'static {
     /// Returns the certificates in use.
-    fn certificates(&self) -> CertificateFacts;
+    fn certificates(&self) -> CertificateStatus;
 
     /// Reloads all certificate files atomically. Returns the warnings, or the reason why none of
     /// the files was applied.
@@ -30,7 +30,7 @@ pub trait CertificatePort: Send + Sync + 'static {
 
 /// Lists the certificates in use on the nodes in `scope`.
 pub(crate) async fn show(ports: &Ports, scope: Scope) -> proto::CertShowReply {
-    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         Ok(peer.cert_show(proto::CertShowRequest {}).await?.into_inner())
     });
     let (others, missing) = others.await;
@@ -64,7 +64,7 @@ pub(crate) async fn reload(ports: &Ports, scope: Scope) -> proto::CertReloadRepl
             Err(refused) => proto::CertReloaded { node, refused, warnings: Vec::new() },
         }
     };
-    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         Ok(peer.cert_reload(proto::CertReloadRequest {}).await?.into_inner())
     });
     let (own, (others, missing)) = tokio::join!(own, others);

@@ -5,16 +5,16 @@ use std::collections::HashMap;
 use convoy_base::clock::Timestamp;
 use convoy_proto::admin as proto;
 use convoy_state::meta::model::tls::{ReportState, StsPolicy, TlsDay, day_of};
-use convoy_state::meta::model::{Change, Changed};
+use convoy_state::meta::model::{Change, ChangeOutcome};
 use tonic::Status;
 
 use crate::rpc::reply::{not_recorded, refused};
 use crate::service::Ports;
 
 /// Maximum number of rows in a reply.
-const ROWS: usize = 1000;
+const MAX_ROWS: usize = 1000;
 /// Number of rows read from the store at a time.
-const PAGE: usize = 250;
+const PAGE_ROWS: usize = 250;
 
 /// Lists the cached MTA-STS policies.
 pub(crate) fn policies(
@@ -24,8 +24,8 @@ pub(crate) fn policies(
     let cluster = ports.meta.cluster();
     let known = std::sync::Arc::clone(&cluster.borrow().sts_policies);
     let wanted = request.domain.to_ascii_lowercase();
-    let meant = |kept: &&StsPolicy| wanted.is_empty() || kept.domain == wanted;
-    proto::StsPoliciesReply { policies: known.values().filter(meant).map(policy).collect() }
+    let selected = |kept: &&StsPolicy| wanted.is_empty() || kept.domain == wanted;
+    proto::StsPoliciesReply { policies: known.values().filter(selected).map(policy).collect() }
 }
 
 fn policy(kept: &StsPolicy) -> proto::StsPolicy {
@@ -62,17 +62,17 @@ pub(crate) async fn forget(
     ports: &Ports,
     request: proto::StsForgetRequest,
 ) -> Result<proto::StsForgetReply, Status> {
-    let meant = match request.domain.as_str() {
+    let selected = match request.domain.as_str() {
         "*" => "*".to_owned(),
         other => domain(other)?,
     };
-    let change = Change::forget_sts_policies(&meant);
+    let change = Change::forget_sts_policies(&selected);
     match ports.meta.change(change).await.map_err(not_recorded)? {
-        Changed::Number(forgotten) => {
-            tracing::info!("MTA-STS policy of {meant} removed from the cache by administrator");
+        ChangeOutcome::Number(forgotten) => {
+            tracing::info!("MTA-STS policy of {selected} removed from the cache by administrator");
             Ok(proto::StsForgetReply { forgotten })
         }
-        Changed::Done | Changed::Refused => {
+        ChangeOutcome::Done | ChangeOutcome::Refused => {
             Err(Status::unavailable("the policies were not removed; try again"))
         }
     }
@@ -84,17 +84,17 @@ pub(crate) async fn reports(
     request: proto::TlsReportsRequest,
 ) -> Result<proto::TlsReportsReply, Status> {
     let wanted = request.domain.to_ascii_lowercase();
-    let most = usize::try_from(request.max_items).unwrap_or(ROWS);
-    let most = if most == 0 { ROWS } else { most.min(ROWS) };
+    let max_rows = usize::try_from(request.max_items).unwrap_or(MAX_ROWS);
+    let max_rows = if max_rows == 0 { MAX_ROWS } else { max_rows.min(MAX_ROWS) };
     let mut reply = proto::TlsReportsReply::default();
     let mut from = (0, String::new());
     loop {
-        let page = ports.meta.tls_days(from, PAGE).await;
+        let page = ports.meta.tls_days(from, PAGE_ROWS).await;
         let last = page.last().map(|row| (row.day, format!("{}\0", row.domain)));
-        let full = page.len() == PAGE;
-        let meant = page.into_iter().filter(|row| wanted.is_empty() || row.domain == wanted);
-        for row in meant {
-            if reply.days.len() == most {
+        let full = page.len() == PAGE_ROWS;
+        let selected = page.into_iter().filter(|row| wanted.is_empty() || row.domain == wanted);
+        for row in selected {
+            if reply.days.len() == max_rows {
                 reply.more = true;
                 return Ok(reply);
             }

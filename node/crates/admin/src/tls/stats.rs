@@ -4,9 +4,9 @@
 use std::cmp::Reverse;
 
 use convoy_base::clock::Timestamp;
-use convoy_message::{Counts, TlsFailures, TlsLately, TlsTally};
+use convoy_message::{Counts, RecentTlsStats, TlsFailures, TlsStats};
 use convoy_proto::admin as proto;
-use convoy_state::meta::model::{BrokenHost, Change, Changed};
+use convoy_state::meta::model::{BrokenHost, Change, ChangeOutcome};
 use convoy_state::meta::queue_pattern::matches;
 use tonic::Status;
 
@@ -15,7 +15,7 @@ use crate::rpc::reply::not_recorded;
 use crate::service::Ports;
 
 /// Maximum length of a host name or address.
-const WORD_MOST: usize = 255;
+const MAX_HOST_LEN: usize = 255;
 
 /// Handles `show tls`.
 pub(crate) async fn lately(
@@ -24,7 +24,7 @@ pub(crate) async fn lately(
     request: &proto::TlsRequest,
 ) -> proto::TlsReply {
     let pattern = request.domain.trim_end_matches('.').to_ascii_lowercase();
-    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| {
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| {
         let request = proto::TlsRequest { domain: pattern.clone(), max_items: 0 };
         async move { Ok(peer.tls(request).await?.into_inner()) }
     });
@@ -37,27 +37,32 @@ pub(crate) async fn lately(
         }
         lately.others.merge(&tally(reply.others.unwrap_or_default()));
     }
-    answer(lately, request.max_items, missing)
+    build_reply(lately, request.max_items, missing)
 }
 
-fn here(ports: &Ports, pattern: &str) -> TlsLately {
+fn here(ports: &Ports, pattern: &str) -> RecentTlsStats {
     let mut lately = ports.delivery.tls();
     if !pattern.is_empty() {
         lately.domains.retain(|domain, _| matches(pattern, domain));
         // The `others` total cannot be filtered, because its domains are not recorded.
-        lately.others = TlsTally::default();
+        lately.others = TlsStats::default();
     }
     lately
 }
 
-fn answer(lately: TlsLately, most: u32, missing: Vec<proto::Missing>) -> proto::TlsReply {
-    let TlsLately { window, domains, mut others } = lately;
+fn build_reply(
+    lately: RecentTlsStats,
+    max_items: u32,
+    missing: Vec<proto::Missing>,
+) -> proto::TlsReply {
+    let RecentTlsStats { window, domains, mut others } = lately;
     let mut total = others.clone();
     domains.values().for_each(|tally| total.merge(tally));
-    let mut rows: Vec<(String, TlsTally)> = domains.into_iter().collect();
+    let mut rows: Vec<(String, TlsStats)> = domains.into_iter().collect();
     rows.sort_by_key(|(_, tally)| Reverse(tally.sessions() + tally.failed));
     let count = rows.len() as u64;
-    let shown = if most == 0 { rows.len() } else { usize::try_from(most).unwrap_or(usize::MAX) };
+    let shown =
+        if max_items == 0 { rows.len() } else { usize::try_from(max_items).unwrap_or(usize::MAX) };
     for (_, tally) in rows.iter().skip(shown) {
         others.merge(tally);
     }
@@ -73,7 +78,7 @@ fn answer(lately: TlsLately, most: u32, missing: Vec<proto::Missing>) -> proto::
     }
 }
 
-fn row(tally: &TlsTally) -> proto::TlsTally {
+fn row(tally: &TlsStats) -> proto::TlsTally {
     let counts = |counts: &Counts| {
         let count = |(name, count): (&str, u64)| proto::TlsCount { name: name.to_owned(), count };
         counts.iter().map(count).collect()
@@ -98,7 +103,7 @@ fn row(tally: &TlsTally) -> proto::TlsTally {
     }
 }
 
-fn tally(row: proto::TlsTally) -> TlsTally {
+fn tally(row: proto::TlsTally) -> TlsStats {
     let counts = |rows: Vec<proto::TlsCount>| {
         let mut counts = Counts::default();
         rows.iter().for_each(|row| counts.add(&row.name, row.count));
@@ -109,7 +114,7 @@ fn tally(row: proto::TlsTally) -> TlsTally {
         let proto::TlsFailure { kind, count, last_reason, .. } = row;
         (kind, TlsFailures { count, last_at, last_reason })
     });
-    TlsTally {
+    TlsStats {
         encrypted: row.encrypted,
         resumed: row.resumed,
         clear: row.clear,
@@ -125,7 +130,7 @@ fn tally(row: proto::TlsTally) -> TlsTally {
 
 /// Handles `tls broken`.
 pub(crate) async fn broken(ports: &Ports, scope: Scope) -> proto::BrokenTlsReply {
-    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         Ok(peer.broken_tls(proto::BrokenTlsRequest {}).await?.into_inner())
     });
     let (me, now) = (ports.cluster.me().0, Timestamp::now());
@@ -160,12 +165,12 @@ pub(crate) async fn forget(
     request: proto::ForgetBrokenTlsRequest,
 ) -> Result<proto::ForgetBrokenTlsReply, Status> {
     let host = request.host;
-    if host.is_empty() || host.len() > WORD_MOST {
+    if host.is_empty() || host.len() > MAX_HOST_LEN {
         return Err(Status::invalid_argument(
             "a host is required: tls forget HOST, ADDRESS or '*'",
         ));
     }
-    let others = fan_out::ask(ports, scope, fan_out::DEADLINE, |mut peer| {
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| {
         let request = proto::ForgetBrokenTlsRequest { host: host.clone() };
         async move { Ok(peer.forget_broken_tls(request).await?.into_inner()) }
     });
@@ -174,8 +179,8 @@ pub(crate) async fn forget(
     if scope == Scope::Everywhere {
         let change = Change::forget_broken_tls(&host);
         match ports.meta.change(change).await.map_err(not_recorded)? {
-            Changed::Number(number) => forgotten += number,
-            Changed::Done | Changed::Refused => {}
+            ChangeOutcome::Number(number) => forgotten += number,
+            ChangeOutcome::Done | ChangeOutcome::Refused => {}
         }
         tracing::info!("{forgotten} hosts with broken TLS forgotten by administrator: {host}");
     }
@@ -186,18 +191,18 @@ pub(crate) async fn forget(
 mod tests {
     use super::*;
 
-    fn lately(domains: &[(&str, u64, u64)]) -> TlsLately {
+    fn lately(domains: &[(&str, u64, u64)]) -> RecentTlsStats {
         let domains = domains.iter().map(|(domain, encrypted, clear)| {
-            let tally = TlsTally { encrypted: *encrypted, clear: *clear, ..TlsTally::default() };
+            let tally = TlsStats { encrypted: *encrypted, clear: *clear, ..TlsStats::default() };
             ((*domain).to_owned(), tally)
         });
-        let others = TlsTally { encrypted: 1, ..TlsTally::default() };
-        TlsLately { domains: domains.collect(), others, ..TlsLately::default() }
+        let others = TlsStats { encrypted: 1, ..TlsStats::default() };
+        RecentTlsStats { domains: domains.collect(), others, ..RecentTlsStats::default() }
     }
 
     #[test]
     fn the_busiest_domains_are_shown_and_the_total_includes_the_rest() {
-        let reply = answer(lately(&[("a", 1, 1), ("b", 5, 0), ("c", 0, 4)]), 2, Vec::new());
+        let reply = build_reply(lately(&[("a", 1, 1), ("b", 5, 0), ("c", 0, 4)]), 2, Vec::new());
         let names: Vec<_> = reply.domains.iter().map(|row| row.domain.as_str()).collect();
         assert_eq!(names, ["b", "c"]);
         let total = reply.total.unwrap();
@@ -210,7 +215,7 @@ mod tests {
 
     #[test]
     fn tls_counters_round_trip_through_protobuf() {
-        let mut one = TlsTally { encrypted: 3, resumed: 1, failed: 2, ..TlsTally::default() };
+        let mut one = TlsStats { encrypted: 3, resumed: 1, failed: 2, ..TlsStats::default() };
         one.protocols.add("TLSv1.3", 3);
         one.clear_reasons.add("not offered", 4);
         one.fail("handshake failed", Timestamp(7), "timed out");

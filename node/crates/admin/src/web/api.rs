@@ -8,8 +8,8 @@ use convoy_proto::admin::ListEnd;
 use convoy_proto::{tree, xml};
 use serde_json::{Value, json};
 
-use super::data::Found;
-use super::request::Form;
+use super::data::PageData;
+use super::request::ResponseFormat;
 use crate::queues::show::Listed;
 
 /// A list with the key names that it is written under.
@@ -36,35 +36,35 @@ impl<'a> List<'a> {
 }
 
 /// Renders the API response. Returns `None` for pages that exist only as HTML.
-pub(super) fn answer(found: &Found, form: Form, encrypted: bool) -> Option<String> {
+pub(super) fn answer(found: &PageData, form: ResponseFormat, encrypted: bool) -> Option<String> {
     let list = match found {
-        Found::Status(reply) => {
+        PageData::Status(reply) => {
             let mut data = tree::status(reply);
             data["mta"]["webUI"]["protocol"] = if encrypted { "https" } else { "http" }.into();
             return Some(match form {
-                Form::Json | Form::Html => good(&data),
-                Form::Xml => xml::answer(&[], &data),
+                ResponseFormat::Json | ResponseFormat::Html => json_success(&data),
+                ResponseFormat::Xml => xml::answer(&[], &data),
             });
         }
-        Found::Queues(listed) => {
+        PageData::Queues(listed) => {
             List::of(listed, ("queue", "queues"), "totalQueuesWithRcp", tree::queues)
         }
-        Found::Domains(listed) => {
+        PageData::Domains(listed) => {
             List::of(listed, ("domain", "domains"), "totalDomainsWithRcp", tree::domains)
         }
-        Found::Vmtas(listed) => {
+        PageData::Vmtas(listed) => {
             List::of(listed, ("vmta", "vmtas"), "totalVmtasWithRcp", tree::vmtas)
         }
-        Found::Jobs(listed) => List::of(listed, ("job", "jobs"), "totalJobsWithRcp", tree::jobs),
-        Found::Cluster(_) | Found::Tls(_) | Found::Certificates(_) => return None,
+        PageData::Jobs(listed) => List::of(listed, ("job", "jobs"), "totalJobsWithRcp", tree::jobs),
+        PageData::Cluster(_) | PageData::Tls(_) | PageData::Certificates(_) => return None,
     };
     Some(match form {
-        Form::Json | Form::Html => good(&plural(list)),
-        Form::Xml => rows(&list),
+        ResponseFormat::Json | ResponseFormat::Html => json_success(&plural(list)),
+        ResponseFormat::Xml => rows(&list),
     })
 }
 
-fn good(data: &Value) -> String {
+fn json_success(data: &Value) -> String {
     format!("{}\n", json!({"status": "success", "data": data}))
 }
 
@@ -86,20 +86,20 @@ fn rows(list: &List<'_>) -> String {
 }
 
 /// Renders the response to a successful command.
-pub(super) fn told(form: Form, message: &str) -> String {
+pub(super) fn command_result(form: ResponseFormat, message: &str) -> String {
     match form {
-        Form::Xml => xml::answer(&[], &json!({ "message": message })),
-        Form::Json | Form::Html => {
+        ResponseFormat::Xml => xml::answer(&[], &json!({ "message": message })),
+        ResponseFormat::Json | ResponseFormat::Html => {
             format!("{}\n", json!({"status": "success", "message": message, "data": {}}))
         }
     }
 }
 
 /// Renders an error response.
-pub(super) fn failure(form: Form, message: &str) -> String {
+pub(super) fn failure(form: ResponseFormat, message: &str) -> String {
     match form {
-        Form::Xml => xml::failure(message),
-        Form::Json | Form::Html => {
+        ResponseFormat::Xml => xml::failure(message),
+        ResponseFormat::Json | ResponseFormat::Html => {
             format!("{}\n", json!({"status": "fail", "message": message}))
         }
     }
@@ -116,8 +116,8 @@ mod tests {
         Listed { rows, end, recipients: 99 }
     }
 
-    fn json(found: &Found) -> Value {
-        let answer = answer(found, Form::Json, false).unwrap();
+    fn json(found: &PageData) -> Value {
+        let answer = answer(found, ResponseFormat::Json, false).unwrap();
         serde_json::from_str(&answer).unwrap()
     }
 
@@ -129,7 +129,7 @@ mod tests {
             last_error: "</rsp>".into(),
             ..QueueRow::default()
         };
-        let queues = Found::Queues(listed(vec![row]));
+        let queues = PageData::Queues(listed(vec![row]));
         let tree = json(&queues);
         assert_eq!(tree["status"], "success");
         assert_eq!(tree["data"]["queues"][0]["name"], "a.example/<v>&");
@@ -137,7 +137,7 @@ mod tests {
         assert_eq!((&tree["data"]["totalRcp"], &tree["data"]["total"]), (&json!(99), &json!(30)));
         assert_eq!(tree["data"].get("queue"), None);
 
-        let text = answer(&queues, Form::Xml, false).unwrap();
+        let text = answer(&queues, ResponseFormat::Xml, false).unwrap();
         assert!(
             text.starts_with("<rsp><data shown=\"1\" total=\"30\" rcp=\"99\"><queue>"),
             "{text}"
@@ -145,20 +145,20 @@ mod tests {
         assert!(text.contains("<name>a.example/&lt;v&gt;&amp;</name>"), "{text}");
         assert_eq!(text.matches("</rsp>").count(), 1, "{text}");
         let row = VmtaRow { name: "v".into(), domains: 2, ..VmtaRow::default() };
-        let vmtas = Found::Vmtas(listed(vec![row]));
+        let vmtas = PageData::Vmtas(listed(vec![row]));
         assert_eq!(json(&vmtas)["data"]["totalVmtasWithRcp"], 30);
-        assert_eq!(json(&Found::Jobs(listed(Vec::new())))["data"]["jobs"], json!([]));
+        assert_eq!(json(&PageData::Jobs(listed(Vec::new())))["data"]["jobs"], json!([]));
     }
 
     #[test]
     fn the_status_matches_that_of_mtactl() {
         let reply = StatusReply { host_name: "mx.example".into(), ..StatusReply::default() };
-        let found = Found::Status(Box::new(reply.clone()));
+        let found = PageData::Status(Box::new(reply.clone()));
         let mut tree = json(&found)["data"].clone();
         assert_eq!(tree["mta"]["webUI"]["protocol"], "http");
         tree["mta"].as_object_mut().unwrap().remove("webUI");
         assert_eq!(tree, tree::status(&reply));
-        let text = answer(&found, Form::Xml, true).unwrap();
+        let text = answer(&found, ResponseFormat::Xml, true).unwrap();
         assert!(text.contains("<fullHostName>mx.example</fullHostName>"), "{text}");
         assert!(text.contains("<webUI><protocol>https</protocol></webUI>"), "{text}");
     }

@@ -14,9 +14,9 @@ use crate::service::Ports;
 
 /// The role required for commands, which is what [`crate::admin::access`] requires for the same
 /// calls.
-pub(super) const NEEDED: Role = Role::Operator;
+pub(super) const REQUIRED_ROLE: Role = Role::Operator;
 /// Maximum length of a command in bytes. Queue and job names have at most 512.
-const LONGEST: usize = 600;
+const MAX_COMMAND_BYTES: usize = 600;
 
 /// A command, with the queue pattern or job id that it applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,10 +35,10 @@ pub(super) enum Command {
 }
 
 /// A command's prefix and its constructor.
-type Words = (&'static str, fn(String) -> Command);
+type CommandPrefix = (&'static str, fn(String) -> Command);
 
 /// The command prefixes. The first match wins.
-const WORDS: [Words; 8] = [
+const PREFIXES: [CommandPrefix; 8] = [
     ("pause queue ", Command::PauseQueue),
     ("resume queue ", Command::ResumeQueue),
     ("pause job ", Command::PauseJob),
@@ -52,10 +52,10 @@ const WORDS: [Words; 8] = [
 impl Command {
     /// Parses a command. Returns `None` if it is unknown, or is not safe to log on one line.
     pub(super) fn read(text: &str) -> Option<Self> {
-        if text.len() > LONGEST || text.contains(char::is_control) {
+        if text.len() > MAX_COMMAND_BYTES || text.contains(char::is_control) {
             return None;
         }
-        WORDS.iter().find_map(|(words, command)| {
+        PREFIXES.iter().find_map(|(words, command)| {
             let of = text.strip_prefix(*words)?.trim();
             (!of.is_empty()).then(|| command(of.to_owned()))
         })
@@ -103,7 +103,7 @@ async fn schedule(
     let request = proto::ScheduleRequest { pattern, retry_recipients };
     let reply = Box::pin(pause::schedule(ports, Scope::Everywhere, &request)).await?;
     let done = format!("{} of {} matching queues scheduled.", reply.scheduled, reply.matching);
-    Ok(done + &without(&reply.missing))
+    Ok(done + &missing_nodes_text(&reply.missing))
 }
 
 async fn delete(ports: &Arc<Ports>, filter: proto::Filter) -> Result<String, Status> {
@@ -113,11 +113,11 @@ async fn delete(ports: &Arc<Ports>, filter: proto::Filter) -> Result<String, Sta
     while let Some(page) = pages.next().await {
         done = page?;
     }
-    Ok(format!("{} recipient(s) deleted.{}", done.deleted, without(&done.missing)))
+    Ok(format!("{} recipient(s) deleted.{}", done.deleted, missing_nodes_text(&done.missing)))
 }
 
 /// A sentence for each node that did not respond.
-fn without(missing: &[proto::Missing]) -> String {
+fn missing_nodes_text(missing: &[proto::Missing]) -> String {
     let node = |gone: &proto::Missing| format!(" n{} does not answer: {}.", gone.node, gone.reason);
     missing.iter().map(node).collect()
 }
@@ -130,7 +130,7 @@ mod tests {
     #[test]
     fn commands_are_parsed_or_rejected() {
         let of = |command: fn(String) -> Command, name: &str| Some(command(name.to_owned()));
-        let long = format!("pause job {}", "x".repeat(LONGEST));
+        let long = format!("pause job {}", "x".repeat(MAX_COMMAND_BYTES));
         for (text, expected) in [
             ("pause queue a.example/v", of(Command::PauseQueue, "a.example/v")),
             ("resume queue */*", of(Command::ResumeQueue, "*/*")),
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn the_same_role_is_needed_as_with_mtactl() {
         for call in ["PauseQueue", "ResumeQueue", "PauseJob", "ResumeJob", "Schedule", "Delete"] {
-            assert_eq!(role_for(call), Some(NEEDED), "{call}");
+            assert_eq!(role_for(call), Some(REQUIRED_ROLE), "{call}");
         }
     }
 }

@@ -18,41 +18,42 @@ use hyper::{StatusCode, Uri};
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 
-use super::command::{Command, NEEDED};
-use super::request::{Form, parameters};
-use super::{Pages, api, key, media_type, pages, status_code};
-use crate::http::{Answer, Asked, reply};
+use super::command::{Command, REQUIRED_ROLE};
+use super::request::{ResponseFormat, parameters};
+use super::{Pages, api, api_key, media_type, pages, status_code};
+use crate::http::{HttpRequest, HttpResponse, reply};
 
 /// How long the response waits for a command. The command keeps running after that.
-const PATIENCE: Duration = Duration::from_secs(40);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Whether `path` accepts commands. Browsers post to the one below `/ui`.
-pub(super) fn takes(path: &str) -> bool {
+pub(super) fn is_command_path(path: &str) -> bool {
     ["/command", "/ui/command"].contains(&path)
 }
 
 /// The HTTP status and the message for the client.
-type Told = (StatusCode, String);
+type CommandResponse = (StatusCode, String);
 
 /// A submitted command form.
 #[derive(Debug, PartialEq, Eq)]
-struct Posted {
+struct CommandForm {
     command: String,
     token: String,
-    form: Form,
+    form: ResponseFormat,
 }
 
-impl Posted {
+impl CommandForm {
     fn read(path: &str, content: &str) -> Self {
-        let form = if path.starts_with("/ui/") { Form::Html } else { Form::Json };
+        let form =
+            if path.starts_with("/ui/") { ResponseFormat::Html } else { ResponseFormat::Json };
         let mut posted = Self { command: String::new(), token: String::new(), form };
         for (name, value) in parameters(content) {
             match name.as_str() {
                 "command" => posted.command = value,
                 "CSRFToken" => posted.token = value,
                 // `xml` and `xml-text` give the same response.
-                "format" if form == Form::Json && value.starts_with("xml") => {
-                    posted.form = Form::Xml;
+                "format" if form == ResponseFormat::Json && value.starts_with("xml") => {
+                    posted.form = ResponseFormat::Xml;
                 }
                 _ => {}
             }
@@ -64,42 +65,47 @@ impl Posted {
 impl Pages {
     /// The CSRF token for a page. It is empty if another web site might read the page through DNS
     /// rebinding, and then post the token to this node's address.
-    pub(super) fn token_for(&self, asked: &Asked, server: &Server) -> Arc<str> {
-        match is_meant(asked, &server.host_name) {
+    pub(super) fn token_for(&self, asked: &HttpRequest, server: &Server) -> Arc<str> {
+        match is_rebinding_safe(asked, &server.host_name) {
             true => Arc::clone(&self.token),
             false => Arc::from(""),
         }
     }
 
     /// Handles a command from a client that has at least read access.
-    pub(super) async fn take(&self, asked: &Asked, role: Role, server: &Server) -> Answer {
+    pub(super) async fn handle_command(
+        &self,
+        asked: &HttpRequest,
+        role: Role,
+        server: &Server,
+    ) -> HttpResponse {
         let content = String::from_utf8_lossy(asked.content.as_deref().unwrap_or_default());
-        let posted = Posted::read(asked.uri.path(), &content);
-        let (status, text) = match self.judge(asked, &posted, role, server) {
+        let posted = CommandForm::read(asked.uri.path(), &content);
+        let (status, text) = match self.authorize(asked, &posted, role, server) {
             Ok(command) => {
-                let by_key = server.web.access.knows(key(asked));
+                let by_key = server.web.access.knows(api_key(asked));
                 let how = if by_key { " with an API key" } else { "" };
                 info!("web monitor: command from {}{how}: {}", asked.client, posted.command);
-                self.carry_out(command, posted.command.clone()).await
+                self.run_command(command, posted.command.clone()).await
             }
             Err(refusal) => refusal,
         };
         let text = match posted.form {
-            Form::Html => pages::told(&server.host_name, &text),
+            ResponseFormat::Html => pages::command_result(&server.host_name, &text),
             form if status != StatusCode::OK => api::failure(form, &text),
-            form => api::told(form, &text),
+            form => api::command_result(form, &text),
         };
         reply(status, media_type(posted.form), text)
     }
 
     /// Checks the client's role and the CSRF protection, and parses the command.
-    fn judge(
+    fn authorize(
         &self,
-        asked: &Asked,
-        posted: &Posted,
+        asked: &HttpRequest,
+        posted: &CommandForm,
         role: Role,
         server: &Server,
-    ) -> Result<Command, Told> {
+    ) -> Result<Command, CommandResponse> {
         if asked.content.is_none() {
             return Err((
                 StatusCode::BAD_REQUEST,
@@ -107,11 +113,11 @@ impl Pages {
             ));
         }
         let refusal = |text: &str| Err((StatusCode::FORBIDDEN, text.to_owned()));
-        if role < NEEDED {
+        if role < REQUIRED_ROLE {
             return refusal("Commands need the level operator: see http-access.");
         }
-        if server.web.csrf_protection && !server.web.access.knows(key(asked)) {
-            if !is_meant(asked, &server.host_name) {
+        if server.web.csrf_protection && !server.web.access.knows(api_key(asked)) {
+            if !is_rebinding_safe(asked, &server.host_name) {
                 return refusal(
                     "Use HTTPS, or this node's host-name or address: the request may have come \
                      from another web site.",
@@ -130,8 +136,8 @@ impl Pages {
 
     /// Runs the command in its own task, so that it finishes and its result is logged even if the
     /// client stops waiting.
-    async fn carry_out(&self, command: Command, words: String) -> Told {
-        let Ok(place) = Arc::clone(&self.at_work).try_acquire_owned() else {
+    async fn run_command(&self, command: Command, words: String) -> CommandResponse {
+        let Ok(place) = Arc::clone(&self.command_permits).try_acquire_owned() else {
             let text = "Too many commands are running: try again later.";
             return (StatusCode::SERVICE_UNAVAILABLE, text.to_owned());
         };
@@ -145,7 +151,7 @@ impl Pages {
             }
             done
         });
-        match timeout(PATIENCE, working).await {
+        match timeout(COMMAND_TIMEOUT, working).await {
             Ok(Ok(Ok(text))) => (StatusCode::OK, text),
             Ok(Ok(Err(status))) => (status_code(status.code()), status.message().to_owned()),
             Ok(Err(failed)) => {
@@ -161,13 +167,13 @@ impl Pages {
 }
 
 /// Whether the request is safe from DNS rebinding, because it uses HTTPS or names this node.
-fn is_meant(asked: &Asked, host_name: &str) -> bool {
+fn is_rebinding_safe(asked: &HttpRequest, host_name: &str) -> bool {
     asked.encrypted || is_own_name(asked, host_name)
 }
 
 /// Whether the `Host` header is an IP address, or a name that an attacker cannot point at this
 /// node.
-fn is_own_name(asked: &Asked, host_name: &str) -> bool {
+fn is_own_name(asked: &HttpRequest, host_name: &str) -> bool {
     let host = asked.headers.get(HOST).and_then(|host| host.to_str().ok());
     let uri = host.and_then(|host| format!("http://{host}/").parse::<Uri>().ok());
     let host = uri.as_ref().and_then(Uri::host).unwrap_or_default();
@@ -185,19 +191,23 @@ mod tests {
 
     #[test]
     fn forms_are_parsed() {
-        let posted = |command: &str, token: &str, form| Posted {
+        let posted = |command: &str, token: &str, form| CommandForm {
             command: command.to_owned(),
             token: token.to_owned(),
             form,
         };
         for (path, content, expected) in [
-            ("/ui/command", "CSRFToken=x&command=a+b%2Fc", posted("a b/c", "x", Form::Html)),
-            ("/ui/command", "command=a&format=xml", posted("a", "", Form::Html)),
-            ("/command", "command=a&format=json", posted("a", "", Form::Json)),
-            ("/command", "command=a&format=xml-text", posted("a", "", Form::Xml)),
-            ("/command", "", posted("", "", Form::Json)),
+            (
+                "/ui/command",
+                "CSRFToken=x&command=a+b%2Fc",
+                posted("a b/c", "x", ResponseFormat::Html),
+            ),
+            ("/ui/command", "command=a&format=xml", posted("a", "", ResponseFormat::Html)),
+            ("/command", "command=a&format=json", posted("a", "", ResponseFormat::Json)),
+            ("/command", "command=a&format=xml-text", posted("a", "", ResponseFormat::Xml)),
+            ("/command", "", posted("", "", ResponseFormat::Json)),
         ] {
-            assert_eq!(Posted::read(path, content), expected, "{path} {content}");
+            assert_eq!(CommandForm::read(path, content), expected, "{path} {content}");
         }
     }
 
@@ -216,7 +226,7 @@ mod tests {
         ] {
             let mut headers = HeaderMap::new();
             headers.extend(host.map(|host| (HOST, HeaderValue::from_static(host))));
-            let asked = Asked {
+            let asked = HttpRequest {
                 client: IpAddr::from([127, 0, 0, 1]),
                 encrypted: false,
                 method: Method::POST,

@@ -5,7 +5,7 @@ use convoy_config::model::monitor::{RowOrder, WebMonitor};
 use convoy_proto::admin as proto;
 use tonic::Status;
 
-use super::request::{Ask, Only, Topic};
+use super::request::{PageRequest, QueueStateFilter, Topic};
 use crate::cluster::members;
 use crate::node::status;
 use crate::queues::show::{self, Listed};
@@ -14,10 +14,10 @@ use crate::service::Ports;
 use crate::tls::{certificates, stats};
 
 /// Maximum number of rows in a table.
-pub(super) const MOST: u32 = 1000;
+pub(super) const MAX_ROWS: u32 = 1000;
 
 /// The data for one page.
-pub(super) enum Found {
+pub(super) enum PageData {
     Status(Box<proto::StatusReply>),
     Queues(Listed<proto::QueueRow>),
     Domains(Listed<proto::DomainRow>),
@@ -29,28 +29,34 @@ pub(super) enum Found {
 }
 
 /// Collects the data for the requested page.
-pub(super) async fn find(ports: &Ports, ask: &Ask, usual: &WebMonitor) -> Result<Found, Status> {
+pub(super) async fn find(
+    ports: &Ports,
+    ask: &PageRequest,
+    defaults: &WebMonitor,
+) -> Result<PageData, Status> {
     let scope = if ask.everywhere { Scope::Everywhere } else { Scope::Here };
-    let max_items = rows(ask.most.unwrap_or(usual.max_items));
-    let sort = ask.sort.unwrap_or(match usual.order {
+    let max_items = rows(ask.most.unwrap_or(defaults.max_items));
+    let sort = ask.sort.unwrap_or(match defaults.order {
         RowOrder::Recipients => proto::Sort::Recipients,
         RowOrder::Name => proto::Sort::Name,
         RowOrder::Size => proto::Sort::Size,
     });
-    let (connected, errors) = (ask.only == Only::Connected, ask.only == Only::Errors);
+    let (connected, errors) =
+        (ask.only == QueueStateFilter::Connected, ask.only == QueueStateFilter::Errors);
     Ok(match ask.topic {
-        Topic::Status => Found::Status(Box::new(status::status(ports, scope).await)),
+        Topic::Status => PageData::Status(Box::new(status::status(ports, scope).await)),
         Topic::Queues | Topic::Queue => {
             let mode = match ask.only {
-                Only::Backoff => proto::QueueMode::Backoff,
-                Only::All | Only::Errors | Only::Paused | Only::Connected => {
-                    proto::QueueMode::Unspecified
-                }
+                QueueStateFilter::Backoff => proto::QueueMode::Backoff,
+                QueueStateFilter::All
+                | QueueStateFilter::Errors
+                | QueueStateFilter::Paused
+                | QueueStateFilter::Connected => proto::QueueMode::Unspecified,
             };
             let request = proto::QueuesRequest {
                 pattern: ask.queue.clone(),
                 connected,
-                paused: ask.only == Only::Paused,
+                paused: ask.only == QueueStateFilter::Paused,
                 mode: mode.into(),
                 errors,
                 sort: sort.into(),
@@ -58,7 +64,7 @@ pub(super) async fn find(ports: &Ports, ask: &Ask, usual: &WebMonitor) -> Result
                 mode_events: ask.topic == Topic::Queue,
                 ..proto::QueuesRequest::default()
             };
-            Found::Queues(show::list_queues(ports, scope, &request).await?)
+            PageData::Queues(show::list_queues(ports, scope, &request).await?)
         }
         Topic::Domains => {
             let request = proto::DomainsRequest {
@@ -68,26 +74,28 @@ pub(super) async fn find(ports: &Ports, ask: &Ask, usual: &WebMonitor) -> Result
                 max_items,
                 ..proto::DomainsRequest::default()
             };
-            Found::Domains(show::list_domains(ports, scope, &request).await)
+            PageData::Domains(show::list_domains(ports, scope, &request).await)
         }
         Topic::Vmtas => {
             let request = proto::VmtasRequest { sort: sort.into(), max_items };
-            Found::Vmtas(show::list_vmtas(ports, scope, &request).await)
+            PageData::Vmtas(show::list_vmtas(ports, scope, &request).await)
         }
         Topic::Jobs => {
             let request = proto::JobsRequest { sort: sort.into(), max_items };
-            Found::Jobs(show::list_jobs(ports, scope, &request).await)
+            PageData::Jobs(show::list_jobs(ports, scope, &request).await)
         }
         // One node's view of the cluster says little, so always ask all nodes.
-        Topic::Cluster => Found::Cluster(Box::new(members::status(ports, Scope::Everywhere).await)),
+        Topic::Cluster => {
+            PageData::Cluster(Box::new(members::status(ports, Scope::Everywhere).await))
+        }
         Topic::Tls => {
             let request = proto::TlsRequest { domain: String::new(), max_items };
-            Found::Tls(Box::new(stats::lately(ports, scope, &request).await))
+            PageData::Tls(Box::new(stats::lately(ports, scope, &request).await))
         }
-        Topic::Certificates => Found::Certificates(certificates::show(ports, scope).await),
+        Topic::Certificates => PageData::Certificates(certificates::show(ports, scope).await),
     })
 }
 
 const fn rows(wanted: u32) -> u32 {
-    if wanted == 0 || wanted > MOST { MOST } else { wanted }
+    if wanted == 0 || wanted > MAX_ROWS { MAX_ROWS } else { wanted }
 }

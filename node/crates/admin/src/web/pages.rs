@@ -7,14 +7,14 @@ use convoy_proto::admin::{Connections, Missing, QueueTotals, Traffic, TrafficWin
 use convoy_proto::format::{damaged_file, kbytes, percent, time, uptime};
 use convoy_proto::tree::run_state;
 
-use super::data::{Found, MOST};
+use super::data::{MAX_ROWS, PageData};
 use super::html::{Cell, Html};
-use super::request::{Ask, Link, Only, Topic};
+use super::request::{Link, PageRequest, QueueStateFilter, Topic};
 use crate::queues::show::Listed;
 
 /// The context that every page's header and footer need.
 pub(super) struct Frame<'a> {
-    pub(super) ask: &'a Ask,
+    pub(super) ask: &'a PageRequest,
     pub(super) host_name: &'a str,
     pub(super) node: u64,
     pub(super) now_ms: u64,
@@ -37,7 +37,7 @@ const MENU: [(Topic, &str); 8] = [
 ];
 
 /// Renders a complete page.
-pub(super) fn page(found: &Found, frame: &Frame<'_>) -> String {
+pub(super) fn page(found: &PageData, frame: &Frame<'_>) -> String {
     let ask = frame.ask;
     let title = match ask.topic {
         Topic::Queue => ask.queue.as_str(),
@@ -59,7 +59,7 @@ pub(super) fn page(found: &Found, frame: &Frame<'_>) -> String {
 
 /// Renders the result of a command. This page does not refresh itself, because that would repeat
 /// the command.
-pub(super) fn told(host_name: &str, text: &str) -> String {
+pub(super) fn command_result(host_name: &str, text: &str) -> String {
     let mut html = Html::default();
     begin(&mut html);
     body(&mut html, "Command", host_name);
@@ -87,7 +87,7 @@ fn header(html: &mut Html, frame: &Frame<'_>) {
     html.text(format_args!("n{}, Convoy {}", frame.node, convoy_base::VERSION)).markup("</span>");
     // The cluster page always covers all nodes, so it needs no switch.
     if frame.nodes > 1 && ask.topic != Topic::Cluster {
-        let other = Link::again(&Ask { everywhere: !ask.everywhere, ..ask.clone() });
+        let other = Link::again(&PageRequest { everywhere: !ask.everywhere, ..ask.clone() });
         let (shown, label) = match ask.everywhere {
             true => (format!("all {} nodes", frame.nodes), "this node only"),
             false => ("this node only".to_owned(), "all nodes"),
@@ -108,23 +108,23 @@ fn header(html: &mut Html, frame: &Frame<'_>) {
     html.markup("</nav>");
 }
 
-fn content(html: &mut Html, found: &Found, frame: &Frame<'_>) {
+fn content(html: &mut Html, found: &PageData, frame: &Frame<'_>) {
     let ask = frame.ask;
     match found {
-        Found::Status(reply) => status(html, reply),
-        Found::Queues(listed) if ask.topic == Topic::Queue => {
+        PageData::Status(reply) => status(html, reply),
+        PageData::Queues(listed) if ask.topic == Topic::Queue => {
             if let Some(token) = frame.token {
                 commands(html, &ask.queue, token);
             }
             queue(html, listed, frame);
         }
-        Found::Queues(listed) => queues(html, listed, ask),
-        Found::Domains(listed) => domains(html, listed, ask),
-        Found::Vmtas(listed) => vmtas(html, listed, ask),
-        Found::Jobs(listed) => jobs(html, listed, ask),
-        Found::Cluster(reply) => cluster::members(html, reply),
-        Found::Tls(reply) => cluster::tls(html, reply),
-        Found::Certificates(reply) => cluster::certificates(html, reply),
+        PageData::Queues(listed) => queues(html, listed, ask),
+        PageData::Domains(listed) => domains(html, listed, ask),
+        PageData::Vmtas(listed) => vmtas(html, listed, ask),
+        PageData::Jobs(listed) => jobs(html, listed, ask),
+        PageData::Cluster(reply) => cluster::members(html, reply),
+        PageData::Tls(reply) => cluster::tls(html, reply),
+        PageData::Certificates(reply) => cluster::certificates(html, reply),
     }
 }
 
@@ -198,14 +198,14 @@ fn status(html: &mut Html, reply: &proto::StatusReply) {
 }
 
 /// Renders a list's footer: how many rows are shown, and a link to more.
-fn end<R>(html: &mut Html, listed: &Listed<R>, ask: &Ask, what: &str) {
+fn end<R>(html: &mut Html, listed: &Listed<R>, ask: &PageRequest, what: &str) {
     let end = &listed.end;
     html.markup("<p>").text(format_args!(
         "{} of {} {what} shown, with {} recipients in all. ",
         end.shown, end.total, listed.recipients
     ));
-    if end.shown < end.total && end.shown < u64::from(MOST) {
-        let more = (end.shown.max(1) * 10).min(MOST.into()).to_string();
+    if end.shown < end.total && end.shown < u64::from(MAX_ROWS) {
+        let more = (end.shown.max(1) * 10).min(MAX_ROWS.into()).to_string();
         let link = Link::again(ask).with("maxitems", &more);
         let link = match ask.sort_name() {
             Some(name) => link.with("sort", name),
@@ -218,7 +218,7 @@ fn end<R>(html: &mut Html, listed: &Listed<R>, ask: &Ask, what: &str) {
 }
 
 /// Column headings that are links to sort by name, recipients or size.
-fn sorting(ask: &Ask, name: &str) -> [Cell; 3] {
+fn sorting(ask: &PageRequest, name: &str) -> [Cell; 3] {
     let by = |order| Link::again(ask).with("sort", order);
     [
         Cell::Link(by("name"), name.to_owned()),
@@ -227,7 +227,7 @@ fn sorting(ask: &Ask, name: &str) -> [Cell; 3] {
     ]
 }
 
-fn queues(html: &mut Html, listed: &Listed<proto::QueueRow>, ask: &Ask) {
+fn queues(html: &mut Html, listed: &Listed<proto::QueueRow>, ask: &PageRequest) {
     html.markup("<form action=\"queues\"><input name=\"queue\" aria-label=\"Queues\" ")
         .markup("placeholder=\"DOMAIN/VMTA, * for any\" value=\"")
         .text(&ask.queue)
@@ -236,18 +236,18 @@ fn queues(html: &mut Html, listed: &Listed<proto::QueueRow>, ask: &Ask) {
         html.markup("<input type=\"hidden\" name=\"nodes\" value=\"all\">");
     }
     html.markup("</form><nav>");
-    for only in Only::ALL {
+    for only in QueueStateFilter::ALL {
         let label = match only {
-            Only::All => "All",
-            Only::Errors => "With errors",
-            Only::Backoff => "In back-off mode",
-            Only::Paused => "Paused",
-            Only::Connected => "Connected",
+            QueueStateFilter::All => "All",
+            QueueStateFilter::Errors => "With errors",
+            QueueStateFilter::Backoff => "In back-off mode",
+            QueueStateFilter::Paused => "Paused",
+            QueueStateFilter::Connected => "Connected",
         };
         if only == ask.only {
             html.markup("<strong>").text(label).markup("</strong>");
         } else {
-            html.link(&Link::again(&Ask { only, ..ask.clone() }), label);
+            html.link(&Link::again(&PageRequest { only, ..ask.clone() }), label);
         }
     }
     html.markup("</nav>");
@@ -349,7 +349,7 @@ fn queue(html: &mut Html, listed: &Listed<proto::QueueRow>, frame: &Frame<'_>) {
     }
 }
 
-fn domains(html: &mut Html, listed: &Listed<proto::DomainRow>, ask: &Ask) {
+fn domains(html: &mut Html, listed: &Listed<proto::DomainRow>, ask: &PageRequest) {
     let [name, recipients, size] = sorting(ask, "domain");
     let head = [name, recipients, size, Cell::number("connections"), Cell::text("last error")];
     let rows = listed.rows.iter().map(|row| {
@@ -366,7 +366,7 @@ fn domains(html: &mut Html, listed: &Listed<proto::DomainRow>, ask: &Ask) {
     end(html, listed, ask, "domains");
 }
 
-fn vmtas(html: &mut Html, listed: &Listed<proto::VmtaRow>, ask: &Ask) {
+fn vmtas(html: &mut Html, listed: &Listed<proto::VmtaRow>, ask: &PageRequest) {
     let [name, recipients, size] = sorting(ask, "virtual MTA");
     let more = ["% of all", "domains", "connections"].map(Cell::number);
     let rows = listed.rows.iter().map(|row| {
@@ -385,7 +385,7 @@ fn vmtas(html: &mut Html, listed: &Listed<proto::VmtaRow>, ask: &Ask) {
     end(html, listed, ask, "virtual MTAs");
 }
 
-fn jobs(html: &mut Html, listed: &Listed<proto::JobRow>, ask: &Ask) {
+fn jobs(html: &mut Html, listed: &Listed<proto::JobRow>, ask: &PageRequest) {
     let [name, recipients, size] = sorting(ask, "job");
     let rows = listed.rows.iter().map(|row| {
         vec![

@@ -48,7 +48,7 @@ impl Topic {
 
     /// Whether the page is also available as XML and JSON. For the others, scripts use `mtactl
     /// --json` or the metrics.
-    const fn is_for_programs(self) -> bool {
+    const fn has_api(self) -> bool {
         match self {
             Self::Status
             | Self::Queues
@@ -63,7 +63,7 @@ impl Topic {
 
 /// The format of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum ResponseFormat {
     Html,
     Xml,
     Json,
@@ -71,7 +71,7 @@ pub(super) enum Form {
 
 /// A filter on the queues of a table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Only {
+pub(super) enum QueueStateFilter {
     #[default]
     All,
     Errors,
@@ -80,7 +80,7 @@ pub(super) enum Only {
     Connected,
 }
 
-impl Only {
+impl QueueStateFilter {
     pub(super) const ALL: [Self; 5] =
         [Self::All, Self::Errors, Self::Backoff, Self::Paused, Self::Connected];
 
@@ -97,9 +97,9 @@ impl Only {
 
 /// A parsed, valid request for a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Ask {
+pub(super) struct PageRequest {
     pub(super) topic: Topic,
-    pub(super) form: Form,
+    pub(super) form: ResponseFormat,
     /// Whether to cover all nodes instead of only this one.
     pub(super) everywhere: bool,
     pub(super) sort: Option<Sort>,
@@ -107,10 +107,10 @@ pub(super) struct Ask {
     pub(super) most: Option<u32>,
     /// A `domain/vmta` pattern, in which `*` is a wildcard. Empty for all queues.
     pub(super) queue: String,
-    pub(super) only: Only,
+    pub(super) only: QueueStateFilter,
 }
 
-impl Ask {
+impl PageRequest {
     /// The sort order as a value of the `sort` parameter.
     pub(super) fn sort_name(&self) -> Option<&'static str> {
         match self.sort? {
@@ -126,29 +126,29 @@ impl Ask {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Route {
     /// Render this page.
-    Ask(Ask),
+    Page(PageRequest),
     /// Redirect to this relative URL.
-    Onwards(String),
+    Redirect(String),
     /// There is no such page.
     Unknown,
     /// The query string is invalid, for this reason.
-    Wrong(String),
+    BadRequest(String),
 }
 
 /// Routes a request. HTML pages are below `/ui`. The same path without `/ui` is the API if it has a
 /// `format` parameter; otherwise it is an older page URL and is redirected.
 pub(super) fn route(path: &str, query: &str) -> Route {
     let form = match parameters(query).find(|(name, _)| name == "format") {
-        None => Form::Html,
+        None => ResponseFormat::Html,
         Some((_, format)) => match format.as_str() {
-            "xml" => Form::Xml,
-            "json" => Form::Json,
-            _ => return Route::Wrong("format must be xml or json".to_owned()),
+            "xml" => ResponseFormat::Xml,
+            "json" => ResponseFormat::Json,
+            _ => return Route::BadRequest("format must be xml or json".to_owned()),
         },
     };
     let onwards = |page: &str| match query {
-        "" => Route::Onwards(page.to_owned()),
-        query => Route::Onwards(format!("{page}?{query}")),
+        "" => Route::Redirect(page.to_owned()),
+        query => Route::Redirect(format!("{page}?{query}")),
     };
     let (is_page, name) = match path.strip_prefix("/ui/") {
         Some(name) => (true, name),
@@ -157,7 +157,7 @@ pub(super) fn route(path: &str, query: &str) -> Route {
     match (is_page, name) {
         (true, "") => return onwards(Topic::Status.path()),
         (false, "ui") => return onwards("ui/status"),
-        (false, "") if form == Form::Html => return onwards("ui/status"),
+        (false, "") if form == ResponseFormat::Html => return onwards("ui/status"),
         _ => {}
     }
     let topic = match name {
@@ -168,22 +168,22 @@ pub(super) fn route(path: &str, query: &str) -> Route {
     };
     match topic {
         None => Route::Unknown,
-        Some(topic) if is_page => ask(topic, Form::Html, query),
-        Some(_) if form == Form::Html => onwards(&format!("ui/{name}")),
-        Some(topic) if topic.is_for_programs() => ask(topic, form, query),
+        Some(topic) if is_page => parse_query(topic, ResponseFormat::Html, query),
+        Some(_) if form == ResponseFormat::Html => onwards(&format!("ui/{name}")),
+        Some(topic) if topic.has_api() => parse_query(topic, form, query),
         Some(_) => Route::Unknown,
     }
 }
 
-fn ask(topic: Topic, form: Form, query: &str) -> Route {
-    let mut ask = Ask {
+fn parse_query(topic: Topic, form: ResponseFormat, query: &str) -> Route {
+    let mut ask = PageRequest {
         topic,
         form,
         everywhere: false,
         sort: None,
         most: None,
         queue: String::new(),
-        only: Only::All,
+        only: QueueStateFilter::All,
     };
     for (name, value) in parameters(query) {
         match name.as_str() {
@@ -192,19 +192,19 @@ fn ask(topic: Topic, form: Form, query: &str) -> Route {
             "nodes" => ask.everywhere = value == "all",
             "maxitems" => match value.parse() {
                 Ok(most) => ask.most = Some(most),
-                Err(_) => return Route::Wrong("maxitems must be a number".to_owned()),
+                Err(_) => return Route::BadRequest("maxitems must be a number".to_owned()),
             },
             "sort" => match value.as_str() {
                 "rcpt" => ask.sort = Some(Sort::Recipients),
                 "name" => ask.sort = Some(Sort::Name),
                 "size" => ask.sort = Some(Sort::Size),
-                _ => return Route::Wrong("sort must be rcpt, name or size".to_owned()),
+                _ => return Route::BadRequest("sort must be rcpt, name or size".to_owned()),
             },
-            "only" => match Only::ALL.into_iter().find(|only| only.name() == value) {
+            "only" => match QueueStateFilter::ALL.into_iter().find(|only| only.name() == value) {
                 Some(only) => ask.only = only,
                 None => {
-                    let names = Only::ALL.map(Only::name).join(", ");
-                    return Route::Wrong(format!("the parameter only must be one of {names}"));
+                    let names = QueueStateFilter::ALL.map(QueueStateFilter::name).join(", ");
+                    return Route::BadRequest(format!("the parameter only must be one of {names}"));
                 }
             },
             // Unknown parameters are ignored, because browsers and monitoring tools add their own.
@@ -212,9 +212,9 @@ fn ask(topic: Topic, form: Form, query: &str) -> Route {
         }
     }
     if ask.topic == Topic::Queue && ask.queue.is_empty() {
-        return Route::Wrong("a queue is required: queueDetail?queue=DOMAIN/VMTA".to_owned());
+        return Route::BadRequest("a queue is required: queueDetail?queue=DOMAIN/VMTA".to_owned());
     }
-    Route::Ask(ask)
+    Route::Page(ask)
 }
 
 /// Decodes the names and values of a query string or a form.
@@ -228,18 +228,18 @@ pub(super) struct Link(String);
 
 impl Link {
     /// A link to `topic` that keeps the current choice of nodes.
-    pub(super) fn to(topic: Topic, ask: &Ask) -> Self {
+    pub(super) fn to(topic: Topic, ask: &PageRequest) -> Self {
         let link = Self(topic.path().to_owned());
         if ask.everywhere { link.with("nodes", "all") } else { link }
     }
 
     /// A link to the current page that keeps its queue pattern and filter.
-    pub(super) fn again(ask: &Ask) -> Self {
+    pub(super) fn again(ask: &PageRequest) -> Self {
         let mut link = Self::to(ask.topic, ask);
         if !ask.queue.is_empty() {
             link = link.with("queue", &ask.queue);
         }
-        if ask.only != Only::All {
+        if ask.only != QueueStateFilter::All {
             link = link.with("only", ask.only.name());
         }
         link
@@ -270,28 +270,28 @@ impl Link {
 mod tests {
     use super::*;
 
-    fn asked(topic: Topic, form: Form) -> Ask {
-        match ask(topic, form, "queue=x") {
-            Route::Ask(ask) => Ask { queue: String::new(), ..ask },
+    fn asked(topic: Topic, form: ResponseFormat) -> PageRequest {
+        match parse_query(topic, form, "queue=x") {
+            Route::Page(ask) => PageRequest { queue: String::new(), ..ask },
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
     fn pages_are_below_ui_and_api_requests_have_a_format() {
-        let onwards = |to: &str| Route::Onwards(to.to_owned());
-        let found = |topic, form| Route::Ask(asked(topic, form));
+        let onwards = |to: &str| Route::Redirect(to.to_owned());
+        let found = |topic, form| Route::Page(asked(topic, form));
         for (path, query, expected) in [
             ("/", "", onwards("ui/status")),
-            ("/", "format=xml", found(Topic::Status, Form::Xml)),
+            ("/", "format=xml", found(Topic::Status, ResponseFormat::Xml)),
             ("/ui", "", onwards("ui/status")),
             ("/ui/", "nodes=all", onwards("status?nodes=all")),
-            ("/ui/status", "", found(Topic::Status, Form::Html)),
-            ("/status", "format=json", found(Topic::Status, Form::Json)),
+            ("/ui/status", "", found(Topic::Status, ResponseFormat::Html)),
+            ("/status", "format=json", found(Topic::Status, ResponseFormat::Json)),
             ("/status", "", onwards("ui/status")),
             ("/queues", "queue=*/v", onwards("ui/queues?queue=*/v")),
-            ("/vmtas", "format=xml&x=1", found(Topic::Vmtas, Form::Xml)),
-            ("/ui/cluster", "", found(Topic::Cluster, Form::Html)),
+            ("/vmtas", "format=xml&x=1", found(Topic::Vmtas, ResponseFormat::Xml)),
+            ("/ui/cluster", "", found(Topic::Cluster, ResponseFormat::Html)),
             ("/cluster", "format=json", Route::Unknown),
             ("/nothing", "", Route::Unknown),
             ("/ui/nothing", "", Route::Unknown),
@@ -305,30 +305,33 @@ mod tests {
 
     #[test]
     fn parameters_are_parsed_or_rejected() {
-        let expected = Ask {
+        let expected = PageRequest {
             everywhere: true,
             sort: Some(Sort::Size),
             most: Some(5),
             queue: "a b/<é>".to_owned(),
-            only: Only::Backoff,
-            ..asked(Topic::Queues, Form::Json)
+            only: QueueStateFilter::Backoff,
+            ..asked(Topic::Queues, ResponseFormat::Json)
         };
         let query = "format=json&queue=a+b%2F%3c%C3%A9%3E&nodes=all&sort=size&maxitems=5\
                      &only=backoff&_=17&&";
-        assert_eq!(route("/queues", query), Route::Ask(expected));
-        let domain = Ask { queue: "a.example/*".into(), ..asked(Topic::Queues, Form::Xml) };
-        assert_eq!(route("/domainDetail", "domain=a.example&format=xml"), Route::Ask(domain));
+        assert_eq!(route("/queues", query), Route::Page(expected));
+        let domain = PageRequest {
+            queue: "a.example/*".into(),
+            ..asked(Topic::Queues, ResponseFormat::Xml)
+        };
+        assert_eq!(route("/domainDetail", "domain=a.example&format=xml"), Route::Page(domain));
         for query in ["format=yaml", "sort=up", "maxitems=-1", "only=some", "maxitems=9999999999"] {
-            let wrong = matches!(route("/ui/queues", query), Route::Wrong(_));
+            let wrong = matches!(route("/ui/queues", query), Route::BadRequest(_));
             assert!(wrong, "{query}");
         }
-        assert!(matches!(route("/ui/queueDetail", ""), Route::Wrong(_)));
+        assert!(matches!(route("/ui/queueDetail", ""), Route::BadRequest(_)));
     }
 
     #[test]
     fn link_parameters_round_trip() {
         for text in ["a.example/{default}", "<script>&\"'", "100% é+=#?", "%41", "\u{0}\n", ""] {
-            let link = Link::to(Topic::Queue, &asked(Topic::Status, Form::Html));
+            let link = Link::to(Topic::Queue, &asked(Topic::Status, ResponseFormat::Html));
             let link = link.with("queue", text).with("x", "y");
             let query = link.as_str().strip_prefix("queueDetail?").unwrap();
             let found = parameters(query).collect::<Vec<_>>();

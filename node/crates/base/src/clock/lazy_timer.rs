@@ -15,9 +15,9 @@ use super::Instant;
 /// later, the underlying timer is not reset: it fires once spuriously and is then re-armed. That is
 /// cheaper than resetting it for every command.
 #[derive(Default)]
-pub struct Alarm(Option<Pin<Box<Sleep>>>);
+pub struct LazyTimer(Option<Pin<Box<Sleep>>>);
 
-impl Alarm {
+impl LazyTimer {
     /// Waits until `deadline`, or forever if it is `None`.
     pub async fn until(&mut self, deadline: Option<Instant>) {
         poll_fn(|cx| self.poll_until(cx, deadline)).await;
@@ -43,7 +43,7 @@ impl Alarm {
 
 /// Like [`timeout`], but creates no timer if the future completes on its first poll. Intended for
 /// futures that usually do.
-pub async fn within<F: Future>(limit: Duration, work: F) -> Result<F::Output, Elapsed> {
+pub async fn lazy_timeout<F: Future>(limit: Duration, work: F) -> Result<F::Output, Elapsed> {
     let mut work = pin!(work);
     match work.as_mut().now_or_never() {
         Some(done) => Ok(done),
@@ -61,7 +61,7 @@ mod tests {
     #[tokio::test]
     async fn timer_fires_at_the_most_recent_deadline() {
         for before_ms in [1, 3_600_000] {
-            let (mut alarm, start) = (Alarm::default(), monotonic());
+            let (mut alarm, start) = (LazyTimer::default(), monotonic());
             let at = |ms| start + Duration::from_millis(ms);
             // Poll once and cancel, as happens when input arrives before the deadline.
             let _ = alarm.until(Some(at(before_ms))).now_or_never();
@@ -72,8 +72,8 @@ mod tests {
 
     #[tokio::test]
     async fn lazy_timeout_waits_for_a_pending_future_until_the_limit() {
-        assert_eq!(within(Duration::ZERO, async { 1 }).await.ok(), Some(1));
-        assert!(within(Duration::from_secs(60), tokio::task::yield_now()).await.is_ok());
-        assert!(within(Duration::from_millis(1), pending::<()>()).await.is_err());
+        assert_eq!(lazy_timeout(Duration::ZERO, async { 1 }).await.ok(), Some(1));
+        assert!(lazy_timeout(Duration::from_secs(60), tokio::task::yield_now()).await.is_ok());
+        assert!(lazy_timeout(Duration::from_millis(1), pending::<()>()).await.is_err());
     }
 }

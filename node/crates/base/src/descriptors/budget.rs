@@ -1,7 +1,7 @@
 //! Splits the open file limit into reserves and per-consumer shares. Performs no I/O.
 
 /// Larger limits, including "unlimited", are clamped to this value.
-const LARGEST_LIMIT: u32 = 1 << 30;
+const MAX_LIMIT: u32 = 1 << 30;
 /// The store is given a quarter of the open file limit, but at least this many descriptors.
 const STORE_MIN: u32 = 48;
 /// Descriptors that RocksDB opens outside its table cache: write-ahead logs, the manifest,
@@ -112,7 +112,7 @@ impl Budget {
     /// Creates the budget for a process that has `open` descriptors open before it opens its store.
     #[must_use]
     pub fn new(limit: u64, open: u32) -> Self {
-        Self { limit: u32::try_from(limit).unwrap_or(u32::MAX).min(LARGEST_LIMIT), open }
+        Self { limit: u32::try_from(limit).unwrap_or(u32::MAX).min(MAX_LIMIT), open }
     }
 
     /// The limit on open files.
@@ -185,7 +185,7 @@ impl Budget {
     /// The smallest power of two that would cover these demands as the open file limit.
     #[must_use]
     pub fn sufficient_limit(self, demands: &[(Consumer, u32)]) -> Option<u32> {
-        let mut limits = (0..=LARGEST_LIMIT.ilog2()).map(|bits| 1 << bits);
+        let mut limits = (0..=MAX_LIMIT.ilog2()).map(|bits| 1 << bits);
         limits.find(|&limit| Self { limit, ..self }.covers(demands))
     }
 }

@@ -21,12 +21,12 @@ enum Phase {
 struct State {
     phase: Phase,
     count: usize,
-    most: usize,
+    limit: usize,
 }
 
 /// The reason for rejecting a tunnel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Shut {
+pub(super) enum AdmissionError {
     /// The maximum number of tunnels has been reached.
     #[error("it has as many tunnels as it may have")]
     Full,
@@ -37,30 +37,30 @@ pub(super) enum Shut {
 
 /// Counts and limits the open tunnels.
 #[derive(Debug)]
-pub(super) struct Gate {
+pub(super) struct Admission {
     state: watch::Sender<State>,
 }
 
-impl Gate {
-    pub(super) fn new(most: usize) -> Self {
-        Self { state: watch::Sender::new(State { most, ..State::default() }) }
+impl Admission {
+    pub(super) fn new(limit: usize) -> Self {
+        Self { state: watch::Sender::new(State { limit, ..State::default() }) }
     }
 
     /// Admits one more tunnel.
-    pub(super) fn enter(&self) -> Result<Pass, Shut> {
-        let _socket = descriptors::try_lease(Consumer::Tunnel).ok_or(Shut::Full)?;
-        let mut shut = None;
+    pub(super) fn enter(&self) -> Result<TunnelPermit, AdmissionError> {
+        let _socket = descriptors::try_lease(Consumer::Tunnel).ok_or(AdmissionError::Full)?;
+        let mut rejection = None;
         self.state.send_if_modified(|state| {
             match state.phase {
-                Phase::Open if state.count < state.most => state.count += 1,
-                Phase::Open => shut = Some(Shut::Full),
-                Phase::Draining | Phase::Ended => shut = Some(Shut::Stopping),
+                Phase::Open if state.count < state.limit => state.count += 1,
+                Phase::Open => rejection = Some(AdmissionError::Full),
+                Phase::Draining | Phase::Ended => rejection = Some(AdmissionError::Stopping),
             }
-            shut.is_none()
+            rejection.is_none()
         });
-        match shut {
-            Some(shut) => Err(shut),
-            None => Ok(Pass { state: self.state.clone(), _socket }),
+        match rejection {
+            Some(rejection) => Err(rejection),
+            None => Ok(TunnelPermit { state: self.state.clone(), _socket }),
         }
     }
 
@@ -88,12 +88,12 @@ impl Gate {
 
 /// A permit for one tunnel.
 #[derive(Debug)]
-pub(super) struct Pass {
+pub(super) struct TunnelPermit {
     state: watch::Sender<State>,
     _socket: Lease,
 }
 
-impl Pass {
+impl TunnelPermit {
     /// Resolves when the session should end soon.
     pub(super) async fn draining(&self) {
         let mut state = self.state.subscribe();
@@ -108,7 +108,7 @@ impl Pass {
     }
 }
 
-impl Drop for Pass {
+impl Drop for TunnelPermit {
     fn drop(&mut self) {
         self.state.send_modify(|state| state.count -= 1);
     }
@@ -120,23 +120,26 @@ mod tests {
 
     #[tokio::test]
     async fn tunnels_beyond_the_limit_are_rejected() {
-        let gate = Gate::new(2);
-        let (one, _two) = (gate.enter().unwrap(), gate.enter().unwrap());
-        assert_eq!(gate.enter().unwrap_err(), Shut::Full);
+        let admission = Admission::new(2);
+        let (one, _two) = (admission.enter().unwrap(), admission.enter().unwrap());
+        assert_eq!(admission.enter().unwrap_err(), AdmissionError::Full);
         drop(one);
-        assert!(gate.enter().is_ok());
-        assert_eq!(gate.count(), 1, "the last permit was released again");
+        assert!(admission.enter().is_ok());
+        assert_eq!(admission.count(), 1, "the last permit was released again");
     }
 
     #[tokio::test]
     async fn drain_waits_and_then_closes_the_remaining_tunnels() {
-        let gate = Gate::new(2);
-        let pass = gate.enter().unwrap();
+        let admission = Admission::new(2);
+        let permit = admission.enter().unwrap();
         let waiting = async {
-            pass.ended().await;
-            drop(pass);
+            permit.ended().await;
+            drop(permit);
         };
-        tokio::join!(waiting, gate.drain(Duration::from_millis(20)));
-        assert_eq!((gate.count(), gate.enter().unwrap_err()), (0, Shut::Stopping));
+        tokio::join!(waiting, admission.drain(Duration::from_millis(20)));
+        assert_eq!(
+            (admission.count(), admission.enter().unwrap_err()),
+            (0, AdmissionError::Stopping)
+        );
     }
 }

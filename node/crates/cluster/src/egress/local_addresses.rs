@@ -8,7 +8,7 @@ use convoy_config::Config;
 use rustix::io::Errno;
 
 /// Checks whether an address exists on this node.
-pub trait Look: Send + Sync + 'static {
+pub trait AddressCheck: Send + Sync + 'static {
     /// Whether `address` exists on this node. May block briefly.
     ///
     /// # Errors
@@ -19,9 +19,9 @@ pub trait Look: Send + Sync + 'static {
 
 /// Asks the operating system: an address exists if a socket can be bound to it.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct System;
+pub struct BindCheck;
 
-impl Look for System {
+impl AddressCheck for BindCheck {
     fn has(&self, address: IpAddr) -> io::Result<bool> {
         match UdpSocket::bind((address, 0)) {
             Ok(_) => Ok(true),
@@ -45,17 +45,17 @@ pub(super) fn configured(config: &Config) -> BTreeSet<IpAddr> {
 /// The configured source addresses that exist on this node. May block briefly.
 #[must_use]
 pub fn present(config: &Config) -> BTreeSet<IpAddr> {
-    scan(&System, config, &BTreeSet::new())
+    scan(&BindCheck, config, &BTreeSet::new())
 }
 
 /// Like [`present`]. If the check of an address fails, its state is taken from `before`.
 pub(super) fn scan(
-    look: &dyn Look,
+    check: &dyn AddressCheck,
     config: &Config,
     before: &BTreeSet<IpAddr>,
 ) -> BTreeSet<IpAddr> {
     let has = |address: &IpAddr| {
-        look.has(*address).unwrap_or_else(|error| {
+        check.has(*address).unwrap_or_else(|error| {
             tracing::warn!("cannot find out whether {address} exists on this node: {error}");
             before.contains(address)
         })
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn failed_check_keeps_the_previous_state() {
         struct Broken;
-        impl Look for Broken {
+        impl AddressCheck for Broken {
             fn has(&self, _: IpAddr) -> io::Result<bool> {
                 Err(io::Error::other("too many open files"))
             }

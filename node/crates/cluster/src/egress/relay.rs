@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use convoy_base::clock::{Instant, monotonic};
-use convoy_delivery::route::connection::phrase;
+use convoy_delivery::route::connection::describe_io_error;
 use convoy_proto::egress as proto;
 use convoy_proto::egress::frame::Frame as Kind;
 use parking_lot::Mutex;
@@ -18,15 +18,15 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::{Notify, mpsc};
 use tonic::{Status, Streaming};
 
-use super::admission::Pass;
-use super::flow_control::{Allowance, Intake};
+use super::admission::TunnelPermit;
+use super::flow_control::{ReceiveWindow, SendWindow};
 use super::wire::frame;
 
 /// Maximum number of bytes read from the server at once.
 const READ_BYTES: usize = 16 << 10;
 /// Maximum number of frames from the leader that are queued for the server. The flow control window
 /// limits their total size.
-const FRAMES: usize = 1024;
+const MAX_QUEUED_FRAMES: usize = 1024;
 /// A tunnel that is idle for this long is closed. SMTP sessions have shorter timeouts.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1800);
 
@@ -35,7 +35,7 @@ pub(super) type Outgoing = mpsc::Sender<Result<proto::Frame, Status>>;
 
 /// How a tunnel ended.
 #[derive(Debug)]
-pub(super) enum Over {
+pub(super) enum TunnelEnd {
     /// Both sides closed cleanly.
     Finished,
     /// The leader ended the call, with or without first sending its `End` frame.
@@ -52,27 +52,27 @@ pub(super) enum Over {
 
 /// Counters of relayed bytes.
 #[derive(Debug, Default)]
-pub(super) struct Bytecount {
+pub(super) struct ByteCounters {
     pub(super) to_server: AtomicU64,
     pub(super) from_server: AtomicU64,
 }
 
 /// State shared by the concurrent parts of a relay.
 struct Shared {
-    intake: Mutex<Intake>,
-    allowance: Mutex<Allowance>,
+    receive_window: Mutex<ReceiveWindow>,
+    send_window: Mutex<SendWindow>,
     granted: Notify,
-    moved_at: Mutex<Instant>,
+    last_activity: Mutex<Instant>,
     /// Whether a write has failed. The operating system reports a reset only once; after that it
     /// looks like a clean close.
     is_broken: AtomicBool,
-    count: Arc<Bytecount>,
+    count: Arc<ByteCounters>,
 }
 
 impl Shared {
-    fn moved(&self, counter: &AtomicU64, count: usize) {
+    fn record_transfer(&self, counter: &AtomicU64, count: usize) {
         counter.fetch_add(count as u64, Ordering::Relaxed);
-        *self.moved_at.lock() = monotonic();
+        *self.last_activity.lock() = monotonic();
     }
 }
 
@@ -82,18 +82,18 @@ pub(super) async fn relay(
     mut stream: TcpStream,
     mut incoming: Streaming<proto::Frame>,
     outgoing: &Outgoing,
-    count: Arc<Bytecount>,
-    pass: &Pass,
-) -> Over {
+    count: Arc<ByteCounters>,
+    permit: &TunnelPermit,
+) -> TunnelEnd {
     let shared = Shared {
-        intake: Mutex::default(),
-        allowance: Mutex::default(),
+        receive_window: Mutex::default(),
+        send_window: Mutex::default(),
         granted: Notify::new(),
-        moved_at: Mutex::new(monotonic()),
+        last_activity: Mutex::new(monotonic()),
         is_broken: AtomicBool::new(false),
         count,
     };
-    let (kept, waiting) = mpsc::channel(FRAMES);
+    let (queue, waiting) = mpsc::channel(MAX_QUEUED_FRAMES);
     let (read, write) = stream.split();
     let both = async {
         // After a write error, reading continues. A read error ends the tunnel.
@@ -106,28 +106,32 @@ pub(super) async fn relay(
         wrote
     };
     let mut has_ended = false;
-    let over = tokio::select! {
-        over = from_leader(&shared, &mut incoming, kept, &mut has_ended) => over,
-        passed = both => passed.map_or_else(Over::Server, |()| Over::Finished),
-        () = idled(&shared) => Over::Idle,
-        () = pass.ended() => Over::Stopping,
-        () = ask_to_leave(pass, outgoing) => Over::LeaderGone,
+    let end = tokio::select! {
+        end = from_leader(&shared, &mut incoming, queue, &mut has_ended) => end,
+        passed = both => passed.map_or_else(TunnelEnd::Server, |()| TunnelEnd::Finished),
+        () = idle_timeout(&shared) => TunnelEnd::Idle,
+        () = permit.ended() => TunnelEnd::Stopping,
+        () = ask_to_leave(permit, outgoing) => TunnelEnd::LeaderGone,
     };
-    match &over {
-        Over::Finished => {}
-        Over::LeaderGone if has_ended => {}
-        Over::LeaderGone | Over::Server(_) | Over::Rules(_) | Over::Idle | Over::Stopping => {
+    match &end {
+        TunnelEnd::Finished => {}
+        TunnelEnd::LeaderGone if has_ended => {}
+        TunnelEnd::LeaderGone
+        | TunnelEnd::Server(_)
+        | TunnelEnd::Rules(_)
+        | TunnelEnd::Idle
+        | TunnelEnd::Stopping => {
             // Reset the connection: data still in the kernel's buffer must not reach the server
             // after the leader is gone.
             let _gone = stream.set_zero_linger();
         }
     }
     drop(stream);
-    if let Over::Server(error) = &over {
-        let reset = proto::Reset { phrase: phrase(error) };
+    if let TunnelEnd::Server(error) = &end {
+        let reset = proto::Reset { phrase: describe_io_error(error) };
         let _gone = outgoing.send(Ok(frame(Kind::Reset(reset)))).await;
     }
-    over
+    end
 }
 
 /// Reads the leader's frames without ever blocking on the server, so that other calls on the same
@@ -135,36 +139,36 @@ pub(super) async fn relay(
 async fn from_leader(
     shared: &Shared,
     incoming: &mut Streaming<proto::Frame>,
-    kept: mpsc::Sender<Bytes>,
+    queue: mpsc::Sender<Bytes>,
     has_ended: &mut bool,
-) -> Over {
-    let mut kept = Some(kept);
+) -> TunnelEnd {
+    let mut queue = Some(queue);
     loop {
         let Ok(Some(proto::Frame { frame })) = incoming.message().await else {
-            return Over::LeaderGone;
+            return TunnelEnd::LeaderGone;
         };
         match frame {
             Some(Kind::Data(bytes)) => {
-                if shared.intake.lock().take(bytes.len()).is_err() {
-                    return Over::Rules("the leader exceeded the flow control window");
+                if shared.receive_window.lock().on_received(bytes.len()).is_err() {
+                    return TunnelEnd::Rules("the leader exceeded the flow control window");
                 }
-                let Some(kept) = &kept else {
-                    return Over::Rules("the leader sent data after the end of the stream");
+                let Some(queue) = &queue else {
+                    return TunnelEnd::Rules("the leader sent data after the end of the stream");
                 };
                 // A closed channel is ignored: after a write error, the tunnel continues until the
                 // server's side has been read to its end.
-                if let Err(mpsc::error::TrySendError::Full(_)) = kept.try_send(bytes) {
-                    return Over::Rules("the leader sent too many small frames");
+                if let Err(mpsc::error::TrySendError::Full(_)) = queue.try_send(bytes) {
+                    return TunnelEnd::Rules("the leader sent too many small frames");
                 }
             }
             Some(Kind::Credit(count)) => {
-                if shared.allowance.lock().grant(count).is_err() {
-                    return Over::Rules("the leader granted more credit than the window size");
+                if shared.send_window.lock().grant(count).is_err() {
+                    return TunnelEnd::Rules("the leader granted more credit than the window size");
                 }
                 shared.granted.notify_one();
             }
             Some(Kind::End(_)) => {
-                kept = None;
+                queue = None;
                 *has_ended = true;
             }
             Some(
@@ -174,7 +178,7 @@ async fn from_leader(
                 | Kind::Reset(_)
                 | Kind::Leave(_),
             ) => {
-                return Over::Rules("the leader sent an unexpected frame");
+                return TunnelEnd::Rules("the leader sent an unexpected frame");
             }
             // An unknown frame type from a later version.
             None => {}
@@ -191,8 +195,8 @@ async fn to_server(
 ) -> io::Result<()> {
     while let Some(bytes) = waiting.recv().await {
         write.write_all(&bytes).await?;
-        shared.moved(&shared.count.to_server, bytes.len());
-        let credit = shared.intake.lock().passed(bytes.len());
+        shared.record_transfer(&shared.count.to_server, bytes.len());
+        let credit = shared.receive_window.lock().on_forwarded(bytes.len());
         if let Some(credit) = credit {
             // If the leader is gone, `from_leader` detects that.
             let _gone = outgoing.send(Ok(frame(Kind::Credit(credit)))).await;
@@ -204,14 +208,14 @@ async fn to_server(
 /// Reads from the server as far as the leader's flow control window allows.
 async fn from_server(shared: &Shared, read: ReadHalf<'_>, outgoing: &Outgoing) -> io::Result<()> {
     loop {
-        let most = shared.allowance.lock().most().min(READ_BYTES);
-        if most == 0 {
+        let max_bytes = shared.send_window.lock().max_frame_bytes().min(READ_BYTES);
+        if max_bytes == 0 {
             shared.granted.notified().await;
             continue;
         }
         // Allocate the buffer only when there is something to read.
         read.readable().await?;
-        let mut buffer = BytesMut::zeroed(most);
+        let mut buffer = BytesMut::zeroed(max_bytes);
         let count = match read.try_read(&mut buffer) {
             Ok(count) => count,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
@@ -224,23 +228,23 @@ async fn from_server(shared: &Shared, read: ReadHalf<'_>, outgoing: &Outgoing) -
             return Ok(());
         }
         buffer.truncate(count);
-        shared.allowance.lock().spend(count);
-        shared.moved(&shared.count.from_server, count);
+        shared.send_window.lock().spend(count);
+        shared.record_transfer(&shared.count.from_server, count);
         let _gone = outgoing.send(Ok(frame(Kind::Data(buffer.freeze())))).await;
     }
 }
 
 /// Notifies the leader once when this node is about to stop. Resolves when the leader is gone.
-async fn ask_to_leave(pass: &Pass, outgoing: &Outgoing) {
-    pass.draining().await;
+async fn ask_to_leave(permit: &TunnelPermit, outgoing: &Outgoing) {
+    permit.draining().await;
     let _gone = outgoing.send(Ok(frame(Kind::Leave(proto::Leave {})))).await;
     outgoing.closed().await;
 }
 
 /// Resolves when the idle timeout expires.
-async fn idled(shared: &Shared) {
+async fn idle_timeout(shared: &Shared) {
     loop {
-        let until = *shared.moved_at.lock() + IDLE_TIMEOUT;
+        let until = *shared.last_activity.lock() + IDLE_TIMEOUT;
         if until <= monotonic() {
             return;
         }

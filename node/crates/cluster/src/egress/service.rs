@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use convoy_base::id::NodeId;
 use convoy_delivery::route::connection::{ConnectError, connect};
-use convoy_delivery::route::egress::Route;
+use convoy_delivery::route::egress::TunnelRoute;
 use convoy_proto::egress as proto;
 use convoy_proto::egress::egress_server;
 use convoy_proto::egress::failed::Reason;
@@ -15,13 +15,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::admission::{Pass, Shut};
-use super::relay::{self, Outgoing, Over};
+use super::admission::{AdmissionError, TunnelPermit};
+use super::relay::{self, Outgoing, TunnelEnd};
 use super::wire::{self, failed, frame};
 use super::{FIRST_FRAME_TIMEOUT, Shared, local_addresses};
 
 /// Number of frames buffered for the connection between the nodes.
-const FRAMES: usize = 4;
+const FRAME_BUFFER: usize = 4;
 
 /// Serves tunnels from the source addresses of this node.
 #[derive(Clone)]
@@ -37,7 +37,7 @@ impl egress_server::Egress for Service {
         &self,
         request: Request<Streaming<proto::Frame>>,
     ) -> Result<Response<Self::OpenStream>, Status> {
-        let (outgoing, frames) = mpsc::channel(FRAMES);
+        let (outgoing, frames) = mpsc::channel(FRAME_BUFFER);
         let serving = serve(Arc::clone(&self.shared), request.into_inner(), outgoing);
         tokio::spawn(serving);
         Ok(Response::new(ReceiverStream::new(frames)))
@@ -47,7 +47,7 @@ impl egress_server::Egress for Service {
         &self,
         _: Request<proto::ProbeRequest>,
     ) -> Result<Response<proto::ProbeReply>, Status> {
-        match self.shared.gate.is_draining() {
+        match self.shared.admission.is_draining() {
             true => Err(Status::unavailable("about to stop")),
             false => Ok(Response::new(proto::ProbeReply {})),
         }
@@ -55,19 +55,19 @@ impl egress_server::Egress for Service {
 }
 
 /// The reason code and text with which a tunnel is rejected.
-struct Refusal(Reason, String);
+struct Rejection(Reason, String);
 
 /// Serves one tunnel from its first frame to its end.
 async fn serve(shared: Arc<Shared>, mut incoming: Streaming<proto::Frame>, outgoing: Outgoing) {
     let first = tokio::time::timeout(FIRST_FRAME_TIMEOUT, incoming.message()).await;
     let Ok(Ok(Some(proto::Frame { frame: Some(Kind::Start(start)) }))) = first else { return };
     let refused = match admit(&shared, &start) {
-        Ok((leader, route, pass)) => {
+        Ok((leader, route, permit)) => {
             let opened = open(&shared, leader, route, &mut incoming, &outgoing).await;
             match opened {
                 Opened::Stream(stream) => {
-                    let passing = Passing { shared: &shared, leader, route, pass };
-                    passing.run(stream, incoming, &outgoing).await;
+                    let tunnel = OpenTunnel { shared: &shared, leader, route, permit };
+                    tunnel.run(stream, incoming, &outgoing).await;
                     return;
                 }
                 Opened::LeaderGone => return,
@@ -77,7 +77,7 @@ async fn serve(shared: Arc<Shared>, mut incoming: Streaming<proto::Frame>, outgo
         Err(refusal) => refusal,
     };
     shared.figures.refused();
-    let Refusal(reason, phrase) = refused;
+    let Rejection(reason, phrase) = refused;
     if reason != Reason::Server {
         tracing::warn!("rejected a tunnel for n{}: {phrase}", start.node_id);
     }
@@ -85,47 +85,50 @@ async fn serve(shared: Arc<Shared>, mut incoming: Streaming<proto::Frame>, outgo
 }
 
 /// Validates the leader's request and acquires a tunnel permit.
-fn admit(shared: &Shared, start: &proto::Start) -> Result<(NodeId, Route, Pass), Refusal> {
-    let Some((leader, route)) = wire::asked(start) else {
-        return Err(Refusal(Reason::Request, "the request makes no sense".to_owned()));
+fn admit(
+    shared: &Shared,
+    start: &proto::Start,
+) -> Result<(NodeId, TunnelRoute, TunnelPermit), Rejection> {
+    let Some((leader, route)) = wire::parse_start(start) else {
+        return Err(Rejection(Reason::Request, "the request makes no sense".to_owned()));
     };
     let source = route.source;
     if !local_addresses::configured(&shared.config.load()).contains(&source) {
         let phrase = format!("no virtual MTA there has the source address {source}");
-        return Err(Refusal(Reason::Source, phrase));
+        return Err(Rejection(Reason::Source, phrase));
     }
-    if !shared.whereabouts.is_here(source) {
+    if !shared.address_map.is_here(source) {
         return Err(no_such_address(source));
     }
-    let pass = shared.gate.enter().map_err(|shut| {
-        let reason = match shut {
-            Shut::Full => Reason::Busy,
-            Shut::Stopping => Reason::Stopping,
+    let permit = shared.admission.enter().map_err(|error| {
+        let reason = match error {
+            AdmissionError::Full => Reason::Busy,
+            AdmissionError::Stopping => Reason::Stopping,
         };
-        Refusal(reason, shut.to_string())
+        Rejection(reason, error.to_string())
     })?;
-    Ok((leader, route, pass))
+    Ok((leader, route, permit))
 }
 
-fn no_such_address(source: IpAddr) -> Refusal {
-    Refusal(Reason::Source, format!("the address {source} does not exist there"))
+fn no_such_address(source: IpAddr) -> Rejection {
+    Rejection(Reason::Source, format!("the address {source} does not exist there"))
 }
 
 enum Opened {
     Stream(tokio::net::TcpStream),
     LeaderGone,
-    Refused(Refusal),
+    Refused(Rejection),
 }
 
 /// Connects to the server and reports success to the leader.
 async fn open(
     shared: &Shared,
     leader: NodeId,
-    route: Route,
+    route: TunnelRoute,
     incoming: &mut Streaming<proto::Frame>,
     outgoing: &Outgoing,
 ) -> Opened {
-    let Route { source, destination, timeout } = route;
+    let TunnelRoute { source, destination, timeout } = route;
     let connected = tokio::select! {
         connected = connect(destination, Some(source), timeout) => connected,
         // A leader sends nothing before it gets a response, so any event here means that it is
@@ -135,17 +138,17 @@ async fn open(
     let stream = match connected {
         Ok(stream) => stream,
         Err(ConnectError::Server(phrase)) => {
-            return Opened::Refused(Refusal(Reason::Server, phrase));
+            return Opened::Refused(Rejection(Reason::Server, phrase));
         }
         Err(ConnectError::Source(phrase)) => {
             tracing::warn!("cannot connect from {source} for {leader}: {phrase}");
-            shared.bell.notify_one();
+            shared.rescan.notify_one();
             return Opened::Refused(no_such_address(source));
         }
     };
     let local = match stream.local_addr() {
         Ok(local) => local.to_string(),
-        Err(error) => return Opened::Refused(Refusal(Reason::Server, error.to_string())),
+        Err(error) => return Opened::Refused(Rejection(Reason::Server, error.to_string())),
     };
     let answer = frame(Kind::Connected(proto::Connected { local }));
     match outgoing.send(Ok(answer)).await {
@@ -155,33 +158,36 @@ async fn open(
 }
 
 /// An open tunnel.
-struct Passing<'a> {
+struct OpenTunnel<'a> {
     shared: &'a Shared,
     leader: NodeId,
-    route: Route,
-    pass: Pass,
+    route: TunnelRoute,
+    permit: TunnelPermit,
 }
 
-impl Passing<'_> {
+impl OpenTunnel<'_> {
     async fn run(
         self,
         stream: tokio::net::TcpStream,
         incoming: Streaming<proto::Frame>,
         outgoing: &Outgoing,
     ) {
-        let Self { shared, leader, route: Route { source, destination, .. }, pass } = self;
+        let Self { shared, leader, route: TunnelRoute { source, destination, .. }, permit } = self;
         shared.figures.opened();
         tracing::debug!("tunnel for {leader} from {source} to {destination}");
         let count = Arc::clone(&shared.figures.bytes);
-        let over = relay::relay(stream, incoming, outgoing, count, &pass).await;
-        match over {
-            Over::Finished | Over::LeaderGone | Over::Server(_) | Over::Stopping => {
-                tracing::debug!("tunnel for {leader} from {source} to {destination}: {over:?}");
+        let end = relay::relay(stream, incoming, outgoing, count, &permit).await;
+        match end {
+            TunnelEnd::Finished
+            | TunnelEnd::LeaderGone
+            | TunnelEnd::Server(_)
+            | TunnelEnd::Stopping => {
+                tracing::debug!("tunnel for {leader} from {source} to {destination}: {end:?}");
             }
-            Over::Rules(what) => {
+            TunnelEnd::Rules(what) => {
                 tracing::error!("closing the tunnel of {leader} from {source}: {what}");
             }
-            Over::Idle => {
+            TunnelEnd::Idle => {
                 tracing::warn!(
                     "closing the idle tunnel of {leader} from {source} to {destination}"
                 );

@@ -2,9 +2,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::net::SocketAddr;
 
-use convoy_delivery::route::egress::Cut;
+use convoy_delivery::route::egress::TunnelBroken;
 use convoy_state::api::ReportError;
-use convoy_state::meta::model::{Change, Changed, Configuration, Member};
+use convoy_state::meta::model::{Change, ChangeOutcome, Configuration, Member};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -26,18 +26,18 @@ const CONFIG: &str = "host-name mta.example\n<virtual-mta v>\n\
 
 /// A fake address check. Every loopback address really exists, so the test specifies which ones a
 /// node has.
-struct Named(Mutex<HashSet<IpAddr>>);
+struct FakeAddresses(Mutex<HashSet<IpAddr>>);
 
-impl Look for Named {
+impl AddressCheck for FakeAddresses {
     fn has(&self, address: IpAddr) -> io::Result<bool> {
         Ok(self.0.lock().contains(&address))
     }
 }
 
 /// A fake meta group that supplies the cluster state.
-struct Told(NodeId, watch::Receiver<Arc<Cluster>>);
+struct FakeMeta(NodeId, watch::Receiver<Arc<Cluster>>);
 
-impl Meta for Told {
+impl Meta for FakeMeta {
     fn me(&self) -> NodeId {
         self.0
     }
@@ -46,8 +46,8 @@ impl Meta for Told {
         self.1.clone()
     }
 
-    fn change(&self, _: Change) -> BoxFuture<'_, Result<Changed, ReportError>> {
-        std::future::ready(Ok(Changed::Refused)).boxed()
+    fn change(&self, _: Change) -> BoxFuture<'_, Result<ChangeOutcome, ReportError>> {
+        std::future::ready(Ok(ChangeOutcome::Refused)).boxed()
     }
 
     fn configuration(&self, _: u64) -> BoxFuture<'_, Option<Configuration>> {
@@ -60,9 +60,9 @@ impl Meta for Told {
 }
 
 /// Dials plaintext connections between nodes.
-struct Clear;
+struct PlaintextDial;
 
-impl Dial for Clear {
+impl Dial for PlaintextDial {
     fn dial(&self, _: NodeId, address: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
         async move { Ok(Box::new(TcpStream::connect(address).await?) as Box<dyn Io>) }.boxed()
     }
@@ -71,7 +71,7 @@ impl Dial for Clear {
 /// A node with its own runtime, so that it can be killed.
 struct Node {
     tunnels: Arc<Tunnels>,
-    look: Arc<Named>,
+    addresses: Arc<FakeAddresses>,
     address: String,
     runtime: Option<Runtime>,
 }
@@ -90,9 +90,9 @@ impl Node {
             .build()
             .unwrap();
         let present = addresses.iter().copied().map(IpAddr::from).collect();
-        let look = Arc::new(Named(Mutex::new(present)));
+        let look = Arc::new(FakeAddresses(Mutex::new(present)));
         let config = Arc::new(ArcSwap::from_pointee(Config::from_text(CONFIG).unwrap()));
-        let meta = Told(id, cluster.subscribe());
+        let meta = FakeMeta(id, cluster.subscribe());
         let (seen, handle) = (Arc::clone(&look), runtime.handle());
         let tunnels = Arc::new(Tunnels::start(config, &meta, peers, seen, handle));
         let inside = runtime.enter();
@@ -103,7 +103,7 @@ impl Node {
         let server = Server::builder().add_service(tunnels.server());
         runtime.spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
         drop(inside);
-        Self { tunnels, look, address, runtime: Some(runtime) }
+        Self { tunnels, addresses: look, address, runtime: Some(runtime) }
     }
 
     /// Kills the node abruptly.
@@ -112,7 +112,7 @@ impl Node {
     }
 
     /// Waits until the node has scanned for its addresses.
-    async fn has_looked(&self) {
+    async fn wait_for_scan(&self) {
         let mut present = self.tunnels.present();
         present.wait_for(|present| !present.is_empty()).await.unwrap();
     }
@@ -146,19 +146,19 @@ fn members(owned: &[[u8; 4]]) -> Arc<Cluster> {
 impl Site {
     async fn start() -> Self {
         let cluster = watch::Sender::new(members(&[SOURCE]));
-        let transport = Transport::new(Arc::new(Clear));
-        let nobody = Transport::new(Arc::new(Clear));
-        let owner = Node::start(OWNER, &cluster, nobody, &[SOURCE], "127.0.0.1:0");
+        let transport = Transport::new(Arc::new(PlaintextDial));
+        let no_peers = Transport::new(Arc::new(PlaintextDial));
+        let owner = Node::start(OWNER, &cluster, no_peers, &[SOURCE], "127.0.0.1:0");
         let addresses = BTreeMap::from([(OWNER, owner.address.clone())]);
         transport.learn(&addresses);
         let peers: Arc<dyn Peers> = transport.clone();
         let leader = Node::start(LEADER, &cluster, peers, &[[127, 0, 0, 2]], "127.0.0.1:0");
-        leader.has_looked().await;
-        owner.has_looked().await;
+        leader.wait_for_scan().await;
+        owner.wait_for_scan().await;
         Self { leader, owner, cluster, transport }
     }
 
-    async fn connect(&self, destination: SocketAddr) -> Result<Tunnel, NoTunnel> {
+    async fn connect(&self, destination: SocketAddr) -> Result<Tunnel, OpenTunnelError> {
         self.connect_from(SOURCE, destination).await
     }
 
@@ -166,9 +166,9 @@ impl Site {
         &self,
         source: [u8; 4],
         destination: SocketAddr,
-    ) -> Result<Tunnel, NoTunnel> {
+    ) -> Result<Tunnel, OpenTunnelError> {
         let timeout = Duration::from_secs(5);
-        let route = Route { source: source.into(), destination, timeout };
+        let route = TunnelRoute { source: source.into(), destination, timeout };
         self.leader.tunnels.connect(OWNER, route).await
     }
 
@@ -182,12 +182,12 @@ impl Site {
 }
 
 /// Applies a timeout, so that a hanging test fails.
-async fn soon<T>(what: impl Future<Output = T>) -> T {
+async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), what).await.expect("timed out")
 }
 
 fn is_cut(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|inner| inner.is::<Cut>())
+    error.get_ref().is_some_and(|inner| inner.is::<TunnelBroken>())
 }
 
 fn pattern(count: usize) -> Vec<u8> {
@@ -198,29 +198,29 @@ fn pattern(count: usize) -> Vec<u8> {
 async fn tunnel_carries_bytes_both_ways_from_the_owners_address() {
     let site = Site::start().await;
     let places = site.leader.tunnels.places(SOURCE.into());
-    assert_eq!(places, Places { nodes: vec![OWNER], ..Places::default() });
+    assert_eq!(places, SourceLocation { nodes: vec![OWNER], ..SourceLocation::default() });
     let (mut tunnel, mut server) = site.pair().await;
     assert_eq!(tunnel.local, server.peer_addr().unwrap());
     assert_eq!(tunnel.local.ip(), IpAddr::from(SOURCE));
     server.write_all(b"220 ready\r\n").await.unwrap();
     let mut heard = [0; 11];
-    soon(tunnel.stream.read_exact(&mut heard)).await.unwrap();
+    with_timeout(tunnel.stream.read_exact(&mut heard)).await.unwrap();
     assert_eq!(&heard, b"220 ready\r\n");
     // Half-close: one direction ends while the other continues.
     tunnel.stream.write_all(b"last words").await.unwrap();
     tunnel.stream.shutdown().await.unwrap();
     let mut words = String::new();
-    soon(server.read_to_string(&mut words)).await.unwrap();
+    with_timeout(server.read_to_string(&mut words)).await.unwrap();
     assert_eq!(words, "last words");
     assert!(tunnel.stream.write(b"more").await.is_err());
     server.write_all(b"and mine").await.unwrap();
     drop(server);
     let mut words = String::new();
-    soon(tunnel.stream.read_to_string(&mut words)).await.unwrap();
+    with_timeout(tunnel.stream.read_to_string(&mut words)).await.unwrap();
     assert_eq!(words, "and mine");
-    let figures = site.owner.tunnels.figures();
-    assert_eq!((figures.opened, figures.refused), (1, 0));
-    assert_eq!((figures.bytes_out, figures.bytes_in), (10, 19));
+    let stats = site.owner.tunnels.figures();
+    assert_eq!((stats.opened, stats.refused), (1, 0));
+    assert_eq!((stats.bytes_out, stats.bytes_in), (10, 19));
 }
 
 #[tokio::test]
@@ -228,22 +228,28 @@ async fn tunnel_requires_a_configured_address_that_exists() {
     let site = Site::start().await;
     let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = server.local_addr().unwrap();
-    let refused = |error: NoTunnel| match error {
-        NoTunnel::Node(phrase) => phrase,
-        NoTunnel::Server(phrase) => panic!("expected a node error, got a server error: {phrase}"),
+    let refused = |error: OpenTunnelError| match error {
+        OpenTunnelError::Node(phrase) => phrase,
+        OpenTunnelError::Server(phrase) => {
+            panic!("expected a node error, got a server error: {phrase}")
+        }
     };
     let absent = refused(site.connect_from([127, 0, 0, 4], address).await.err().unwrap());
     assert_eq!(absent, "the address 127.0.0.4 does not exist there");
     let foreign = refused(site.connect_from([127, 0, 0, 9], address).await.err().unwrap());
     assert_eq!(foreign, "no virtual MTA there has the source address 127.0.0.9");
     drop(server);
-    let nobody = site.connect(address).await.err().unwrap();
-    assert_eq!(nobody, NoTunnel::Server("connection refused".to_owned()));
+    let no_peers = site.connect(address).await.err().unwrap();
+    assert_eq!(no_peers, OpenTunnelError::Server("connection refused".to_owned()));
     let unknown = site.leader.tunnels.connect(
         NodeId(9),
-        Route { source: SOURCE.into(), destination: address, timeout: Duration::from_secs(1) },
+        TunnelRoute {
+            source: SOURCE.into(),
+            destination: address,
+            timeout: Duration::from_secs(1),
+        },
     );
-    assert_eq!(unknown.await.err().unwrap(), NoTunnel::Node("n9 is not known".to_owned()));
+    assert_eq!(unknown.await.err().unwrap(), OpenTunnelError::Node("n9 is not known".to_owned()));
     assert_eq!(site.owner.tunnels.figures().refused, 3);
     assert!(site.leader.tunnels.lives(SOURCE.into()), "the owner is still considered up");
 }
@@ -274,12 +280,12 @@ async fn slow_server_blocks_only_its_own_tunnel() {
         written.push(fill(&mut tunnel.stream, &body).await);
     }
     let passed_on = site.owner.tunnels.figures().bytes_out;
-    let under_way = written.iter().sum::<usize>() as u64 - passed_on;
-    assert!(under_way <= 12 * u64::from(flow_control::WINDOW), "{under_way}");
+    let in_flight = written.iter().sum::<usize>() as u64 - passed_on;
+    assert!(in_flight <= 12 * u64::from(flow_control::WINDOW), "{in_flight}");
     let (mut tunnel, mut server) = site.pair().await;
     tunnel.stream.write_all(b"quick").await.unwrap();
     let mut heard = [0; 5];
-    soon(server.read_exact(&mut heard)).await.unwrap();
+    with_timeout(server.read_exact(&mut heard)).await.unwrap();
     let ((tunnel, mut server), written) = (stalled.remove(0), written.remove(0));
     let mut stream = tunnel.stream;
     let sending = async {
@@ -288,7 +294,7 @@ async fn slow_server_blocks_only_its_own_tunnel() {
     };
     let mut received = Vec::new();
     let receiving = server.read_to_end(&mut received);
-    let ((), count) = soon(async { tokio::join!(sending, receiving) }).await;
+    let ((), count) = with_timeout(async { tokio::join!(sending, receiving) }).await;
     assert_eq!(count.unwrap(), body.len());
     assert!(received == body, "the body was corrupted");
 }
@@ -297,15 +303,15 @@ async fn slow_server_blocks_only_its_own_tunnel() {
 async fn leader_that_does_not_read_applies_backpressure_to_the_server() {
     let site = Site::start().await;
     let (mut tunnel, mut server) = site.pair().await;
-    let told = pattern(32 << 20);
-    let written = fill(&mut server, &told).await;
+    let sent = pattern(32 << 20);
+    let written = fill(&mut server, &sent).await;
     assert_eq!(site.owner.tunnels.figures().bytes_in, u64::from(flow_control::WINDOW));
-    let rest = told[written..].to_vec();
-    let telling = tokio::spawn(async move { server.write_all(&rest).await });
+    let rest = sent[written..].to_vec();
+    let sending = tokio::spawn(async move { server.write_all(&rest).await });
     let mut heard = Vec::new();
-    soon(tunnel.stream.read_to_end(&mut heard)).await.unwrap();
-    assert!(heard == told, "the data was corrupted");
-    telling.await.unwrap().unwrap();
+    with_timeout(tunnel.stream.read_to_end(&mut heard)).await.unwrap();
+    assert!(heard == sent, "the data was corrupted");
+    sending.await.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -316,11 +322,11 @@ async fn server_reset_is_forwarded_and_is_not_a_tunnel_failure() {
         let (mut tunnel, mut server) = site.pair().await;
         tunnel.stream.write_all(b"QUIT\r\n").await.unwrap();
         if has_heard {
-            soon(server.read_exact(&mut [0; 6])).await.unwrap();
+            with_timeout(server.read_exact(&mut [0; 6])).await.unwrap();
         }
         server.set_zero_linger().unwrap();
         drop(server);
-        let error = soon(tunnel.stream.read(&mut [0; 10])).await.unwrap_err();
+        let error = with_timeout(tunnel.stream.read(&mut [0; 10])).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
         assert!(!is_cut(&error));
         assert!(site.leader.tunnels.lives(SOURCE.into()));
@@ -333,13 +339,13 @@ async fn connection_is_reset_when_the_leader_dies_or_drops_the_tunnel() {
     let (mut tunnel, mut server) = site.pair().await;
     tunnel.stream.write_all(b"DATA\r\n").await.unwrap();
     let mut heard = [0; 6];
-    soon(server.read_exact(&mut heard)).await.unwrap();
+    with_timeout(server.read_exact(&mut heard)).await.unwrap();
     drop(tunnel);
-    let end = soon(server.read(&mut heard)).await.unwrap_err();
+    let end = with_timeout(server.read(&mut heard)).await.unwrap_err();
     assert_eq!(end.kind(), io::ErrorKind::ConnectionReset);
     let (_tunnel, mut server) = site.pair().await;
     site.leader.die();
-    let end = soon(server.read(&mut heard)).await.unwrap_err();
+    let end = with_timeout(server.read(&mut heard)).await.unwrap_err();
     assert_eq!(end.kind(), io::ErrorKind::ConnectionReset);
 }
 
@@ -349,22 +355,22 @@ async fn owner_failure_breaks_its_tunnels_and_it_is_reused_after_a_restart() {
     let mut changes = site.leader.tunnels.changes();
     let (mut tunnel, server) = site.pair().await;
     site.owner.die();
-    let error = soon(tunnel.stream.read(&mut [0; 10])).await.unwrap_err();
+    let error = with_timeout(tunnel.stream.read(&mut [0; 10])).await.unwrap_err();
     drop(server);
     assert!(is_cut(&error), "{error}");
     assert!(error.to_string().starts_with("the way by n3 broke"), "{error}");
     let places = site.leader.tunnels.places(SOURCE.into());
-    assert_eq!(places, Places { had: Some(OWNER), ..Places::default() });
+    assert_eq!(places, SourceLocation { had: Some(OWNER), ..SourceLocation::default() });
     let gone = site.connect(([127, 0, 0, 1], 9).into()).await.err().unwrap();
-    assert!(matches!(gone, NoTunnel::Node(_)), "{gone}");
+    assert!(matches!(gone, OpenTunnelError::Node(_)), "{gone}");
     changes.borrow_and_update();
-    let nobody = Transport::new(Arc::new(Clear));
-    let again = Node::start(OWNER, &site.cluster, nobody, &[SOURCE], "127.0.0.1:0");
+    let no_peers = Transport::new(Arc::new(PlaintextDial));
+    let again = Node::start(OWNER, &site.cluster, no_peers, &[SOURCE], "127.0.0.1:0");
     site.transport.learn(&BTreeMap::from([(OWNER, again.address.clone())]));
     site.owner = again;
-    soon(changes.changed()).await.unwrap();
+    with_timeout(changes.changed()).await.unwrap();
     assert!(site.leader.tunnels.lives(SOURCE.into()));
-    site.owner.has_looked().await;
+    site.owner.wait_for_scan().await;
     let (_tunnel, server) = site.pair().await;
     assert_eq!(server.peer_addr().unwrap().ip(), IpAddr::from(SOURCE));
 }
@@ -376,17 +382,17 @@ async fn address_that_moves_to_another_node_is_tracked() {
     assert!(!site.leader.tunnels.lives([127, 0, 0, 4].into()));
     changes.borrow_and_update();
     site.cluster.send_replace(members(&[SOURCE, [127, 0, 0, 4]]));
-    soon(changes.changed()).await.unwrap();
+    with_timeout(changes.changed()).await.unwrap();
     assert!(site.leader.tunnels.lives([127, 0, 0, 4].into()));
     site.cluster.send_replace(members(&[[127, 0, 0, 4]]));
-    site.leader.look.0.lock().insert(SOURCE.into());
+    site.leader.addresses.0.lock().insert(SOURCE.into());
     site.leader.tunnels.config_changed();
     let mut present = site.leader.tunnels.present();
-    soon(present.wait_for(|present| present.contains(&SOURCE.into()))).await.unwrap();
+    with_timeout(present.wait_for(|present| present.contains(&SOURCE.into()))).await.unwrap();
     assert!(site.leader.tunnels.places(SOURCE.into()).here);
-    site.leader.look.0.lock().clear();
+    site.leader.addresses.0.lock().clear();
     assert!(site.leader.tunnels.missing(SOURCE.into()), "another node may have the address");
-    soon(present.wait_for(|present| present.is_empty())).await.unwrap();
+    with_timeout(present.wait_for(|present| present.is_empty())).await.unwrap();
 }
 
 #[tokio::test]
@@ -397,14 +403,14 @@ async fn draining_owner_rejects_new_tunnels_and_asks_open_ones_to_close() {
     assert!(!*tunnel.leaving.borrow());
     let trying = async {
         while site.connect(([127, 0, 0, 1], 9).into()).await.err().unwrap()
-            != NoTunnel::Node("it is about to stop".to_owned())
+            != OpenTunnelError::Node("it is about to stop".to_owned())
         {}
         // The existing tunnel still works.
         tunnel.stream.write_all(b"QUIT\r\n").await.unwrap();
         let end = tunnel.stream.read(&mut [0; 9]).await;
         (*tunnel.leaving.borrow(), end.unwrap_err())
     };
-    let ((), (was_asked, end)) = soon(async { tokio::join!(draining, trying) }).await;
+    let ((), (was_asked, end)) = with_timeout(async { tokio::join!(draining, trying) }).await;
     assert!(was_asked, "the tunnel was asked to close");
     assert!(is_cut(&end), "{end}");
 }
@@ -433,7 +439,7 @@ async fn tls_goes_through_a_tunnel() {
     let accepting = tokio_rustls::TlsAcceptor::from(Arc::new(server_config)).accept(server);
     let connector = tokio_rustls::TlsConnector::from(Arc::new(client_config));
     let connecting = connector.connect("mx.example".try_into().unwrap(), tunnel.stream);
-    let (accepted, connected) = soon(async { tokio::join!(accepting, connecting) }).await;
+    let (accepted, connected) = with_timeout(async { tokio::join!(accepting, connecting) }).await;
     let (mut server, mut client) = (accepted.unwrap(), connected.unwrap());
     let body = pattern(1 << 20);
     let sending = async {
@@ -442,7 +448,7 @@ async fn tls_goes_through_a_tunnel() {
     };
     let mut received = Vec::new();
     let ((), count) =
-        soon(async { tokio::join!(sending, server.read_to_end(&mut received)) }).await;
+        with_timeout(async { tokio::join!(sending, server.read_to_end(&mut received)) }).await;
     assert_eq!(count.unwrap(), body.len());
     assert!(received == body, "the body was corrupted");
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use convoy_base::id::NodeId;
-use convoy_delivery::route::egress::{Cut, NoTunnel, Route, Tunnel};
+use convoy_delivery::route::egress::{OpenTunnelError, Tunnel, TunnelBroken, TunnelRoute};
 use convoy_proto::egress as proto;
 use convoy_proto::egress::egress_client::EgressClient;
 use convoy_proto::egress::frame::Frame as Kind;
@@ -23,28 +23,28 @@ use tokio_util::sync::PollSender;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use super::address_map::Whereabouts;
-use super::flow_control::{Allowance, Intake};
+use super::address_map::AddressMap;
+use super::flow_control::{ReceiveWindow, SendWindow};
 use super::wire::{self, frame};
 
 /// A node that takes longer than this to accept a call is considered down.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The owner enforces the connect timeout. Its response may take this much longer.
 const MARGIN: Duration = Duration::from_secs(2);
 /// Number of frames buffered for the connection between the nodes.
-const FRAMES: usize = 4;
+const FRAME_BUFFER: usize = 4;
 
 /// The connection to the node that owns a source address.
 pub(super) struct Owner {
     pub(super) node: NodeId,
     pub(super) channel: Channel,
-    pub(super) whereabouts: Arc<Whereabouts>,
-    pub(super) through: Arc<Through>,
+    pub(super) address_map: Arc<AddressMap>,
+    pub(super) through: Arc<ClientCounters>,
 }
 
 /// Counters of this node's tunnels through other nodes.
 #[derive(Debug, Default)]
-pub(super) struct Through {
+pub(super) struct ClientCounters {
     pub(super) open: AtomicUsize,
     pub(super) opened: AtomicU64,
     pub(super) failed: AtomicU64,
@@ -52,28 +52,32 @@ pub(super) struct Through {
 
 impl Owner {
     /// Opens a tunnel for `leader`.
-    pub(super) async fn open(self, leader: NodeId, route: Route) -> Result<Tunnel, NoTunnel> {
-        let (outgoing, frames) = mpsc::channel(FRAMES);
+    pub(super) async fn open(
+        self,
+        leader: NodeId,
+        route: TunnelRoute,
+    ) -> Result<Tunnel, OpenTunnelError> {
+        let (outgoing, frames) = mpsc::channel(FRAME_BUFFER);
         let first = outgoing.try_send(frame(Kind::Start(wire::start(leader, route))));
-        first.map_err(|_| NoTunnel::Node("no room for a frame".to_owned()))?;
+        first.map_err(|_| OpenTunnelError::Node("no room for a frame".to_owned()))?;
         let mut client = EgressClient::new(self.channel.clone());
         let calling = client.open(ReceiverStream::new(frames));
-        let mut incoming = match tokio::time::timeout(ANSWER_TIMEOUT, calling).await {
+        let mut incoming = match tokio::time::timeout(CALL_TIMEOUT, calling).await {
             Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return Err(self.gone(status.message())),
-            Err(_) => return Err(self.gone("it does not answer")),
+            Ok(Err(status)) => return Err(self.mark_down(status.message())),
+            Err(_) => return Err(self.mark_down("it does not answer")),
         };
         let wait = route.timeout.saturating_add(MARGIN);
         let answer = match tokio::time::timeout(wait, incoming.message()).await {
             Ok(Ok(Some(proto::Frame { frame: Some(answer) }))) => answer,
-            Ok(Ok(_)) => return Err(self.gone("it ended the call")),
-            Ok(Err(status)) => return Err(self.gone(status.message())),
-            Err(_) => return Err(self.gone("it does not answer")),
+            Ok(Ok(_)) => return Err(self.mark_down("it ended the call")),
+            Ok(Err(status)) => return Err(self.mark_down(status.message())),
+            Err(_) => return Err(self.mark_down("it does not answer")),
         };
         if wire::is_stopping(&answer) {
-            return Err(self.gone("it is about to stop"));
+            return Err(self.mark_down("it is about to stop"));
         }
-        let local = wire::answer(answer)?;
+        let local = wire::parse_response(answer)?;
         let end = End::new(incoming, PollSender::new(outgoing), self);
         end.owner.through.open.fetch_add(1, Ordering::Relaxed);
         end.owner.through.opened.fetch_add(1, Ordering::Relaxed);
@@ -82,14 +86,14 @@ impl Owner {
     }
 
     /// Marks the owner as down, for a failure of the node rather than of the server.
-    fn gone(&self, why: &str) -> NoTunnel {
-        self.whereabouts.went_down(self.node);
-        NoTunnel::Node(why.to_owned())
+    fn mark_down(&self, why: &str) -> OpenTunnelError {
+        self.address_map.mark_down(self.node);
+        OpenTunnelError::Node(why.to_owned())
     }
 }
 
 /// The state of the owner's side of the tunnel.
-enum Far {
+enum RemoteState {
     /// More data may arrive.
     Open,
     /// The server has closed its side cleanly.
@@ -101,14 +105,14 @@ enum Far {
 #[derive(Clone)]
 enum Broken {
     Server(String),
-    Way(String),
+    Tunnel(String),
 }
 
 impl Broken {
     fn error(&self) -> io::Error {
         match self {
             Self::Server(phrase) => io::Error::new(io::ErrorKind::ConnectionReset, phrase.clone()),
-            Self::Way(why) => Cut(why.clone()).into(),
+            Self::Tunnel(why) => TunnelBroken(why.clone()).into(),
         }
     }
 }
@@ -124,12 +128,12 @@ struct End {
     incoming: Streaming<proto::Frame>,
     outgoing: PollSender<proto::Frame>,
     owner: Owner,
-    far: Far,
+    remote: RemoteState,
     received: VecDeque<Bytes>,
-    intake: Intake,
+    receive_window: ReceiveWindow,
     /// Flow control credit that has not been sent to the owner yet.
     credit: u32,
-    allowance: Allowance,
+    send_window: SendWindow,
     has_ended: bool,
     leaving: watch::Sender<bool>,
     /// Wakers of the reader and the writer. Both wait for frames on one stream, so either may be
@@ -148,11 +152,11 @@ impl End {
             incoming,
             outgoing,
             owner,
-            far: Far::Open,
+            remote: RemoteState::Open,
             received: VecDeque::new(),
-            intake: Intake::default(),
+            receive_window: ReceiveWindow::default(),
             credit: 0,
-            allowance: Allowance::default(),
+            send_window: SendWindow::default(),
             has_ended: false,
             leaving: watch::Sender::new(false),
             reader: None,
@@ -164,9 +168,9 @@ impl End {
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let next = ready!(Pin::new(&mut self.incoming).poll_next(cx));
         match next {
-            Some(Ok(proto::Frame { frame })) => self.take(frame),
-            Some(Err(status)) => self.lost(&status),
-            None => self.lost(&Status::unavailable("the node ended the tunnel")),
+            Some(Ok(proto::Frame { frame })) => self.handle_frame(frame),
+            Some(Err(status)) => self.on_call_ended(&status),
+            None => self.on_call_ended(&Status::unavailable("the node ended the tunnel")),
         }
         for waker in [self.reader.take(), self.writer.take()].into_iter().flatten() {
             waker.wake();
@@ -174,26 +178,26 @@ impl End {
         Poll::Ready(())
     }
 
-    fn take(&mut self, frame: Option<Kind>) {
+    fn handle_frame(&mut self, frame: Option<Kind>) {
         let kept = match frame {
             Some(Kind::Data(bytes)) => {
-                let kept = self.intake.take(bytes.len());
+                let kept = self.receive_window.on_received(bytes.len());
                 if kept.is_ok() && !bytes.is_empty() {
                     self.received.push_back(bytes);
                 }
                 kept
             }
-            Some(Kind::Credit(count)) => self.allowance.grant(count),
+            Some(Kind::Credit(count)) => self.send_window.grant(count),
             Some(Kind::End(_)) => {
-                self.far = Far::Ended;
+                self.remote = RemoteState::Ended;
                 Ok(())
             }
             Some(Kind::Reset(proto::Reset { phrase })) => {
-                self.far = Far::Broken(Broken::Server(phrase));
+                self.remote = RemoteState::Broken(Broken::Server(phrase));
                 Ok(())
             }
             Some(Kind::Leave(_)) => {
-                self.owner.whereabouts.went_down(self.owner.node);
+                self.owner.address_map.mark_down(self.owner.node);
                 self.leaving.send_replace(true);
                 Ok(())
             }
@@ -201,20 +205,25 @@ impl End {
             Some(Kind::Start(_) | Kind::Connected(_) | Kind::Failed(_)) | None => Ok(()),
         };
         if let Err(overrun) = kept {
-            self.far = Far::Broken(Broken::Way(format!("{} sent {overrun}", self.owner.node)));
+            self.remote =
+                RemoteState::Broken(Broken::Tunnel(format!("{} sent {overrun}", self.owner.node)));
         }
     }
 
     /// Handles the end of the call. That is normal if the server has already closed its side.
-    fn lost(&mut self, status: &Status) {
-        let way = |node, why| Far::Broken(Broken::Way(format!("the way by {node} broke: {why}")));
-        match &self.far {
-            Far::Open => {
-                self.owner.whereabouts.went_down(self.owner.node);
-                self.far = way(self.owner.node, status.message());
+    fn on_call_ended(&mut self, status: &Status) {
+        let way = |node, why| {
+            RemoteState::Broken(Broken::Tunnel(format!("the way by {node} broke: {why}")))
+        };
+        match &self.remote {
+            RemoteState::Open => {
+                self.owner.address_map.mark_down(self.owner.node);
+                self.remote = way(self.owner.node, status.message());
             }
-            Far::Ended => self.far = Far::Broken(Broken::Server("connection closed".to_owned())),
-            Far::Broken(_) => {}
+            RemoteState::Ended => {
+                self.remote = RemoteState::Broken(Broken::Server("connection closed".to_owned()))
+            }
+            RemoteState::Broken(_) => {}
         }
     }
 
@@ -230,7 +239,7 @@ impl End {
     }
 
     /// Copies received bytes into `buffer`. Returns false if there are none.
-    fn give(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
+    fn copy_received(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
         let Some(bytes) = self.received.front_mut() else { return false };
         let count = bytes.len().min(buffer.remaining());
         buffer.put_slice(&bytes[..count]);
@@ -238,22 +247,24 @@ impl End {
         if bytes.is_empty() {
             self.received.pop_front();
         }
-        self.credit += self.intake.passed(count).unwrap_or(0);
+        self.credit += self.receive_window.on_forwarded(count).unwrap_or(0);
         true
     }
 
     /// Waits until the call has capacity for one frame.
-    fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_capacity(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let room = ready!(self.outgoing.poll_reserve(cx));
-        Poll::Ready(room.map_err(|_| match &self.far {
-            Far::Broken(broken) => broken.error(),
-            Far::Open | Far::Ended => Cut(format!("the way by {} broke", self.owner.node)).into(),
+        Poll::Ready(room.map_err(|_| match &self.remote {
+            RemoteState::Broken(broken) => broken.error(),
+            RemoteState::Open | RemoteState::Ended => {
+                TunnelBroken(format!("the way by {} broke", self.owner.node)).into()
+            }
         }))
     }
 
     fn send(&mut self, kind: Kind) -> io::Result<()> {
         let sent = self.outgoing.send_item(frame(kind));
-        sent.map_err(|_| Cut(format!("the way by {} broke", self.owner.node)).into())
+        sent.map_err(|_| TunnelBroken(format!("the way by {} broke", self.owner.node)).into())
     }
 }
 
@@ -266,14 +277,14 @@ impl AsyncRead for End {
         let this = self.get_mut();
         loop {
             this.poll_credit(cx);
-            if this.give(buffer) {
+            if this.copy_received(buffer) {
                 this.poll_credit(cx);
                 return Poll::Ready(Ok(()));
             }
-            match &this.far {
-                Far::Open => {}
-                Far::Ended => return Poll::Ready(Ok(())),
-                Far::Broken(broken) => return Poll::Ready(Err(broken.error())),
+            match &this.remote {
+                RemoteState::Open => {}
+                RemoteState::Ended => return Poll::Ready(Ok(())),
+                RemoteState::Broken(broken) => return Poll::Ready(Err(broken.error())),
             }
             if this.poll_frame(cx).is_pending() {
                 this.reader = Some(cx.waker().clone());
@@ -294,10 +305,10 @@ impl AsyncWrite for End {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
         loop {
-            if let Far::Broken(broken) = &this.far {
+            if let RemoteState::Broken(broken) = &this.remote {
                 return Poll::Ready(Err(broken.error()));
             }
-            if this.allowance.most() > 0 || bytes.is_empty() {
+            if this.send_window.max_frame_bytes() > 0 || bytes.is_empty() {
                 break;
             }
             if this.poll_frame(cx).is_pending() {
@@ -305,10 +316,10 @@ impl AsyncWrite for End {
                 return Poll::Pending;
             }
         }
-        ready!(this.poll_room(cx))?;
-        let count = bytes.len().min(this.allowance.most());
+        ready!(this.poll_capacity(cx))?;
+        let count = bytes.len().min(this.send_window.max_frame_bytes());
         this.send(Kind::Data(Bytes::copy_from_slice(&bytes[..count])))?;
-        this.allowance.spend(count);
+        this.send_window.spend(count);
         Poll::Ready(Ok(count))
     }
 
@@ -320,7 +331,7 @@ impl AsyncWrite for End {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if !this.has_ended {
-            ready!(this.poll_room(cx))?;
+            ready!(this.poll_capacity(cx))?;
             this.send(Kind::End(proto::End {}))?;
             this.has_ended = true;
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::id::NodeId;
-use convoy_delivery::route::egress::{NoTunnel, Route};
+use convoy_delivery::route::egress::{OpenTunnelError, TunnelRoute};
 use convoy_proto::egress as proto;
 use convoy_proto::egress::failed::Reason;
 use convoy_proto::egress::frame::Frame as Kind;
@@ -21,7 +21,7 @@ pub(super) fn failed(reason: Reason, phrase: impl Into<String>) -> proto::Frame 
     frame(Kind::Failed(proto::Failed { reason: reason.into(), phrase: phrase.into() }))
 }
 
-pub(super) fn start(leader: NodeId, route: Route) -> proto::Start {
+pub(super) fn start(leader: NodeId, route: TunnelRoute) -> proto::Start {
     let timeout = route.timeout.min(CONNECT_TIMEOUT_MAX);
     proto::Start {
         node_id: leader.0,
@@ -34,7 +34,7 @@ pub(super) fn start(leader: NodeId, route: Route) -> proto::Start {
 
 /// Parses a start frame into the requesting node and its route. Returns `None` if the frame is
 /// invalid.
-pub(super) fn asked(start: &proto::Start) -> Option<(NodeId, Route)> {
+pub(super) fn parse_start(start: &proto::Start) -> Option<(NodeId, TunnelRoute)> {
     let source = address(&start.source)?;
     let destination = address(&start.destination)?;
     let port = u16::try_from(start.port).ok().filter(|port| *port > 0)?;
@@ -43,7 +43,7 @@ pub(super) fn asked(start: &proto::Start) -> Option<(NodeId, Route)> {
     }
     let timeout = Duration::from_millis(start.connect_timeout_ms).min(CONNECT_TIMEOUT_MAX);
     let destination = SocketAddr::new(destination, port);
-    Some((NodeId(start.node_id), Route { source, destination, timeout }))
+    Some((NodeId(start.node_id), TunnelRoute { source, destination, timeout }))
 }
 
 /// Whether the response says that the owner is stopping and opens no more tunnels.
@@ -53,24 +53,24 @@ pub(super) fn is_stopping(answer: &Kind) -> bool {
 
 /// Parses the owner's response to `start`: the connection's local address, or the reason for
 /// failure.
-pub(super) fn answer(kind: Kind) -> Result<SocketAddr, NoTunnel> {
-    let nonsense = || NoTunnel::Node("its answer makes no sense".to_owned());
+pub(super) fn parse_response(kind: Kind) -> Result<SocketAddr, OpenTunnelError> {
+    let invalid = || OpenTunnelError::Node("its answer makes no sense".to_owned());
     match kind {
-        Kind::Connected(proto::Connected { local }) => local.parse().map_err(|_| nonsense()),
+        Kind::Connected(proto::Connected { local }) => local.parse().map_err(|_| invalid()),
         Kind::Failed(failed) => match failed.reason() {
-            Reason::Server => Err(NoTunnel::Server(failed.phrase)),
+            Reason::Server => Err(OpenTunnelError::Server(failed.phrase)),
             Reason::Source
             | Reason::Busy
             | Reason::Stopping
             | Reason::Request
-            | Reason::Unspecified => Err(NoTunnel::Node(failed.phrase)),
+            | Reason::Unspecified => Err(OpenTunnelError::Node(failed.phrase)),
         },
         Kind::Start(_)
         | Kind::Data(_)
         | Kind::Credit(_)
         | Kind::End(_)
         | Kind::Reset(_)
-        | Kind::Leave(_) => Err(nonsense()),
+        | Kind::Leave(_) => Err(invalid()),
     }
 }
 
@@ -95,24 +95,24 @@ mod tests {
     #[test]
     fn start_frame_round_trips() {
         for (source, destination) in [("10.0.0.7", "192.0.2.1:25"), ("::1", "[2001:db8::1]:587")] {
-            let route = Route {
+            let route = TunnelRoute {
                 source: source.parse().unwrap(),
                 destination: destination.parse().unwrap(),
                 timeout: Duration::from_secs(120),
             };
-            assert_eq!(asked(&start(NodeId(3), route)), Some((NodeId(3), route)));
+            assert_eq!(parse_start(&start(NodeId(3), route)), Some((NodeId(3), route)));
         }
     }
 
     #[test]
     fn invalid_start_frames_are_rejected() {
-        let route = Route {
+        let route = TunnelRoute {
             source: IpAddr::from([10, 0, 0, 7]),
             destination: SocketAddr::from(([192, 0, 2, 1], 25)),
             timeout: Duration::MAX,
         };
         let good = start(NodeId(1), route);
-        assert_eq!(asked(&good).unwrap().1.timeout, CONNECT_TIMEOUT_MAX);
+        assert_eq!(parse_start(&good).unwrap().1.timeout, CONNECT_TIMEOUT_MAX);
         let six = octets("2001:db8::1".parse().unwrap());
         for bad in [
             proto::Start { port: 0, ..good.clone() },
@@ -120,7 +120,7 @@ mod tests {
             proto::Start { source: Bytes::new(), ..good.clone() },
             proto::Start { source: six, ..good },
         ] {
-            assert_eq!(asked(&bad), None);
+            assert_eq!(parse_start(&bad), None);
         }
     }
 
@@ -128,12 +128,12 @@ mod tests {
     fn only_server_failures_are_attributed_to_the_server() {
         let failure = |reason| {
             let Some(kind) = failed(reason, "x").frame else { panic!("no frame") };
-            answer(kind).unwrap_err()
+            parse_response(kind).unwrap_err()
         };
-        assert_eq!(failure(Reason::Server), NoTunnel::Server("x".to_owned()));
-        assert_eq!(failure(Reason::Busy), NoTunnel::Node("x".to_owned()));
-        assert!(answer(Kind::Credit(1)).is_err());
+        assert_eq!(failure(Reason::Server), OpenTunnelError::Server("x".to_owned()));
+        assert_eq!(failure(Reason::Busy), OpenTunnelError::Node("x".to_owned()));
+        assert!(parse_response(Kind::Credit(1)).is_err());
         let connected = proto::Connected { local: "10.0.0.7:4".to_owned() };
-        assert_eq!(answer(Kind::Connected(connected)).unwrap().port(), 4);
+        assert_eq!(parse_response(Kind::Connected(connected)).unwrap().port(), 4);
     }
 }

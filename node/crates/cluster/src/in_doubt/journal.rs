@@ -13,7 +13,7 @@ use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use convoy_base::id::{GroupId, Locator};
-use convoy_state::api::{Doubts, Ticket};
+use convoy_state::api::{InDoubtHandle, TrackInDoubt};
 use convoy_state::damage::{DamageLog, FileKind};
 use convoy_state::model::FinalDot;
 use parking_lot::Mutex;
@@ -25,11 +25,11 @@ use super::record;
 /// transactions.
 const COMPACT_BYTES: u64 = 1 << 20;
 /// Maximum number of recipients in open transactions; further transactions are not tracked.
-const OPEN_MAX: usize = 1 << 18;
+const MAX_OPEN_RECIPIENTS: usize = 1 << 18;
 /// Maximum number of unpublished changes. Beyond that, other nodes are sent the full state.
 const CHANGES_MAX: usize = 1 << 16;
 /// The ticket of a transaction that is not tracked.
-const NOT_KEPT: Ticket = Ticket(0);
+const UNTRACKED: InDoubtHandle = InDoubtHandle(0);
 
 /// The journal of this node's open transactions.
 pub struct Journal {
@@ -49,7 +49,7 @@ struct State {
     recipients: usize,
     /// Open transactions whose result will never be committed, because this node lost the
     /// leadership required for that.
-    doubtful: BTreeSet<u64>,
+    in_doubt: BTreeSet<u64>,
     changes: Changes,
     /// For each partition, the term in which this node marked the transactions that earlier leaders
     /// left open.
@@ -119,7 +119,7 @@ impl Journal {
         }
         let open = record::read_open(&bytes);
         let doubtful = open.keys().copied().collect();
-        let (file, bytes) = write_anew(path, &open)?;
+        let (file, bytes) = rewrite(path, &open)?;
         let state = State {
             path: path.to_owned(),
             file,
@@ -128,7 +128,7 @@ impl Journal {
             next: open.keys().next_back().map_or(1, |last| last + 1),
             recipients: open.values().map(|dot| dot.recipients.len()).sum(),
             open,
-            doubtful,
+            in_doubt: doubtful,
             changes: Changes::default(),
             taken_over: BTreeMap::new(),
             failed: false,
@@ -137,10 +137,10 @@ impl Journal {
     }
 
     /// The transactions whose result will never be committed.
-    pub(super) fn doubtful(&self) -> Vec<(Ticket, FinalDot)> {
+    pub(super) fn in_doubt(&self) -> Vec<(InDoubtHandle, FinalDot)> {
         let state = self.state.lock();
-        let dot = |ticket: &u64| Some((Ticket(*ticket), state.open.get(ticket)?.clone()));
-        state.doubtful.iter().filter_map(dot).collect()
+        let dot = |ticket: &u64| Some((InDoubtHandle(*ticket), state.open.get(ticket)?.clone()));
+        state.in_doubt.iter().filter_map(dot).collect()
     }
 
     /// Records that the transactions left open by earlier leaders of `group` have been marked.
@@ -154,7 +154,7 @@ impl Journal {
     }
 
     /// All open transactions.
-    pub(super) fn whole(&self) -> Vec<(u64, FinalDot)> {
+    pub(super) fn all_open(&self) -> Vec<(u64, FinalDot)> {
         let state = self.state.lock();
         state.open.iter().map(|(ticket, dot)| (*ticket, dot.clone())).collect()
     }
@@ -174,11 +174,11 @@ impl Journal {
     }
 }
 
-impl Doubts for Journal {
-    fn begin(&self, dot: FinalDot) -> Ticket {
+impl TrackInDoubt for Journal {
+    fn begin(&self, dot: FinalDot) -> InDoubtHandle {
         let mut state = self.state.lock();
-        if state.recipients + dot.recipients.len() > OPEN_MAX {
-            return NOT_KEPT;
+        if state.recipients + dot.recipients.len() > MAX_OPEN_RECIPIENTS {
+            return UNTRACKED;
         }
         let ticket = state.next;
         state.next += 1;
@@ -189,24 +189,24 @@ impl Doubts for Journal {
         state.write();
         drop(state);
         self.changed.notify_one();
-        Ticket(ticket)
+        InDoubtHandle(ticket)
     }
 
-    fn end(&self, ticket: Ticket, known: bool) {
-        if ticket == NOT_KEPT {
+    fn end(&self, ticket: InDoubtHandle, known: bool) {
+        if ticket == UNTRACKED {
             return;
         }
         let mut state = self.state.lock();
         if !known {
             if state.open.contains_key(&ticket.0) {
-                state.doubtful.insert(ticket.0);
+                state.in_doubt.insert(ticket.0);
             }
             drop(state);
             return self.doubted.notify_one();
         }
         let Some(dot) = state.open.remove(&ticket.0) else { return };
         state.recipients -= dot.recipients.len();
-        state.doubtful.remove(&ticket.0);
+        state.in_doubt.remove(&ticket.0);
         state.changes.end(ticket.0);
         record::end(&mut state.unwritten, ticket.0);
         if state.open.is_empty() {
@@ -221,7 +221,7 @@ impl Doubts for Journal {
         let is_of_message =
             |ticket| state.open.get(ticket).is_some_and(|dot| dot.locator == message);
         state.taken_over.get(&message.group).is_none_or(|marked| *marked < term)
-            || state.doubtful.iter().any(is_of_message)
+            || state.in_doubt.iter().any(is_of_message)
     }
 }
 
@@ -259,16 +259,16 @@ impl State {
 
     /// Rewrites the file without the ended transactions if it has grown too large.
     fn compact(&mut self) -> io::Result<()> {
-        let live = (self.recipients + self.open.len()) as u64 * record::RECORD as u64;
+        let live = (self.recipients + self.open.len()) as u64 * record::RECORD_BYTES as u64;
         if self.bytes > COMPACT_BYTES.max(2 * live) {
-            (self.file, self.bytes) = write_anew(&self.path, &self.open)?;
+            (self.file, self.bytes) = rewrite(&self.path, &self.open)?;
         }
         Ok(())
     }
 }
 
 /// Writes a new journal file with only the open transactions, and renames it over the old one.
-fn write_anew(path: &Path, open: &BTreeMap<u64, FinalDot>) -> io::Result<(File, u64)> {
+fn rewrite(path: &Path, open: &BTreeMap<u64, FinalDot>) -> io::Result<(File, u64)> {
     let mut bytes = Vec::new();
     for (ticket, dot) in open {
         record::begin(&mut bytes, *ticket, dot);
@@ -286,7 +286,7 @@ mod tests {
     use crate::in_doubt::record::dot;
 
     fn open_now(journal: &Journal) -> Vec<u64> {
-        journal.whole().into_iter().map(|(ticket, _)| ticket).collect()
+        journal.all_open().into_iter().map(|(ticket, _)| ticket).collect()
     }
 
     #[test]
@@ -300,17 +300,17 @@ mod tests {
         let open = journal.begin(dot(2, 3, &[(0, 4), (1, 0)]));
         journal.end(done, true);
         let last = journal.begin(dot(2, 4, &[(0, 0)]));
-        assert_eq!(journal.doubtful(), []);
+        assert_eq!(journal.in_doubt(), []);
         // Simulate a kill, in which no destructor runs, by reopening the file as it is now.
         let again = Journal::open(&path).unwrap();
         let expected = [(open, dot(2, 3, &[(0, 4), (1, 0)])), (last, dot(2, 4, &[(0, 0)]))];
-        assert_eq!(again.doubtful(), expected);
+        assert_eq!(again.in_doubt(), expected);
         again.end(last, true);
         let next = again.begin(dot(2, 3, &[(0, 0)]));
         assert!(next > open, "tickets are not reused");
         again.end(open, true);
         again.end(next, true);
-        assert_eq!(Journal::open(&path).unwrap().doubtful(), []);
+        assert_eq!(Journal::open(&path).unwrap().in_doubt(), []);
     }
 
     #[test]
@@ -319,9 +319,9 @@ mod tests {
         let journal = Journal::open(&directory.path().join("in-doubt")).unwrap();
         let ticket = journal.begin(dot(2, 1, &[(0, 0)]));
         journal.end(ticket, false);
-        assert_eq!(journal.doubtful().len(), 1);
+        assert_eq!(journal.in_doubt().len(), 1);
         journal.end(ticket, true);
-        assert_eq!((journal.doubtful(), open_now(&journal)), (vec![], vec![]));
+        assert_eq!((journal.in_doubt(), open_now(&journal)), (vec![], vec![]));
     }
 
     #[test]
@@ -355,9 +355,9 @@ mod tests {
             journal.end(ticket, true);
         }
         let length = std::fs::metadata(&path).unwrap().len();
-        assert!(length <= COMPACT_BYTES + 3 * record::RECORD as u64, "{length}");
+        assert!(length <= COMPACT_BYTES + 3 * record::RECORD_BYTES as u64, "{length}");
         let again = Journal::open(&path).unwrap();
-        assert_eq!(again.doubtful().first().map(|(ticket, _)| *ticket), Some(kept));
+        assert_eq!(again.in_doubt().first().map(|(ticket, _)| *ticket), Some(kept));
     }
 
     #[test]
@@ -380,9 +380,9 @@ mod tests {
         let journal = Journal::open(&directory.path().join("in-doubt")).unwrap();
         let many: Vec<(u16, u32)> = (0..=u16::MAX).map(|n| (n, 0)).collect();
         for index in 0..4 {
-            assert_ne!(journal.begin(dot(2, index, &many)), NOT_KEPT);
+            assert_ne!(journal.begin(dot(2, index, &many)), UNTRACKED);
         }
-        assert_eq!(journal.begin(dot(2, 9, &[(0, 0)])), NOT_KEPT);
-        journal.end(NOT_KEPT, true);
+        assert_eq!(journal.begin(dot(2, 9, &[(0, 0)])), UNTRACKED);
+        journal.end(UNTRACKED, true);
     }
 }

@@ -9,72 +9,72 @@ use convoy_state::model::FinalDot;
 use parking_lot::Mutex;
 
 /// Maximum number of recipients tracked per node; further ones are dropped.
-const OPEN_MAX: usize = 1 << 18;
+const MAX_OPEN_RECIPIENTS: usize = 1 << 18;
 /// Maximum number of nodes that are tracked.
 const NODES_MAX: usize = 256;
 
 /// The open transactions of all other nodes.
 #[derive(Debug, Default)]
-pub struct Foreign(Mutex<HashMap<NodeId, Told>>);
+pub struct PeerTransactions(Mutex<HashMap<NodeId, PeerState>>);
 
 #[derive(Debug, Default)]
-struct Told {
+struct PeerState {
     run: u64,
     number: u64,
     open: BTreeMap<u64, FinalDot>,
     recipients: usize,
 }
 
-impl Foreign {
+impl PeerTransactions {
     /// Applies an update from `node`. Returns true if an earlier update was missed, so that the
     /// node must send its full state.
-    pub(super) fn take(&self, node: NodeId, request: proto::TellRequest) -> bool {
+    pub(super) fn apply_update(&self, node: NodeId, request: proto::TellRequest) -> bool {
         let mut all = self.0.lock();
         if !all.contains_key(&node) && all.len() >= NODES_MAX {
             return false;
         }
-        let told = all.entry(node).or_default();
-        let follows = request.run == told.run && request.number == told.number + 1;
+        let peer = all.entry(node).or_default();
+        let follows = request.run == peer.run && request.number == peer.number + 1;
         if !request.whole && !follows {
             return true;
         }
         if request.whole {
             // Transactions left open by an earlier run can be dropped: the sender has them in its
             // own journal.
-            *told = Told::default();
+            *peer = PeerState::default();
         }
-        (told.run, told.number) = (request.run, request.number);
+        (peer.run, peer.number) = (request.run, request.number);
         for ticket in request.ended {
-            told.remove(ticket);
+            peer.remove(ticket);
         }
         for attempt in request.begun {
-            told.insert(attempt);
+            peer.insert(attempt);
         }
         false
     }
 
     /// The transactions that other nodes began in `group` before `term`. Those nodes can no longer
     /// commit their results.
-    pub(super) fn left_behind(&self, group: GroupId, term: u64) -> Vec<(NodeId, Vec<FinalDot>)> {
+    pub(super) fn orphaned(&self, group: GroupId, term: u64) -> Vec<(NodeId, Vec<FinalDot>)> {
         let left = |dot: &&FinalDot| dot.locator.group == group && dot.term < term;
         let all = self.0.lock();
-        let of = |(node, told): (&NodeId, &Told)| {
-            let dots: Vec<_> = told.open.values().filter(left).cloned().collect();
+        let of = |(node, peer): (&NodeId, &PeerState)| {
+            let dots: Vec<_> = peer.open.values().filter(left).cloned().collect();
             (!dots.is_empty()).then_some((*node, dots))
         };
         all.iter().filter_map(of).collect()
     }
 
     /// Forgets a node's transactions in `group` from before `term`, once they have been marked.
-    pub(super) fn settled(&self, node: NodeId, group: GroupId, term: u64) {
-        if let Some(told) = self.0.lock().get_mut(&node) {
-            told.open.retain(|_, dot| dot.locator.group != group || dot.term >= term);
-            told.recipients = told.open.values().map(|dot| dot.recipients.len()).sum();
+    pub(super) fn forget_marked(&self, node: NodeId, group: GroupId, term: u64) {
+        if let Some(peer) = self.0.lock().get_mut(&node) {
+            peer.open.retain(|_, dot| dot.locator.group != group || dot.term >= term);
+            peer.recipients = peer.open.values().map(|dot| dot.recipients.len()).sum();
         }
     }
 }
 
-impl Told {
+impl PeerState {
     fn remove(&mut self, ticket: u64) {
         if let Some(dot) = self.open.remove(&ticket) {
             self.recipients -= dot.recipients.len();
@@ -82,7 +82,7 @@ impl Told {
     }
 
     fn insert(&mut self, attempt: proto::Attempt) {
-        if self.recipients + attempt.recipients.len() > OPEN_MAX {
+        if self.recipients + attempt.recipients.len() > MAX_OPEN_RECIPIENTS {
             return;
         }
         let ticket = attempt.ticket;
@@ -132,40 +132,43 @@ mod tests {
 
     const GROUP: GroupId = GroupId(2);
 
-    fn tell(number: u64, whole: bool, begun: &[u64], ended: &[u64]) -> proto::TellRequest {
+    fn update(number: u64, whole: bool, begun: &[u64], ended: &[u64]) -> proto::TellRequest {
         let begun = begun.iter().map(|n| attempt(*n, &dot(2, *n, &[(0, 1)]))).collect();
         proto::TellRequest { run: 1, number, whole, begun, ended: ended.to_vec() }
     }
 
-    fn open(foreign: &Foreign) -> Vec<u64> {
-        let left = foreign.left_behind(GROUP, 8);
+    fn open(peer_state: &PeerTransactions) -> Vec<u64> {
+        let left = peer_state.orphaned(GROUP, 8);
         left.into_iter().flat_map(|(_, dots)| dots).map(|dot| dot.locator.index).collect()
     }
 
     #[test]
     fn updates_apply_in_order_and_a_gap_requests_the_full_state() {
-        let foreign = Foreign::default();
+        let peer_state = PeerTransactions::default();
         assert!(
-            foreign.take(NodeId(5), tell(4, false, &[1], &[])),
+            peer_state.apply_update(NodeId(5), update(4, false, &[1], &[])),
             "the first update must be a full state"
         );
-        assert!(!foreign.take(NodeId(5), tell(5, true, &[1, 2], &[])));
-        assert!(!foreign.take(NodeId(5), tell(6, false, &[3], &[1])));
-        assert_eq!(open(&foreign), [2, 3]);
-        assert!(foreign.take(NodeId(5), tell(8, false, &[4], &[2])), "update 7 was missed");
-        assert_eq!(open(&foreign), [2, 3]);
-        assert!(!foreign.take(NodeId(5), tell(9, true, &[4], &[])));
-        assert_eq!(open(&foreign), [4]);
+        assert!(!peer_state.apply_update(NodeId(5), update(5, true, &[1, 2], &[])));
+        assert!(!peer_state.apply_update(NodeId(5), update(6, false, &[3], &[1])));
+        assert_eq!(open(&peer_state), [2, 3]);
+        assert!(
+            peer_state.apply_update(NodeId(5), update(8, false, &[4], &[2])),
+            "update 7 was missed"
+        );
+        assert_eq!(open(&peer_state), [2, 3]);
+        assert!(!peer_state.apply_update(NodeId(5), update(9, true, &[4], &[])));
+        assert_eq!(open(&peer_state), [4]);
     }
 
     #[test]
     fn only_transactions_of_earlier_terms_are_orphaned_and_only_until_marked() {
-        let foreign = Foreign::default();
-        foreign.take(NodeId(5), tell(1, true, &[1], &[]));
-        assert!(foreign.left_behind(GROUP, 7).is_empty(), "the sender may still commit the result");
-        assert!(foreign.left_behind(GroupId(3), 9).is_empty());
-        assert_eq!(foreign.left_behind(GROUP, 8), [(NodeId(5), vec![dot(2, 1, &[(0, 1)])])]);
-        foreign.settled(NodeId(5), GROUP, 8);
-        assert!(open(&foreign).is_empty());
+        let peer_state = PeerTransactions::default();
+        peer_state.apply_update(NodeId(5), update(1, true, &[1], &[]));
+        assert!(peer_state.orphaned(GROUP, 7).is_empty(), "the sender may still commit the result");
+        assert!(peer_state.orphaned(GroupId(3), 9).is_empty());
+        assert_eq!(peer_state.orphaned(GROUP, 8), [(NodeId(5), vec![dot(2, 1, &[(0, 1)])])]);
+        peer_state.forget_marked(NodeId(5), GROUP, 8);
+        assert!(open(&peer_state).is_empty());
     }
 }

@@ -19,18 +19,18 @@ use super::journal::Changes;
 use super::peers::attempt;
 
 /// How long changes accumulate before they are sent.
-const GATHER: Duration = Duration::from_millis(5);
+const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// Minimum interval between updates. A transaction that begins and ends within it need not be
 /// published.
-const APART: Duration = Duration::from_millis(50);
+const MIN_INTERVAL: Duration = Duration::from_millis(50);
 /// Response timeout. A node that exceeds it is assumed to have missed the update.
-const ANSWER: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Retry interval for a node that does not respond.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The publishing state of one peer.
 #[derive(Clone, Copy, Debug, Default)]
-struct Listener {
+struct Subscriber {
     number: u64,
     state: State,
 }
@@ -43,47 +43,47 @@ enum State {
     /// The peer has received all updates so far.
     Current,
     /// An update is in flight. `missed` is whether further changes occurred in the meantime.
-    Asked { missed: bool },
+    InFlight { missed: bool },
 }
 
 /// Publishes updates until the task is aborted.
 pub(super) async fn run(journal: Arc<Journal>, meta: Arc<dyn Meta>, peers: Arc<dyn Peers>) {
     let cluster = meta.cluster();
     let (me, run) = (meta.me(), rand::random());
-    let mut listeners: BTreeMap<NodeId, Listener> = BTreeMap::new();
+    let mut subscribers: BTreeMap<NodeId, Subscriber> = BTreeMap::new();
     let mut calls: JoinSet<(NodeId, bool)> = JoinSet::new();
     let mut next = Instant::now();
     loop {
         tokio::select! {
             () = journal.changed() => {}
-            Some(Ok((node, good))) = calls.join_next() => {
-                if let Some(listener) = listeners.get_mut(&node) {
-                    listener.answered(good);
+            Some(Ok((node, in_sync))) = calls.join_next() => {
+                if let Some(subscriber) = subscribers.get_mut(&node) {
+                    subscriber.answered(in_sync);
                 }
             }
-            () = tokio::time::sleep(AGAIN), if listeners.values().any(Listener::is_behind) => {}
+            () = tokio::time::sleep(RETRY_INTERVAL), if subscribers.values().any(Subscriber::is_behind) => {}
         }
-        tokio::time::sleep_until(next.max(Instant::now() + GATHER)).await;
-        next = Instant::now() + APART;
+        tokio::time::sleep_until(next.max(Instant::now() + BATCH_DELAY)).await;
+        next = Instant::now() + MIN_INTERVAL;
         let cluster = Arc::clone(&cluster.borrow());
-        listeners.retain(|node, _| cluster.members.contains_key(node));
+        subscribers.retain(|node, _| cluster.members.contains_key(node));
         for node in cluster.members.keys().filter(|node| **node != me) {
-            listeners.entry(*node).or_default();
+            subscribers.entry(*node).or_default();
         }
         let (changes, begun) = journal.take_changes();
         let is_change = !begun.is_empty() || !changes.ended.is_empty() || changes.overflow;
-        for (node, listener) in &mut listeners {
-            let Some(whole) = listener.next(is_change, changes.overflow) else { continue };
-            let dots = if whole { journal.whole() } else { begun.clone() };
+        for (node, subscriber) in &mut subscribers {
+            let Some(whole) = subscriber.next(is_change, changes.overflow) else { continue };
+            let dots = if whole { journal.all_open() } else { begun.clone() };
             let message = message(&cluster, *node, whole, &dots, &changes);
-            let number = listener.number;
+            let number = subscriber.number;
             let message = proto::TellRequest { run, number, ..message };
-            calls.spawn(tell(Arc::clone(&peers), *node, message));
+            calls.spawn(send_update(Arc::clone(&peers), *node, message));
         }
     }
 }
 
-impl Listener {
+impl Subscriber {
     const fn is_behind(&self) -> bool {
         matches!(self.state, State::Behind)
     }
@@ -92,22 +92,22 @@ impl Listener {
     /// (`Some(false)`).
     const fn next(&mut self, is_change: bool, overflow: bool) -> Option<bool> {
         let whole = match self.state {
-            State::Asked { missed } => {
-                self.state = State::Asked { missed: missed || is_change };
+            State::InFlight { missed } => {
+                self.state = State::InFlight { missed: missed || is_change };
                 return None;
             }
             State::Current if !is_change => return None,
             State::Current => overflow,
             State::Behind => true,
         };
-        self.state = State::Asked { missed: false };
+        self.state = State::InFlight { missed: false };
         self.number += 1;
         Some(whole)
     }
 
-    const fn answered(&mut self, good: bool) {
-        let missed = matches!(self.state, State::Asked { missed: true });
-        self.state = if good && !missed { State::Current } else { State::Behind };
+    const fn answered(&mut self, in_sync: bool) {
+        let missed = matches!(self.state, State::InFlight { missed: true });
+        self.state = if in_sync && !missed { State::Current } else { State::Behind };
     }
 }
 
@@ -134,14 +134,18 @@ fn message(
 }
 
 /// Sends an update. The returned flag is true if the node applied it and has missed nothing.
-async fn tell(peers: Arc<dyn Peers>, node: NodeId, message: proto::TellRequest) -> (NodeId, bool) {
+async fn send_update(
+    peers: Arc<dyn Peers>,
+    node: NodeId,
+    message: proto::TellRequest,
+) -> (NodeId, bool) {
     let Ok(channel) = peers.channel(node) else { return (node, false) };
     let mut client = InDoubtClient::new(channel);
-    let good = match tokio::time::timeout(ANSWER, client.tell(message)).await {
+    let in_sync = match tokio::time::timeout(RESPONSE_TIMEOUT, client.tell(message)).await {
         Ok(Ok(reply)) => !reply.into_inner().again,
         Ok(Err(_)) | Err(_) => false,
     };
-    (node, good)
+    (node, in_sync)
 }
 
 #[cfg(test)]
@@ -150,22 +154,22 @@ mod tests {
 
     #[test]
     fn peer_that_missed_an_update_gets_the_full_state() {
-        let mut listener = Listener::default();
-        assert_eq!(listener.next(false, false), Some(true), "the first update is a full state");
-        assert_eq!(listener.next(true, false), None, "the previous update is still in flight");
-        listener.answered(true);
+        let mut subscriber = Subscriber::default();
+        assert_eq!(subscriber.next(false, false), Some(true), "the first update is a full state");
+        assert_eq!(subscriber.next(true, false), None, "the previous update is still in flight");
+        subscriber.answered(true);
         assert_eq!(
-            listener.next(false, false),
+            subscriber.next(false, false),
             Some(true),
             "the peer missed the changes made in the meantime"
         );
-        listener.answered(true);
-        assert_eq!(listener.next(false, false), None);
-        assert_eq!(listener.next(true, false), Some(false));
-        listener.answered(false);
-        assert!(listener.is_behind());
-        assert_eq!((listener.next(true, false), listener.number), (Some(true), 4));
-        listener.answered(true);
-        assert_eq!(listener.next(true, true), Some(true), "too many changes for a delta");
+        subscriber.answered(true);
+        assert_eq!(subscriber.next(false, false), None);
+        assert_eq!(subscriber.next(true, false), Some(false));
+        subscriber.answered(false);
+        assert!(subscriber.is_behind());
+        assert_eq!((subscriber.next(true, false), subscriber.number), (Some(true), 4));
+        subscriber.answered(true);
+        assert_eq!(subscriber.next(true, true), Some(true), "too many changes for a delta");
     }
 }

@@ -6,7 +6,7 @@ use convoy_base::id::{GroupId, Locator};
 use convoy_state::model::FinalDot;
 
 /// Size of a record in bytes.
-pub(super) const RECORD: usize = 48;
+pub(super) const RECORD_BYTES: usize = 48;
 
 const BEGIN: u8 = 1;
 const RECIPIENT: u8 = 2;
@@ -25,7 +25,7 @@ struct Fields {
 }
 
 fn put(out: &mut Vec<u8>, fields: &Fields) {
-    let mut record = [0; RECORD];
+    let mut record = [0; RECORD_BYTES];
     record[4] = fields.kind;
     record[6..8].copy_from_slice(&fields.short.to_be_bytes());
     record[8..16].copy_from_slice(&fields.ticket.to_be_bytes());
@@ -67,13 +67,13 @@ pub(super) fn end(out: &mut Vec<u8>, ticket: u64) {
 /// Counts the damaged records. A truncated last record does not count: it was being written during
 /// a crash.
 pub(super) fn count_damaged(bytes: &[u8]) -> usize {
-    bytes.chunks_exact(RECORD).filter(|record| read(record).is_none()).count()
+    bytes.chunks_exact(RECORD_BYTES).filter(|record| read(record).is_none()).count()
 }
 
 /// Reads the transactions that have begun but not ended. Skips damaged and truncated records.
 pub(super) fn read_open(bytes: &[u8]) -> std::collections::BTreeMap<u64, FinalDot> {
     let mut open = std::collections::BTreeMap::<u64, FinalDot>::new();
-    for record in bytes.chunks_exact(RECORD) {
+    for record in bytes.chunks_exact(RECORD_BYTES) {
         let Some(fields) = read(record) else { continue };
         match fields.kind {
             BEGIN => {
@@ -138,7 +138,8 @@ mod tests {
         // Truncation at any point must not invent transactions or recipients.
         for length in 0..bytes.len() {
             for (ticket, dot) in read_open(&bytes[..length]) {
-                let (of, least) = if ticket == 1 { (&one, RECORD * 2) } else { (&one, first) };
+                let (of, least) =
+                    if ticket == 1 { (&one, RECORD_BYTES * 2) } else { (&one, first) };
                 assert!(length >= least && dot.recipients.len() <= of.recipients.len());
             }
         }

@@ -7,22 +7,22 @@ use convoy_proto::indoubt as proto;
 use convoy_proto::indoubt::in_doubt_server::{InDoubt, InDoubtServer};
 use tonic::{Request, Response, Status};
 
-use super::Foreign;
+use super::PeerTransactions;
 
 /// The service that other nodes call.
-pub struct InDoubtService(Arc<Foreign>);
+pub struct InDoubtService(Arc<PeerTransactions>);
 
 impl InDoubtService {
     /// Creates a service that stores the updates it receives in `peer_state`.
     #[must_use]
-    pub const fn new(foreign: Arc<Foreign>) -> Self {
-        Self(foreign)
+    pub const fn new(peer_state: Arc<PeerTransactions>) -> Self {
+        Self(peer_state)
     }
 
     /// Creates the service and wraps it in a gRPC server.
     #[must_use]
-    pub fn server(foreign: Arc<Foreign>) -> InDoubtServer<Self> {
-        InDoubtServer::new(Self::new(foreign))
+    pub fn server(peer_state: Arc<PeerTransactions>) -> InDoubtServer<Self> {
+        InDoubtServer::new(Self::new(peer_state))
     }
 }
 
@@ -35,7 +35,7 @@ impl InDoubt for InDoubtService {
         let Some(Peer::Node(node)) = request.extensions().get::<Peer>().cloned() else {
             return Err(Status::permission_denied("only cluster nodes may make this call"));
         };
-        let again = self.0.take(node, request.into_inner());
+        let again = self.0.apply_update(node, request.into_inner());
         Ok(Response::new(proto::TellReply { again }))
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId, Peer};
 use convoy_proto::indoubt::in_doubt_server::InDoubtServer;
-use convoy_state::api::{Doubts as _, Inbox as _, Peers, Propose as _, Work as _};
+use convoy_state::api::{DeliverySource as _, Inbox as _, Peers, Propose as _, TrackInDoubt as _};
 use convoy_state::model::FinalDot;
 use convoy_state::testing;
 use tempfile::TempDir;
@@ -16,8 +16,8 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::Request;
 use tonic::transport::{Channel, Endpoint, Server};
 
-use super::{Foreign, InDoubtService, Journal, Surroundings, marker, start};
-use crate::testing::World;
+use super::{InDoubtDeps, InDoubtService, Journal, PeerTransactions, marker, start};
+use crate::testing::TestCluster;
 
 /// Direct connections to the listeners of this test.
 struct Direct(BTreeMap<NodeId, Channel>);
@@ -37,27 +37,27 @@ impl Peers for Direct {
 }
 
 /// Starts a service that receives the updates of `sender`.
-async fn listen(foreign: &Arc<Foreign>, sender: NodeId) -> Channel {
+async fn listen(peer_state: &Arc<PeerTransactions>, sender: NodeId) -> Channel {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let known = move |mut request: Request<()>| {
         request.extensions_mut().insert(Peer::Node(sender));
         Ok(request)
     };
-    let service = InDoubtService::new(Arc::clone(foreign));
+    let service = InDoubtService::new(Arc::clone(peer_state));
     let router = Server::builder().add_service(InDoubtServer::with_interceptor(service, known));
     tokio::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
     Endpoint::from_shared(format!("http://{address}")).unwrap().connect_lazy()
 }
 
-fn around(world: &World, node: NodeId, peers: Arc<dyn Peers>) -> Surroundings {
+fn deps(world: &TestCluster, node: NodeId, peers: Arc<dyn Peers>) -> InDoubtDeps {
     let queue = world.queue(node);
-    Surroundings { mark: queue.clone(), work: queue.clone(), meta: queue.clone(), peers }
+    InDoubtDeps { mark: queue.clone(), work: queue.clone(), meta: queue.clone(), peers }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_leader_marks_the_in_doubt_deliveries_of_the_old_one() {
-    let mut world = World::of(3, 1).await;
+    let mut world = TestCluster::of(3, 1).await;
     let group = GroupId::partition(0);
     let old = world.leader(group).unwrap();
     let term = world.queue(old).leads(group).unwrap();
@@ -68,34 +68,36 @@ async fn new_leader_marks_the_in_doubt_deliveries_of_the_old_one() {
     let directory = TempDir::new().unwrap();
     let path = directory.path().join("in-doubt");
     let journal = Arc::new(Journal::open(&path).unwrap());
-    let (mut foreigns, mut channels, mut tasks) = (Vec::new(), BTreeMap::new(), Vec::new());
+    let (mut peer_states, mut channels, mut tasks) = (Vec::new(), BTreeMap::new(), Vec::new());
     for node in world.ids().into_iter().filter(|node| *node != old) {
-        let foreign = Arc::new(Foreign::default());
-        channels.insert(node, listen(&foreign, old).await);
+        let peer_state = Arc::new(PeerTransactions::default());
+        channels.insert(node, listen(&peer_state, old).await);
         // These nodes need no peers, because only the old leader delivers.
-        let nobody: Arc<dyn Peers> = Arc::new(Direct(BTreeMap::new()));
+        let no_peers: Arc<dyn Peers> = Arc::new(Direct(BTreeMap::new()));
         let idle = Arc::new(Journal::open(&directory.path().join(node.to_string())).unwrap());
-        tasks.extend(start(&idle, &foreign, around(&world, node, nobody)));
-        foreigns.push(foreign);
+        tasks.extend(start(&idle, &peer_state, deps(&world, node, no_peers)));
+        peer_states.push(peer_state);
     }
-    let own = Arc::new(Foreign::default());
-    let sending = start(&journal, &own, around(&world, old, Arc::new(Direct(channels))));
+    let own = Arc::new(PeerTransactions::default());
+    let sending = start(&journal, &own, deps(&world, old, Arc::new(Direct(channels))));
 
     let dot =
         |recipients: Vec<(u16, u32)>| FinalDot { locator: at, term, at: Timestamp(77), recipients };
     journal.begin(dot(vec![(0, 0)]));
     let done = journal.begin(dot(vec![(1, 0)]));
-    let heard = |foreign: &Arc<Foreign>| {
-        let left = foreign.left_behind(group, u64::MAX);
+    let open_count = |peer_state: &Arc<PeerTransactions>| {
+        let left = peer_state.orphaned(group, u64::MAX);
         left.iter().flat_map(|(_, dots)| dots).count()
     };
     world
-        .until("the other nodes know both transactions", || foreigns.iter().all(|f| heard(f) == 2))
+        .until("the other nodes know both transactions", || {
+            peer_states.iter().all(|f| open_count(f) == 2)
+        })
         .await;
     journal.end(done, true);
     world
         .until("the other nodes know that one transaction has ended", || {
-            foreigns.iter().all(|f| heard(f) == 1)
+            peer_states.iter().all(|f| open_count(f) == 1)
         })
         .await;
 
@@ -115,19 +117,19 @@ async fn new_leader_marks_the_in_doubt_deliveries_of_the_old_one() {
     assert_eq!((unknown.node, unknown.term, unknown.at), (old, term, Timestamp(77)));
     assert_eq!(world.queue(new).load(at).await.unwrap().waiting[1].unknown, None);
     assert!(
-        foreigns.iter().any(|foreign| heard(foreign) == 0),
+        peer_states.iter().any(|peer_state| open_count(peer_state) == 0),
         "the transaction is forgotten once it is marked"
     );
 
     // The old leader restarts and finds the same transaction in its own journal.
     world.start(old).await;
     let journal = Journal::open(&path).unwrap();
-    assert_eq!(journal.doubtful().len(), 1);
+    assert_eq!(journal.in_doubt().len(), 1);
     let queue = world.queue(old).clone();
     while !marker::mark_own(&journal, queue.as_ref(), old).await {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
-    assert_eq!(journal.doubtful(), []);
+    assert_eq!(journal.in_doubt(), []);
     for task in tasks {
         task.abort();
     }

@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::clock::Instant;
 use convoy_base::id::NodeId;
-use convoy_delivery::limits::{Bound, Key};
+use convoy_delivery::limits::{LimitKey, LimitSpec};
 
 use super::entry::Entry;
-use super::protocol::{Answer, Ask, GATHERING, LEASE_COUNTED, RIGHT_COUNTED};
+use super::protocol::{
+    ENTITLEMENT_RESERVED, INITIAL_GRACE, LEASE_RESERVED, LeaseRequest, LeaseResponse,
+};
 use super::safe_share;
 
 /// Maximum number of limits that are leased at a time. Further limits stay at their safe shares.
@@ -27,11 +29,11 @@ pub(super) struct Contact {
     number: u64,
     last: Instant,
     members: Vec<NodeId>,
-    right: Option<Vec<NodeId>>,
+    entitlement: Option<Vec<NodeId>>,
     /// The number of each unacknowledged request, and when it was answered.
     answered: Vec<(u64, Instant)>,
     /// When the latest response that the node has acknowledged was sent.
-    heard_at: Option<Instant>,
+    acknowledged_at: Option<Instant>,
 }
 
 /// The coordinator of a group in one term.
@@ -45,12 +47,12 @@ pub struct Coordinator {
     /// Earlier memberships, each with the time until which a node may still be using it.
     former: Vec<(Vec<NodeId>, Instant)>,
     contacts: BTreeMap<NodeId, Contact>,
-    entries: BTreeMap<Key, Entry>,
+    entries: BTreeMap<LimitKey, Entry>,
     serial: u64,
 }
 
 /// The context, apart from the limit itself, that determines how a limit is divided.
-pub(super) struct Room<'a> {
+pub(super) struct DivisionContext<'a> {
     pub(super) epoch: u64,
     pub(super) now: Instant,
     pub(super) started: Instant,
@@ -63,33 +65,36 @@ pub(super) struct Room<'a> {
     pub(super) nodes: BTreeSet<NodeId>,
 }
 
-impl Room<'_> {
+impl DivisionContext<'_> {
     /// Whether the node has sent a request recently.
     pub(super) fn is_live(&self, node: NodeId) -> bool {
-        self.contacts.get(&node).is_some_and(|contact| contact.last + LEASE_COUNTED > self.now)
+        self.contacts.get(&node).is_some_and(|contact| contact.last + LEASE_RESERVED > self.now)
     }
 
     /// When the latest response that the node has acknowledged was sent.
-    pub(super) fn heard(&self, node: NodeId) -> Option<Instant> {
-        self.contacts.get(&node)?.heard_at
+    pub(super) fn acknowledged_at(&self, node: NodeId) -> Option<Instant> {
+        self.contacts.get(&node)?.acknowledged_at
     }
 
     /// Whether the node was entitled to safe shares at its last request.
     pub(super) fn may_use_safe_share(&self, node: NodeId) -> bool {
-        self.contacts.get(&node).is_none_or(|contact| contact.right.is_some())
+        self.contacts.get(&node).is_none_or(|contact| contact.entitlement.is_some())
     }
 
     /// The most that a node may use of a limit for which it has no lease. `limit` is the hash of
     /// the limit's key.
-    pub(super) fn safe(&self, bound: &Bound, limit: u64, node: NodeId) -> u64 {
+    pub(super) fn safe(&self, bound: &LimitSpec, limit: u64, node: NodeId) -> u64 {
         if let Some(contact) = self.contacts.get(&node) {
-            let right = contact.right.as_ref().filter(|_| contact.last + RIGHT_COUNTED > self.now);
+            let right = contact
+                .entitlement
+                .as_ref()
+                .filter(|_| contact.last + ENTITLEMENT_RESERVED > self.now);
             return right.map_or(0, |right| {
                 let share = safe_share::safe(bound, limit, right, node);
                 share.min(safe_share::safe(bound, limit, &contact.members, node))
             });
         }
-        if self.started + RIGHT_COUNTED <= self.now {
+        if self.started + ENTITLEMENT_RESERVED <= self.now {
             return 0;
         }
         let former = self.former.iter().map(|(members, _)| members.as_slice());
@@ -128,41 +133,53 @@ impl Coordinator {
 
     /// Handles a lease request that arrived at `now`. `members` is the membership as known on this
     /// node. Returns `None` if a later request from the same node has already arrived.
-    pub fn ask(&mut self, ask: &Ask, members: &[NodeId], now: Instant) -> Option<Answer> {
-        self.see(members, now);
-        let is_new = self.meet(ask, now)?;
+    pub fn ask(
+        &mut self,
+        request: &LeaseRequest,
+        members: &[NodeId],
+        now: Instant,
+    ) -> Option<LeaseResponse> {
+        self.update_members(members, now);
+        let is_new = self.record_contact(request, now)?;
         let learning = self.is_learning(now);
         let mut entries = std::mem::take(&mut self.entries);
         let mut serial = self.serial;
-        let room = self.room(learning, now);
-        take_note(&mut entries, ask, is_new, &room);
-        entries.retain(|_, entry| !entry.is_over(&room));
+        let context = self.context(learning, now);
+        apply_items(&mut entries, request, is_new, &context);
+        entries.retain(|_, entry| !entry.is_over(&context));
         let grants = entries.values_mut();
-        let grants = grants.map(|entry| entry.grant(ask.node, &room, &mut serial)).collect();
+        let grants = grants.map(|entry| entry.grant(request.node, &context, &mut serial)).collect();
         self.entries = entries;
         self.serial = serial;
-        let settled = self.is_settled(ask, learning, now);
-        let right = if settled { Some(self.members.clone()) } else { ask.right.clone() };
-        let contact = self.contacts.get_mut(&ask.node)?;
+        let settled = self.is_settled(request, learning, now);
+        let right = if settled { Some(self.members.clone()) } else { request.right.clone() };
+        let contact = self.contacts.get_mut(&request.node)?;
         if right.is_some() {
-            contact.right.clone_from(&right);
+            contact.entitlement.clone_from(&right);
         }
-        contact.answered.push((ask.number, now));
+        contact.answered.push((request.number, now));
         if contact.answered.len() > ANSWERS_MAX {
             contact.answered.remove(0);
         }
-        Some(Answer { number: ask.number, epoch: self.epoch, learning, settled, right, grants })
+        Some(LeaseResponse {
+            number: request.number,
+            epoch: self.epoch,
+            learning,
+            settled,
+            right,
+            grants,
+        })
     }
 
-    fn room(&self, learning: bool, now: Instant) -> Room<'_> {
+    fn context(&self, learning: bool, now: Instant) -> DivisionContext<'_> {
         let former = self.former.iter().flat_map(|(members, _)| members);
         let nodes = self.members.iter().chain(former).chain(self.contacts.keys());
-        Room {
+        DivisionContext {
             epoch: self.epoch,
             now,
             started: self.started,
             learning,
-            gathering: now < self.started + GATHERING,
+            gathering: now < self.started + INITIAL_GRACE,
             members: &self.members,
             former: &self.former,
             contacts: &self.contacts,
@@ -171,46 +188,46 @@ impl Coordinator {
     }
 
     /// Updates the membership and drops expired state.
-    fn see(&mut self, members: &[NodeId], now: Instant) {
+    fn update_members(&mut self, members: &[NodeId], now: Instant) {
         if self.members != members {
             let old = std::mem::replace(&mut self.members, members.to_vec());
-            self.former.push((old, now + RIGHT_COUNTED));
+            self.former.push((old, now + ENTITLEMENT_RESERVED));
             self.since = now;
         }
         self.former.retain(|(_, until)| *until > now);
         let (members, former) = (&self.members, &self.former);
         self.contacts.retain(|node, contact| {
             let known = members.contains(node) || former.iter().any(|(m, _)| m.contains(node));
-            known || contact.last + RIGHT_COUNTED > now
+            known || contact.last + ENTITLEMENT_RESERVED > now
         });
     }
 
     /// Records the requesting node. Returns whether this is its first request, or `None` if the
     /// request is stale.
-    fn meet(&mut self, ask: &Ask, now: Instant) -> Option<bool> {
-        let known = self.contacts.get(&ask.node);
-        let same = known.filter(|contact| contact.incarnation == ask.incarnation);
-        if same.is_some_and(|contact| contact.number >= ask.number) {
+    fn record_contact(&mut self, request: &LeaseRequest, now: Instant) -> Option<bool> {
+        let known = self.contacts.get(&request.node);
+        let same = known.filter(|contact| contact.incarnation == request.incarnation);
+        if same.is_some_and(|contact| contact.number >= request.number) {
             return None;
         }
         let is_new = known.is_none();
         let mut answered = same.map(|contact| contact.answered.clone()).unwrap_or_default();
-        let mut heard_at = same.and_then(|contact| contact.heard_at);
-        if ask.epoch == self.epoch {
-            let heard = answered.iter().find(|(number, _)| *number == ask.heard);
+        let mut heard_at = same.and_then(|contact| contact.acknowledged_at);
+        if request.epoch == self.epoch {
+            let heard = answered.iter().find(|(number, _)| *number == request.heard);
             heard_at = heard_at.max(heard.map(|(_, at)| *at));
-            answered.retain(|(number, _)| *number > ask.heard);
+            answered.retain(|(number, _)| *number > request.heard);
         }
         let contact = Contact {
-            incarnation: ask.incarnation,
-            number: ask.number,
+            incarnation: request.incarnation,
+            number: request.number,
             last: now,
-            members: ask.members.clone(),
-            right: ask.right.clone(),
+            members: request.members.clone(),
+            entitlement: request.right.clone(),
             answered,
-            heard_at,
+            acknowledged_at: heard_at,
         };
-        self.contacts.insert(ask.node, contact);
+        self.contacts.insert(request.node, contact);
         Some(is_new)
     }
 
@@ -219,46 +236,53 @@ impl Coordinator {
     fn is_learning(&self, now: Instant) -> bool {
         let former = self.former.iter().flat_map(|(members, _)| members);
         let mut nodes = self.members.iter().chain(former);
-        now < self.started + LEASE_COUNTED && !nodes.all(|node| self.contacts.contains_key(node))
+        now < self.started + LEASE_RESERVED && !nodes.all(|node| self.contacts.contains_key(node))
     }
 
     /// Whether the node may compute its safe shares from the current membership. That is allowed
     /// once no node uses more than its share under that membership.
-    fn is_settled(&self, ask: &Ask, learning: bool, now: Instant) -> bool {
+    fn is_settled(&self, request: &LeaseRequest, learning: bool, now: Instant) -> bool {
         let former = self.former.iter().flat_map(|(members, _)| members);
         let known = |node: &NodeId| match self.contacts.get(node) {
-            Some(contact) => contact.members == self.members || contact.last + RIGHT_COUNTED <= now,
-            None => self.started.max(self.since) + RIGHT_COUNTED <= now,
+            Some(contact) => {
+                contact.members == self.members || contact.last + ENTITLEMENT_RESERVED <= now
+            }
+            None => self.started.max(self.since) + ENTITLEMENT_RESERVED <= now,
         };
         !learning
-            && now >= self.started + GATHERING
-            && self.members.contains(&ask.node)
-            && ask.members == self.members
+            && now >= self.started + INITIAL_GRACE
+            && self.members.contains(&request.node)
+            && request.members == self.members
             && self.members.iter().chain(former).all(known)
     }
 }
 
 /// Applies each item of a request to the entry of its limit.
-fn take_note(entries: &mut BTreeMap<Key, Entry>, ask: &Ask, is_new: bool, room: &Room<'_>) {
-    for item in &ask.items {
+fn apply_items(
+    entries: &mut BTreeMap<LimitKey, Entry>,
+    request: &LeaseRequest,
+    is_new: bool,
+    context: &DivisionContext<'_>,
+) {
+    for item in &request.items {
         let key = &item.bound.key;
         if let Some(entry) = entries.get_mut(key) {
-            entry.note(ask.node, item, room);
+            entry.apply_report(request.node, item, context);
         } else if entries.len() < ENTRIES_MAX {
-            let mut entry = Entry::new(&item.bound, room);
-            for node in room.contacts.keys().filter(|node| !is_new || **node != ask.node) {
-                entry.first_contact(*node, room);
+            let mut entry = Entry::new(&item.bound, context);
+            for node in context.contacts.keys().filter(|node| !is_new || **node != request.node) {
+                entry.first_contact(*node, context);
             }
-            entry.note(ask.node, item, room);
+            entry.apply_report(request.node, item, context);
             entries.insert(key.clone(), entry);
         }
     }
     for entry in entries.values_mut() {
-        if !entry.was_named() {
-            entry.note_absent(ask.node);
+        if !entry.take_listed() {
+            entry.note_absent(request.node);
         }
         if is_new {
-            entry.first_contact(ask.node, room);
+            entry.first_contact(request.node, context);
         }
     }
 }

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
-use convoy_delivery::limits::{Bound, Share, Shared, Usage};
+use convoy_delivery::limits::{LimitAllocator, LimitSpec, Share, Usage};
 use convoy_proto::limits as proto;
 use convoy_proto::limits::limits_client::LimitsClient;
 use convoy_proto::limits::limits_server::{Limits, LimitsServer};
-use convoy_state::api::{Meta, Peers, Work};
+use convoy_state::api::{DeliverySource, Meta, Peers};
 use convoy_state::meta::model::Cluster;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -23,19 +23,19 @@ use tokio::sync::{Notify, watch};
 use tonic::{Request, Response, Status};
 
 use super::coordinator::Coordinator;
-use super::lessee::{Holder, Sight};
-use super::protocol::{Answer, Ask, RIGHT_COUNTED};
+use super::lessee::{Lessee, LimitStatus};
+use super::protocol::{ENTITLEMENT_RESERVED, LeaseRequest, LeaseResponse};
 use super::wire;
 
 /// The default interval between requests to the coordinators.
-const EVERY: Duration = Duration::from_secs(1);
+const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The request interval while this node holds leases, short enough that one lost response does not
 /// let a lease expire.
-const LEASED_EVERY: Duration = Duration::from_millis(500);
+const LEASED_INTERVAL: Duration = Duration::from_millis(500);
 /// The request interval while this node wants more of a limit than it has.
-const SHORT_EVERY: Duration = Duration::from_millis(250);
+const SHORTAGE_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum interval between requests.
-const LEAST: Duration = Duration::from_millis(50);
+const MIN_INTERVAL: Duration = Duration::from_millis(50);
 /// Minimum request interval per lease held, up to a total of [`LEASED_INTERVAL`]. Every request
 /// renews all of a node's leases. Without this, a node that sends to tens of thousands of queues,
 /// one of which always needs more, would do little else.
@@ -43,16 +43,16 @@ const PER_LEASE: Duration = Duration::from_micros(25);
 /// Timeout for a coordinator's response.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of requests in one call.
-const ASKS_MAX: usize = 1024;
+const MAX_REQUESTS: usize = 1024;
 /// Maximum size of one call, enough for several thousand limits in each of many partitions.
 const MESSAGE_MAX: usize = 64 << 20;
 
 /// The dependencies of the lease driver.
-pub struct Surroundings {
+pub struct LeaseDriverDeps {
     /// Provides the membership and the leader of each group.
     pub meta: Arc<dyn Meta>,
     /// Reports which partitions this node leads.
-    pub work: Arc<dyn Work>,
+    pub work: Arc<dyn DeliverySource>,
     /// Connections to the other nodes.
     pub peers: Arc<dyn Peers>,
     /// The number of queue partitions, over which the limits are distributed.
@@ -61,12 +61,12 @@ pub struct Surroundings {
 
 /// Runs this node's side of the lease protocol, both as lessee and as coordinator.
 pub struct Driver {
-    around: Surroundings,
+    deps: LeaseDriverDeps,
     incarnation: u64,
-    holder: Mutex<Holder>,
+    lessee: Mutex<Lessee>,
     leading: Mutex<Leading>,
     changed: watch::Sender<u64>,
-    bell: Notify,
+    urgent: Notify,
 }
 
 /// The partitions whose limits this node coordinates.
@@ -79,12 +79,12 @@ struct Leading {
 }
 
 impl Leading {
-    fn see(&mut self, members: &[NodeId], now: Instant) {
+    fn update_members(&mut self, members: &[NodeId], now: Instant) {
         self.former.retain(|(_, until)| *until > now);
         if self.members != members {
             let old = std::mem::replace(&mut self.members, members.to_vec());
             if !old.is_empty() {
-                self.former.push((old, now + RIGHT_COUNTED));
+                self.former.push((old, now + ENTITLEMENT_RESERVED));
             }
         }
     }
@@ -94,25 +94,25 @@ impl Leading {
 struct Reply {
     from: NodeId,
     sent: Instant,
-    answers: Vec<(GroupId, Answer)>,
+    answers: Vec<(GroupId, LeaseResponse)>,
 }
 
 impl Driver {
     /// Creates a driver from the current membership. Call [`Self::run`] to start it.
     #[must_use]
-    pub fn new(around: Surroundings) -> Arc<Self> {
-        let me = around.meta.me();
-        let members = members(me, &around.meta.cluster().borrow());
+    pub fn new(deps: LeaseDriverDeps) -> Arc<Self> {
+        let me = deps.meta.me();
+        let members = members(me, &deps.meta.cluster().borrow());
         let incarnation = rand::random();
-        let holder = Holder::new(me, incarnation, around.partitions, members.clone());
+        let lessee = Lessee::new(me, incarnation, deps.partitions, members.clone());
         let leading = Leading { members, ..Leading::default() };
         Arc::new(Self {
-            around,
+            deps,
             incarnation,
-            holder: Mutex::new(holder),
+            lessee: Mutex::new(lessee),
             leading: Mutex::new(leading),
             changed: watch::Sender::new(0),
-            bell: Notify::new(),
+            urgent: Notify::new(),
         })
     }
 
@@ -125,43 +125,43 @@ impl Driver {
     /// The status of all limits that are in use or leased on this node, sorted by name, each with
     /// its coordinating node.
     #[must_use]
-    pub fn sights(&self) -> Vec<(Sight, Option<NodeId>)> {
-        let sights = self.holder.lock().sights(monotonic());
-        let leader = |group| self.around.meta.leader(group);
+    pub fn sights(&self) -> Vec<(LimitStatus, Option<NodeId>)> {
+        let sights = self.lessee.lock().sights(monotonic());
+        let leader = |group| self.deps.meta.leader(group);
         sights.into_iter().map(|sight| (leader(sight.group), sight)).map(|(l, s)| (s, l)).collect()
     }
 
     /// Sends requests and applies responses until the node stops. Spawn it on the multi-thread
     /// runtime.
     pub async fn run(self: Arc<Self>) {
-        let mut cluster = self.around.meta.cluster();
+        let mut cluster = self.deps.meta.cluster();
         let mut calls = FuturesUnordered::new();
         let mut calling = HashSet::new();
-        let (mut next, mut least) = (monotonic(), LEAST);
+        let (mut next, mut least) = (monotonic(), MIN_INTERVAL);
         loop {
             let now = monotonic();
             if next <= now {
                 self.refresh(now);
-                for (node, asks) in self.asks(&calling, now) {
-                    if node == self.around.meta.me() {
-                        self.take(self.ask_myself(asks, now));
+                for (node, asks) in self.build_requests(&calling, now) {
+                    if node == self.deps.meta.me() {
+                        self.apply_reply(self.handle_locally(asks, now));
                     } else if let Some(call) = self.call(node, asks, now) {
                         calling.insert(node);
                         calls.push(call);
                     }
                 }
-                let (pause, soon) = self.pause(now);
+                let (pause, soon) = self.intervals(now);
                 (next, least) = (now + pause, soon);
                 self.changed.send_modify(|count| *count += 1);
             }
             // Wake up when a lease expires, so that the reduction takes effect then and not at the
             // next request.
-            let end = self.holder.lock().next_end(now).filter(|end| *end < next);
+            let end = self.lessee.lock().next_end(now).filter(|end| *end < next);
             tokio::select! {
                 () = tokio::time::sleep_until(end.unwrap_or(next).into()) => {
                     self.changed.send_modify(|count| *count += u64::from(end.is_some()));
                 }
-                () = self.bell.notified() => next = next.min((now + least).max(monotonic())),
+                () = self.urgent.notified() => next = next.min((now + least).max(monotonic())),
                 change = cluster.changed() => match change {
                     Ok(()) => next = monotonic(),
                     // The queue has shut down, so the node is stopping.
@@ -170,7 +170,7 @@ impl Driver {
                 Some(reply) = calls.next() => {
                     let reply: Reply = reply;
                     calling.remove(&reply.from);
-                    self.take(reply);
+                    self.apply_reply(reply);
                     self.changed.send_modify(|count| *count += 1);
                 }
             }
@@ -178,61 +178,62 @@ impl Driver {
     }
 
     /// The delay until the next regular request, and the minimum delay before an urgent one.
-    fn pause(&self, now: Instant) -> (Duration, Duration) {
-        let holder = self.holder.lock();
-        let pause = match (holder.is_short(now), holder.next_end(now)) {
-            (true, _) => SHORT_EVERY,
-            (false, Some(_)) => LEASED_EVERY,
-            (false, None) => EVERY,
+    fn intervals(&self, now: Instant) -> (Duration, Duration) {
+        let lessee = self.lessee.lock();
+        let pause = match (lessee.is_short(now), lessee.next_end(now)) {
+            (true, _) => SHORTAGE_INTERVAL,
+            (false, Some(_)) => LEASED_INTERVAL,
+            (false, None) => REQUEST_INTERVAL,
         };
-        let leases = holder.leases();
-        (at_least(pause, leases), at_least(LEAST, leases))
+        let leases = lessee.leases();
+        (scaled_interval(pause, leases), scaled_interval(MIN_INTERVAL, leases))
     }
 
     /// Updates the membership and drops expired state.
     fn refresh(&self, now: Instant) {
-        let members = members(self.around.meta.me(), &self.around.meta.cluster().borrow());
-        self.leading.lock().see(&members, now);
-        let mut holder = self.holder.lock();
-        holder.set_members(members, now);
-        holder.tidy(now);
+        let members = members(self.deps.meta.me(), &self.deps.meta.cluster().borrow());
+        self.leading.lock().update_members(&members, now);
+        let mut lessee = self.lessee.lock();
+        lessee.set_members(members, now);
+        lessee.tidy(now);
     }
 
     /// Builds the requests for each coordinating node, except for nodes with a call in flight.
-    fn asks(
+    fn build_requests(
         &self,
         calling: &HashSet<NodeId>,
         now: Instant,
-    ) -> BTreeMap<NodeId, Vec<(GroupId, Ask)>> {
-        let mut asks: BTreeMap<NodeId, Vec<(GroupId, Ask)>> = BTreeMap::new();
-        let groups = (0..self.around.partitions).map(GroupId::partition);
-        let led = groups.filter_map(|group| Some((group, self.around.meta.leader(group)?)));
+    ) -> BTreeMap<NodeId, Vec<(GroupId, LeaseRequest)>> {
+        let mut asks: BTreeMap<NodeId, Vec<(GroupId, LeaseRequest)>> = BTreeMap::new();
+        let groups = (0..self.deps.partitions).map(GroupId::partition);
+        let led = groups.filter_map(|group| Some((group, self.deps.meta.leader(group)?)));
         let led: Vec<_> = led.filter(|(_, leader)| !calling.contains(leader)).collect();
-        let mut holder = self.holder.lock();
+        let mut lessee = self.lessee.lock();
         for (group, leader) in led {
-            if let Some(ask) = holder.ask(group, now) {
+            if let Some(ask) = lessee.ask(group, now) {
                 asks.entry(leader).or_default().push((group, ask));
             }
         }
         asks
     }
 
-    fn ask_myself(&self, asks: Vec<(GroupId, Ask)>, sent: Instant) -> Reply {
-        let answer = |(group, ask): (GroupId, Ask)| Some((group, self.answer(group, &ask)?));
+    fn handle_locally(&self, asks: Vec<(GroupId, LeaseRequest)>, sent: Instant) -> Reply {
+        let answer =
+            |(group, ask): (GroupId, LeaseRequest)| Some((group, self.answer(group, &ask)?));
         let answers = asks.into_iter().filter_map(answer).collect();
-        Reply { from: self.around.meta.me(), sent, answers }
+        Reply { from: self.deps.meta.me(), sent, answers }
     }
 
     /// Calls another node. Returns `None` if there is no channel to it.
     fn call(
         &self,
         node: NodeId,
-        asks: Vec<(GroupId, Ask)>,
+        asks: Vec<(GroupId, LeaseRequest)>,
         sent: Instant,
     ) -> Option<impl Future<Output = Reply> + use<>> {
-        let channel = self.around.peers.channel(node).ok()?;
+        let channel = self.deps.peers.channel(node).ok()?;
         let request = proto::ShareRequest {
-            node_id: self.around.meta.me().0,
+            node_id: self.deps.meta.me().0,
             incarnation: self.incarnation,
             asks: asks.iter().map(|(group, ask)| wire::ask(*group, ask)).collect(),
         };
@@ -252,13 +253,13 @@ impl Driver {
         })
     }
 
-    fn take(&self, reply: Reply) {
-        let mut holder = self.holder.lock();
+    fn apply_reply(&self, reply: Reply) {
+        let mut lessee = self.lessee.lock();
         for (group, answer) in &reply.answers {
-            holder.answer(*group, answer, reply.sent, monotonic());
+            lessee.answer(*group, answer, reply.sent, monotonic());
         }
-        if holder.is_urgent() {
-            self.bell.notify_one();
+        if lessee.is_urgent() {
+            self.urgent.notify_one();
         }
     }
 
@@ -266,7 +267,7 @@ impl Driver {
     /// transfer, because that waits for SMTP replies while leases expire within seconds. A node
     /// that has reported to the next coordinator accepts nothing more from this one.
     fn term(&self, group: GroupId) -> Option<u64> {
-        let work = &self.around.work;
+        let work = &self.deps.work;
         let led = work.led().into_iter().find(|(led, _)| *led == group);
         let known = || self.leading.lock().coordinators.get(&group).map(Coordinator::epoch);
         led.map(|(_, term)| term)
@@ -275,17 +276,17 @@ impl Driver {
 
     /// Handles a request as the coordinator of a group. Returns `None` unless this node is certain
     /// to lead it.
-    fn answer(&self, group: GroupId, ask: &Ask) -> Option<Answer> {
+    fn answer(&self, group: GroupId, ask: &LeaseRequest) -> Option<LeaseResponse> {
         let term = self.term(group)?;
-        let members = members(self.around.meta.me(), &self.around.meta.cluster().borrow());
+        let members = members(self.deps.meta.me(), &self.deps.meta.cluster().borrow());
         let mut leading = self.leading.lock();
         // Check with the lock held, so that every grant is made under the leader's quorum lease,
         // before another node can have become leader.
-        if !self.around.work.may_send(group, term) {
+        if !self.deps.work.may_send(group, term) {
             return None;
         }
         let now = monotonic();
-        leading.see(&members, now);
+        leading.update_members(&members, now);
         let Leading { former, coordinators, .. } = &mut *leading;
         let coordinator = coordinators
             .entry(group)
@@ -299,9 +300,9 @@ impl Driver {
 
 /// Lengthens a request interval according to the number of leases, so that renewals leave time for
 /// other work.
-fn at_least(pause: Duration, leases: usize) -> Duration {
+fn scaled_interval(pause: Duration, leases: usize) -> Duration {
     let all = PER_LEASE.saturating_mul(u32::try_from(leases).unwrap_or(u32::MAX));
-    pause.max(all.min(LEASED_EVERY))
+    pause.max(all.min(LEASED_INTERVAL))
 }
 
 /// The members of the cluster. If the membership is empty, node 1 is a standalone node; any other
@@ -313,12 +314,12 @@ fn members(me: NodeId, cluster: &Cluster) -> Vec<NodeId> {
     cluster.members.keys().copied().collect()
 }
 
-impl Shared for Driver {
-    fn share(&self, bound: &Bound, usage: Usage, now: Instant) -> Share {
-        let mut holder = self.holder.lock();
-        let share = holder.share(bound, usage, now);
-        if holder.is_urgent() {
-            self.bell.notify_one();
+impl LimitAllocator for Driver {
+    fn share(&self, bound: &LimitSpec, usage: Usage, now: Instant) -> Share {
+        let mut lessee = self.lessee.lock();
+        let share = lessee.share(bound, usage, now);
+        if lessee.is_urgent() {
+            self.urgent.notify_one();
         }
         share
     }
@@ -345,11 +346,11 @@ impl Limits for Service {
         request: Request<proto::ShareRequest>,
     ) -> Result<Response<proto::ShareReply>, Status> {
         let proto::ShareRequest { node_id, incarnation, asks } = request.into_inner();
-        if asks.len() > ASKS_MAX {
+        if asks.len() > MAX_REQUESTS {
             return Err(Status::invalid_argument("too many lease requests in one call"));
         }
         let asks = asks.into_iter().map(|ask| wire::from_ask(NodeId(node_id), incarnation, ask));
-        let answer = |(group, ask): (GroupId, Ask)| {
+        let answer = |(group, ask): (GroupId, LeaseRequest)| {
             self.0.answer(group, &ask).map(|answer| wire::answer(group, &answer))
         };
         Ok(Response::new(proto::ShareReply { answers: asks.filter_map(answer).collect() }))
@@ -358,24 +359,24 @@ impl Limits for Service {
 
 #[cfg(test)]
 mod tests {
-    use convoy_state::api::Groups as _;
+    use convoy_state::api::RaftGroups as _;
 
     use super::*;
-    use crate::testing::World;
+    use crate::testing::TestCluster;
 
     /// A leadership transfer can outlast the three-second leases when a server is slow to reply to
     /// a final dot. Without a coordinator, all nodes would fall back to their safe shares and low
     /// rates would stall.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn coordinator_keeps_granting_leases_during_a_leadership_transfer() {
-        let world = World::of(3, 1).await;
+        let world = TestCluster::of(3, 1).await;
         let group = GroupId::partition(0);
         let leader = world.leader(group).unwrap();
-        world.end_steward(leader);
+        world.stop_reconciler(leader);
         let driver = &world.nodes[&leader].limits;
         let is_answered = || {
             // Use a new incarnation each time, because a repeated request number would be ignored.
-            let ask = Ask {
+            let ask = LeaseRequest {
                 node: NodeId(9),
                 incarnation: rand::random(),
                 number: 1,
@@ -395,13 +396,17 @@ mod tests {
     #[test]
     fn many_leases_are_renewed_less_often_but_before_they_expire() {
         for (pause, leases, expected_ms) in [
-            (LEAST, 100, 50),
-            (LEAST, 10_000, 250),
-            (SHORT_EVERY, 100, 250),
-            (SHORT_EVERY, 1_000_000, 500),
-            (EVERY, 1_000_000, 1000),
+            (MIN_INTERVAL, 100, 50),
+            (MIN_INTERVAL, 10_000, 250),
+            (SHORTAGE_INTERVAL, 100, 250),
+            (SHORTAGE_INTERVAL, 1_000_000, 500),
+            (REQUEST_INTERVAL, 1_000_000, 1000),
         ] {
-            assert_eq!(at_least(pause, leases).as_millis(), expected_ms, "{pause:?} {leases}");
+            assert_eq!(
+                scaled_interval(pause, leases).as_millis(),
+                expected_ms,
+                "{pause:?} {leases}"
+            );
         }
     }
 }

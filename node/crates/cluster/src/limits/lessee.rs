@@ -11,10 +11,12 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_delivery::limits::{Bound, Key, Measure, Share, Usage};
+use convoy_delivery::limits::{LimitKey, LimitKind, LimitSpec, Share, Usage};
 
-pub use self::status::{Sight, State};
-use super::protocol::{Answer, Ask, GIVEN_BACK, Grant, Item, LEASE, RIGHT};
+pub use self::status::{LimitStatus, State};
+use super::protocol::{
+    ENTITLEMENT, Grant, Item, LEASE, LeaseRequest, LeaseResponse, SAFE_SHARE_RETURN,
+};
 use super::safe_share;
 
 /// A limit that has been unused for this long is forgotten.
@@ -22,7 +24,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 
 /// This node's entitlement to safe shares.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Right {
+struct Entitlement {
     members: Vec<NodeId>,
     /// Other memberships that the node has seen since. Its safe share is the smallest under any of
     /// them.
@@ -39,7 +41,7 @@ struct Link {
     epoch: u64,
     number: u64,
     heard: u64,
-    right: Option<Right>,
+    entitlement: Option<Entitlement>,
     learning: bool,
 }
 
@@ -51,14 +53,14 @@ struct Lease {
     amount: u64,
     until: Instant,
     /// A reduced lease, which takes effect once usage has dropped to its amount.
-    next: Option<Smaller>,
+    next: Option<PendingReduction>,
     /// When the node regains its full safe share.
-    back_at: Instant,
+    safe_share_at: Instant,
 }
 
 /// A reduced lease that is waiting for usage to drop to its amount.
 #[derive(Clone, Copy, Debug)]
-struct Smaller {
+struct PendingReduction {
     epoch: u64,
     serial: u64,
     amount: u64,
@@ -67,7 +69,7 @@ struct Smaller {
 
 #[derive(Clone, Debug)]
 struct Record {
-    bound: Bound,
+    bound: LimitSpec,
     /// The hash of the limit's key.
     hash: u64,
     group: GroupId,
@@ -78,7 +80,7 @@ struct Record {
     lease: Option<Lease>,
     /// The demand reported in the last request.
     asked: u64,
-    touched: Instant,
+    last_used: Instant,
     /// Whether the share was below the usable minimum at the last check.
     low: bool,
     /// For a rate: the earliest time of the first event after the share became usable.
@@ -108,41 +110,42 @@ struct Allowed {
 
 /// This node's state for all cluster-wide limits.
 #[derive(Clone, Debug)]
-pub struct Holder {
+pub struct Lessee {
     me: NodeId,
     incarnation: u64,
     partitions: u32,
     members: Vec<NodeId>,
     links: BTreeMap<GroupId, Link>,
-    records: HashMap<Key, Record>,
+    records: HashMap<LimitKey, Record>,
     /// The keys of `records`, indexed by the group whose leader coordinates them.
-    of_groups: BTreeMap<GroupId, HashSet<Key>>,
+    keys_by_group: BTreeMap<GroupId, HashSet<LimitKey>>,
     /// Whether a request should be sent soon, because this node needs more or has released units
     /// that others can use.
     urgent: bool,
 }
 
-impl Holder {
+impl Lessee {
     /// Creates the lessee of a node whose cluster consists of `members`. `incarnation` is a random
     /// number chosen at process start.
     #[must_use]
     pub fn new(me: NodeId, incarnation: u64, partitions: u32, members: Vec<NodeId>) -> Self {
         let groups = (0..partitions).map(GroupId::partition);
-        let mut holder = Self {
+        let mut lessee = Self {
             me,
             incarnation,
             partitions,
             members,
             links: groups.map(|group| (group, Link::default())).collect(),
             records: HashMap::new(),
-            of_groups: BTreeMap::new(),
+            keys_by_group: BTreeMap::new(),
             urgent: false,
         };
-        if holder.is_alone() {
-            let right = Right { members: vec![me], also: Vec::new(), until: None, since: None };
-            holder.links.values_mut().for_each(|link| link.right = Some(right.clone()));
+        if lessee.is_alone() {
+            let right =
+                Entitlement { members: vec![me], also: Vec::new(), until: None, since: None };
+            lessee.links.values_mut().for_each(|link| link.entitlement = Some(right.clone()));
         }
-        holder
+        lessee
     }
 
     /// Whether this node is the only member.
@@ -163,9 +166,9 @@ impl Holder {
                 // The last other member has left, so anything it held is free.
                 let members = vec![self.me];
                 let (also, until, since) = (Vec::new(), None, Some(now));
-                link.right = Some(Right { members, also, until, since });
-            } else if let Some(right) = &mut link.right {
-                right.until.get_or_insert(now + RIGHT);
+                link.entitlement = Some(Entitlement { members, also, until, since });
+            } else if let Some(right) = &mut link.entitlement {
+                right.until.get_or_insert(now + ENTITLEMENT);
                 if right.members != self.members && !right.also.contains(&self.members) {
                     right.also.push(self.members.clone());
                 }
@@ -180,20 +183,20 @@ impl Holder {
     }
 
     /// The keys of the limits that a group coordinates.
-    fn of_group(&self, group: GroupId) -> impl Iterator<Item = &Key> {
-        self.of_groups.get(&group).into_iter().flatten()
+    fn of_group(&self, group: GroupId) -> impl Iterator<Item = &LimitKey> {
+        self.keys_by_group.get(&group).into_iter().flatten()
     }
 
     fn insert(&mut self, record: Record) {
         let key = record.bound.key.clone();
-        self.of_groups.entry(record.group).or_default().insert(key.clone());
+        self.keys_by_group.entry(record.group).or_default().insert(key.clone());
         self.records.insert(key, record);
     }
 
     /// Records the current usage of `bound` and returns how much of it this node may use.
-    pub fn share(&mut self, bound: &Bound, usage: Usage, now: Instant) -> Share {
+    pub fn share(&mut self, bound: &LimitSpec, usage: Usage, now: Instant) -> Share {
         if !self.records.contains_key(&bound.key) {
-            self.insert(self.fresh(bound, now));
+            self.insert(self.new_record(bound, now));
         }
         let alone = self.is_alone();
         let Some(record) = self.records.get_mut(&bound.key) else {
@@ -205,12 +208,12 @@ impl Holder {
         (record.used, record.wanted) = (usage.used, usage.wanted);
         record.wanted_until = usage.wanted_until;
         record.busy_until = usage.busy_until.or(record.busy_until);
-        record.touched = now;
+        record.last_used = now;
         if alone {
             return Share { units: bound.units, held: u64::MAX, ready_at: record.ready_at() };
         }
-        self.urgent |= adopt(record);
-        let allowed = self.look(&bound.key, now);
+        self.urgent |= apply_reduction(record);
+        let allowed = self.refresh_allowance(&bound.key, now);
         let Some(record) = self.records.get(&bound.key) else {
             return Share { units: 0, held: 0, ready_at: None };
         };
@@ -219,7 +222,7 @@ impl Holder {
         Share { units: allowed.open, held: allowed.held, ready_at: record.ready_at() }
     }
 
-    fn fresh(&self, bound: &Bound, now: Instant) -> Record {
+    fn new_record(&self, bound: &LimitSpec, now: Instant) -> Record {
         let hash = safe_share::hash(bound.key.as_str());
         let group = self.group(hash);
         let mut record = Record {
@@ -232,14 +235,14 @@ impl Holder {
             busy_until: None,
             lease: None,
             asked: 0,
-            touched: now,
+            last_used: now,
             low: false,
             ready_at: None,
             barred_until: None,
         };
         let safe = self.safe(&record, now);
         record.low = safe < bound_step(bound);
-        let since = self.links.get(&group).and_then(|link| link.right.as_ref()?.since);
+        let since = self.links.get(&group).and_then(|link| link.entitlement.as_ref()?.since);
         record.ready_at = since.map(|since| since + first_gap(bound, safe));
         record
     }
@@ -247,7 +250,7 @@ impl Holder {
     /// This node's safe share, which applies while the limit is not leased.
     fn safe(&self, record: &Record, now: Instant) -> u64 {
         let link = self.links.get(&record.group);
-        let right = link.and_then(|link| link.right.as_ref());
+        let right = link.and_then(|link| link.entitlement.as_ref());
         let right = right.filter(|right| right.until.is_none_or(|until| until > now));
         right.map_or(0, |right| {
             let all = right.also.iter().chain([&right.members, &self.members]);
@@ -275,7 +278,7 @@ impl Holder {
         }
         let open = if now < latest_until {
             latest
-        } else if now < lease.back_at {
+        } else if now < lease.safe_share_at {
             latest.min(safe)
         } else {
             safe
@@ -285,7 +288,7 @@ impl Holder {
 
     /// Computes the current allowance, and updates the earliest time of a rate's first event
     /// accordingly.
-    fn look(&mut self, key: &Key, now: Instant) -> Allowed {
+    fn refresh_allowance(&mut self, key: &LimitKey, now: Instant) -> Allowed {
         let Some(record) = self.records.get(key) else { return Allowed { open: 0, held: 0 } };
         let allowed = self.allowed(record, now);
         let low = allowed.open < bound_step(&record.bound);
@@ -297,7 +300,7 @@ impl Holder {
         // With a larger share, the allowance for the first step accumulates sooner.
         record.ready_at = record.ready_at.map(|at| if low { at } else { at.min(now + gap) });
         record.low = low;
-        let over = |lease: Lease| lease.back_at <= now && lease.until <= now;
+        let over = |lease: Lease| lease.safe_share_at <= now && lease.until <= now;
         if record.lease.is_some_and(over) {
             record.lease = None;
         }
@@ -332,14 +335,14 @@ impl Holder {
 
     /// Builds the request for the coordinator of `group`. Returns `None` if this is the only
     /// member.
-    pub fn ask(&mut self, group: GroupId, now: Instant) -> Option<Ask> {
+    pub fn ask(&mut self, group: GroupId, now: Instant) -> Option<LeaseRequest> {
         if self.is_alone() {
             return None;
         }
-        let keys: Vec<Key> = self.of_group(group).cloned().collect();
+        let keys: Vec<LimitKey> = self.of_group(group).cloned().collect();
         let mut items = Vec::new();
         for key in keys {
-            let allowed = self.look(&key, now);
+            let allowed = self.refresh_allowance(&key, now);
             let Some(record) = self.records.get_mut(&key) else { continue };
             let wanted = record.wanted(now);
             record.asked = wanted;
@@ -361,8 +364,9 @@ impl Holder {
         items.sort_by_key(|item| item.grant.is_none());
         let link = self.links.get_mut(&group)?;
         link.number += 1;
-        let right = link.right.as_ref().filter(|right| right.until.is_none_or(|until| until > now));
-        Some(Ask {
+        let right =
+            link.entitlement.as_ref().filter(|right| right.until.is_none_or(|until| until > now));
+        Some(LeaseRequest {
             node: self.me,
             incarnation: self.incarnation,
             number: link.number,
@@ -376,59 +380,74 @@ impl Holder {
 
     /// Applies the response to a request that was sent at `sent`. Returns false if the response is
     /// stale.
-    pub fn answer(&mut self, group: GroupId, answer: &Answer, sent: Instant, now: Instant) -> bool {
+    pub fn answer(
+        &mut self,
+        group: GroupId,
+        answer: &LeaseResponse,
+        sent: Instant,
+        now: Instant,
+    ) -> bool {
         let Some(link) = self.links.get_mut(&group) else { return false };
         if answer.epoch < link.epoch || answer.number != link.number || self.members == [self.me] {
             return false;
         }
         (link.epoch, link.heard, link.learning) = (answer.epoch, answer.number, answer.learning);
         if let Some(members) = &answer.right {
-            let had = link.right.take();
+            let had = link.entitlement.take();
             let had = had.filter(|right| right.until.is_none_or(|until| until > now));
             let (also, since) = had.map_or((Vec::new(), Some(now)), |had| (had.also, had.since));
             let also = if answer.settled { Vec::new() } else { also };
-            let until = Some(sent + RIGHT);
-            link.right = Some(Right { members: members.clone(), also, until, since });
+            let until = Some(sent + ENTITLEMENT);
+            link.entitlement = Some(Entitlement { members: members.clone(), also, until, since });
         }
         for grant in &answer.grants {
-            self.take(group, answer.epoch, grant, sent, now);
+            self.apply_grant(group, answer.epoch, grant, sent, now);
         }
-        let named: HashSet<&Key> = answer.grants.iter().map(|grant| &grant.bound.key).collect();
-        let is_over = |key: &&Key| {
+        let named: HashSet<&LimitKey> =
+            answer.grants.iter().map(|grant| &grant.bound.key).collect();
+        let is_over = |key: &&LimitKey| {
             let lease = self.records.get(*key).and_then(|record| record.lease);
             lease.is_some_and(|lease| lease.epoch == answer.epoch) && !named.contains(*key)
         };
-        let over: Vec<Key> = self.of_group(group).filter(is_over).cloned().collect();
+        let over: Vec<LimitKey> = self.of_group(group).filter(is_over).cloned().collect();
         for key in over {
             if let Some(record) = self.records.get_mut(&key) {
                 record.lease = None;
             }
-            self.look(&key, now);
+            self.refresh_allowance(&key, now);
         }
         true
     }
 
-    fn take(&mut self, group: GroupId, epoch: u64, grant: &Grant, sent: Instant, now: Instant) {
+    fn apply_grant(
+        &mut self,
+        group: GroupId,
+        epoch: u64,
+        grant: &Grant,
+        sent: Instant,
+        now: Instant,
+    ) {
         let key = &grant.bound.key;
         if !self.records.contains_key(key) {
-            let mut record = self.fresh(&grant.bound, now);
+            let mut record = self.new_record(&grant.bound, now);
             record.group = group;
             self.insert(record);
         }
-        self.look(key, now);
+        self.refresh_allowance(key, now);
         let Some(record) = self.records.get(key) else { return };
         let held = self.allowed(record, now).held;
         let Some(record) = self.records.get_mut(key) else { return };
         let Some(amount) = grant.amount else {
             if let Some(lease) = &mut record.lease {
-                lease.back_at = now + GIVEN_BACK;
+                lease.safe_share_at = now + SAFE_SHARE_RETURN;
             }
             return;
         };
-        let (serial, until, back_at) = (grant.serial, sent + LEASE, now + GIVEN_BACK);
+        let (serial, until, back_at) = (grant.serial, sent + LEASE, now + SAFE_SHARE_RETURN);
         if amount >= record.used {
             self.urgent |= amount < held;
-            record.lease = Some(Lease { epoch, serial, amount, until, next: None, back_at });
+            record.lease =
+                Some(Lease { epoch, serial, amount, until, next: None, safe_share_at: back_at });
         } else {
             let old = record.lease;
             let old_until = match old {
@@ -441,12 +460,12 @@ impl Holder {
                 serial: old.map_or(0, |lease| lease.serial),
                 amount: held,
                 until: old_until,
-                next: Some(Smaller { epoch, serial, amount, until }),
-                back_at,
+                next: Some(PendingReduction { epoch, serial, amount, until }),
+                safe_share_at: back_at,
             });
         }
         let was_low = record.low;
-        self.look(key, now);
+        self.refresh_allowance(key, now);
         let Some(record) = self.records.get_mut(key) else { return };
         if was_low
             && !record.low
@@ -458,13 +477,13 @@ impl Holder {
 }
 
 /// Activates a pending reduced lease if usage has dropped to its amount. Returns true if it did.
-fn adopt(record: &mut Record) -> bool {
+fn apply_reduction(record: &mut Record) -> bool {
     let used = record.used;
     let Some(lease) = &mut record.lease else { return false };
     match lease.next {
-        Some(Smaller { epoch, serial, amount, until }) if used <= amount => {
-            let back_at = lease.back_at;
-            *lease = Lease { epoch, serial, amount, until, next: None, back_at };
+        Some(PendingReduction { epoch, serial, amount, until }) if used <= amount => {
+            let back_at = lease.safe_share_at;
+            *lease = Lease { epoch, serial, amount, until, next: None, safe_share_at: back_at };
             true
         }
         Some(_) | None => false,
@@ -472,23 +491,23 @@ fn adopt(record: &mut Record) -> bool {
 }
 
 /// The smallest usable number of units.
-const fn bound_step(bound: &Bound) -> u64 {
+const fn bound_step(bound: &LimitSpec) -> u64 {
     match bound.measure {
-        Measure::Places => 1,
-        Measure::Events { step, .. } => step,
+        LimitKind::Places => 1,
+        LimitKind::Events { step, .. } => step,
     }
 }
 
 /// How long a node that starts with `share` units of a rate must wait for its first event. It
 /// starts without any saved allowance.
-fn first_gap(bound: &Bound, share: u64) -> Duration {
-    match (bound.pace(share), bound.measure) {
-        (Some(pace), Measure::Events { step, .. }) => {
+fn first_gap(bound: &LimitSpec, share: u64) -> Duration {
+    match (bound.sustained_rate(share), bound.measure) {
+        (Some(pace), LimitKind::Events { step, .. }) => {
             // Compute in 128 bits, because byte counts can exceed 32 bits.
             let nanos = pace.period.as_nanos().saturating_mul(u128::from(step));
             let nanos = nanos / u128::from(pace.events.max(1));
             Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
         }
-        (_, Measure::Events { .. } | Measure::Places) => Duration::ZERO,
+        (_, LimitKind::Events { .. } | LimitKind::Places) => Duration::ZERO,
     }
 }

@@ -8,7 +8,7 @@ use convoy_base::id::NodeId;
 /// Nodes without demand keep a minimal share, as long as these total at most `1 /
 /// IDLE_RESERVE_DIVISOR` of the limit. They can then start immediately when they take over from a
 /// failed node, whose lease is still reserved.
-const AMPLE: u64 = 5;
+const IDLE_RESERVE_DIVISOR: u64 = 5;
 
 /// Divides `all` units. Every node with demand gets at least `least`; the caller must ensure that
 /// there is enough for that. Surplus units are distributed too, so that a node already has them
@@ -19,7 +19,7 @@ pub(super) fn divide(all: u64, least: u64, wants: &BTreeMap<NodeId, u64>) -> BTr
         return BTreeMap::new();
     }
     let is_wanted = wants.values().any(|want| *want > 0);
-    let mut ready = if is_wanted { all / AMPLE / least.max(1) } else { 0 };
+    let mut ready = if is_wanted { all / IDLE_RESERVE_DIVISOR / least.max(1) } else { 0 };
     let mut need = |want: u64| match want {
         0 if ready == 0 => 0,
         0 => {

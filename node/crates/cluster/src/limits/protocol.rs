@@ -6,31 +6,31 @@
 use std::time::Duration;
 
 use convoy_base::id::NodeId;
-use convoy_delivery::limits::Bound;
+use convoy_delivery::limits::LimitSpec;
 
 /// How long a lease may be used, counted from when its request was sent.
 pub const LEASE: Duration = Duration::from_secs(3);
 /// How long the coordinator reserves a lease after the request. The difference gives connections
 /// time to close after the lease expires, even on a busy machine.
-pub const LEASE_COUNTED: Duration = Duration::from_secs(5);
+pub const LEASE_RESERVED: Duration = Duration::from_secs(5);
 /// Time after the last response at which a node whose lease was below its safe share regains the
 /// safe share. By then everything granted to others from that share has expired: the coordinator
 /// relies on the lease for [`LEASE_RESERVED`], and what it grants in that time is reserved for as
 /// long again.
-pub const GIVEN_BACK: Duration = Duration::from_secs(11);
+pub const SAFE_SHARE_RETURN: Duration = Duration::from_secs(11);
 /// How long safe shares may be used after the last request that was answered.
-pub const RIGHT: Duration = Duration::from_secs(60);
+pub const ENTITLEMENT: Duration = Duration::from_secs(60);
 /// How long the coordinator reserves a node's safe shares after its last request.
-pub const RIGHT_COUNTED: Duration = Duration::from_secs(70);
+pub const ENTITLEMENT_RESERVED: Duration = Duration::from_secs(70);
 /// A new coordinator reduces no share during this initial period, while nodes report what they
 /// hold.
-pub const GATHERING: Duration = Duration::from_secs(2);
+pub const INITIAL_GRACE: Duration = Duration::from_secs(2);
 
 /// A node's report on one limit: its current share, usage and demand.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
     /// The limit as the node's configuration states it.
-    pub bound: Bound,
+    pub bound: LimitSpec,
     /// The most that the node may use at the time of the request.
     pub amount: u64,
     /// The epoch and serial number of the grant that the node is using.
@@ -45,7 +45,7 @@ pub struct Item {
 
 /// A node's lease request to the coordinator of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ask {
+pub struct LeaseRequest {
     /// The requesting node.
     pub node: NodeId,
     /// A random number chosen when the node's process started.
@@ -69,7 +69,7 @@ pub struct Ask {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     /// The limit to which the grant applies.
-    pub bound: Bound,
+    pub bound: LimitSpec,
     /// The grant's sequence number within the epoch.
     pub serial: u64,
     /// The granted units. `None` leaves the lease unchanged.
@@ -84,7 +84,7 @@ pub struct Grant {
 
 /// A coordinator's response to a lease request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct LeaseResponse {
     /// The sequence number of the request.
     pub number: u64,
     /// The term in which the coordinator leads the group.

@@ -5,38 +5,38 @@
 //! than the limit.
 
 use convoy_base::id::NodeId;
-use convoy_delivery::limits::{Bound, Measure};
+use convoy_delivery::limits::{LimitKind, LimitSpec};
 
 /// A rate with fewer events per member than this is held by one node at a time.
 const EVENTS_EACH: u64 = 10;
 
 /// The units that may be distributed among `nodes` nodes. For a rate, one unit per additional node
 /// is held back, because a node may exceed its share by one event in a period in which shares move.
-pub(super) fn units(bound: &Bound, nodes: usize) -> u64 {
+pub(super) fn units(bound: &LimitSpec, nodes: usize) -> u64 {
     match bound.measure {
-        Measure::Places => bound.units,
-        Measure::Events { .. } if is_exclusive(bound, nodes) => bound.units,
-        Measure::Events { .. } => bound.units.saturating_sub(nodes.saturating_sub(1) as u64),
+        LimitKind::Places => bound.units,
+        LimitKind::Events { .. } if is_exclusive(bound, nodes) => bound.units,
+        LimitKind::Events { .. } => bound.units.saturating_sub(nodes.saturating_sub(1) as u64),
     }
 }
 
 /// The smallest number of units that is useful to a node.
-pub(super) fn least(bound: &Bound, nodes: usize) -> u64 {
+pub(super) fn least(bound: &LimitSpec, nodes: usize) -> u64 {
     match bound.measure {
-        Measure::Places => 1,
-        Measure::Events { .. } if is_exclusive(bound, nodes) => bound.units,
-        Measure::Events { step, .. } => step,
+        LimitKind::Places => 1,
+        LimitKind::Events { .. } if is_exclusive(bound, nodes) => bound.units,
+        LimitKind::Events { step, .. } => step,
     }
 }
 
 /// Whether only one node at a time can hold any of this limit.
-pub(super) fn is_exclusive(bound: &Bound, nodes: usize) -> bool {
+pub(super) fn is_exclusive(bound: &LimitSpec, nodes: usize) -> bool {
     let few = bound.units < EVENTS_EACH.saturating_mul(nodes as u64);
-    nodes > 1 && few && bound.measure != Measure::Places
+    nodes > 1 && few && bound.measure != LimitKind::Places
 }
 
 /// The safe share of `node` among `members`. `limit` is the [`hash`] of the limit's key.
-pub(super) fn safe(bound: &Bound, limit: u64, members: &[NodeId], node: NodeId) -> u64 {
+pub(super) fn safe(bound: &LimitSpec, limit: u64, members: &[NodeId], node: NodeId) -> u64 {
     if !members.contains(&node) {
         return 0;
     }
@@ -78,11 +78,11 @@ mod tests {
     use std::time::Duration;
 
     use convoy_config::settings::Rate;
-    use convoy_delivery::limits::Key;
+    use convoy_delivery::limits::LimitKey;
 
     use super::*;
 
-    fn safe(bound: &Bound, members: &[NodeId], node: NodeId) -> u64 {
+    fn safe(bound: &LimitSpec, members: &[NodeId], node: NodeId) -> u64 {
         super::safe(bound, hash(bound.key.as_str()), members, node)
     }
 
@@ -90,7 +90,7 @@ mod tests {
         (1..=n).map(NodeId).collect()
     }
 
-    fn sum(bound: &Bound, members: &[NodeId]) -> u64 {
+    fn sum(bound: &LimitSpec, members: &[NodeId]) -> u64 {
         members.iter().map(|node| safe(bound, members, *node)).sum()
     }
 
@@ -98,11 +98,12 @@ mod tests {
     fn shares_of_connections_use_all_of_the_limit() {
         for limit in 1..40 {
             for n in 1..7 {
-                let bound = Bound::places(Key::from_text(&format!("k{limit}")), limit);
+                let bound =
+                    LimitSpec::connections(LimitKey::from_text(&format!("k{limit}")), limit);
                 assert_eq!(sum(&bound, &members(n)), u64::from(limit));
             }
         }
-        let bound = Bound::places(Key::from_text("k"), 20);
+        let bound = LimitSpec::connections(LimitKey::from_text("k"), 20);
         assert_eq!(safe(&bound, &members(3), NodeId(4)), 0);
     }
 
@@ -110,7 +111,7 @@ mod tests {
     fn shares_of_rates_hold_back_one_event_per_additional_node() {
         for events in [1, 5, 29, 30, 31, 100, 5000] {
             let rate = Rate { events, period: Duration::from_secs(60) };
-            let bound = Bound::events(Key::from_text("k"), rate);
+            let bound = LimitSpec::events(LimitKey::from_text("k"), rate);
             assert_eq!(sum(&bound, &members(1)), events);
             let three = sum(&bound, &members(3));
             let expected = if events < 30 { 0 } else { events - 2 };
@@ -122,7 +123,9 @@ mod tests {
     fn a_larger_limit_never_means_a_smaller_share() {
         for limit in 1..40 {
             for node in members(4) {
-                let share = |n| safe(&Bound::places(Key::from_text("k"), n), &members(4), node);
+                let share = |n| {
+                    safe(&LimitSpec::connections(LimitKey::from_text("k"), n), &members(4), node)
+                };
                 assert!(share(limit) <= share(limit + 1));
             }
         }
@@ -131,7 +134,8 @@ mod tests {
     #[test]
     fn remainders_are_spread_across_nodes() {
         let first = |k: u64| {
-            let bound = Bound::places(Key::from_text(&format!("max-smtp-out d{k}/v")), 1);
+            let bound =
+                LimitSpec::connections(LimitKey::from_text(&format!("max-smtp-out d{k}/v")), 1);
             members(3).into_iter().find(|node| safe(&bound, &members(3), *node) == 1)
         };
         for node in members(3) {

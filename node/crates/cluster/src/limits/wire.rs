@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_delivery::limits::{Bound, Key, Measure};
+use convoy_delivery::limits::{LimitKey, LimitKind, LimitSpec};
 use convoy_proto::limits as proto;
 
-use super::protocol::{Answer, Ask, Grant, Item};
+use super::protocol::{Grant, Item, LeaseRequest, LeaseResponse};
 
 /// Maximum number of items in one request. Leased limits come first and a coordinator leases fewer
 /// than this, so they are never cut off.
@@ -24,10 +24,10 @@ fn from_nodes(nodes: proto::Nodes) -> Vec<NodeId> {
     nodes.ids.into_iter().map(NodeId).collect()
 }
 
-fn bound(bound: &Bound) -> proto::Bound {
+fn bound(bound: &LimitSpec) -> proto::Bound {
     let (step, gap) = match bound.measure {
-        Measure::Places => (0, Duration::ZERO),
-        Measure::Events { step, gap } => (step, gap),
+        LimitKind::Places => (0, Duration::ZERO),
+        LimitKind::Events { step, gap } => (step, gap),
     };
     proto::Bound {
         key: bound.key.as_str().to_owned(),
@@ -39,20 +39,20 @@ fn bound(bound: &Bound) -> proto::Bound {
 }
 
 /// Decodes a limit. Returns `None` if it is missing or invalid.
-fn from_bound(bound: Option<proto::Bound>) -> Option<Bound> {
+fn from_bound(bound: Option<proto::Bound>) -> Option<LimitSpec> {
     let bound = bound?;
     let period = Duration::from_micros(bound.period_us);
     let measure = if bound.period_us == 0 {
-        Measure::Places
+        LimitKind::Places
     } else {
-        Measure::Events { step: bound.step.max(1), gap: Duration::from_micros(bound.gap_us) }
+        LimitKind::Events { step: bound.step.max(1), gap: Duration::from_micros(bound.gap_us) }
     };
-    let is_sound = bound.units > 0 && !bound.key.is_empty();
-    let key = Key::from_text(&bound.key);
-    is_sound.then_some(Bound { key, measure, units: bound.units, period })
+    let is_valid = bound.units > 0 && !bound.key.is_empty();
+    let key = LimitKey::from_text(&bound.key);
+    is_valid.then_some(LimitSpec { key, measure, units: bound.units, period })
 }
 
-pub(super) fn ask(group: GroupId, ask: &Ask) -> proto::Ask {
+pub(super) fn ask(group: GroupId, ask: &LeaseRequest) -> proto::Ask {
     let item = |item: &Item| proto::Item {
         bound: Some(bound(&item.bound)),
         amount: item.amount,
@@ -73,7 +73,7 @@ pub(super) fn ask(group: GroupId, ask: &Ask) -> proto::Ask {
     }
 }
 
-pub(super) fn from_ask(node: NodeId, incarnation: u64, ask: proto::Ask) -> (GroupId, Ask) {
+pub(super) fn from_ask(node: NodeId, incarnation: u64, ask: proto::Ask) -> (GroupId, LeaseRequest) {
     let item = |item: proto::Item| {
         Some(Item {
             bound: from_bound(item.bound)?,
@@ -85,7 +85,7 @@ pub(super) fn from_ask(node: NodeId, incarnation: u64, ask: proto::Ask) -> (Grou
         })
     };
     let group = GroupId(ask.group);
-    let ask = Ask {
+    let ask = LeaseRequest {
         node,
         incarnation,
         number: ask.number,
@@ -98,7 +98,7 @@ pub(super) fn from_ask(node: NodeId, incarnation: u64, ask: proto::Ask) -> (Grou
     (group, ask)
 }
 
-pub(super) fn answer(group: GroupId, answer: &Answer) -> proto::Answer {
+pub(super) fn answer(group: GroupId, answer: &LeaseResponse) -> proto::Answer {
     let grant = |grant: &Grant| proto::Grant {
         bound: Some(bound(&grant.bound)),
         serial: grant.serial,
@@ -117,7 +117,7 @@ pub(super) fn answer(group: GroupId, answer: &Answer) -> proto::Answer {
     }
 }
 
-pub(super) fn from_answer(answer: proto::Answer) -> (GroupId, Answer) {
+pub(super) fn from_answer(answer: proto::Answer) -> (GroupId, LeaseResponse) {
     let grant = |grant: proto::Grant| {
         Some(Grant {
             bound: from_bound(grant.bound)?,
@@ -128,7 +128,7 @@ pub(super) fn from_answer(answer: proto::Answer) -> (GroupId, Answer) {
         })
     };
     let group = GroupId(answer.group);
-    let answer = Answer {
+    let answer = LeaseResponse {
         number: answer.number,
         epoch: answer.epoch,
         learning: answer.learning,
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn requests_and_responses_round_trip() {
         let rate = Rate { events: 700, period: Duration::from_secs(3600) };
-        let bound = Bound::events(Key::from_text("max-msg-rate x/v"), rate);
+        let bound = LimitSpec::events(LimitKey::from_text("max-msg-rate x/v"), rate);
         let item = Item {
             bound,
             amount: 3,
@@ -157,7 +157,7 @@ mod tests {
             wanted: 5,
             wait: Duration::from_millis(40),
         };
-        let said = Ask {
+        let original = LeaseRequest {
             node: NodeId(2),
             incarnation: 11,
             number: 4,
@@ -167,18 +167,18 @@ mod tests {
             right: Some(vec![NodeId(1)]),
             items: vec![item],
         };
-        let heard = from_ask(NodeId(2), 11, ask(GroupId(5), &said));
+        let decoded = from_ask(NodeId(2), 11, ask(GroupId(5), &original));
         // Durations are rounded to microseconds on the wire, so they are not compared.
-        let heard_gap = &heard.1.items[0].bound.measure;
-        assert!(matches!(heard_gap, Measure::Events { step: 14, .. }));
+        let decoded_measure = &decoded.1.items[0].bound.measure;
+        assert!(matches!(decoded_measure, LimitKind::Events { step: 14, .. }));
         assert_eq!(
-            (heard.0, &heard.1.members, &heard.1.right),
-            (GroupId(5), &said.members, &said.right)
+            (decoded.0, &decoded.1.members, &decoded.1.right),
+            (GroupId(5), &original.members, &original.right)
         );
-        assert_eq!(heard.1.items[0].grant, Some((7, 9)));
-        let places = Bound::places(Key::from_text("max-smtp-out x/v"), 20);
+        assert_eq!(decoded.1.items[0].grant, Some((7, 9)));
+        let places = LimitSpec::connections(LimitKey::from_text("max-smtp-out x/v"), 20);
         let grant = Grant { bound: places, serial: 8, amount: Some(0), keep: true, wait: None };
-        let said = Answer {
+        let original = LeaseResponse {
             number: 4,
             epoch: 7,
             learning: true,
@@ -186,6 +186,6 @@ mod tests {
             right: None,
             grants: vec![grant],
         };
-        assert_eq!(from_answer(answer(GroupId(5), &said)), (GroupId(5), said));
+        assert_eq!(from_answer(answer(GroupId(5), &original)), (GroupId(5), original));
     }
 }

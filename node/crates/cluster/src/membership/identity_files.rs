@@ -16,19 +16,19 @@ use std::path::{Path, PathBuf};
 use convoy_base::id::NodeId;
 use serde_json::{Value, json};
 
-pub(crate) use self::copy::{Fault, Inspection, inspect};
+pub(crate) use self::copy::{FileDamage, Inspection, inspect};
 
 pub(crate) const IDENTITY: &str = "identity.json";
-pub(crate) const AUTHORITY: &str = "authority.pem";
+pub(crate) const CA_PEM: &str = "authority.pem";
 /// Certificate and key in one file, so that they are replaced together.
-pub(crate) const OWN: &str = "node.pem";
+pub(crate) const NODE_PEM: &str = "node.pem";
 /// The key of a node that is joining.
 const PENDING: &str = "joining.pem";
 const FORMAT: u64 = 1;
 
 /// The identity of a node within its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Card {
+pub struct NodeIdentity {
     /// The cluster's ID.
     pub cluster: String,
     /// The node's ID.
@@ -51,9 +51,9 @@ pub struct Card {
 
 /// The content of all identity files.
 #[derive(Clone)]
-pub struct Kept {
+pub struct IdentityFiles {
     /// The node's identity.
-    pub card: Card,
+    pub card: NodeIdentity,
     /// The CA certificate, followed by those of the next or previous CA during a rotation.
     pub authority_pem: String,
     /// The node's certificate and key.
@@ -62,7 +62,7 @@ pub struct Kept {
 
 /// An error from reading or writing the identity files.
 #[derive(Debug, thiserror::Error)]
-pub enum FilesError {
+pub enum IdentityFilesError {
     /// A file system operation failed.
     #[error("{}: {source}", path.display())]
     Io {
@@ -86,7 +86,7 @@ pub enum FilesError {
 /// # Errors
 ///
 /// See [`IdentityFilesError`].
-pub fn read(directory: &Path) -> Result<Option<Kept>, FilesError> {
+pub fn read(directory: &Path) -> Result<Option<IdentityFiles>, IdentityFilesError> {
     Ok(inspect(directory, |_| Ok(()))?.map(|found| found.kept))
 }
 
@@ -95,15 +95,15 @@ pub fn read(directory: &Path) -> Result<Option<Kept>, FilesError> {
 /// # Errors
 ///
 /// See [`IdentityFilesError`].
-pub fn write(directory: &Path, kept: &Kept) -> Result<(), FilesError> {
-    let failed = |source| FilesError::Io { path: directory.to_owned(), source };
-    make(directory)?;
+pub fn write(directory: &Path, kept: &IdentityFiles) -> Result<(), IdentityFilesError> {
+    let failed = |source| IdentityFilesError::Io { path: directory.to_owned(), source };
+    create_directory(directory)?;
     replace(directory, copy::COPY, &copy::copy_text(kept, true))?;
     // The order matters. After a crash in between, the outdated CA file makes the node renew again.
     // In the opposite order, it would keep a certificate from a CA that the other nodes are about
     // to stop trusting.
-    replace(directory, OWN, &kept.own_pem)?;
-    replace(directory, AUTHORITY, &kept.authority_pem)?;
+    replace(directory, NODE_PEM, &kept.own_pem)?;
+    replace(directory, CA_PEM, &kept.authority_pem)?;
     replace(directory, IDENTITY, &copy::identity_text(kept))?;
     replace(directory, copy::COPY, &copy::copy_text(kept, false))?;
     match fs::remove_file(directory.join(PENDING)) {
@@ -112,8 +112,8 @@ pub fn write(directory: &Path, kept: &Kept) -> Result<(), FilesError> {
     }
 }
 
-fn make(directory: &Path) -> Result<(), FilesError> {
-    let failed = |source| FilesError::Io { path: directory.to_owned(), source };
+fn create_directory(directory: &Path) -> Result<(), IdentityFilesError> {
+    let failed = |source| IdentityFilesError::Io { path: directory.to_owned(), source };
     fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
     directory.parent().map_or(Ok(()), sync)
 }
@@ -129,8 +129,8 @@ pub fn pending_key(directory: &Path) -> Option<String> {
 /// # Errors
 ///
 /// See [`IdentityFilesError`].
-pub fn keep_pending_key(directory: &Path, pem: &str) -> Result<(), FilesError> {
-    make(directory)?;
+pub fn store_pending_key(directory: &Path, pem: &str) -> Result<(), IdentityFilesError> {
+    create_directory(directory)?;
     replace(directory, PENDING, pem)
 }
 
@@ -139,15 +139,16 @@ pub fn keep_pending_key(directory: &Path, pem: &str) -> Result<(), FilesError> {
 /// # Errors
 ///
 /// See [`IdentityFilesError`].
-pub fn write_card(directory: &Path, card: &Card) -> Result<(), FilesError> {
+pub fn write_identity(directory: &Path, card: &NodeIdentity) -> Result<(), IdentityFilesError> {
     let source = io::ErrorKind::NotFound.into();
-    let kept = read(directory)?.ok_or(FilesError::Io { path: directory.join(IDENTITY), source })?;
-    write(directory, &Kept { card: card.clone(), ..kept })
+    let kept = read(directory)?
+        .ok_or(IdentityFilesError::Io { path: directory.join(IDENTITY), source })?;
+    write(directory, &IdentityFiles { card: card.clone(), ..kept })
 }
 
-fn replace(directory: &Path, name: &str, content: &str) -> Result<(), FilesError> {
+fn replace(directory: &Path, name: &str, content: &str) -> Result<(), IdentityFilesError> {
     let (path, new) = (directory.join(name), directory.join(format!("{name}.new")));
-    let failed = |source| FilesError::Io { path: path.clone(), source };
+    let failed = |source| IdentityFilesError::Io { path: path.clone(), source };
     let mut options = OpenOptions::new();
     options.write(true).create_new(true).mode(0o600);
     let file = match options.open(&new) {
@@ -163,13 +164,13 @@ fn replace(directory: &Path, name: &str, content: &str) -> Result<(), FilesError
     sync(directory)
 }
 
-fn sync(directory: &Path) -> Result<(), FilesError> {
+fn sync(directory: &Path) -> Result<(), IdentityFilesError> {
     File::open(directory)
         .and_then(|opened| opened.sync_all())
-        .map_err(|source| FilesError::Io { path: directory.to_owned(), source })
+        .map_err(|source| IdentityFilesError::Io { path: directory.to_owned(), source })
 }
 
-fn card_object(card: &Card) -> Value {
+fn identity_json(card: &NodeIdentity) -> Value {
     let members: serde_json::Map<String, Value> =
         card.members.iter().map(|(node, at)| (node.0.to_string(), at.clone().into())).collect();
     json!({
@@ -185,7 +186,7 @@ fn card_object(card: &Card) -> Value {
     })
 }
 
-fn parse(text: &str) -> Result<Card, String> {
+fn parse(text: &str) -> Result<NodeIdentity, String> {
     let object: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let missing = |what: &str| format!("`{what}` is missing");
     let number = |what: &str| object[what].as_u64().ok_or_else(|| missing(what));
@@ -198,7 +199,7 @@ fn parse(text: &str) -> Result<Card, String> {
     let member = |(node, address): (&String, &Value)| {
         Some((NodeId(node.parse().ok()?), address.as_str()?.to_owned()))
     };
-    Ok(Card {
+    Ok(NodeIdentity {
         cluster: word("cluster")?.to_owned(),
         node: NodeId(number("node")?),
         partitions: u32::try_from(number("partitions")?).map_err(|_| missing("partitions"))?,
@@ -219,8 +220,8 @@ mod tests {
 
     use super::*;
 
-    fn kept() -> Kept {
-        let card = Card {
+    fn kept() -> IdentityFiles {
+        let card = NodeIdentity {
             cluster: "c1".to_owned(),
             node: NodeId(3),
             partitions: 8,
@@ -230,7 +231,7 @@ mod tests {
             members: [(NodeId(1), "mx1:2526".to_owned())].into(),
             joined_by: "ab01".to_owned(),
         };
-        Kept { card, authority_pem: "authority".to_owned(), own_pem: "own".to_owned() }
+        IdentityFiles { card, authority_pem: "authority".to_owned(), own_pem: "own".to_owned() }
     }
 
     #[test]
@@ -249,7 +250,7 @@ mod tests {
                 ("authority", "own")
             );
         }
-        for name in [IDENTITY, AUTHORITY, OWN, copy::COPY] {
+        for name in [IDENTITY, CA_PEM, NODE_PEM, copy::COPY] {
             let mode = fs::metadata(directory.join(name)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{name}");
         }
@@ -263,24 +264,24 @@ mod tests {
         write(&directory, &kept()).unwrap();
         // A file cannot be renamed over a directory, so the write stops here as it would in a
         // crash.
-        fs::remove_file(directory.join(OWN)).unwrap();
-        fs::create_dir(directory.join(OWN)).unwrap();
-        let newer = Kept { authority_pem: "newer".to_owned(), ..kept() };
+        fs::remove_file(directory.join(NODE_PEM)).unwrap();
+        fs::create_dir(directory.join(NODE_PEM)).unwrap();
+        let newer = IdentityFiles { authority_pem: "newer".to_owned(), ..kept() };
         assert!(write(&directory, &newer).is_err());
-        assert_eq!(fs::read_to_string(directory.join(AUTHORITY)).unwrap(), "authority");
+        assert_eq!(fs::read_to_string(directory.join(CA_PEM)).unwrap(), "authority");
     }
 
     #[test]
     fn damaged_identity_file_is_reported() {
         let spool = tempfile::tempdir().unwrap();
-        for (content, told) in [
+        for (content, expected) in [
             ("{", "EOF"),
             ("{\"format\": 2}", "newer mtad"),
             ("{\"format\": 1}", "`members` is missing"),
         ] {
             fs::write(spool.path().join(IDENTITY), content).unwrap();
             let error = read(spool.path()).err().unwrap().to_string();
-            assert!(error.contains(told), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

@@ -24,18 +24,18 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
-use super::identity_files::Card;
+use super::identity_files::NodeIdentity;
 use super::reachability::Greeter;
 use super::token::{BadToken, JoinToken};
-use crate::pki::ca::{self, AuthorityError, Pair};
+use crate::pki::ca::{self, CaError, CertifiedKeyPem};
 use crate::pki::credentials::{Credentials, CredentialsError, JOIN_PROTOCOL};
 use crate::pki::subject::ANY_NODE;
 
 /// Timeout for the member's response, including the time for its Raft commit.
-const TIME_LIMIT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to keep retrying, enough for a cluster without a leader to elect one.
-const PATIENCE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_FOR: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The details that a joining node sends about itself.
 #[derive(Clone, Debug)]
@@ -113,7 +113,7 @@ pub enum JoinError {
     },
     /// The node's key cannot be generated.
     #[error(transparent)]
-    Key(#[from] AuthorityError),
+    Key(#[from] CaError),
     /// The credentials received from the cluster cannot be stored.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
@@ -167,8 +167,8 @@ pub async fn join(
     token: &JoinToken,
     applicant: Applicant,
     credentials: &Credentials,
-    tell: impl Fn(&str),
-) -> Result<Card, JoinError> {
+    on_retry: impl Fn(&str),
+) -> Result<NodeIdentity, JoinError> {
     if token.expires_at <= Timestamp::now() {
         return Err(JoinError::Expired(token.expires_at));
     }
@@ -193,12 +193,12 @@ pub async fn join(
         public_key: key.public().into(),
         greeting: greeter.as_ref().map(|at| at.greeting.to_vec().into()).unwrap_or_default(),
     };
-    let answered = ask_until_let_in(address, token.fingerprint, request, tell).await;
+    let answered = join_with_retries(address, token.fingerprint, request, on_retry).await;
     if let Some(greeter) = greeter {
         greeter.end().await;
     }
     let reply = answered?;
-    let card = Card {
+    let card = NodeIdentity {
         cluster: reply.cluster,
         node: NodeId(reply.node_id),
         partitions: reply.partitions,
@@ -208,28 +208,28 @@ pub async fn join(
         members: reply.members.into_iter().map(|m| (NodeId(m.node_id), m.address)).collect(),
         joined_by: HEXLOWER.encode(&token.fingerprint),
     };
-    let own = Pair { certificate_pem: reply.certificate, key_pem: key.pem() };
+    let own = CertifiedKeyPem { certificate_pem: reply.certificate, key_pem: key.pem() };
     credentials.install(card.clone(), &reply.authority, &own)?;
     Ok(card)
 }
 
 /// Sends the join request, retrying temporary errors. Retries are safe because the cluster
 /// recognises the node by its key.
-async fn ask_until_let_in(
+async fn join_with_retries(
     address: &str,
     fingerprint: [u8; 32],
     request: proto::JoinRequest,
-    tell: impl Fn(&str),
+    on_retry: impl Fn(&str),
 ) -> Result<proto::JoinReply, JoinError> {
-    let (deadline, mut told) = (monotonic() + PATIENCE, String::new());
+    let (deadline, mut last_reason) = (monotonic() + RETRY_FOR, String::new());
     loop {
         match attempt(address, fingerprint, request.clone()).await {
             Err(JoinError::Later { reason, .. }) if monotonic() < deadline => {
-                if told != reason {
-                    tell(&reason);
-                    told = reason;
+                if last_reason != reason {
+                    on_retry(&reason);
+                    last_reason = reason;
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             answered => return answered,
         }
@@ -243,14 +243,14 @@ async fn attempt(
 ) -> Result<proto::JoinReply, JoinError> {
     let unreachable =
         |reason: String| JoinError::Unreachable { address: address.to_owned(), reason };
-    let stream = tokio::time::timeout(TIME_LIMIT, connect(address, fingerprint))
+    let stream = tokio::time::timeout(REQUEST_TIMEOUT, connect(address, fingerprint))
         .await
         .map_err(|_| unreachable("the connection timed out".to_owned()))?
         .map_err(|error| unreachable(error.to_string()))?;
-    ask(stream, request).await.map_err(|status| refused(address, &status))
+    send_request(stream, request).await.map_err(|status| error_from_status(address, &status))
 }
 
-fn refused(address: &str, status: &Status) -> JoinError {
+fn error_from_status(address: &str, status: &Status) -> JoinError {
     let reason = status.message().to_owned();
     match status.code() {
         Code::Unauthenticated | Code::FailedPrecondition | Code::InvalidArgument => {
@@ -260,7 +260,7 @@ fn refused(address: &str, status: &Status) -> JoinError {
     }
 }
 
-async fn ask(
+async fn send_request(
     stream: TlsStream<TcpStream>,
     request: proto::JoinRequest,
 ) -> Result<proto::JoinReply, Status> {
@@ -270,7 +270,7 @@ async fn ask(
         std::future::ready(stream)
     });
     let channel = Endpoint::from_static("http://node.convoy.internal")
-        .timeout(TIME_LIMIT)
+        .timeout(REQUEST_TIMEOUT)
         .connect_with_connector(connector)
         .await
         .map_err(|error| Status::unavailable(error.to_string()))?;
@@ -281,7 +281,7 @@ async fn connect(address: &str, fingerprint: [u8; 32]) -> io::Result<TlsStream<T
     let tcp = TcpStream::connect(address).await?;
     tcp.set_nodelay(true)?;
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let verifier = ByFingerprint { fingerprint, provider: Arc::clone(&provider) };
+    let verifier = FingerprintVerifier { fingerprint, provider: Arc::clone(&provider) };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(io::Error::other)?
@@ -297,12 +297,12 @@ async fn connect(address: &str, fingerprint: [u8; 32]) -> io::Result<TlsStream<T
 /// A certificate verifier that trusts only the CA with this fingerprint. The server must include
 /// that CA in its chain.
 #[derive(Debug)]
-struct ByFingerprint {
+struct FingerprintVerifier {
     fingerprint: [u8; 32],
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for ByFingerprint {
+impl ServerCertVerifier for FingerprintVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -311,8 +311,8 @@ impl ServerCertVerifier for ByFingerprint {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let mut shown = intermediates.iter();
-        let authority = shown.find(|c| ca::fingerprint(c) == self.fingerprint);
+        let mut presented = intermediates.iter();
+        let authority = presented.find(|c| ca::fingerprint(c) == self.fingerprint);
         let Some(authority) = authority else {
             let text = "the token belongs to another cluster: its CA fingerprint does not match";
             return Err(rustls::Error::General(text.to_owned()));

@@ -10,19 +10,19 @@ use convoy_config::syntax::host_port;
 use convoy_proto::join as proto;
 use convoy_proto::join::join_server::{Join, JoinServer};
 use convoy_state::api::Meta;
-use convoy_state::meta::model::{Change, Changed, Cluster, Standing};
+use convoy_state::meta::model::{Change, ChangeOutcome, Cluster, MemberLifecycle};
 use tonic::{Request, Response, Status};
 use tracing::{info, warn};
 
 use super::reachability::reach;
 use super::token;
-use crate::pki::ca::Authority;
+use crate::pki::ca::ClusterCa;
 use crate::rpc::accept::Caller;
 
 /// Maximum size of a request. A real one is a few hundred bytes.
-const REQUEST_MOST: usize = 16 << 10;
+const MAX_REQUEST_BYTES: usize = 16 << 10;
 /// Maximum length of the host name and of the version.
-const NAME_MOST: usize = 255;
+const MAX_NAME_BYTES: usize = 255;
 
 /// The gRPC service that admits new nodes.
 pub struct JoinService {
@@ -33,7 +33,7 @@ pub struct JoinService {
 /// Creates the gRPC server. New nodes are given this node's partition count.
 #[must_use]
 pub fn server(meta: Arc<dyn Meta>, partitions: u32) -> JoinServer<JoinService> {
-    JoinServer::new(JoinService { meta, partitions }).max_decoding_message_size(REQUEST_MOST)
+    JoinServer::new(JoinService { meta, partitions }).max_decoding_message_size(MAX_REQUEST_BYTES)
 }
 
 #[tonic::async_trait]
@@ -50,7 +50,7 @@ impl Join for JoinService {
         };
         let request = request.into_inner();
         let (name, address) = (request.name.clone(), request.address.clone());
-        match self.let_in(request).await {
+        match self.handle_join(request).await {
             Ok(reply) => {
                 info!("{name} at {address} joined the cluster as n{}", reply.node_id);
                 Ok(Response::new(reply))
@@ -64,17 +64,18 @@ impl Join for JoinService {
 }
 
 impl JoinService {
-    async fn let_in(&self, request: proto::JoinRequest) -> Result<proto::JoinReply, Status> {
+    async fn handle_join(&self, request: proto::JoinRequest) -> Result<proto::JoinReply, Status> {
         let cluster = Arc::clone(&self.meta.cluster().borrow());
         let identity = cluster.identity.as_ref();
         let identity = identity
             .ok_or_else(|| Status::unavailable("this node does not belong to a cluster yet"))?;
-        let authority = Authority::of(identity).map_err(|e| Status::internal(e.to_string()))?;
+        let ca = ClusterCa::of(identity).map_err(|e| Status::internal(e.to_string()))?;
         let host = check(&request, &cluster)?;
         // Connect back only if the token is valid, so that an unauthenticated client cannot make
         // this node connect to arbitrary addresses.
-        let is_tried = !request.greeting.is_empty() && is_good(&request, &cluster);
-        if is_tried {
+        let check_reachability =
+            !request.greeting.is_empty() && has_valid_token(&request, &cluster);
+        if check_reachability {
             let me = self.meta.me();
             let reached = reach(&request.address, &request.greeting).await;
             reached.map_err(|why| {
@@ -85,20 +86,19 @@ impl JoinService {
         // Issue a trial certificate first, so that a request that cannot be certified does not use
         // up the token.
         let certify = |node| {
-            authority
-                .node(node, &host, &request.public_key, Timestamp::now())
+            ca.node(node, &host, &request.public_key, Timestamp::now())
                 .map_err(|error| Status::failed_precondition(error.to_string()))
         };
         certify(NodeId(0))?;
         let node = self.admit(&request, &cluster).await?;
-        if is_tried {
-            self.retire_former(node, &request.address).await;
+        if check_reachability {
+            self.remove_previous_at_address(node, &request.address).await;
         }
         Ok(proto::JoinReply {
             node_id: node.0,
             cluster: identity.id.clone(),
             certificate: certify(node)?,
-            authority: authority.trusted_pem().to_owned(),
+            authority: ca.trusted_pem().to_owned(),
             partitions: self.partitions,
             members: members(&cluster),
         })
@@ -107,13 +107,15 @@ impl JoinService {
     /// Removes earlier members that had the new node's address. Such a member is gone, because its
     /// disk was lost or its machine was reused, and the cluster would otherwise keep waiting for
     /// it.
-    async fn retire_former(&self, new: NodeId, address: &str) {
+    async fn remove_previous_at_address(&self, new: NodeId, address: &str) {
         let cluster = Arc::clone(&self.meta.cluster().borrow());
         let former = cluster.members.iter().filter(|(node, member)| {
-            **node < new && member.address == address && member.standing != Standing::Removing
+            **node < new
+                && member.address == address
+                && member.standing != MemberLifecycle::Removing
         });
         for (node, _) in former {
-            match self.meta.change(Change::set_standing(*node, Standing::Removing)).await {
+            match self.meta.change(Change::set_standing(*node, MemberLifecycle::Removing)).await {
                 Ok(_) => info!("{new} has the address of {node}, removing {node}"),
                 Err(error) => {
                     warn!("{new} has the address of {node}, which could not be removed: {error}")
@@ -139,11 +141,13 @@ impl JoinService {
         )
         .in_zone(cluster.storable_zone(zone::parse(&request.zone).ok()));
         match self.meta.change(change).await {
-            Ok(Changed::Number(node)) => Ok(NodeId(node)),
-            Ok(Changed::Done | Changed::Refused) => Err(Status::unauthenticated(reason(
-                cluster.tokens.get(&hash).map(|token| token.expires_at),
-                Timestamp::now(),
-            ))),
+            Ok(ChangeOutcome::Number(node)) => Ok(NodeId(node)),
+            Ok(ChangeOutcome::Done | ChangeOutcome::Refused) => {
+                Err(Status::unauthenticated(rejection_reason(
+                    cluster.tokens.get(&hash).map(|token| token.expires_at),
+                    Timestamp::now(),
+                )))
+            }
             Err(error) => Err(Status::unavailable(format!(
                 "the cluster cannot admit nodes at the moment ({error}): try again"
             ))),
@@ -152,14 +156,14 @@ impl JoinService {
 }
 
 /// Whether the request has a known token, or comes from a node that was already admitted with it.
-fn is_good(request: &proto::JoinRequest, cluster: &Cluster) -> bool {
+fn has_valid_token(request: &proto::JoinRequest, cluster: &Cluster) -> bool {
     let claim = token::claim(&request.secret, &request.public_key);
     cluster.tokens.contains_key(&token::hash(&request.secret))
         || cluster.members.values().any(|member| member.claim == Some(claim))
 }
 
 /// Explains why a token was rejected, as far as this node knows.
-fn reason(expires_at: Option<Timestamp>, now: Timestamp) -> String {
+fn rejection_reason(expires_at: Option<Timestamp>, now: Timestamp) -> String {
     match expires_at {
         Some(expired) if expired <= now => format!("the token expired at {expired}"),
         _ => "the token is not known: it was used already, has expired, or belongs to another \
@@ -172,7 +176,7 @@ fn reason(expires_at: Option<Timestamp>, now: Timestamp) -> String {
 fn check(request: &proto::JoinRequest, cluster: &Cluster) -> Result<String, Status> {
     let (host, _) = host_port::split(&request.address)
         .map_err(|error| Status::failed_precondition(error.to_string()))?;
-    if request.name.len() > NAME_MOST || request.version.len() > NAME_MOST {
+    if request.name.len() > MAX_NAME_BYTES || request.version.len() > MAX_NAME_BYTES {
         return Err(Status::invalid_argument("name or version is too long"));
     }
     if !request.zone.is_empty() {

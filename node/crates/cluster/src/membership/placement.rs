@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_state::meta::model::{Cluster, Placement, Standing};
+use convoy_state::meta::model::{Cluster, MemberLifecycle, Placement};
 use sha2::{Digest as _, Sha256};
 
 /// The desired placements of `groups` that differ from the cluster's current ones.
@@ -33,7 +33,7 @@ fn place(
     group: GroupId,
     leads: &mut BTreeMap<NodeId, usize>,
 ) -> Option<Placement> {
-    let staying = cluster.members.iter().filter(|(_, m)| m.standing != Standing::Removing);
+    let staying = cluster.members.iter().filter(|(_, m)| m.standing != MemberLifecycle::Removing);
     let mut rest: Vec<NodeId> = staying.map(|(node, _)| *node).collect();
     rest.sort_by_key(|node| std::cmp::Reverse(weight(group, *node)));
     let mut nodes = take_voters(cluster, &mut rest);
@@ -143,7 +143,7 @@ mod tests {
     fn draining_node_keeps_its_replicas_and_is_never_the_preferred_leader() {
         let mut cluster = cluster(1..=3);
         apply(&mut cluster, &groups(10));
-        let member = Member { standing: Standing::Draining, ..Member::default() };
+        let member = Member { standing: MemberLifecycle::Draining, ..Member::default() };
         cluster.members.insert(NodeId(2), member);
         apply(&mut cluster, &groups(10));
         assert!(cluster.placement.values().all(|p| p.voters.contains(&NodeId(2))));
@@ -154,7 +154,7 @@ mod tests {
     fn a_node_that_is_removed_loses_its_replicas() {
         let mut cluster = cluster(1..=4);
         apply(&mut cluster, &groups(10));
-        let member = Member { standing: Standing::Removing, ..Member::default() };
+        let member = Member { standing: MemberLifecycle::Removing, ..Member::default() };
         cluster.members.insert(NodeId(3), member);
         apply(&mut cluster, &groups(10));
         for placement in cluster.placement.values() {

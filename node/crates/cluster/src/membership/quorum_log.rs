@@ -6,37 +6,43 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_state::model::GroupFigures;
+use convoy_state::model::RaftGroupStatus;
 
 /// How long a group must lack a quorum before it is logged. An election finishes within this time
 /// if one is possible.
-const PATIENCE: Duration = Duration::from_secs(5);
+const LOG_AFTER: Duration = Duration::from_secs(5);
 
 /// Tracks this node's groups that have no quorum.
 #[derive(Debug, Default)]
-pub(crate) struct Majorities {
+pub(crate) struct QuorumLog {
     missing: BTreeMap<GroupId, Instant>,
-    told: BTreeSet<GroupId>,
+    logged: BTreeSet<GroupId>,
 }
 
-impl Majorities {
+impl QuorumLog {
     /// Checks the groups of `me` and returns log lines for those that lost or regained their
     /// quorum.
-    pub(crate) fn see(&mut self, me: NodeId, groups: &[GroupFigures], now: Instant) -> Vec<String> {
-        let is_here = |one: &&GroupFigures| one.voters.contains(&me) || one.learners.contains(&me);
+    pub(crate) fn observe(
+        &mut self,
+        me: NodeId,
+        groups: &[RaftGroupStatus],
+        now: Instant,
+    ) -> Vec<String> {
+        let is_here =
+            |one: &&RaftGroupStatus| one.voters.contains(&me) || one.learners.contains(&me);
         let stuck = groups.iter().filter(is_here).filter(|one| !one.is_led(me));
         let stuck: BTreeSet<GroupId> = stuck.map(|one| one.group).collect();
         self.missing.retain(|group, _| stuck.contains(group));
         for group in stuck {
             self.missing.entry(group).or_insert(now);
         }
-        let long = |since: &Instant| now.saturating_duration_since(*since) >= PATIENCE;
+        let long = |since: &Instant| now.saturating_duration_since(*since) >= LOG_AFTER;
         let gone = self.missing.iter().filter(|(_, since)| long(since)).map(|(group, _)| *group);
-        let gone: Vec<GroupId> = gone.filter(|group| !self.told.contains(group)).collect();
-        let back = self.told.iter().filter(|group| !self.missing.contains_key(group));
+        let gone: Vec<GroupId> = gone.filter(|group| !self.logged.contains(group)).collect();
+        let back = self.logged.iter().filter(|group| !self.missing.contains_key(group));
         let back: Vec<GroupId> = back.copied().collect();
-        self.told.retain(|group| !back.contains(group));
-        self.told.extend(&gone);
+        self.logged.retain(|group| !back.contains(group));
+        self.logged.extend(&gone);
         let mut lines = Vec::new();
         if !gone.is_empty() {
             lines.push(format!(
@@ -67,15 +73,15 @@ mod tests {
         let (me, other, start) = (NodeId(1), NodeId(2), monotonic());
         // Builds a group led by `leader`. `seconds` is the time since this node last heard from the
         // other node.
-        let group = |leader: Option<NodeId>, seconds| GroupFigures {
+        let group = |leader: Option<NodeId>, seconds| RaftGroupStatus {
             group: GroupId(2),
             leader,
             voters: [me, other, NodeId(3)].into(),
             heard: [(other, Duration::from_secs(seconds))].into(),
-            ..GroupFigures::default()
+            ..RaftGroupStatus::default()
         };
-        let elsewhere = GroupFigures { group: GroupId(3), ..GroupFigures::default() };
-        let mut majorities = Majorities::default();
+        let elsewhere = RaftGroupStatus { group: GroupId(3), ..RaftGroupStatus::default() };
+        let mut quorum_log = QuorumLog::default();
         for (second, leader, heard, expected) in [
             (0, Some(other), 0, ""),
             (1, None, 0, ""),
@@ -88,9 +94,11 @@ mod tests {
             (18, Some(other), 0, ""),
         ] {
             let groups = [group(leader, heard), elsewhere.clone()];
-            let told = majorities.see(me, &groups, start + Duration::from_secs(second)).concat();
-            let is_expected = told.starts_with(expected) && told.is_empty() == expected.is_empty();
-            assert!(is_expected, "after {second} s: {told}");
+            let logged =
+                quorum_log.observe(me, &groups, start + Duration::from_secs(second)).concat();
+            let is_expected =
+                logged.starts_with(expected) && logged.is_empty() == expected.is_empty();
+            assert!(is_expected, "after {second} s: {logged}");
         }
     }
 }

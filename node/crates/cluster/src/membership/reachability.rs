@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 pub(crate) type Greeting = [u8; 16];
 
 /// Timeout for connecting and reading the greeting.
-const TIME_LIMIT: Duration = Duration::from_secs(3);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A temporary listener that sends the greeting to every client until it is stopped.
 pub(crate) struct Greeter {
@@ -60,7 +60,7 @@ pub(crate) async fn reach(address: &str, expected: &[u8]) -> Result<(), String> 
             Ok(_) | Err(_) => Err(SOMEBODY_ELSE.to_owned()),
         }
     };
-    match tokio::time::timeout(TIME_LIMIT, heard).await {
+    match tokio::time::timeout(CHECK_TIMEOUT, heard).await {
         Ok(heard) => heard,
         // If an existing member listens there, it stays silent and waits for a TLS handshake.
         Err(_) => Err(format!("no answer, or {SOMEBODY_ELSE}")),

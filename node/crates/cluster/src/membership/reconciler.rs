@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
-use convoy_state::api::{Groups, Meta};
+use convoy_state::api::{Meta, RaftGroups};
 use convoy_state::meta::model::{
-    Change, Changed, Cluster, Description, Member, Placement, Standing,
+    Change, ChangeOutcome, Cluster, Member, MemberLifecycle, NodeDescription, Placement,
 };
-use convoy_state::model::{GroupFigures, Moved};
+use convoy_state::model::{MoveProgress, RaftGroupStatus};
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -24,26 +24,26 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::{debug, info, warn};
 
 use super::placement;
-use super::quorum_log::Majorities;
-use super::stall_detector::Standstill;
+use super::quorum_log::QuorumLog;
+use super::stall_detector::StallDetector;
 
 /// Interval between reconciliation passes.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for one step. A step that times out is retried in a later pass.
-const STEP: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node leads a group before it transfers leadership to the preferred node.
-const SETTLE: Duration = Duration::from_secs(10);
+const MIN_LEADER_TENURE: Duration = Duration::from_secs(10);
 /// Minimum interval between two leadership transfers for balancing.
-const BETWEEN: Duration = Duration::from_secs(1);
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leadership transfer waits for the replies to final dots that are in flight.
-const FINISH: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for announcing to the cluster that this node is leaving.
-const ANNOUNCE: Duration = Duration::from_secs(2);
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A quorum that has been silent for longer than this is considered lost.
-const HEARD: Duration = Duration::from_secs(1);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for the successor to become leader.
-const TAKE_OVER: Duration = Duration::from_secs(3);
-const CUT_OFF_POLL: Duration = Duration::from_millis(250);
+const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(3);
+const HEALTH_POLL: Duration = Duration::from_millis(250);
 const TAKE_OVER_POLL: Duration = Duration::from_millis(10);
 
 /// The reconciler's interface to delivery.
@@ -60,11 +60,11 @@ pub trait Collecting: Send + Sync + 'static {
 }
 
 /// The reconciler of one node, with its dependencies.
-pub struct Steward {
+pub struct Reconciler {
     /// The meta group.
     pub meta: Arc<dyn Meta>,
     /// The Raft groups of this node.
-    pub groups: Arc<dyn Groups>,
+    pub groups: Arc<dyn RaftGroups>,
     /// The interface to delivery.
     pub sending: Arc<dyn Sending>,
     /// The interface to accounting.
@@ -72,12 +72,12 @@ pub struct Steward {
     /// The groups with a leadership transfer in progress.
     pub handing: Mutex<BTreeSet<GroupId>>,
     /// The description that this node publishes about itself; `None` until it is known.
-    pub description: watch::Receiver<Option<Description>>,
+    pub description: watch::Receiver<Option<NodeDescription>>,
 }
 
 /// The reason why a leadership transfer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Kept {
+pub enum LeaderTransferError {
     /// This node does not lead the group.
     #[error("this node does not lead {0}")]
     NotLed(GroupId),
@@ -97,7 +97,7 @@ pub enum Kept {
 
 /// The outcome of transferring all of a node's leaderships.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Left {
+pub struct TransferSummary {
     /// The groups that other nodes now lead.
     pub handed: Vec<GroupId>,
     /// The groups that no other node could take over.
@@ -108,9 +108,9 @@ pub struct Left {
 }
 
 /// A guard that marks a group's leadership transfer as in progress.
-struct Handing<'a>(&'a Steward, GroupId);
+struct TransferGuard<'a>(&'a Reconciler, GroupId);
 
-impl Drop for Handing<'_> {
+impl Drop for TransferGuard<'_> {
     fn drop(&mut self) {
         self.0.handing.lock().remove(&self.1);
     }
@@ -118,24 +118,24 @@ impl Drop for Handing<'_> {
 
 /// State kept between passes. It only affects timing and logging, never what is decided.
 #[derive(Default)]
-struct Memory {
+struct PassState {
     led_since: BTreeMap<GroupId, Instant>,
     last_transfer: Option<Instant>,
-    said: BTreeMap<GroupId, String>,
-    standstill: Standstill,
-    majorities: Majorities,
+    last_logged: BTreeMap<GroupId, String>,
+    stall_detector: StallDetector,
+    quorum_log: QuorumLog,
     /// Whether this node has published its description since it started.
     described: bool,
 }
 
-impl Steward {
+impl Reconciler {
     /// Runs until `stopped` becomes true.
     pub async fn run(self: Arc<Self>, mut stopped: watch::Receiver<bool>) {
         let mut cluster = self.meta.cluster();
         let mut description = self.description.clone();
-        let mut tick = interval(LOOK_EVERY);
+        let mut tick = interval(RECONCILE_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut memory = Memory::default();
+        let mut state = PassState::default();
         loop {
             tokio::select! {
                 _ = tick.tick() => {}
@@ -148,35 +148,35 @@ impl Steward {
                 continue;
             }
             tokio::select! {
-                () = self.look(&seen, &mut memory) => {}
+                () = self.reconcile(&seen, &mut state) => {}
                 _ = stopped.wait_for(|stopped| *stopped) => return,
             }
         }
     }
 
-    async fn look(self: &Arc<Self>, cluster: &Cluster, memory: &mut Memory) {
+    async fn reconcile(self: &Arc<Self>, cluster: &Cluster, state: &mut PassState) {
         let me = self.meta.me();
         // Log quorum loss first, because the following steps are slow without a quorum.
-        for line in memory.majorities.see(me, &self.groups.figures(), monotonic()) {
+        for line in state.quorum_log.observe(me, &self.groups.figures(), monotonic()) {
             warn!("{line}");
         }
-        self.describe(cluster, memory).await;
+        self.describe(cluster, state).await;
         let groups = self.groups.figures();
-        let led: Vec<_> = groups.iter().filter(|figures| figures.leader == Some(me)).collect();
-        memory.led_since.retain(|group, _| led.iter().any(|figures| figures.group == *group));
-        for figures in &led {
-            memory.led_since.entry(figures.group).or_insert_with(monotonic);
+        let led: Vec<_> = groups.iter().filter(|stats| stats.leader == Some(me)).collect();
+        state.led_since.retain(|group, _| led.iter().any(|stats| stats.group == *group));
+        for stats in &led {
+            state.led_since.entry(stats.group).or_insert_with(monotonic);
         }
-        if led.iter().any(|figures| figures.group == GroupId::META) {
+        if led.iter().any(|stats| stats.group == GroupId::META) {
             self.plan(cluster, &groups).await;
         }
-        for figures in led {
-            self.keep(cluster, figures, memory).await;
+        for stats in led {
+            self.reconcile_group(cluster, stats, state).await;
         }
     }
 
-    async fn change(&self, change: Change) -> Option<Changed> {
-        match timeout(STEP, self.meta.change(change)).await {
+    async fn change(&self, change: Change) -> Option<ChangeOutcome> {
+        match timeout(STEP_TIMEOUT, self.meta.change(change)).await {
             Ok(Ok(changed)) => Some(changed),
             Ok(Err(error)) => {
                 debug!("cannot change the cluster's state: {error}");
@@ -189,48 +189,49 @@ impl Steward {
     /// Publishes this node's description if the cluster has a different one. It is also published
     /// once after every start, because an unreachable node does not receive the cluster's current
     /// state.
-    async fn describe(&self, cluster: &Cluster, memory: &mut Memory) {
+    async fn describe(&self, cluster: &Cluster, state: &mut PassState) {
         let Some(description) = self.storable_description() else { return };
         let Some(known) = cluster.members.get(&self.meta.me()) else { return };
-        if !memory.described || known.description() != description {
+        if !state.described || known.description() != description {
             let change = Change::describe(self.meta.me(), &description);
-            memory.described |= self.change(change).await == Some(Changed::Done);
+            state.described |= self.change(change).await == Some(ChangeOutcome::Done);
         }
     }
 
     /// This node's description, without the fields that the cluster's format version cannot store.
-    fn storable_description(&self) -> Option<Description> {
+    fn storable_description(&self) -> Option<NodeDescription> {
         let description = self.description.borrow().clone()?;
         let zone = self.meta.cluster().borrow().storable_zone(description.zone);
-        Some(Description { zone, ..description })
+        Some(NodeDescription { zone, ..description })
     }
 
     /// As leader of the meta group, updates the placement of the groups and deletes members that
     /// have left.
-    async fn plan(&self, cluster: &Cluster, groups: &[GroupFigures]) {
+    async fn plan(&self, cluster: &Cluster, groups: &[RaftGroupStatus]) {
         // Handle replacements before placement, so that replicas move to the new node instead of
         // between existing ones.
         if let Some((old, new)) = cluster.replaced().next() {
-            let change = Change::set_standing(old, Standing::Removing);
-            if self.change(change).await == Some(Changed::Done) {
+            let change = Change::set_standing(old, MemberLifecycle::Removing);
+            if self.change(change).await == Some(ChangeOutcome::Done) {
                 info!("{new} replaces {old}");
             }
             return;
         }
         if cluster.may_switch_authority()
-            && self.change(Change::switch_authority()).await == Some(Changed::Done)
+            && self.change(Change::switch_authority()).await == Some(ChangeOutcome::Done)
         {
             info!("every node trusts the new CA, which issues all certificates from now on");
         }
-        let groups: Vec<GroupId> = groups.iter().map(|figures| figures.group).collect();
+        let groups: Vec<GroupId> = groups.iter().map(|stats| stats.group).collect();
         for (group, placement) in placement::changes(cluster, &groups) {
             info!("placing {group} on {}", names(&placement));
             self.change(Change::place(group, &placement)).await;
         }
-        let leaving = cluster.members.iter().filter(|(_, m)| m.standing == Standing::Removing);
+        let leaving =
+            cluster.members.iter().filter(|(_, m)| m.standing == MemberLifecycle::Removing);
         for (node, _) in leaving {
             if cluster.may_forget(*node)
-                && self.change(Change::forget(*node)).await == Some(Changed::Done)
+                && self.change(Change::forget(*node)).await == Some(ChangeOutcome::Done)
             {
                 info!("{node} has left the cluster");
             }
@@ -239,27 +240,27 @@ impl Steward {
 
     /// As leader of a group, moves it towards its placement and transfers leadership if
     /// appropriate.
-    async fn keep(
+    async fn reconcile_group(
         self: &Arc<Self>,
         cluster: &Cluster,
-        figures: &GroupFigures,
-        memory: &mut Memory,
+        stats: &RaftGroupStatus,
+        state: &mut PassState,
     ) {
-        let group = figures.group;
+        let group = stats.group;
         let Some(placement) = cluster.placement.get(&group) else { return };
         let me = self.meta.me();
         let stays = placement.voters.contains(&me);
         let settled = stays
-            && figures.joint.is_empty()
-            && figures.voters == placement.voters.iter().copied().collect()
-            && figures.learners == placement.learners.iter().copied().collect();
+            && stats.joint.is_empty()
+            && stats.voters == placement.voters.iter().copied().collect()
+            && stats.learners == placement.learners.iter().copied().collect();
         // The accounting collector steps down by itself if it cannot write its files.
         let may_hang = group != GroupId::ACCOUNTING;
         let drains = cluster.members.get(&me).is_some_and(|m| !m.is_active())
-            || may_hang && memory.standstill.sees(figures, monotonic());
-        if !settled && (stays || !self.give_way_before_leaving(figures, placement).await) {
-            match timeout(STEP, self.groups.move_to(group, placement.clone())).await {
-                Ok(Ok(moved)) => memory.tell(group, &moved),
+            || may_hang && state.stall_detector.is_stalled(stats, monotonic());
+        if !settled && (stays || !self.step_down_before_leaving(stats, placement).await) {
+            match timeout(STEP_TIMEOUT, self.groups.move_to(group, placement.clone())).await {
+                Ok(Ok(moved)) => state.log_step(group, &moved),
                 Ok(Err(reason)) => debug!("{reason}"),
                 Err(_) => debug!("{group}: the membership change timed out, will retry"),
             }
@@ -271,20 +272,20 @@ impl Steward {
         if settled && !placement.reached {
             self.change(Change::reached(group, placement)).await;
         }
-        self.balance(cluster, figures, placement, drains, memory).await;
+        self.balance(cluster, stats, placement, drains, state).await;
     }
 
     /// Transfers leadership to a remaining voter before this node leaves the group. Returns true if
     /// another node now leads.
-    async fn give_way_before_leaving(
+    async fn step_down_before_leaving(
         self: &Arc<Self>,
-        figures: &GroupFigures,
+        stats: &RaftGroupStatus,
         placement: &Placement,
     ) -> bool {
-        let fit = self.groups.successors(figures.group);
-        let next = placement.voters.iter().find(|node| fit.contains(node));
+        let eligible = self.groups.successors(stats.group);
+        let next = placement.voters.iter().find(|node| eligible.contains(node));
         match next {
-            Some(next) => self.give_way(figures.group, *next).await,
+            Some(next) => self.step_down(stats.group, *next).await,
             None => false,
         }
     }
@@ -292,45 +293,48 @@ impl Steward {
     async fn balance(
         self: &Arc<Self>,
         cluster: &Cluster,
-        figures: &GroupFigures,
+        stats: &RaftGroupStatus,
         placement: &Placement,
         drains: bool,
-        memory: &mut Memory,
+        state: &mut PassState,
     ) {
-        let group = figures.group;
-        let fit = self.groups.successors(group);
+        let group = stats.group;
+        let eligible = self.groups.successors(group);
         let is_active = |node: &NodeId| cluster.members.get(node).is_some_and(Member::is_active);
-        let preferred = placement.voters.first().filter(|node| fit.contains(node));
+        let preferred = placement.voters.first().filter(|node| eligible.contains(node));
         let next = match preferred {
             Some(preferred) if is_active(preferred) => *preferred,
-            _ if drains => match fit.iter().find(|node| is_active(node)) {
+            _ if drains => match eligible.iter().find(|node| is_active(node)) {
                 Some(other) => *other,
                 None => return,
             },
             _ => return,
         };
-        let patient = memory.led_since.get(&group).is_some_and(|since| since.elapsed() >= SETTLE)
-            && memory.last_transfer.is_none_or(|at| at.elapsed() >= BETWEEN);
-        if next == self.meta.me() || !(drains || patient) {
+        let may_rebalance =
+            state.led_since.get(&group).is_some_and(|since| since.elapsed() >= MIN_LEADER_TENURE)
+                && state.last_transfer.is_none_or(|at| at.elapsed() >= TRANSFER_INTERVAL);
+        if next == self.meta.me() || !(drains || may_rebalance) {
             return;
         }
-        memory.last_transfer = Some(monotonic());
+        state.last_transfer = Some(monotonic());
         if group == GroupId::ACCOUNTING
             && let Some(reason) = self.collecting.hindrance(next).await
         {
-            return memory.tell(
+            return state.log_step(
                 group,
-                &Moved::Waiting(format!("{next} cannot become the accounting collector: {reason}")),
+                &MoveProgress::Waiting(format!(
+                    "{next} cannot become the accounting collector: {reason}"
+                )),
             );
         }
-        self.give_way(group, next).await;
+        self.step_down(group, next).await;
     }
 
     /// Starts a leadership transfer and waits only briefly for it. SMTP servers may be slow to
     /// reply, and that must not delay other groups or this node's own updates. Returns true if the
     /// other node now leads.
-    async fn give_way(self: &Arc<Self>, group: GroupId, next: NodeId) -> bool {
-        let handed = timeout(BETWEEN, self.hand_over(group, next)).await;
+    async fn step_down(self: &Arc<Self>, group: GroupId, next: NodeId) -> bool {
+        let handed = timeout(TRANSFER_INTERVAL, self.hand_over(group, next)).await;
         match &handed {
             Ok(Ok(())) => info!("{next} leads {group} now"),
             Ok(Err(kept)) => debug!("{kept}"),
@@ -347,23 +351,31 @@ impl Steward {
     /// # Errors
     ///
     /// Fails if this node remains leader; it then resumes sending.
-    pub async fn hand_over(self: &Arc<Self>, group: GroupId, next: NodeId) -> Result<(), Kept> {
-        let steward = Arc::clone(self);
-        let handing = tokio::spawn(async move { steward.give(group, next).await });
-        handing.await.unwrap_or_else(|failed| Err(Kept::Failed(failed.to_string())))
+    pub async fn hand_over(
+        self: &Arc<Self>,
+        group: GroupId,
+        next: NodeId,
+    ) -> Result<(), LeaderTransferError> {
+        let reconciler = Arc::clone(self);
+        let handing = tokio::spawn(async move { reconciler.drain_and_transfer(group, next).await });
+        handing.await.unwrap_or_else(|failed| Err(LeaderTransferError::Failed(failed.to_string())))
     }
 
-    async fn give(&self, group: GroupId, next: NodeId) -> Result<(), Kept> {
+    async fn drain_and_transfer(
+        &self,
+        group: GroupId,
+        next: NodeId,
+    ) -> Result<(), LeaderTransferError> {
         if self.meta.leader(group) != Some(self.meta.me()) {
-            return Err(Kept::NotLed(group));
+            return Err(LeaderTransferError::NotLed(group));
         }
         if !self.groups.successors(group).contains(&next) {
-            return Err(Kept::NoSuccessor(group));
+            return Err(LeaderTransferError::NoSuccessor(group));
         }
         if !self.handing.lock().insert(group) {
-            return Err(Kept::UnderWay(group));
+            return Err(LeaderTransferError::UnderWay(group));
         }
-        let _handing = Handing(self, group);
+        let _handing = TransferGuard(self, group);
         // A newly elected leader starts sending shortly afterwards. Wait until it can be retired,
         // so that it does not start during the transfer.
         let retired = async {
@@ -372,19 +384,19 @@ impl Steward {
             }
         };
         // A timeout is harmless: a leader that never started sending has nothing in flight.
-        let _late = timeout(TAKE_OVER, retired).await;
+        let _late = timeout(TAKE_OVER_TIMEOUT, retired).await;
         tokio::select! {
-            idle = timeout(FINISH, self.sending.idle(group)) => if idle.is_err() {
+            idle = timeout(DRAIN_TIMEOUT, self.sending.idle(group)) => if idle.is_err() {
                 warn!("transferring leadership of {group} although some of its sessions are still \
                      running");
             },
-            () = self.standstill(group) => {
+            () = self.apply_stalled(group) => {
                 warn!("transferring leadership of {group} with delivery results not yet applied: \
                      the local disk is stalled");
             }
-            () = self.cut_off(group) => {
+            () = self.quorum_lost(group) => {
                 self.groups.resume(group);
-                return Err(Kept::NoSuccessor(group));
+                return Err(LeaderTransferError::NoSuccessor(group));
             }
         }
         let handed = self.transfer(group, next).await;
@@ -396,45 +408,48 @@ impl Steward {
 
     /// Resolves when a group has lost its quorum. No result can be recorded then, so there is no
     /// point in waiting for one.
-    async fn cut_off(&self, group: GroupId) {
+    async fn quorum_lost(&self, group: GroupId) {
         let me = self.meta.me();
         let at_work =
-            |f: &GroupFigures| f.group != group || f.is_at_work(me, GroupFigures::SILENCE);
+            |f: &RaftGroupStatus| f.group != group || f.is_at_work(me, RaftGroupStatus::SILENCE);
         while self.groups.figures().iter().all(at_work) {
-            tokio::time::sleep(CUT_OFF_POLL).await;
+            tokio::time::sleep(HEALTH_POLL).await;
         }
     }
 
     /// Resolves when this node has stopped applying a group's entries. Pending results cannot be
     /// recorded then.
-    async fn standstill(&self, group: GroupId) {
-        let mut standstill = Standstill::default();
-        let mut hangs = |f: &GroupFigures| f.group == group && standstill.sees(f, monotonic());
+    async fn apply_stalled(&self, group: GroupId) {
+        let mut detector = StallDetector::default();
+        let mut hangs =
+            |f: &RaftGroupStatus| f.group == group && detector.is_stalled(f, monotonic());
         while !self.groups.figures().iter().any(&mut hangs) {
-            tokio::time::sleep(CUT_OFF_POLL).await;
+            tokio::time::sleep(HEALTH_POLL).await;
         }
     }
 
-    async fn transfer(&self, group: GroupId, next: NodeId) -> Result<(), Kept> {
-        self.groups.transfer(group, next).await.map_err(Kept::Failed)?;
+    async fn transfer(&self, group: GroupId, next: NodeId) -> Result<(), LeaderTransferError> {
+        self.groups.transfer(group, next).await.map_err(LeaderTransferError::Failed)?;
         let taken = async {
             while self.meta.leader(group).is_none_or(|leader| leader == self.meta.me()) {
                 tokio::time::sleep(TAKE_OVER_POLL).await;
             }
         };
-        timeout(TAKE_OVER, taken).await.map_err(|_| Kept::NotTaken(group, next))
+        timeout(TAKE_OVER_TIMEOUT, taken)
+            .await
+            .map_err(|_| LeaderTransferError::NotTaken(group, next))
     }
 
     /// Concurrently transfers leadership of every group that this node leads to any eligible node.
     /// Used for draining and shutdown. Also announces that this node will lead nothing until it
     /// restarts.
-    pub async fn hand_over_all(self: &Arc<Self>) -> Left {
+    pub async fn hand_over_all(self: &Arc<Self>) -> TransferSummary {
         let me = self.meta.me();
         let led = self.groups.figures().into_iter().filter(|f| f.leader == Some(me));
-        let led: Vec<GroupId> = led.map(|figures| figures.group).collect();
-        let giving = join_all(led.iter().map(|group| self.give_away(*group)));
+        let led: Vec<GroupId> = led.map(|stats| stats.group).collect();
+        let giving = join_all(led.iter().map(|group| self.transfer_to_any(*group)));
         let (given, ()) = tokio::join!(giving, self.announce());
-        let mut left = Left::default();
+        let mut left = TransferSummary::default();
         for (group, given) in led.into_iter().zip(given) {
             match given {
                 Ok(()) => left.handed.push(group),
@@ -444,7 +459,8 @@ impl Steward {
                 }
             }
         }
-        let stuck = |f: &GroupFigures| left.kept.contains(&f.group) && !f.is_at_work(me, HEARD);
+        let stuck =
+            |f: &RaftGroupStatus| left.kept.contains(&f.group) && !f.is_at_work(me, QUORUM_TIMEOUT);
         left.stuck = self.groups.figures().iter().filter(|f| stuck(f)).map(|f| f.group).collect();
         left
     }
@@ -452,24 +468,24 @@ impl Steward {
     /// Announces that this node will lead nothing until it restarts.
     async fn announce(&self) {
         let Some(description) = self.storable_description() else { return };
-        let leaving = Description { leaving: true, ..description };
+        let leaving = NodeDescription { leaving: true, ..description };
         let change = self.change(Change::describe(self.meta.me(), &leaving));
-        if timeout(ANNOUNCE, change).await.is_err() {
+        if timeout(ANNOUNCE_TIMEOUT, change).await.is_err() {
             debug!("timed out announcing that this node is leaving");
         }
     }
 
     /// Transfers leadership of a group to the first candidate that accepts it.
-    async fn give_away(self: &Arc<Self>, group: GroupId) -> Result<(), Kept> {
-        let mut last = Kept::NoSuccessor(group);
-        for next in self.heirs(group) {
+    async fn transfer_to_any(self: &Arc<Self>, group: GroupId) -> Result<(), LeaderTransferError> {
+        let mut last = LeaderTransferError::NoSuccessor(group);
+        for next in self.candidates(group) {
             match self.hand_over(group, next).await {
-                Ok(()) | Err(Kept::NotLed(_)) => return Ok(()),
-                Err(Kept::UnderWay(_)) => {
+                Ok(()) | Err(LeaderTransferError::NotLed(_)) => return Ok(()),
+                Err(LeaderTransferError::UnderWay(_)) => {
                     while self.handing.lock().contains(&group) {
                         tokio::time::sleep(TAKE_OVER_POLL).await;
                     }
-                    last = Kept::UnderWay(group);
+                    last = LeaderTransferError::UnderWay(group);
                 }
                 Err(kept) => last = kept,
             }
@@ -479,32 +495,32 @@ impl Steward {
 
     /// The candidates for leading a group, best first. They follow the group's placement order,
     /// which spreads the groups over different nodes.
-    fn heirs(&self, group: GroupId) -> Vec<NodeId> {
+    fn candidates(&self, group: GroupId) -> Vec<NodeId> {
         let cluster = self.meta.cluster().borrow().clone();
         let placed = cluster.placement.get(&group).map(|p| p.voters.clone()).unwrap_or_default();
         let rank = |node: &NodeId| {
             let active = cluster.members.get(node).is_some_and(Member::is_active);
             (!active, placed.iter().position(|voter| voter == node).unwrap_or(usize::MAX))
         };
-        let mut heirs = self.groups.successors(group);
-        heirs.sort_by_key(rank);
-        heirs
+        let mut candidates = self.groups.successors(group);
+        candidates.sort_by_key(rank);
+        candidates
     }
 }
 
-impl Memory {
+impl PassState {
     /// Logs the outcome of a step, unless it is the same as the last one.
-    fn tell(&mut self, group: GroupId, moved: &Moved) {
+    fn log_step(&mut self, group: GroupId, moved: &MoveProgress) {
         let text = match moved {
-            Moved::There => {
-                self.said.remove(&group);
+            MoveProgress::There => {
+                self.last_logged.remove(&group);
                 return;
             }
-            Moved::Step(what) | Moved::Waiting(what) => what,
+            MoveProgress::Step(what) | MoveProgress::Waiting(what) => what,
         };
-        if self.said.get(&group) != Some(text) {
+        if self.last_logged.get(&group) != Some(text) {
             info!("{group}: {text}");
-            self.said.insert(group, text.clone());
+            self.last_logged.insert(group, text.clone());
         }
     }
 }

@@ -9,21 +9,21 @@ use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_base::id::GroupId;
-use convoy_state::model::GroupFigures;
+use convoy_state::model::RaftGroupStatus;
 
 /// How long the applied index must stand still to count as a stall. A disk that is merely slow
 /// makes progress within this time.
-const PATIENCE: Duration = Duration::from_secs(5);
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// For each group that had unapplied entries at the last check: its applied index, and since when
 /// it has had that value.
 #[derive(Debug, Default)]
-pub(crate) struct Standstill(BTreeMap<GroupId, (u64, Instant)>);
+pub(crate) struct StallDetector(BTreeMap<GroupId, (u64, Instant)>);
 
-impl Standstill {
+impl StallDetector {
     /// Checks a group. Returns true if it has been stalled for too long.
-    pub(crate) fn sees(&mut self, figures: &GroupFigures, now: Instant) -> bool {
-        let GroupFigures { group, committed, applied, .. } = *figures;
+    pub(crate) fn is_stalled(&mut self, stats: &RaftGroupStatus, now: Instant) -> bool {
+        let RaftGroupStatus { group, committed, applied, .. } = *stats;
         if committed <= applied {
             self.0.remove(&group);
             return false;
@@ -32,7 +32,7 @@ impl Standstill {
         if *was_at != applied {
             (*was_at, *since) = (applied, now);
         }
-        now.saturating_duration_since(*since) >= PATIENCE
+        now.saturating_duration_since(*since) >= STALL_TIMEOUT
     }
 }
 
@@ -53,12 +53,12 @@ mod tests {
             (&[(0, 9, 8), (3, 9, 9), (60, 10, 9)], false),
             (&[(0, 9, 8), (60, 99, 8)], true),
         ] {
-            let mut standstill = Standstill::default();
+            let mut detector = StallDetector::default();
             let mut last = false;
             for (second, committed, applied) in looks {
                 let (committed, applied) = (*committed, *applied);
-                let figures = GroupFigures { committed, applied, ..GroupFigures::default() };
-                last = standstill.sees(&figures, start + Duration::from_secs(*second));
+                let stats = RaftGroupStatus { committed, applied, ..RaftGroupStatus::default() };
+                last = detector.is_stalled(&stats, start + Duration::from_secs(*second));
             }
             assert_eq!(last, expected, "{looks:?}");
         }

@@ -94,11 +94,11 @@ impl FromStr for JoinToken {
     fn from_str(text: &str) -> Result<Self, BadToken> {
         let encoded = text.trim().strip_prefix(PREFIX).ok_or(BadToken::Other)?;
         let bytes = URL_SAFE_NO_PAD.decode(encoded).map_err(|_| BadToken::Damaged)?;
-        let (told, sum) = bytes.split_last_chunk::<4>().ok_or(BadToken::Damaged)?;
-        if told.len() + sum.len() != BYTES || crc32fast::hash(told).to_be_bytes() != *sum {
+        let (payload, sum) = bytes.split_last_chunk::<4>().ok_or(BadToken::Damaged)?;
+        if payload.len() + sum.len() != BYTES || crc32fast::hash(payload).to_be_bytes() != *sum {
             return Err(BadToken::Damaged);
         }
-        let (secret, rest) = told.split_first_chunk().ok_or(BadToken::Damaged)?;
+        let (secret, rest) = payload.split_first_chunk().ok_or(BadToken::Damaged)?;
         let (fingerprint, rest) = rest.split_first_chunk().ok_or(BadToken::Damaged)?;
         let expires_at = rest.try_into().map_err(|_| BadToken::Damaged)?;
         Ok(Self {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{NodeId, Peer, Role};
-use convoy_state::meta::model::{Identity, OtherAuthority};
+use convoy_state::meta::model::{Identity, InactiveCa};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType,
@@ -22,18 +22,18 @@ use sha2::{Digest as _, Sha256};
 use super::subject::{self, Subject};
 
 /// Validity period of a CA certificate.
-const AUTHORITY_LIFE: Duration = Duration::from_secs(30 * 365 * 86_400);
+const CA_VALIDITY: Duration = Duration::from_secs(30 * 365 * 86_400);
 /// Validity period of a node certificate.
-pub const NODE_LIFE: Duration = Duration::from_secs(90 * 86_400);
+pub const NODE_CERT_VALIDITY: Duration = Duration::from_secs(90 * 86_400);
 /// Certificates are backdated by one day, to allow for slow clocks.
-const EARLIER: Duration = Duration::from_secs(86_400);
+const BACKDATE: Duration = Duration::from_secs(86_400);
 
 /// Length of an uncompressed P-256 point.
 const POINT_BYTES: usize = 65;
 
 /// An error from issuing a certificate.
 #[derive(Debug, thiserror::Error)]
-pub enum AuthorityError {
+pub enum CaError {
     /// The CA key or certificate stored in the meta group is invalid.
     #[error("the cluster's CA cannot be used: {0}")]
     Unusable(String),
@@ -46,7 +46,7 @@ pub enum AuthorityError {
 }
 
 /// The cluster's CA, ready to issue certificates.
-pub struct Authority {
+pub struct ClusterCa {
     cluster: String,
     certificate: CertificateDer<'static>,
     certificate_pem: String,
@@ -56,7 +56,7 @@ pub struct Authority {
 
 /// A certificate and its private key, in PEM format.
 #[derive(Clone)]
-pub struct Pair {
+pub struct CertifiedKeyPem {
     /// The certificate in PEM format.
     pub certificate_pem: String,
     /// The private key in PEM format.
@@ -72,7 +72,7 @@ impl NodeKey {
     /// # Errors
     ///
     /// Fails if the random number generator fails.
-    pub fn generate() -> Result<Self, AuthorityError> {
+    pub fn generate() -> Result<Self, CaError> {
         Ok(Self(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?))
     }
 
@@ -81,7 +81,7 @@ impl NodeKey {
     /// # Errors
     ///
     /// Fails if the text is not a P-256 key.
-    pub fn from_pem(pem: &str) -> Result<Self, AuthorityError> {
+    pub fn from_pem(pem: &str) -> Result<Self, CaError> {
         Ok(Self(KeyPair::from_pem_and_sign_algo(pem, &PKCS_ECDSA_P256_SHA256)?))
     }
 
@@ -116,10 +116,10 @@ impl PublicKeyData for PublicKey {
 /// # Errors
 ///
 /// Fails if the random number generator fails.
-pub fn found(now: Timestamp) -> Result<Identity, AuthorityError> {
+pub fn create_cluster_ca(now: Timestamp) -> Result<Identity, CaError> {
     let id = format!("{:016x}", rand::random::<u64>());
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-    let certificate = authority_parameters(&id, now).self_signed(&key)?;
+    let certificate = ca_parameters(&id, now).self_signed(&key)?;
     Ok(Identity {
         id,
         authority_certificate_pem: certificate.pem(),
@@ -134,12 +134,12 @@ pub fn found(now: Timestamp) -> Result<Identity, AuthorityError> {
 /// # Errors
 ///
 /// Fails if the random number generator fails or the current CA cannot be read.
-pub fn succeed(identity: &Identity, now: Timestamp) -> Result<OtherAuthority, AuthorityError> {
+pub fn create_next_ca(identity: &Identity, now: Timestamp) -> Result<InactiveCa, CaError> {
     let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-    let parameters = authority_parameters(&identity.id, now);
-    let bridge = parameters.signed_by(&key, &Authority::of(identity)?.issuer)?;
+    let parameters = ca_parameters(&identity.id, now);
+    let bridge = parameters.signed_by(&key, &ClusterCa::of(identity)?.issuer)?;
     let certificate = parameters.self_signed(&key)?;
-    Ok(OtherAuthority {
+    Ok(InactiveCa {
         certificate_pem: certificate.pem(),
         key_pem: Some(key.serialize_pem()),
         bridge_pem: bridge.pem(),
@@ -147,8 +147,8 @@ pub fn succeed(identity: &Identity, now: Timestamp) -> Result<OtherAuthority, Au
     })
 }
 
-fn authority_parameters(cluster: &str, now: Timestamp) -> CertificateParams {
-    let mut parameters = parameters(&authority_name(cluster), now, AUTHORITY_LIFE);
+fn ca_parameters(cluster: &str, now: Timestamp) -> CertificateParams {
+    let mut parameters = parameters(&ca_name(cluster), now, CA_VALIDITY);
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     parameters
@@ -160,25 +160,25 @@ pub fn fingerprint(certificate: &CertificateDer<'_>) -> [u8; 32] {
     Sha256::digest(certificate).into()
 }
 
-fn authority_name(cluster: &str) -> String {
+fn ca_name(cluster: &str) -> String {
     format!("Convoy cluster {cluster}")
 }
 
-impl Authority {
+impl ClusterCa {
     /// Loads the CA stored in the meta group.
     ///
     /// # Errors
     ///
     /// Fails if its key or certificate cannot be read.
-    pub fn of(identity: &Identity) -> Result<Self, AuthorityError> {
+    pub fn of(identity: &Identity) -> Result<Self, CaError> {
         let pem = identity.authority_certificate_pem.clone();
         let certificate = CertificateDer::from_pem_slice(pem.as_bytes())
-            .map_err(|error| AuthorityError::Unusable(error.to_string()))?;
+            .map_err(|error| CaError::Unusable(error.to_string()))?;
         let key = KeyPair::from_pem(&identity.authority_key_pem)
-            .map_err(|error| AuthorityError::Unusable(error.to_string()))?;
+            .map_err(|error| CaError::Unusable(error.to_string()))?;
         // An issuer consists of a name and a key. Both must be the same as when the CA was created.
         let mut parameters = CertificateParams::default();
-        parameters.distinguished_name = named(&authority_name(&identity.id));
+        parameters.distinguished_name = distinguished_name(&ca_name(&identity.id));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let issuer = Issuer::new(parameters, key);
         Ok(Self {
@@ -221,8 +221,8 @@ impl Authority {
         host: &str,
         public_key: &[u8],
         now: Timestamp,
-    ) -> Result<String, AuthorityError> {
-        self.node_for(node, host, public_key, now, NODE_LIFE)
+    ) -> Result<String, CaError> {
+        self.node_for(node, host, public_key, now, NODE_CERT_VALIDITY)
     }
 
     /// Issues a node certificate with the validity period `life`.
@@ -237,9 +237,9 @@ impl Authority {
         public_key: &[u8],
         now: Timestamp,
         life: Duration,
-    ) -> Result<String, AuthorityError> {
+    ) -> Result<String, CaError> {
         if public_key.len() != POINT_BYTES || public_key[0] != 4 {
-            return Err(AuthorityError::Key);
+            return Err(CaError::Key);
         }
         let mut parameters = parameters(&format!("{node} of {}", self.cluster), now, life);
         parameters.subject_alt_names = vec![
@@ -268,23 +268,23 @@ impl Authority {
         role: Role,
         now: Timestamp,
         life: Duration,
-    ) -> Result<Pair, AuthorityError> {
+    ) -> Result<CertifiedKeyPem, CaError> {
         let mut parameters = parameters(&format!("{name} of {}", self.cluster), now, life);
         parameters.subject_alt_names =
             vec![self.uri(Peer::Operator { name: name.to_owned(), role })?];
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let certificate_pem = parameters.signed_by(&key, &self.issuer)?.pem();
-        Ok(Pair { certificate_pem, key_pem: key.serialize_pem() })
+        Ok(CertifiedKeyPem { certificate_pem, key_pem: key.serialize_pem() })
     }
 
-    fn uri(&self, peer: Peer) -> Result<SanType, AuthorityError> {
+    fn uri(&self, peer: Peer) -> Result<SanType, CaError> {
         let subject = Subject { cluster: self.cluster.clone(), peer };
         Ok(SanType::URI(subject.to_string().try_into()?))
     }
 }
 
-fn named(name: &str) -> DistinguishedName {
+fn distinguished_name(name: &str) -> DistinguishedName {
     let mut distinguished = DistinguishedName::new();
     distinguished.push(DnType::CommonName, name);
     distinguished
@@ -294,8 +294,8 @@ fn parameters(name: &str, now: Timestamp, life: Duration) -> CertificateParams {
     let epoch = date_time_ymd(1970, 1, 1);
     let at = |time: Timestamp| epoch + Duration::from_secs(time.as_secs());
     let mut parameters = CertificateParams::default();
-    parameters.distinguished_name = named(name);
-    parameters.not_before = at(now - EARLIER);
+    parameters.distinguished_name = distinguished_name(name);
+    parameters.not_before = at(now - BACKDATE);
     parameters.not_after = at(now + life);
     parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     parameters.use_authority_key_identifier_extension = true;
@@ -315,8 +315,8 @@ mod tests {
 
     #[test]
     fn certificates_carry_their_subject_and_validity() {
-        let identity = found(NOW).unwrap();
-        let authority = Authority::of(&identity).unwrap();
+        let identity = create_cluster_ca(NOW).unwrap();
+        let authority = ClusterCa::of(&identity).unwrap();
         let key = NodeKey::generate().unwrap();
         for host in ["mx1.example.com", "192.0.2.7", "[2001:db8::7]"] {
             let pem = authority.node(NodeId(3), host, &key.public(), NOW).unwrap();
@@ -326,7 +326,10 @@ mod tests {
                 Subject { cluster: identity.id.clone(), peer: Peer::Node(NodeId(3)) }
             );
             let validity = Validity::of(&der(&pem)).unwrap();
-            assert_eq!(validity, Validity { from: NOW - EARLIER, until: NOW + NODE_LIFE });
+            assert_eq!(
+                validity,
+                Validity { from: NOW - BACKDATE, until: NOW + NODE_CERT_VALIDITY }
+            );
         }
         let day = Duration::from_secs(86_400);
         let anna = authority.operator("anna", Role::Operator, NOW, day).unwrap();
@@ -337,22 +340,22 @@ mod tests {
 
     #[test]
     fn ca_can_be_loaded_from_the_stored_identity() {
-        let identity = found(NOW).unwrap();
-        let (one, two) = (Authority::of(&identity).unwrap(), Authority::of(&identity).unwrap());
+        let identity = create_cluster_ca(NOW).unwrap();
+        let (one, two) = (ClusterCa::of(&identity).unwrap(), ClusterCa::of(&identity).unwrap());
         assert_eq!(one.fingerprint(), two.fingerprint());
-        let other = found(NOW).unwrap();
+        let other = create_cluster_ca(NOW).unwrap();
         assert_ne!(other.id, identity.id);
-        assert_ne!(Authority::of(&other).unwrap().fingerprint(), one.fingerprint());
+        assert_ne!(ClusterCa::of(&other).unwrap().fingerprint(), one.fingerprint());
         let broken = Identity { authority_key_pem: "x".to_owned(), ..identity };
-        assert!(matches!(Authority::of(&broken), Err(AuthorityError::Unusable(_))));
+        assert!(matches!(ClusterCa::of(&broken), Err(CaError::Unusable(_))));
     }
 
     #[test]
     fn invalid_public_key_is_not_certified() {
-        let authority = Authority::of(&found(NOW).unwrap()).unwrap();
+        let authority = ClusterCa::of(&create_cluster_ca(NOW).unwrap()).unwrap();
         for key in [&[][..], &[4; 64], &[5; 65]] {
             let refused = authority.node(NodeId(2), "mx", key, NOW);
-            assert!(matches!(refused, Err(AuthorityError::Key)));
+            assert!(matches!(refused, Err(CaError::Key)));
         }
     }
 }

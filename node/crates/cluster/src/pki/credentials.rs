@@ -18,9 +18,11 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::sync::watch;
 
-use super::ca::{self, AuthorityError, NodeKey, Pair};
+use super::ca::{self, CaError, CertifiedKeyPem, NodeKey};
 use super::subject::Validity;
-use crate::membership::identity_files::{self, Card, Fault, FilesError, Inspection, Kept};
+use crate::membership::identity_files::{
+    self, FileDamage, IdentityFiles, IdentityFilesError, Inspection, NodeIdentity,
+};
 
 /// The ALPN protocol that nodes and operators offer.
 pub const PROTOCOL: &[u8] = b"h2";
@@ -29,22 +31,22 @@ pub const JOIN_PROTOCOL: &[u8] = b"convoy-join/1";
 
 /// How many of the stored CA certificates, counted from the first, are trust anchors. Any further
 /// one is a cross-certificate between them.
-const TRUSTED: usize = 2;
+const MAX_TRUST_ANCHORS: usize = 2;
 /// How often a running node verifies its identity files.
-const SCRUB_EVERY: Duration = Duration::from_secs(10);
+const SCRUB_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An error from loading or using credentials.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// The identity files cannot be read or written.
     #[error(transparent)]
-    Files(#[from] FilesError),
+    Files(#[from] IdentityFilesError),
     /// The certificate and key do not form a valid TLS configuration.
     #[error("the node's certificate cannot be used: {0}")]
     Unusable(String),
     /// A certificate cannot be issued.
     #[error(transparent)]
-    Authority(#[from] AuthorityError),
+    Authority(#[from] CaError),
 }
 
 impl From<rustls::Error> for CredentialsError {
@@ -55,9 +57,9 @@ impl From<rustls::Error> for CredentialsError {
 
 /// An immutable snapshot of the node's credentials.
 #[derive(Clone)]
-pub struct Loaded {
+pub struct LoadedCredentials {
     /// The node's identity.
-    pub card: Card,
+    pub card: NodeIdentity,
     /// The SHA-256 fingerprint of the CA certificate.
     pub fingerprint: [u8; 32],
     /// The validity period of the node's certificate.
@@ -78,9 +80,9 @@ pub struct Loaded {
 /// The node's credentials, which can be replaced at run time.
 pub struct Credentials {
     directory: PathBuf,
-    loaded: watch::Sender<Option<Arc<Loaded>>>,
+    loaded: watch::Sender<Option<Arc<LoadedCredentials>>>,
     /// The expected content of the files. The lock also serialises writes to them.
-    writing: Mutex<Option<Kept>>,
+    writing: Mutex<Option<IdentityFiles>>,
     damage: DamageLog,
 }
 
@@ -102,12 +104,12 @@ impl Credentials {
     /// Fails if both copies are damaged or their content cannot be used.
     pub fn open_reporting(spool: &Path, damage: DamageLog) -> Result<Self, CredentialsError> {
         let directory = spool.join("cluster");
-        let found = identity_files::inspect(&directory, validate)?;
-        let kept = found.as_ref().map(|found| found.kept.clone());
-        let loaded = watch::Sender::new(kept.as_ref().map(load).transpose()?.map(Arc::new));
-        let credentials = Self { directory, loaded, writing: Mutex::new(kept), damage };
-        if let Some(found) = found {
-            credentials.restore(&found);
+        let inspection = identity_files::inspect(&directory, validate)?;
+        let stored = inspection.as_ref().map(|inspection| inspection.kept.clone());
+        let loaded = watch::Sender::new(stored.as_ref().map(load).transpose()?.map(Arc::new));
+        let credentials = Self { directory, loaded, writing: Mutex::new(stored), damage };
+        if let Some(inspection) = inspection {
+            credentials.restore(&inspection);
         }
         Ok(credentials)
     }
@@ -124,7 +126,7 @@ impl Credentials {
     /// Verifies the files at intervals, for as long as the node runs.
     pub async fn keep_scrubbing(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(SCRUB_EVERY).await;
+            tokio::time::sleep(SCRUB_INTERVAL).await;
             let credentials = Arc::clone(&self);
             if tokio::task::spawn_blocking(move || credentials.scrub()).await.is_err() {
                 return;
@@ -135,38 +137,38 @@ impl Credentials {
     /// Verifies the files and restores damaged ones, from memory if both copies are damaged.
     pub(crate) fn scrub(&self) {
         let writing = self.writing.lock();
-        let Some(kept) = writing.clone() else { return };
+        let Some(stored) = writing.clone() else { return };
         let from_memory = |problem: &str| {
-            let fault = Fault { name: identity_files::IDENTITY, problem: problem.to_owned() };
-            Inspection { kept, faults: vec![fault], is_outdated: false }
+            let fault = FileDamage { name: identity_files::IDENTITY, problem: problem.to_owned() };
+            Inspection { kept: stored, faults: vec![fault], is_outdated: false }
         };
-        let found = match identity_files::inspect(&self.directory, validate) {
-            Ok(Some(found)) => found,
+        let inspection = match identity_files::inspect(&self.directory, validate) {
+            Ok(Some(inspection)) => inspection,
             Ok(None) => from_memory("all identity files are missing"),
-            Err(FilesError::Damaged { .. }) => {
+            Err(IdentityFilesError::Damaged { .. }) => {
                 from_memory("both copies of the identity are damaged")
             }
             Err(error) => return tracing::warn!("cannot verify the identity files: {error}"),
         };
-        self.restore(&found);
+        self.restore(&inspection);
     }
 
     /// Reports and rewrites damaged files. A failure is not fatal, because the node has a good copy
     /// and the next scrub retries.
-    fn restore(&self, found: &Inspection) {
-        for fault in &found.faults {
+    fn restore(&self, inspection: &Inspection) {
+        for fault in &inspection.faults {
             self.damage.found(FileKind::Identity, &self.directory.join(fault.name), &fault.problem);
         }
-        if (found.is_outdated || !found.faults.is_empty())
-            && let Err(error) = self.write(&found.kept)
+        if (inspection.is_outdated || !inspection.faults.is_empty())
+            && let Err(error) = self.write(&inspection.kept)
         {
             tracing::warn!("cannot rewrite the identity files: {error}");
         }
     }
 
     /// Writes all files, which repairs any that were damaged.
-    fn write(&self, kept: &Kept) -> Result<(), FilesError> {
-        identity_files::write(&self.directory, kept)?;
+    fn write(&self, stored: &IdentityFiles) -> Result<(), IdentityFilesError> {
+        identity_files::write(&self.directory, stored)?;
         let records = self.damage.records();
         let own = records.iter().filter(|damage| damage.kind == FileKind::Identity);
         own.for_each(|damage| self.damage.repaired(&damage.path));
@@ -175,19 +177,19 @@ impl Credentials {
 
     /// The current credentials, or `None` while the node belongs to no cluster.
     #[must_use]
-    pub fn loaded(&self) -> Option<Arc<Loaded>> {
+    pub fn loaded(&self) -> Option<Arc<LoadedCredentials>> {
         self.loaded.borrow().clone()
     }
 
     /// Subscribes to the current credentials and their changes.
     #[must_use]
-    pub fn watch(&self) -> watch::Receiver<Option<Arc<Loaded>>> {
+    pub fn watch(&self) -> watch::Receiver<Option<Arc<LoadedCredentials>>> {
         self.loaded.subscribe()
     }
 
     /// The node's identity, or `None` while it belongs to no cluster.
     #[must_use]
-    pub fn card(&self) -> Option<Card> {
+    pub fn card(&self) -> Option<NodeIdentity> {
         self.loaded.borrow().as_ref().map(|loaded| loaded.card.clone())
     }
 
@@ -199,12 +201,15 @@ impl Credentials {
     pub fn note_started(&self) -> Result<(), CredentialsError> {
         let mut writing = self.writing.lock();
         let loaded = self.loaded().filter(|loaded| !loaded.card.started);
-        let (Some(loaded), Some(kept)) = (loaded, writing.clone()) else { return Ok(()) };
-        let card = Card { started: true, ..loaded.card.clone() };
-        let kept = Kept { card: card.clone(), ..kept };
-        self.write(&kept)?;
-        *writing = Some(kept);
-        self.loaded.send_replace(Some(Arc::new(Loaded { card, ..Loaded::clone(&loaded) })));
+        let (Some(loaded), Some(stored)) = (loaded, writing.clone()) else { return Ok(()) };
+        let card = NodeIdentity { started: true, ..loaded.card.clone() };
+        let stored = IdentityFiles { card: card.clone(), ..stored };
+        self.write(&stored)?;
+        *writing = Some(stored);
+        self.loaded.send_replace(Some(Arc::new(LoadedCredentials {
+            card,
+            ..LoadedCredentials::clone(&loaded)
+        })));
         Ok(())
     }
 
@@ -216,12 +221,12 @@ impl Credentials {
     /// Fails if the key cannot be generated or written.
     pub fn joining_key(&self) -> Result<NodeKey, CredentialsError> {
         let _one_at_a_time = self.writing.lock();
-        let kept = identity_files::pending_key(&self.directory);
-        if let Some(key) = kept.and_then(|pem| NodeKey::from_pem(&pem).ok()) {
+        let stored = identity_files::pending_key(&self.directory);
+        if let Some(key) = stored.and_then(|pem| NodeKey::from_pem(&pem).ok()) {
             return Ok(key);
         }
         let key = NodeKey::generate()?;
-        identity_files::keep_pending_key(&self.directory, &key.pem())?;
+        identity_files::store_pending_key(&self.directory, &key.pem())?;
         Ok(key)
     }
 
@@ -232,36 +237,37 @@ impl Credentials {
     /// Fails if they are unusable or cannot be written; the old ones then stay in use.
     pub fn install(
         &self,
-        card: Card,
+        card: NodeIdentity,
         authority_pem: &str,
-        own: &Pair,
+        own: &CertifiedKeyPem,
     ) -> Result<(), CredentialsError> {
         let own_pem = format!("{}{}", own.certificate_pem, own.key_pem);
-        let kept = Kept { card, authority_pem: authority_pem.to_owned(), own_pem };
-        let loaded = load(&kept)?;
+        let stored = IdentityFiles { card, authority_pem: authority_pem.to_owned(), own_pem };
+        let loaded = load(&stored)?;
         let mut writing = self.writing.lock();
-        self.write(&kept)?;
-        *writing = Some(kept);
+        self.write(&stored)?;
+        *writing = Some(stored);
         self.loaded.send_replace(Some(Arc::new(loaded)));
         Ok(())
     }
 }
 
 /// Checks that the credentials load, and otherwise identifies the file at fault.
-fn validate(kept: &Kept) -> Result<(), Fault> {
-    let Err(error) = load(kept) else { return Ok(()) };
-    let authority = CertificateDer::from_pem_slice(kept.authority_pem.as_bytes());
+fn validate(stored: &IdentityFiles) -> Result<(), FileDamage> {
+    let Err(error) = load(stored) else { return Ok(()) };
+    let authority = CertificateDer::from_pem_slice(stored.authority_pem.as_bytes());
     let has_authority = authority.is_ok_and(|der| RootCertStore::empty().add(der).is_ok());
-    let name = if has_authority { identity_files::OWN } else { identity_files::AUTHORITY };
-    Err(Fault { name, problem: error.to_string() })
+    let name = if has_authority { identity_files::NODE_PEM } else { identity_files::CA_PEM };
+    Err(FileDamage { name, problem: error.to_string() })
 }
 
-fn load(kept: &Kept) -> Result<Loaded, CredentialsError> {
+fn load(stored: &IdentityFiles) -> Result<LoadedCredentials, CredentialsError> {
     let unusable =
         |error: rustls_pki_types::pem::Error| CredentialsError::Unusable(error.to_string());
-    let certificate = CertificateDer::from_pem_slice(kept.own_pem.as_bytes()).map_err(unusable)?;
-    let key = PrivateKeyDer::from_pem_slice(kept.own_pem.as_bytes()).map_err(unusable)?;
-    let authorities = CertificateDer::pem_slice_iter(kept.authority_pem.as_bytes());
+    let certificate =
+        CertificateDer::from_pem_slice(stored.own_pem.as_bytes()).map_err(unusable)?;
+    let key = PrivateKeyDer::from_pem_slice(stored.own_pem.as_bytes()).map_err(unusable)?;
+    let authorities = CertificateDer::pem_slice_iter(stored.authority_pem.as_bytes());
     let authorities: Vec<_> = authorities.collect::<Result<_, _>>().map_err(unusable)?;
     let none = || CredentialsError::Unusable("the CA certificate is missing".to_owned());
     let authority = authorities.first().ok_or_else(none)?;
@@ -269,16 +275,16 @@ fn load(kept: &Kept) -> Result<Loaded, CredentialsError> {
         .ok_or_else(|| CredentialsError::Unusable("it cannot be parsed".to_owned()))?;
     let fingerprint = ca::fingerprint(authority);
     let mut roots = RootCertStore::empty();
-    for trusted in authorities.iter().take(TRUSTED) {
+    for trusted in authorities.iter().take(MAX_TRUST_ANCHORS) {
         roots.add(trusted.clone())?;
     }
     let roots = Arc::new(roots);
     let own: Vec<_> = std::iter::once(certificate).chain(authorities).collect();
-    Ok(Loaded {
-        card: kept.card.clone(),
+    Ok(LoadedCredentials {
+        card: stored.card.clone(),
         fingerprint,
         validity,
-        trusted_pem: kept.authority_pem.clone(),
+        trusted_pem: stored.authority_pem.clone(),
         chain: own.clone(),
         server: Arc::new(server(&own, &key, Some(&roots), PROTOCOL)?),
         joining: Arc::new(server(&own, &key, None, JOIN_PROTOCOL)?),

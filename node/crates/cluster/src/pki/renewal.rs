@@ -13,13 +13,13 @@ use convoy_state::api::Meta;
 use convoy_state::meta::model::{Cluster, Identity};
 use tracing::{error, info};
 
-use super::ca::{Authority, NodeKey, Pair};
+use super::ca::{CertifiedKeyPem, ClusterCa, NodeKey};
 use super::credentials::{Credentials, CredentialsError};
 use super::subject::Validity;
-use crate::membership::identity_files::Card;
+use crate::membership::identity_files::NodeIdentity;
 
 /// How often the certificate is checked.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Checks and renews the certificate for as long as the node runs.
 pub async fn run(credentials: Arc<Credentials>, meta: Arc<dyn Meta>, partitions: u32) {
@@ -27,7 +27,7 @@ pub async fn run(credentials: Arc<Credentials>, meta: Arc<dyn Meta>, partitions:
     let mut failed = String::new();
     loop {
         let known = Arc::clone(&cluster.borrow_and_update());
-        match look(&credentials, &known, meta.me(), partitions).await {
+        match renew_if_due(&credentials, &known, meta.me(), partitions).await {
             Ok(()) => failed.clear(),
             Err(reason) if reason == failed => {}
             Err(reason) => {
@@ -36,14 +36,14 @@ pub async fn run(credentials: Arc<Credentials>, meta: Arc<dyn Meta>, partitions:
             }
         }
         // Also check after every change of the cluster's state; the check is cheap.
-        let changed = tokio::time::timeout(LOOK_EVERY, cluster.changed()).await;
+        let changed = tokio::time::timeout(CHECK_INTERVAL, cluster.changed()).await;
         if matches!(changed, Ok(Err(_))) {
             return;
         }
     }
 }
 
-async fn look(
+async fn renew_if_due(
     credentials: &Arc<Credentials>,
     cluster: &Cluster,
     me: NodeId,
@@ -56,7 +56,7 @@ async fn look(
     let card = match credentials.loaded() {
         Some(loaded) if !due(loaded.validity) && loaded.trusted_pem == trusted => return Ok(()),
         Some(loaded) => loaded.card.clone(),
-        None => founders_card(&identity, cluster, me, partitions)
+        None => bootstrap_identity(&identity, cluster, me, partitions)
             .ok_or_else(|| format!("{me} is not a member of the cluster"))?,
     };
     let credentials = Arc::clone(credentials);
@@ -68,17 +68,26 @@ async fn look(
     }
 }
 
-fn founders_card(
+fn bootstrap_identity(
     identity: &Identity,
     cluster: &Cluster,
     me: NodeId,
     partitions: u32,
-) -> Option<Card> {
+) -> Option<NodeIdentity> {
     let address = cluster.members.get(&me)?.address.clone();
     let cluster = identity.id.clone();
     let members = BTreeMap::from([(me, address.clone())]);
     let (founder, started, joined_by) = (true, true, String::new());
-    Some(Card { cluster, node: me, partitions, founder, started, address, members, joined_by })
+    Some(NodeIdentity {
+        cluster,
+        node: me,
+        partitions,
+        founder,
+        started,
+        address,
+        members,
+        joined_by,
+    })
 }
 
 /// Generates a new key and certificate and activates them.
@@ -88,16 +97,16 @@ fn founders_card(
 /// Fails if they cannot be created or written; the old ones then stay in use.
 pub fn renew(
     credentials: &Credentials,
-    card: Card,
+    card: NodeIdentity,
     identity: &Identity,
     now: Timestamp,
 ) -> Result<(), CredentialsError> {
-    let authority = Authority::of(identity)?;
+    let authority = ClusterCa::of(identity)?;
     let key = NodeKey::generate()?;
     let host = host_port::split(&card.address).map_or("localhost", |(host, _)| host).to_owned();
     let certificate_pem = authority.node(card.node, &host, &key.public(), now)?;
     let node = card.node;
-    let own = Pair { certificate_pem, key_pem: key.pem() };
+    let own = CertifiedKeyPem { certificate_pem, key_pem: key.pem() };
     credentials.install(card, authority.trusted_pem(), &own)?;
     info!("{node} has a new certificate");
     Ok(())

@@ -31,22 +31,22 @@ use tonic::transport::server::Connected;
 use tracing::warn;
 
 use super::dial::{Socket, buffered};
-use super::rejection_log::{self, Refusals};
-use crate::pki::credentials::{Credentials, JOIN_PROTOCOL, Loaded};
+use super::rejection_log::{self, RejectionLog};
+use crate::pki::credentials::{Credentials, JOIN_PROTOCOL, LoadedCredentials};
 use crate::pki::subject::{self, Subject, Validity};
 
 /// Timeout for the TLS handshake.
-const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent handshakes. Further clients wait in the socket's backlog.
-const HANDSHAKES: usize = 128;
+const MAX_HANDSHAKES: usize = 128;
 /// Maximum number of concurrent connections from non-members: joining or removed nodes.
-const STRANGERS: usize = 16;
+const MAX_NON_MEMBERS: usize = 16;
 /// Maximum lifetime of a non-member's connection, which only needs to make one call.
-const STRANGER_LIMIT: Duration = Duration::from_secs(60);
+const NON_MEMBER_LIFETIME: Duration = Duration::from_secs(60);
 /// Number of accepted connections that may wait for the gRPC server.
-const WAITING: usize = 16;
+const ACCEPT_QUEUE: usize = 16;
 /// Delay after an `accept` error, such as running out of file descriptors.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_ERROR_DELAY: Duration = Duration::from_millis(100);
 
 /// The identity of the caller, which services read from the request's extensions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub struct Connection {
     stream: TlsStream<Socket>,
     caller: Caller,
     /// Resolves when the connection must be closed.
-    cut: BoxFuture<'static, ()>,
+    must_close: BoxFuture<'static, ()>,
     _permit: Option<tokio::sync::OwnedSemaphorePermit>,
     /// The file descriptor lease. `None` for a member, because connections between nodes use the
     /// process's reserved descriptors.
@@ -81,11 +81,11 @@ impl Connected for Connection {
 
 /// The reason for rejecting a connection.
 #[derive(Debug, thiserror::Error)]
-enum Refused {
+enum Rejection {
     #[error("this node belongs to no cluster")]
     NoCluster,
     #[error("the TLS handshake timed out")]
-    Slow,
+    HandshakeTimeout,
     #[error("{0}")]
     Handshake(#[from] io::Error),
     #[error(transparent)]
@@ -97,7 +97,7 @@ enum Refused {
     #[error("the credentials of {0} were revoked")]
     Revoked(Peer),
     #[error("too many connections from joining or removed nodes")]
-    Crowded,
+    TooManyNonMembers,
     #[error("this node has no file descriptor to spare")]
     NoDescriptor,
 }
@@ -109,20 +109,24 @@ pub fn accept(
     credentials: Arc<Credentials>,
     cluster: watch::Receiver<Arc<Cluster>>,
 ) -> ReceiverStream<io::Result<Connection>> {
-    let (ready, accepted) = mpsc::channel(WAITING);
-    let door = Arc::new(Door {
+    let (ready, accepted) = mpsc::channel(ACCEPT_QUEUE);
+    let acceptor = Arc::new(ClusterAcceptor {
         credentials,
         cluster,
-        strangers: Arc::new(Semaphore::new(STRANGERS)),
-        refusals: Mutex::default(),
+        non_members: Arc::new(Semaphore::new(MAX_NON_MEMBERS)),
+        rejections: Mutex::default(),
     });
-    tokio::spawn(run(listener, door, ready));
+    tokio::spawn(run(listener, acceptor, ready));
     ReceiverStream::new(accepted)
 }
 
-async fn run(listener: TcpListener, door: Arc<Door>, ready: mpsc::Sender<io::Result<Connection>>) {
-    let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
-    let mut summing_up = tokio::time::interval(rejection_log::PERIOD);
+async fn run(
+    listener: TcpListener,
+    acceptor: Arc<ClusterAcceptor>,
+    ready: mpsc::Sender<io::Result<Connection>>,
+) {
+    let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
+    let mut summary_tick = tokio::time::interval(rejection_log::PERIOD);
     loop {
         let next = async {
             let permit = Arc::clone(&handshakes).acquire_owned().await;
@@ -131,8 +135,8 @@ async fn run(listener: TcpListener, door: Arc<Door>, ready: mpsc::Sender<io::Res
         };
         let (permit, accepted) = tokio::select! {
             () = ready.closed() => return,
-            _ = summing_up.tick() => {
-                let lines = door.refusals.lock().sum_up(monotonic());
+            _ = summary_tick.tick() => {
+                let lines = acceptor.rejections.lock().summarize(monotonic());
                 lines.iter().for_each(|line| warn!("{line}"));
                 continue;
             }
@@ -142,58 +146,64 @@ async fn run(listener: TcpListener, door: Arc<Door>, ready: mpsc::Sender<io::Res
             Ok(accepted) => accepted,
             Err(error) => {
                 warn!("cannot accept a connection on the cluster listener: {error}");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(ACCEPT_ERROR_DELAY).await;
                 continue;
             }
         };
-        let (door, ready) = (Arc::clone(&door), ready.clone());
+        let (acceptor, ready) = (Arc::clone(&acceptor), ready.clone());
         tokio::spawn(async move {
             let _permit = permit;
-            match door.admit(tcp, from).await {
+            match acceptor.admit(tcp, from).await {
                 // Sending fails only if the server has stopped.
                 Ok(connection) => drop(ready.send(Ok(connection)).await),
-                Err(refused) => door.refused(from, &refused),
+                Err(refused) => acceptor.log_rejection(from, &refused),
             }
         });
     }
 }
 
-struct Door {
+struct ClusterAcceptor {
     credentials: Arc<Credentials>,
     cluster: watch::Receiver<Arc<Cluster>>,
-    strangers: Arc<Semaphore>,
-    refusals: Mutex<Refusals>,
+    non_members: Arc<Semaphore>,
+    rejections: Mutex<RejectionLog>,
 }
 
-impl Door {
-    fn refused(&self, from: SocketAddr, why: &Refused) {
-        let line = self.refusals.lock().note(from.ip(), &why.to_string(), monotonic());
+impl ClusterAcceptor {
+    fn log_rejection(&self, from: SocketAddr, why: &Rejection) {
+        let line = self.rejections.lock().record(from.ip(), &why.to_string(), monotonic());
         if let Some(line) = line {
             warn!("{line}");
         }
     }
 
-    async fn admit(&self, tcp: TcpStream, from: SocketAddr) -> Result<Connection, Refused> {
-        let loaded = self.credentials.loaded().ok_or(Refused::NoCluster)?;
-        let handshake = tokio::time::timeout(HANDSHAKE_LIMIT, shake(tcp, &loaded));
-        let (stream, joins) = handshake.await.map_err(|_| Refused::Slow)??;
+    async fn admit(&self, tcp: TcpStream, from: SocketAddr) -> Result<Connection, Rejection> {
+        let loaded = self.credentials.loaded().ok_or(Rejection::NoCluster)?;
+        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls_handshake(tcp, &loaded));
+        let (stream, joins) = handshake.await.map_err(|_| Rejection::HandshakeTimeout)??;
         if joins {
             return self.serve_briefly(stream, Caller::Stranger(from));
         }
-        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let shown = shown.ok_or(subject::NoSubject)?;
-        match self.recognise(shown, &loaded) {
-            Ok((peer, cut)) => {
+        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        let certificate = certificate.ok_or(subject::NoSubject)?;
+        match self.identify(certificate, &loaded) {
+            Ok((peer, must_close)) => {
                 let _lease = match peer {
                     Peer::Node(_) => None,
                     Peer::Operator { .. } => Some(lease(Consumer::Admin)?),
                 };
-                Ok(Connection { stream, caller: Caller::Known(peer), cut, _permit: None, _lease })
+                Ok(Connection {
+                    stream,
+                    caller: Caller::Known(peer),
+                    must_close,
+                    _permit: None,
+                    _lease,
+                })
             }
-            Err(Refused::Removed(node)) => {
+            Err(Rejection::Removed(node)) => {
                 // Serve the node so that it learns of its removal. Otherwise it, and its operator,
                 // would assume that the cluster is down.
-                self.refused(from, &Refused::Removed(node));
+                self.log_rejection(from, &Rejection::Removed(node));
                 self.serve_briefly(stream, Caller::Removed(node))
             }
             Err(refused) => Err(refused),
@@ -205,30 +215,30 @@ impl Door {
         &self,
         stream: TlsStream<Socket>,
         caller: Caller,
-    ) -> Result<Connection, Refused> {
-        let permit = Arc::clone(&self.strangers).try_acquire_owned();
-        let permit = permit.map_err(|_| Refused::Crowded)?;
-        let cut = tokio::time::sleep(STRANGER_LIMIT).boxed();
+    ) -> Result<Connection, Rejection> {
+        let permit = Arc::clone(&self.non_members).try_acquire_owned();
+        let permit = permit.map_err(|_| Rejection::TooManyNonMembers)?;
+        let must_close = tokio::time::sleep(NON_MEMBER_LIFETIME).boxed();
         let _lease = Some(lease(Consumer::Joining)?);
-        Ok(Connection { stream, caller, cut, _permit: Some(permit), _lease })
+        Ok(Connection { stream, caller, must_close, _permit: Some(permit), _lease })
     }
 
     /// Identifies the holder of a certificate that has already been verified against the CA. Also
     /// returns a future that resolves when the connection must be closed.
-    fn recognise(
+    fn identify(
         &self,
-        shown: &CertificateDer<'_>,
-        loaded: &Loaded,
-    ) -> Result<(Peer, BoxFuture<'static, ()>), Refused> {
-        let subject = Subject::of(shown)?;
+        certificate: &CertificateDer<'_>,
+        loaded: &LoadedCredentials,
+    ) -> Result<(Peer, BoxFuture<'static, ()>), Rejection> {
+        let subject = Subject::of(certificate)?;
         if subject.cluster != loaded.card.cluster {
-            return Err(Refused::OtherCluster(subject.cluster));
+            return Err(Rejection::OtherCluster(subject.cluster));
         }
-        let cut = match &subject.peer {
+        let must_close = match &subject.peer {
             Peer::Node(node) => {
                 let node = *node;
                 if is_removed(&self.cluster.borrow(), node) {
-                    return Err(Refused::Removed(node));
+                    return Err(Rejection::Removed(node));
                 }
                 let mut cluster = self.cluster.clone();
                 async move {
@@ -242,17 +252,19 @@ impl Door {
                 .boxed()
             }
             Peer::Operator { .. } => {
-                let validity = Validity::of(shown).ok_or(subject::NoSubject)?;
-                let serial = subject::serial_of(shown).ok_or(subject::NoSubject)?;
+                let validity = Validity::of(certificate).ok_or(subject::NoSubject)?;
+                let serial = subject::serial_of(certificate).ok_or(subject::NoSubject)?;
                 if self.cluster.borrow().is_revoked(&serial) {
-                    return Err(Refused::Revoked(subject.peer));
+                    return Err(Rejection::Revoked(subject.peer));
                 }
-                let (mut cluster, who) = (self.cluster.clone(), subject.peer.clone());
+                let (mut cluster, operator) = (self.cluster.clone(), subject.peer.clone());
                 let revoked = async move {
                     if cluster.wait_for(|known| known.is_revoked(&serial)).await.is_err() {
                         std::future::pending::<()>().await;
                     }
-                    warn!("closing the cluster connection of {who}: its credentials were revoked");
+                    warn!(
+                        "closing the cluster connection of {operator}: its credentials were revoked"
+                    );
                 };
                 let expired = tokio::time::sleep(validity.until.since(Timestamp::now()));
                 async move {
@@ -264,12 +276,12 @@ impl Door {
                 .boxed()
             }
         };
-        Ok((subject.peer, cut))
+        Ok((subject.peer, must_close))
     }
 }
 
-fn lease(consumer: Consumer) -> Result<Lease, Refused> {
-    descriptors::try_lease(consumer).ok_or(Refused::NoDescriptor)
+fn lease(consumer: Consumer) -> Result<Lease, Rejection> {
+    descriptors::try_lease(consumer).ok_or(Rejection::NoDescriptor)
 }
 
 /// Whether a node has been removed. Node IDs are assigned in sequence and never reused, so an ID
@@ -279,7 +291,10 @@ fn is_removed(cluster: &Cluster, node: NodeId) -> bool {
 }
 
 /// Performs the TLS handshake. The returned flag is true if the client wants to join.
-async fn shake(tcp: TcpStream, loaded: &Loaded) -> io::Result<(TlsStream<Socket>, bool)> {
+async fn tls_handshake(
+    tcp: TcpStream,
+    loaded: &LoadedCredentials,
+) -> io::Result<(TlsStream<Socket>, bool)> {
     tcp.set_nodelay(true)?;
     let start = LazyConfigAcceptor::new(Acceptor::default(), buffered(tcp)).await?;
     let joins = start
@@ -296,8 +311,8 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.cut.poll_unpin(cx).is_ready() {
-            self.cut = std::future::ready(()).boxed();
+        if self.must_close.poll_unpin(cx).is_ready() {
+            self.must_close = std::future::ready(()).boxed();
             let error = io::Error::new(
                 io::ErrorKind::ConnectionAborted,
                 "the connection is no longer authorised",

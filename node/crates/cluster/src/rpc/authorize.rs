@@ -16,7 +16,7 @@ use super::accept::Caller;
 
 /// The permission that a call requires. Nodes may make all calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need {
+pub enum RequiredAccess {
     /// Any connected client, including a node that wants to join.
     Nothing,
     /// Operators with this role or a higher one.
@@ -26,37 +26,37 @@ pub enum Need {
 }
 
 /// Returns the permission required for a gRPC path, such as `/convoy.admin.v1.Admin/Status`.
-pub type Needs = fn(path: &str) -> Need;
+pub type AccessPolicy = fn(path: &str) -> RequiredAccess;
 
 /// A Tower layer that rejects unauthorised calls. Services find the authenticated [`Peer`] in the
 /// request's extensions.
 #[derive(Clone, Copy)]
-pub struct Gate(pub Needs);
+pub struct AuthorizeLayer(pub AccessPolicy);
 
-impl<S> Layer<S> for Gate {
-    type Service = Gated<S>;
+impl<S> Layer<S> for AuthorizeLayer {
+    type Service = Authorized<S>;
 
-    fn layer(&self, inner: S) -> Gated<S> {
-        Gated { needs: self.0, inner }
+    fn layer(&self, inner: S) -> Authorized<S> {
+        Authorized { policy: self.0, inner }
     }
 }
 
 /// A service wrapped in the authorisation layer.
 #[derive(Clone)]
-pub struct Gated<S> {
-    needs: Needs,
+pub struct Authorized<S> {
+    policy: AccessPolicy,
     inner: S,
 }
 
-type Answer = Result<http::Response<Body>, Infallible>;
+type CallResult = Result<http::Response<Body>, Infallible>;
 
-impl<S> Service<http::Request<Body>> for Gated<S>
+impl<S> Service<http::Request<Body>> for Authorized<S>
 where
     S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
 {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = Either<S::Future, Ready<Answer>>;
+    type Future = Either<S::Future, Ready<CallResult>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.inner.poll_ready(cx)
@@ -65,8 +65,8 @@ where
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         let path = request.uri().path();
         let caller = request.extensions().get::<Caller>().cloned();
-        if let Err(status) = judge((self.needs)(path), caller.as_ref()) {
-            let who = match &caller {
+        if let Err(status) = authorize((self.policy)(path), caller.as_ref()) {
+            let caller_name = match &caller {
                 Some(Caller::Known(peer)) => Some(peer.to_string()),
                 Some(Caller::Stranger(from)) => {
                     Some(format!("an unauthenticated client at {from}"))
@@ -75,13 +75,14 @@ where
                 Some(Caller::Removed(_)) => None,
                 None => Some("nobody".to_owned()),
             };
-            if let Some(who) = who {
-                warn!("call of {path} by {who} refused: {}", status.message());
+            if let Some(caller_name) = caller_name {
+                warn!("call of {path} by {caller_name} refused: {}", status.message());
             }
             return Either::Right(ready(Ok(status.into_http())));
         }
         if let Some(Caller::Known(peer)) = caller {
-            let changes = matches!((self.needs)(path), Need::Role(Role::Operator | Role::Admin));
+            let changes =
+                matches!((self.policy)(path), RequiredAccess::Role(Role::Operator | Role::Admin));
             if changes && matches!(peer, Peer::Operator { .. }) {
                 info!("call of {path} by {peer}");
             }
@@ -91,21 +92,21 @@ where
     }
 }
 
-fn judge(need: Need, caller: Option<&Caller>) -> Result<(), Status> {
+fn authorize(need: RequiredAccess, caller: Option<&Caller>) -> Result<(), Status> {
     match (need, caller) {
         (_, None) => Err(Status::unauthenticated("the caller cannot be identified")),
         (_, Some(Caller::Removed(node))) => Err(Status::permission_denied(format!(
             "{node} was removed from the cluster: stop it and empty its spool; after that it can \
              join as a new node"
         ))),
-        (Need::Nothing, Some(_)) | (_, Some(Caller::Known(Peer::Node(_)))) => Ok(()),
+        (RequiredAccess::Nothing, Some(_)) | (_, Some(Caller::Known(Peer::Node(_)))) => Ok(()),
         (_, Some(Caller::Stranger(_))) => Err(Status::unauthenticated(
             "this call requires a certificate issued by the cluster's CA",
         )),
-        (Need::Node, Some(Caller::Known(Peer::Operator { .. }))) => {
+        (RequiredAccess::Node, Some(Caller::Known(Peer::Operator { .. }))) => {
             Err(Status::permission_denied("only cluster nodes may make this call"))
         }
-        (Need::Role(needed), Some(Caller::Known(Peer::Operator { role, .. }))) => {
+        (RequiredAccess::Role(needed), Some(Caller::Known(Peer::Operator { role, .. }))) => {
             if *role >= needed {
                 return Ok(());
             }
@@ -127,21 +128,21 @@ mod tests {
         let node = Caller::Known(Peer::Node(NodeId(2)));
         let operator = |role| Caller::Known(Peer::Operator { name: "anna".to_owned(), role });
         let (monitor, admin) = (operator(Role::Monitor), operator(Role::Admin));
-        let stranger = Caller::Stranger("192.0.2.1:9".parse().unwrap());
+        let joining = Caller::Stranger("192.0.2.1:9".parse().unwrap());
         let removed = Caller::Removed(NodeId(2));
         let table = [
-            (Need::Nothing, [true, true, true, true]),
-            (Need::Role(Role::Monitor), [true, true, true, false]),
-            (Need::Role(Role::Operator), [true, false, true, false]),
-            (Need::Role(Role::Admin), [true, false, true, false]),
-            (Need::Node, [true, false, false, false]),
+            (RequiredAccess::Nothing, [true, true, true, true]),
+            (RequiredAccess::Role(Role::Monitor), [true, true, true, false]),
+            (RequiredAccess::Role(Role::Operator), [true, false, true, false]),
+            (RequiredAccess::Role(Role::Admin), [true, false, true, false]),
+            (RequiredAccess::Node, [true, false, false, false]),
         ];
         for (need, allowed) in table {
-            let callers = [&node, &monitor, &admin, &stranger];
-            let judged = callers.map(|caller| judge(need, Some(caller)).is_ok());
+            let callers = [&node, &monitor, &admin, &joining];
+            let judged = callers.map(|caller| authorize(need, Some(caller)).is_ok());
             assert_eq!(judged, allowed, "{need:?}");
-            assert!(judge(need, None).is_err());
-            let refusal = judge(need, Some(&removed)).unwrap_err();
+            assert!(authorize(need, None).is_err());
+            let refusal = authorize(need, Some(&removed)).unwrap_err();
             assert!(refusal.message().starts_with("n2 was removed"), "{refusal}");
         }
     }

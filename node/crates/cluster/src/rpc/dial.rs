@@ -20,7 +20,7 @@ use crate::pki::subject;
 /// Size of the socket's read buffer.
 const SOCKET_BYTES: usize = 64 << 10;
 /// Timeout for connecting, including the TLS handshake.
-const TIME_LIMIT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connects with the node's credentials, and verifies that the server is the intended node.
 pub struct TlsDial {
@@ -70,7 +70,7 @@ impl Dial for TlsDial {
                 let socket = buffered(tcp);
                 TlsConnector::from(Arc::clone(&loaded.client)).connect(name, socket).await
             };
-            let stream = tokio::time::timeout(TIME_LIMIT, connecting)
+            let stream = tokio::time::timeout(CONNECT_TIMEOUT, connecting)
                 .await
                 .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no answer in time"))??;
             Ok(Box::new(stream) as Box<dyn Io>)

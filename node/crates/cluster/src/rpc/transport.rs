@@ -119,13 +119,13 @@ impl Peers for Transport {
 
 /// A connection wrapper that adds the node to `lost`, if set, when the other side closes the
 /// connection.
-struct Noted {
+struct MonitoredIo {
     io: Box<dyn Io>,
     node: NodeId,
     lost: Option<Lost>,
 }
 
-impl AsyncRead for Noted {
+impl AsyncRead for MonitoredIo {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -145,7 +145,7 @@ impl AsyncRead for Noted {
     }
 }
 
-impl AsyncWrite for Noted {
+impl AsyncWrite for MonitoredIo {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -194,7 +194,7 @@ fn connect_lazily(
             if lost.as_ref().is_some_and(|lost| lost.lock().remove(&node)) {
                 info!("reconnected to {node}");
             }
-            Ok::<_, io::Error>(TokioIo::new(Noted { io, node, lost }))
+            Ok::<_, io::Error>(TokioIo::new(MonitoredIo { io, node, lost }))
         }
     });
     Endpoint::from_static("http://node.convoy.internal")
@@ -210,15 +210,15 @@ fn connect_lazily(
 mod tests {
     use convoy_proto::peer::LeadersRequest;
     use convoy_proto::peer::peer_client::PeerClient;
-    use convoy_store::raft::network::is_unheard;
+    use convoy_store::raft::network::is_connect_error;
     use tokio::io::AsyncReadExt as _;
 
     use super::*;
 
     /// Simulates a node that closes each connection as soon as it receives data.
-    struct Ending;
+    struct ClosingDial;
 
-    impl Dial for Ending {
+    impl Dial for ClosingDial {
         fn dial(&self, _: NodeId, _: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
             let (near, mut far) = tokio::io::duplex(1 << 10);
             tokio::spawn(async move { far.read_u8().await });
@@ -227,18 +227,18 @@ mod tests {
     }
 
     /// Simulates a machine that is powered off.
-    struct Silent;
+    struct HangingDial;
 
-    impl Dial for Silent {
+    impl Dial for HangingDial {
         fn dial(&self, _: NodeId, _: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
             Box::pin(std::future::pending())
         }
     }
 
     /// Simulates a machine on which no node is running.
-    struct Refusing;
+    struct RefusingDial;
 
-    impl Dial for Refusing {
+    impl Dial for RefusingDial {
         fn dial(&self, _: NodeId, _: String) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
             Box::pin(std::future::ready(Err(io::ErrorKind::ConnectionRefused.into())))
         }
@@ -247,20 +247,23 @@ mod tests {
     #[tokio::test]
     async fn call_counts_as_not_received_only_if_connecting_failed() {
         let node = NodeId(2);
-        let dials: [(Arc<dyn Dial>, bool); 3] =
-            [(Arc::new(Silent), true), (Arc::new(Refusing), true), (Arc::new(Ending), false)];
+        let dials: [(Arc<dyn Dial>, bool); 3] = [
+            (Arc::new(HangingDial), true),
+            (Arc::new(RefusingDial), true),
+            (Arc::new(ClosingDial), false),
+        ];
         for (dial, expected) in dials {
             let transport = Transport::new(dial);
             transport.learn(&[(node, "there:1".to_owned())].into());
             let mut client = PeerClient::new(transport.channel(node).unwrap());
             let failed = client.leaders(LeadersRequest::default()).await.unwrap_err();
-            assert_eq!(is_unheard(&failed), expected, "{failed}");
+            assert_eq!(is_connect_error(&failed), expected, "{failed}");
         }
     }
 
     #[tokio::test]
     async fn only_the_control_connection_detects_a_lost_node() {
-        let (transport, node) = (Transport::new(Arc::new(Ending)), NodeId(2));
+        let (transport, node) = (Transport::new(Arc::new(ClosingDial)), NodeId(2));
         transport.learn(&[(node, "there:1".to_owned())].into());
         for (channel, expected) in [(transport.bulk(node), false), (transport.channel(node), true)]
         {

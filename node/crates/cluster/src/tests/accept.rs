@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{NodeId, Peer, Role};
-use convoy_state::meta::model::{Cluster, Identity, Member, OperatorPass, OtherAuthority};
+use convoy_state::meta::model::{Cluster, Identity, InactiveCa, Member, OperatorCertRecord};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -21,10 +21,10 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::Connected as _;
 
-use crate::membership::identity_files::Card;
+use crate::membership::identity_files::NodeIdentity;
 use crate::membership::join_client::{self, Applicant, JoinError, Readiness};
 use crate::membership::token::JoinToken;
-use crate::pki::ca::{self, Authority, NodeKey, Pair};
+use crate::pki::ca::{self, CertifiedKeyPem, ClusterCa, NodeKey};
 use crate::pki::credentials::{Credentials, PROTOCOL};
 use crate::pki::renewal;
 use crate::pki::subject::{ANY_NODE, serial_of};
@@ -32,17 +32,17 @@ use crate::rpc::accept::{Caller, Connection, accept};
 use crate::rpc::dial::TlsDial;
 use crate::rpc::transport::{Dial as _, Io};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// A node's credentials in a temporary spool directory.
-struct Own {
+struct NodeCredentials {
     credentials: Arc<Credentials>,
     spool: TempDir,
 }
 
-fn card(identity: &Identity, node: u64) -> Card {
-    Card {
+fn node_identity(identity: &Identity, node: u64) -> NodeIdentity {
+    NodeIdentity {
         cluster: identity.id.clone(),
         node: NodeId(node),
         partitions: 2,
@@ -54,18 +54,19 @@ fn card(identity: &Identity, node: u64) -> Card {
     }
 }
 
-fn own(identity: &Identity, node: u64) -> Own {
+fn node_credentials(identity: &Identity, node: u64) -> NodeCredentials {
     let spool = tempfile::tempdir().unwrap();
     let credentials = Arc::new(Credentials::open(spool.path()).unwrap());
     assert!(credentials.loaded().is_none());
-    renewal::renew(&credentials, card(identity, node), identity, Timestamp::now()).unwrap();
-    Own { credentials, spool }
+    renewal::renew(&credentials, node_identity(identity, node), identity, Timestamp::now())
+        .unwrap();
+    NodeCredentials { credentials, spool }
 }
 
 /// The listener of node 1 in a cluster with members 1 and 2.
 struct Fixture {
     identity: Identity,
-    one: Own,
+    one: NodeCredentials,
     address: SocketAddr,
     incoming: ReceiverStream<std::io::Result<Connection>>,
     cluster: watch::Sender<Arc<Cluster>>,
@@ -79,8 +80,8 @@ fn cluster(members: &[u64]) -> Arc<Cluster> {
 
 impl Fixture {
     async fn start() -> Self {
-        let identity = ca::found(Timestamp::now()).unwrap();
-        let one = own(&identity, 1);
+        let identity = ca::create_cluster_ca(Timestamp::now()).unwrap();
+        let one = node_credentials(&identity, 1);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (cluster, known) = watch::channel(cluster(&[1, 2]));
@@ -89,17 +90,20 @@ impl Fixture {
     }
 
     async fn next(&mut self) -> Connection {
-        let next = tokio::time::timeout(PATIENCE, self.incoming.next());
+        let next = tokio::time::timeout(TIMEOUT, self.incoming.next());
         next.await.expect("a connection").unwrap().unwrap()
     }
 
-    async fn dial(&self, from: &Own, node: u64) -> std::io::Result<Box<dyn Io>> {
+    async fn dial(&self, from: &NodeCredentials, node: u64) -> std::io::Result<Box<dyn Io>> {
         let dial = TlsDial::new(Arc::clone(&from.credentials));
         dial.dial(NodeId(node), self.address.to_string()).await
     }
 
     /// Connects as a client with this certificate, or without one.
-    async fn client(&self, pair: Option<&Pair>) -> std::io::Result<TlsStream<TcpStream>> {
+    async fn client(
+        &self,
+        pair: Option<&CertifiedKeyPem>,
+    ) -> std::io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
         let pem = self.identity.authority_certificate_pem.as_bytes();
         roots.add(CertificateDer::from_pem_slice(pem).unwrap()).unwrap();
@@ -125,27 +129,27 @@ impl Fixture {
     /// Returns the error with which a client is rejected. In TLS 1.3 the client completes its
     /// handshake before the server has verified its certificate, so it sees the error on its first
     /// read.
-    async fn refusal(&self, pair: Option<&Pair>) -> String {
+    async fn refusal(&self, pair: Option<&CertifiedKeyPem>) -> String {
         let mut stream = self.client(pair).await.unwrap();
-        let heard = tokio::time::timeout(PATIENCE, stream.read_u8()).await;
+        let heard = tokio::time::timeout(TIMEOUT, stream.read_u8()).await;
         heard.expect("a refusal").unwrap_err().to_string()
     }
 
-    fn authority(&self) -> Authority {
-        Authority::of(&self.identity).unwrap()
+    fn authority(&self) -> ClusterCa {
+        ClusterCa::of(&self.identity).unwrap()
     }
 
-    fn node(&self, node: u64, from: Timestamp) -> Pair {
+    fn node(&self, node: u64, from: Timestamp) -> CertifiedKeyPem {
         let key = NodeKey::generate().unwrap();
         let certificate = self.authority().node(NodeId(node), "localhost", &key.public(), from);
-        Pair { certificate_pem: certificate.unwrap(), key_pem: key.pem() }
+        CertifiedKeyPem { certificate_pem: certificate.unwrap(), key_pem: key.pem() }
     }
 }
 
 #[tokio::test]
 async fn members_and_operators_are_accepted_and_identified() {
     let mut fixture = Fixture::start().await;
-    let two = own(&fixture.identity, 2);
+    let two = node_credentials(&fixture.identity, 2);
     let mut there = fixture.dial(&two, 1).await.unwrap();
     let mut here = fixture.next().await;
     assert_eq!(here.connect_info(), Caller::Known(Peer::Node(NodeId(2))));
@@ -180,8 +184,8 @@ async fn missing_expired_and_foreign_certificates_are_rejected() {
     let refusal = fixture.refusal(Some(&future)).await;
     assert!(refusal.contains("alert"), "{refusal}");
 
-    let other = ca::found(now).unwrap();
-    let other = Authority::of(&other).unwrap().operator("anna", Role::Admin, now, DAY).unwrap();
+    let other = ca::create_cluster_ca(now).unwrap();
+    let other = ClusterCa::of(&other).unwrap().operator("anna", Role::Admin, now, DAY).unwrap();
     let refusal = fixture.refusal(Some(&other)).await;
     assert!(refusal.contains("alert"), "{refusal}");
 }
@@ -204,7 +208,7 @@ async fn revocation_rejects_new_connections_and_closes_existing_ones() {
     let _there = fixture.client(Some(&old)).await.unwrap();
     let mut here = fixture.next().await;
     let certificate = CertificateDer::from_pem_slice(old.certificate_pem.as_bytes()).unwrap();
-    let pass = OperatorPass {
+    let pass = OperatorCertRecord {
         name: "anna".to_owned(),
         role: Role::Admin,
         made_at: now,
@@ -214,7 +218,7 @@ async fn revocation_rejects_new_connections_and_closes_existing_ones() {
     let passes = BTreeMap::from([(serial_of(&certificate).unwrap(), pass)]);
     let known = Cluster { passes, ..(*cluster(&[1, 2])).clone() };
     fixture.cluster.send_replace(Arc::new(known));
-    let cut = tokio::time::timeout(PATIENCE, here.read(&mut [0; 4])).await.unwrap();
+    let cut = tokio::time::timeout(TIMEOUT, here.read(&mut [0; 4])).await.unwrap();
     assert_eq!(cut.unwrap_err().kind(), std::io::ErrorKind::ConnectionAborted);
     fixture.refusal(Some(&old)).await;
     // Other certificates of the same operator remain valid.
@@ -226,10 +230,10 @@ async fn revocation_rejects_new_connections_and_closes_existing_ones() {
 #[tokio::test]
 async fn dialing_verifies_the_identity_of_the_target_node() {
     let fixture = Fixture::start().await;
-    let two = own(&fixture.identity, 2);
+    let two = node_credentials(&fixture.identity, 2);
     let wrong = fixture.dial(&two, 3).await.err().unwrap();
     assert!(wrong.to_string().contains("certificate"), "{wrong}");
-    let foreign = own(&ca::found(Timestamp::now()).unwrap(), 2);
+    let foreign = node_credentials(&ca::create_cluster_ca(Timestamp::now()).unwrap(), 2);
     let unknown = fixture.dial(&foreign, 1).await.err().unwrap();
     assert!(unknown.to_string().contains("certificate"), "{unknown}");
 }
@@ -237,30 +241,30 @@ async fn dialing_verifies_the_identity_of_the_target_node() {
 #[tokio::test]
 async fn connection_closes_when_its_member_is_removed() {
     let mut fixture = Fixture::start().await;
-    let two = own(&fixture.identity, 2);
+    let two = node_credentials(&fixture.identity, 2);
     let _there = fixture.dial(&two, 1).await.unwrap();
     let mut here = fixture.next().await;
     let reading = tokio::spawn(async move { here.read_u8().await });
     fixture.cluster.send_replace(cluster(&[1]));
     let ended =
-        tokio::time::timeout(PATIENCE, reading).await.expect("the connection is closed").unwrap();
+        tokio::time::timeout(TIMEOUT, reading).await.expect("the connection is closed").unwrap();
     assert_eq!(ended.unwrap_err().kind(), std::io::ErrorKind::ConnectionAborted);
 }
 
 #[tokio::test]
 async fn renewed_certificate_serves_new_connections_and_keeps_existing_ones() {
     let mut fixture = Fixture::start().await;
-    let two = own(&fixture.identity, 2);
+    let two = node_credentials(&fixture.identity, 2);
     let mut old_there = fixture.dial(&two, 1).await.unwrap();
     let mut old_here = fixture.next().await;
     let before = std::fs::read(fixture.one.spool.path().join("cluster/node.pem")).unwrap();
-    let one = card(&fixture.identity, 1);
+    let one = node_identity(&fixture.identity, 1);
     renewal::renew(&fixture.one.credentials, one, &fixture.identity, Timestamp::now()).unwrap();
     let after = std::fs::read(fixture.one.spool.path().join("cluster/node.pem")).unwrap();
     assert_ne!(before, after);
-    let shown = fixture.client(Some(&fixture.node(2, Timestamp::now()))).await.unwrap();
-    let shown = shown.get_ref().1.peer_certificates().unwrap()[0].clone();
-    assert_eq!(shown, CertificateDer::from_pem_slice(&after).unwrap());
+    let presented = fixture.client(Some(&fixture.node(2, Timestamp::now()))).await.unwrap();
+    let presented = presented.get_ref().1.peer_certificates().unwrap()[0].clone();
+    assert_eq!(presented, CertificateDer::from_pem_slice(&after).unwrap());
     old_there.write_all(b"x").await.unwrap();
     old_there.flush().await.unwrap();
     assert_eq!(old_here.read_u8().await.unwrap(), b'x');
@@ -269,7 +273,7 @@ async fn renewed_certificate_serves_new_connections_and_keeps_existing_ones() {
 /// Returns the cluster's identity after the switch to its next CA.
 fn switched(identity: &Identity) -> Identity {
     let next = identity.other.clone().unwrap();
-    let former = OtherAuthority {
+    let former = InactiveCa {
         certificate_pem: identity.authority_certificate_pem.clone(),
         key_pem: None,
         ..next.clone()
@@ -287,14 +291,14 @@ async fn ca_rotation_does_not_interrupt_connectivity() {
     let mut fixture = Fixture::start().await;
     let now = Timestamp::now();
     let old = fixture.identity.clone();
-    let next = ca::succeed(&old, now).unwrap();
+    let next = ca::create_next_ca(&old, now).unwrap();
     let both = Identity { other: Some(next), ..old.clone() };
     let new = switched(&both);
     let alone = Identity { other: None, ..new.clone() };
     let anna = fixture.authority().operator("anna", Role::Monitor, now, DAY).unwrap();
-    let two = own(&old, 2);
-    let renew = |own: &Own, node, identity: &Identity| {
-        renewal::renew(&own.credentials, card(identity, node), identity, now).unwrap();
+    let two = node_credentials(&old, 2);
+    let renew = |own: &NodeCredentials, node, identity: &Identity| {
+        renewal::renew(&own.credentials, node_identity(identity, node), identity, now).unwrap();
     };
     // Go through the stages of the rotation, with node 1 up to one stage ahead of node 2.
     for (ones, twos) in [(&both, &old), (&both, &both), (&new, &both), (&new, &new), (&alone, &new)]
@@ -304,30 +308,32 @@ async fn ca_rotation_does_not_interrupt_connectivity() {
         let _there = fixture.dial(&two, 1).await.unwrap();
         assert_eq!(fixture.next().await.connect_info(), Caller::Known(Peer::Node(NodeId(2))));
         // The operator's client trusts only the old CA.
-        let hers = fixture.client(Some(&anna)).await;
+        let operator_connection = fixture.client(Some(&anna)).await;
         if ones.other.is_some() {
-            hers.unwrap();
+            operator_connection.unwrap();
             assert!(matches!(fixture.next().await.connect_info(), Caller::Known(_)));
         } else {
-            assert!(hers.unwrap_err().to_string().contains("certificate"));
+            assert!(operator_connection.unwrap_err().to_string().contains("certificate"));
         }
     }
 }
 
 #[tokio::test]
 async fn spool_can_join_only_one_cluster() {
-    let identity = ca::found(Timestamp::now()).unwrap();
-    let fingerprint = Authority::of(&identity).unwrap().fingerprint();
+    let identity = ca::create_cluster_ca(Timestamp::now()).unwrap();
+    let fingerprint = ClusterCa::of(&identity).unwrap().fingerprint();
     let token = JoinToken::generate(fingerprint, Timestamp::now() + DAY);
     let other = JoinToken::generate([0; 32], Timestamp::now() + DAY);
-    let two = own(&identity, 2);
-    let check = |own: &Own, token| join_client::check(own.spool.path(), &own.credentials, token);
+    let two = node_credentials(&identity, 2);
+    let check = |own: &NodeCredentials, token| {
+        join_client::check(own.spool.path(), &own.credentials, token)
+    };
     assert_eq!(check(&two, &token).unwrap(), Readiness::Member);
     assert!(matches!(check(&two, &other), Err(JoinError::OtherCluster { .. })));
 
     let spool = tempfile::tempdir().unwrap();
     let credentials = Arc::new(Credentials::open(spool.path()).unwrap());
-    let fresh = Own { credentials, spool };
+    let fresh = NodeCredentials { credentials, spool };
     assert_eq!(check(&fresh, &token).unwrap(), Readiness::Fresh);
     std::fs::create_dir(fresh.spool.path().join("store")).unwrap();
     assert_eq!(check(&fresh, &token).unwrap(), Readiness::Fresh);
@@ -367,7 +373,7 @@ async fn joining_node_authenticates_the_cluster_by_its_token() {
     let key = credentials.joining_key().unwrap().public();
     let again = Credentials::open(spool.path()).unwrap();
     assert_eq!(again.joining_key().unwrap().public(), key);
-    let card = card(&fixture.identity, 3);
+    let card = node_identity(&fixture.identity, 3);
     renewal::renew(&again, card, &fixture.identity, Timestamp::now()).unwrap();
     assert!(!spool.path().join("cluster/joining.pem").exists());
 }

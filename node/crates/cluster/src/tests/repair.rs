@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::id::{GroupId, Locator, NodeId};
-use convoy_state::api::{Inbox as _, Work as _};
+use convoy_state::api::{DeliverySource as _, Inbox as _};
 use convoy_state::damage::{FileKind, Repair};
 use convoy_state::model::BodyFault;
 use convoy_state::testing;
 use convoy_store::repair::rebuild;
 
-use crate::testing::World;
+use crate::testing::TestCluster;
 
 const GROUP: GroupId = GroupId::partition(0);
 
@@ -20,19 +20,19 @@ fn text(id: u128) -> Bytes {
     format!("message {id:04} ").repeat(200).into()
 }
 
-async fn submit(world: &World, node: NodeId, id: u128) -> Locator {
+async fn submit(world: &TestCluster, node: NodeId, id: u128) -> Locator {
     let submission = testing::submission(id, &["rcpt@one.example"], text(id));
     world.queue(node).submit(submission).await.unwrap().locator
 }
 
 /// The leader of the partition, and its two followers.
-fn roles(world: &World) -> [NodeId; 3] {
+fn roles(world: &TestCluster) -> [NodeId; 3] {
     let mut nodes = world.ids();
     nodes.sort_by_key(|node| world.leader(GROUP) != Some(*node));
     nodes.try_into().unwrap()
 }
 
-fn repairs(world: &World, node: NodeId) -> Vec<(FileKind, Repair)> {
+fn repairs(world: &TestCluster, node: NodeId) -> Vec<(FileKind, Repair)> {
     let records = world.queue(node).damage().records();
     records.iter().map(|damage| (damage.kind, damage.repair)).collect()
 }
@@ -45,7 +45,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Stops a node, and flips a bit in the body of a message.
-async fn damage_body(world: &mut World, node: NodeId, id: u128) {
+async fn damage_body(world: &mut TestCluster, node: NodeId, id: u128) {
     world.kill(node).await;
     let files = fs::read_dir(world.store(node)).unwrap().map(|file| file.unwrap().path());
     let blob =
@@ -58,7 +58,7 @@ async fn damage_body(world: &mut World, node: NodeId, id: u128) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_store_is_rebuilt_and_can_then_replace_another_node() {
-    let mut world = World::of(3, 1).await;
+    let mut world = TestCluster::of(3, 1).await;
     let at = submit(&world, NodeId(1), 1).await;
     // The first node's log starts with a membership in which it is the only voter.
     world.kill(NodeId(1)).await;
@@ -75,7 +75,7 @@ async fn a_lost_store_is_rebuilt_and_can_then_replace_another_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rebuilt_node_does_not_vote_for_a_replica_missing_acknowledged_entries() {
-    let mut world = World::of(3, 1).await;
+    let mut world = TestCluster::of(3, 1).await;
     let [leader, forgetful, behind] = roles(&world);
     world.kill(behind).await;
     let at = submit(&world, leader, 1).await;
@@ -88,7 +88,7 @@ async fn rebuilt_node_does_not_vote_for_a_replica_missing_acknowledged_entries()
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(world.leader(GROUP), None);
     world.start(leader).await;
-    let has_it = |node: &NodeId| world.figures(*node, GROUP).applied >= at.index;
+    let has_it = |node: &NodeId| world.group_stats(*node, GROUP).applied >= at.index;
     world.until("all nodes have the message", || world.ids().iter().all(has_it)).await;
     for node in world.ids() {
         assert_eq!(world.queue(node).body(at).await, Some(text(1)), "on {node}");
@@ -97,7 +97,7 @@ async fn rebuilt_node_does_not_vote_for_a_replica_missing_acknowledged_entries()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_restored_from_an_old_disk_catches_up() {
-    let mut world = World::of(3, 1).await;
+    let mut world = TestCluster::of(3, 1).await;
     let [leader, follower, _] = roles(&world);
     let (store, old) = (world.store(follower), world.store(follower).with_extension("copy"));
     world.kill(follower).await;
@@ -105,7 +105,7 @@ async fn follower_restored_from_an_old_disk_catches_up() {
     world.start(follower).await;
     let at = submit(&world, leader, 1).await;
     let has_acknowledged = || {
-        let figures = world.leader(GROUP).map(|leader| world.figures(leader, GROUP));
+        let figures = world.leader(GROUP).map(|leader| world.group_stats(leader, GROUP));
         figures.is_some_and(|figures| figures.matched.get(&follower) >= Some(&at.index))
     };
     world.until("the follower has acknowledged the message", has_acknowledged).await;
@@ -115,7 +115,7 @@ async fn follower_restored_from_an_old_disk_catches_up() {
     world.start(follower).await;
     world
         .until("the follower has the message again", || {
-            world.figures(follower, GROUP).applied >= at.index
+            world.group_stats(follower, GROUP).applied >= at.index
         })
         .await;
     assert_eq!(world.queue(follower).body(at).await, Some(text(1)));
@@ -123,12 +123,12 @@ async fn follower_restored_from_an_old_disk_catches_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_scrub_replaces_a_damaged_body_with_that_of_a_peer() {
-    let mut world = World::of(3, 1).await;
+    let mut world = TestCluster::of(3, 1).await;
     let [leader, follower, _] = roles(&world);
     let at = submit(&world, leader, 1).await;
     world
         .until("the follower has applied the entry", || {
-            world.figures(follower, GROUP).applied >= at.index
+            world.group_stats(follower, GROUP).applied >= at.index
         })
         .await;
     damage_body(&mut world, follower, 1).await;
@@ -141,10 +141,10 @@ async fn the_scrub_replaces_a_damaged_body_with_that_of_a_peer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn body_is_not_declared_lost_while_a_replica_that_may_have_it_is_down() {
-    let mut world = World::of(3, 1).await;
+    let mut world = TestCluster::of(3, 1).await;
     let [first, second, intact] = roles(&world);
     let at = submit(&world, first, 1).await;
-    let has_it = |node: &NodeId| world.figures(*node, GROUP).applied >= at.index;
+    let has_it = |node: &NodeId| world.group_stats(*node, GROUP).applied >= at.index;
     world.until("all nodes have the message", || world.ids().iter().all(has_it)).await;
     world.kill(intact).await;
     for node in [first, second] {

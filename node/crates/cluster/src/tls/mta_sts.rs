@@ -16,8 +16,8 @@ use convoy_base::descriptors::{self, Consumer};
 use convoy_base::id::GroupId;
 use convoy_config::Config;
 use convoy_dns::Resolve;
-use convoy_http::client::Web;
-use convoy_http::mta_sts_fetch::{FetchFault, fetch};
+use convoy_http::client::HttpsClient;
+use convoy_http::mta_sts_fetch::{StsFetchError, fetch};
 use convoy_state::api::Meta;
 use convoy_state::meta::model::Change;
 use convoy_state::meta::model::tls::StsPolicy;
@@ -33,38 +33,38 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::{debug, info, warn};
 
 /// Timeout for the DNS lookup of a domain's MTA-STS record.
-const RECORD_MAX: Duration = Duration::from_secs(10);
+const DNS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shorter DNS timeout for a domain with a cached policy, which applies if the lookup times
 /// out.
-const RECORD_KNOWN_MAX: Duration = Duration::from_secs(2);
+const DNS_TIMEOUT_CACHED: Duration = Duration::from_secs(2);
 /// How long a failed fetch is cached before it is retried.
-const FAILED_FOR: Duration = Duration::from_secs(300);
+const FAILURE_TTL: Duration = Duration::from_secs(300);
 /// Maximum number of cached failures. Fetches for further domains are retried without delay.
 const FAILED_MAX: usize = 10_000;
 /// Maximum number of concurrent fetches; further ones wait.
-const FETCHES: usize = 32;
+const MAX_CONCURRENT_FETCHES: usize = 32;
 /// Maximum number of domains with a running or waiting fetch. Further lookups fail immediately.
-const FETCHING_MAX: usize = 4096;
+const MAX_PENDING_FETCHES: usize = 4096;
 /// Timeout for a proposed policy to appear in this node's replica.
-const KEPT_MAX: Duration = Duration::from_secs(5);
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often to check for policies that are due for a refresh.
-const RENEW_EVERY: Duration = Duration::from_secs(60);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Retry interval after a failed refresh.
-const RENEW_AGAIN: Duration = Duration::from_secs(3600);
+const REFRESH_RETRY: Duration = Duration::from_secs(3600);
 /// Maximum number of concurrent refreshes.
-const RENEWALS: usize = 8;
+const MAX_CONCURRENT_REFRESHES: usize = 8;
 
-type Fetched = Result<Arc<Policy>, FetchFault>;
+type Fetched = Result<Arc<Policy>, StsFetchError>;
 type Fetching = Shared<BoxFuture<'static, Fetched>>;
 
 /// The dependencies of the MTA-STS policy cache.
-pub struct Surroundings {
+pub struct StsCacheDeps {
     /// The meta group, which stores the policies.
     pub meta: Arc<dyn Meta>,
     /// The DNS resolver.
     pub dns: Arc<dyn Resolve>,
     /// The HTTPS client.
-    pub web: Arc<Web>,
+    pub web: Arc<HttpsClient>,
     /// The running configuration.
     pub config: Arc<ArcSwap<Config>>,
     /// The runtime on which fetches run.
@@ -72,32 +72,32 @@ pub struct Surroundings {
 }
 
 /// This node's view of the MTA-STS policy cache.
-pub struct Policies {
-    around: Surroundings,
+pub struct StsCache {
+    deps: StsCacheDeps,
     fetching: Arc<Mutex<HashMap<String, Fetching>>>,
-    failed: Mutex<HashMap<String, (Instant, FetchFault)>>,
+    failed: Mutex<HashMap<String, (Instant, StsFetchError)>>,
     permits: Arc<Semaphore>,
 }
 
-impl Policies {
+impl StsCache {
     /// Creates the cache on top of the policies stored in the meta group.
     #[must_use]
-    pub fn new(around: Surroundings) -> Arc<Self> {
+    pub fn new(deps: StsCacheDeps) -> Arc<Self> {
         Arc::new(Self {
-            around,
+            deps,
             fetching: Arc::default(),
             failed: Mutex::default(),
-            permits: Arc::new(Semaphore::new(FETCHES)),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_FETCHES)),
         })
     }
 
     /// The stored policy of a domain, even if it has expired.
     #[must_use]
     pub fn kept(&self, domain: &str) -> Option<StsPolicy> {
-        self.around.meta.cluster().borrow().sts_policies.get(domain).cloned()
+        self.deps.meta.cluster().borrow().sts_policies.get(domain).cloned()
     }
 
-    fn known(&self, domain: &str) -> Option<Arc<Policy>> {
+    fn cached(&self, domain: &str) -> Option<Arc<Policy>> {
         let kept = self.kept(domain).filter(|kept| kept.expires_at > Timestamp::now())?;
         match Policy::parse(&kept.text) {
             Ok(policy) => Some(Arc::new(policy.with_id(&kept.id))),
@@ -109,10 +109,10 @@ impl Policies {
     }
 
     /// Looks up the domain's MTA-STS record. Returns `None` if DNS did not respond.
-    async fn announced(&self, domain: &str, most: Duration) -> Option<Announced> {
+    async fn announced(&self, domain: &str, dns_timeout: Duration) -> Option<Announced> {
         use convoy_dns::DnsError;
-        let asking = self.around.dns.texts(format!("_mta-sts.{domain}"));
-        match timeout(most, asking).await {
+        let asking = self.deps.dns.texts(format!("_mta-sts.{domain}"));
+        match timeout(dns_timeout, asking).await {
             Ok(Ok(records)) => Some(announced(records.iter().map(String::as_str))),
             Ok(Err(DnsError::NoSuchDomain | DnsError::NoRecords)) => Some(Announced::Nothing),
             Ok(Err(DnsError::Temporary(_))) | Err(_) => None,
@@ -123,18 +123,18 @@ impl Policies {
         if domain.starts_with('[') {
             return StsAnswer::None;
         }
-        let known = self.known(domain);
-        let most = if known.is_some() { RECORD_KNOWN_MAX } else { RECORD_MAX };
-        let announced = self.announced(domain, most).await;
+        let known = self.cached(domain);
+        let dns_timeout = if known.is_some() { DNS_TIMEOUT_CACHED } else { DNS_TIMEOUT };
+        let announced = self.announced(domain, dns_timeout).await;
         // Check the cache again: a concurrent fetch may have finished in the meantime.
-        match (announced, known.or_else(|| self.known(domain))) {
+        match (announced, known.or_else(|| self.cached(domain))) {
             (Some(Announced::Version(id)), Some(known)) if known.id == id => {
                 StsAnswer::Policy(known)
             }
             (Some(Announced::Version(id)), known) => {
                 match (self.fetched(domain, id).await, known) {
                     (Ok(policy), _) | (Err(_), Some(policy)) => StsAnswer::Policy(policy),
-                    (Err(FetchFault { result, detail }), None) => {
+                    (Err(StsFetchError { result, detail }), None) => {
                         StsAnswer::FetchFailed { result, detail }
                     }
                 }
@@ -153,16 +153,16 @@ impl Policies {
         }
         let Some(fetching) = self.fetch_once(domain, id) else {
             let detail = "too many MTA-STS policies are being fetched".to_owned();
-            return Err(FetchFault { result: ResultType::StsPolicyFetchError, detail });
+            return Err(StsFetchError { result: ResultType::StsPolicyFetchError, detail });
         };
         let fetched = fetching.await;
         // A fetch task that ended abnormally has not removed its own entry.
         self.fetching.lock().remove(domain);
-        self.note(domain, &fetched);
+        self.record_outcome(domain, &fetched);
         fetched
     }
 
-    fn note(&self, domain: &str, fetched: &Fetched) {
+    fn record_outcome(&self, domain: &str, fetched: &Fetched) {
         let mut failed = self.failed.lock();
         let Err(fault) = fetched else {
             failed.remove(domain);
@@ -173,7 +173,7 @@ impl Policies {
             failed.retain(|_, (until, _)| now < *until);
         }
         if failed.len() < FAILED_MAX {
-            failed.insert(domain.to_owned(), (now + FAILED_FOR, fault.clone()));
+            failed.insert(domain.to_owned(), (now + FAILURE_TTL, fault.clone()));
         }
     }
 
@@ -182,18 +182,18 @@ impl Policies {
         if let Some(known) = fetching.get(domain) {
             return Some(known.clone());
         }
-        if fetching.len() >= FETCHING_MAX {
+        if fetching.len() >= MAX_PENDING_FETCHES {
             return None;
         }
-        let work = self.work(domain.to_owned(), id);
+        let work = self.fetch_and_store(domain.to_owned(), id);
         let (all, name) = (Arc::clone(&self.fetching), domain.to_owned());
         // Run the fetch as its own task, so that it completes even if all callers go away.
-        let task = self.around.runtime.spawn(async move {
+        let task = self.deps.runtime.spawn(async move {
             let fetched = work.await;
             all.lock().remove(&name);
             fetched
         });
-        let ended = || FetchFault {
+        let ended = || StsFetchError {
             result: ResultType::StsPolicyFetchError,
             detail: "the fetch of the MTA-STS policy was given up".to_owned(),
         };
@@ -203,18 +203,18 @@ impl Policies {
     }
 
     /// Fetches a policy and stores it in the meta group.
-    fn work(&self, domain: String, id: String) -> impl Future<Output = Fetched> + use<> {
-        let (web, meta) = (Arc::clone(&self.around.web), Arc::clone(&self.around.meta));
-        let (config, permits) = (self.around.config.load_full(), Arc::clone(&self.permits));
+    fn fetch_and_store(&self, domain: String, id: String) -> impl Future<Output = Fetched> + use<> {
+        let (web, meta) = (Arc::clone(&self.deps.web), Arc::clone(&self.deps.meta));
+        let (config, permits) = (self.deps.config.load_full(), Arc::clone(&self.permits));
         async move {
             let _permit = permits.acquire().await;
             let _socket = descriptors::lease(Consumer::MtaSts).await;
             let server = &config.server;
-            let authorities = server.https_ca_file.clone();
-            let fetched = fetch(&web, &domain, &id, server.mta_sts_port, authorities).await;
+            let ca_file = server.https_ca_file.clone();
+            let fetched = fetch(&web, &domain, &id, server.mta_sts_port, ca_file).await;
             match fetched {
                 Ok(policy) => {
-                    keep(meta.as_ref(), &domain, &policy).await;
+                    store(meta.as_ref(), &domain, &policy).await;
                     let (mode, age) = (policy.mode, policy.max_age.as_secs());
                     info!("MTA-STS policy of {domain}: {mode}, id {id}, valid for {age} seconds");
                     Ok(Arc::new(policy))
@@ -233,8 +233,8 @@ impl Policies {
     /// # Errors
     ///
     /// Fails if the policy cannot be fetched.
-    pub async fn refresh(&self, domain: &str) -> Result<Option<Arc<Policy>>, FetchFault> {
-        match self.announced(domain, RECORD_MAX).await {
+    pub async fn refresh(&self, domain: &str) -> Result<Option<Arc<Policy>>, StsFetchError> {
+        match self.announced(domain, DNS_TIMEOUT).await {
             Some(Announced::Version(id)) => {
                 self.failed.lock().remove(domain);
                 self.fetched(domain, id).await.map(Some)
@@ -242,40 +242,40 @@ impl Policies {
             Some(Announced::Nothing) => Ok(None),
             None => {
                 let detail = format!("no DNS server answers about _mta-sts.{domain}");
-                Err(FetchFault { result: ResultType::StsPolicyFetchError, detail })
+                Err(StsFetchError { result: ResultType::StsPolicyFetchError, detail })
             }
         }
     }
 
     /// Refreshes cached policies whenever this node leads the meta group. Runs until aborted.
     pub async fn renew(self: Arc<Self>) {
-        let mut tick = interval(RENEW_EVERY);
+        let mut tick = interval(REFRESH_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut tried = HashMap::new();
         loop {
             tick.tick().await;
-            if self.around.meta.leader(GroupId::META) == Some(self.around.meta.me()) {
+            if self.deps.meta.leader(GroupId::META) == Some(self.deps.meta.me()) {
                 self.renew_due(Timestamp::now(), &mut tried).await;
             }
         }
     }
 
     async fn renew_due(&self, now: Timestamp, tried: &mut HashMap<String, Instant>) {
-        let known = Arc::clone(&self.around.meta.cluster().borrow().sts_policies);
-        let lately = monotonic();
+        let known = Arc::clone(&self.deps.meta.cluster().borrow().sts_policies);
+        let checked_at = monotonic();
         tried.retain(|domain, at| {
-            known.contains_key(domain) && lately.duration_since(*at) < RENEW_AGAIN
+            known.contains_key(domain) && checked_at.duration_since(*at) < REFRESH_RETRY
         });
         let due = known.values().filter(|kept| is_half_over(kept, now));
         let due: Vec<String> = due.map(|kept| kept.domain.clone()).collect();
         let due: Vec<String> = due.into_iter().filter(|name| !tried.contains_key(name)).collect();
-        tried.extend(due.iter().map(|domain| (domain.clone(), lately)));
+        tried.extend(due.iter().map(|domain| (domain.clone(), checked_at)));
         let refresh = |domain: String| async move {
             if let Err(fault) = self.refresh(&domain).await {
                 debug!("{domain}: {fault}");
             }
         };
-        stream::iter(due).for_each_concurrent(RENEWALS, refresh).await;
+        stream::iter(due).for_each_concurrent(MAX_CONCURRENT_REFRESHES, refresh).await;
     }
 }
 
@@ -286,7 +286,7 @@ fn is_half_over(kept: &StsPolicy, now: Timestamp) -> bool {
 
 /// Converts a freshly fetched policy to its stored form.
 #[must_use]
-pub fn as_kept(domain: &str, policy: &Policy) -> StsPolicy {
+pub fn to_stored(domain: &str, policy: &Policy) -> StsPolicy {
     let now = Timestamp::now();
     StsPolicy {
         domain: domain.to_owned(),
@@ -298,8 +298,8 @@ pub fn as_kept(domain: &str, policy: &Policy) -> StsPolicy {
 }
 
 /// Stores a policy in the meta group, and waits until this node's replica has it.
-async fn keep(meta: &dyn Meta, domain: &str, policy: &Policy) {
-    let kept = as_kept(domain, policy);
+async fn store(meta: &dyn Meta, domain: &str, policy: &Policy) {
+    let kept = to_stored(domain, policy);
     if policy.max_age.is_zero() {
         return;
     }
@@ -315,12 +315,12 @@ async fn keep(meta: &dyn Meta, domain: &str, policy: &Policy) {
         });
         let _gone = shown.await;
     };
-    if timeout(KEPT_MAX, keeping).await.is_err() {
+    if timeout(STORE_TIMEOUT, keeping).await.is_err() {
         debug!("timed out storing the MTA-STS policy of {domain}, it may not be cached");
     }
 }
 
-impl StsPolicies for Policies {
+impl StsPolicies for StsCache {
     fn policy_for<'a>(&'a self, domain: &'a str) -> BoxFuture<'a, StsAnswer> {
         self.answer(domain).boxed()
     }

@@ -7,18 +7,18 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_state::api::Meta;
-use convoy_state::meta::model::{Change, Changed, TicketSecret};
+use convoy_state::meta::model::{Change, ChangeOutcome, TicketSecret};
 use tracing::{debug, info};
 
 /// How long a secret is used.
-const LIFE: Duration = Duration::from_secs(7 * 86_400);
+const SECRET_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
 /// A secret is published this long before its first use, so that all nodes have it in time.
-const AHEAD: Duration = Duration::from_secs(6 * 3600);
+const LEAD_TIME: Duration = Duration::from_secs(6 * 3600);
 /// Interval between checks. The shorter one applies until the first secret exists.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
-const FIRST_LOOKS: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const INITIAL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout for a proposal, which is then retried later.
-const STEP: Duration = Duration::from_secs(10);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Rotates the secrets for as long as the node runs.
 pub async fn run(meta: Arc<dyn Meta>) {
@@ -31,7 +31,7 @@ pub async fn run(meta: Arc<dyn Meta>) {
         if leads && let Some(from) = due(now, newest) {
             propose(meta.as_ref(), from).await;
         }
-        let pause = if newest.is_none() { FIRST_LOOKS } else { LOOK_EVERY };
+        let pause = if newest.is_none() { INITIAL_CHECK_INTERVAL } else { CHECK_INTERVAL };
         let changed = tokio::time::timeout(pause, cluster.changed()).await;
         if matches!(changed, Ok(Err(_))) {
             return;
@@ -44,11 +44,11 @@ pub async fn run(meta: Arc<dyn Meta>) {
 async fn propose(meta: &dyn Meta, from: Timestamp) {
     let secret = TicketSecret { secret: rand::random(), from };
     let changing = meta.change(Change::add_ticket_secret(&secret));
-    match tokio::time::timeout(STEP, changing).await {
-        Ok(Ok(Changed::Done | Changed::Number(_))) => {
+    match tokio::time::timeout(PROPOSAL_TIMEOUT, changing).await {
+        Ok(Ok(ChangeOutcome::Done | ChangeOutcome::Number(_))) => {
             info!("generated a new session ticket secret, in use from {from}");
         }
-        Ok(Ok(Changed::Refused)) => {
+        Ok(Ok(ChangeOutcome::Refused)) => {
             debug!("another node has already added a session ticket secret")
         }
         Ok(Err(error)) => debug!("cannot add a session ticket secret: {error}"),
@@ -60,7 +60,9 @@ async fn propose(meta: &dyn Meta, from: Timestamp) {
 fn due(now: Timestamp, newest: Option<Timestamp>) -> Option<Timestamp> {
     match newest {
         None => Some(now),
-        Some(newest) if newest + LIFE <= now + AHEAD => Some((newest + LIFE).max(now + AHEAD)),
+        Some(newest) if newest + SECRET_LIFETIME <= now + LEAD_TIME => {
+            Some((newest + SECRET_LIFETIME).max(now + LEAD_TIME))
+        }
         Some(_) => None,
     }
 }

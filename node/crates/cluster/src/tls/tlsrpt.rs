@@ -12,4 +12,4 @@ pub mod sender;
 mod transport;
 
 /// Interval between flushes of the counts to the meta group. A crash loses at most this much.
-pub const TELL_EVERY: std::time::Duration = std::time::Duration::from_secs(5);
+pub const FLUSH_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);

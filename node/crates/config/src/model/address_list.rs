@@ -10,7 +10,7 @@ use crate::syntax::network::{DomainPattern, domain_to_ascii};
 
 /// A set of email addresses.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Addresses {
+pub(crate) struct AddressSet {
     /// Domains whose addresses are all in the set.
     pub(crate) domains: Vec<DomainPattern>,
     /// Complete addresses, in lower case.
@@ -21,23 +21,23 @@ pub(crate) struct Addresses {
     pub(crate) patterns: Vec<fancy_regex::Regex>,
 }
 
-impl Addresses {
+impl AddressSet {
     /// Whether the set is empty.
     pub(crate) fn is_empty(&self) -> bool {
-        self.domains.is_empty() && self.names_no_user()
+        self.domains.is_empty() && self.has_only_domains()
     }
 
-    fn names_no_user(&self) -> bool {
+    fn has_only_domains(&self) -> bool {
         self.single.is_empty() && self.locals.is_empty() && self.patterns.is_empty()
     }
 
     /// Whether the set contains the address, ignoring case and unnecessary quotes.
-    pub(crate) fn hold(&self, local: &str, domain: &str) -> bool {
+    pub(crate) fn contains(&self, local: &str, domain: &str) -> bool {
         let domain = domain_to_ascii(domain).unwrap_or_else(|| domain.to_lowercase());
         if self.domains.iter().any(|pattern| matches(pattern, &domain)) {
             return true;
         }
-        if self.names_no_user() {
+        if self.has_only_domains() {
             return false;
         }
         let local = unquoted(local).to_lowercase();

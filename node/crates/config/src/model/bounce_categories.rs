@@ -45,7 +45,7 @@ impl BounceCategories {
     }
 
     /// The category of successful deliveries. It is empty for most pattern lists.
-    pub(crate) const fn of_deliveries(&self) -> &'static str {
+    pub(crate) const fn delivery_category(&self) -> &'static str {
         if self.has_success { SUCCESS } else { "" }
     }
 

@@ -30,7 +30,7 @@ pub struct DomainKey {
 
 /// A key that matches a domain.
 #[derive(Clone, Debug)]
-pub struct Fit<'a> {
+pub struct KeyMatch<'a> {
     /// The key.
     pub key: &'a DomainKey,
     /// The signing domain: the requested domain or one of its parents.
@@ -52,14 +52,14 @@ impl DomainKeys {
     /// order of precedence: the virtual MTA's keys before the global ones, each in file order. The
     /// key of a parent domain also matches.
     #[must_use]
-    pub fn fitting<'a>(&'a self, vmta: &str, domain: &str) -> Vec<Fit<'a>> {
+    pub fn fitting<'a>(&'a self, vmta: &str, domain: &str) -> Vec<KeyMatch<'a>> {
         let tables: Vec<_> = self.vmtas.get(vmta).into_iter().chain([&self.global]).collect();
         fitting(&tables, domain)
     }
 
     /// The keys in a `<domain-key-list>` that match `domain`. Empty if there is no such list.
     #[must_use]
-    pub fn fitting_in<'a>(&'a self, list: &str, domain: &str) -> Vec<Fit<'a>> {
+    pub fn fitting_in<'a>(&'a self, list: &str, domain: &str) -> Vec<KeyMatch<'a>> {
         self.lists.get(list).map_or_else(Vec::new, |table| fitting(&[table], domain))
     }
 
@@ -75,7 +75,7 @@ impl DomainKeys {
 
     /// Returns a predicate for whether any key, in any scope, matches a domain (lower case, ASCII
     /// form).
-    pub(crate) fn any_fits(&self) -> impl Fn(&str) -> bool {
+    pub(crate) fn any_matches(&self) -> impl Fn(&str) -> bool {
         let known: HashSet<_> = self.tables().flat_map(|table| table.by_pattern.keys()).collect();
         move |domain| patterns_for(domain).any(|(pattern, _)| known.contains(&pattern))
     }
@@ -85,7 +85,7 @@ impl DomainKeys {
     }
 }
 
-fn fitting<'a>(tables: &[&'a KeyTable], domain: &str) -> Vec<Fit<'a>> {
+fn fitting<'a>(tables: &[&'a KeyTable], domain: &str) -> Vec<KeyMatch<'a>> {
     tables.iter().flat_map(|table| table.fitting(domain)).collect()
 }
 
@@ -112,15 +112,15 @@ impl KeyTable {
     }
 
     /// The keys that match the domain, in file order, each with its signing domain.
-    fn fitting(&self, domain: &str) -> Vec<Fit<'_>> {
+    fn fitting(&self, domain: &str) -> Vec<KeyMatch<'_>> {
         let mut found = BTreeMap::new();
         for (pattern, signing) in patterns_for(domain) {
-            for place in self.by_pattern.get(&pattern).into_iter().flatten() {
-                found.entry(*place).or_insert(signing);
+            for index in self.by_pattern.get(&pattern).into_iter().flatten() {
+                found.entry(*index).or_insert(signing);
             }
         }
-        let fit = |(place, signing): (usize, &str)| Fit {
-            key: &self.keys[place],
+        let fit = |(index, signing): (usize, &str)| KeyMatch {
+            key: &self.keys[index],
             domain: signing.to_owned(),
         };
         found.into_iter().map(fit).collect()

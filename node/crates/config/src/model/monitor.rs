@@ -75,7 +75,8 @@ impl WebAccess {
         if self.knows(key) {
             return Some(Role::Admin);
         }
-        let first = self.networks.iter().find(|(network, _)| network::holds(network, address));
+        let first =
+            self.networks.iter().find(|(network, _)| network::network_contains(network, address));
         first.and_then(|(_, role)| *role)
     }
 
@@ -92,7 +93,7 @@ impl WebAccess {
     }
 
     /// The highest role that is granted to every address, and therefore to untrusted clients.
-    pub(crate) fn of_strangers(&self) -> Option<Role> {
+    pub(crate) fn public_role(&self) -> Option<Role> {
         let all = self.networks.iter().filter(|(network, _)| network.prefix_len() == 0);
         all.filter_map(|(_, role)| *role).max()
     }

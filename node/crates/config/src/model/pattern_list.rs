@@ -7,10 +7,10 @@ use std::collections::HashMap;
 
 use convoy_message::address::unquoted;
 
-use crate::syntax::regex_set::Patterns;
+use crate::syntax::regex_set::OrderedRegexSet;
 
 /// The parts of a message that pattern lists match against.
-pub struct Letter<'a> {
+pub struct PatternListInput<'a> {
     /// The envelope sender without angle brackets; empty for the null sender.
     pub sender: &'a str,
     /// Envelope recipients, in the order given.
@@ -21,7 +21,7 @@ pub struct Letter<'a> {
 
 /// The part of the message that a line matches against.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Subject {
+pub(crate) enum MatchTarget {
     /// `*`.
     Anything,
     Sender,
@@ -44,7 +44,7 @@ pub(crate) enum Outcome {
 /// One line of a list.
 #[derive(Clone, Debug)]
 pub(crate) struct Line {
-    pub(crate) subject: Subject,
+    pub(crate) subject: MatchTarget,
     /// A valid regular expression.
     pub(crate) pattern: String,
     pub(crate) outcome: Outcome,
@@ -55,22 +55,22 @@ pub(crate) struct Line {
 #[derive(Clone, Debug)]
 struct PatternList {
     outcomes: Vec<Outcome>,
-    recipients: Patterns,
-    senders: Patterns,
-    headers: Vec<(String, Patterns)>,
+    recipients: OrderedRegexSet,
+    senders: OrderedRegexSet,
+    headers: Vec<(String, OrderedRegexSet)>,
     /// The number of the first `*` line.
     anything: Option<usize>,
 }
 
 impl PatternList {
     fn new(lines: &[Line]) -> Self {
-        let about = |subject: &Subject| {
+        let about = |subject: &MatchTarget| {
             let numbered = lines.iter().enumerate().filter(|(_, line)| line.subject == *subject);
-            Patterns::new(numbered.map(|(number, line)| (number, line.pattern.as_str())))
+            OrderedRegexSet::new(numbered.map(|(number, line)| (number, line.pattern.as_str())))
         };
-        let mut headers: Vec<(String, Patterns)> = Vec::new();
+        let mut headers: Vec<(String, OrderedRegexSet)> = Vec::new();
         for line in lines {
-            if let Subject::Header(name) = &line.subject
+            if let MatchTarget::Header(name) = &line.subject
                 && !headers.iter().any(|(known, _)| known == name)
             {
                 headers.push((name.clone(), about(&line.subject)));
@@ -78,19 +78,19 @@ impl PatternList {
         }
         Self {
             outcomes: lines.iter().map(|line| line.outcome.clone()).collect(),
-            recipients: about(&Subject::Recipient),
-            senders: about(&Subject::Sender),
+            recipients: about(&MatchTarget::Recipient),
+            senders: about(&MatchTarget::Sender),
             headers,
-            anything: lines.iter().position(|line| line.subject == Subject::Anything),
+            anything: lines.iter().position(|line| line.subject == MatchTarget::Anything),
         }
     }
 
     /// The first matching line among those that do not depend on the recipient.
-    fn for_all(&self, letter: &Letter<'_>) -> Option<usize> {
+    fn first_common_match(&self, message: &PatternListInput<'_>) -> Option<usize> {
         let by_header =
-            |(name, patterns): &(String, Patterns)| patterns.first(&(letter.header)(name)?);
+            |(name, patterns): &(String, OrderedRegexSet)| patterns.first(&(message.header)(name)?);
         let headers = self.headers.iter().filter_map(by_header);
-        let sender = self.senders.first(&unquoted(letter.sender));
+        let sender = self.senders.first(&unquoted(message.sender));
         headers.chain(sender).chain(self.anything).min()
     }
 }
@@ -112,16 +112,16 @@ impl PatternLists {
     /// The virtual MTA or pool that a list selects for a message. The first recipient for which the
     /// list selects one decides for the whole message.
     #[must_use]
-    pub fn choose(&self, list: &str, letter: &Letter<'_>) -> Option<&str> {
+    pub fn choose(&self, list: &str, message: &PatternListInput<'_>) -> Option<&str> {
         let first = *self.names.get(list)?;
         // Lines that do not depend on the recipient are evaluated only once per list.
         let mut for_all: Vec<Option<Option<usize>>> = vec![None; self.lists.len()];
-        letter.recipients.iter().find_map(|recipient| {
+        message.recipients.iter().find_map(|recipient| {
             let recipient = unquoted(recipient);
             let mut number = first;
             loop {
                 let list = &self.lists[number];
-                let known = for_all[number].get_or_insert_with(|| list.for_all(letter));
+                let known = for_all[number].get_or_insert_with(|| list.first_common_match(message));
                 let line = known.iter().copied().chain(list.recipients.first(&recipient)).min()?;
                 match &list.outcomes[line] {
                     Outcome::Vmta(name) => return Some(name.as_str()),
@@ -135,28 +135,28 @@ impl PatternLists {
 
 /// Cycle detection by depth-first search. `calls` holds the outgoing calls of each list. Returns
 /// the first call that closes a cycle.
-pub(crate) fn circle<T>(calls: &[Vec<(usize, T)>]) -> Option<&T> {
+pub(crate) fn find_cycle<T>(calls: &[Vec<(usize, T)>]) -> Option<&T> {
     #[derive(Clone, Copy)]
     enum State {
         New,
-        OnTheWay,
+        OnPath,
         Done,
     }
     let mut states = vec![State::New; calls.len()];
     for start in 0..calls.len() {
         // The current search path: each list on it, and how many of its calls have been followed.
-        let mut way = vec![(start, 0)];
-        while let Some((list, followed)) = way.last_mut() {
+        let mut path = vec![(start, 0)];
+        while let Some((list, followed)) = path.last_mut() {
             let Some((next, call)) = calls[*list].get(*followed) else {
                 states[*list] = State::Done;
-                way.pop();
+                path.pop();
                 continue;
             };
-            states[*list] = State::OnTheWay;
+            states[*list] = State::OnPath;
             *followed += 1;
             match states[*next] {
-                State::New => way.push((*next, 0)),
-                State::OnTheWay => return Some(call),
+                State::New => path.push((*next, 0)),
+                State::OnPath => return Some(call),
                 State::Done => {}
             }
         }
@@ -168,7 +168,7 @@ pub(crate) fn circle<T>(calls: &[Vec<(usize, T)>]) -> Option<&T> {
 mod tests {
     use super::*;
 
-    fn line(subject: Subject, pattern: &str, outcome: Outcome) -> Line {
+    fn line(subject: MatchTarget, pattern: &str, outcome: Outcome) -> Line {
         Line { subject, pattern: pattern.to_owned(), outcome }
     }
 
@@ -176,8 +176,8 @@ mod tests {
         Outcome::Vmta(name.to_owned())
     }
 
-    fn header(name: &str) -> Subject {
-        Subject::Header(name.to_owned())
+    fn header(name: &str) -> MatchTarget {
+        MatchTarget::Header(name.to_owned())
     }
 
     /// The virtual MTA that list `a` selects for a message whose `x-kind` header is `kind`.
@@ -190,19 +190,19 @@ mod tests {
         let lists = PatternLists::new(lists, HashMap::from([("a".to_owned(), 0)]));
         let header = |name: &str| kind.filter(|_| name == "x-kind").map(str::to_owned);
         let recipients: Vec<String> = recipients.iter().map(|to| (*to).to_owned()).collect();
-        let letter = Letter { sender, recipients: &recipients, header: &header };
-        lists.choose("a", &letter).map(str::to_owned)
+        let message = PatternListInput { sender, recipients: &recipients, header: &header };
+        lists.choose("a", &message).map(str::to_owned)
     }
 
     #[test]
     fn the_first_matching_line_decides() {
         let lists = [vec![
             line(header("x-kind"), "^\\s*test", to("test")),
-            line(Subject::Recipient, "@slow", to("slow")),
-            line(Subject::Sender, "^news@", to("news")),
+            line(MatchTarget::Recipient, "@slow", to("slow")),
+            line(MatchTarget::Sender, "^news@", to("news")),
             line(header("x-other"), "", to("other")),
-            line(Subject::Recipient, "@dull", Outcome::Nothing),
-            line(Subject::Recipient, "@fast", to("fast")),
+            line(MatchTarget::Recipient, "@dull", Outcome::Nothing),
+            line(MatchTarget::Recipient, "@fast", to("fast")),
             line(header("x-kind"), "bulk", to("bulk")),
         ]];
         for (kind, sender, recipients, expected) in [
@@ -229,15 +229,15 @@ mod tests {
     fn a_called_list_does_not_return_to_its_caller() {
         let lists = [
             vec![
-                line(Subject::Sender, "^a", Outcome::List(1)),
-                line(Subject::Recipient, "^b", Outcome::List(2)),
-                line(Subject::Anything, "", to("last")),
+                line(MatchTarget::Sender, "^a", Outcome::List(1)),
+                line(MatchTarget::Recipient, "^b", Outcome::List(2)),
+                line(MatchTarget::Anything, "", to("last")),
             ],
             vec![
-                line(Subject::Recipient, "^x", to("x")),
-                line(Subject::Recipient, "^y", Outcome::List(2)),
+                line(MatchTarget::Recipient, "^x", to("x")),
+                line(MatchTarget::Recipient, "^y", Outcome::List(2)),
             ],
-            vec![line(Subject::Anything, "", to("any"))],
+            vec![line(MatchTarget::Anything, "", to("any"))],
         ];
         for (sender, recipients, expected) in [
             ("a", &["x"][..], Some("x")),
@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn call_cycles_are_detected() {
         let check = |calls: &[Vec<(usize, &str)>], expected: Option<&str>| {
-            assert_eq!(circle(calls).copied(), expected, "{calls:?}");
+            assert_eq!(find_cycle(calls).copied(), expected, "{calls:?}");
         };
         check(&[], None);
         check(&[vec![]], None);

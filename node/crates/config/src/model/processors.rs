@@ -1,26 +1,26 @@
 //! `<bounce-processor>` and `<feedback-loop-processor>`: the addresses that receive asynchronous
 //! bounces and FBL complaints, and how mail to them is handled.
 
-use convoy_message::report::About;
+use convoy_message::report::ReportKind;
 
-use super::address_list::Addresses;
+use super::address_list::AddressSet;
 
 /// The kind of report that a processor parses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reads {
+pub enum ProcessorKind {
     /// Asynchronous bounces and other DSNs: `<bounce-processor>`.
     Bounces,
     /// FBL complaints from mailbox providers: `<feedback-loop-processor>`.
     Complaints,
 }
 
-impl Reads {
+impl ProcessorKind {
     /// The report type that the message parser should look for.
     #[must_use]
-    pub const fn about(self) -> About {
+    pub const fn about(self) -> ReportKind {
         match self {
-            Self::Bounces => About::Delivery,
-            Self::Complaints => About::Complaint,
+            Self::Bounces => ReportKind::Delivery,
+            Self::Complaints => ReportKind::Complaint,
         }
     }
 
@@ -35,7 +35,7 @@ impl Reads {
     }
 
     /// The kind of processor whose pseudo-queue has this domain, if any.
-    pub(crate) fn ending_in(domain: &str) -> Option<Self> {
+    pub(crate) fn from_queue_domain(domain: &str) -> Option<Self> {
         [Self::Bounces, Self::Complaints].into_iter().find(|reads| reads.queue_domain() == domain)
     }
 }
@@ -44,9 +44,9 @@ impl Reads {
 #[derive(Clone, Debug)]
 pub struct Processor {
     /// The kind of report that the processor parses.
-    pub reads: Reads,
+    pub reads: ProcessorKind,
     /// `<address-list>`.
-    pub(crate) addresses: Addresses,
+    pub(crate) addresses: AddressSet,
     /// `deliver-matched-email`.
     pub deliver_matched: bool,
     /// `deliver-unmatched-email`. If it is not set, true exactly when `forward_unmatched_to` is
@@ -94,7 +94,7 @@ impl Processors {
 
     /// The processors that handle mail to this address, in file order.
     pub fn of(&self, local: &str, domain: &str) -> impl Iterator<Item = &Processor> {
-        self.0.iter().filter(move |processor| processor.addresses.hold(local, domain))
+        self.0.iter().filter(move |processor| processor.addresses.contains(local, domain))
     }
 
     /// Whether a DSN to this address would only be consumed by a local bounce processor. Such a DSN
@@ -102,7 +102,7 @@ impl Processors {
     /// same delivery.
     #[must_use]
     pub fn end_notices_to(&self, local: &str, domain: &str) -> bool {
-        let mut bounces = self.of(local, domain).filter(|one| one.reads == Reads::Bounces);
+        let mut bounces = self.of(local, domain).filter(|one| one.reads == ProcessorKind::Bounces);
         bounces.next().is_some_and(|first| !first.deliver_matched)
     }
 }

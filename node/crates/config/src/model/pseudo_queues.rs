@@ -3,12 +3,12 @@
 
 use std::fmt;
 
-use super::processors::Reads;
+use super::processors::ProcessorKind;
 
 /// The kind of a pseudo-queue. Mail that a bounce or FBL processor has consumed goes to other
 /// pseudo-queues, which `ProcessorKind` names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Aside<'a> {
+pub enum PseudoQueue<'a> {
     /// The mail bounces because its recipients are in this `<address-list>`.
     Suppressed(&'a str),
     /// The mail bounces because the recipients that the client gave are not valid addresses.
@@ -21,7 +21,7 @@ const SUPPRESSED: &str = "{suppressed:";
 const MALFORMED: &str = "{malformed}";
 const SCHEDULED: &str = "{scheduled}";
 
-impl<'a> Aside<'a> {
+impl<'a> PseudoQueue<'a> {
     /// Parses the domain of a queue. Returns `None` if it is not one of these pseudo-queues.
     #[must_use]
     pub fn of(domain: &'a str) -> Option<Self> {
@@ -34,7 +34,7 @@ impl<'a> Aside<'a> {
 }
 
 /// Formats the pseudo-queue's domain.
-impl fmt::Display for Aside<'_> {
+impl fmt::Display for PseudoQueue<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Suppressed(list) => write!(f, "{SUPPRESSED}{list}}}"),
@@ -48,7 +48,8 @@ impl fmt::Display for Aside<'_> {
 /// configuration.
 #[must_use]
 pub fn sends_nothing(domain: &str) -> bool {
-    domain.starts_with('{') && (Reads::ending_in(domain).is_some() || Aside::of(domain).is_some())
+    domain.starts_with('{')
+        && (ProcessorKind::from_queue_domain(domain).is_some() || PseudoQueue::of(domain).is_some())
 }
 
 #[cfg(test)]
@@ -57,12 +58,14 @@ mod tests {
 
     #[test]
     fn pseudo_queue_domains_round_trip_and_send_nothing() {
-        for aside in [Aside::Suppressed("un}sub"), Aside::Malformed, Aside::Scheduled] {
+        for aside in
+            [PseudoQueue::Suppressed("un}sub"), PseudoQueue::Malformed, PseudoQueue::Scheduled]
+        {
             let domain = aside.to_string();
-            assert_eq!(Aside::of(&domain), Some(aside));
+            assert_eq!(PseudoQueue::of(&domain), Some(aside));
             assert!(sends_nothing(&domain));
         }
-        assert!(sends_nothing(Reads::Bounces.queue_domain()));
+        assert!(sends_nothing(ProcessorKind::Bounces.queue_domain()));
         for domain in ["x.example", "", "{sparkpost}", "{suppressed:a", "[192.0.2.1]"] {
             assert!(!sends_nothing(domain), "{domain}");
         }

@@ -12,7 +12,7 @@ const ANY: &str = "*";
 
 /// One side of a rule: the pattern to match, or its replacement. `None` stands for `*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Form {
+enum AddressPattern {
     /// `<>`.
     Null,
     Address {
@@ -24,8 +24,8 @@ enum Form {
 /// A `mail-from FROM TO` rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rule {
-    from: Form,
-    to: Form,
+    from: AddressPattern,
+    to: AddressPattern,
 }
 
 /// One `<rewrite-list>`. For each kind of rule, the first match applies.
@@ -34,19 +34,19 @@ pub struct RewriteList {
     /// `mail-from`.
     pub(crate) senders: Vec<Rule>,
     /// `from-domain`.
-    pub(crate) authors: Vec<(DomainPattern, String)>,
+    pub(crate) from_domains: Vec<(DomainPattern, String)>,
 }
 
-impl Form {
+impl AddressPattern {
     fn parse(text: &str) -> Result<Self, String> {
         if text == "<>" {
             return Ok(Self::Null);
         }
         let wrong = || format!("`{text}` is not one of USER@DOMAIN, *@DOMAIN, USER@*, *@* or <>");
         let (local, domain) = text.rsplit_once('@').ok_or_else(wrong)?;
-        let side = |side: &str, is_fit: &dyn Fn(&str) -> bool| match side {
+        let side = |side: &str, is_valid: &dyn Fn(&str) -> bool| match side {
             ANY => Some(None),
-            side => (!side.contains('*') && is_fit(side)).then(|| Some(side.to_owned())),
+            side => (!side.contains('*') && is_valid(side)).then(|| Some(side.to_owned())),
         };
         let local = side(local, &is_local).ok_or_else(wrong)?;
         let domain = side(domain, &is_domain).ok_or_else(wrong)?;
@@ -54,7 +54,7 @@ impl Form {
     }
 
     /// Whether the address matches this pattern, ignoring case.
-    fn holds(&self, address: &str) -> bool {
+    fn matches_address(&self, address: &str) -> bool {
         match (self, address.rsplit_once('@')) {
             (Self::Null, _) => address.is_empty(),
             (Self::Address { local, domain }, Some(sides)) => {
@@ -93,8 +93,8 @@ impl Rule {
     /// Parses both sides of a rule. An error includes the index of the invalid side.
     pub(crate) fn parse(from: &str, to: &str) -> Result<Self, (usize, String)> {
         let rule = Self {
-            from: Form::parse(from).map_err(|message| (0, message))?,
-            to: Form::parse(to).map_err(|message| (1, message))?,
+            from: AddressPattern::parse(from).map_err(|message| (0, message))?,
+            to: AddressPattern::parse(to).map_err(|message| (1, message))?,
         };
         if !to.is_ascii() {
             return Err((
@@ -102,7 +102,7 @@ impl Rule {
                 format!("`{to}` contains non-ASCII characters, which not every server accepts"),
             ));
         }
-        if rule.from == Form::Null && to.contains(ANY) {
+        if rule.from == AddressPattern::Null && to.contains(ANY) {
             return Err((1, format!("`{to}`: <> has no local part or domain for `*` to keep")));
         }
         Ok(rule)
@@ -111,7 +111,7 @@ impl Rule {
 
 /// Applies the first matching rule to an address. Returns `None` if the address is unchanged.
 fn rewritten(rules: &[Rule], address: &str) -> Option<String> {
-    let rule = rules.iter().find(|rule| rule.from.holds(address))?;
+    let rule = rules.iter().find(|rule| rule.from.matches_address(address))?;
     Some(rule.to.applied_to(address)).filter(|new| new != address)
 }
 
@@ -127,13 +127,17 @@ impl RewriteList {
     pub fn author_domain(&self, domain: &str) -> Option<&str> {
         let domain = ascii(domain);
         let fits = |(pattern, _): &&(DomainPattern, String)| matches(pattern, &domain);
-        self.authors.iter().find(fits).map(|(_, new)| new.as_str()).filter(|new| *new != domain)
+        self.from_domains
+            .iter()
+            .find(fits)
+            .map(|(_, new)| new.as_str())
+            .filter(|new| *new != domain)
     }
 
     /// Whether the list has any `from-domain` rule.
     #[must_use]
     pub const fn has_authors(&self) -> bool {
-        !self.authors.is_empty()
+        !self.from_domains.is_empty()
     }
 }
 

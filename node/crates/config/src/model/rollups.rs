@@ -17,7 +17,7 @@ pub fn is_rollup(domain: &str) -> bool {
 }
 
 /// `mx PATTERN NAME.rollup [rollup-by-ip]`.
-pub(crate) struct Line {
+pub(crate) struct RollupRule {
     pub(crate) patterns: Vec<DomainPattern>,
     pub(crate) name: String,
     pub(crate) by_ip: bool,
@@ -44,13 +44,13 @@ impl Rollup {
     }
 
     /// Whether a domain with these most preferred MX hosts belongs to the rollup.
-    fn takes(&self, exchangers: &[&str]) -> bool {
-        let fits = |host: &&str| {
+    fn matches_hosts(&self, mx_hosts: &[&str]) -> bool {
+        let is_match = |host: &&str| {
             self.named.iter().any(|named| named == host)
                 || self.patterns.iter().any(|pattern| matches(pattern, host))
         };
-        self.named.iter().all(|named| exchangers.contains(&named.as_str()))
-            && (self.patterns.is_empty() || exchangers.iter().all(fits))
+        self.named.iter().all(|named| mx_hosts.contains(&named.as_str()))
+            && (self.patterns.is_empty() || mx_hosts.iter().all(is_match))
     }
 }
 
@@ -64,16 +64,16 @@ pub struct Rollups {
 }
 
 impl Rollups {
-    pub(crate) fn new(lines: impl IntoIterator<Item = Line>) -> Self {
+    pub(crate) fn new(lines: impl IntoIterator<Item = RollupRule>) -> Self {
         let mut rollups = Self::default();
-        for Line { patterns, name, by_ip } in lines {
+        for RollupRule { patterns, name, by_ip } in lines {
             let known = rollups.all.iter().position(|rollup| rollup.name == name);
-            let place = known.unwrap_or(rollups.all.len());
+            let index = known.unwrap_or(rollups.all.len());
             if known.is_none() {
                 let (named, patterns) = (Vec::new(), Vec::new());
                 rollups.all.push(Rollup { name, by_ip: false, named, patterns });
             }
-            let rollup = &mut rollups.all[place];
+            let rollup = &mut rollups.all[index];
             rollup.by_ip |= by_ip;
             for pattern in patterns {
                 if let DomainPattern::Exact(host) = &pattern {
@@ -81,7 +81,7 @@ impl Rollups {
                 } else {
                     rollup.patterns.push(pattern.clone());
                 }
-                rollups.by_pattern.entry(pattern).or_default().insert(place);
+                rollups.by_pattern.entry(pattern).or_default().insert(index);
             }
         }
         rollups
@@ -95,12 +95,15 @@ impl Rollups {
 
     /// The first rollup that matches a domain with these most preferred MX hosts (lower case).
     #[must_use]
-    pub fn of(&self, exchangers: &[&str]) -> Option<&Rollup> {
-        let patterns = exchangers.iter().flat_map(|host| patterns_of(host));
+    pub fn of(&self, mx_hosts: &[&str]) -> Option<&Rollup> {
+        let patterns = mx_hosts.iter().flat_map(|host| patterns_of(host));
         let patterns = patterns.chain([DomainPattern::Any]);
-        let near: BTreeSet<usize> =
+        let candidates: BTreeSet<usize> =
             patterns.filter_map(|p| self.by_pattern.get(&p)).flatten().copied().collect();
-        near.into_iter().map(|place| &self.all[place]).find(|rollup| rollup.takes(exchangers))
+        candidates
+            .into_iter()
+            .map(|index| &self.all[index])
+            .find(|rollup| rollup.matches_hosts(mx_hosts))
     }
 
     /// Looks up a rollup by name.
@@ -148,7 +151,7 @@ mod tests {
     #[test]
     fn a_domain_needs_all_named_mx_hosts_and_must_match_the_patterns() {
         let config = Config::from_text(LIST).unwrap();
-        for (exchangers, expected) in [
+        for (mx_hosts, expected) in [
             ("mx1.domain.example mx2.domain.example", Some("domain.rollup")),
             ("mx1.domain.example", None),
             ("mx1.domain.example mx2.domain.example mx3.domain.example", Some("domain.rollup")),
@@ -162,9 +165,9 @@ mod tests {
             ("b.both.example", None),
             ("", None),
         ] {
-            let hosts: Vec<&str> = exchangers.split_whitespace().collect();
+            let hosts: Vec<&str> = mx_hosts.split_whitespace().collect();
             let found = config.rollups.of(&hosts).map(|rollup| rollup.name.as_str());
-            assert_eq!(found, expected, "{exchangers}");
+            assert_eq!(found, expected, "{mx_hosts}");
         }
         let by_ip = |name| config.rollups.named(name).map(|rollup| rollup.by_ip);
         assert_eq!((by_ip("mail.rollup"), by_ip("domain.rollup")), (Some(true), Some(false)));

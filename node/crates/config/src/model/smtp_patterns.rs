@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 
-use crate::syntax::regex_set::Patterns;
+use crate::syntax::regex_set::OrderedRegexSet;
 use crate::syntax::value;
 
 /// How long a state that a reply triggered (back-off mode or a disabled source address) lasts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Lasting {
+pub enum ActionDuration {
     /// For the time in the domain's settings.
     #[default]
     Configured,
@@ -20,7 +20,7 @@ pub enum Lasting {
     For(Duration),
 }
 
-impl Lasting {
+impl ActionDuration {
     /// The end time of a state that began at `since`, or `None` if it has none. `configured` is the
     /// time in the domain's settings, where `None` means never.
     #[must_use]
@@ -40,12 +40,12 @@ pub enum ModeAction {
     /// `mode=normal`.
     Normal,
     /// `mode=backoff`, with `backoff-to-normal-after` if it is given.
-    Backoff(Lasting),
+    Backoff(ActionDuration),
 }
 
 /// The action on the queue or host that a reply came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Course {
+pub enum QueueAction {
     /// `skip-mx`: abandon the host, regardless of its replies to recipients, and try the next one.
     SkipMx,
     /// `defer-queue`: the whole queue waits as after a failed attempt.
@@ -60,11 +60,11 @@ pub struct Actions {
     /// A change of mode.
     pub mode: Option<ModeAction>,
     /// The action on the session and its queue.
-    pub course: Option<Course>,
+    pub course: Option<QueueAction>,
     /// `bounce-rcpt`: bounce a recipient that was deferred with a 4xx reply.
     pub bounce_rcpt: bool,
     /// `disable-source-ip`, with `reenable-after` if it is given.
-    pub disable_source: Option<Lasting>,
+    pub disable_source: Option<ActionDuration>,
 }
 
 /// `reply /PATTERN/ ACTIONS`.
@@ -81,7 +81,7 @@ pub struct ReplyRule {
 pub struct ReplyPatterns {
     name: String,
     rules: Vec<ReplyRule>,
-    patterns: Patterns,
+    patterns: OrderedRegexSet,
 }
 
 const ACTIONS: &str = "mode=normal, mode=backoff, backoff-to-normal-after=TIME, skip-mx, \
@@ -90,7 +90,8 @@ const ACTIONS: &str = "mode=normal, mode=backoff, backoff-to-normal-after=TIME, 
 impl ReplyPatterns {
     /// Builds a list from rules whose patterns are valid.
     pub(crate) fn new(name: &str, rules: Vec<ReplyRule>) -> Self {
-        let patterns = Patterns::new(rules.iter().map(|rule| rule.pattern.as_str()).enumerate());
+        let patterns =
+            OrderedRegexSet::new(rules.iter().map(|rule| rule.pattern.as_str()).enumerate());
         Self { name: name.to_owned(), rules, patterns }
     }
 
@@ -110,19 +111,19 @@ impl ReplyPatterns {
 
 /// An error in a list of actions: the offending word and a message.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Wrong {
+pub(crate) struct ActionError {
     pub(crate) word: String,
     pub(crate) message: String,
 }
 
-impl Wrong {
+impl ActionError {
     fn new(word: &str, message: impl Into<String>) -> Self {
         Self { word: word.to_owned(), message: message.into() }
     }
 }
 
 /// Reads `ACTION[,ACTION...]`.
-pub(crate) fn parse_actions(text: &str) -> Result<Actions, Wrong> {
+pub(crate) fn parse_actions(text: &str) -> Result<Actions, ActionError> {
     let mut actions = Actions::default();
     for word in text.split(',').map(str::trim) {
         let (name, value) = match word.split_once('=') {
@@ -132,42 +133,44 @@ pub(crate) fn parse_actions(text: &str) -> Result<Actions, Wrong> {
         match (name.to_ascii_lowercase().as_str(), value) {
             ("mode", Some(value)) => add_mode(&mut actions, word, value)?,
             ("backoff-to-normal-after", Some(time)) => match &mut actions.mode {
-                Some(ModeAction::Backoff(lasting)) => set_time(lasting, word, time)?,
+                Some(ModeAction::Backoff(duration)) => set_time(duration, word, time)?,
                 Some(ModeAction::Normal) | None => {
-                    return Err(Wrong::new(
+                    return Err(ActionError::new(
                         word,
                         "backoff-to-normal-after is valid only if it follows mode=backoff",
                     ));
                 }
             },
-            ("skip-mx", None) => add_course(&mut actions, word, Course::SkipMx)?,
-            ("bounce-queue", None) => add_course(&mut actions, word, Course::BounceQueue)?,
-            ("defer-queue", None) => add_course(&mut actions, word, Course::DeferQueue)?,
+            ("skip-mx", None) => add_queue_action(&mut actions, word, QueueAction::SkipMx)?,
+            ("bounce-queue", None) => {
+                add_queue_action(&mut actions, word, QueueAction::BounceQueue)?
+            }
+            ("defer-queue", None) => add_queue_action(&mut actions, word, QueueAction::DeferQueue)?,
             ("bounce-rcpt", None) => actions.bounce_rcpt = true,
             ("disable-source-ip", None) => _ = actions.disable_source.get_or_insert_default(),
             ("reenable-after", Some(time)) => match &mut actions.disable_source {
-                Some(lasting) => set_time(lasting, word, time)?,
+                Some(duration) => set_time(duration, word, time)?,
                 None => {
-                    return Err(Wrong::new(
+                    return Err(ActionError::new(
                         word,
                         "reenable-after is valid only if it follows disable-source-ip",
                     ));
                 }
             },
-            _ => return Err(Wrong::new(word, format!("`{word}` is not one of {ACTIONS}"))),
+            _ => return Err(ActionError::new(word, format!("`{word}` is not one of {ACTIONS}"))),
         }
     }
     Ok(actions)
 }
 
-fn add_mode(actions: &mut Actions, word: &str, value: &str) -> Result<(), Wrong> {
+fn add_mode(actions: &mut Actions, word: &str, value: &str) -> Result<(), ActionError> {
     let mode = match value.to_ascii_lowercase().as_str() {
         "normal" => ModeAction::Normal,
-        "backoff" => ModeAction::Backoff(Lasting::Configured),
-        _ => return Err(Wrong::new(word, format!("`{value}` is not normal or backoff"))),
+        "backoff" => ModeAction::Backoff(ActionDuration::Configured),
+        _ => return Err(ActionError::new(word, format!("`{value}` is not normal or backoff"))),
     };
     if actions.mode.is_some_and(|earlier| earlier != mode) {
-        return Err(Wrong::new(word, "a rule may set only one mode"));
+        return Err(ActionError::new(word, "a rule may set only one mode"));
     }
     actions.mode = Some(mode);
     Ok(())
@@ -175,27 +178,37 @@ fn add_mode(actions: &mut Actions, word: &str, value: &str) -> Result<(), Wrong>
 
 /// Adds a queue action. Of two compatible actions, the stronger one wins: `bounce-queue`, then
 /// `defer-queue`, then `skip-mx`.
-fn add_course(actions: &mut Actions, word: &str, course: Course) -> Result<(), Wrong> {
+fn add_queue_action(
+    actions: &mut Actions,
+    word: &str,
+    course: QueueAction,
+) -> Result<(), ActionError> {
     actions.course = match (actions.course, course) {
-        (Some(Course::SkipMx), Course::BounceQueue)
-        | (Some(Course::BounceQueue), Course::SkipMx) => {
-            return Err(Wrong::new(word, "skip-mx and bounce-queue exclude each other"));
+        (Some(QueueAction::SkipMx), QueueAction::BounceQueue)
+        | (Some(QueueAction::BounceQueue), QueueAction::SkipMx) => {
+            return Err(ActionError::new(word, "skip-mx and bounce-queue exclude each other"));
         }
-        (Some(Course::BounceQueue), _) | (_, Course::BounceQueue) => Some(Course::BounceQueue),
-        (Some(Course::DeferQueue), _) | (_, Course::DeferQueue) => Some(Course::DeferQueue),
-        (Some(Course::SkipMx) | None, Course::SkipMx) => Some(Course::SkipMx),
+        (Some(QueueAction::BounceQueue), _) | (_, QueueAction::BounceQueue) => {
+            Some(QueueAction::BounceQueue)
+        }
+        (Some(QueueAction::DeferQueue), _) | (_, QueueAction::DeferQueue) => {
+            Some(QueueAction::DeferQueue)
+        }
+        (Some(QueueAction::SkipMx) | None, QueueAction::SkipMx) => Some(QueueAction::SkipMx),
     };
     Ok(())
 }
 
-fn set_time(lasting: &mut Lasting, word: &str, time: &str) -> Result<(), Wrong> {
-    if *lasting != Lasting::Configured {
-        return Err(Wrong::new(word, "this time is given twice"));
+fn set_time(duration: &mut ActionDuration, word: &str, time: &str) -> Result<(), ActionError> {
+    if *duration != ActionDuration::Configured {
+        return Err(ActionError::new(word, "this time is given twice"));
     }
-    *lasting = if time.eq_ignore_ascii_case("never") {
-        Lasting::Endless
+    *duration = if time.eq_ignore_ascii_case("never") {
+        ActionDuration::Endless
     } else {
-        Lasting::For(value::parse_time(time).map_err(|message| Wrong::new(word, message))?)
+        ActionDuration::For(
+            value::parse_time(time).map_err(|message| ActionError::new(word, message))?,
+        )
     };
     Ok(())
 }
@@ -204,30 +217,33 @@ fn set_time(lasting: &mut Lasting, word: &str, time: &str) -> Result<(), Wrong> 
 mod tests {
     use super::*;
 
-    const HOUR: Lasting = Lasting::For(Duration::from_secs(3600));
+    const HOUR: ActionDuration = ActionDuration::For(Duration::from_secs(3600));
 
     #[test]
     fn parses_valid_action_combinations() {
         let none = Actions::default();
         let mode = |mode| Actions { mode: Some(mode), ..none };
         let course = |course| Actions { course: Some(course), ..none };
-        let disable = |lasting| Actions { disable_source: Some(lasting), ..none };
+        let disable = |duration| Actions { disable_source: Some(duration), ..none };
         for (text, expected) in [
             ("mode=normal", mode(ModeAction::Normal)),
-            ("Mode=Backoff", mode(ModeAction::Backoff(Lasting::Configured))),
+            ("Mode=Backoff", mode(ModeAction::Backoff(ActionDuration::Configured))),
             ("mode=backoff,backoff-to-normal-after=1h", mode(ModeAction::Backoff(HOUR))),
             (
                 "mode=backoff, backoff-to-normal-after=never",
-                mode(ModeAction::Backoff(Lasting::Endless)),
+                mode(ModeAction::Backoff(ActionDuration::Endless)),
             ),
-            ("skip-mx", course(Course::SkipMx)),
-            ("bounce-queue", course(Course::BounceQueue)),
-            ("defer-queue,skip-mx", course(Course::DeferQueue)),
+            ("skip-mx", course(QueueAction::SkipMx)),
+            ("bounce-queue", course(QueueAction::BounceQueue)),
+            ("defer-queue,skip-mx", course(QueueAction::DeferQueue)),
             ("bounce-rcpt", Actions { bounce_rcpt: true, ..none }),
-            ("disable-source-ip", disable(Lasting::Configured)),
+            ("disable-source-ip", disable(ActionDuration::Configured)),
             (
                 "mode=backoff,disable-source-ip,reenable-after=1h",
-                Actions { mode: Some(ModeAction::Backoff(Lasting::Configured)), ..disable(HOUR) },
+                Actions {
+                    mode: Some(ModeAction::Backoff(ActionDuration::Configured)),
+                    ..disable(HOUR)
+                },
             ),
         ] {
             assert_eq!(parse_actions(text), Ok(expected), "{text}");
@@ -273,13 +289,13 @@ mod tests {
     fn end_time_comes_from_the_action_or_the_domain_settings() {
         let since = Timestamp(1000);
         let second = Some(Duration::from_secs(1));
-        for (lasting, configured, end) in [
-            (Lasting::Configured, None, None),
-            (Lasting::Configured, second, Some(Timestamp(2000))),
-            (Lasting::Endless, second, None),
-            (Lasting::For(Duration::from_secs(2)), second, Some(Timestamp(3000))),
+        for (duration, configured, end) in [
+            (ActionDuration::Configured, None, None),
+            (ActionDuration::Configured, second, Some(Timestamp(2000))),
+            (ActionDuration::Endless, second, None),
+            (ActionDuration::For(Duration::from_secs(2)), second, Some(Timestamp(3000))),
         ] {
-            assert_eq!(lasting.end(since, configured), end, "{lasting:?}");
+            assert_eq!(duration.end(since, configured), end, "{duration:?}");
         }
     }
 }

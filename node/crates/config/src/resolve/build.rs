@@ -32,18 +32,18 @@ use convoy_message::RecordType;
 use convoy_message::address::unquoted;
 
 pub(crate) use self::domain::{domain_settings, limit_in_backoff};
-pub(crate) use self::listener::tls_faults;
-pub(crate) use self::pattern_list::{Order, orders};
+pub(crate) use self::listener::tls_errors;
+pub(crate) use self::pattern_list::{PatternAction, pattern_actions};
 pub(crate) use self::processors::is_complete;
 pub(crate) use self::signature::identity;
 pub(crate) use self::source::source_settings;
 use super::domains::DomainTable;
 use super::precedence::{Settings, View};
-use super::rules::{Levels, Rules, SourceTable};
+use super::rules::{DomainLevels, Rules, SourceTable};
 use crate::diagnostic::{Diagnostic, Diagnostics};
-use crate::model::address_list::Addresses;
+use crate::model::address_list::AddressSet;
 use crate::model::bounce_categories::BounceCategories;
-use crate::model::processors::Reads;
+use crate::model::processors::ProcessorKind;
 use crate::model::smtp_patterns::{ReplyPatterns, ReplyRule, parse_actions};
 use crate::schema::checker::{Checked, Setting};
 use crate::schema::directive::{Kind, Scope};
@@ -60,26 +60,30 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
     let macros = Macros::define(&root.macros, diagnostics);
     let global = Settings::new(root.settings.iter().cloned());
     let proxies = egress::proxies(root, diagnostics);
-    let ways = egress::Ways::new(Scope::Global, &global, &proxies, diagnostics);
-    let source_hosts = egress::Ways::default().within(&ways);
+    let ways = egress::EgressSources::new(Scope::Global, &global, &proxies, diagnostics);
+    let source_hosts = egress::EgressSources::default().resolve(&ways);
     let mut server = server::server(&global, root, host_name, source_hosts, diagnostics);
     let listeners = listener::listeners(root, diagnostics);
-    server.web.tls = listener::usual_tls(&listeners, &global).map(|usual| web::tls(usual, &global));
+    server.web.tls =
+        listener::default_tls(&listeners, &global).map(|usual| web::tls(usual, &global));
     server.dummy_smtp = dummy_smtp::dummy_smtp(&global, &listeners, diagnostics);
     let acct_files = acct_file::acct_files(root, diagnostics);
     let processors = processors::processors(root, &macros, diagnostics);
     let mut relay = relay(&global, &server.local_names, &macros, diagnostics);
-    processors::open_to_all(&processors, &mut relay);
+    processors::allow_processor_recipients(&processors, &mut relay);
     let domains = levels(root, &macros, &server.local_names, diagnostics);
     let rules = Rules {
         has_redirections: domains.has("queue-to"),
-        bounces_read: processors::read_here(&domains, Reads::Bounces),
-        complaints_read: processors::read_here(&domains, Reads::Complaints),
+        processed_bounces: processors::processed_queue_settings(&domains, ProcessorKind::Bounces),
+        processed_complaints: processors::processed_queue_settings(
+            &domains,
+            ProcessorKind::Complaints,
+        ),
         domains,
         warms_up: false,
         sources: sources(&global, root),
         relay,
-        aside: processors::aside(),
+        pseudo_queue: processors::pseudo_queue_settings(),
         address_lists: processors::named_lists(root, &macros, diagnostics),
         includes_headers: false,
         categories: categories(root),
@@ -123,13 +127,13 @@ fn sections(of: &Checked, scope: Scope) -> impl Iterator<Item = &Checked> {
 /// merged.
 fn merged(root: &Checked, scope: Scope) -> Vec<(&Checked, Settings)> {
     let mut all: Vec<(&Checked, Settings)> = Vec::new();
-    let mut places: HashMap<&str, usize> = HashMap::new();
+    let mut indexes: HashMap<&str, usize> = HashMap::new();
     for section in sections(root, scope) {
-        let place = *places.entry(section.name.as_str()).or_insert(all.len());
-        if place == all.len() {
+        let index = *indexes.entry(section.name.as_str()).or_insert(all.len());
+        if index == all.len() {
             all.push((section, Settings::default()));
         }
-        all[place].1.extend(section.settings.iter().cloned());
+        all[index].1.extend(section.settings.iter().cloned());
     }
     all
 }
@@ -139,10 +143,10 @@ fn levels(
     macros: &Macros,
     local_names: &[String],
     diagnostics: &mut Diagnostics,
-) -> Levels {
+) -> DomainLevels {
     let patterns = Patterns { macros, local_names };
     let global = domain_table(std::iter::once(root), &patterns, diagnostics);
-    let mut levels = Levels::new(global);
+    let mut levels = DomainLevels::new(global);
     for (vmta, parts) in by_name(root, Scope::VirtualMta) {
         let table = domain_table(parts.into_iter(), &patterns, diagnostics);
         if !table.is_empty() {
@@ -230,7 +234,7 @@ fn relay(
     local_names: &[String],
     macros: &Macros,
     diagnostics: &mut Diagnostics,
-) -> Addresses {
+) -> AddressSet {
     let (domains, addresses) = (global.all("relay-domain"), global.all("relay-address"));
     let mut relay = address_set(domains, addresses, macros, diagnostics);
     relay.domains.extend(local_names.iter().cloned().map(DomainPattern::Exact));
@@ -244,8 +248,8 @@ fn address_set(
     addresses: &[Setting],
     macros: &Macros,
     diagnostics: &mut Diagnostics,
-) -> Addresses {
-    let mut set = Addresses::default();
+) -> AddressSet {
+    let mut set = AddressSet::default();
     for setting in domains.iter().filter(|setting| setting.value(0).is_some()) {
         let patterns = diagnostics.keep(macros.patterns(setting.at(0)));
         set.domains.extend(patterns.unwrap_or_default());

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::precedence::Settings;
-use crate::syntax::network::{DomainPattern, holds, literal_address};
+use crate::syntax::network::{DomainPattern, literal_address, network_contains};
 
 /// The `<domain>` sections of one level (global, virtual MTA or pool), indexed by pattern.
 #[derive(Clone, Default)]
@@ -72,7 +72,7 @@ impl DomainTable {
         let mut found = Vec::new();
         let mut add = |pattern| found.extend(self.by_pattern.get(&pattern).into_iter().flatten());
         if let Some(address) = literal_address(domain) {
-            for net in self.literals.iter().filter(|net| holds(net, address)) {
+            for net in self.literals.iter().filter(|net| network_contains(net, address)) {
                 add(DomainPattern::Literal(*net));
             }
         } else {
@@ -88,12 +88,14 @@ impl DomainTable {
 /// The name patterns that match a domain, from most specific to most general: the domain,
 /// `[*.]domain`, then `[*.]parent` and `*.parent` for each parent.
 pub(crate) fn patterns_of(domain: &str) -> Vec<DomainPattern> {
-    let mut patterns =
-        vec![DomainPattern::Exact(domain.to_owned()), DomainPattern::Within(domain.to_owned())];
+    let mut patterns = vec![
+        DomainPattern::Exact(domain.to_owned()),
+        DomainPattern::DomainAndSubdomains(domain.to_owned()),
+    ];
     let mut rest = domain;
     while let Some((_, parent)) = rest.split_once('.') {
-        patterns.push(DomainPattern::Within(parent.to_owned()));
-        patterns.push(DomainPattern::Below(parent.to_owned()));
+        patterns.push(DomainPattern::DomainAndSubdomains(parent.to_owned()));
+        patterns.push(DomainPattern::Subdomains(parent.to_owned()));
         rest = parent;
     }
     patterns
@@ -105,10 +107,10 @@ pub(crate) fn matches(pattern: &DomainPattern, domain: &str) -> bool {
     match pattern {
         DomainPattern::Any => true,
         DomainPattern::Exact(name) => domain == name,
-        DomainPattern::Below(base) => below(base),
-        DomainPattern::Within(base) => domain == base || below(base),
+        DomainPattern::Subdomains(base) => below(base),
+        DomainPattern::DomainAndSubdomains(base) => domain == base || below(base),
         DomainPattern::Literal(net) => {
-            literal_address(domain).is_some_and(|address: IpAddr| holds(net, address))
+            literal_address(domain).is_some_and(|address: IpAddr| network_contains(net, address))
         }
     }
 }

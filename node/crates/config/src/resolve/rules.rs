@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 
 use super::domains::DomainTable;
 use super::precedence::{Settings, View};
-use crate::model::address_list::Addresses;
+use crate::model::address_list::AddressSet;
 use crate::model::bounce_categories::BounceCategories;
 use crate::schema::directive::Scope;
 use crate::settings::{DomainSettings, SourceSettings};
-use crate::syntax::network::{DomainPattern, domain_to_ascii, holds};
+use crate::syntax::network::{DomainPattern, domain_to_ascii, network_contains};
 
 /// The maximum number of cached combinations of `<domain>` sections, and likewise of `<source>`
 /// sections.
@@ -24,7 +24,7 @@ const MAX_CACHED: usize = 4_096;
 /// The tables behind the lookup methods of `Config`.
 #[derive(Clone)]
 pub(crate) struct Rules {
-    pub(crate) domains: Levels,
+    pub(crate) domains: DomainLevels,
     /// Whether any `<domain>` section sets `queue-to`.
     pub(crate) has_redirections: bool,
     /// Whether any virtual MTA has a cold virtual MTA to warm up.
@@ -32,15 +32,15 @@ pub(crate) struct Rules {
     pub(crate) sources: SourceTable,
     /// The recipients for which any client may send mail: `relay-domain`, `relay-address`, this
     /// host's names, and the addresses of processors.
-    pub(crate) relay: Addresses,
+    pub(crate) relay: AddressSet,
     /// The settings of the pseudo-queues for processed bounces and, below, for processed
     /// complaints.
-    pub(crate) bounces_read: Arc<DomainSettings>,
-    pub(crate) complaints_read: Arc<DomainSettings>,
+    pub(crate) processed_bounces: Arc<DomainSettings>,
+    pub(crate) processed_complaints: Arc<DomainSettings>,
     /// The settings of the other pseudo-queues.
-    pub(crate) aside: Arc<DomainSettings>,
+    pub(crate) pseudo_queue: Arc<DomainSettings>,
     /// `<address-list>` sections with a name.
-    pub(crate) address_lists: HashMap<String, Addresses>,
+    pub(crate) address_lists: HashMap<String, AddressSet>,
     /// Whether any virtual MTA adds headers with `include-headers-from`.
     pub(crate) includes_headers: bool,
     pub(crate) categories: Arc<BounceCategories>,
@@ -59,7 +59,7 @@ impl fmt::Debug for Rules {
 
 /// `<domain>` sections at all levels.
 #[derive(Clone)]
-pub(crate) struct Levels {
+pub(crate) struct DomainLevels {
     pub(crate) global: DomainTable,
     pub(crate) vmtas: HashMap<String, DomainTable>,
     pub(crate) pools: HashMap<String, DomainTable>,
@@ -73,7 +73,7 @@ pub(crate) struct Levels {
 /// matching sections at each level.
 type CacheKey = (Option<String>, [Vec<u32>; 3]);
 
-impl Levels {
+impl DomainLevels {
     /// Creates the levels with only global sections.
     pub(crate) fn new(global: DomainTable) -> Self {
         let [vmtas, pools] = Default::default();
@@ -156,8 +156,8 @@ impl Levels {
 fn representative(pattern: &DomainPattern) -> String {
     match pattern {
         DomainPattern::Any => "any.invalid".to_owned(),
-        DomainPattern::Exact(name) | DomainPattern::Within(name) => name.clone(),
-        DomainPattern::Below(base) => format!("any.{base}"),
+        DomainPattern::Exact(name) | DomainPattern::DomainAndSubdomains(name) => name.clone(),
+        DomainPattern::Subdomains(base) => format!("any.{base}"),
         DomainPattern::Literal(net) => match net.addr() {
             IpAddr::V4(address) => format!("[{address}]"),
             IpAddr::V6(address) => format!("[IPv6:{address}]"),
@@ -174,11 +174,11 @@ pub(crate) struct SourceTable {
     pub(crate) networks: Vec<(IpNet, Settings)>,
     pub(crate) named: HashMap<String, Settings>,
     /// Resolved settings, keyed by the matching sections, which determine them completely.
-    cache: Arc<Mutex<HashMap<Sections, Arc<SourceSettings>>>>,
+    cache: Arc<Mutex<HashMap<SourceCacheKey, Arc<SourceSettings>>>>,
 }
 
 /// The names of the matching named sections, and the indices of the matching networks.
-type Sections = (Vec<String>, Vec<usize>);
+type SourceCacheKey = (Vec<String>, Vec<usize>);
 
 impl SourceTable {
     /// A table without sections.
@@ -187,7 +187,7 @@ impl SourceTable {
     }
 
     /// Adds a section for a network. Sections for the same network are merged.
-    pub(crate) fn add_network(&mut self, network: IpNet, settings: Incoming) {
+    pub(crate) fn add_network(&mut self, network: IpNet, settings: SectionSettings) {
         match self.networks.iter_mut().find(|(known, _)| *known == network) {
             Some((_, known)) => known.extend(settings),
             None => self.networks.push((network, Settings::new(settings))),
@@ -207,7 +207,7 @@ impl SourceTable {
             }
         }
         for (network, settings) in self.networks.iter().rev() {
-            if client.is_some_and(|client| holds(network, client)) {
+            if client.is_some_and(|client| network_contains(network, client)) {
                 winner = winner.or_else(|| Some(network.to_string()));
                 layers.push(settings);
             }
@@ -224,7 +224,7 @@ impl SourceTable {
         build: impl FnOnce(String, &View<'_>) -> SourceSettings,
     ) -> Arc<SourceSettings> {
         let named = names.iter().filter(|name| self.named.contains_key(**name));
-        let about = |at: &usize| holds(&self.networks[*at].0, client);
+        let about = |at: &usize| network_contains(&self.networks[*at].0, client);
         let networks = (0..self.networks.len()).filter(about).collect();
         let key = (named.map(|name| (*name).to_owned()).collect(), networks);
         if let Some(known) = self.cache.lock().get(&key) {
@@ -242,4 +242,4 @@ impl SourceTable {
 }
 
 /// The settings of one section, before they are added to a table.
-pub(crate) type Incoming = Vec<crate::schema::checker::Setting>;
+pub(crate) type SectionSettings = Vec<crate::schema::checker::Setting>;

@@ -43,7 +43,7 @@ pub(crate) struct Checked {
     pub(crate) name: String,
     pub(crate) settings: Vec<Setting>,
     /// The names of this section's directives that had errors.
-    pub(crate) broken: HashSet<&'static str>,
+    pub(crate) invalid_directives: HashSet<&'static str>,
     /// Lines of `<bounce-category-patterns>`.
     pub(crate) categories: Vec<CategoryRule>,
     /// Nested sections, in file order.
@@ -63,7 +63,7 @@ pub(crate) fn check_all<const N: usize>(
     parts: [Vec<Item>; N],
     diagnostics: &mut Diagnostics,
 ) -> [Checked; N] {
-    let mut checker = Checker { diagnostics, moot: HashSet::new() };
+    let mut checker = Checker { diagnostics, warned_no_ops: HashSet::new() };
     let nowhere = Text::detached("config", "");
     parts.map(|body| {
         let (tag, argument) = (nowhere.clone(), nowhere.clone());
@@ -74,20 +74,20 @@ pub(crate) fn check_all<const N: usize>(
 struct Checker<'a> {
     diagnostics: &'a mut Diagnostics,
     /// The no-op directives and sections that have already been warned about.
-    moot: HashSet<String>,
+    warned_no_ops: HashSet<String>,
 }
 
 impl Checker<'_> {
     fn section(&mut self, section: Section) -> Checked {
         let Section { scope, tag, argument, body } = section;
         let name = self.unquoted(&argument);
-        self.note_section(scope, &tag);
+        self.warn_if_section_ignored(scope, &tag);
         let mut checked = Checked {
             scope,
             argument,
             name,
             settings: Vec::new(),
-            broken: HashSet::new(),
+            invalid_directives: HashSet::new(),
             categories: Vec::new(),
             sections: Vec::new(),
             macros: Vec::new(),
@@ -130,12 +130,12 @@ impl Checker<'_> {
             let Some(row) = self.diagnostics.keep(found) else { return };
             match setting(row, scope, &current) {
                 Ok((setting, rest)) => {
-                    self.note_support(row, scope, &setting);
+                    self.warn_if_directive_ignored(row, scope, &setting);
                     section.settings.push(setting);
-                    statement = self.what_follows(row, scope, &rest);
+                    statement = self.trailing_statement(row, scope, &rest);
                 }
                 Err(error) => {
-                    section.broken.insert(row.name);
+                    section.invalid_directives.insert(row.name);
                     self.diagnostics.error(&error.at, error.message);
                 }
             }
@@ -172,7 +172,7 @@ impl Checker<'_> {
 
     /// Handles the rest of a line after a directive's arguments. A second directive is parsed as a
     /// separate statement; any other text is an error.
-    fn what_follows(
+    fn trailing_statement(
         &mut self,
         row: &'static Directive,
         scope: Scope,
@@ -201,15 +201,20 @@ impl Checker<'_> {
         None
     }
 
-    fn note_section(&mut self, scope: Scope, tag: &Text) {
+    fn warn_if_section_ignored(&mut self, scope: Scope, tag: &Text) {
         if let Support::Moot(why) = section_support(scope) {
-            self.note_moot(format!("<{}>", scope.tag()), why, tag);
+            self.warn_no_op(format!("<{}>", scope.tag()), why, tag);
         }
     }
 
     /// Warns about a no-op directive, unless it has its default value or its whole section has
     /// already been warned about.
-    fn note_support(&mut self, row: &'static Directive, scope: Scope, setting: &Setting) {
+    fn warn_if_directive_ignored(
+        &mut self,
+        row: &'static Directive,
+        scope: Scope,
+        setting: &Setting,
+    ) {
         let keyword = &setting.keyword;
         let default = setting.values == table::default(scope, setting.row.name);
         if default || section_support(scope) != Support::Active {
@@ -218,14 +223,14 @@ impl Checker<'_> {
         let present = setting.row;
         for support in [row.support, present.support] {
             if let Support::Moot(why) = support {
-                self.note_moot(present.name.to_owned(), why, keyword);
+                self.warn_no_op(present.name.to_owned(), why, keyword);
             }
         }
     }
 
-    fn note_moot(&mut self, name: String, why: &str, at: &Text) {
+    fn warn_no_op(&mut self, name: String, why: &str, at: &Text) {
         let message = format!("`{name}` has no effect: {why}");
-        if self.moot.insert(name) {
+        if self.warned_no_ops.insert(name) {
             self.diagnostics.warning(at, message);
         }
     }

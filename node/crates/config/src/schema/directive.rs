@@ -21,7 +21,7 @@ pub struct Directive {
     pub applies: Applies,
     /// Whether a top-level directive belongs in the cluster's shared configuration or in the node's
     /// own file. Inside a section, the section decides: see [`Directive::home_in`].
-    pub home: Home,
+    pub home: ConfigPlacement,
     /// The first version of PowerMTA's guide or of Convoy that has the directive: `4.5`, `5.0`,
     /// `5.0r8`, `convoy 0.1`.
     pub since: &'static str,
@@ -54,7 +54,7 @@ pub enum Applies {
 
 /// Where a directive or section belongs when the nodes of a cluster share a configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Home {
+pub enum ConfigPlacement {
     /// In the configuration that all nodes share.
     Shared,
     /// In each node's own file, because it is specific to that host.
@@ -206,7 +206,7 @@ impl Directive {
             repeats: false,
             support: Support::Active,
             applies: Applies::Live,
-            home: Home::Shared,
+            home: ConfigPlacement::Shared,
             since: "4.5",
             doc: "",
             example: "",
@@ -252,30 +252,33 @@ impl Directive {
     /// Marks the directive as host-specific: it belongs in each node's own file.
     #[must_use]
     pub const fn node_local(mut self) -> Self {
-        self.home = Home::NodeLocal;
+        self.home = ConfigPlacement::NodeLocal;
         self
     }
 
     /// Marks the directive as shared, but lets a node override it in its own file.
     #[must_use]
     pub const fn overridable(mut self) -> Self {
-        self.home = Home::Overridable;
+        self.home = ConfigPlacement::Overridable;
         self
     }
 
     /// Allows the directive in both the shared configuration and a node's own file.
     #[must_use]
     pub const fn anywhere(mut self) -> Self {
-        self.home = Home::Anywhere;
+        self.home = ConfigPlacement::Anywhere;
         self
     }
 
     /// Which file of a cluster's configuration the directive belongs in when it is used in `scope`.
     #[must_use]
-    pub const fn home_in(&self, scope: Scope) -> Home {
+    pub const fn home_in(&self, scope: Scope) -> ConfigPlacement {
         match (scope, self.home) {
-            (Scope::Global, home) | (_, home @ Home::Anywhere) => home,
-            (_, Home::Shared | Home::NodeLocal | Home::Overridable) => scope.home(),
+            (Scope::Global, home) | (_, home @ ConfigPlacement::Anywhere) => home,
+            (
+                _,
+                ConfigPlacement::Shared | ConfigPlacement::NodeLocal | ConfigPlacement::Overridable,
+            ) => scope.home(),
         }
     }
 
@@ -430,10 +433,12 @@ impl Scope {
     /// Which file of a cluster's configuration the whole section belongs in. The top level exists
     /// in both.
     #[must_use]
-    pub const fn home(self) -> Home {
+    pub const fn home(self) -> ConfigPlacement {
         match self {
-            Self::Global => Home::Anywhere,
-            Self::SmtpListener | Self::TransmissionsApiListener | Self::Spool => Home::NodeLocal,
+            Self::Global => ConfigPlacement::Anywhere,
+            Self::SmtpListener | Self::TransmissionsApiListener | Self::Spool => {
+                ConfigPlacement::NodeLocal
+            }
             Self::Source
             | Self::SourceGroup
             | Self::SmtpUser
@@ -457,7 +462,7 @@ impl Scope {
             | Self::Vault
             | Self::Signals
             | Self::SignalsFilter
-            | Self::GmImprinter => Home::Shared,
+            | Self::GmImprinter => ConfigPlacement::Shared,
         }
     }
 

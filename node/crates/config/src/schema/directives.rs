@@ -44,7 +44,7 @@ pub const TABLES: &[&[Directive]] = &[
     server::IDENTITY,
     server::RELAY,
     server::LIMITS,
-    server::MOOT,
+    server::NO_EFFECT,
     listener::GLOBAL_LINES,
     listener::PROXIES,
     listener::SECTION,

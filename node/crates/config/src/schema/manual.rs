@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use super::directive::{Applies, Directive, Home, Scope, Support, TagArgument};
+use super::directive::{Applies, ConfigPlacement, Directive, Scope, Support, TagArgument};
 use super::directives::SECTIONS;
 use super::table;
 use crate::diagnostic::did_you_mean;
@@ -84,7 +84,7 @@ fn facts(row: &Directive, scopes: &[Scope]) -> Vec<String> {
 /// Describes which file of a cluster's configuration the directive belongs in, per section if that
 /// differs.
 fn homes(row: &Directive, scopes: &[Scope]) -> Vec<String> {
-    let mut homes: Vec<(Home, Vec<String>)> = Vec::new();
+    let mut homes: Vec<(ConfigPlacement, Vec<String>)> = Vec::new();
     for scope in scopes {
         let here = row.home_in(*scope);
         match homes.iter_mut().find(|(home, _)| *home == here) {
@@ -95,16 +95,20 @@ fn homes(row: &Directive, scopes: &[Scope]) -> Vec<String> {
     if let [(only, _)] = homes.as_slice() {
         return vec![home(*only).to_owned()];
     }
-    let told = |(at, places): (Home, Vec<String>)| format!("{}: {}", places.join(", "), home(at));
-    homes.into_iter().map(told).collect()
+    let describe_group = |(at, places): (ConfigPlacement, Vec<String>)| {
+        format!("{}: {}", places.join(", "), home(at))
+    };
+    homes.into_iter().map(describe_group).collect()
 }
 
-const fn home(home: Home) -> &'static str {
+const fn home(home: ConfigPlacement) -> &'static str {
     match home {
-        Home::Shared => "Shared in a cluster.",
-        Home::NodeLocal => "Node-local: belongs in the node's own file.",
-        Home::Overridable => "Shared in a cluster; a value in the node's own file overrides it.",
-        Home::Anywhere => {
+        ConfigPlacement::Shared => "Shared in a cluster.",
+        ConfigPlacement::NodeLocal => "Node-local: belongs in the node's own file.",
+        ConfigPlacement::Overridable => {
+            "Shared in a cluster; a value in the node's own file overrides it."
+        }
+        ConfigPlacement::Anywhere => {
             "Allowed in both the node's own file and the cluster's shared configuration."
         }
     }
@@ -128,19 +132,19 @@ pub fn describe(name: &str) -> Result<String, String> {
         let places: Vec<_> = row.scopes.iter().map(|scope| place(*scope)).collect();
         let _ =
             writeln!(description, "{}\n    ({})\n", syntax(row.name, row.args), places.join(", "));
-        let _ = writeln!(description, "{}\n", filled(row.doc));
+        let _ = writeln!(description, "{}\n", wrapped(row.doc));
         for fact in facts(row, row.scopes) {
-            let _ = writeln!(description, "{}", filled(&fact));
+            let _ = writeln!(description, "{}", wrapped(&fact));
         }
         let _ = writeln!(description, "    Example: {}\n", row.example);
     }
     let tag = name.trim_matches(['<', '>']);
     if let Some(section) = SECTIONS.iter().find(|s| s.scope.tag().eq_ignore_ascii_case(tag)) {
-        let _ = writeln!(description, "{}\n\n{}\n", section.example, filled(section.doc));
-        let _ = writeln!(description, "{}", filled(home(section.scope.home())));
+        let _ = writeln!(description, "{}\n\n{}\n", section.example, wrapped(section.doc));
+        let _ = writeln!(description, "{}", wrapped(home(section.scope.home())));
         let rows = table::all().filter(|row| row.scopes.contains(&section.scope));
         let names: Vec<_> = rows.map(|row| row.name).collect();
-        let _ = writeln!(description, "{}", filled(&format!("Directives: {}", names.join(", "))));
+        let _ = writeln!(description, "{}", wrapped(&format!("Directives: {}", names.join(", "))));
     }
     if description.is_empty() {
         let near = did_you_mean(name, table::all().map(|row| row.name));
@@ -151,7 +155,7 @@ pub fn describe(name: &str) -> Result<String, String> {
 }
 
 /// Wraps a paragraph into indented lines of at most 80 columns.
-fn filled(paragraph: &str) -> String {
+fn wrapped(paragraph: &str) -> String {
     let mut lines = String::from("   ");
     let mut column = 3;
     for word in paragraph.split_whitespace() {

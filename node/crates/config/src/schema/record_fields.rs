@@ -78,7 +78,7 @@ pub(crate) enum FieldName {
     /// with its prefix in lower case.
     Known(String),
     /// A field that only other record types have; its column stays empty.
-    Foreign(&'static str),
+    OfOtherType(&'static str),
     /// Not a field of any record type.
     Unknown,
 }
@@ -93,7 +93,7 @@ pub(crate) fn find(kind: RecordType, name: &str) -> FieldName {
     }
     match FIELDS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
         Some((known, kinds)) if kinds.contains(&kind) => FieldName::Known((*known).to_owned()),
-        Some((known, _)) => FieldName::Foreign(known),
+        Some((known, _)) => FieldName::OfOtherType(known),
         None => FieldName::Unknown,
     }
 }
@@ -115,7 +115,7 @@ mod tests {
             (Delivery, "Header_X-Job", known("header_X-Job")),
             (FeedbackLoop, "arf_Source-IP", known("arf_Source-IP")),
             (Delivery, "arf_Source-IP", FieldName::Unknown),
-            (TransientQueue, "rcpt", FieldName::Foreign("rcpt")),
+            (TransientQueue, "rcpt", FieldName::OfOtherType("rcpt")),
             (TransientQueue, "header_X", FieldName::Unknown),
             (Bounce, "header_", FieldName::Unknown),
             (Bounce, "dsnDiagnostic", FieldName::Unknown),

@@ -3,7 +3,7 @@
 
 /// The message variables that are expanded after a dollar sign in `command` and `file-destination`.
 /// Names are case-insensitive.
-pub const MESSAGE_NAMES: [&str; 10] =
+pub const MESSAGE_VARIABLES: [&str; 10] =
     ["from", "to", "user", "domain", "envid", "bodytype", "ctime", "timet", "rfctime", "isodate"];
 
 /// The characters that a backslash escapes.
@@ -49,8 +49,9 @@ pub(crate) fn split(line: &str) -> Result<Vec<String>, &'static str> {
 }
 
 /// The first `$` variable in the line that is not in `MESSAGE_VARIABLES`.
-pub(crate) fn unknown_name(line: &str) -> Option<&str> {
-    let is_known = |name: &str| MESSAGE_NAMES.iter().any(|known| known.eq_ignore_ascii_case(name));
+pub(crate) fn unknown_variable(line: &str) -> Option<&str> {
+    let is_known =
+        |name: &str| MESSAGE_VARIABLES.iter().any(|known| known.eq_ignore_ascii_case(name));
     let mut rest = line;
     while let Some((before, after)) = rest.split_once('$') {
         let length = after.bytes().take_while(u8::is_ascii_alphanumeric).count();
@@ -77,7 +78,7 @@ mod tests {
             (r"/bin/a \$rcpt $$rcpt $ $5 $(x) $", None),
             ("$$$rcpt", Some("rcpt")),
         ] {
-            assert_eq!(unknown_name(line), expected, "{line}");
+            assert_eq!(unknown_variable(line), expected, "{line}");
         }
     }
 

@@ -18,17 +18,17 @@ pub fn split(address: &str) -> Result<(&str, u16), BadAddress> {
     let (host, port) = address.rsplit_once(':').ok_or_else(bad)?;
     let port: u16 = port.parse().map_err(|_| bad())?;
     let inner = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
-    let good = match inner.unwrap_or(host).parse::<IpAddr>() {
+    let is_valid = match inner.unwrap_or(host).parse::<IpAddr>() {
         Ok(ip) => !ip.is_unspecified() && (ip.is_ipv6() == inner.is_some()),
         Err(_) => inner.is_none() && is_name(host),
     };
-    if good && port != 0 { Ok((host, port)) } else { Err(bad()) }
+    if is_valid && port != 0 { Ok((host, port)) } else { Err(bad()) }
 }
 
 fn is_name(host: &str) -> bool {
     let label = |label: &str| {
-        let good = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-        (1..=63).contains(&label.len()) && label.chars().all(good)
+        let is_valid = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+        (1..=63).contains(&label.len()) && label.chars().all(is_valid)
     };
     host.len() <= 253 && host.trim_end_matches('.').split('.').all(label)
 }

@@ -13,15 +13,15 @@ pub(crate) const MAX_LINE_BYTES: usize = 64 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LexError {
     #[error("this quote is not closed on its line")]
-    OpenQuote,
+    UnclosedQuote,
     #[error("a space is expected after the closing quote")]
-    GluedQuote,
+    TextAfterQuote,
     #[error("a pattern must be enclosed in slashes: /REGEX/")]
     NoPattern,
     #[error("the pattern's closing slash is missing")]
-    OpenPattern,
+    UnclosedPattern,
     #[error("the tag's closing > is missing")]
-    OpenTag,
+    UnclosedTag,
     #[error("a tag must be on a line of its own")]
     AfterTag,
     #[error("the tag has no name")]
@@ -79,11 +79,11 @@ pub(crate) fn take_token(text: &Text) -> Result<Option<(Token, Text)>, LexError>
         let value = word.as_str().to_owned();
         return Ok(Some((Token { text: word, value, quoted: false }, rest)));
     };
-    let (value, length) = unquote(inner).ok_or(LexError::OpenQuote)?;
+    let (value, length) = unquote(inner).ok_or(LexError::UnclosedQuote)?;
     let end = 1 + length;
     let rest = text.after(end);
     if rest.as_str().starts_with(|c: char| !c.is_whitespace()) {
-        return Err(LexError::GluedQuote);
+        return Err(LexError::TextAfterQuote);
     }
     Ok(Some((Token { text: text.part(0, end), value, quoted: true }, rest.trim())))
 }
@@ -120,7 +120,7 @@ pub(crate) fn take_rest(text: &Text) -> Result<Option<Token>, LexError> {
     }
     match take_token(&text) {
         Ok(Some((token, rest))) if token.quoted && rest.is_empty() => Ok(Some(token)),
-        Err(LexError::OpenQuote) => Err(LexError::OpenQuote),
+        Err(LexError::UnclosedQuote) => Err(LexError::UnclosedQuote),
         Ok(_) | Err(_) => {
             let value = text.as_str().to_owned();
             Ok(Some(Token { text, value, quoted: false }))
@@ -145,12 +145,12 @@ pub(crate) fn take_pattern(text: &Text) -> Result<(Token, Text), LexError> {
             '\\' => match chars.next() {
                 Some((_, '/')) => value.push('/'),
                 Some((_, other)) => value.extend(['\\', other]),
-                None => return Err(LexError::OpenPattern),
+                None => return Err(LexError::UnclosedPattern),
             },
             c => value.push(c),
         }
     }
-    Err(LexError::OpenPattern)
+    Err(LexError::UnclosedPattern)
 }
 
 /// A section tag: the text between `<` and `>`.
@@ -166,7 +166,7 @@ pub(crate) struct Tag {
 
 /// Reads a line that starts with `<`.
 pub(crate) fn read_tag(text: &Text) -> Result<Tag, LexError> {
-    let end = text.as_str().rfind('>').ok_or(LexError::OpenTag)?;
+    let end = text.as_str().rfind('>').ok_or(LexError::UnclosedTag)?;
     if !text.after(end + 1).trim().is_empty() {
         return Err(LexError::AfterTag);
     }
@@ -235,9 +235,9 @@ mod tests {
 
     #[test]
     fn malformed_quotes_are_rejected() {
-        assert_eq!(take_token(&text("\"a b")).unwrap_err(), LexError::OpenQuote);
-        assert_eq!(take_token(&text(r#""a\""#)).unwrap_err(), LexError::OpenQuote);
-        assert_eq!(take_token(&text("\"a\"b")).unwrap_err(), LexError::GluedQuote);
+        assert_eq!(take_token(&text("\"a b")).unwrap_err(), LexError::UnclosedQuote);
+        assert_eq!(take_token(&text(r#""a\""#)).unwrap_err(), LexError::UnclosedQuote);
+        assert_eq!(take_token(&text("\"a\"b")).unwrap_err(), LexError::TextAfterQuote);
     }
 
     #[test]
@@ -264,8 +264,8 @@ mod tests {
             assert_eq!((token.value.as_str(), after.as_str()), (pattern, rest));
         }
         assert_eq!(take_pattern(&text("a")).unwrap_err(), LexError::NoPattern);
-        assert_eq!(take_pattern(&text("/a\\/")).unwrap_err(), LexError::OpenPattern);
-        assert_eq!(take_pattern(&text("/a\\")).unwrap_err(), LexError::OpenPattern);
+        assert_eq!(take_pattern(&text("/a\\/")).unwrap_err(), LexError::UnclosedPattern);
+        assert_eq!(take_pattern(&text("/a\\")).unwrap_err(), LexError::UnclosedPattern);
     }
 
     #[test]
@@ -287,7 +287,7 @@ mod tests {
             let found = (tag.closing, tag.name.as_str(), tag.argument.as_str());
             assert_eq!(found, (closing, name, argument));
         }
-        assert_eq!(read_tag(&text("<a")).unwrap_err(), LexError::OpenTag);
+        assert_eq!(read_tag(&text("<a")).unwrap_err(), LexError::UnclosedTag);
         assert_eq!(read_tag(&text("<a> b")).unwrap_err(), LexError::AfterTag);
         assert_eq!(read_tag(&text("</>")).unwrap_err(), LexError::EmptyTag);
     }

@@ -44,7 +44,7 @@ fn parse_short_ipv4(text: &str) -> Option<Ipv4Addr> {
 
 /// Whether the network contains the address. `0/0` contains every address of both families.
 #[must_use]
-pub(crate) fn holds(network: &IpNet, address: IpAddr) -> bool {
+pub(crate) fn network_contains(network: &IpNet, address: IpAddr) -> bool {
     let everything = network.prefix_len() == 0 && network.addr().is_ipv4();
     everything || network.contains(&address.to_canonical())
 }
@@ -128,9 +128,9 @@ pub(crate) enum DomainPattern {
     /// `*`.
     Any,
     /// `*.base`: sub-domains only.
-    Below(String),
+    Subdomains(String),
     /// `[*.]base`: the domain and its sub-domains.
-    Within(String),
+    DomainAndSubdomains(String),
     /// `domain`.
     Exact(String),
     /// `[ip/mask]`: address literals.
@@ -143,10 +143,10 @@ impl DomainPattern {
             return Ok(Self::Any);
         }
         if let Some(base) = text.strip_prefix("*.") {
-            return parse_host(base).map(Self::Below);
+            return parse_host(base).map(Self::Subdomains);
         }
         if let Some(base) = text.strip_prefix("[*.]") {
-            return parse_host(base).map(Self::Within);
+            return parse_host(base).map(Self::DomainAndSubdomains);
         }
         if let Some(literal) = text.strip_prefix('[').and_then(|t| t.strip_suffix(']')) {
             let prefix = literal.get(..5).filter(|p| p.eq_ignore_ascii_case("IPv6:"));
@@ -238,11 +238,11 @@ mod tests {
 
     #[test]
     fn parses_domain_patterns() {
-        use DomainPattern::{Any, Below, Exact, Literal, Within};
+        use DomainPattern::{Any, DomainAndSubdomains, Exact, Literal, Subdomains};
         for (text, expected) in [
             ("*", Any),
-            ("*.COM", Below("com".into())),
-            ("[*.]Example.com", Within("example.com".into())),
+            ("*.COM", Subdomains("com".into())),
+            ("[*.]Example.com", DomainAndSubdomains("example.com".into())),
             ("example.com.", Exact("example.com".into())),
             ("bücher.example", Exact("xn--bcher-kva.example".into())),
             ("{sparkpost}", Exact("{sparkpost}".into())),
@@ -260,12 +260,12 @@ mod tests {
     #[test]
     fn only_the_ipv4_zero_network_contains_both_families() {
         let all = parse_network("0/0").unwrap();
-        assert!(holds(&all, "::1".parse().unwrap()));
+        assert!(network_contains(&all, "::1".parse().unwrap()));
         let six = parse_network("::/0").unwrap();
-        assert!(holds(&six, "::1".parse().unwrap()));
-        assert!(!holds(&six, "10.0.0.1".parse().unwrap()));
+        assert!(network_contains(&six, "::1".parse().unwrap()));
+        assert!(!network_contains(&six, "10.0.0.1".parse().unwrap()));
         let ten = parse_network("10/8").unwrap();
-        assert!(holds(&ten, "::ffff:10.1.1.1".parse().unwrap()));
-        assert!(!holds(&ten, "11.1.1.1".parse().unwrap()));
+        assert!(network_contains(&ten, "::ffff:10.1.1.1".parse().unwrap()));
+        assert!(!network_contains(&ten, "11.1.1.1".parse().unwrap()));
     }
 }

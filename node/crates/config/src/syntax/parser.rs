@@ -78,7 +78,7 @@ struct Parser<'a> {
 pub(crate) const ALIASES: &str = "aliases";
 
 /// A section whose closing tag has not been reached yet.
-struct Open {
+struct OpenSection {
     tag: Tag,
     /// `None` for an unknown or misplaced tag, whose body is skipped without further errors.
     scope: Option<Scope>,
@@ -88,7 +88,7 @@ struct Open {
 impl Parser<'_> {
     fn file(&mut self, file: &Path, content: &[u8], scope: Option<Scope>) -> Vec<Item> {
         if std::str::from_utf8(content).is_err() {
-            self.not_utf8(file, content);
+            self.report_invalid_utf8(file, content);
         }
         let content = String::from_utf8_lossy(content);
         self.including.push(file.to_owned());
@@ -99,7 +99,7 @@ impl Parser<'_> {
 
     /// Reports the first line that is not UTF-8. Comments are ignored, so they may be in any
     /// encoding.
-    fn not_utf8(&mut self, file: &Path, content: &[u8]) {
+    fn report_invalid_utf8(&mut self, file: &Path, content: &[u8]) {
         let is_bad = |line: &[u8]| {
             let text = line.split(|byte| *byte == b'#').next().unwrap_or_default();
             std::str::from_utf8(text).is_err()
@@ -114,10 +114,10 @@ impl Parser<'_> {
     /// Reads the lines of one file. Every section opened in it must be closed in it.
     fn body(&mut self, lines: Vec<Arc<SourceLine>>, scope: Option<Scope>) -> Vec<Item> {
         let mut items = Vec::new();
-        let mut open: Vec<Open> = Vec::new();
+        let mut open: Vec<OpenSection> = Vec::new();
         let mut lines = lines.into_iter().peekable();
         while let Some(line) = lines.next() {
-            if !self.fits(&line) {
+            if !self.check_line_limits(&line) {
                 continue;
             }
             let text = lexer::without_comment(&Text::of_line(line));
@@ -133,10 +133,10 @@ impl Parser<'_> {
             let mut statement = Statement { keyword, rest, continued: Vec::new() };
             if is_keyword(&statement, "domain-macro") {
                 statement.continued = self.continuation(&statement.rest, &mut lines);
-            } else if here.is_some_and(|here| names_text(&statement, here)) {
+            } else if here.is_some_and(|here| names_data_file(&statement, here)) {
                 statement.continued = match flatten::embedded(&mut lines) {
                     Some(text) => self.text_of(text),
-                    None => self.named_text(&statement.rest),
+                    None => self.read_data_file(&statement.rest),
                 };
             }
             let body = open.last_mut().map_or(&mut items, |o| &mut o.body);
@@ -146,10 +146,10 @@ impl Parser<'_> {
                 body.push(Item::Statement(statement));
             }
             if here.is_none_or(|here| here == Scope::PatternList)
-                && let Some(tag) = list_behind(&text)
+                && let Some(tag) = trailing_list_tag(&text)
             {
-                let scope = here.filter(|_| self.is_shallow(&tag, open.len()));
-                open.push(Open { tag, scope, body: Vec::new() });
+                let scope = here.filter(|_| self.check_list_depth(&tag, open.len()));
+                open.push(OpenSection { tag, scope, body: Vec::new() });
             }
         }
         while let Some(unclosed) = open.pop() {
@@ -160,7 +160,7 @@ impl Parser<'_> {
         items
     }
 
-    fn is_shallow(&mut self, tag: &Tag, depth: usize) -> bool {
+    fn check_list_depth(&mut self, tag: &Tag, depth: usize) -> bool {
         if depth > MAX_LIST_DEPTH {
             let message = format!("pattern lists are nested more than {MAX_LIST_DEPTH} deep");
             self.diagnostics.error(&tag.name, message);
@@ -168,9 +168,9 @@ impl Parser<'_> {
         depth <= MAX_LIST_DEPTH
     }
 
-    fn fits(&mut self, line: &Arc<SourceLine>) -> bool {
+    fn check_line_limits(&mut self, line: &Arc<SourceLine>) -> bool {
         self.lines += 1;
-        let complaint = if self.lines == MAX_LINES {
+        let message = if self.lines == MAX_LINES {
             "the configuration has too many lines: the rest is not read"
         } else if self.lines > MAX_LINES {
             return false;
@@ -179,7 +179,7 @@ impl Parser<'_> {
         } else {
             return true;
         };
-        self.diagnostics.error(&Text::of_line(line.clone()).part(0, 0), complaint);
+        self.diagnostics.error(&Text::of_line(line.clone()).part(0, 0), message);
         false
     }
 
@@ -196,7 +196,7 @@ impl Parser<'_> {
             if text.as_str().starts_with('<') {
                 break;
             }
-            if self.fits(line) && !text.is_empty() {
+            if self.check_line_limits(line) && !text.is_empty() {
                 more.push(text);
             }
             lines.next();
@@ -212,7 +212,7 @@ impl Parser<'_> {
         &mut self,
         text: &Text,
         base: Option<Scope>,
-        open: &mut Vec<Open>,
+        open: &mut Vec<OpenSection>,
         items: &mut Vec<Item>,
     ) {
         let tag = match lexer::read_tag(text) {
@@ -224,7 +224,7 @@ impl Parser<'_> {
         }
         let outer = open.last().map_or(base, |o| o.scope);
         let scope = outer.and_then(|outer| self.opened_scope(&tag, outer));
-        open.push(Open { tag, scope, body: Vec::new() });
+        open.push(OpenSection { tag, scope, body: Vec::new() });
     }
 
     /// The scope that an opening tag starts. Reports an error and returns `None` if the tag is
@@ -264,9 +264,9 @@ impl Parser<'_> {
         }
     }
 
-    fn close_tag(&mut self, tag: &Tag, open: &mut Vec<Open>, items: &mut Vec<Item>) {
+    fn close_tag(&mut self, tag: &Tag, open: &mut Vec<OpenSection>, items: &mut Vec<Item>) {
         let name = tag.name.as_str();
-        let same = |o: &Open| o.tag.name.as_str().eq_ignore_ascii_case(name);
+        let same = |o: &OpenSection| o.tag.name.as_str().eq_ignore_ascii_case(name);
         let Some(depth) = open.iter().rposition(same) else {
             let expected = open.last().map(|o| format!("</{}> is expected", o.tag.name.as_str()));
             let message = format!("</{name}> has no matching opening tag");
@@ -287,7 +287,7 @@ impl Parser<'_> {
 
     /// Reads the lines of a data file that has no directives but is part of the configuration.
     /// Returns no lines if the name is missing, which is reported elsewhere.
-    fn named_text(&mut self, name: &Text) -> Vec<Text> {
+    fn read_data_file(&mut self, name: &Text) -> Vec<Text> {
         let Ok(Some(token)) = lexer::take_rest(name) else { return Vec::new() };
         if token.value.is_empty() {
             return Vec::new();
@@ -309,7 +309,7 @@ impl Parser<'_> {
     }
 
     fn text_of(&mut self, lines: Vec<Arc<SourceLine>>) -> Vec<Text> {
-        lines.into_iter().filter(|line| self.fits(line)).map(Text::of_line).collect()
+        lines.into_iter().filter(|line| self.check_line_limits(line)).map(Text::of_line).collect()
     }
 
     fn include(&mut self, statement: &Statement, here: Option<Scope>) -> Vec<Item> {
@@ -381,8 +381,8 @@ impl Parser<'_> {
 }
 
 /// Appends a closed section to its parent.
-fn close(closed: Open, open: &mut [Open], items: &mut Vec<Item>) {
-    let Open { tag, scope: Some(scope), body } = closed else { return };
+fn close(closed: OpenSection, open: &mut [OpenSection], items: &mut Vec<Item>) {
+    let OpenSection { tag, scope: Some(scope), body } = closed else { return };
     let outer = open.last_mut().map_or(items, |o| &mut o.body);
     if scope == Scope::Global {
         outer.extend(body);
@@ -394,7 +394,7 @@ fn close(closed: Open, open: &mut [Open], items: &mut Vec<Item>) {
 
 /// Detects `<pattern-list>` at the end of a line. It opens an unnamed nested list that extends to
 /// the closing tag.
-pub(crate) fn list_behind(text: &Text) -> Option<Tag> {
+pub(crate) fn trailing_list_tag(text: &Text) -> Option<Tag> {
     let start = text.as_str().rfind('<').filter(|start| *start > 0)?;
     let tag = lexer::read_tag(&text.after(start)).ok()?;
     let is_list = Scope::of_tag(tag.name.as_str()) == Some(Scope::PatternList);
@@ -406,7 +406,7 @@ fn is_keyword(statement: &Statement, name: &str) -> bool {
 }
 
 /// Whether the statement names a data file that is part of the configuration.
-fn names_text(statement: &Statement, here: Scope) -> bool {
+fn names_data_file(statement: &Statement, here: Scope) -> bool {
     match here {
         Scope::AddressList => is_keyword(statement, "address-file"),
         Scope::EmailPatterns => is_keyword(statement, "body-pattern-file"),

@@ -12,14 +12,14 @@ pub(crate) fn translated(pattern: &str) -> String {
         rest = match first {
             '\\' => escape(rest, &mut text),
             '[' => class(rest, &mut text),
-            _ => as_it_is(rest, first.len_utf8(), &mut text),
+            _ => copy_verbatim(rest, first.len_utf8(), &mut text),
         };
     }
     text
 }
 
 /// Copies the first `bytes` bytes of the pattern unchanged and returns the rest.
-fn as_it_is<'a>(pattern: &'a str, bytes: usize, text: &mut String) -> &'a str {
+fn copy_verbatim<'a>(pattern: &'a str, bytes: usize, text: &mut String) -> &'a str {
     let (part, rest) = pattern.split_at(bytes);
     text.push_str(part);
     rest
@@ -28,37 +28,37 @@ fn as_it_is<'a>(pattern: &'a str, bytes: usize, text: &mut String) -> &'a str {
 /// Translates a backslash and the character after it.
 fn escape<'a>(pattern: &'a str, text: &mut String) -> &'a str {
     match pattern[1..].chars().next() {
-        Some('<' | '>') => as_it_is(&pattern[1..], 1, text),
-        Some(escaped) => as_it_is(pattern, 1 + escaped.len_utf8(), text),
-        None => as_it_is(pattern, 1, text),
+        Some('<' | '>') => copy_verbatim(&pattern[1..], 1, text),
+        Some(escaped) => copy_verbatim(pattern, 1 + escaped.len_utf8(), text),
+        None => copy_verbatim(pattern, 1, text),
     }
 }
 
 /// Translates a bracketed character class.
 fn class<'a>(pattern: &'a str, text: &mut String) -> &'a str {
-    let mut rest = as_it_is(pattern, 1, text);
+    let mut rest = copy_verbatim(pattern, 1, text);
     // A closing bracket at the start of a class is literal.
     for sign in ['^', ']'] {
         if rest.starts_with(sign) {
-            rest = as_it_is(rest, 1, text);
+            rest = copy_verbatim(rest, 1, text);
         }
     }
     while let Some(first) = rest.chars().next() {
         rest = match first {
-            ']' => return as_it_is(rest, 1, text),
+            ']' => return copy_verbatim(rest, 1, text),
             '\\' => escape(rest, text),
-            '[' if named(rest).is_none() => {
+            '[' if posix_class_len(rest).is_none() => {
                 text.push('\\');
-                as_it_is(rest, 1, text)
+                copy_verbatim(rest, 1, text)
             }
-            _ => as_it_is(rest, named(rest).unwrap_or(first.len_utf8()), text),
+            _ => copy_verbatim(rest, posix_class_len(rest).unwrap_or(first.len_utf8()), text),
         };
     }
     rest
 }
 
 /// The length of the POSIX class, such as `[:alpha:]`, at the start of the pattern.
-fn named(pattern: &str) -> Option<usize> {
+fn posix_class_len(pattern: &str) -> Option<usize> {
     let name = pattern.strip_prefix("[:")?;
     let end = name.find(|c: char| !c.is_ascii_alphabetic() && c != '^')?;
     name[end..].starts_with(":]").then_some(end + 4)

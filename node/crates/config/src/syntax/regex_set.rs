@@ -10,7 +10,7 @@ use super::{pcre, value};
 
 /// Numbered patterns; the lowest number has the highest precedence.
 #[derive(Clone, Debug)]
-pub(crate) struct Patterns {
+pub(crate) struct OrderedRegexSet {
     /// The patterns that are matched together in one pass.
     plain: RegexSet,
     /// The number of each pattern in `plain`.
@@ -19,7 +19,7 @@ pub(crate) struct Patterns {
     others: Vec<(usize, Regex)>,
 }
 
-impl Patterns {
+impl OrderedRegexSet {
     /// Builds the set from valid patterns, which must be sorted by number.
     pub(crate) fn new<'a>(patterns: impl IntoIterator<Item = (usize, &'a str)>) -> Self {
         let is_plain = |(_, pattern): &(usize, &str)| set(&[*pattern]).is_some();
@@ -62,8 +62,8 @@ fn compiled(patterns: &[(usize, &str)]) -> Vec<(usize, Regex)> {
 mod tests {
     use super::*;
 
-    fn numbered(patterns: &[&str]) -> Patterns {
-        Patterns::new(patterns.iter().copied().enumerate())
+    fn numbered(patterns: &[&str]) -> OrderedRegexSet {
+        OrderedRegexSet::new(patterns.iter().copied().enumerate())
     }
 
     #[test]
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn first_returns_the_number_that_the_caller_assigned() {
-        let patterns = Patterns::new([(3, "a(?!b)"), (5, "b"), (9, "a")]);
+        let patterns = OrderedRegexSet::new([(3, "a(?!b)"), (5, "b"), (9, "a")]);
         for (text, found) in [("ab", Some(5)), ("ac", Some(3)), ("c", None), ("acb", Some(3))] {
             assert_eq!(patterns.first(text), found, "{text}");
         }

@@ -67,8 +67,9 @@ impl FromStr for WebUrl {
         }
         // A colon within brackets is part of the address.
         let has_port = authority.rsplit_once(':').is_some_and(|(_, port)| !port.contains(']'));
-        let usual = if encrypted { 443 } else { 80 };
-        let whole = if has_port { authority.to_owned() } else { format!("{authority}:{usual}") };
+        let default_port = if encrypted { 443 } else { 80 };
+        let whole =
+            if has_port { authority.to_owned() } else { format!("{authority}:{default_port}") };
         let (host, port) = host_port::split(&whole).map_err(|_| wrong())?;
         let slash = if path.starts_with('/') { "" } else { "/" };
         Ok(Self {

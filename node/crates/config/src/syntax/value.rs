@@ -58,7 +58,7 @@ impl ValueError {
 }
 
 /// The parsed arguments of one directive, and the rest of the line.
-pub(crate) struct Taken {
+pub(crate) struct ParsedArguments {
     pub(crate) values: Vec<Value>,
     /// The source text and position of each value.
     pub(crate) texts: Vec<Text>,
@@ -72,8 +72,8 @@ pub(crate) fn take_arguments(
     keyword: &Text,
     rest: &Text,
     is_directive: &dyn Fn(&str) -> bool,
-) -> Result<Taken, ValueError> {
-    let mut taken = Taken { values: Vec::new(), texts: Vec::new(), rest: rest.trim() };
+) -> Result<ParsedArguments, ValueError> {
+    let mut taken = ParsedArguments { values: Vec::new(), texts: Vec::new(), rest: rest.trim() };
     for arg in args {
         let next = lexer::split_word(&taken.rest).0;
         let missing = taken.rest.is_empty()
@@ -132,7 +132,7 @@ fn take_argument(kind: Kind, text: &Text) -> Result<(Value, Text, Text), ValueEr
         };
         return Ok((value, token.text, text.after(text.as_str().len())));
     }
-    if pattern_stands_here(kind, text) {
+    if expects_regex(kind, text) {
         let (token, rest) = lexer::take_pattern(text).map_err(lexical)?;
         let value = regex(&token).map_err(|m| ValueError::new(&token.text, m))?;
         return Ok((value, token.text, rest));
@@ -142,7 +142,7 @@ fn take_argument(kind: Kind, text: &Text) -> Result<(Value, Text, Text), ValueEr
     Ok((value, token.text, rest))
 }
 
-fn pattern_stands_here(kind: Kind, text: &Text) -> bool {
+fn expects_regex(kind: Kind, text: &Text) -> bool {
     match kind {
         Kind::Regex => true,
         Kind::EmailOrRegex => text.as_str().starts_with('/'),

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_source_must_be_a_network_or_be_referenced() {
-    check_said(&[
+    check_diagnostics(&[
         (
             "<source 10.0.0.300>\n</source>\n<source ::1/129>\n</source>",
             &[
@@ -38,15 +38,15 @@ fn sections_for_unused_rollup_or_braced_queues_are_reported() {
         )
     };
     for name in ["yahoo.rollup", "Yahoo.rollup", "*.rollup", "{bounceprocessor}", "{relay}"] {
-        assert_eq!(said(&section(name)), Vec::<String>::new(), "{name}");
+        assert_eq!(diagnostics_of(&section(name)), Vec::<String>::new(), "{name}");
     }
     for (name, help) in
         [("yaho.rollup", Some("did you mean `yahoo.rollup`?")), ("{sparkpost}", None)]
     {
-        let told = format!(
+        let expected = format!(
             "4:9 warning no mail is routed to the queue `{name}`: this section has no effect"
         );
-        assert_eq!(said(&section(name)), [told]);
+        assert_eq!(diagnostics_of(&section(name)), [expected]);
         assert_eq!(first_help(&section(name)).as_deref(), help);
     }
 }
@@ -62,7 +62,7 @@ fn queue_filters_must_name_an_existing_virtual_mta() {
     let queue = |name: &str, column: u32| {
         format!("2:{column} warning there is no virtual MTA `{name}`: no record matches this queue")
     };
-    check_said(&[
+    check_diagnostics(&[
         (&with("!*/News, x.example, */new*, */{default}"), &[]),
         (&with("*/news, !x.example/nwes"), &[&queue("nwes", 23)]),
         (&with("*/all"), &[&queue("all", 15)]),
@@ -79,7 +79,7 @@ fn queue_filters_must_name_an_existing_virtual_mta() {
 fn unknown_variables_in_commands_and_destinations_are_reported() {
     let said =
         |name: &str| format!("warning `{name}` is not a message variable and is not expanded");
-    check_said(&[
+    check_diagnostics(&[
         (
             "<domain *>\n type pipe\n command /bin/a --to=$rcpt $user\n</domain>",
             &[&format!("3:22 {}", said("$rcpt"))],
@@ -95,7 +95,7 @@ fn unknown_variables_in_commands_and_destinations_are_reported() {
 fn unknown_variables_in_dsn_templates_are_reported() {
     let left = "is not a template variable and is not expanded";
     let host = "dsn-failed-from-template ${host} <post@a.example>";
-    check_said(&[
+    check_diagnostics(&[
         (
             "dsn-failed-subject-template \"Failed: ${Subject} ${recipiant}\"",
             &[&format!("1:49 warning `${{recipiant}}` {left}")],
@@ -117,7 +117,7 @@ fn source_address_limits_must_cover_a_configured_address() {
     };
     let nothing = "warning this limit has no effect: no smtp-source-host is in 10.0.1.0/24";
     let of_all = "smtp-source-host 10.0.0.8 b.example\n";
-    check_said(&[
+    check_diagnostics(&[
         (&of_vmta("10.0.0.0/24"), &[]),
         (&of_vmta("0/0"), &[]),
         (&of_vmta("10.0.1.0/24"), &[&format!("4:24 {nothing}")]),

@@ -10,7 +10,7 @@ use crate::syntax::{lexer, position, value};
 
 #[test]
 fn names_must_exist() {
-    check_said(&[
+    check_diagnostics(&[
         (
             "<virtual-mta-pool p>\n virtual-mta mta2\n</virtual-mta-pool>\n<virtual-mta mta1>\n\
           </virtual-mta>",
@@ -38,7 +38,7 @@ fn only_default_virtual_mta_accepts_by_smtp_source_ip() {
     let wrong = "error virtual MTA or pool `by-smtp-source-ip` does not exist";
     let domain = |directive: &str| format!("<domain *>\n {directive} by-smtp-source-ip\n</domain>");
     let list = "<pattern-list l>\n * virtual-mta=by-smtp-source-ip\n</pattern-list>";
-    check_said(&[
+    check_diagnostics(&[
         (&domain("reroute-to-virtual-mta"), &[&format!("2:25 {wrong}")]),
         (&domain("backoff-reroute-to-virtual-mta"), &[&format!("2:33 {wrong}")]),
         (
@@ -53,7 +53,7 @@ fn only_default_virtual_mta_accepts_by_smtp_source_ip() {
 
 #[test]
 fn section_references_are_case_insensitive() {
-    let config = good(
+    let config = parse_valid(
         "<smtp-pattern-list Sbc-errors>\n reply /busy/ mode=backoff\n</smtp-pattern-list>\n\
          <virtual-mta MTA1>\n</virtual-mta>\n<virtual-mta mta2>\n</virtual-mta>\n\
          <virtual-mta Mta2>\n</virtual-mta>\n\
@@ -70,7 +70,7 @@ fn section_references_are_case_insensitive() {
 
 #[test]
 fn pools_and_virtual_mtas_do_not_clash() {
-    check_said(&[
+    check_diagnostics(&[
         (
             "<virtual-mta a>\n</virtual-mta>\n<virtual-mta-pool a>\n virtual-mta a\n\
           </virtual-mta-pool>",
@@ -94,7 +94,7 @@ fn pools_and_virtual_mtas_do_not_clash() {
 
 #[test]
 fn a_web_monitor_open_to_no_client_or_all_clients_is_reported() {
-    check_said(&[
+    check_diagnostics(&[
         ("http-access 127.0.0.1 monitor", &[]),
         ("http-mgmt-port 0", &[]),
         (
@@ -120,7 +120,7 @@ fn a_pattern_list_must_be_defined_above_its_source() {
     let list = "<pattern-list l>\n</pattern-list>\n";
     let source = "<source 0/0>\n pattern-list l\n</source>\n";
     let errors = |text: String| -> Vec<String> {
-        said(&text).into_iter().filter(|line| line.contains("error")).collect()
+        diagnostics_of(&text).into_iter().filter(|line| line.contains("error")).collect()
     };
     assert_eq!(errors(format!("{list}{source}")), Vec::<String>::new());
     assert_eq!(
@@ -132,7 +132,7 @@ fn a_pattern_list_must_be_defined_above_its_source() {
 
 #[test]
 fn listeners_are_checked() {
-    check_said(&[
+    check_diagnostics(&[
         ("smtp-listener 127.0.0.1:465 tls=yes", &["1:15 error immediate TLS needs a certificate"]),
         (
             "smtp-listener 127.0.0.1:26\nsmtp-listener 127.0.0.1:26",
@@ -183,7 +183,7 @@ fn client_certificate_checks_need_a_ca_file() {
     let required = "smtp-server-tls-require-client-certificate";
     let all = format!("smtp-server-tls-certificate /x\n{required} yes");
     let section = |text: &str| format!("<smtp-listener 127.0.0.1:26>\n{text}\n</smtp-listener>");
-    check_said(&[
+    check_diagnostics(&[
         (&all, &[&format!("2:1 error {required} {needs}")]),
         (&format!("{all}\nsmtp-server-tls-ca-file /y"), &[]),
         // The error is reported once, regardless of the number of listeners.
@@ -213,7 +213,7 @@ fn proxy_protocol_listeners_must_trust_some_but_not_all_addresses() {
     let everybody = "warning every client is trusted as a proxy and can claim any address";
     let line = "smtp-listener 127.0.0.1:26 proxy-protocol=yes";
     let section = "<smtp-listener 127.0.0.1:26>\n proxy-protocol yes\n</smtp-listener>";
-    check_said(&[
+    check_diagnostics(&[
         (line, &[&format!("1:15 {nobody}")]),
         (section, &[&format!("1:16 {nobody}")]),
         (&format!("{line}\nproxy-trusted-source 10/8"), &[]),
@@ -228,7 +228,7 @@ fn proxy_protocol_listeners_must_trust_some_but_not_all_addresses() {
 fn incomplete_or_conflicting_proxy_settings_are_reported() {
     let line = "smtp-proxy-source-host 10.0.0.1 10.0.0.2:5000 192.0.2.1 a.example";
     let beside = "has no effect when smtp-proxy-source-host is used";
-    check_said(&[
+    check_diagnostics(&[
         (
             "<proxy p>\n</proxy>",
             &["1:8 error this proxy has no server", "1:8 error this proxy has no client"],
@@ -272,7 +272,7 @@ fn a_configuration_without_log_and_listener_is_warned_about() {
 
 #[test]
 fn users_that_cannot_authenticate_are_errors() {
-    check_said(&[
+    check_diagnostics(&[
         ("<smtp-user u>\n</smtp-user>", &["1:12 error this user has no password"]),
         (
             "<smtp-user u>\n authentication-method certificate\n</smtp-user>",
@@ -287,7 +287,7 @@ fn users_that_cannot_authenticate_are_errors() {
 
 #[test]
 fn accounting_fields_must_exist() {
-    check_said(&[
+    check_diagnostics(&[
         (
             "<acct-file a>\n records d,tq\n record-fields d *, dlvTlsProtokol, !jobid\n \
           record-fields tq rcpt\n record-fields b *\n max-size 10k\n</acct-file>",
@@ -329,7 +329,7 @@ fn accounting_fields_must_exist() {
 
 #[test]
 fn record_types_accept_all_documented_names() {
-    let config = good(
+    let config = parse_valid(
         "<acct-file a.csv>\n records delivery, bounced, received, F\n\
          map-header-to-field fbl header_X-To rcpt\n</acct-file>\n",
     );
@@ -341,7 +341,7 @@ fn record_types_accept_all_documented_names() {
 
 #[test]
 fn queue_filter_domains_are_converted_to_punycode() {
-    let config = good(
+    let config = parse_valid(
         "<acct-file a.csv>\n queue-filter [*.]b\u{fc}cher.example/v1, !*.example/*, *\n\
          </acct-file>\n",
     );
@@ -353,7 +353,7 @@ fn queue_filter_domains_are_converted_to_punycode() {
 
 #[test]
 fn inconsistent_domain_settings_are_reported() {
-    check_said(&[
+    check_diagnostics(&[
         (
             "<domain *>\n use-starttls no\n require-starttls yes\n</domain>",
             &["3:2 warning require-starttls has no effect while use-starttls is no"],
@@ -432,7 +432,7 @@ fn the_builtin_categories_cover_all_names() {
 
 #[test]
 fn common_replies_get_the_expected_bounce_category() {
-    let config = good("");
+    let config = parse_valid("");
     for (text, category) in [
         ("5.1.1;smtp;550 5.1.1 <x@y>: Recipient address rejected: User unknown", "bad-mailbox"),
         (

@@ -52,13 +52,13 @@ fn the_first_suppression_list_that_contains_an_address_applies() {
 
 #[test]
 fn groups_have_limits() {
-    let config = good(
+    let config = parse_valid(
         "<source-group a>\n max-smtp-in 50\n reserved-smtp-in 10\n</source-group>\n\
          <source-group b>\n</source-group>\n",
     );
     let a = SourceGroup { max_smtp_in: Some(50), reserved_smtp_in: 10 };
     assert_eq!((config.source_groups["a"], config.source_groups["b"]), (a, SourceGroup::default()));
-    check_said(&[(
+    check_diagnostics(&[(
         "total-max-smtp-in 20\n<source-group a>\n reserved-smtp-in 20\n</source-group>",
         &["- warning 20 inbound connections are reserved, and the total limit is 20"],
     )]);
@@ -86,7 +86,7 @@ fn virtual_mtas_get_global_own_and_pool_headers() {
     ] {
         assert_eq!(config.included_headers(vmta), expected, "{vmta}");
     }
-    assert_eq!(good("<virtual-mta v>\n</virtual-mta>\n").included_headers("v"), None);
+    assert_eq!(parse_valid("<virtual-mta v>\n</virtual-mta>\n").included_headers("v"), None);
 
     for (file, expected) in [
         ("no header", "etc/all:1:1: a header is expected: NAME: VALUE"),
@@ -102,7 +102,7 @@ fn virtual_mtas_get_global_own_and_pool_headers() {
 
 #[test]
 fn aliases_need_complete_addresses() {
-    check_said(&[
+    check_diagnostics(&[
         ("alias info@x.example b@y.example\nalias root b@y.example", &[]),
         (
             "alias info@x.example b",
@@ -121,7 +121,7 @@ fn aliases_need_complete_addresses() {
 
 #[test]
 fn an_unused_spool_is_reported() {
-    check_said(&[
+    check_diagnostics(&[
         ("spool /a\n<spool /a>\n</spool>", &[]),
         (
             "spool /a\n<spool /b>\n</spool>",
@@ -143,9 +143,9 @@ fn a_store_may_have_a_limit_on_recipients() {
         ("spool-max-recipients 0", None),
         ("spool-max-recipients 1000", Some(1000)),
     ] {
-        assert_eq!(good(line).server.max_stored_recipients, expected, "{line}");
+        assert_eq!(parse_valid(line).server.max_stored_recipients, expected, "{line}");
     }
-    check_said(&[(
+    check_diagnostics(&[(
         "spool-max-recipients many",
         &["1:22 error `many` is neither a whole number nor auto"],
     )]);

@@ -24,7 +24,7 @@ fn both(own: &str, shared: &str) -> Config {
 }
 
 /// The diagnostics for both parts, each as `FILE:LINE:COLUMN severity message`.
-fn told(own: &str, shared: &str) -> Vec<String> {
+fn combined_diagnostics(own: &str, shared: &str) -> Vec<String> {
     let diagnostics = loaded(own, &[("cluster.conf", shared)], Some(7)).diagnostics;
     let place = |d: &Diagnostic| {
         d.position.as_ref().map(|p| format!("{}:", p.file().display())).unwrap_or_default()
@@ -66,7 +66,7 @@ fn shared_directives_in_a_nodes_own_file_are_ignored_with_a_warning() {
          log-rotate 5 relay-domain z.example\n"
     );
     assert_eq!(
-        told(&own, "postmaster a@b.example\n"),
+        combined_diagnostics(&own, "postmaster a@b.example\n"),
         [
             "node.conf:3:1 warning `postmaster` is taken from the cluster's configuration, \
              version 7",
@@ -90,7 +90,8 @@ fn node_local_directives_in_the_shared_part_are_errors() {
                   relay-domain a.example spool /s\n<transmissions-api>\n\
                   <transmissions-api-listener 10.0.0.1:8443>\n</transmissions-api-listener>\n\
                   </transmissions-api>\n";
-    let errors: Vec<_> = told(OWN, shared).into_iter().filter(|l| l.contains(" error ")).collect();
+    let errors: Vec<_> =
+        combined_diagnostics(OWN, shared).into_iter().filter(|l| l.contains(" error ")).collect();
     let says = "is node-local: it belongs in each node's own file";
     assert_eq!(
         errors,
@@ -111,7 +112,7 @@ fn errors_of_both_parts_are_listed_and_names_are_looked_up_in_both() {
         "{OWN}log-rotate many\n<smtp-listener 127.0.0.1:26>\nsource nobody\n</smtp-listener>\n"
     );
     let shared = "<virtual-mta a>\nsmtp-source-host 10.0.0.300\n</virtual-mta>\nnonsense 1\n";
-    let errors = told(&own, shared);
+    let errors = combined_diagnostics(&own, shared);
     let places: Vec<_> = errors.iter().filter_map(|e| e.split(" error").next()).collect();
     let expected = [
         "cluster@7/cluster.conf:2:18",
@@ -143,7 +144,7 @@ fn a_listener_in_a_shared_section_stays_with_the_node() {
         "{OWN}<transmissions-api>\napi-key k\n<transmissions-api-listener 10.0.0.1:8443>\n\
          tls-certificate a.pem\n</transmissions-api-listener>\n</transmissions-api>\n"
     );
-    let said = told(&own, "postmaster a@b.example\n");
+    let said = combined_diagnostics(&own, "postmaster a@b.example\n");
     assert!(said[0].starts_with("node.conf:3:2 warning <transmissions-api> is taken"), "{said:?}");
     let paths: Vec<_> = both(&own, "").file_positions.into_iter().map(|f| f.path).collect();
     assert!(paths.contains(&"a.pem".into()), "{paths:?}");
@@ -336,15 +337,15 @@ fn a_split_configuration_is_equivalent_to_the_original() {
     ];
     for text in &samples {
         let text = text.as_str();
-        let whole = good(text);
+        let whole = parse_valid(text);
         let (files, told) = split_up(&[("/etc/c/config", text)]);
         let shared = [("cluster.conf", file(&files, CLUSTER_FILE))];
         let parts = loaded(file(&files, NODE_FILE), &shared, None);
         let taken: Vec<_> = parts.diagnostics.iter().filter(|d| d.is_error()).collect();
         let config = parts.config.unwrap_or_else(|| panic!("{told:?} {taken:?}"));
         assert_eq!(meaning(&config), meaning(&whole));
-        let passed_over = |d: &&Diagnostic| d.message.contains("is taken from");
-        assert!(!parts.diagnostics.iter().any(|d| passed_over(&d)), "{told:?}");
+        let is_ignored = |d: &&Diagnostic| d.message.contains("is taken from");
+        assert!(!parts.diagnostics.iter().any(|d| is_ignored(&d)), "{told:?}");
     }
 }
 

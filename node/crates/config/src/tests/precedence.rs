@@ -7,7 +7,7 @@ use crate::settings::{self, Interruption, Priority};
 
 /// Checks the effective `max-smtp-out` for each case of domain and virtual MTA.
 fn check_out(text: &str, cases: &[(&str, &str, u32)]) {
-    let config = good(text);
+    let config = parse_valid(text);
     for (domain, vmta, expected) in cases {
         let out = config.queue(domain, vmta).max_smtp_out;
         assert_eq!(out, Some(*expected), "{domain}/{vmta}");
@@ -54,7 +54,7 @@ fn the_most_specific_domain_wins_regardless_of_file_order() {
 
 #[test]
 fn sections_are_merged_value_by_value() {
-    let config = good(
+    let config = parse_valid(
         "<domain *>\n retry-after 1m\n bounce-after 1d\n use-starttls no\n</domain>\n\
          <domain *.com>\n bounce-after 2d\n smtp-hosts relay.example\n</domain>\n\
          <domain a.com>\n use-starttls yes\n smtp-hosts \"\"\n</domain>\n",
@@ -72,7 +72,7 @@ fn a_repeated_section_is_merged_and_the_later_value_wins() {
     let text = "<domain *>\n max-smtp-out 1\n retry-after 7m\n</domain>\n\
                 <domain *>\n max-smtp-out 2\n</domain>\n";
     check_out(text, &[("a.com", DEFAULT_VMTA, 2)]);
-    assert_eq!(good(text).queue("a.com", DEFAULT_VMTA).retry_after[0].as_secs(), 420);
+    assert_eq!(parse_valid(text).queue("a.com", DEFAULT_VMTA).retry_after[0].as_secs(), 420);
 }
 
 #[test]
@@ -136,12 +136,12 @@ fn macros_combine_nest_and_continue_on_the_next_line() {
             ("yahoo.org", DEFAULT_VMTA, 20),
         ],
     );
-    assert!(good(&text).relay_allowed("x", "ymail.co.uk"));
+    assert!(parse_valid(&text).relay_allowed("x", "ymail.co.uk"));
 }
 
 #[test]
 fn sources_merge_from_wide_to_narrow_and_named_sources_override_them() {
-    let config = good(
+    let config = parse_valid(
         "<source 10.1.0/24>\n max-message-size 3M\n</source>\n\
          <source 0/0>\n max-message-size 1M\n log-commands yes\n smtp-service no\n</source>\n\
          <source 10/8>\n max-message-size 2M\n smtp-service yes\n</source>\n\
@@ -177,19 +177,19 @@ fn sources_merge_from_wide_to_narrow_and_named_sources_override_them() {
 
 #[test]
 fn network_sources_do_not_apply_to_pickup_files() {
-    let config = good(
+    let config = parse_valid(
         "<source 0/0>\n max-message-size 1M\n log-commands yes\n</source>\n\
          <source {pickup}>\n max-message-size 2M\n</source>\n",
     );
     let source = config.pickup_source();
     assert_eq!((source.name.as_str(), source.log_commands), ("{pickup}", false));
     assert_eq!(source.max_message_size_bytes, Some(2 << 20));
-    assert_eq!(good("").pickup_source().max_message_size_bytes, None);
+    assert_eq!(parse_valid("").pickup_source().max_message_size_bytes, None);
 }
 
 #[test]
 fn local_stands_for_all_names_of_this_host() {
-    let config = good(
+    let config = parse_valid(
         "host-name MX.example\nhost-name mail.example\n<domain mail.example>\n max-smtp-out 3\n\
          </domain>\n<domain local>\n max-smtp-out 2\n retry-after 7s\n</domain>\n",
     );
@@ -206,7 +206,7 @@ fn local_stands_for_all_names_of_this_host() {
 
 #[test]
 fn queue_to_names_the_queue() {
-    let config = good(
+    let config = parse_valid(
         "<domain *.yahoo.example>\n queue-to Yahoo.rollup\n</domain>\n\
          <virtual-mta v>\n <domain b.yahoo.example>\n  queue-to \"\"\n </domain>\n</virtual-mta>\n",
     );
@@ -223,7 +223,7 @@ fn queue_to_names_the_queue() {
 
 #[test]
 fn relaying_is_for_local_names_listed_domains_and_addresses() {
-    let config = good(
+    let config = parse_valid(
         "host-name mx.example\nrelay-domain *.sub.example\nrelay-address Boss@other.example\n\
          relay-address /^team-\\d+@x\\.example$/\n",
     );
@@ -243,7 +243,7 @@ fn relaying_is_for_local_names_listed_domains_and_addresses() {
 
 #[test]
 fn effective_settings_are_listed_with_their_positions() {
-    let config = good(
+    let config = parse_valid(
         "<domain *>\n retry-after 1m,5m\n auth-password secret\n use-starttls TRUE\n</domain>\n\
          <virtual-mta v>\n <domain a.example>\n  max-msg-per-hour 9\n  smtp-hosts \"\"\n \
          </domain>\n</virtual-mta>\n",
@@ -270,7 +270,7 @@ fn effective_settings_are_listed_with_their_positions() {
 
 #[test]
 fn data_volume_limits_apply_in_backoff_mode_and_to_pool_members() {
-    let config = good(
+    let config = parse_valid(
         "<domain *>\n max-data-volume-rate 10m/h\n</domain>\n\
          <domain slow.example>\n backoff-max-data-volume-rate 1m/h\n</domain>\n\
          <domain free.example>\n max-data-volume-rate 0/h\n</domain>\n\
@@ -300,7 +300,7 @@ fn data_volume_limits_apply_in_backoff_mode_and_to_pool_members() {
 
 #[test]
 fn backoff_mode_uses_normal_limits_unless_its_own_are_set_or_stricter() {
-    for (lines, usual, name, most) in [
+    for (lines, normal, name, max) in [
         ("", "max-smtp-out", "max-smtp-out", Some(20)),
         ("max-smtp-out 7", "max-smtp-out", "max-smtp-out", Some(7)),
         ("max-smtp-out 70", "max-smtp-out", "backoff-max-smtp-out", Some(20)),
@@ -311,17 +311,17 @@ fn backoff_mode_uses_normal_limits_unless_its_own_are_set_or_stricter() {
         ("backoff-max-msg-per-hour 5", "max-msg-rate", "backoff-max-msg-rate", Some(20)),
         ("", "smtp-out-rampup-interval", "smtp-out-rampup-interval", Some(20)),
     ] {
-        let config = good(&format!("<domain *>\n{lines}\n</domain>\n"));
+        let config = parse_valid(&format!("<domain *>\n{lines}\n</domain>\n"));
         let queue = "x.example".parse().unwrap();
-        assert_eq!(config.limit_in_backoff(&queue, usual), name, "{lines}");
+        assert_eq!(config.limit_in_backoff(&queue, normal), name, "{lines}");
         let settings = config.queue("x.example", DEFAULT_VMTA).in_backoff();
-        assert_eq!(settings.max_smtp_out, most, "{lines}");
+        assert_eq!(settings.max_smtp_out, max, "{lines}");
     }
 }
 
 #[test]
 fn mx_connection_limit_warns_about_address_literals() {
-    check_said(&[(
+    check_diagnostics(&[(
         "mx-connection-limit [192.0.2.0/24] 5\n",
         &["1:21 warning an MX host name cannot be an address literal: this line has no effect"],
     )]);
@@ -340,7 +340,7 @@ fn priority_and_interruption_follow_the_domain_settings() {
         (format!("{allow} no\n{at_once} yes"), 50, Interruption::Never),
     ];
     for (lines, level, interruption) in cases {
-        let config = good(&format!("<domain x.example>\n{lines}\n</domain>\n"));
+        let config = parse_valid(&format!("<domain x.example>\n{lines}\n</domain>\n"));
         let priority = config.queue("x.example", DEFAULT_VMTA).priority;
         assert_eq!(priority, Priority { level, interruption }, "{lines}");
     }

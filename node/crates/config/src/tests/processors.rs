@@ -4,7 +4,7 @@ use convoy_base::id::DEFAULT_VMTA;
 use convoy_message::RecordType;
 
 use super::*;
-use crate::model::processors::Reads;
+use crate::model::processors::ProcessorKind;
 use crate::settings::DeliveryType;
 
 /// The text of a processor section of this kind, with these directives and this address list.
@@ -16,7 +16,7 @@ fn processor(kind: &str, lines: &str, list: &str) -> String {
 
 #[test]
 fn processors_match_their_listed_addresses_in_file_order() {
-    let config = good(
+    let config = parse_valid(
         &[
             "domain-macro ours one.example, two.example\n",
             &processor("feedback-loop", "", "address Fbl@x.example\naddress /^b.*@x\\.example$/"),
@@ -25,7 +25,7 @@ fn processors_match_their_listed_addresses_in_file_order() {
         ]
         .concat(),
     );
-    let (bounces, complaints) = (Reads::Bounces, Reads::Complaints);
+    let (bounces, complaints) = (ProcessorKind::Bounces, ProcessorKind::Complaints);
     for (local, domain, expected) in [
         ("fBL", "X.example", &[complaints, bounces][..]),
         ("bounce-1", "x.example", &[complaints]),
@@ -45,7 +45,7 @@ fn processors_match_their_listed_addresses_in_file_order() {
 #[test]
 fn a_processor_does_not_create_an_open_relay() {
     let list = "domain b.example\naddress fbl@x.example\naddress /^bounce/\ndomain *";
-    let config = good(&processor("bounce", "", list));
+    let config = parse_valid(&processor("bounce", "", list));
     for (address, expected) in [
         ("any@b.example", true),
         ("fbl@x.example", true),
@@ -62,7 +62,7 @@ fn a_processor_does_not_create_an_open_relay() {
 #[test]
 fn delivery_of_matched_and_unmatched_mail_has_defaults() {
     let fate = |lines: &str| {
-        let config = good(&processor("bounce", lines, "domain b.example"));
+        let config = parse_valid(&processor("bounce", lines, "domain b.example"));
         let one = config.processors.of("a", "b.example").next().unwrap().clone();
         assert_eq!(config.processors.end_notices_to("a", "b.example"), !one.deliver_matched);
         (one.deliver_matched, one.deliver_unmatched, one.forward_unmatched_to.len())
@@ -76,15 +76,15 @@ fn delivery_of_matched_and_unmatched_mail_has_defaults() {
 
 #[test]
 fn a_feedback_loop_processor_does_not_suppress_dsns() {
-    let config = good(&processor("feedback-loop", "", "domain b.example"));
+    let config = parse_valid(&processor("feedback-loop", "", "domain b.example"));
     assert!(!config.processors.end_notices_to("a", "b.example"));
 }
 
 #[test]
 fn processed_mail_is_discarded_regardless_of_domain_settings() {
     let config =
-        good("<domain *>\n type file\n file-destination /tmp/x\n max-smtp-out 1\n</domain>");
-    for reads in [Reads::Bounces, Reads::Complaints] {
+        parse_valid("<domain *>\n type file\n file-destination /tmp/x\n max-smtp-out 1\n</domain>");
+    for reads in [ProcessorKind::Bounces, ProcessorKind::Complaints] {
         let settings = config.queue(reads.queue_domain(), DEFAULT_VMTA);
         assert_eq!(settings.delivery_type, DeliveryType::Discard { as_bounce: false });
         assert_ne!(settings.max_smtp_out, Some(1));
@@ -94,7 +94,7 @@ fn processed_mail_is_discarded_regardless_of_domain_settings() {
 
 #[test]
 fn incomplete_addresses_and_misplaced_lists_are_reported() {
-    check_said(&[
+    check_diagnostics(&[
         (
             "<bounce-processor>\n forward-errors-to postmaster\n forward-unmatched-to a@{b}\n\
              <address-list>\n address bounce\n address a:b@x.example\n</address-list>\n\
@@ -124,7 +124,7 @@ fn incomplete_addresses_and_misplaced_lists_are_reported() {
 
 #[test]
 fn accounting_files_determine_the_collected_headers_and_arf_fields() {
-    let config = good(
+    let config = parse_valid(
         "<acct-file a.csv>\n records f, rb\n record-fields f *, arf_Source-IP, header_X-A\n \
          record-fields rb header_x-id\n</acct-file>\n\
          <acct-file b.csv>\n records f\n record-fields f arf_Source-IP, arf_Version\n</acct-file>",
@@ -211,7 +211,7 @@ fn report_patterns_are_validated() {
 
 #[test]
 fn processed_mail_can_be_logged() {
-    let config = good(
+    let config = parse_valid(
         "<domain {bounceProcessor}>\n log-messages yes\n type discard\n discard-as-bounce yes\n</domain>\n",
     );
     let bounces = config.queue("{bounceprocessor}", DEFAULT_VMTA);

@@ -2,20 +2,20 @@
 
 use convoy_base::id::DEFAULT_VMTA;
 
-use super::{good, said};
-use crate::model::smtp_patterns::{Course, ModeAction, ReplyRule};
+use super::{diagnostics_of, parse_valid};
+use crate::model::smtp_patterns::{ModeAction, QueueAction, ReplyRule};
 
 const FILE: &str = include_str!("../../../../../deploy/sample/providers");
 
 #[test]
 fn the_file_loads_without_diagnostics() {
-    let said = said(FILE);
+    let said = diagnostics_of(FILE);
     assert!(said.is_empty(), "{said:?}");
 }
 
 #[test]
 fn mail_for_a_provider_has_a_queue_with_its_limits() {
-    let config = good(FILE);
+    let config = parse_valid(FILE);
     // Each case has the most preferred MX hosts, then the expected queue, connection limit,
     // messages per connection and whether TLS is required.
     for (exchangers, queue, connections, messages, encrypted) in [
@@ -48,7 +48,7 @@ fn mail_for_a_provider_has_a_queue_with_its_limits() {
 
 #[test]
 fn every_rollup_queue_has_a_reply_pattern_list() {
-    let config = good(FILE);
+    let config = parse_valid(FILE);
     let lines = FILE.lines().filter_map(|line| line.trim().strip_prefix("mx "));
     let queues: Vec<&str> = lines.filter_map(|line| line.split_whitespace().nth(1)).collect();
     assert!(queues.len() > 30, "{queues:?}");
@@ -63,7 +63,7 @@ fn every_rollup_queue_has_a_reply_pattern_list() {
 fn effect(rule: Option<&ReplyRule>) -> &'static str {
     let Some(actions) = rule.map(|rule| rule.actions) else { return "" };
     match (actions.disable_source, actions.mode, actions.course) {
-        (Some(_), None, Some(Course::SkipMx)) => "blocked",
+        (Some(_), None, Some(QueueAction::SkipMx)) => "blocked",
         (None, Some(ModeAction::Backoff(_)), _) => "slower",
         _ => panic!("{actions:?}"),
     }
@@ -71,7 +71,7 @@ fn effect(rule: Option<&ReplyRule>) -> &'static str {
 
 #[test]
 fn replies_about_the_source_address_are_distinguished_from_those_about_a_message() {
-    let config = good(FILE);
+    let config = parse_valid(FILE);
     let patterns = config.patterns_of(&config.queue("google.rollup", DEFAULT_VMTA)).unwrap();
     for (reply, expected) in REPLIES {
         assert_eq!(effect(patterns.find(reply)), *expected, "{reply}");

@@ -1,11 +1,11 @@
 //! Tests that replies from large providers and common servers get the bounce category that an
 //! operator expects.
 
-use super::good;
+use super::parse_valid;
 
 #[test]
 fn real_world_replies_get_the_expected_category() {
-    let config = good("");
+    let config = parse_valid("");
     for (text, category) in REPLIES {
         assert_eq!(config.bounce_category(text), *category, "{text}");
     }

@@ -9,7 +9,7 @@ use convoy_message::RecordType;
 
 use super::*;
 use crate::settings::{
-    AcctTarget, AddDate, ByProxy, DeliveryType, FieldItem, FileFormat, HeaderMap, RouteTarget,
+    AcctTarget, AddDate, DeliveryType, FieldItem, FileFormat, HeaderMap, ProxyRoute, RouteTarget,
     SourceHost, UserMethod,
 };
 
@@ -23,14 +23,15 @@ fn named(fields: &[FieldItem]) -> Vec<&str> {
 
 #[test]
 fn opportunistic_encryption_for_all_domains() {
-    let config = good("<domain *>\n    use-starttls yes\n    require-starttls no\n</domain>\n");
+    let config =
+        parse_valid("<domain *>\n    use-starttls yes\n    require-starttls no\n</domain>\n");
     let settings = config.queue("example.com", DEFAULT_VMTA);
     assert!(settings.use_starttls && !settings.require_starttls);
 }
 
 #[test]
 fn accounting_fields_about_encryption() {
-    let config = good(
+    let config = parse_valid(
         "<acct-file logacct.csv>\n    records d, b\n    \
          record-fields d *, dlvTlsProtocol, dlvTlsCipher\n    \
          record-fields b *, dlvTlsProtocol, dlvTlsCipher\n</acct-file>\n",
@@ -48,7 +49,7 @@ fn accounting_fields_about_encryption() {
 
 #[test]
 fn a_domain_that_wants_a_client_certificate() {
-    let config = good(
+    let config = parse_valid(
         "<domain super-secure-server.com>\n    \
          smtp-client-certificate /path/to/certificate.pem password\n    use-starttls yes\n    \
          require-starttls yes\n</domain>\n",
@@ -79,7 +80,7 @@ smtp-server-tls-certificate /etc/pmta/smtp-cert.pem "YourPasswordHere" smtp-serv
 
 #[test]
 fn submission_over_tls_with_two_directives_on_a_line() {
-    let config = good(SUBMISSION_OVER_TLS);
+    let config = parse_valid(SUBMISSION_OVER_TLS);
     let listener = &config.listeners[0];
     assert_eq!(listener.address.to_string(), "1.2.3.4:465");
     assert!(listener.immediate_tls);
@@ -101,7 +102,7 @@ fn submission_over_tls_with_two_directives_on_a_line() {
 
 #[test]
 fn a_server_that_delivers_to_files() {
-    let config = good(include_str!("../fixtures/sink.conf"));
+    let config = parse_valid(include_str!("../fixtures/sink.conf"));
     let settings = config.queue("anything.example", DEFAULT_VMTA);
     let destination = "/var/spool/mail/inbound".to_owned();
     let file = DeliveryType::File { format: FileFormat::NewfilePlain, destination };
@@ -140,7 +141,7 @@ fn a_value_that_starts_with_a_comment_sign_is_a_missing_argument() {
 fn users_pools_and_pipes() {
     let text = include_str!("../fixtures/submission.conf").replace("## YOUR", "\"YOUR");
     let text = text.replace(" HERE ##", " HERE\"");
-    let config = good(&text);
+    let config = parse_valid(&text);
     let user = &config.users["injection"];
     let UserMethod::Password(password) = &user.method else { panic!("{user:?}") };
     assert_eq!(password, "YOUR PASSWORD HERE");
@@ -164,7 +165,7 @@ fn users_pools_and_pipes() {
 
 #[test]
 fn accounting_files_of_all_kinds() {
-    let config = good(include_str!("../fixtures/accounting.conf"));
+    let config = parse_valid(include_str!("../fixtures/accounting.conf"));
     assert_eq!(config.acct_files.len(), 4);
     let fbl = &config.acct_files[1];
     assert_eq!(fbl.records[0].kind, RecordType::FeedbackLoop);
@@ -190,7 +191,7 @@ fn accounting_files_of_all_kinds() {
 
 #[test]
 fn a_virtual_mta_defined_in_two_sections_gets_its_proxy() {
-    let config = good(include_str!("../fixtures/proxy.conf"));
+    let config = parse_valid(include_str!("../fixtures/proxy.conf"));
     let [source] = &config.vmtas["prox01"].source_hosts[..] else { panic!("one source") };
     assert_eq!(source.address.to_string(), "198.51.100.1");
     assert_eq!(source.host_name.as_deref(), Some("prox01.example.com"));
@@ -200,10 +201,10 @@ fn a_virtual_mta_defined_in_two_sections_gets_its_proxy() {
 
 /// Formats the sources of a virtual MTA: the address that receivers see, and how its proxy is
 /// reached.
-fn ways(config: &Config, vmta: &str) -> Vec<String> {
+fn describe_sources(config: &Config, vmta: &str) -> Vec<String> {
     let sources = config.vmtas[vmta].source_hosts.iter();
     let shown = sources.map(|SourceHost { address, way, .. }| match way {
-        Some(ByProxy { server, version, place, local, .. }) => {
+        Some(ProxyRoute { server, version, place, local, .. }) => {
             format!("{address} {server} {version:?} {place} {local:?}")
         }
         None => address.to_string(),
@@ -227,34 +228,34 @@ fn top_level_proxies_apply_unless_a_virtual_mta_overrides_them() {
         <proxy p2>\n server p.example:5000\n client 192.0.2.2:0 b.example\n\
         protocol-version 2\n</proxy>\n";
     let top = "smtp-source-host 10.0.0.7 node.example\n";
-    let config = good(&format!("{top}use-proxy p1,p2\n{proxies}{vmtas}"));
+    let config = parse_valid(&format!("{top}use-proxy p1,p2\n{proxies}{vmtas}"));
     let both = |local: &str| {
         let (one, two) = ("192.0.2.1 10.0.0.1:5000 One 0", "192.0.2.2 p.example:5000 Two 1");
         vec![format!("{one} [{local}]"), format!("{two} [{local}]")]
     };
-    assert_eq!(ways(&config, DEFAULT_VMTA), both("10.0.0.7"));
+    assert_eq!(describe_sources(&config, DEFAULT_VMTA), both("10.0.0.7"));
     assert_eq!(config.server.source_hosts, config.vmtas[DEFAULT_VMTA].source_hosts);
-    assert_eq!(ways(&config, "same"), both("10.0.0.7"));
-    assert_eq!(ways(&config, "own-address"), both("10.0.0.9"));
-    assert_eq!(ways(&config, "other"), ["192.0.2.2 p.example:5000 Two 0 [10.0.0.7]"]);
-    assert_eq!(ways(&config, "none"), ["10.0.0.7"]);
-    assert_eq!(ways(&config, "line"), ["192.0.2.8 10.0.0.1:5000 Two 0 [10.0.0.8]"]);
+    assert_eq!(describe_sources(&config, "same"), both("10.0.0.7"));
+    assert_eq!(describe_sources(&config, "own-address"), both("10.0.0.9"));
+    assert_eq!(describe_sources(&config, "other"), ["192.0.2.2 p.example:5000 Two 0 [10.0.0.7]"]);
+    assert_eq!(describe_sources(&config, "none"), ["10.0.0.7"]);
+    assert_eq!(describe_sources(&config, "line"), ["192.0.2.8 10.0.0.1:5000 Two 0 [10.0.0.8]"]);
 
-    let config = good(&format!("{line}\n{proxies}{vmtas}"));
-    assert_eq!(ways(&config, "same"), ["192.0.2.8 10.0.0.1:5000 One 0 [10.0.0.8]"]);
-    assert_eq!(ways(&config, "own-address"), ["10.0.0.9"]);
-    assert_eq!(ways(&config, "other"), ["192.0.2.2 p.example:5000 Two 0 []"]);
+    let config = parse_valid(&format!("{line}\n{proxies}{vmtas}"));
+    assert_eq!(describe_sources(&config, "same"), ["192.0.2.8 10.0.0.1:5000 One 0 [10.0.0.8]"]);
+    assert_eq!(describe_sources(&config, "own-address"), ["10.0.0.9"]);
+    assert_eq!(describe_sources(&config, "other"), ["192.0.2.2 p.example:5000 Two 0 []"]);
 }
 
 #[test]
 fn a_configuration_can_be_shared_between_threads() {
     fn shareable(_: &(impl Send + Sync + 'static)) {}
-    shareable(&good(""));
+    shareable(&parse_valid(""));
 }
 
 #[test]
 fn the_server_has_defaults() {
-    let config = good("");
+    let config = parse_valid("");
     assert_eq!(config.listeners[0].address.to_string(), "127.0.0.1:25");
     let server = &config.server;
     assert_eq!(server.host_name, "localhost");
@@ -295,7 +296,7 @@ fn smtp_ip_and_smtp_port_apply_without_listeners() {
         ("smtp-ip ::1\nsmtp-port 2525", "[::1]:2525"),
         ("smtp-ip 192.0.2.1\nsmtp-listener 192.0.2.2:26", "192.0.2.2:26"),
     ] {
-        let listeners = good(lines).listeners;
+        let listeners = parse_valid(lines).listeners;
         let addresses: Vec<_> = listeners.iter().map(|one| one.address.to_string()).collect();
         assert_eq!(addresses, [expected], "{lines}");
     }
@@ -309,7 +310,7 @@ fn await_slot_of_a_listener_overrides_the_global_setting() {
     let sections = [section(27, "await-slot yes"), section(28, "await-slot no")].concat();
     let lines = format!("smtp-listener 127.0.0.1:26\n{sections}");
     for (all, expected) in [("no", [false, true, false]), ("yes", [true, true, false])] {
-        let config = good(&format!("{lines}smtp-await-slot {all}\n"));
+        let config = parse_valid(&format!("{lines}smtp-await-slot {all}\n"));
         let waits: Vec<_> = config.listeners.iter().map(|one| one.awaits_slot).collect();
         assert_eq!(waits, expected, "{all}");
     }
@@ -317,7 +318,7 @@ fn await_slot_of_a_listener_overrides_the_global_setting() {
 
 #[test]
 fn listeners_can_override_the_global_tls_settings() {
-    let config = good(
+    let config = parse_valid(
         "smtp-server-tls-certificate /g.pem\nsmtp-server-tls-allow-tlsv1.2 no\n\
          smtp-listener [::1]:25 source=inside\n<source inside>\n</source>\n\
          <smtp-listener 0/0:465>\n immediate-tls yes\n tls-certificate /l.pem \"a b\"\n \
@@ -337,7 +338,7 @@ fn listeners_can_override_the_global_tls_settings() {
 
 #[test]
 fn listeners_can_override_the_trusted_proxies() {
-    let config = good(
+    let config = parse_valid(
         "proxy-trusted-source 10.0.0.0/24\nproxy-trusted-source 2001:db8::/64\n\
          smtp-listener 127.0.0.1:25\nsmtp-listener 127.0.0.1:26 proxy-protocol=yes\n\
          <smtp-listener 127.0.0.1:27>\n proxy-protocol yes\n proxy-trusted-source 10.1/16\n\
@@ -361,7 +362,8 @@ fn listeners_can_override_the_trusted_proxies() {
 
 #[test]
 fn health_listener_is_optional_and_defaults_to_port_8080() {
-    let at = |text: &str| good(text).server.health_listener.map(|address| address.to_string());
+    let at =
+        |text: &str| parse_valid(text).server.health_listener.map(|address| address.to_string());
     assert_eq!(at(""), None);
     assert_eq!(at("health-listener [::1]:9000").as_deref(), Some("[::1]:9000"));
     assert_eq!(at("health-listener 10.0.0.1").as_deref(), Some("10.0.0.1:8080"));
@@ -369,7 +371,7 @@ fn health_listener_is_optional_and_defaults_to_port_8080() {
 
 #[test]
 fn routes_names_and_addresses() {
-    let config = good(
+    let config = parse_valid(
         "name-server 10.0.0.1\nname-server 127.0.0.1:5353\nsmtp-source-host 10.0.0.8/30\n\
          <virtual-mta a>\n host-name a.example\n max-smtp-out 7\n</virtual-mta>\n\
          <domain d.example>\n route [127.0.0.1]:2525\n default-smtp-port 26\n \

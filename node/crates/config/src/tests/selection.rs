@@ -1,7 +1,7 @@
 //! Tests of `<pattern-list>`: diagnostics for invalid lines, and what valid lines select.
 
 use super::*;
-use crate::model::pattern_list::Letter;
+use crate::model::pattern_list::PatternListInput;
 
 const VMTAS: &str = "<virtual-mta news>\n</virtual-mta>\n<virtual-mta other>\n</virtual-mta>\n";
 
@@ -9,14 +9,15 @@ const VMTAS: &str = "<virtual-mta news>\n</virtual-mta>\n<virtual-mta other>\n</
 fn chosen(config: &Config, kind: &str, sender: &str, recipient: &str) -> Option<String> {
     let header = |name: &str| (name == "x-kind").then(|| format!(" {kind}"));
     let recipients = [recipient.to_owned()];
-    let letter = Letter { sender, recipients: &recipients, header: &header };
+    let letter = PatternListInput { sender, recipients: &recipients, header: &header };
     config.pattern_lists.choose("l", &letter).map(str::to_owned)
 }
 
 #[test]
 fn names_and_results_are_checked() {
-    let in_list =
-        |line: &str| said(&format!("<pattern-list l>\n {line}\n</pattern-list>\n{VMTAS}"));
+    let in_list = |line: &str| {
+        diagnostics_of(&format!("<pattern-list l>\n {line}\n</pattern-list>\n{VMTAS}"))
+    };
     for (line, expected) in [
         ("mail-from /x/ virtual-mta=news", &[][..]),
         ("mail-from /x/ virtual-mta={default}", &[]),
@@ -59,7 +60,7 @@ fn names_and_results_are_checked() {
 
 #[test]
 fn lists_that_call_each_other_in_a_cycle_are_rejected() {
-    check_said(&[(
+    check_diagnostics(&[(
         "<pattern-list a>\n mail-from /x/ call-to: b\n</pattern-list>\n\
          <pattern-list b>\n mail-from /x/ call-to=a\n</pattern-list>\n",
         &["5:24 error <pattern-list a> calls itself, directly or indirectly"],
@@ -68,7 +69,7 @@ fn lists_that_call_each_other_in_a_cycle_are_rejected() {
 
 #[test]
 fn a_nested_list_may_follow_a_pattern() {
-    let config = good(&format!(
+    let config = parse_valid(&format!(
         "{VMTAS}<virtual-mta-pool staff>\n virtual-mta other\n</virtual-mta-pool>\n\
          <pattern-list l>\n\
          mail-from /newsletter/ <pattern-list>\n\
@@ -103,7 +104,7 @@ fn list_nesting_depth_is_limited() {
     let nested = |depth: usize| {
         let open = "* <pattern-list>\n".repeat(depth);
         let close = "</pattern-list>\n".repeat(depth);
-        said(&format!("<pattern-list l>\n{open}{close}</pattern-list>\n"))
+        diagnostics_of(&format!("<pattern-list l>\n{open}{close}</pattern-list>\n"))
     };
     assert_eq!(nested(16), Vec::<String>::new());
     assert_eq!(nested(30), ["18:4 error pattern lists are nested more than 16 deep"]);

@@ -8,14 +8,14 @@ use super::*;
 use crate::settings::{Identity, Sign};
 
 /// The keys that match a domain, as `selector@signing-domain`, in order of precedence.
-fn fitting(config: &Config, vmta: &str, domain: &str) -> Vec<String> {
+fn matching_keys(config: &Config, vmta: &str, domain: &str) -> Vec<String> {
     let fits = config.domain_keys.fitting(vmta, domain);
     fits.iter().map(|fit| format!("{}@{}", fit.key.selector, fit.domain)).collect()
 }
 
 #[test]
 fn keys_match_in_file_order_including_those_of_parent_domains() {
-    let config = good(
+    let config = parse_valid(
         "domain-macro brands a.example, b.example\n\
          domain-key g1,shop.example,/k/g1\n\
          domain-key any , * ,  /k/any\n\
@@ -43,7 +43,7 @@ fn keys_match_in_file_order_including_those_of_parent_domains() {
             ],
         ),
     ] {
-        assert_eq!(fitting(&config, vmta, domain), expected, "{vmta} {domain}");
+        assert_eq!(matching_keys(&config, vmta, domain), expected, "{vmta} {domain}");
     }
     let listed = config.domain_keys.fitting_in("c7", "shop.example");
     assert_eq!(listed.iter().map(|fit| fit.key.selector.as_str()).collect::<Vec<_>>(), ["c1"]);
@@ -52,7 +52,7 @@ fn keys_match_in_file_order_including_those_of_parent_domains() {
 
 #[test]
 fn both_signatures_have_their_own_settings() {
-    let config = good(
+    let config = parse_valid(
         "domain-key s,*,/k\n<domain *>\n dkim-sign yes\n dkim-headers X-A, X-B\n \
          dkim-expire-after 7d\n second-dkim-sign if-x-dkim-options-present\n \
          second-dkim-identity News@Esp.example\n second-dkim-identity-fallback @esp.example\n \
@@ -72,7 +72,7 @@ fn both_signatures_have_their_own_settings() {
 
 #[test]
 fn unusable_signing_settings_are_reported() {
-    check_said(&[
+    check_diagnostics(&[
         (
             "<domain *>\n dkim-query-method dns/txt:x\n second-dkim-query-method dns\n</domain>",
             &["3:27 warning receivers cannot retrieve a key with `dns` (RFC 6376)"],
@@ -118,7 +118,7 @@ fn an_identity_without_a_key_is_reported() {
     let unsigned = |domain: &str| {
         format!("warning mail is not signed for `{domain}`: no domain-key matches it")
     };
-    check_said(&[
+    check_diagnostics(&[
         (
             "<domain *>\ndkim-identity esp.example\n</domain>",
             &[&format!("2:15 {}", unsigned("esp.example"))],

@@ -9,7 +9,7 @@ fn all_errors_of_a_file_are_listed_with_their_positions() {
     let text = "use-startls yes\n<domain *>\n\tretry-after soon\n  max-smtp-out\n  \
                 use-starttls maybe # no\n</domain>\n<domian x>\n  anything goes here\n</domian>\n\
                 <source 0/0>\n  use-starttls yes\n  always-allow-relaying yes no\n</source>";
-    check_said(&[(
+    check_diagnostics(&[(
         text,
         &[
             "1:1 error unknown directive `use-startls`",
@@ -25,7 +25,7 @@ fn all_errors_of_a_file_are_listed_with_their_positions() {
 
 #[test]
 fn an_ellipsis_from_a_manual_is_ignored_with_a_warning() {
-    check_said(&[(
+    check_diagnostics(&[(
         "<domain *>\n ...\n\n use-starttls yes\n...\n</domain>",
         &[
             "2:2 warning `...` is a placeholder for omitted lines and is ignored",
@@ -56,16 +56,17 @@ fn errors_suggest_a_correction() {
 
 #[test]
 fn section_tags_ignore_case_and_extra_spaces() {
-    let config = good("<DOMAIN  a.example >\n MAX-smtp-OUT 3\n</Domain b>\n");
+    let config = parse_valid("<DOMAIN  a.example >\n MAX-smtp-OUT 3\n</Domain b>\n");
     assert_eq!(config.queue("a.example", DEFAULT_VMTA).max_smtp_out, Some(3));
 }
 
 #[test]
 fn aliases_may_be_wrapped_in_an_aliases_tag() {
-    let config = good("<aliases>\n alias a@x.example b@y.example\n</aliases>\nlog-rotate 3\n");
+    let config =
+        parse_valid("<aliases>\n alias a@x.example b@y.example\n</aliases>\nlog-rotate 3\n");
     assert_eq!(config.server.aliases["a@x.example"], ["b@y.example"]);
     assert_eq!(config.server.log_rotate, 3);
-    check_said(&[(
+    check_diagnostics(&[(
         "<domain *>\n<aliases>\n</aliases>\n</domain>",
         &["2:2 error unknown section <aliases>"],
     )]);
@@ -73,7 +74,7 @@ fn aliases_may_be_wrapped_in_an_aliases_tag() {
 
 #[test]
 fn misplaced_and_unclosed_sections_are_errors() {
-    check_said(&[
+    check_diagnostics(&[
         ("<domain *>\nretry-after 1m", &["1:2 error <domain> is never closed"]),
         ("</domain>", &["1:3 error </domain> has no matching opening tag"]),
         (
@@ -100,7 +101,7 @@ fn misplaced_and_unclosed_sections_are_errors() {
 
 #[test]
 fn values_are_checked_against_their_types() {
-    check_said(&[
+    check_diagnostics(&[
         ("total-max-smtp-in -1", &["1:19 error `-1` is not a whole number from 0 to 4294967295"]),
         ("queue-partitions 65", &["1:18 error `65` is not a whole number from 1 to 64"]),
         ("max-bytes-in-flight 5x", &["1:21 error `5x` is not a size such as 250M or 10k"]),
@@ -191,7 +192,7 @@ fn values_of_every_kind_are_read() {
 fn a_directive_without_effect_is_reported_once_with_the_reason() {
     let signals = "nothing is uploaded to SparkPost Signals; an <acct-file> with http-webhook-url \
                    posts the same records to any server";
-    check_said(&[
+    check_diagnostics(&[
         (
             "run-as-root no\n<domain *>\n use-dane no\n dk-sign yes\n</domain>\n\
              <domain b>\n dk-sign yes\n</domain>",
@@ -223,13 +224,13 @@ fn edns_udp_length_is_clamped_to_its_range() {
         ("edns-udp-length 100", Some(512)),
         ("edns-udp-length 4096", Some(2048)),
     ] {
-        assert_eq!(good(line).server.edns_udp_bytes, expected, "{line}");
+        assert_eq!(parse_valid(line).server.edns_udp_bytes, expected, "{line}");
     }
 }
 
 #[test]
 fn a_directive_given_twice_in_a_section_is_reported() {
-    check_said(&[
+    check_diagnostics(&[
         (
             "log-rotate 1\nlog-rotate 2",
             &["2:1 warning `log-rotate` is given twice: this value is used"],
@@ -240,12 +241,12 @@ fn a_directive_given_twice_in_a_section_is_reported() {
         ),
         ("postmaster a@b.example\npostmaster c@d.example", &[]),
     ]);
-    assert_eq!(good("log-rotate 1\nlog-rotate 2").server.log_rotate, 2);
+    assert_eq!(parse_valid("log-rotate 1\nlog-rotate 2").server.log_rotate, 2);
 }
 
 #[test]
 fn macros_are_checked() {
-    check_said(&[
+    check_diagnostics(&[
         ("domain-macro a b.example, $a", &["1:14 error macro `$a` contains itself"]),
         (
             "domain-macro a $b\ndomain-macro b $a",
@@ -302,7 +303,7 @@ fn files_are_included_where_the_reference_allows() {
 
 #[test]
 fn includes_that_cannot_work_are_errors() {
-    check_said(&[
+    check_diagnostics(&[
         ("include config", &["1:9 error config includes itself"]),
         ("include missing", &["1:9 error missing cannot be read: entity not found"]),
         ("include", &["1:1 error argument missing: include FILE is expected"]),
@@ -354,7 +355,7 @@ fn unreadable_files_are_errors() {
 
 #[test]
 fn windows_line_ends_and_a_byte_order_mark_are_read() {
-    let config = good("\u{feff}log-rotate 3\r\nhost-name a.example\r\n");
+    let config = parse_valid("\u{feff}log-rotate 3\r\nhost-name a.example\r\n");
     assert_eq!((config.server.log_rotate, config.server.host_name.as_str()), (3, "a.example"));
 }
 
@@ -362,7 +363,7 @@ fn windows_line_ends_and_a_byte_order_mark_are_read() {
 fn bounce_category_patterns_replace_the_builtin_list() {
     let text = "<bounce-category-patterns >\n /spam\\x23/ spam-related\n /no \\/ way/ my-own\n \
                 /(?-i)CASE/ upper\n // rest\n /never/ reached\n</bounce-category-patterns>";
-    let config = good(text);
+    let config = parse_valid(text);
     for (diagnostic, category) in [
         ("5.7.1;smtp;550 SPAM#", "spam-related"),
         ("5.0.0;smtp;550 No / Way", "my-own"),
@@ -372,7 +373,7 @@ fn bounce_category_patterns_replace_the_builtin_list() {
     ] {
         assert_eq!(config.bounce_category(diagnostic), category, "{diagnostic}");
     }
-    check_said(&[(
+    check_diagnostics(&[(
         "<bounce-category-patterns>\n /x/\n /(/ a\n /x/ a b\n</bounce-category-patterns>",
         &[
             "2:2 error argument missing: /REGEX/ CATEGORY is expected",

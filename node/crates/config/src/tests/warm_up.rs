@@ -16,7 +16,7 @@ fn by(cold: &[&str], schedule: &[u64]) -> Option<(Vec<String>, Vec<u64>)> {
 
 #[test]
 fn a_virtual_mta_uses_its_own_cold_virtual_mtas_or_those_of_its_pool() {
-    let config = good(
+    let config = parse_valid(
         "<domain *>\n max-cold-virtual-mta-msg 10/d,20/d\n</domain>\n\
          <domain no.example>\n max-cold-virtual-mta-msg 0/d\n</domain>\n\
          <virtual-mta a>\n cold-virtual-mta new1\n cold-virtual-mta new2\n\
@@ -39,12 +39,12 @@ fn a_virtual_mta_uses_its_own_cold_virtual_mtas_or_those_of_its_pool() {
     }
     assert!(config.warms_up());
     assert_eq!(config.warmer_than("new2"), ["a", "b"]);
-    assert!(!good("<virtual-mta a>\n</virtual-mta>\n").warms_up());
+    assert!(!parse_valid("<virtual-mta a>\n</virtual-mta>\n").warms_up());
 }
 
 #[test]
 fn auto_cold_virtual_mta_copies_the_enclosing_virtual_mta() {
-    let config = good(
+    let config = parse_valid(
         "<virtual-mta a>\n smtp-source-host 10.0.0.1 a.example\n max-smtp-out 7\n\
          auto-cold-virtual-mta 10.0.0.2 b.example\n auto-cold-virtual-mta 10.0.0.3 c.example\n\
          domain-key s,x.example,/key.pem\n\
@@ -64,7 +64,7 @@ fn auto_cold_virtual_mta_copies_the_enclosing_virtual_mta() {
 #[test]
 fn incomplete_or_invalid_warm_up_settings_are_reported() {
     let most = "<domain *>\nmax-cold-virtual-mta-msg 9/d\n</domain>";
-    check_said(&[
+    check_diagnostics(&[
         (
             &format!(
                 "<virtual-mta a>\ncold-virtual-mta b\n{most}\n</virtual-mta>\n<virtual-mta b>\n</virtual-mta>"

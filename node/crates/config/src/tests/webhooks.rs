@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn a_webhook_has_the_defaults_of_the_powermta_guide() {
     let text = "<acct-file hook.json>\n http-webhook-url https://a.example/x\n</acct-file>\n";
-    let config = good(text);
+    let config = parse_valid(text);
     let file = &config.acct_files[0];
     let webhook = file.webhook.as_ref().expect("a webhook");
     assert_eq!(file.max_size_bytes, 5 << 20);
@@ -26,7 +26,7 @@ fn invalid_webhook_settings_are_reported_at_their_position() {
         format!("<acct-file h.csv>\nhttp-webhook-url https://a.example/\n{lines}\n</acct-file>")
     };
     let size = "3:10 error max-size of a webhook must be between 50K and 10M";
-    check_said(&[
+    check_diagnostics(&[
         (&with("max-size 50K"), &[]),
         (&with("max-size 49K"), &[size]),
         (&with("max-size 11M"), &[size]),

@@ -14,7 +14,7 @@ use crate::diagnostic::{Diagnostic, Diagnostics, did_you_mean};
 use crate::model::pseudo_queues::sends_nothing;
 use crate::model::smtp_hosts::parse_smtp_hosts;
 use crate::model::warm_up::parse_schedule;
-use crate::resolve::build::{Order, identity, is_complete, orders, tls_faults};
+use crate::resolve::build::{PatternAction, identity, is_complete, pattern_actions, tls_errors};
 use crate::schema::checker::{Checked, Setting};
 use crate::schema::directive::Scope;
 use crate::settings::{BY_SOURCE_IP, Config, DeliveryType, VirtualMta};
@@ -27,12 +27,13 @@ use crate::syntax::value::Value;
 const MAX_IDLE: Duration = Duration::from_secs(600);
 /// Represents an untrusted client: a documentation address (RFC 5737), which no configuration would
 /// name on purpose.
-const STRANGER: std::net::IpAddr = std::net::IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
+const UNTRUSTED_CLIENT: std::net::IpAddr =
+    std::net::IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 
 /// A hint that names the host to which PowerMTA sends the mail of its `{sparkpost}` queue.
-const SPARKPOST: &str = "for SparkPost, use smtp.sparkpostmail.com:587";
+const SPARKPOST_HINT: &str = "for SparkPost, use smtp.sparkpostmail.com:587";
 /// The accounting record types that can be disabled per queue.
-const OF_QUEUES: [RecordType; 4] =
+const PER_QUEUE_RECORD_TYPES: [RecordType; 4] =
     [RecordType::Delivery, RecordType::Bounce, RecordType::Transient, RecordType::TransientQueue];
 /// The only DKIM query method for retrieving public keys.
 const DNS_TXT: &str = "dns/txt";
@@ -90,9 +91,9 @@ impl<'a> Check<'a> {
 
     fn references(&mut self) {
         let mut known = HashMap::new();
-        let mut left = vec![self.root];
-        while let Some(section) = left.pop() {
-            left.extend(&section.sections);
+        let mut pending = vec![self.root];
+        while let Some(section) = pending.pop() {
+            pending.extend(&section.sections);
             for setting in &section.settings {
                 let Some(target) = target(section.scope, setting.row.name) else { continue };
                 let known = known.entry(target).or_insert_with(|| self.names(target));
@@ -140,16 +141,18 @@ impl<'a> Check<'a> {
         let lists = Target::Section(Scope::PatternList);
         let (vmtas, known_lists) = (self.names(Target::VmtaOrPool), self.names(lists));
         let mut errors = Vec::new();
-        let mut left: Vec<&Checked> =
+        let mut pending: Vec<&Checked> =
             self.root.sections.iter().filter(|s| s.scope == Scope::PatternList).collect();
-        while let Some(list) = left.pop() {
-            left.extend(&list.sections);
+        while let Some(list) = pending.pop() {
+            pending.extend(&list.sections);
             // Lines that do not parse have already been reported.
-            for order in list.settings.iter().filter_map(|line| orders(line).ok()).flatten() {
+            for order in
+                list.settings.iter().filter_map(|line| pattern_actions(line).ok()).flatten()
+            {
                 let (name, target, known) = match &order {
-                    Order::Vmta(name) => (name, Target::VmtaOrPool, &vmtas),
-                    Order::List(name) => (name, lists, &known_lists),
-                    Order::Below(_) | Order::Priority(_) => continue,
+                    PatternAction::Vmta(name) => (name, Target::VmtaOrPool, &vmtas),
+                    PatternAction::List(name) => (name, lists, &known_lists),
+                    PatternAction::Nested(_) | PatternAction::Priority(_) => continue,
                 };
                 let is_known = |known: &&str| known.eq_ignore_ascii_case(name.as_str());
                 if !known.iter().any(is_known) {
@@ -197,7 +200,11 @@ impl<'a> Check<'a> {
             self.starttls(section);
         }
         if section.scope == Scope::Source {
-            section.settings.iter().filter(|s| s.row.name == "bcc").for_each(|s| self.copy_to(s));
+            section
+                .settings
+                .iter()
+                .filter(|s| s.row.name == "bcc")
+                .for_each(|s| self.bcc_address(s));
         }
         for inner in &section.sections {
             self.each_setting(inner);
@@ -215,17 +222,15 @@ impl<'a> Check<'a> {
                 self.diagnostics
                     .error(setting.at(0), "connection-idle-timeout must be at most 10m");
             }
-            ("bcc-upon-delivery", _) => self.copy_to(setting),
+            ("bcc-upon-delivery", _) => self.bcc_address(setting),
             ("queue-to", Some(Value::Text(name))) if sends_nothing(&name.to_lowercase()) => {
                 self.diagnostics
                     .error(setting.at(0), format!("no mail is sent from the queue `{name}`"));
             }
-            ("queue-to", Some(Value::Text(name)))
-                if !self.leads_somewhere(&name.to_lowercase()) =>
-            {
+            ("queue-to", Some(Value::Text(name))) if !self.is_deliverable(&name.to_lowercase()) => {
                 let message = format!("`{name}` is not a domain: all mail routed to it bounces");
                 let error = Diagnostic::error(setting.at(0), message);
-                let help = format!("<domain {name}> needs smtp-hosts; {SPARKPOST}");
+                let help = format!("<domain {name}> needs smtp-hosts; {SPARKPOST_HINT}");
                 self.diagnostics.push(error.with_help(help));
             }
             (MOST_COLD, Some(Value::Text(schedule))) => {
@@ -234,7 +239,8 @@ impl<'a> Check<'a> {
                 }
             }
             ("disable-acct-records", Some(Value::Records(kinds))) => {
-                if let Some(kind) = kinds.iter().find(|kind| !OF_QUEUES.contains(kind)) {
+                if let Some(kind) = kinds.iter().find(|kind| !PER_QUEUE_RECORD_TYPES.contains(kind))
+                {
                     let kind = kind.short();
                     let message = format!(
                         "records of type {kind} do not belong to a queue and are still written"
@@ -260,7 +266,7 @@ impl<'a> Check<'a> {
 
     /// Whether mail in the queue can be delivered. A queue name in braces cannot be resolved in
     /// DNS, so its `<domain>` section must say where the mail goes.
-    fn leads_somewhere(&self, queue: &str) -> bool {
+    fn is_deliverable(&self, queue: &str) -> bool {
         let leads = |vmta: &String| {
             let settings = self.config.queue(queue, vmta);
             !settings.smtp_hosts.is_empty() || settings.delivery_type != DeliveryType::Smtp
@@ -269,7 +275,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks that the target of `bcc` or `bcc-upon-delivery` is a complete address.
-    fn copy_to(&mut self, setting: &Setting) {
+    fn bcc_address(&mut self, setting: &Setting) {
         let Some(to) = setting.text(0) else { return };
         let wrong = if !is_complete(to) {
             "is not a complete address: USER@DOMAIN is expected"
@@ -285,7 +291,7 @@ impl<'a> Check<'a> {
     /// no effect without the other.
     fn cold_virtual_mtas(&mut self) {
         let vmtas = self.root.sections.iter().filter(|s| s.scope == Scope::VirtualMta);
-        let mut idle = None;
+        let mut unused_quota = None;
         for vmta in vmtas {
             for cold in vmta.settings.iter().filter(|s| s.row.name == COLD) {
                 if cold.text(0) == Some(&vmta.name) {
@@ -293,15 +299,16 @@ impl<'a> Check<'a> {
                 }
             }
             let warms_up = |of: &VirtualMta| !of.cold.is_empty();
-            if idle.is_none() && !self.config.vmtas.get(&vmta.name).is_some_and(warms_up) {
-                let most = vmta.sections.iter().flat_map(|domain| &domain.settings);
-                idle = most.filter(|s| s.row.name == MOST_COLD).find(|s| s.text(0).is_some());
+            if unused_quota.is_none() && !self.config.vmtas.get(&vmta.name).is_some_and(warms_up) {
+                let quota = vmta.sections.iter().flat_map(|domain| &domain.settings);
+                unused_quota =
+                    quota.filter(|s| s.row.name == MOST_COLD).find(|s| s.text(0).is_some());
             }
         }
         // Many configurations set it in every virtual MTA, so warn only once.
-        if let Some(most) = idle {
+        if let Some(quota) = unused_quota {
             let message = format!("{MOST_COLD} has no effect in a virtual MTA without {COLD}");
-            let warning = Diagnostic::warning(&most.keyword, message);
+            let warning = Diagnostic::warning(&quota.keyword, message);
             self.diagnostics.push(
                 warning.with_help("use max-msg-rate N/d to limit what the virtual MTA sends"),
             );
@@ -330,7 +337,9 @@ impl<'a> Check<'a> {
                     self.diagnostics.push(warning.with_help("add domain-key SELECTOR,DOMAIN,FILE"));
                 }
             }
-            Value::Text(text) if name.ends_with("dkim-query-method") && !finds_keys(text) => {
+            Value::Text(text)
+                if name.ends_with("dkim-query-method") && !has_dns_query_method(text) =>
+            {
                 let message = format!("receivers cannot retrieve a key with `{text}` (RFC 6376)");
                 let warning = Diagnostic::warning(setting.at(0), message);
                 self.diagnostics
@@ -385,7 +394,7 @@ impl<'a> Check<'a> {
     }
 
     fn tls(&mut self) {
-        tls_faults(self.root).into_iter().for_each(|fault| self.diagnostics.push(fault));
+        tls_errors(self.root).into_iter().for_each(|fault| self.diagnostics.push(fault));
         if self.config.listeners.iter().any(|listener| listener.tls.is_some()) {
             return;
         }
@@ -415,8 +424,8 @@ impl<'a> Check<'a> {
             self.diagnostics.push(Diagnostic::general(message).into_error());
         }
         let public = self.config.listeners.iter().any(|l| !l.address.ip().is_loopback());
-        let stranger = self.config.source(STRANGER, None, None);
-        if public && stranger.always_allow_relaying && !stranger.require_auth {
+        let untrusted = self.config.source(UNTRUSTED_CLIENT, None, None);
+        if public && untrusted.always_allow_relaying && !untrusted.require_auth {
             let message = "anyone who can connect may send to any domain: this is an open relay";
             let help = "set always-allow-relaying for known networks or for <source {auth}> only";
             self.diagnostics.push(Diagnostic::general(message).with_help(help));
@@ -461,7 +470,7 @@ impl<'a> Check<'a> {
             }
             return;
         }
-        if let Some(role) = web.access.of_strangers() {
+        if let Some(role) = web.access.public_role() {
             let what = if role > Role::Monitor { "send commands to" } else { "read" };
             let message = format!("anyone who can connect may {what} the web monitor");
             let help = "restrict http-access to the networks of your operators";
@@ -494,8 +503,8 @@ fn unknown(at: &Text, name: &str, target: Target, known: HashSet<&str>) -> Diagn
 }
 
 /// Whether the methods in `dkim-query-method` include one that receivers can retrieve a key with.
-fn finds_keys(ways: &str) -> bool {
-    ways.split(':').any(|way| way.trim().eq_ignore_ascii_case(DNS_TXT))
+fn has_dns_query_method(methods: &str) -> bool {
+    methods.split(':').any(|method| method.trim().eq_ignore_ascii_case(DNS_TXT))
 }
 
 /// Whether this section or a nested one gives the directive a value.

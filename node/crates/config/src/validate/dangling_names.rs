@@ -14,12 +14,12 @@ use crate::resolve::build::identity;
 use crate::schema::checker::{Checked, Setting};
 use crate::schema::directive::Scope;
 use crate::settings::{BY_SOURCE_IP, Config, Identity, VirtualMta};
-use crate::syntax::command_line::{MESSAGE_NAMES, unknown_name};
-use crate::syntax::network::{holds, parse_network};
+use crate::syntax::command_line::{MESSAGE_VARIABLES, unknown_variable};
+use crate::syntax::network::{network_contains, parse_network};
 use crate::syntax::value::Value;
 
 /// Built-in sources, which are in use even if no directive refers to them.
-const OWN_SOURCES: [&str; 3] = [AUTH_SOURCE, PICKUP_SOURCE, API_SOURCE];
+const BUILTIN_SOURCES: [&str; 3] = [AUTH_SOURCE, PICKUP_SOURCE, API_SOURCE];
 /// Directives that name a DKIM signing domain.
 const IDENTITIES: [&str; 4] = [
     "dkim-identity",
@@ -46,8 +46,8 @@ pub(crate) fn check(root: &Checked, config: &Config, diagnostics: &mut Diagnosti
     sources(&all, diagnostics);
     queues(&all, diagnostics);
     queue_filters(&all, config, diagnostics);
-    names_of_messages(&all, diagnostics);
-    names_of_notices(&all, diagnostics);
+    check_message_variables(&all, diagnostics);
+    check_dsn_variables(&all, diagnostics);
     identities(&all, config, diagnostics);
     source_limits(root, config, diagnostics);
 }
@@ -67,16 +67,16 @@ fn sources(all: &[&Checked], diagnostics: &mut Diagnostics) {
     for section in all.iter().filter(|section| section.scope == Scope::Source) {
         let (name, at) = (section.name.as_str(), &section.argument);
         if name == PICKUP_SOURCE {
-            without_address(section, diagnostics);
+            check_pickup_source(section, diagnostics);
         }
-        if named.contains(name) || OWN_SOURCES.contains(&name) {
+        if named.contains(name) || BUILTIN_SOURCES.contains(&name) {
             continue;
         }
-        if is_meant_as_network(name) {
+        if looks_like_network(name) {
             if let Err(message) = parse_network(name) {
                 diagnostics.warning(at, format!("{message}: no client can match this source"));
             }
-        } else if let Some(help) = did_you_mean(name, OWN_SOURCES) {
+        } else if let Some(help) = did_you_mean(name, BUILTIN_SOURCES) {
             let message = format!("the source `{name}` is never used");
             diagnostics.push(Diagnostic::warning(at, message).with_help(help));
         }
@@ -93,7 +93,7 @@ fn sources_in(section: &Checked) -> Vec<&str> {
 
 /// Whether a name looks like an attempt at a network, as `10.1.0.300`, `10.1` and `::1/129` do, but
 /// `customers` and `2024` do not.
-fn is_meant_as_network(name: &str) -> bool {
+fn looks_like_network(name: &str) -> bool {
     let has_digits = name.starts_with(|c: char| c.is_ascii_digit()) || name.contains(':');
     has_digits
         && name.contains(['.', ':', '/'])
@@ -102,7 +102,7 @@ fn is_meant_as_network(name: &str) -> bool {
 
 /// Warns if the pickup source selects its virtual MTA by local IP address, which pickup files do
 /// not have.
-fn without_address(pickup: &Checked, diagnostics: &mut Diagnostics) {
+fn check_pickup_source(pickup: &Checked, diagnostics: &mut Diagnostics) {
     let default = pickup.settings.iter().filter(|s| s.row.name == "default-virtual-mta");
     let is_word = |name: &str| name.eq_ignore_ascii_case(BY_SOURCE_IP);
     for setting in default.filter(|setting| setting.text(0).is_some_and(is_word)) {
@@ -120,10 +120,10 @@ fn queues(all: &[&Checked], diagnostics: &mut Diagnostics) {
     let known: BTreeSet<String> = redirected.chain(rolled_up).map(str::to_lowercase).collect();
     for section in all.iter().filter(|section| section.scope == Scope::Domain) {
         let name = section.name.to_lowercase();
-        let is_own = is_rollup(&name) || name.starts_with('{');
+        let is_synthetic = is_rollup(&name) || name.starts_with('{');
         // A macro or wildcard stands for several queues, some of which may be in use.
-        let is_one = !name.contains(['$', '*']);
-        if !is_own || !is_one || known.contains(&name) || sends_nothing(&name) {
+        let is_single = !name.contains(['$', '*']);
+        if !is_synthetic || !is_single || known.contains(&name) || sends_nothing(&name) {
             continue;
         }
         let message =
@@ -142,12 +142,12 @@ fn queue_filters(all: &[&Checked], config: &Config, diagnostics: &mut Diagnostic
         let Some(Value::List(patterns)) = setting.value(0) else { continue };
         for pattern in patterns {
             let Some((_, name)) = pattern.split_once('/') else { continue };
-            let is_it = |known: &str| known.eq_ignore_ascii_case(name);
-            if name.contains('*') || vmtas.iter().any(|vmta| is_it(vmta)) {
+            let is_same_name = |known: &str| known.eq_ignore_ascii_case(name);
+            if name.contains('*') || vmtas.iter().any(|vmta| is_same_name(vmta)) {
                 continue;
             }
             let message = format!("there is no virtual MTA `{name}`: no record matches this queue");
-            let help = match config.pools.keys().any(|pool| is_it(pool)) {
+            let help = match config.pools.keys().any(|pool| is_same_name(pool)) {
                 true => Some("this is a pool: name its member virtual MTAs instead".to_owned()),
                 false => did_you_mean(name, vmtas.iter().copied()),
             };
@@ -159,23 +159,23 @@ fn queue_filters(all: &[&Checked], config: &Config, diagnostics: &mut Diagnostic
 
 /// Warns about unknown message variables (known ones are `$user` and the like) in `command` and
 /// `file-destination`.
-fn names_of_messages(all: &[&Checked], diagnostics: &mut Diagnostics) {
+fn check_message_variables(all: &[&Checked], diagnostics: &mut Diagnostics) {
     for setting in lines(all, "command").chain(lines(all, "file-destination")) {
-        let Some(name) = setting.text(0).and_then(unknown_name) else { continue };
+        let Some(name) = setting.text(0).and_then(unknown_variable) else { continue };
         let message = format!("`${name}` is not a message variable and is not expanded");
         let warning = Diagnostic::warning(&setting.item(&format!("${name}")), message);
-        diagnostics.push(warning.with_optional_help(did_you_mean(name, MESSAGE_NAMES)));
+        diagnostics.push(warning.with_optional_help(did_you_mean(name, MESSAGE_VARIABLES)));
     }
 }
 
 /// Warns about unknown variables (known ones are `${recipient}` and the like) in the templates of
 /// failure DSNs.
-fn names_of_notices(all: &[&Checked], diagnostics: &mut Diagnostics) {
+fn check_dsn_variables(all: &[&Checked], diagnostics: &mut Diagnostics) {
     let templates = ["dsn-failed-from-template", "dsn-failed-subject-template"];
     for setting in templates.into_iter().flat_map(|template| lines(all, template)) {
         dsn_template_vars::unknown(setting.at(0))
             .into_iter()
-            .for_each(|told| diagnostics.push(told));
+            .for_each(|warning| diagnostics.push(warning));
     }
 }
 
@@ -186,7 +186,7 @@ fn identities(all: &[&Checked], config: &Config, diagnostics: &mut Diagnostics) 
     if lines(all, "process-x-dkim-key").any(is_allowed) {
         return;
     }
-    let has_key = config.domain_keys.any_fits();
+    let has_key = config.domain_keys.any_matches();
     for setting in IDENTITIES.into_iter().flat_map(|directive| lines(all, directive)) {
         // An invalid identity has already been reported.
         let Some(Ok(Identity::Fixed { domain, .. })) = setting.text(0).map(identity) else {
@@ -222,7 +222,7 @@ fn source_limits(root: &Checked, config: &Config, diagnostics: &mut Diagnostics)
         for limit in limits {
             let Some(Value::Network(network)) = limit.value(0) else { continue };
             let mut sources = senders.iter().flat_map(|vmta| &vmta.source_hosts);
-            if !sources.any(|source| holds(network, source.address)) {
+            if !sources.any(|source| network_contains(network, source.address)) {
                 let message =
                     format!("this limit has no effect: no smtp-source-host is in {network}");
                 diagnostics.warning(limit.at(0), message);

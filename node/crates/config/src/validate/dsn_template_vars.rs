@@ -10,7 +10,7 @@ use crate::diagnostic::{Diagnostic, did_you_mean};
 use crate::syntax::position::{SourceLine, Text};
 
 /// The maximum number of warnings for one template file.
-const TOLD_MAX: usize = 20;
+const MAX_WARNINGS: usize = 20;
 
 /// Warns about each unknown variable in a template file, at its position in that file.
 #[must_use]
@@ -20,7 +20,7 @@ pub fn unknown_in_file(path: &Path, text: &str) -> Vec<Diagnostic> {
         Text::of_line(Arc::new(SourceLine { file: Arc::clone(&file), number, text: line.into() }))
     };
     let lines = (1..).zip(text.lines()).filter(|(_, line)| line.contains("${")).map(placed);
-    lines.flat_map(|line| unknown(&line)).take(TOLD_MAX).collect()
+    lines.flat_map(|line| unknown(&line)).take(MAX_WARNINGS).collect()
 }
 
 /// Warns about each unknown variable in a template that is written in the configuration.

@@ -67,34 +67,36 @@ struct Spellings {
 
 /// Rewrites each reference to the spelling of its section's name, because PowerMTA matches names
 /// case-insensitively.
-pub(crate) fn respell(root: &mut Checked) {
+pub(crate) fn normalize_reference_case(root: &mut Checked) {
     let named = root.sections.iter().map(|section| (section.scope, &section.name));
     let spellings = Spellings {
         exact: named.clone().map(|(scope, name)| (scope, name.clone())).collect(),
         any_case: named.map(|(scope, name)| ((scope, name.to_lowercase()), name.clone())).collect(),
     };
-    spellings.give(root);
+    spellings.apply(root);
 }
 
 impl Spellings {
-    fn give(&self, section: &mut Checked) {
+    fn apply(&self, section: &mut Checked) {
         for setting in &mut section.settings {
             let Some(target) = target(section.scope, setting.row.name) else { continue };
             for value in &mut setting.values {
                 match value {
-                    Value::Text(name) => self.mend(target, name),
-                    Value::List(names) => names.iter_mut().for_each(|it| self.mend(target, it)),
+                    Value::Text(name) => self.correct_case(target, name),
+                    Value::List(names) => {
+                        names.iter_mut().for_each(|it| self.correct_case(target, it))
+                    }
                     Value::Options(all) => {
-                        all.iter_mut().for_each(|it| self.mend(target, &mut it.1))
+                        all.iter_mut().for_each(|it| self.correct_case(target, &mut it.1))
                     }
                     _ => {}
                 }
             }
         }
-        section.sections.iter_mut().for_each(|inner| self.give(inner));
+        section.sections.iter_mut().for_each(|inner| self.apply(inner));
     }
 
-    fn mend(&self, target: Target, name: &mut String) {
+    fn correct_case(&self, target: Target, name: &mut String) {
         let scopes = match &target {
             Target::VmtaOrPool => &[Scope::VirtualMta, Scope::VirtualMtaPool][..],
             Target::Vmta => &[Scope::VirtualMta],

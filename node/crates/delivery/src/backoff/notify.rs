@@ -9,7 +9,7 @@ use convoy_message::address::Address;
 use convoy_message::received;
 use convoy_state::model::Submission;
 
-use crate::outcome::report::notice_envelope;
+use crate::outcome::report::internal_envelope;
 
 /// Maximum characters per line of text (RFC 5322 2.1.1 allows 998 octets).
 const LINE_MAX: usize = 200;
@@ -31,7 +31,7 @@ pub(super) fn mails(
     let mail = |address: Address| {
         let id = MessageId::new(now, rand::random());
         let body = Bytes::from(compose(config, &address, id, queue, text, now));
-        let envelope = notice_envelope(config, &address, id, &body, now);
+        let envelope = internal_envelope(config, &address, id, &body, now);
         Submission { envelope, body, records: Vec::new() }
     };
     to.iter().filter_map(address).map(mail).collect()

@@ -11,19 +11,19 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
-use convoy_state::meta::model::Said;
-use convoy_state::meta::throttle::{Restraints, Subject, Word};
+use convoy_state::meta::model::ThrottleProposal;
+use convoy_state::meta::throttle::{ThrottleSetting, ThrottleTarget, Throttles};
 
 /// Maximum number of pending changes. Further changes are dropped.
-const WORDS_MAX: usize = 20_000;
+const PENDING_MAX: usize = 20_000;
 /// Maximum number of changes in one proposal.
 const BATCH: usize = 64;
 /// How long to wait for a committed change to appear in this node's copy of the cluster state.
-const SHOWN_WITHIN: Duration = Duration::from_secs(5);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The replication progress of a pending change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum Progress {
     /// The change will be proposed in the next batch.
     Waiting,
     /// The change waits until the previous one appears in the cluster state, or until this time.
@@ -36,106 +36,114 @@ enum Step {
 }
 
 #[derive(Clone, Debug)]
-struct Own {
+struct PendingChange {
     queue: QueueName,
-    word: Word,
+    word: ThrottleSetting,
     /// The log index of the latest change that was known when this one was made.
     after: u64,
-    step: Step,
+    step: Progress,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Memory {
-    own: BTreeMap<Subject, Own>,
+pub(super) struct PendingChanges {
+    own: BTreeMap<ThrottleTarget, PendingChange>,
 }
 
-impl Memory {
+impl PendingChanges {
     /// The latest change for a queue or one of its source addresses. A pending change takes
     /// precedence over the cluster state.
-    pub(super) fn last_word<'a>(
+    pub(super) fn latest<'a>(
         &'a self,
-        shown: &'a Restraints,
+        replicated: &'a Throttles,
         queue: &QueueName,
         source: Option<IpAddr>,
-    ) -> Option<&'a Word> {
+    ) -> Option<&'a ThrottleSetting> {
         if !self.own.is_empty()
-            && let Some(own) = self.own.get(&Subject::of(queue, source))
+            && let Some(own) = self.own.get(&ThrottleTarget::of(queue, source))
         {
             return Some(&own.word);
         }
-        shown.last_word(queue, source)
+        replicated.last_word(queue, source)
     }
 
-    pub(super) fn say(
+    pub(super) fn record(
         &mut self,
-        shown: &Restraints,
+        replicated: &Throttles,
         queue: &QueueName,
         source: Option<IpAddr>,
-        word: Word,
+        word: ThrottleSetting,
     ) {
-        let subject = Subject::of(queue, source);
+        let subject = ThrottleTarget::of(queue, source);
         let (after, step) = match self.own.get(&subject) {
-            Some(Own { after, step: step @ (Step::Waiting | Step::Behind(_)), .. }) => {
-                (*after, *step)
-            }
-            Some(Own { after, step: Step::Proposed | Step::Decided(_), .. }) => {
-                (*after, Step::Behind(word.since + SHOWN_WITHIN))
-            }
-            None if self.own.len() >= WORDS_MAX => return,
-            None => (index(shown, queue, source), Step::Waiting),
+            Some(PendingChange {
+                after,
+                step: step @ (Progress::Waiting | Progress::Behind(_)),
+                ..
+            }) => (*after, *step),
+            Some(PendingChange {
+                after, step: Progress::Proposed | Progress::Decided(_), ..
+            }) => (*after, Progress::Behind(word.since + APPLY_TIMEOUT)),
+            None if self.own.len() >= PENDING_MAX => return,
+            None => (index(replicated, queue, source), Progress::Waiting),
         };
-        self.own.insert(subject, Own { queue: queue.clone(), word, after, step });
+        self.own.insert(subject, PendingChange { queue: queue.clone(), word, after, step });
     }
 
     /// Whether any pending change concerns a source address.
-    pub(super) fn names_sources(&self) -> bool {
+    pub(super) fn has_source_changes(&self) -> bool {
         self.own.keys().next_back().is_some_and(|subject| subject.source.is_some())
     }
 
     /// Whether any change is ready to be proposed.
     pub(super) fn is_waiting(&self) -> bool {
-        self.own.values().any(|own| own.step == Step::Waiting)
+        self.own.values().any(|own| own.step == Progress::Waiting)
     }
 
     /// Returns the next batch of changes and marks them as proposed.
-    pub(super) fn batch(&mut self) -> Vec<Said> {
-        let waiting = self.own.iter_mut().filter(|(_, own)| own.step == Step::Waiting);
+    pub(super) fn batch(&mut self) -> Vec<ThrottleProposal> {
+        let waiting = self.own.iter_mut().filter(|(_, own)| own.step == Progress::Waiting);
         let said = waiting.take(BATCH).map(|(subject, own)| {
-            own.step = Step::Proposed;
+            own.step = Progress::Proposed;
             let (subject, word) = (subject.clone(), own.word.clone());
-            Said { subject, word, instead_of: Some(own.after) }
+            ThrottleProposal { subject, word, instead_of: Some(own.after) }
         });
         said.collect()
     }
 
     /// Records the result of a proposal. If it was not committed, its changes are proposed again.
-    pub(super) fn answered(&mut self, batch: &[Said], decided: bool, now: Timestamp) {
+    pub(super) fn proposal_done(
+        &mut self,
+        batch: &[ThrottleProposal],
+        decided: bool,
+        now: Timestamp,
+    ) {
         for said in batch {
-            if let Some(own) = self.own.get_mut(&said.subject).filter(|o| o.step == Step::Proposed)
+            if let Some(own) =
+                self.own.get_mut(&said.subject).filter(|o| o.step == Progress::Proposed)
             {
-                own.step = if decided { Step::Decided(now) } else { Step::Waiting };
+                own.step = if decided { Progress::Decided(now) } else { Progress::Waiting };
             }
         }
     }
 
     /// Reconciles with the cluster state. A replicated change supersedes pending changes that were
     /// made before it was known.
-    pub(super) fn look(&mut self, shown: &Restraints, now: Timestamp) {
+    pub(super) fn reconcile(&mut self, replicated: &Throttles, now: Timestamp) {
         self.own.retain(|subject, own| {
-            let last = shown.last_word(&own.queue, subject.source);
+            let last = replicated.last_word(&own.queue, subject.source);
             let news = last.filter(|last| last.index > own.after);
             match (own.step, news) {
-                (Step::Proposed, _) => true,
-                (Step::Waiting | Step::Decided(_), Some(_)) => false,
-                (Step::Waiting, None) => true,
-                (Step::Decided(since), None) => since + SHOWN_WITHIN > now,
-                (Step::Behind(_), Some(news)) => {
-                    (own.after, own.step) = (news.index, Step::Waiting);
+                (Progress::Proposed, _) => true,
+                (Progress::Waiting | Progress::Decided(_), Some(_)) => false,
+                (Progress::Waiting, None) => true,
+                (Progress::Decided(since), None) => since + APPLY_TIMEOUT > now,
+                (Progress::Behind(_), Some(news)) => {
+                    (own.after, own.step) = (news.index, Progress::Waiting);
                     news.holds != own.word.holds
                 }
-                (Step::Behind(until), None) => {
+                (Progress::Behind(until), None) => {
                     if until <= now {
-                        own.step = Step::Waiting;
+                        own.step = Progress::Waiting;
                     }
                     true
                 }
@@ -144,13 +152,13 @@ impl Memory {
     }
 }
 
-fn index(shown: &Restraints, queue: &QueueName, source: Option<IpAddr>) -> u64 {
-    shown.last_word(queue, source).map_or(0, |last| last.index)
+fn index(replicated: &Throttles, queue: &QueueName, source: Option<IpAddr>) -> u64 {
+    replicated.last_word(queue, source).map_or(0, |last| last.index)
 }
 
 #[cfg(test)]
 mod tests {
-    use convoy_state::meta::throttle::End;
+    use convoy_state::meta::throttle::ThrottleExpiry;
 
     use super::*;
 
@@ -158,29 +166,35 @@ mod tests {
         "a.com/v".parse().unwrap()
     }
 
-    fn word(holds: bool, at: u64) -> Word {
-        Word { holds, since: Timestamp(at), end: End::Never, reason: String::new(), index: 0 }
+    fn word(holds: bool, at: u64) -> ThrottleSetting {
+        ThrottleSetting {
+            holds,
+            since: Timestamp(at),
+            end: ThrottleExpiry::Never,
+            reason: String::new(),
+            index: 0,
+        }
     }
 
     /// The cluster state after these changes have been applied.
-    fn shown(words: &[(u64, bool)]) -> Restraints {
-        let mut all = Restraints::default();
+    fn shown(words: &[(u64, bool)]) -> Throttles {
+        let mut all = Throttles::default();
         for (index, holds) in words {
-            let word = Word { index: *index, ..word(*holds, 0) };
-            all.say(Subject::of(&queue(), None), word, None).unwrap();
+            let word = ThrottleSetting { index: *index, ..word(*holds, 0) };
+            all.apply(ThrottleTarget::of(&queue(), None), word, None).unwrap();
         }
         all
     }
 
-    fn holds(memory: &Memory, shown: &Restraints) -> Option<bool> {
-        memory.last_word(shown, &queue(), None).map(|word| word.holds)
+    fn holds(memory: &PendingChanges, replicated: &Throttles) -> Option<bool> {
+        memory.latest(replicated, &queue(), None).map(|word| word.holds)
     }
 
     #[test]
     fn a_change_applies_locally_at_once_and_is_proposed_once() {
-        let (mut memory, nothing) = (Memory::default(), shown(&[]));
+        let (mut memory, nothing) = (PendingChanges::default(), shown(&[]));
         for at in 0..1000 {
-            memory.say(&nothing, &queue(), None, word(at % 2 == 0, at));
+            memory.record(&nothing, &queue(), None, word(at % 2 == 0, at));
         }
         assert_eq!(holds(&memory, &nothing), Some(false));
         let batch = memory.batch();
@@ -190,54 +204,54 @@ mod tests {
             "only the last of a thousand changes is proposed"
         );
         assert!(memory.batch().is_empty() && !memory.is_waiting());
-        memory.answered(&batch, false, Timestamp(0));
+        memory.proposal_done(&batch, false, Timestamp(0));
         let batch = memory.batch();
         assert_eq!(batch.len(), 1, "a failed batch is proposed again");
-        memory.answered(&batch, true, Timestamp(0));
+        memory.proposal_done(&batch, true, Timestamp(0));
         assert_eq!(
             holds(&memory, &nothing),
             Some(false),
             "the change applies before it appears in the cluster state"
         );
         let known = shown(&[(7, false)]);
-        memory.look(&known, Timestamp(1));
+        memory.reconcile(&known, Timestamp(1));
         assert!(memory.own.is_empty());
     }
 
     #[test]
     fn an_earlier_change_from_another_node_wins() {
-        let (mut memory, nothing) = (Memory::default(), shown(&[]));
-        memory.say(&nothing, &queue(), None, word(true, 1));
+        let (mut memory, nothing) = (PendingChanges::default(), shown(&[]));
+        memory.record(&nothing, &queue(), None, word(true, 1));
         let known = shown(&[(7, true), (8, false)]);
-        memory.look(&known, Timestamp(1));
+        memory.reconcile(&known, Timestamp(1));
         assert!(memory.batch().is_empty());
         assert_eq!(holds(&memory, &known), Some(false));
     }
 
     #[test]
     fn a_second_change_waits_until_the_first_is_in_the_cluster_state() {
-        let (mut memory, nothing) = (Memory::default(), shown(&[]));
-        memory.say(&nothing, &queue(), None, word(true, 1));
+        let (mut memory, nothing) = (PendingChanges::default(), shown(&[]));
+        memory.record(&nothing, &queue(), None, word(true, 1));
         let batch = memory.batch();
-        memory.say(&nothing, &queue(), None, word(false, 2));
+        memory.record(&nothing, &queue(), None, word(false, 2));
         assert_eq!(holds(&memory, &nothing), Some(false));
-        memory.answered(&batch, true, Timestamp(2));
+        memory.proposal_done(&batch, true, Timestamp(2));
         assert!(memory.batch().is_empty());
-        memory.look(&shown(&[(7, true)]), Timestamp(3));
+        memory.reconcile(&shown(&[(7, true)]), Timestamp(3));
         let batch = memory.batch();
         assert_eq!((batch[0].word.holds, batch[0].instead_of), (false, Some(7)));
     }
 
     #[test]
     fn waiting_for_the_cluster_state_times_out() {
-        let (mut memory, nothing) = (Memory::default(), shown(&[]));
-        memory.say(&nothing, &queue(), None, word(true, 1));
+        let (mut memory, nothing) = (PendingChanges::default(), shown(&[]));
+        memory.record(&nothing, &queue(), None, word(true, 1));
         let batch = memory.batch();
-        memory.say(&nothing, &queue(), None, word(false, 2));
-        memory.look(&nothing, Timestamp(2) + SHOWN_WITHIN);
+        memory.record(&nothing, &queue(), None, word(false, 2));
+        memory.reconcile(&nothing, Timestamp(2) + APPLY_TIMEOUT);
         assert_eq!(memory.batch().len(), 1);
-        memory.answered(&batch, true, Timestamp(10));
-        memory.look(&nothing, Timestamp(10) + SHOWN_WITHIN);
+        memory.proposal_done(&batch, true, Timestamp(10));
+        memory.reconcile(&nothing, Timestamp(10) + APPLY_TIMEOUT);
         assert!(memory.own.is_empty());
     }
 }

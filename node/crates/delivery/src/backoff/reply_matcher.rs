@@ -10,10 +10,10 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::DomainSettings;
-use convoy_config::model::smtp_patterns::{Course, ReplyPatterns};
-use convoy_smtp::client::{Answer, Phase};
+use convoy_config::model::smtp_patterns::{QueueAction, ReplyPatterns};
+use convoy_smtp::client::{Phase, RemoteReply};
 
-use super::Occasion;
+use super::ModeTrigger;
 use crate::context::Environment;
 use crate::route::plan;
 
@@ -21,19 +21,19 @@ use crate::route::plan;
 const QUOTED_MAX: usize = 200;
 /// If a second source address is disabled within this time, the queue is deferred before it tries
 /// another one.
-const LATELY: Duration = Duration::from_secs(3600);
+const DISABLE_WINDOW: Duration = Duration::from_secs(3600);
 
 /// A pattern action that the session must carry out, with the reply that triggered it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Order {
-    pub(crate) course: Course,
-    pub(crate) answer: Answer,
+pub(crate) struct MatchedAction {
+    pub(crate) course: QueueAction,
+    pub(crate) answer: RemoteReply,
     /// The name of the pattern list that matched, plus any further explanation.
     pub(crate) by: String,
 }
 
 /// Matches the replies of one connection.
-pub(crate) struct Ear {
+pub(crate) struct ReplyMatcher {
     pub(crate) env: Arc<Environment>,
     pub(crate) settings: Arc<DomainSettings>,
     pub(crate) queue: QueueName,
@@ -43,11 +43,11 @@ pub(crate) struct Ear {
     /// The server, as `name (address)`.
     pub(crate) mta: String,
     /// The first action that matched; later ones are ignored.
-    pub(crate) order: Option<Order>,
+    pub(crate) action: Option<MatchedAction>,
 }
 
-impl Ear {
-    pub(crate) fn hear(&mut self, phase: Phase, answer: &Answer) {
+impl ReplyMatcher {
+    pub(crate) fn on_reply(&mut self, phase: Phase, answer: &RemoteReply) {
         if phase == Phase::Quit {
             return;
         }
@@ -60,36 +60,38 @@ impl Ear {
             rule.pattern
         );
         if let Some(action) = rule.actions.mode {
-            modes.note(&self.queue, &self.settings, Occasion::Reply(action), &reason);
+            modes.on_trigger(&self.queue, &self.settings, ModeTrigger::Reply(action), &reason);
         }
         let (mut course, mut why) = (rule.actions.course, "");
         if let (Some(lasting), Some(source)) = (rule.actions.disable_source, self.source) {
             modes.disable(&self.queue, &self.settings, source, lasting, &reason);
-            if course != Some(Course::BounceQueue) && self.must_spare() {
-                (course, why) = (Some(Course::DeferQueue), ", to spare other source addresses");
+            if course != Some(QueueAction::BounceQueue) && self.must_protect_sources() {
+                (course, why) =
+                    (Some(QueueAction::DeferQueue), ", to spare other source addresses");
             }
         }
-        if let (Some(course), None) = (course, &self.order) {
+        if let (Some(course), None) = (course, &self.action) {
             let by = format!("smtp-pattern-list {list}{why}");
-            self.order = Some(Order { course, answer: answer.clone(), by });
+            self.action = Some(MatchedAction { course, answer: answer.clone(), by });
         }
     }
 
     /// Whether several source addresses were disabled recently while others remain. The server may
     /// then be objecting to the mail itself, and continuing at once would get the remaining
     /// addresses disabled too.
-    fn must_spare(&self) -> bool {
+    fn must_protect_sources(&self) -> bool {
         let config = self.env.config.load();
         let sources = plan::sources(&config, &self.queue.vmta).unwrap_or_default();
         let modes = &self.env.modes;
         let lost = sources.iter().map(|one| modes.disabled_since(&self.queue, one.address));
         let lost: Vec<Option<Timestamp>> = lost.collect();
         let now = Timestamp::now();
-        let lately = lost.iter().flatten().filter(|since| now.since(**since) < LATELY).count();
+        let lately =
+            lost.iter().flatten().filter(|since| now.since(**since) < DISABLE_WINDOW).count();
         lately > 1 && lost.contains(&None)
     }
 
-    pub(crate) const fn order(&self) -> Option<&Order> {
-        self.order.as_ref()
+    pub(crate) const fn action(&self) -> Option<&MatchedAction> {
+        self.action.as_ref()
     }
 }

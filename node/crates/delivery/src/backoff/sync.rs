@@ -13,31 +13,35 @@ use convoy_config::{Config, DomainSettings};
 use convoy_state::activity::EventKind;
 use convoy_state::api::{Inbox, Meta};
 use convoy_state::meta::model::Change;
-use convoy_state::meta::throttle::{End, Restraints, Subject, Word};
+use convoy_state::meta::throttle::{ThrottleExpiry, ThrottleSetting, ThrottleTarget, Throttles};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
-use super::{Modes, Occasion, notify, word};
+use super::{BackoffState, ModeTrigger, mode_change, notify};
 use crate::context::Environment;
 
 /// Interval between proposals, during which the next batch accumulates.
-const BETWEEN: Duration = Duration::from_secs(1);
+const PROPOSAL_INTERVAL: Duration = Duration::from_secs(1);
 /// A proposal that takes longer than this is retried.
-const STEP: Duration = Duration::from_secs(10);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed proposal. There is probably no quorum, so retrying sooner would not help.
-const AFTER_FAILURE: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How often to check for expired back-off modes and disabled addresses.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Synchronises back-off state with the cluster until the node stops.
-pub(crate) async fn follow(env: Arc<Environment>, meta: Arc<dyn Meta>, inbox: Arc<dyn Inbox>) {
+pub(crate) async fn sync_with_cluster(
+    env: Arc<Environment>,
+    meta: Arc<dyn Meta>,
+    inbox: Arc<dyn Inbox>,
+) {
     let modes = &env.modes;
     let mut cluster = meta.cluster();
     let mut known = Arc::clone(&cluster.borrow_and_update().restraints);
-    let mut look = interval(LOOK_EVERY);
+    let mut look = interval(EXPIRY_CHECK_INTERVAL);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut next = Instant::now();
     loop {
-        let is_waiting = modes.memory.lock().is_waiting();
+        let is_waiting = modes.pending.lock().is_waiting();
         tokio::select! {
             () = env.stopped() => return,
             changed = cluster.changed() => {
@@ -46,22 +50,22 @@ pub(crate) async fn follow(env: Arc<Environment>, meta: Arc<dyn Meta>, inbox: Ar
                 }
                 let shown = Arc::clone(&cluster.borrow_and_update().restraints);
                 if !Arc::ptr_eq(&shown, &known) {
-                    modes.memory.lock().look(&shown, Timestamp::now());
-                    let news = news(&known, &shown);
-                    tell(&env, meta.as_ref(), inbox.as_ref(), &news).await;
+                    modes.pending.lock().reconcile(&shown, Timestamp::now());
+                    let news = new_changes(&known, &shown);
+                    announce(&env, meta.as_ref(), inbox.as_ref(), &news).await;
                     known = shown;
                 }
             }
-            () = modes.news.notified() => {}
+            () = modes.has_pending.notified() => {}
             () = sleep_until(next), if is_waiting => {
                 let decided = propose(modes, meta.as_ref()).await;
-                next = Instant::now() + if decided { BETWEEN } else { AFTER_FAILURE };
+                next = Instant::now() + if decided { PROPOSAL_INTERVAL } else { RETRY_DELAY };
             }
             _ = look.tick() => {
                 let now = Timestamp::now();
-                modes.memory.lock().look(&known, now);
-                if leads(meta.as_ref()) {
-                    end(&env, &known, now);
+                modes.pending.lock().reconcile(&known, now);
+                if is_meta_leader(meta.as_ref()) {
+                    record_expiries(&env, &known, now);
                 }
             }
         }
@@ -69,31 +73,35 @@ pub(crate) async fn follow(env: Arc<Environment>, meta: Arc<dyn Meta>, inbox: Ar
 }
 
 /// Whether this node leads the meta group, and so performs the tasks that must happen only once.
-fn leads(meta: &dyn Meta) -> bool {
+fn is_meta_leader(meta: &dyn Meta) -> bool {
     meta.leader(GroupId::META) == Some(meta.me())
 }
 
 /// Proposes one batch of changes. Returns false if the proposal failed.
-async fn propose(modes: &Modes, meta: &dyn Meta) -> bool {
-    let batch = modes.memory.lock().batch();
+async fn propose(modes: &BackoffState, meta: &dyn Meta) -> bool {
+    let batch = modes.pending.lock().batch();
     if batch.is_empty() {
         return true;
     }
-    let proposed = timeout(STEP, meta.change(Change::restrain(&batch))).await;
+    let proposed = timeout(PROPOSAL_TIMEOUT, meta.change(Change::restrain(&batch))).await;
     let decided = matches!(proposed, Ok(Ok(_)));
-    modes.memory.lock().answered(&batch, decided, Timestamp::now());
+    modes.pending.lock().proposal_done(&batch, decided, Timestamp::now());
     decided
 }
 
 /// The mode changes in the new cluster state that differ from those in `known`.
-fn news(known: &Restraints, shown: &Restraints) -> Vec<(Subject, Word)> {
-    let is_new = |(subject, word): &(&Subject, &Word)| known.get(subject) != Some(*word);
+fn new_changes(known: &Throttles, shown: &Throttles) -> Vec<(ThrottleTarget, ThrottleSetting)> {
+    let is_new =
+        |(subject, word): &(&ThrottleTarget, &ThrottleSetting)| known.get(subject) != Some(*word);
     shown.all().filter(is_new).map(|(subject, word)| (subject.clone(), word.clone())).collect()
 }
 
 /// The queue that a change applies to, with its settings, or `None` if the subject is a wildcard
 /// pattern.
-fn one_queue(config: &Config, subject: &Subject) -> Option<(QueueName, Arc<DomainSettings>)> {
+fn one_queue(
+    config: &Config,
+    subject: &ThrottleTarget,
+) -> Option<(QueueName, Arc<DomainSettings>)> {
     let (domain, vmta) =
         subject.queues.split_once('/').filter(|_| !subject.queues.contains('*'))?;
     // Subjects are stored in lower case, so recover the configured spelling of the virtual MTA's
@@ -104,16 +112,21 @@ fn one_queue(config: &Config, subject: &Subject) -> Option<(QueueName, Arc<Domai
     Some((QueueName { domain: domain.to_owned(), vmta }, settings))
 }
 
-async fn tell(env: &Environment, meta: &dyn Meta, inbox: &dyn Inbox, news: &[(Subject, Word)]) {
+async fn announce(
+    env: &Environment,
+    meta: &dyn Meta,
+    inbox: &dyn Inbox,
+    news: &[(ThrottleTarget, ThrottleSetting)],
+) {
     let config = env.config.load_full();
     for (subject, word) in news {
         env.modes.changed.send_modify(|changed| _ = changed.insert(subject.clone()));
         let Some((queue, settings)) = one_queue(&config, subject) else {
-            tracing::info!("{}: {}", subject.queues, sentence(subject, word, None));
+            tracing::info!("{}: {}", subject.queues, describe(subject, word, None));
             continue;
         };
         let after = settings.backoff.to_normal_after.filter(|_| subject.source.is_none());
-        let text = sentence(subject, word, after);
+        let text = describe(subject, word, after);
         env.board.event(&queue, EventKind::Mode, word.since, &text);
         if subject.source.is_none() || settings.log_disabled_ips {
             tracing::info!("{queue}: {text}");
@@ -122,7 +135,7 @@ async fn tell(env: &Environment, meta: &dyn Meta, inbox: &dyn Inbox, news: &[(Su
             None => &settings.backoff.notify,
             Some(_) => &settings.disabled_source_ip_notify,
         };
-        if !to.is_empty() && leads(meta) {
+        if !to.is_empty() && is_meta_leader(meta) {
             for mail in notify::mails(&config, to, &queue, &text, Timestamp::now()) {
                 if let Err(error) = inbox.submit(mail).await {
                     tracing::warn!(
@@ -135,7 +148,7 @@ async fn tell(env: &Environment, meta: &dyn Meta, inbox: &dyn Inbox, news: &[(Su
 }
 
 /// Describes a change and its reason in one line.
-fn sentence(subject: &Subject, word: &Word, after: Option<Duration>) -> String {
+fn describe(subject: &ThrottleTarget, word: &ThrottleSetting, after: Option<Duration>) -> String {
     let until = word.ends(after).filter(|_| word.holds);
     let until = until.map(|until| format!(" until {until}")).unwrap_or_default();
     let what = match (subject.source, word.holds) {
@@ -148,7 +161,7 @@ fn sentence(subject: &Subject, word: &Word, after: Option<Duration>) -> String {
 }
 
 /// Records the end of back-off modes and disabled addresses that have expired.
-fn end(env: &Environment, known: &Restraints, now: Timestamp) {
+fn record_expiries(env: &Environment, known: &Throttles, now: Timestamp) {
     let held = known.all().filter(|(_, word)| word.holds);
     let config = env.config.load_full();
     for (subject, last) in held {
@@ -160,10 +173,12 @@ fn end(env: &Environment, known: &Restraints, now: Timestamp) {
             continue;
         }
         match subject.source {
-            None => env.modes.note(&queue, &settings, Occasion::Time, "its time was over"),
+            None => {
+                env.modes.on_trigger(&queue, &settings, ModeTrigger::Expired, "its time was over")
+            }
             Some(source) => {
-                let word = word(false, End::Never, now, "its time was over");
-                env.modes.say(&queue, Some(source), word);
+                let word = mode_change(false, ThrottleExpiry::Never, now, "its time was over");
+                env.modes.record_change(&queue, Some(source), word);
             }
         }
     }
@@ -175,26 +190,26 @@ mod tests {
 
     #[test]
     fn a_change_is_described_in_one_line() {
-        let word = |holds, end| Word {
+        let word = |holds, end| ThrottleSetting {
             holds,
             since: Timestamp(0),
             end,
             reason: "because".to_owned(),
             index: 1,
         };
-        let subject = |source| Subject { source, queues: "a.com/v".to_owned() };
+        let subject = |source| ThrottleTarget { source, queues: "a.com/v".to_owned() };
         let address = Some([10, 0, 0, 1].into());
         for (source, holds, end, expected) in [
-            (None, true, End::Never, "backoff mode: because"),
-            (None, false, End::Never, "normal mode: because"),
-            (address, true, End::Never, "source address 10.0.0.1 is disabled: because"),
-            (address, false, End::Never, "source address 10.0.0.1 is enabled: because"),
+            (None, true, ThrottleExpiry::Never, "backoff mode: because"),
+            (None, false, ThrottleExpiry::Never, "normal mode: because"),
+            (address, true, ThrottleExpiry::Never, "source address 10.0.0.1 is disabled: because"),
+            (address, false, ThrottleExpiry::Never, "source address 10.0.0.1 is enabled: because"),
         ] {
-            assert_eq!(sentence(&subject(source), &word(holds, end), None), expected);
+            assert_eq!(describe(&subject(source), &word(holds, end), None), expected);
         }
         let hour = Some(Duration::from_secs(3600));
         let until = format!("backoff mode until {}: because", Timestamp(3_600_000));
-        assert_eq!(sentence(&subject(None), &word(true, End::Configured), hour), until);
+        assert_eq!(describe(&subject(None), &word(true, ThrottleExpiry::Configured), hour), until);
     }
 
     #[test]
@@ -206,7 +221,7 @@ mod tests {
             ("a.com/gone", Some("a.com/gone")),
             ("*/news", None),
         ] {
-            let subject = Subject { source: None, queues: queues.to_owned() };
+            let subject = ThrottleTarget { source: None, queues: queues.to_owned() };
             let found = one_queue(&config, &subject).map(|(queue, _)| queue.to_string());
             assert_eq!(found.as_deref(), name, "{queues}");
         }

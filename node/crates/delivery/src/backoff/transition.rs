@@ -1,13 +1,13 @@
 //! The transition table between normal and back-off mode, as a pure function.
 
 use convoy_base::clock::Timestamp;
-use convoy_config::model::smtp_patterns::{Lasting, ModeAction};
+use convoy_config::model::smtp_patterns::{ActionDuration, ModeAction};
 use convoy_config::settings::Backoff;
-use convoy_state::meta::throttle::End;
+use convoy_state::meta::throttle::ThrottleExpiry;
 
 /// An event that may change the mode of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Occasion {
+pub(crate) enum ModeTrigger {
     /// A reply matched a pattern with a `mode` action.
     Reply(ModeAction),
     /// A message was delivered.
@@ -15,42 +15,44 @@ pub(crate) enum Occasion {
     /// All of the queue's source addresses are disabled.
     NoSource,
     /// The back-off period has expired.
-    Time,
+    Expired,
 }
 
 /// A change of mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub(crate) enum Transition {
     /// Enter back-off mode until the given end.
-    Backoff(End),
+    Backoff(ThrottleExpiry),
     /// Return to normal mode.
     Normal,
 }
 
 /// The mode change that an event causes, or `None` if the mode stays the same. A queue already in
 /// back-off mode does not restart it, so repeated replies cannot extend it indefinitely.
-pub(super) fn turn(
+pub(super) fn transition(
     in_backoff: bool,
-    occasion: Occasion,
+    occasion: ModeTrigger,
     settings: &Backoff,
     now: Timestamp,
-) -> Option<Turn> {
+) -> Option<Transition> {
     let turn = match occasion {
-        Occasion::Reply(ModeAction::Backoff(lasting)) => Turn::Backoff(end(lasting, now)),
-        Occasion::NoSource if settings.upon_all_sources_disabled => Turn::Backoff(End::Configured),
-        Occasion::Delivered if settings.to_normal_after_delivery => Turn::Normal,
-        Occasion::Reply(ModeAction::Normal) | Occasion::Time => Turn::Normal,
-        Occasion::NoSource | Occasion::Delivered => return None,
+        ModeTrigger::Reply(ModeAction::Backoff(lasting)) => Transition::Backoff(end(lasting, now)),
+        ModeTrigger::NoSource if settings.upon_all_sources_disabled => {
+            Transition::Backoff(ThrottleExpiry::Configured)
+        }
+        ModeTrigger::Delivered if settings.to_normal_after_delivery => Transition::Normal,
+        ModeTrigger::Reply(ModeAction::Normal) | ModeTrigger::Expired => Transition::Normal,
+        ModeTrigger::NoSource | ModeTrigger::Delivered => return None,
     };
-    (in_backoff == (turn == Turn::Normal)).then_some(turn)
+    (in_backoff == (turn == Transition::Normal)).then_some(turn)
 }
 
 /// The end of a back-off period that starts at `now`.
-pub(super) fn end(lasting: Lasting, now: Timestamp) -> End {
+pub(super) fn end(lasting: ActionDuration, now: Timestamp) -> ThrottleExpiry {
     match lasting {
-        Lasting::Configured => End::Configured,
-        Lasting::Endless => End::Never,
-        Lasting::For(time) => End::At(now + time),
+        ActionDuration::Configured => ThrottleExpiry::Configured,
+        ActionDuration::Endless => ThrottleExpiry::Never,
+        ActionDuration::For(time) => ThrottleExpiry::At(now + time),
     }
 }
 
@@ -62,12 +64,13 @@ mod tests {
 
     #[test]
     fn each_trigger_causes_the_expected_transition() {
-        const HOUR: ModeAction = ModeAction::Backoff(Lasting::For(Duration::from_secs(3600)));
-        const PLAIN: ModeAction = ModeAction::Backoff(Lasting::Configured);
+        const HOUR: ModeAction =
+            ModeAction::Backoff(ActionDuration::For(Duration::from_secs(3600)));
+        const PLAIN: ModeAction = ModeAction::Backoff(ActionDuration::Configured);
         let now = Timestamp(1000);
-        let back = |end| Some(Turn::Backoff(end));
-        let normal = Some(Turn::Normal);
-        let willing = Backoff {
+        let back = |end| Some(Transition::Backoff(end));
+        let normal = Some(Transition::Normal);
+        let opted_in = Backoff {
             to_normal_after_delivery: true,
             upon_all_sources_disabled: true,
             ..Backoff::default()
@@ -75,30 +78,34 @@ mod tests {
         // Each case has the trigger, then the expected transitions from normal and from back-off
         // mode: first with default settings, then with the optional transitions enabled.
         for (occasion, [plain, plain_back], [asked, asked_back]) in [
-            (Occasion::Reply(PLAIN), [back(End::Configured), None], [back(End::Configured), None]),
             (
-                Occasion::Reply(HOUR),
-                [back(End::At(Timestamp(3_601_000))), None],
-                [back(End::At(Timestamp(3_601_000))), None],
+                ModeTrigger::Reply(PLAIN),
+                [back(ThrottleExpiry::Configured), None],
+                [back(ThrottleExpiry::Configured), None],
             ),
             (
-                Occasion::Reply(ModeAction::Backoff(Lasting::Endless)),
-                [back(End::Never), None],
-                [back(End::Never), None],
+                ModeTrigger::Reply(HOUR),
+                [back(ThrottleExpiry::At(Timestamp(3_601_000))), None],
+                [back(ThrottleExpiry::At(Timestamp(3_601_000))), None],
             ),
-            (Occasion::Reply(ModeAction::Normal), [None, normal], [None, normal]),
-            (Occasion::Delivered, [None, None], [None, normal]),
-            (Occasion::NoSource, [None, None], [back(End::Configured), None]),
-            (Occasion::Time, [None, normal], [None, normal]),
+            (
+                ModeTrigger::Reply(ModeAction::Backoff(ActionDuration::Endless)),
+                [back(ThrottleExpiry::Never), None],
+                [back(ThrottleExpiry::Never), None],
+            ),
+            (ModeTrigger::Reply(ModeAction::Normal), [None, normal], [None, normal]),
+            (ModeTrigger::Delivered, [None, None], [None, normal]),
+            (ModeTrigger::NoSource, [None, None], [back(ThrottleExpiry::Configured), None]),
+            (ModeTrigger::Expired, [None, normal], [None, normal]),
         ] {
-            let silent = Backoff::default();
+            let defaults = Backoff::default();
             for (in_backoff, settings, expected) in [
-                (false, &silent, plain),
-                (true, &silent, plain_back),
-                (false, &willing, asked),
-                (true, &willing, asked_back),
+                (false, &defaults, plain),
+                (true, &defaults, plain_back),
+                (false, &opted_in, asked),
+                (true, &opted_in, asked_back),
             ] {
-                let found = turn(in_backoff, occasion, settings, now);
+                let found = transition(in_backoff, occasion, settings, now);
                 assert_eq!(found, expected, "{occasion:?} {in_backoff}");
             }
         }

@@ -18,18 +18,18 @@ use parking_lot::Mutex;
 use super::no_source_ip::{PAGE_ROWS, next_page};
 use crate::content::rewrite;
 use crate::context::Environment;
-use crate::outcome::record::{Attempt, Path};
+use crate::outcome::record::{Attempt, DeliveryPath};
 use crate::outcome::{damaged_body, report};
-use crate::session::settle_results;
+use crate::session::commit_results;
 
 /// Maximum number of queues tracked. For an untracked queue, a DSN may be sent one interval late.
 const QUEUES_MAX: usize = 10_000;
 
 /// The time of the last failure of each unreachable queue.
 #[derive(Debug, Default)]
-pub(crate) struct Failures(Mutex<HashMap<QueueName, Timestamp>>);
+pub(crate) struct LastFailures(Mutex<HashMap<QueueName, Timestamp>>);
 
-impl Failures {
+impl LastFailures {
     /// Records a failure and returns the time of the previous one.
     fn put(&self, queue: &QueueName, now: Timestamp) -> Option<Timestamp> {
         let mut queues = self.0.lock();
@@ -41,13 +41,13 @@ impl Failures {
 
     /// Removes a queue that is reachable again. From now on, individual attempts trigger the delay
     /// DSNs.
-    pub(crate) fn free(&self, queue: &QueueName) {
+    pub(crate) fn remove(&self, queue: &QueueName) {
         self.0.lock().remove(queue);
     }
 }
 
 /// Sends the delay DSNs for one queue after a failure.
-pub(crate) struct Late {
+pub(crate) struct DelayNotifier {
     pub(crate) env: Arc<Environment>,
     pub(crate) config: Arc<Config>,
     pub(crate) settings: Arc<DomainSettings>,
@@ -58,7 +58,7 @@ pub(crate) struct Late {
     pub(crate) wait: Duration,
 }
 
-impl Late {
+impl DelayNotifier {
     /// Sends every delay DSN that is due, in the partitions that this node leads.
     pub(crate) async fn run(self, groups: Vec<GroupId>) {
         let Some(interval) = self.settings.notify_of_delay_every else { return };
@@ -108,32 +108,32 @@ impl Late {
         // Skip a message that another task has claimed.
         let Some(claim) = self.env.claims.take(locator, recipients) else { return true };
         let Some(mut stored) = self.env.work.load(locator).await else { return true };
-        let asks = |number: &u16| {
+        let wants_dsn = |number: &u16| {
             stored.envelope.recipients.get(usize::from(*number)).is_some_and(|r| r.notify.delay())
         };
-        if !claim.recipients.iter().any(asks) {
+        if !claim.recipients.iter().any(wants_dsn) {
             return true;
         }
         let body = self.env.work.body(locator).await;
         let is_lost = body.is_none() && self.env.work.body_fault(locator) == Some(BodyFault::Lost);
         // While the body is being repaired, the DSN returns no content.
         let body = body.unwrap_or_default();
-        rewrite::readdress(&self.config, &self.queue.vmta, &mut stored.envelope);
+        rewrite::rewrite_sender(&self.config, &self.queue.vmta, &mut stored.envelope);
         let attempt = Attempt {
             config: &self.config,
             settings: &self.settings,
             stored: &stored,
             body: &body,
-            path: &Path::default(),
+            path: &DeliveryPath::default(),
             now: Timestamp::now(),
         };
         let results = if is_lost {
             let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));
             damaged_body::results(&attempt, open, BodyFault::Lost)
         } else {
-            report::delay(&attempt, &claim.recipients, &self.outcome)
+            report::delay_dsns(&attempt, &claim.recipients, &self.outcome)
         };
-        settle_results(&self.env, term, results).await
+        commit_results(&self.env, term, results).await
     }
 }
 
@@ -163,14 +163,14 @@ mod tests {
         let interval = Duration::from_secs(4 * 3600);
         // Simulate hourly attempts, for recipients that became due at different times.
         for due in [hours(0), Timestamp(hours(0).0 + 1), Timestamp(hours(1).0 - 1)] {
-            let told = |hour: u64| {
+            let dsn_count = |hour: u64| {
                 let spans = spans(hours(0), hours(hour - 1), hours(hour), interval);
                 spans.iter().filter(|(from, to)| (*from..=*to).contains(&due)).count()
             };
-            let at: Vec<u64> = (1..=13).filter(|hour| told(*hour) > 0).collect();
+            let at: Vec<u64> = (1..=13).filter(|hour| dsn_count(*hour) > 0).collect();
             let first = if due == hours(0) { 4 } else { 5 };
             assert_eq!(at, [first, first + 4, first + 8], "{due:?}");
-            assert!((1..=13).all(|hour| told(hour) <= 1));
+            assert!((1..=13).all(|hour| dsn_count(hour) <= 1));
         }
         // After a long gap, a single range covers all delayed recipients, so none gets two DSNs.
         assert_eq!(spans(hours(0), hours(1), hours(9), interval), [(hours(0), hours(5))]);

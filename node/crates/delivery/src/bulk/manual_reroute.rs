@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, QueueName};
 use convoy_config::model::pseudo_queues::sends_nothing;
-use convoy_state::model::Waiting;
+use convoy_state::model::OpenRecipient;
 use futures_util::{StreamExt as _, stream};
 
-use super::scan::{moves, turn};
+use super::scan::{move_report, spread_index};
 use crate::context::Environment;
-use crate::session::settle;
+use crate::session::commit_reports;
 
 /// How many messages are rerouted concurrently.
-const AT_ONCE: usize = 64;
+const CONCURRENCY: usize = 64;
 
 /// Moves the given recipients to the virtual MTAs `to`, round-robin, and returns how many were
 /// moved. Recipients in flight are not moved.
@@ -23,7 +23,7 @@ pub(crate) async fn reroute(
     to: &[String],
 ) -> u64 {
     let moving = messages.into_iter().map(|(at, recipients)| message(env, at, recipients, to));
-    let moved: Vec<u64> = stream::iter(moving).buffer_unordered(AT_ONCE).collect().await;
+    let moved: Vec<u64> = stream::iter(moving).buffer_unordered(CONCURRENCY).collect().await;
     moved.into_iter().sum()
 }
 
@@ -33,9 +33,9 @@ async fn message(env: &Environment, locator: Locator, recipients: Vec<u16>, to: 
     let Some(claim) = env.claims.take(locator, recipients) else { return 0 };
     let Some(stored) = env.work.load(locator).await else { return 0 };
     let (config, now) = (env.config.load_full(), Timestamp::now());
-    let of = |waiting: &Waiting| &stored.envelope.recipients[usize::from(waiting.recipient)];
-    let is_meant = |waiting: &&Waiting| claim.recipients.contains(&waiting.recipient);
-    let open = || stored.waiting.iter().filter(is_meant);
+    let of = |waiting: &OpenRecipient| &stored.envelope.recipients[usize::from(waiting.recipient)];
+    let is_claimed = |waiting: &&OpenRecipient| claim.recipients.contains(&waiting.recipient);
+    let open = || stored.waiting.iter().filter(is_claimed);
     let queues: BTreeSet<&QueueName> = open().map(|waiting| &of(waiting).queue).collect();
     let mut reports = Vec::new();
     for from in queues {
@@ -43,8 +43,8 @@ async fn message(env: &Environment, locator: Locator, recipients: Vec<u16>, to: 
         if others.is_empty() || sends_nothing(&from.domain) {
             continue;
         }
-        let next = |waiting: &Waiting| {
-            let vmta = others[turn(locator, waiting.recipient) % others.len()];
+        let next = |waiting: &OpenRecipient| {
+            let vmta = others[spread_index(locator, waiting.recipient) % others.len()];
             let domain = config.queue_domain(&of(waiting).address.domain_key(), vmta);
             // A retry delay earned by the old virtual MTA is dropped, but a delivery schedule still
             // applies.
@@ -52,8 +52,8 @@ async fn message(env: &Environment, locator: Locator, recipients: Vec<u16>, to: 
             (QueueName { domain, vmta: vmta.clone() }, due)
         };
         let here = open().filter(|waiting| of(waiting).queue == *from);
-        reports.push(moves(from, locator, here, next));
+        reports.push(move_report(from, locator, here, next));
     }
     let moved: u64 = reports.iter().map(|report| report.results.len() as u64).sum();
-    if settle(env, term, reports).await { moved } else { 0 }
+    if commit_reports(env, term, reports).await { moved } else { 0 }
 }

@@ -15,45 +15,45 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Envelope, Outcome};
-use convoy_state::meta::queue_pattern::Held;
-use convoy_state::model::{Due, RecipientResult, Stored, Waiting, Wake};
+use convoy_state::meta::queue_pattern::PauseMatcher;
+use convoy_state::model::{Due, OpenRecipient, RecipientResult, Stored, Wake};
 use futures_util::{StreamExt as _, stream};
 
-use super::scan::turn;
+use super::scan::spread_index;
 use crate::content::rewrite;
 use crate::context::Environment;
 use crate::outcome::classify;
-use crate::outcome::record::{Attempt, Path};
+use crate::outcome::record::{Attempt, DeliveryPath};
 use crate::outcome::report::needs_headers;
-use crate::outcome::results::{Pending, Results};
+use crate::outcome::results::{AttemptResults, Pending};
 use crate::route::plan;
-use crate::session::settle_results;
+use crate::session::commit_results;
 
 pub(crate) const PAGE_ROWS: usize = 512;
 /// Maximum page size, reached only when many recipients have the same due time.
 const PAGE_ROWS_MAX: usize = 1 << 16;
 /// How long after its due time a row may become visible, since it must first be committed and
 /// applied.
-const LATE_MS: u64 = 30_000;
+const VISIBILITY_LAG_MS: u64 = 30_000;
 /// Delay before a scan, so that it covers a burst of new mail.
-const PAUSE: Duration = Duration::from_secs(1);
+const SCAN_DELAY: Duration = Duration::from_secs(1);
 /// How many messages are processed concurrently.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 
 /// Schedules a scan of newly due mail in queues without a source address. Such mail gets no
 /// attempts while its queue is deferred.
-pub(crate) fn follow(env: &Arc<Environment>, wakes: &[Wake]) {
+pub(crate) fn on_new_work(env: &Arc<Environment>, wakes: &[Wake]) {
     for Wake { queue, .. } in wakes {
-        if let Some(outcome) = env.stranded.expect(queue) {
+        if let Some(outcome) = env.stranded.schedule_scan(queue) {
             // Spawning fails only if the arbiter has stopped, which means that the node is
             // stopping.
-            env.arbiter().spawn(Strand::new(env, queue, outcome).soon());
+            env.arbiter().spawn(NoSourceScan::new(env, queue, outcome).run_after_delay());
         }
     }
 }
 
 /// A scan of a queue that has no usable source address.
-pub(crate) struct Strand {
+pub(crate) struct NoSourceScan {
     env: Arc<Environment>,
     config: Arc<Config>,
     settings: Arc<DomainSettings>,
@@ -62,7 +62,7 @@ pub(crate) struct Strand {
     outcome: Outcome,
 }
 
-impl Strand {
+impl NoSourceScan {
     pub(crate) fn new(env: &Arc<Environment>, queue: &QueueName, outcome: Outcome) -> Self {
         let config = env.config.load_full();
         let settings = config.queue(&queue.domain, &queue.vmta);
@@ -70,11 +70,12 @@ impl Strand {
     }
 
     /// Waits briefly for further mail, then scans the new messages.
-    async fn soon(self) {
-        tokio::time::sleep(PAUSE).await;
-        let is_paused = Held::new(&self.env.switches.borrow()).paused_by(&self.queue).is_some();
+    async fn run_after_delay(self) {
+        tokio::time::sleep(SCAN_DELAY).await;
+        let is_paused =
+            PauseMatcher::new(&self.env.switches.borrow()).paused_by(&self.queue).is_some();
         let is_cut_off = self.lacks_proxy() || !self.can_send(&self.queue.vmta);
-        if self.env.stranded.look(&self.queue) && !is_paused && is_cut_off {
+        if self.env.stranded.begin_scan(&self.queue) && !is_paused && is_cut_off {
             self.run().await;
         }
     }
@@ -100,7 +101,7 @@ impl Strand {
     async fn group(&self, group: GroupId, term: u64) {
         let began = Timestamp::now();
         let changes = self.env.egress.changes();
-        let mut from = self.env.stranded.told(&self.queue, group, term);
+        let mut from = self.env.stranded.scanned_until(&self.queue, group, term);
         let mut limit = PAGE_ROWS;
         loop {
             let due = self.env.work.due(group, self.queue.clone(), from, began, limit).await;
@@ -118,8 +119,8 @@ impl Strand {
             }
             (from, limit) = next_page(from, last, limit);
         }
-        let until = Timestamp(began.0.saturating_sub(LATE_MS));
-        self.env.stranded.set_told(&self.queue, group, term, until);
+        let until = Timestamp(began.0.saturating_sub(VISIBILITY_LAG_MS));
+        self.env.stranded.set_scanned_until(&self.queue, group, term, until);
     }
 
     /// Processes one page of rows. Returns false if results can no longer be committed.
@@ -129,7 +130,7 @@ impl Strand {
             .map(|rows| (rows[0].locator, rows.iter().map(|row| row.recipient).collect()))
             .collect();
         let told = messages.into_iter().map(|(at, recipients)| self.message(term, at, recipients));
-        let told: Vec<bool> = stream::iter(told).buffer_unordered(AT_ONCE).collect().await;
+        let told: Vec<bool> = stream::iter(told).buffer_unordered(CONCURRENCY).collect().await;
         told.into_iter().all(|recorded| recorded)
     }
 
@@ -137,9 +138,9 @@ impl Strand {
         // Skip a message that another task has claimed.
         let Some(claim) = self.env.claims.take(locator, recipients) else { return true };
         let Some(mut stored) = self.env.work.load(locator).await else { return true };
-        rewrite::readdress(&self.config, &self.queue.vmta, &mut stored.envelope);
+        rewrite::rewrite_sender(&self.config, &self.queue.vmta, &mut stored.envelope);
         let job = stored.envelope.job.as_deref();
-        let held = Held::new(&self.env.switches.borrow());
+        let held = PauseMatcher::new(&self.env.switches.borrow());
         if job.is_some_and(|job| held.is_job_paused(job)) {
             return true;
         }
@@ -149,7 +150,7 @@ impl Strand {
             true => self.env.work.body(locator).await.unwrap_or_default(),
             false => Bytes::new(),
         };
-        let path = Path { dlv_type: "smtp", ..Path::default() };
+        let path = DeliveryPath { dlv_type: "smtp", ..DeliveryPath::default() };
         let attempt = Attempt {
             config: &self.config,
             settings: &self.settings,
@@ -160,17 +161,17 @@ impl Strand {
         };
         let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));
         let pending = open.filter_map(|waiting| self.result(&stored, waiting)).collect();
-        settle_results(&self.env, term, Results::new(&attempt, pending)).await
+        commit_results(&self.env, term, AttemptResults::new(&attempt, pending)).await
     }
 
     /// The result for one recipient, or `None` if it already has this outcome and cannot be moved.
-    fn result<'a>(&self, stored: &Stored, waiting: &'a Waiting) -> Option<Pending<'a>> {
+    fn result<'a>(&self, stored: &Stored, waiting: &'a OpenRecipient) -> Option<Pending<'a>> {
         let moved_to = self.other_queue(stored, waiting.recipient);
         let outcome = match &moved_to {
             Some(queue) => {
                 let from = if stored.envelope.vmta_pool.is_some() { " of its pool" } else { "" };
                 let reason = format!("{}; {}{from} takes over", self.outcome.reason, queue.vmta);
-                classify::own(Class::Deferred, self.outcome.status, reason)
+                classify::local_outcome(Class::Deferred, self.outcome.status, reason)
             }
             None if waiting.last.as_ref() == Some(&self.outcome) => return None,
             None => self.outcome.clone(),
@@ -200,7 +201,7 @@ impl Strand {
             return None;
         }
         let able: Vec<&String> = others.into_iter().filter(|name| self.can_send(name)).collect();
-        let vmta = able.get(turn(stored.locator, recipient) % able.len().max(1))?;
+        let vmta = able.get(spread_index(stored.locator, recipient) % able.len().max(1))?;
         let address = &recipients[usize::from(recipient)].address;
         let domain = self.config.queue_domain(&address.domain_key(), vmta);
         Some(QueueName { domain, vmta: (*vmta).clone() })

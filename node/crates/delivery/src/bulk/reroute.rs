@@ -6,23 +6,23 @@ use convoy_config::Config;
 
 /// Where a queue's mail is rerouted to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum RerouteTarget {
     /// The mail stays in its queue.
     Stays,
     /// The mail moves to these virtual MTAs, round-robin.
-    Leads(Vec<String>),
+    MovesTo(Vec<String>),
     /// Every chain of reroutes leads back to a queue already visited, so the mail stays.
     Loops,
 }
 
 /// Follows the chain of reroutes from `start`. `next` returns the virtual MTA or pool to which a
 /// queue reroutes, or `None` if the queue keeps its mail.
-pub(crate) fn way(
+pub(crate) fn resolve_reroute(
     config: &Config,
     start: &QueueName,
     next: impl Fn(&QueueName) -> Option<String>,
-) -> Way {
-    let (mut passed, mut open) = (vec![start.clone()], vec![start.clone()]);
+) -> RerouteTarget {
+    let (mut visited, mut open) = (vec![start.clone()], vec![start.clone()]);
     let (mut ends, mut stays) = (Vec::new(), false);
     while let Some(here) = open.pop() {
         let Some(name) = next(&here) else {
@@ -39,8 +39,8 @@ pub(crate) fn way(
             let queue = QueueName { domain, vmta };
             if next(&queue).is_none() {
                 ends.push(queue.vmta);
-            } else if !is_there && !passed.contains(&queue) {
-                passed.push(queue.clone());
+            } else if !is_there && !visited.contains(&queue) {
+                visited.push(queue.clone());
                 open.push(queue);
             }
         }
@@ -51,10 +51,10 @@ pub(crate) fn way(
     }
     ends.retain(|vmta| *vmta != start.vmta);
     match (ends.is_empty(), stays) {
-        (false, _) => Way::Leads(ends),
-        (true, true) => Way::Stays,
-        (true, false) if next(start).is_none() => Way::Stays,
-        (true, false) => Way::Loops,
+        (false, _) => RerouteTarget::MovesTo(ends),
+        (true, true) => RerouteTarget::Stays,
+        (true, false) if next(start).is_none() => RerouteTarget::Stays,
+        (true, false) => RerouteTarget::Loops,
     }
 }
 
@@ -73,21 +73,22 @@ mod tests {
         });
         let text: String = config.chain(pools).collect();
         let config = Config::from_text(&text).unwrap();
-        let leads = |names: &str| Way::Leads(names.split(' ').map(str::to_owned).collect());
+        let leads =
+            |names: &str| RerouteTarget::MovesTo(names.split(' ').map(str::to_owned).collect());
         for (rules, expected) in [
-            ("", Way::Stays),
+            ("", RerouteTarget::Stays),
             ("a=b", leads("b")),
             ("a=b b=c c=d", leads("d")),
-            ("a=a", Way::Stays),
-            ("a=b b=a", Way::Loops),
-            ("a=b b=c c=b", Way::Loops),
+            ("a=a", RerouteTarget::Stays),
+            ("a=b b=a", RerouteTarget::Loops),
+            ("a=b b=c c=b", RerouteTarget::Loops),
             ("a=b b=b", leads("b")),
             ("a=heavy", leads("b b c")),
             ("a=heavy b=d", leads("c d")),
             // A pool member that is not in back-off mode takes over; if there is none, the mail
             // stays.
             ("a=pool", leads("b")),
-            ("a=pool b=pool", Way::Stays),
+            ("a=pool b=pool", RerouteTarget::Stays),
             ("a=c c=pool b=pool", leads("b")),
         ] {
             let next = |queue: &QueueName| {
@@ -95,7 +96,7 @@ mod tests {
                 rules.find(|(from, _)| *from == queue.vmta).map(|(_, to)| to.to_owned())
             };
             let start = QueueName { domain: "x.example".to_owned(), vmta: "a".to_owned() };
-            assert_eq!(way(&config, &start, next), expected, "{rules}");
+            assert_eq!(resolve_reroute(&config, &start, next), expected, "{rules}");
         }
     }
 }

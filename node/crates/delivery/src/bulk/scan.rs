@@ -13,21 +13,21 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Outcome, Outcomes, Status};
-use convoy_state::model::{BodyFault, Due, RecipientResult, Report, Stored, Waiting};
+use convoy_state::model::{AttemptReport, BodyFault, Due, OpenRecipient, RecipientResult, Stored};
 use futures_util::{StreamExt as _, stream};
 
 use crate::content::rewrite;
 use crate::context::Environment;
 use crate::outcome::classify::{self, QueueFailure};
 use crate::outcome::damaged_body;
-use crate::outcome::record::{Attempt, Path};
-use crate::outcome::report::{self, Tried};
-use crate::outcome::results::Results;
-use crate::session::{settle, settle_results};
+use crate::outcome::record::{Attempt, DeliveryPath};
+use crate::outcome::report::{self, RecipientOutcome};
+use crate::outcome::results::AttemptResults;
+use crate::session::{commit_reports, commit_results};
 
 const PAGE_ROWS: usize = 512;
 /// How many messages are processed concurrently.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 /// Each unexpired row that is skipped delays the next expiry sweep by this much, a few hundred
 /// times the cost of skipping it. That keeps the CPU share of a queue independent of its length.
 const PAUSE_PER_ROW: Duration = Duration::from_micros(250);
@@ -40,15 +40,15 @@ pub(crate) struct Sweep {
     pub(crate) config: Arc<Config>,
     pub(crate) settings: Arc<DomainSettings>,
     pub(crate) queue: QueueName,
-    deed: Deed,
+    action: SweepAction,
     /// Whether messages that are not yet due are included.
     all: bool,
 }
 
 /// What to do with each message.
-enum Deed {
+enum SweepAction {
     /// Bounce the message if it is at least `after` old.
-    Bounce { outcome: Outcome, after: Duration, path: Box<Path> },
+    Bounce { outcome: Outcome, after: Duration, path: Box<DeliveryPath> },
     /// Move the message to one of these virtual MTAs, round-robin.
     Move { to: Vec<String> },
     /// Move the message to this rollup's queue, keeping its virtual MTA.
@@ -57,7 +57,7 @@ enum Deed {
 
 /// The result of a sweep.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Swept {
+pub(crate) struct SweepResult {
     /// The number of messages bounced or moved.
     pub(crate) done: usize,
     /// How long to wait before the next sweep for expired messages.
@@ -66,23 +66,23 @@ pub(crate) struct Swept {
 
 /// What the sweep did with one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum MessageResult {
     Done,
     /// The message is too recent to bounce. Holds its position in the log.
     Young(u64),
     /// The message is in flight or gone, or its result could not be committed.
-    Left,
+    Skipped,
 }
 
 impl Sweep {
     /// The sweep to run after a queue failure.
-    pub(crate) fn after(
+    pub(crate) fn after_failure(
         failure: &QueueFailure,
         env: Arc<Environment>,
         config: Arc<Config>,
         settings: Arc<DomainSettings>,
         queue: QueueName,
-        path: Box<Path>,
+        path: Box<DeliveryPath>,
     ) -> Self {
         let end = settings.bounce_after;
         let (outcome, after) = match failure {
@@ -94,34 +94,41 @@ impl Sweep {
             QueueFailure::Bounce { outcome, after } => (outcome.clone(), end.min(*after)),
         };
         let all = matches!(failure, QueueFailure::BounceQueue(_));
-        Self { env, config, settings, queue, deed: Deed::Bounce { outcome, after, path }, all }
+        Self {
+            env,
+            config,
+            settings,
+            queue,
+            action: SweepAction::Bounce { outcome, after, path },
+            all,
+        }
     }
 
     /// A sweep that moves all messages to the given virtual MTAs.
-    pub(crate) fn to(
+    pub(crate) fn rerouting(
         vmtas: Vec<String>,
         env: Arc<Environment>,
         config: Arc<Config>,
         settings: Arc<DomainSettings>,
         queue: QueueName,
     ) -> Self {
-        Self { env, config, settings, queue, deed: Deed::Move { to: vmtas }, all: true }
+        Self { env, config, settings, queue, action: SweepAction::Move { to: vmtas }, all: true }
     }
 
     /// A sweep that moves all messages to a rollup's queue.
-    pub(crate) fn joining(
+    pub(crate) fn to_rollup(
         rollup: String,
         env: Arc<Environment>,
         config: Arc<Config>,
         settings: Arc<DomainSettings>,
         queue: QueueName,
     ) -> Self {
-        Self { env, config, settings, queue, deed: Deed::Join { rollup }, all: true }
+        Self { env, config, settings, queue, action: SweepAction::Join { rollup }, all: true }
     }
 
     /// Sweeps the queue in the partitions that this node leads.
-    pub(crate) async fn run(self, groups: Vec<GroupId>) -> Swept {
-        let mut swept = Swept::default();
+    pub(crate) async fn run(self, groups: Vec<GroupId>) -> SweepResult {
+        let mut swept = SweepResult::default();
         for (group, term) in self.env.work.led() {
             if groups.contains(&group) {
                 self.group(group, term, &mut swept).await;
@@ -130,7 +137,7 @@ impl Sweep {
         swept
     }
 
-    async fn group(&self, group: GroupId, term: u64, swept: &mut Swept) {
+    async fn group(&self, group: GroupId, term: u64, swept: &mut SweepResult) {
         let now = if self.all { Timestamp(u64::MAX) } else { Timestamp::now() };
         let (mut from, mut young_from) = (Timestamp(0), u64::MAX);
         loop {
@@ -139,11 +146,12 @@ impl Sweep {
             let full = due.len() >= PAGE_ROWS;
             let passed = due.iter().filter(|row| row.locator.index >= young_from);
             swept.pause += passed.map(|_| PAUSE_PER_ROW).sum::<Duration>();
-            let fates = self.page(term, due, young_from).await;
-            let of_page = fates.iter().filter(|fate| **fate == Fate::Done).count();
-            let young = fates.iter().filter_map(|fate| match fate {
-                Fate::Young(index) => Some(*index),
-                Fate::Done | Fate::Left => None,
+            let page_results = self.page(term, due, young_from).await;
+            let of_page =
+                page_results.iter().filter(|result| **result == MessageResult::Done).count();
+            let young = page_results.iter().filter_map(|result| match result {
+                MessageResult::Young(index) => Some(*index),
+                MessageResult::Done | MessageResult::Skipped => None,
             });
             swept.pause += young.clone().map(|_| PAUSE_PER_MESSAGE).sum::<Duration>();
             let before = young_from;
@@ -162,73 +170,77 @@ impl Sweep {
     }
 
     async fn is_all_young(&self, group: GroupId) -> bool {
-        let Deed::Bounce { after, .. } = self.deed else { return false };
+        let SweepAction::Bounce { after, .. } = self.action else { return false };
         let first = self.env.work.first_received(group).await;
         first.is_none_or(|received_at| received_at + after > Timestamp::now())
     }
 
-    async fn page(&self, term: u64, due: Vec<Due>, young_from: u64) -> Vec<Fate> {
+    async fn page(&self, term: u64, due: Vec<Due>, young_from: u64) -> Vec<MessageResult> {
         let old = |row: &&Due| self.is_for_all_ages() || row.locator.index < young_from;
         let rows: Vec<_> = due.iter().filter(old).collect();
         let messages: Vec<(Due, Vec<u16>)> = rows
             .chunk_by(|a, b| a.locator == b.locator)
             .map(|rows| (rows[0].clone(), rows.iter().map(|row| row.recipient).collect()))
             .collect();
-        let fates = messages.into_iter().map(|(first, all)| self.message(term, first, all));
-        stream::iter(fates).buffer_unordered(AT_ONCE).collect().await
+        let page_results = messages.into_iter().map(|(first, all)| self.message(term, first, all));
+        stream::iter(page_results).buffer_unordered(CONCURRENCY).collect().await
     }
 
     const fn is_for_all_ages(&self) -> bool {
-        match &self.deed {
-            Deed::Bounce { after, .. } => after.is_zero(),
-            Deed::Move { .. } | Deed::Join { .. } => true,
+        match &self.action {
+            SweepAction::Bounce { after, .. } => after.is_zero(),
+            SweepAction::Move { .. } | SweepAction::Join { .. } => true,
         }
     }
 
-    async fn message(&self, term: u64, first: Due, recipients: Vec<u16>) -> Fate {
+    async fn message(&self, term: u64, first: Due, recipients: Vec<u16>) -> MessageResult {
         let Some(claim) = self.env.claims.take(first.locator, recipients) else {
-            return Fate::Left;
+            return MessageResult::Skipped;
         };
         let stored = self.env.work.load(first.locator).await;
-        let Some(mut stored) = stored else { return Fate::Left };
+        let Some(mut stored) = stored else { return MessageResult::Skipped };
         let now = Timestamp::now();
-        let is_open = |waiting: &&Waiting| claim.recipients.contains(&waiting.recipient);
+        let is_open = |waiting: &&OpenRecipient| claim.recipients.contains(&waiting.recipient);
         let open = || stored.waiting.iter().filter(is_open);
-        let reports = match &self.deed {
-            Deed::Bounce { after, .. }
-                if !is_over(&stored, now) && stored.envelope.received_at + *after > now =>
+        let reports = match &self.action {
+            SweepAction::Bounce { after, .. }
+                if !schedule_ended(&stored, now) && stored.envelope.received_at + *after > now =>
             {
-                return Fate::Young(first.locator.index);
+                return MessageResult::Young(first.locator.index);
             }
             // A scheduled message expires with its schedule, not by age, so it says nothing about
             // the messages after it.
-            Deed::Bounce { after, .. }
+            SweepAction::Bounce { after, .. }
                 if !after.is_zero()
                     && stored.envelope.schedule.is_some()
-                    && !is_over(&stored, now) =>
+                    && !schedule_ended(&stored, now) =>
             {
-                return Fate::Left;
+                return MessageResult::Skipped;
             }
-            Deed::Bounce { outcome, path, .. } => {
-                rewrite::readdress(&self.config, &self.queue.vmta, &mut stored.envelope);
+            SweepAction::Bounce { outcome, path, .. } => {
+                rewrite::rewrite_sender(&self.config, &self.queue.vmta, &mut stored.envelope);
                 return self.bounce(term, &stored, &claim.recipients, outcome, path).await;
             }
-            Deed::Move { to } => {
+            SweepAction::Move { to } => {
                 let is_free = stored.envelope.schedule.is_none();
-                let next = |waiting: &Waiting| {
+                let next = |waiting: &OpenRecipient| {
                     let due = if is_free { now } else { waiting.due };
                     (self.other_queue(to, &stored, waiting), due)
                 };
-                vec![moves(&self.queue, first.locator, open(), next)]
+                vec![move_report(&self.queue, first.locator, open(), next)]
             }
-            Deed::Join { rollup } => {
+            SweepAction::Join { rollup } => {
                 let queue = || QueueName { domain: rollup.clone(), vmta: self.queue.vmta.clone() };
                 // Moving to a rollup does not bring the retry time forward.
-                let next = |waiting: &Waiting| (queue(), waiting.due);
-                vec![moves(&self.queue, first.locator, open(), next)]
+                let next = |waiting: &OpenRecipient| (queue(), waiting.due);
+                vec![move_report(&self.queue, first.locator, open(), next)]
             }
         };
-        if settle(&self.env, term, reports).await { Fate::Done } else { Fate::Left }
+        if commit_reports(&self.env, term, reports).await {
+            MessageResult::Done
+        } else {
+            MessageResult::Skipped
+        }
     }
 
     async fn bounce(
@@ -237,8 +249,8 @@ impl Sweep {
         stored: &Stored,
         recipients: &[u16],
         outcome: &Outcome,
-        path: &Path,
-    ) -> Fate {
+        path: &DeliveryPath,
+    ) -> MessageResult {
         let (body, is_lost) = match self.env.work.body(stored.locator).await {
             Some(body) => (body, false),
             None if self.env.work.body_fault(stored.locator) == Some(BodyFault::Lost) => {
@@ -246,22 +258,22 @@ impl Sweep {
             }
             // The message has been finished, or its body is being repaired and the next sweep will
             // handle it.
-            None => return Fate::Left,
+            None => return MessageResult::Skipped,
         };
         let (config, settings, now) = (&*self.config, &*self.settings, Timestamp::now());
         let attempt = Attempt { config, settings, stored, body: &body, path, now };
         let results = bounces(&attempt, recipients, outcome, is_lost);
         let outcomes: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
-        if !settle_results(&self.env, term, results).await {
-            return Fate::Left;
+        if !commit_results(&self.env, term, results).await {
+            return MessageResult::Skipped;
         }
         self.env.board.counters.count(&self.queue, outcomes);
-        Fate::Done
+        MessageResult::Done
     }
 
     /// The target queue for a recipient, chosen round-robin from the virtual MTAs `to`.
-    fn other_queue(&self, to: &[String], stored: &Stored, waiting: &Waiting) -> QueueName {
-        let vmta = &to[turn(stored.locator, waiting.recipient) % to.len()];
+    fn other_queue(&self, to: &[String], stored: &Stored, waiting: &OpenRecipient) -> QueueName {
+        let vmta = &to[spread_index(stored.locator, waiting.recipient) % to.len()];
         let address = &stored.envelope.recipients[usize::from(waiting.recipient)].address;
         let domain = self.config.queue_domain(&address.domain_key(), vmta);
         QueueName { domain, vmta: vmta.clone() }
@@ -269,39 +281,38 @@ impl Sweep {
 }
 
 /// Whether the message has a schedule that has ended.
-fn is_over(stored: &Stored, now: Timestamp) -> bool {
+fn schedule_ended(stored: &Stored, now: Timestamp) -> bool {
     stored.envelope.schedule.as_ref().is_some_and(|schedule| schedule.end() <= now)
 }
 
 /// Builds a report that moves recipients of a message to other queues. `next` returns each one's
 /// new queue and due time.
-pub(crate) fn moves<'a>(
+pub(crate) fn move_report<'a>(
     from: &QueueName,
     message: Locator,
-    recipients: impl IntoIterator<Item = &'a Waiting>,
-    next: impl Fn(&Waiting) -> (QueueName, Timestamp),
-) -> Report {
-    let result = |waiting: &Waiting| {
+    recipients: impl IntoIterator<Item = &'a OpenRecipient>,
+    next: impl Fn(&OpenRecipient) -> (QueueName, Timestamp),
+) -> AttemptReport {
+    let result = |waiting: &OpenRecipient| {
         let (queue, next_due) = next(waiting);
         let moved = || format!("moved from {from} to {queue}");
         RecipientResult {
             recipient: waiting.recipient,
             // No attempt was made, so keep the last outcome.
-            outcome: waiting
-                .last
-                .clone()
-                .unwrap_or_else(|| classify::own(Class::Deferred, Status(4, 0, 0), moved())),
+            outcome: waiting.last.clone().unwrap_or_else(|| {
+                classify::local_outcome(Class::Deferred, Status(4, 0, 0), moved())
+            }),
             next_due,
             counts_as_attempt: false,
             moved_to: Some(queue),
             record: None,
         }
     };
-    Report::of(message, recipients.into_iter().map(result).collect())
+    AttemptReport::of(message, recipients.into_iter().map(result).collect())
 }
 
 /// A deterministic round-robin index that spreads recipients evenly.
-pub(crate) fn turn(at: Locator, recipient: u16) -> usize {
+pub(crate) fn spread_index(at: Locator, recipient: u16) -> usize {
     let turn = at.index.wrapping_add(u64::from(at.slot)).wrapping_add(u64::from(recipient));
     usize::try_from(turn % (1 << 31)).unwrap_or_default()
 }
@@ -311,12 +322,13 @@ fn bounces<'a>(
     recipients: &[u16],
     outcome: &Outcome,
     is_lost: bool,
-) -> Results<'a> {
+) -> AttemptResults<'a> {
     let open = attempt.stored.waiting.iter().filter(|w| recipients.contains(&w.recipient));
     if is_lost {
         return damaged_body::results(attempt, open, BodyFault::Lost);
     }
-    let tried =
-        open.map(|waiting| Tried { waiting, outcome: outcome.clone(), counts: false }).collect();
+    let tried = open
+        .map(|waiting| RecipientOutcome { waiting, outcome: outcome.clone(), counts: false })
+        .collect();
     report::reports(attempt, tried, 0.0)
 }

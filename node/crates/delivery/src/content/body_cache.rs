@@ -15,75 +15,75 @@ use parking_lot::Mutex;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 /// Messages up to this size bypass the memory budget; the connection limit bounds their total size.
-pub(crate) const SHORT_BYTES: u64 = 128 << 10;
+pub(crate) const SMALL_BODY_BYTES: u64 = 128 << 10;
 
 /// The large message bodies held by all sessions.
-pub(crate) struct Bodies {
+pub(crate) struct BodyCache {
     /// The total memory budget, with one permit per KiB.
-    room: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
     /// The budget of one domain: half of the total, so that one slow receiver cannot starve the
     /// others.
     share_kib: u32,
-    shares: InUse<String, Semaphore>,
-    messages: InUse<Locator, OnceCell<Body>>,
+    shares: WeakMap<String, Semaphore>,
+    messages: WeakMap<Locator, OnceCell<Body>>,
 }
 
 struct Body {
     bytes: Bytes,
     /// Permits from the domain's budget and from the total budget.
-    _room: [OwnedSemaphorePermit; 2],
+    _permits: [OwnedSemaphorePermit; 2],
 }
 
-impl Bodies {
+impl BodyCache {
     pub(crate) fn new(max_bytes: u64) -> Self {
         let kib = u32::try_from(max_bytes >> 10).unwrap_or(u32::MAX).max(2);
         Self {
-            room: Arc::new(Semaphore::new(kib as usize)),
+            budget: Arc::new(Semaphore::new(kib as usize)),
             share_kib: kib / 2,
-            shares: InUse::default(),
-            messages: InUse::default(),
+            shares: WeakMap::default(),
+            messages: WeakMap::default(),
         }
     }
 
     /// Returns the body without waiting, if another session has it cached, or if the caller
     /// supplies it and the budget allows.
-    pub(crate) fn at_once(
+    pub(crate) fn try_get(
         &self,
         locator: Locator,
         domain: &str,
-        at_hand: Option<Bytes>,
+        supplied: Option<Bytes>,
     ) -> Option<Bytes> {
-        let message = self.messages.of(locator, OnceCell::new);
+        let message = self.messages.get_or_insert(locator, OnceCell::new);
         if !message.initialized() {
-            let bytes = at_hand?;
+            let bytes = supplied?;
             let kib = self.kib(bytes.len() as u64);
             let share = self.share(domain).try_acquire_many_owned(kib).ok()?;
-            let room = Arc::clone(&self.room).try_acquire_many_owned(kib).ok()?;
+            let room = Arc::clone(&self.budget).try_acquire_many_owned(kib).ok()?;
             // This fails if another session has already started to load the body.
-            message.set(Body { bytes, _room: [share, room] }).ok()?;
+            message.set(Body { bytes, _permits: [share, room] }).ok()?;
         }
-        Some(Bytes::from_owner(Lent(message)))
+        Some(Bytes::from_owner(BodyRef(message)))
     }
 
     /// Waits for memory and then loads the body with `read`, unless another session has loaded it.
     /// Returns `None` if `read` does. To avoid deadlock, a waiting caller must hold no other
     /// bodies, or must keep making progress on them.
-    pub(crate) async fn in_turn(
+    pub(crate) async fn get_or_load(
         &self,
         locator: Locator,
         domain: &str,
         size_bytes: u64,
         read: impl AsyncFnOnce() -> Option<Bytes>,
     ) -> Option<Bytes> {
-        let message = self.messages.of(locator, OnceCell::new);
+        let message = self.messages.get_or_insert(locator, OnceCell::new);
         let fill = async || {
             let kib = self.kib(size_bytes);
             let share = self.share(domain).acquire_many_owned(kib).await.map_err(drop)?;
-            let room = Arc::clone(&self.room).acquire_many_owned(kib).await.map_err(drop)?;
-            Ok::<_, ()>(Body { bytes: read().await.ok_or(())?, _room: [share, room] })
+            let room = Arc::clone(&self.budget).acquire_many_owned(kib).await.map_err(drop)?;
+            Ok::<_, ()>(Body { bytes: read().await.ok_or(())?, _permits: [share, room] })
         };
         message.get_or_try_init(fill).await.ok()?;
-        Some(Bytes::from_owner(Lent(message)))
+        Some(Bytes::from_owner(BodyRef(message)))
     }
 
     /// The permits that a message needs. A message larger than a domain's budget takes the whole
@@ -93,30 +93,30 @@ impl Bodies {
     }
 
     fn share(&self, domain: &str) -> Arc<Semaphore> {
-        self.shares.of(domain.to_owned(), || Semaphore::new(self.share_kib as usize))
+        self.shares.get_or_insert(domain.to_owned(), || Semaphore::new(self.share_kib as usize))
     }
 }
 
 /// A reference to a cached body that has been loaded.
-struct Lent(Arc<OnceCell<Body>>);
+struct BodyRef(Arc<OnceCell<Body>>);
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for BodyRef {
     fn as_ref(&self) -> &[u8] {
         &self.0.get().expect("a body is only handed out after it has been loaded").bytes
     }
 }
 
 /// A map whose entries live only as long as a caller holds a reference to the value.
-struct InUse<K, V>(Mutex<HashMap<K, Weak<V>>>);
+struct WeakMap<K, V>(Mutex<HashMap<K, Weak<V>>>);
 
-impl<K, V> Default for InUse<K, V> {
+impl<K, V> Default for WeakMap<K, V> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<K: Eq + Hash, V> InUse<K, V> {
-    fn of(&self, key: K, make: impl FnOnce() -> V) -> Arc<V> {
+impl<K: Eq + Hash, V> WeakMap<K, V> {
+    fn get_or_insert(&self, key: K, make: impl FnOnce() -> V) -> Arc<V> {
         let mut all = self.0.lock();
         if let Some(value) = all.get(&key).and_then(Weak::upgrade) {
             return value;

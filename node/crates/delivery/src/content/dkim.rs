@@ -16,29 +16,29 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_config::settings::{Sign, SignatureSettings};
 use convoy_config::{Config, DomainSettings};
-use convoy_mailauth::dkim::{self, BodyHash, Canon, Draft, Key, Terms, Unsignable};
+use convoy_mailauth::dkim::{self, BodyHash, Canon, Draft, Key, SignError, SignatureOptions};
 use convoy_message::headers::Headers;
 use convoy_message::{Envelope, Origin};
 use convoy_state::model::Stored;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
-use self::choice::{Choice, Chooser};
-use self::hashes::Hashes;
-use super::rewrite::Section;
+use self::choice::{KeySelector, SelectedKey};
+use self::hashes::BodyHashCache;
+use super::rewrite::HeaderSection;
 
 /// Bodies up to this size are hashed inline, which takes about as long as a typical signature.
-const QUICK_BYTES: usize = 256 * 1024;
+const INLINE_HASH_BYTES: usize = 256 * 1024;
 /// Keys up to this size are fast enough to sign with inline.
-const QUICK_BITS: usize = 2048;
+const INLINE_KEY_BITS: usize = 2048;
 /// Maximum number of failure reasons remembered so that each is logged only once.
-const SAID_MAX: usize = 1_000;
+const LOGGED_MAX: usize = 1_000;
 /// The header field that identifies a TLS report (RFC 8460 5.3).
 const REPORT_FIELD: &str = "tls-report-domain";
 
 /// Why a requested signature could not be made. The message is sent without it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-enum Unsigned {
+enum SigningFailure {
     #[error("neither Sender nor From has an address with a domain")]
     NoAuthor,
     #[error("no domain-key fits {0}")]
@@ -46,11 +46,11 @@ enum Unsigned {
     #[error("cannot use the message's x-dkim-key: {0}")]
     BadKey(String),
     #[error(transparent)]
-    Unsignable(#[from] Unsignable),
+    Unsignable(#[from] SignError),
 }
 
 /// A message to be signed, with the settings that apply to it.
-pub(crate) struct Letter<'a> {
+pub(crate) struct SigningInput<'a> {
     pub(crate) config: &'a Config,
     /// The settings of the message's queue.
     pub(crate) settings: &'a DomainSettings,
@@ -58,7 +58,7 @@ pub(crate) struct Letter<'a> {
     pub(crate) stored: &'a Stored,
     pub(crate) message: &'a Bytes,
     /// The rewritten header section, if it differs from the stored one.
-    pub(crate) section: Option<&'a Section>,
+    pub(crate) section: Option<&'a HeaderSection>,
     pub(crate) now: Timestamp,
 }
 
@@ -74,8 +74,8 @@ pub(crate) struct Signatures {
 /// Signs messages, caching their body hashes.
 #[derive(Debug, Default)]
 pub(crate) struct Signer {
-    hashes: Mutex<Hashes>,
-    said: Mutex<HashSet<String>>,
+    hashes: Mutex<BodyHashCache>,
+    logged: Mutex<HashSet<String>>,
     made: AtomicU64,
     missing: AtomicU64,
 }
@@ -88,26 +88,26 @@ impl Signer {
 
     /// Allows each failure reason to be logged again after a configuration reload.
     pub(crate) fn config_changed(&self) {
-        self.said.lock().clear();
+        self.logged.lock().clear();
     }
 
     /// Makes the signatures that the settings require.
-    pub(crate) async fn sign(&self, letter: &Letter<'_>) -> Signatures {
+    pub(crate) async fn sign(&self, input: &SigningInput<'_>) -> Signatures {
         let mut signatures = Signatures::default();
-        let asked = &letter.settings.signatures;
-        let envelope = &letter.stored.envelope;
+        let asked = &input.settings.signatures;
+        let envelope = &input.stored.envelope;
         // Fast path: without signing configured, only locally generated mail needs to be parsed.
         if envelope.origin != Origin::Internal && asked.iter().all(|s| s.sign == Sign::Never) {
             return signatures;
         }
-        let stored = Headers::parse(letter.message);
+        let stored = Headers::parse(input.message);
         let is_report = envelope.origin == Origin::Internal && stored.count(REPORT_FIELD) > 0;
         // A message with a malformed header section is not signed, even if the rewritten section
         // parses.
-        let sent = letter.section.filter(|_| stored.is_complete());
+        let sent = input.section.filter(|_| stored.is_complete());
         let sent = sent.map(|section| Headers::parse(&section.text));
         let headers = sent.as_ref().unwrap_or(&stored);
-        let mut chooser = Chooser::new(letter, headers);
+        let mut chooser = KeySelector::new(input, headers);
         for (n, settings) in asked.iter().enumerate() {
             // Always sign TLS reports, because receivers ignore unsigned ones (RFC 8460 3).
             let is_needed = is_report && n == 0;
@@ -117,7 +117,7 @@ impl Signer {
                 continue;
             }
             let made = match chooser.choose(settings, n == 0) {
-                Ok(choice) => self.signature(letter, headers, settings, &choice, is_report).await,
+                Ok(choice) => self.signature(input, headers, settings, &choice, is_report).await,
                 Err(reason) => Err(reason),
             };
             signatures.lines.push(match made {
@@ -135,15 +135,15 @@ impl Signer {
     /// Makes one signature. Returns its header field and its transcript line.
     async fn signature(
         &self,
-        letter: &Letter<'_>,
+        input: &SigningInput<'_>,
         headers: &Headers<'_>,
         settings: &SignatureSettings,
-        choice: &Choice,
+        choice: &SelectedKey,
         is_report: bool,
-    ) -> Result<(String, String), Unsigned> {
-        let body_offset = letter.section.map_or(headers.body_offset(), |section| section.rest);
-        let hash = self.hash(letter, settings.body_canon, body_offset).await?;
-        let terms = Terms {
+    ) -> Result<(String, String), SigningFailure> {
+        let body_offset = input.section.map_or(headers.body_offset(), |section| section.rest);
+        let hash = self.hash(input, settings.body_canon, body_offset).await?;
+        let terms = SignatureOptions {
             algorithm: choice.key.algorithm(),
             headers_canon: settings.headers_canon,
             body_canon: settings.body_canon,
@@ -151,8 +151,8 @@ impl Signer {
             selector: &choice.selector,
             identity: choice.identity.as_deref(),
             query_method: choice.query_method.as_deref(),
-            at: settings.add_timestamp.then_some(letter.now),
-            expires_at: settings.expire_after.map(|time| letter.now + time),
+            at: settings.add_timestamp.then_some(input.now),
+            expires_at: settings.expire_after.map(|time| input.now + time),
             // TLS reports must not use the `l=` tag (RFC 8460 3).
             limits_body: settings.add_body_limit && !is_report,
             further_fields: &settings.headers,
@@ -165,31 +165,31 @@ impl Signer {
 
     async fn hash(
         &self,
-        letter: &Letter<'_>,
+        input: &SigningInput<'_>,
         canon: Canon,
         body_offset: usize,
-    ) -> Result<BodyHash, Unsignable> {
-        let of = (letter.stored.locator, canon);
+    ) -> Result<BodyHash, SignError> {
+        let of = (input.stored.locator, canon);
         if let Some(known) = self.hashes.lock().get(&of) {
             return Ok(known);
         }
-        let body = letter.message.slice(body_offset..);
-        let hash = if body.len() <= QUICK_BYTES {
+        let body = input.message.slice(body_offset..);
+        let hash = if body.len() <= INLINE_HASH_BYTES {
             BodyHash::of(canon, &body)
         } else {
             let hash = spawn_blocking(move || BodyHash::of(canon, &body));
-            hash.await.map_err(|_| Unsignable::Failed)?
+            hash.await.map_err(|_| SignError::Failed)?
         };
         self.hashes.lock().put(of, hash);
         Ok(hash)
     }
 
     /// Counts a signature that could not be made, and logs each distinct reason once.
-    fn missed(&self, reason: &Unsigned) -> String {
+    fn missed(&self, reason: &SigningFailure) -> String {
         self.missing.fetch_add(1, Ordering::Relaxed);
         let text = reason.to_string();
-        let mut said = self.said.lock();
-        if said.len() < SAID_MAX && said.insert(text.clone()) {
+        let mut logged = self.logged.lock();
+        if logged.len() < LOGGED_MAX && logged.insert(text.clone()) {
             tracing::warn!("mail goes out without a DKIM signature: {text}");
         }
         format!("dkim:not signed: {text}")
@@ -205,12 +205,12 @@ fn is_wanted(settings: &SignatureSettings, envelope: &Envelope, headers: &Header
 }
 
 /// Computes the signature, on a blocking thread if the key is large.
-async fn finish(draft: Draft, key: &Arc<Key>) -> Result<String, Unsignable> {
-    if key.bits() <= QUICK_BITS {
+async fn finish(draft: Draft, key: &Arc<Key>) -> Result<String, SignError> {
+    if key.bits() <= INLINE_KEY_BITS {
         return draft.sign(key);
     }
     let key = Arc::clone(key);
-    spawn_blocking(move || draft.sign(&key)).await.map_err(|_| Unsignable::Failed)?
+    spawn_blocking(move || draft.sign(&key)).await.map_err(|_| SignError::Failed)?
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ const TRACE_FIELDS: [&str; 4] =
 
 /// A header section that is sent instead of the stored one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Section {
+pub(crate) struct HeaderSection {
     /// Complete lines, including the blank separator line if the message has one.
     pub(crate) text: Bytes,
     /// The offset in the stored message at which the body starts.
@@ -28,7 +28,7 @@ pub(crate) struct Section {
 /// Rewrites the envelope sender according to the virtual MTA's rewrite list. The receiving server,
 /// accounting records and DSNs all see only the new sender. Locally generated messages are not
 /// rewritten.
-pub(crate) fn readdress(config: &Config, vmta: &str, envelope: &mut Envelope) {
+pub(crate) fn rewrite_sender(config: &Config, vmta: &str, envelope: &mut Envelope) {
     if envelope.origin == Origin::Internal || config.rewrite_lists.is_empty() {
         return;
     }
@@ -40,14 +40,14 @@ pub(crate) fn readdress(config: &Config, vmta: &str, envelope: &mut Envelope) {
 }
 
 /// The header section to send at `now`, or `None` if the stored one is sent unchanged.
-pub(crate) fn section(
+pub(crate) fn rewrite_headers(
     config: &Config,
     settings: &DomainSettings,
     vmta: &str,
     envelope: &Envelope,
     message: &[u8],
     now: Timestamp,
-) -> Option<Section> {
+) -> Option<HeaderSection> {
     let is_own = envelope.origin == Origin::Internal;
     let list = config.rewriting_by(vmta).filter(|list| list.has_authors() && !is_own);
     let included = config.included_headers(vmta).filter(|_| !is_own);
@@ -84,16 +84,16 @@ pub(crate) fn section(
     // If the message had no header section, add a blank line so that its content remains the body.
     let was_body = text.is_empty() && blank_line.is_empty();
     if let Some(included) = included {
-        let at = behind_trace(&text);
+        let at = trace_fields_end(&text);
         drop(text.splice(at..at, included.bytes()));
     }
     text.extend_from_slice(last.as_bytes());
     text.extend_from_slice(if was_body && adds { &b"\r\n"[..] } else { blank_line });
-    Some(Section { text: text.into(), rest })
+    Some(HeaderSection { text: text.into(), rest })
 }
 
 /// The offset just after the trace fields at the start of a header section.
-fn behind_trace(section: &[u8]) -> usize {
+fn trace_fields_end(section: &[u8]) -> usize {
     let headers = Headers::parse(section);
     let is_trace = |(field, name_end): &(&[u8], usize)| {
         let name = field[..*name_end].trim_ascii_end();
@@ -138,13 +138,13 @@ mod tests {
             ("v", "n@a.example", Origin::Internal, "n@a.example"),
         ] {
             let mut envelope = envelope(from, origin);
-            readdress(&config, vmta, &mut envelope);
+            rewrite_sender(&config, vmta, &mut envelope);
             assert_eq!(envelope.sender.to_string(), expected, "{vmta} {from}");
         }
         let long = format!("{}@a.example", "n".repeat(242));
         let config = CONFIG.replace("b.example", "much-longer.example");
         let mut envelope = envelope(&long, pickup());
-        readdress(&Config::from_text(&config).unwrap(), "v", &mut envelope);
+        rewrite_sender(&Config::from_text(&config).unwrap(), "v", &mut envelope);
         assert_eq!(envelope.sender.to_string(), long, "the rewritten address would be too long");
     }
 
@@ -156,7 +156,8 @@ mod tests {
             let envelope = envelope("n@a.example", Origin::Pickup { host: "h".to_owned() });
             let envelope = Envelope { names_vmta: true, ..envelope };
             let now = Timestamp(0);
-            let found = section(&config, &settings, "w", &envelope, message.as_bytes(), now);
+            let found =
+                rewrite_headers(&config, &settings, "w", &envelope, message.as_bytes(), now);
             let sent = found.map(|section| {
                 let head = String::from_utf8(section.text.to_vec()).unwrap();
                 head + &message[section.rest..]
@@ -188,7 +189,8 @@ mod tests {
             let envelope = envelope("n@a.example", Origin::Pickup { host: "h".to_owned() });
             let envelope = Envelope { dated_when_sent, ..envelope };
             let now = Timestamp(0);
-            let found = section(&config, &settings, vmta, &envelope, message.as_bytes(), now);
+            let found =
+                rewrite_headers(&config, &settings, vmta, &envelope, message.as_bytes(), now);
             let sent = found.map(|section| {
                 let head = String::from_utf8(section.text.to_vec()).unwrap();
                 (head + &message[section.rest..]).replace(&date, "<date>")
@@ -205,7 +207,10 @@ mod tests {
         check("v", true, "Date: x\r\n\r\n", Some(&format!("{both}Date: x\r\n\r\n")));
         let notice = envelope("", Origin::Internal);
         let settings = config.queue("x.example", "v");
-        assert_eq!(section(&config, &settings, "v", &notice, b"To: a\r\n", Timestamp(0)), None);
+        assert_eq!(
+            rewrite_headers(&config, &settings, "v", &notice, b"To: a\r\n", Timestamp(0)),
+            None
+        );
     }
 
     #[test]
@@ -215,7 +220,8 @@ mod tests {
             let settings = config.queue(domain, vmta);
             let envelope = envelope("n@a.example", Origin::Pickup { host: "h".to_owned() });
             let now = Timestamp(0);
-            let found = section(&config, &settings, vmta, &envelope, message.as_bytes(), now);
+            let found =
+                rewrite_headers(&config, &settings, vmta, &envelope, message.as_bytes(), now);
             let sent = found.map(|section| {
                 let head = String::from_utf8(section.text.to_vec()).unwrap();
                 head + &message[section.rest..]

@@ -6,12 +6,12 @@ use actix::{ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_state::activity::EventKind;
 
-use super::{Destination, PAUSE, Reach};
-use crate::bulk::delay_dsn::Late;
-use crate::bulk::no_source_ip::Strand;
-use crate::bulk::scan::{Sweep, Swept};
+use super::{Destination, PAUSE, Reachability};
+use crate::bulk::delay_dsn::DelayNotifier;
+use crate::bulk::no_source_ip::NoSourceScan;
+use crate::bulk::scan::{Sweep, SweepResult};
 use crate::outcome::classify::QueueFailure;
-use crate::outcome::record::Path;
+use crate::outcome::record::DeliveryPath;
 
 impl Destination {
     /// After a queue failure, bounces the affected and the expired messages, and sends delay DSNs
@@ -19,14 +19,14 @@ impl Destination {
     pub(super) fn sweep(
         &mut self,
         failure: &QueueFailure,
-        path: Box<Path>,
+        path: Box<DeliveryPath>,
         ctx: &mut Context<Self>,
     ) {
         self.ready.clear();
-        self.feed.rewind();
+        self.reader.rewind();
         self.sweeping = true;
-        let (bounces_all, is_ordered) = (failure.bounces_all(), failure.is_ordered());
-        let sweep = Sweep::after(
+        let (bounces_all, is_ordered) = (failure.bounces_all(), failure.is_from_pattern());
+        let sweep = Sweep::after_failure(
             failure,
             Arc::clone(&self.env),
             Arc::clone(&self.config),
@@ -36,7 +36,7 @@ impl Destination {
         );
         let strand = match failure {
             QueueFailure::NoSource(outcome) => {
-                Some(Strand::new(&self.env, &self.queue, outcome.clone()))
+                Some(NoSourceScan::new(&self.env, &self.queue, outcome.clone()))
             }
             QueueFailure::Retry(_)
             | QueueFailure::RetryDns(_)
@@ -44,19 +44,20 @@ impl Destination {
             | QueueFailure::BounceQueue(_)
             | QueueFailure::Bounce { .. } => None,
         };
-        let late = Late {
+        let late = DelayNotifier {
             env: Arc::clone(&self.env),
             config: Arc::clone(&self.config),
             settings: Arc::clone(&self.settings),
             queue: self.queue.clone(),
             outcome: failure.while_waiting(),
-            wait: self.reach.until().unwrap_or_default().since(Timestamp::now()),
+            wait: self.reachability.until().unwrap_or_default().since(Timestamp::now()),
         };
-        let groups = self.feed.groups();
+        let groups = self.reader.groups();
         let decides = matches!(failure, QueueFailure::Bounce { .. } | QueueFailure::BounceQueue(_));
         let is_due = decides || self.sweep_hold.is_none_or(|hold| hold <= monotonic());
         let running = async move {
-            let swept = if is_due { sweep.run(groups.clone()).await } else { Swept::default() };
+            let swept =
+                if is_due { sweep.run(groups.clone()).await } else { SweepResult::default() };
             if !bounces_all {
                 late.run(groups).await;
             }
@@ -70,7 +71,7 @@ impl Destination {
             this.sweep_hold = this.sweep_hold.max(Some(monotonic() + swept.pause));
             if bounces_all && (swept.done > 0 || is_ordered) {
                 // Do not defer the queue: each new message gets its own attempt.
-                this.reach = Reach::Probing;
+                this.reachability = Reachability::Probing;
                 this.failures = 0;
             }
             this.pump(ctx);
@@ -82,25 +83,25 @@ impl Destination {
         if !std::mem::take(&mut self.must_move) && self.ready.is_empty() {
             return;
         }
-        let sweep = Sweep::to(
-            self.goals.clone(),
+        let sweep = Sweep::rerouting(
+            self.reroute_targets.clone(),
             Arc::clone(&self.env),
             Arc::clone(&self.config),
             Arc::clone(&self.settings),
             self.queue.clone(),
         );
-        self.move_all(sweep, format!("to virtual MTA {}", self.goals.join(", ")), ctx);
+        self.move_all(sweep, format!("to virtual MTA {}", self.reroute_targets.join(", ")), ctx);
     }
 
     /// Runs a sweep that moves mail. `how` describes the target in the queue event that operators
     /// see.
     pub(super) fn move_all(&mut self, sweep: Sweep, how: String, ctx: &mut Context<Self>) {
         self.ready.clear();
-        self.feed.rewind();
-        self.env.stranded.free(&self.queue);
+        self.reader.rewind();
+        self.env.stranded.remove(&self.queue);
         self.sweeping = true;
-        let moving = sweep.run(self.feed.groups()).into_actor(self);
-        ctx.spawn(moving.map(move |Swept { done: moved, .. }, this, ctx| {
+        let moving = sweep.run(self.reader.groups()).into_actor(self);
+        ctx.spawn(moving.map(move |SweepResult { done: moved, .. }, this, ctx| {
             this.sweeping = false;
             if moved == 0 {
                 this.read_hold = Some(monotonic() + PAUSE);

@@ -3,17 +3,17 @@
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::settings::SourceHost;
-use convoy_state::meta::queue_pattern::Held;
+use convoy_state::meta::queue_pattern::PauseMatcher;
 
 use crate::context::Environment;
 use crate::route::plan;
 
 /// Whether the queue is not paused, is not in back-off mode, and has a source address that is
 /// available and not disabled.
-pub(crate) fn is_free(env: &Environment, queue: &QueueName) -> bool {
+pub(crate) fn can_send_now(env: &Environment, queue: &QueueName) -> bool {
     let config = env.config.load();
     let settings = config.queue(&queue.domain, &queue.vmta);
-    let is_paused = Held::new(&env.switches.borrow()).paused_by(queue).is_some();
+    let is_paused = PauseMatcher::new(&env.switches.borrow()).paused_by(queue).is_some();
     !is_paused && !env.modes.is_backoff(queue, &settings) && has_source(env, &config, queue)
 }
 

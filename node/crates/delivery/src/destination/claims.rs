@@ -17,22 +17,22 @@ pub(crate) type Key = (Locator, u16);
 
 /// Identifies the owner of a claim, to distinguish a queue's own sessions from other claimants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Holder(u64);
+pub(crate) struct ClaimOwner(u64);
 
 /// The owner of all claims that are not made by a queue reader.
-const OTHERS: Holder = Holder(0);
+const ANONYMOUS: ClaimOwner = ClaimOwner(0);
 
 /// All claims of a node, one per recipient in flight. The connection limits bound their number.
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
-    held: Mutex<HashMap<Key, Holder>>,
+    held: Mutex<HashMap<Key, ClaimOwner>>,
     holders: AtomicU64,
 }
 
 impl Claims {
     /// Allocates a new owner id for a queue reader.
-    pub(crate) fn holder(&self) -> Holder {
-        Holder(self.holders.fetch_add(1, Ordering::Relaxed) + 1)
+    pub(crate) fn new_owner(&self) -> ClaimOwner {
+        ClaimOwner(self.holders.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
     /// Claims the unclaimed ones among `recipients`. Returns `None` if all of them are already
@@ -42,14 +42,14 @@ impl Claims {
         locator: Locator,
         recipients: impl IntoIterator<Item = u16>,
     ) -> Option<Claim> {
-        self.take_as(OTHERS, locator, recipients).0
+        self.take_for(ANONYMOUS, locator, recipients).0
     }
 
     /// Claims the unclaimed ones among `recipients` for a queue reader. Also returns whether any of
     /// them is claimed by a different owner.
-    pub(crate) fn take_as(
+    pub(crate) fn take_for(
         self: &Arc<Self>,
-        holder: Holder,
+        holder: ClaimOwner,
         locator: Locator,
         recipients: impl IntoIterator<Item = u16>,
     ) -> (Option<Claim>, bool) {

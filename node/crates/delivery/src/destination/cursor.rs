@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_state::model::{Arrivals, Due, Start};
+use convoy_state::model::{Arrivals, Due, DueCursor};
 
-use super::claims::{Claim, Claims, Holder, Key};
-use crate::limits::Volume;
+use super::claims::{Claim, ClaimOwner, Claims, Key};
+use crate::limits::VolumeCharge;
 
 /// Number of rows requested per page.
 const PAGE_ROWS: usize = 128;
 /// Maximum number of extra rows requested so that all recipients of one message fit in a page.
-const TOGETHER_MAX: usize = 4096;
+const EXTRA_ROWS_MAX: usize = 4096;
 /// Maximum number of paused recipients remembered behind the cursor. They are skipped when the
 /// cursor moves back to an earlier row that is still due.
-const ASIDE_MAX: usize = 4096;
+const PAUSED_MAX: usize = 4096;
 
 /// Recipients of one message that are sent in one transaction.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct Batch {
     /// The message size, or 0 if no limit depends on it.
     pub(crate) size_bytes: u32,
     /// The charges made for the message against data volume limits.
-    pub(crate) volumes: Vec<Volume>,
+    pub(crate) volumes: Vec<VolumeCharge>,
 }
 
 impl Batch {
@@ -42,13 +42,13 @@ impl Batch {
 
     /// Keeps the volume charges, because at least one recipient accepted the message.
     pub(crate) fn delivered(&self) {
-        self.volumes.iter().for_each(Volume::keep);
+        self.volumes.iter().for_each(VolumeCharge::keep);
     }
 }
 
 /// When a partition next has rows to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum More {
+enum NextRead {
     At(Timestamp),
     Never,
 }
@@ -57,26 +57,26 @@ enum More {
 struct Cursor {
     /// The read position. All earlier rows have been handed out, and possibly some recipients of
     /// the message at this position.
-    from: Start,
+    from: DueCursor,
     /// The last row that was handed out. A new-mail notification for a row up to this one may be
     /// stale.
-    seen: Start,
+    seen: DueCursor,
     /// Recipients of paused jobs that are due at the time of `from` or later. Reads skip them.
-    aside: HashMap<Key, Timestamp>,
-    more: More,
+    paused: HashMap<Key, Timestamp>,
+    more: NextRead,
     /// Extra rows to request, because the last page held only one message and not all of its
     /// recipients.
     extra: usize,
     /// The earliest work added since the last page request. A page that was read before then may
     /// not contain it.
-    noted: Option<Start>,
+    noted: Option<DueCursor>,
 }
 
 /// A request for one page of a queue's due rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Request {
+pub(crate) struct DuePageRequest {
     pub(crate) group: GroupId,
-    pub(crate) from: Start,
+    pub(crate) from: DueCursor,
     pub(crate) limit: usize,
 }
 
@@ -84,7 +84,7 @@ pub(crate) struct Request {
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
     /// The request that produced this page.
-    pub(crate) request: Request,
+    pub(crate) request: DuePageRequest,
     /// The Raft term in which this node leads the partition, or `None` if it is not the leader.
     pub(crate) term: Option<u64>,
     /// The rows, in due order.
@@ -101,58 +101,58 @@ impl Page {
 
 /// Reads one queue, with a cursor for each partition in which it has work.
 #[derive(Debug)]
-pub(crate) struct Feed {
+pub(crate) struct QueueReader {
     claims: Arc<Claims>,
-    holder: Holder,
+    holder: ClaimOwner,
     cursors: BTreeMap<GroupId, Cursor>,
     /// For each partition, the earliest due time of rows that were skipped because another owner
     /// had claimed them. The reader is not notified when such a claim ends.
     elsewhere: BTreeMap<GroupId, Timestamp>,
 }
 
-impl Feed {
+impl QueueReader {
     pub(crate) fn new(claims: Arc<Claims>) -> Self {
-        let holder = claims.holder();
+        let holder = claims.new_owner();
         let (cursors, elsewhere) = (BTreeMap::new(), BTreeMap::new());
         Self { claims, holder, cursors, elsewhere }
     }
 
     /// Records new work, given either as a due time or as the position of a message that is still
     /// due.
-    pub(crate) fn note(&mut self, group: GroupId, work: impl Into<Start>) {
+    pub(crate) fn add_work(&mut self, group: GroupId, work: impl Into<DueCursor>) {
         let work = work.into();
         let cursor = self.cursors.entry(group).or_insert_with(|| Cursor::new(work));
         cursor.from = cursor.from.min(work);
-        cursor.note(work);
+        cursor.add_work(work);
     }
 
     /// Restarts reading from the beginning, to pick up unfinished and paused recipients again.
     pub(crate) fn rewind(&mut self) {
         self.elsewhere.clear();
         for cursor in self.cursors.values_mut() {
-            cursor.from = Start::default();
-            cursor.aside.clear();
-            cursor.note(Start::default());
+            cursor.from = DueCursor::default();
+            cursor.paused.clear();
+            cursor.add_work(DueCursor::default());
         }
     }
 
     /// Remembers recipients that are due but belong to a paused job, so that reads skip them.
-    pub(crate) fn set_aside(&mut self, group: GroupId, due: Timestamp, keys: &[Key]) {
+    pub(crate) fn skip_paused(&mut self, group: GroupId, due: Timestamp, keys: &[Key]) {
         let Some(cursor) = self.cursors.get_mut(&group) else { return };
         if due >= cursor.from.at {
-            cursor.aside.extend(keys.iter().map(|key| (*key, due)));
+            cursor.paused.extend(keys.iter().map(|key| (*key, due)));
         }
     }
 
     /// The page requests for all partitions that have rows due. `in_flight` is the number of this
     /// queue's recipients that have been handed out but are still in the store.
-    pub(crate) fn requests(&mut self, now: Timestamp, in_work: usize) -> Vec<Request> {
+    pub(crate) fn requests(&mut self, now: Timestamp, in_flight: usize) -> Vec<DuePageRequest> {
         let mut requests = Vec::new();
         for (group, cursor) in &mut self.cursors {
-            if matches!(cursor.more, More::At(at) if at <= now) {
+            if matches!(cursor.more, NextRead::At(at) if at <= now) {
                 cursor.noted = None;
-                let limit = PAGE_ROWS + cursor.extra + in_work + cursor.aside_ahead();
-                requests.push(Request { group: *group, from: cursor.from, limit });
+                let limit = PAGE_ROWS + cursor.extra + in_flight + cursor.paused_ahead();
+                requests.push(DuePageRequest { group: *group, from: cursor.from, limit });
             }
         }
         requests
@@ -166,7 +166,7 @@ impl Feed {
             // Work added during the read means that this node has become leader again, so keep the
             // cursor.
             match cursor.noted.take() {
-                Some(work) => cursor.more = More::At(work.at),
+                Some(work) => cursor.more = NextRead::At(work.at),
                 None => _ = self.cursors.remove(&page.request.group),
             }
             return Vec::new();
@@ -178,14 +178,14 @@ impl Feed {
         let wanted: Vec<_> = page
             .rows
             .iter()
-            .filter(|row| !cursor.aside.contains_key(&(row.locator, row.recipient)))
+            .filter(|row| !cursor.paused.contains_key(&(row.locator, row.recipient)))
             .collect();
         let (whole, part) = wanted.split_at(wanted.len() - unfinished(page, &wanted, batch_max));
-        let mut taken = Taken::default();
+        let mut taken = ClaimedRows::default();
         taken.claim((&self.claims, self.holder), term, whole, batch_max);
         if taken.batches.is_empty() && !part.is_empty() {
             if cursor.extra == 0 {
-                cursor.extra = batch_max.clamp(1, TOGETHER_MAX);
+                cursor.extra = batch_max.clamp(1, EXTRA_ROWS_MAX);
                 return Vec::new();
             }
             taken.claim((&self.claims, self.holder), term, part, batch_max);
@@ -202,14 +202,14 @@ impl Feed {
     /// Claims newly arrived recipients as if they were a page. Returns `None` if earlier rows must
     /// be read first or another owner has claimed one of them; the caller must then record them
     /// with `add_work`.
-    pub(crate) fn arrive(
+    pub(crate) fn claim_arrivals(
         &mut self,
         group: GroupId,
         arrivals: &Arrivals,
         now: Timestamp,
         batch_max: usize,
     ) -> Option<Vec<Batch>> {
-        let places = || arrivals.rows.iter().map(Start::from);
+        let places = || arrivals.rows.iter().map(DueCursor::from);
         let (first, last) = (places().min()?, places().max()?);
         if last.at > now || self.next().is_some_and(|at| at <= now) {
             return None;
@@ -219,7 +219,7 @@ impl Feed {
             return None;
         }
         let rows: Vec<&Due> = arrivals.rows.iter().collect();
-        let mut taken = Taken::default();
+        let mut taken = ClaimedRows::default();
         taken.claim((&self.claims, self.holder), arrivals.term, &rows, batch_max);
         if taken.elsewhere.is_some() {
             // The task that moved them into this queue will release its claim shortly, without a
@@ -227,36 +227,36 @@ impl Feed {
             return None;
         }
         cursor.seen = last;
-        cursor.pass(cursor.from.max(last.at.into()));
+        cursor.move_to(cursor.from.max(last.at.into()));
         Some(taken.batches)
     }
 
     /// Whether any rows were skipped because another owner had claimed them.
-    pub(crate) fn is_held_elsewhere(&self) -> bool {
+    pub(crate) fn has_foreign_claims(&self) -> bool {
         !self.elsewhere.is_empty()
     }
 
     /// Schedules the rows that another owner had claimed to be read again.
-    pub(crate) fn look_again(&mut self) {
+    pub(crate) fn reread_claimed(&mut self) {
         for (group, due) in std::mem::take(&mut self.elsewhere) {
-            self.note(group, due);
+            self.add_work(group, due);
         }
     }
 
     /// The earliest time at which there is more to read.
     pub(crate) fn next(&self) -> Option<Timestamp> {
         let at = |cursor: &Cursor| match cursor.more {
-            More::At(at) => Some(at),
-            More::Never => None,
+            NextRead::At(at) => Some(at),
+            NextRead::Never => None,
         };
         self.cursors.values().filter_map(at).min()
     }
 
     /// Per partition, the earliest time at which there is more to read.
-    pub(crate) fn rest(&self) -> BTreeMap<GroupId, Timestamp> {
+    pub(crate) fn due_times(&self) -> BTreeMap<GroupId, Timestamp> {
         let at = |(group, cursor): (&GroupId, &Cursor)| match cursor.more {
-            More::At(at) => Some((*group, at)),
-            More::Never => None,
+            NextRead::At(at) => Some((*group, at)),
+            NextRead::Never => None,
         };
         self.cursors.iter().filter_map(at).collect()
     }
@@ -277,17 +277,17 @@ fn unfinished(page: &Page, wanted: &[&Due], batch_max: usize) -> usize {
 
 /// The result of claiming a set of rows.
 #[derive(Default)]
-struct Taken {
+struct ClaimedRows {
     batches: Vec<Batch>,
     /// The due time of the first row that another owner had claimed.
     elsewhere: Option<Timestamp>,
 }
 
-impl Taken {
+impl ClaimedRows {
     /// Claims rows, grouping them by message into batches of at most `batch_max`.
     fn claim(
         &mut self,
-        (claims, holder): (&Arc<Claims>, Holder),
+        (claims, holder): (&Arc<Claims>, ClaimOwner),
         term: u64,
         rows: &[&Due],
         batch_max: usize,
@@ -296,7 +296,7 @@ impl Taken {
             for part in same.chunks(batch_max.max(1)) {
                 let (locator, due) = (part[0].locator, part[0].at);
                 let recipients = part.iter().map(|row| row.recipient);
-                let (claim, elsewhere) = claims.take_as(holder, locator, recipients);
+                let (claim, elsewhere) = claims.take_for(holder, locator, recipients);
                 if elsewhere {
                     self.elsewhere = Some(self.elsewhere.map_or(due, |first| first.min(due)));
                 }
@@ -306,55 +306,55 @@ impl Taken {
     }
 }
 
-const fn start_of((message, _): &Key, due: Timestamp) -> Start {
-    Start { at: due, message: Some(*message) }
+const fn start_of((message, _): &Key, due: Timestamp) -> DueCursor {
+    DueCursor { at: due, message: Some(*message) }
 }
 
 impl Cursor {
-    fn new(from: Start) -> Self {
+    fn new(from: DueCursor) -> Self {
         Self {
             from,
-            seen: Start::default(),
-            aside: HashMap::new(),
-            more: More::Never,
+            seen: DueCursor::default(),
+            paused: HashMap::new(),
+            more: NextRead::Never,
             extra: 0,
             noted: None,
         }
     }
 
     /// How many paused recipients lie at or after the cursor and will appear in the next pages.
-    fn aside_ahead(&self) -> usize {
-        self.aside.iter().filter(|(key, due)| start_of(key, **due) >= self.from).count()
+    fn paused_ahead(&self) -> usize {
+        self.paused.iter().filter(|(key, due)| start_of(key, **due) >= self.from).count()
     }
 
     /// Moves the cursor to `to`, and drops paused recipients behind it that need not be remembered.
-    fn pass(&mut self, to: Start) {
+    fn move_to(&mut self, to: DueCursor) {
         self.from = to;
-        let known = if self.aside.len() > ASIDE_MAX { to } else { to.at.into() };
-        self.aside.retain(|key, due| start_of(key, *due) >= known);
+        let known = if self.paused.len() > PAUSED_MAX { to } else { to.at.into() };
+        self.paused.retain(|key, due| start_of(key, *due) >= known);
     }
 
-    fn note(&mut self, work: Start) {
+    fn add_work(&mut self, work: DueCursor) {
         self.noted = Some(self.noted.map_or(work, |noted| noted.min(work)));
         self.more = match self.more {
-            More::At(at) => More::At(at.min(work.at)),
-            More::Never => More::At(work.at),
+            NextRead::At(at) => NextRead::At(at.min(work.at)),
+            NextRead::Never => NextRead::At(work.at),
         };
     }
 
     fn advance(&mut self, page: &Page, nothing_new: bool) {
         if let Some(last) = page.rows.last() {
-            let next = Start::from(last);
+            let next = DueCursor::from(last);
             let stuck = nothing_new && page.is_full() && next == self.from;
             self.seen = self.seen.max(next);
             let next = if stuck { Timestamp(last.at.0 + 1).into() } else { next };
             // Work added during the read may be due before the end of the page without being on it.
-            self.pass(self.noted.map_or(next, |noted| noted.min(next)));
+            self.move_to(self.noted.map_or(next, |noted| noted.min(next)));
         }
         if !page.is_full() {
             let noted = self.noted.map(|noted| noted.at);
             let next = [page.later, noted].into_iter().flatten().min();
-            self.more = next.map_or(More::Never, More::At);
+            self.more = next.map_or(NextRead::Never, NextRead::At);
         }
     }
 }

@@ -10,7 +10,7 @@ use convoy_base::id::{GroupId, QueueName};
 use convoy_state::model::Arrivals;
 use futures_util::future::join_all;
 
-use super::cursor::{Page, Request};
+use super::cursor::{DuePageRequest, Page};
 use super::{Destination, PAUSE, READY_LOW};
 use crate::context::Environment;
 
@@ -21,13 +21,14 @@ const READY_HIGH: usize = 128;
 impl Destination {
     /// Fast path: makes newly arrived recipients ready without reading the queue, since most mail
     /// arrives at an empty queue. Returns false if they must be read from the store instead.
-    pub(super) fn take_in(&mut self, group: GroupId, arrivals: &Arrivals) -> bool {
+    pub(super) fn accept_arrivals(&mut self, group: GroupId, arrivals: &Arrivals) -> bool {
         let is_free = !self.reading && self.ready.len() < READY_HIGH && self.may_work();
         // Volume limits need message sizes, which are only looked up after a page read.
-        if !is_free || self.limits.weighs || !self.goals.is_empty() {
+        if !is_free || self.limits.needs_sizes || !self.reroute_targets.is_empty() {
             return false;
         }
-        let taken = self.feed.arrive(group, arrivals, Timestamp::now(), self.limits.step);
+        let taken =
+            self.reader.claim_arrivals(group, arrivals, Timestamp::now(), self.limits.batch_max);
         let is_taken = taken.is_some();
         self.ready.extend(taken.into_iter().flatten());
         is_taken
@@ -35,13 +36,13 @@ impl Destination {
 
     /// After a delay, re-reads rows that were claimed by another owner. A task that moves mail into
     /// this queue releases its claim shortly afterwards, without a notification.
-    pub(super) fn look_again(&mut self) {
+    pub(super) fn reread_claimed(&mut self) {
         let now = monotonic();
-        if self.again_at.is_some_and(|at| at <= now) {
-            self.again_at = None;
-            self.feed.look_again();
-        } else if self.again_at.is_none() && self.feed.is_held_elsewhere() {
-            self.again_at = Some(now + PAUSE);
+        if self.reread_at.is_some_and(|at| at <= now) {
+            self.reread_at = None;
+            self.reader.reread_claimed();
+        } else if self.reread_at.is_none() && self.reader.has_foreign_claims() {
+            self.reread_at = Some(now + PAUSE);
         }
     }
 
@@ -51,10 +52,10 @@ impl Destination {
         if self.reading || held || self.ready.len() >= READY_LOW {
             return;
         }
-        let in_work = self.ready.iter().map(|batch| batch.claim.recipients.len()).sum::<usize>()
-            + self.slots.recipients();
+        let in_flight = self.ready.iter().map(|batch| batch.claim.recipients.len()).sum::<usize>()
+            + self.sessions.recipients();
         let now = Timestamp::now();
-        let requests = self.feed.requests(now, in_work);
+        let requests = self.reader.requests(now, in_flight);
         if requests.is_empty() {
             return;
         }
@@ -64,11 +65,11 @@ impl Destination {
             this.reading = false;
             let before = this.ready.len();
             for page in pages {
-                this.ready.extend(this.feed.take(&page, this.limits.step));
+                this.ready.extend(this.reader.take(&page, this.limits.batch_max));
             }
-            if this.limits.weighs {
+            if this.limits.needs_sizes {
                 let new = this.ready.split_off(before);
-                this.weigh(new, ctx);
+                this.load_sizes(new, ctx);
             }
             this.pump(ctx);
         }));
@@ -79,14 +80,14 @@ impl Destination {
 async fn pages(
     env: Arc<Environment>,
     queue: QueueName,
-    requests: Vec<Request>,
+    requests: Vec<DuePageRequest>,
     now: Timestamp,
 ) -> Vec<Page> {
     let terms: BTreeMap<GroupId, u64> = env.work.led().into_iter().collect();
-    let read = |request: Request| {
+    let read = |request: DuePageRequest| {
         let (env, queue, term) = (&env, queue.clone(), terms.get(&request.group).copied());
         async move {
-            let Request { group, from, limit } = request;
+            let DuePageRequest { group, from, limit } = request;
             if term.is_none() {
                 return Page { request, term, rows: Vec::new(), later: None };
             }

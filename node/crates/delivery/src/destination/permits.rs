@@ -11,18 +11,18 @@ use convoy_state::activity::EventKind;
 
 use super::Destination;
 use crate::context::Environment;
-use crate::limits::{Bound, Permit};
+use crate::limits::{LimitSpec, Permit};
 
 /// After waiting this long for a permit, the queue records an event for operators.
-const LONG: Duration = Duration::from_secs(60);
+const REPORT_WAIT_AFTER: Duration = Duration::from_secs(60);
 
 impl Destination {
     /// Waits for a connection permit. `more` is how many connections the queue could use. Returns
     /// `None` if the queue's priority or limits change meanwhile, in which case the caller must ask
     /// again.
-    pub(super) fn place(&self, more: u64) -> impl Future<Output = Option<Permit>> + use<> {
+    pub(super) fn acquire_permit(&self, more: u64) -> impl Future<Output = Option<Permit>> + use<> {
         let (env, queue) = (Arc::clone(&self.env), self.queue.clone());
-        let (places, priority) = (self.limits.places.clone(), self.settings.priority);
+        let (places, priority) = (self.limits.connections.clone(), self.settings.priority);
         let changed = Arc::clone(&self.changed);
         async move {
             tokio::select! {
@@ -37,12 +37,12 @@ impl Destination {
 async fn wait(
     env: &Environment,
     queue: &QueueName,
-    places: &[Bound],
+    places: &[LimitSpec],
     more: u64,
     priority: Priority,
 ) -> Permit {
     let mut acquiring = pin!(env.limits.acquire(places, more, priority));
-    if let Ok(permit) = tokio::time::timeout(LONG, &mut acquiring).await {
+    if let Ok(permit) = tokio::time::timeout(REPORT_WAIT_AFTER, &mut acquiring).await {
         return permit;
     }
     let level = priority.level;

@@ -11,15 +11,15 @@ use tokio::sync::mpsc;
 
 use super::claims::Key;
 use super::cursor::Batch;
-use crate::session::IN_DOUBT;
+use crate::session::MAX_IN_DOUBT;
 
 /// Maximum batches assigned to one session: one that is finishing, one pipelined after it, and one
 /// to start when the first has finished.
-const AHEAD: usize = 3;
+const MAX_ASSIGNED: usize = 3;
 
 /// A batch that has been assigned to a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Task {
+pub(super) struct AssignedBatch {
     pub(super) group: GroupId,
     pub(super) due: Timestamp,
     pub(super) recipients: Vec<Key>,
@@ -38,28 +38,28 @@ pub(super) enum State {
 
 /// The destination's record of one session.
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(super) struct PooledSession {
     number: u64,
     /// Sends batches to the session. Dropping it makes the session close.
     assign: Option<mpsc::Sender<Batch>>,
     /// The session's task holds the strong reference for as long as it runs.
-    presence: Weak<()>,
+    liveness: Weak<()>,
     state: State,
     /// Whether the session has connected to the server.
     is_open: bool,
     /// The batches assigned to the session, oldest first.
-    tasks: VecDeque<Task>,
+    tasks: VecDeque<AssignedBatch>,
     /// How many batches the session has been given in total.
     given: u32,
     /// The session's source address, if limits depend on it.
     source: Option<IpAddr>,
     /// Recipient counts of the session's last messages, whose results may not be committed yet.
-    past: [usize; IN_DOUBT],
+    recent_recipients: [usize; MAX_IN_DOUBT],
 }
 
-impl Slot {
+impl PooledSession {
     fn give(&mut self, batch: Batch) -> Result<(), Batch> {
-        let task = Task {
+        let task = AssignedBatch {
             group: batch.claim.locator.group,
             due: batch.due,
             recipients: batch.claim.recipients.iter().map(|r| (batch.claim.locator, *r)).collect(),
@@ -77,7 +77,7 @@ impl Slot {
     }
 
     /// Marks the session as idle, or as closing if it has been retired.
-    fn rest(&mut self) {
+    fn set_idle(&mut self) {
         self.state = match self.assign.is_some() {
             true => State::Idle(monotonic()),
             false => State::Leaving,
@@ -87,38 +87,38 @@ impl Slot {
 
 /// All sessions of a queue.
 #[derive(Debug, Default)]
-pub(super) struct Slots {
+pub(super) struct SessionPool {
     /// Sorted by session number. A `Vec` suits this, since every event scans all sessions.
-    slots: Vec<Slot>,
+    slots: Vec<PooledSession>,
     next: u64,
 }
 
-impl Slots {
-    fn place(&self, number: u64) -> Option<usize> {
+impl SessionPool {
+    fn index_of(&self, number: u64) -> Option<usize> {
         self.slots.binary_search_by_key(&number, |slot| slot.number).ok()
     }
 
-    fn get_mut(&mut self, number: u64) -> Option<&mut Slot> {
-        let place = self.place(number)?;
+    fn get_mut(&mut self, number: u64) -> Option<&mut PooledSession> {
+        let place = self.index_of(number)?;
         self.slots.get_mut(place)
     }
 
     /// Adds a session. Returns its number, the receiver for its batches, and a liveness token that
     /// its task must hold.
     pub(super) fn add(&mut self) -> (u64, mpsc::Receiver<Batch>, Arc<()>) {
-        let (assign, assignments) = mpsc::channel(AHEAD);
+        let (assign, assignments) = mpsc::channel(MAX_ASSIGNED);
         let presence = Arc::new(());
         self.next += 1;
-        self.slots.push(Slot {
+        self.slots.push(PooledSession {
             number: self.next,
             assign: Some(assign),
-            presence: Arc::downgrade(&presence),
+            liveness: Arc::downgrade(&presence),
             state: State::Opening,
             is_open: false,
             tasks: VecDeque::new(),
             given: 0,
             source: None,
-            past: [0; IN_DOUBT],
+            recent_recipients: [0; MAX_IN_DOUBT],
         });
         (self.next, assignments, presence)
     }
@@ -129,23 +129,24 @@ impl Slots {
 
     /// The number of sessions that are idle or connecting, and so will take a batch soon.
     pub(super) fn available(&self) -> usize {
-        let soon = |slot: &&Slot| matches!(slot.state, State::Opening | State::Idle(_));
+        let soon = |slot: &&PooledSession| matches!(slot.state, State::Opening | State::Idle(_));
         self.slots.iter().filter(soon).count()
     }
 
     /// The number of sessions that are connected and not closing.
     pub(super) fn working(&self) -> usize {
-        let working =
-            |slot: &&Slot| slot.is_open && matches!(slot.state, State::Idle(_) | State::Busy);
+        let working = |slot: &&PooledSession| {
+            slot.is_open && matches!(slot.state, State::Idle(_) | State::Busy)
+        };
         self.slots.iter().filter(working).count()
     }
 
     /// The number of recipients that sessions hold, including those whose results may not be
     /// committed yet.
     pub(super) fn recipients(&self) -> usize {
-        let of_slot = |slot: &Slot| {
+        let of_slot = |slot: &PooledSession| {
             let now: usize = slot.tasks.iter().map(|task| task.recipients.len()).sum();
-            now + slot.past.iter().sum::<usize>()
+            now + slot.recent_recipients.iter().sum::<usize>()
         };
         self.slots.iter().map(of_slot).sum()
     }
@@ -153,7 +154,7 @@ impl Slots {
     /// The idle sessions with their source addresses, most recently used first, since that
     /// connection is the least likely to have timed out.
     pub(super) fn idle(&self) -> Vec<(u64, Option<IpAddr>)> {
-        let since = |slot: &Slot| match slot.state {
+        let since = |slot: &PooledSession| match slot.state {
             State::Idle(since) => Some((since, slot.number, slot.source)),
             State::Opening | State::Busy | State::Leaving => None,
         };
@@ -165,10 +166,10 @@ impl Slots {
     /// The busy sessions that can take another batch in advance, given a limit of messages per
     /// connection. Sessions whose source address has its own limits are excluded, because a batch
     /// is charged when it is assigned.
-    pub(super) fn ahead(&self, most: Option<u32>) -> Vec<(u64, Option<IpAddr>)> {
-        let can = |slot: &Slot| {
-            let allowed = most.is_none_or(|most| slot.given < most);
-            let is_free = slot.source.is_none() && slot.tasks.len() < AHEAD;
+    pub(super) fn prefetchable(&self, max_messages: Option<u32>) -> Vec<(u64, Option<IpAddr>)> {
+        let can = |slot: &PooledSession| {
+            let allowed = max_messages.is_none_or(|max_messages| slot.given < max_messages);
+            let is_free = slot.source.is_none() && slot.tasks.len() < MAX_ASSIGNED;
             slot.is_open && slot.state == State::Busy && is_free && allowed
         };
         let able = self.slots.iter().filter(|slot| can(slot));
@@ -188,40 +189,40 @@ impl Slots {
         let Some(slot) = self.get_mut(number) else { return };
         (slot.source, slot.is_open) = (source, true);
         if slot.tasks.is_empty() {
-            slot.rest();
+            slot.set_idle();
         }
     }
 
     /// Records that a session needs its first batch before it connects.
-    pub(super) fn willing(&mut self, number: u64) {
+    pub(super) fn wants_first_batch(&mut self, number: u64) {
         if let Some(slot) = self.get_mut(number) {
-            slot.rest();
+            slot.set_idle();
         }
     }
 
     /// Records that a session has finished its oldest batch, and returns that batch.
-    pub(super) fn ended(&mut self, number: u64, last: bool) -> Option<Task> {
+    pub(super) fn ended(&mut self, number: u64, last: bool) -> Option<AssignedBatch> {
         let slot = self.get_mut(number)?;
         let task = slot.tasks.pop_front();
         if last {
             slot.state = State::Leaving;
         } else if slot.tasks.is_empty() {
-            slot.rest();
+            slot.set_idle();
         }
-        slot.past.rotate_right(1);
-        slot.past[0] = task.as_ref().map_or(0, |task| task.recipients.len());
+        slot.recent_recipients.rotate_right(1);
+        slot.recent_recipients[0] = task.as_ref().map_or(0, |task| task.recipients.len());
         task
     }
 
     /// Removes and returns the remaining batches of a closing session, whose claims have been
     /// released.
-    pub(super) fn gave_back(&mut self, number: u64) -> VecDeque<Task> {
+    pub(super) fn take_unfinished(&mut self, number: u64) -> VecDeque<AssignedBatch> {
         self.get_mut(number).map(|slot| std::mem::take(&mut slot.tasks)).unwrap_or_default()
     }
 
     /// Removes a session that has ended, and returns its unfinished batches.
-    pub(super) fn remove(&mut self, number: u64) -> VecDeque<Task> {
-        let slot = self.place(number).map(|place| self.slots.remove(place));
+    pub(super) fn remove(&mut self, number: u64) -> VecDeque<AssignedBatch> {
+        let slot = self.index_of(number).map(|place| self.slots.remove(place));
         slot.map(|slot| slot.tasks).unwrap_or_default()
     }
 
@@ -229,14 +230,14 @@ impl Slots {
     /// were any.
     pub(super) fn reap(&mut self) -> bool {
         let before = self.slots.len();
-        self.slots.retain(|slot| slot.presence.strong_count() > 0);
+        self.slots.retain(|slot| slot.liveness.strong_count() > 0);
         self.slots.len() < before
     }
 
     /// Closes the sessions that have been idle for `idle_timeout`.
-    pub(super) fn let_go(&mut self, patience: Duration, now: Instant) {
+    pub(super) fn close_idle(&mut self, idle_timeout: Duration, now: Instant) {
         for slot in &mut self.slots {
-            if matches!(slot.state, State::Idle(since) if since + patience <= now) {
+            if matches!(slot.state, State::Idle(since) if since + idle_timeout <= now) {
                 slot.assign = None;
                 slot.state = State::Leaving;
             }
@@ -255,9 +256,9 @@ impl Slots {
     }
 
     /// When the first idle session will reach `idle_timeout`.
-    pub(super) fn next_expiry(&self, patience: Duration) -> Option<Instant> {
-        let expiry = |slot: &Slot| match slot.state {
-            State::Idle(since) => Some(since + patience),
+    pub(super) fn next_expiry(&self, idle_timeout: Duration) -> Option<Instant> {
+        let expiry = |slot: &PooledSession| match slot.state {
+            State::Idle(since) => Some(since + idle_timeout),
             State::Opening | State::Busy | State::Leaving => None,
         };
         self.slots.iter().filter_map(expiry).min()

@@ -12,7 +12,7 @@ use convoy_base::id::Locator;
 use super::Destination;
 use super::cursor::Batch;
 use crate::context::Environment;
-use crate::limits::{LOOK_AGAIN, OfSources};
+use crate::limits::{REFUND_POLL, SourceLimits};
 
 impl Destination {
     /// Charges a batch to the rate limits if they allow it now. Otherwise returns the time to try
@@ -24,8 +24,8 @@ impl Destination {
         now: Instant,
     ) -> Result<(), Instant> {
         let count = u32::try_from(batch.claim.recipients.len()).unwrap_or(u32::MAX);
-        let of_sources = OfSources::new(&self.settings, &self.queue);
-        if self.limits.weighs {
+        let of_sources = SourceLimits::new(&self.settings, &self.queue);
+        if self.limits.needs_sizes {
             let of_source = source.map(|source| of_sources.volumes(source)).unwrap_or_default();
             let bounds = self.limits.volumes.iter().cloned().chain(of_source).collect();
             batch.volumes.extend(self.env.limits.charge(bounds, batch.size_bytes, now)?);
@@ -46,27 +46,27 @@ impl Destination {
     /// Whether a rate limit currently forbids a new connection, or a message to send on it. If so,
     /// no slot is requested, since the request could needlessly preempt a lower-priority
     /// connection.
-    pub(super) fn is_too_early(&mut self, now: Instant) -> bool {
+    pub(super) fn is_rate_limited(&mut self, now: Instant) -> bool {
         let limits = &self.env.limits;
-        if let Err(when) = limits.ready(&self.limits.counted_here, now) {
+        if let Err(when) = limits.ready(&self.limits.charged_upfront, now) {
             self.connect_hold = Some(when);
             return true;
         }
         let volumes = limits.ready(&self.limits.volumes, now);
-        let volumes = volumes.map_err(|when| when.min(now + LOOK_AGAIN));
+        let volumes = volumes.map_err(|when| when.min(now + REFUND_POLL));
         let hold = limits.ready(&self.limits.messages, now).and(volumes).err();
         self.message_hold = hold.or(self.message_hold);
         hold.is_some()
     }
 
     /// Looks up the message size of each batch, then adds the batches to the ready list.
-    pub(super) fn weigh(&mut self, batches: VecDeque<Batch>, ctx: &mut Context<Self>) {
+    pub(super) fn load_sizes(&mut self, batches: VecDeque<Batch>, ctx: &mut Context<Self>) {
         if batches.is_empty() {
             return;
         }
         self.reading = true;
-        let weighing = weighed(Arc::clone(&self.env), batches);
-        ctx.spawn(weighing.into_actor(self).map(|batches, this, ctx| {
+        let loading = with_sizes(Arc::clone(&self.env), batches);
+        ctx.spawn(loading.into_actor(self).map(|batches, this, ctx| {
             this.reading = false;
             this.ready.extend(batches);
             this.pump(ctx);
@@ -75,16 +75,16 @@ impl Destination {
 
     /// Discards the ready batches so that they are read again with their sizes, after a volume
     /// limit was added.
-    pub(super) fn weigh_again(&mut self) {
+    pub(super) fn reload_with_sizes(&mut self) {
         if !self.ready.is_empty() {
             self.ready.clear();
-            self.feed.rewind();
+            self.reader.rewind();
         }
     }
 }
 
 /// Looks up the size of each message without reading its body.
-async fn weighed(env: Arc<Environment>, mut batches: VecDeque<Batch>) -> VecDeque<Batch> {
+async fn with_sizes(env: Arc<Environment>, mut batches: VecDeque<Batch>) -> VecDeque<Batch> {
     // Batches of the same message are adjacent, so remember the last size.
     let mut last: Option<(Locator, u32)> = None;
     for batch in &mut batches {

@@ -6,48 +6,48 @@ use std::time::Duration;
 
 use actix::{ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
 use convoy_base::clock::{Instant, monotonic};
-use convoy_dns::mx_cache::FRESH;
+use convoy_dns::mx_cache::MX_CACHE_TTL;
 use convoy_dns::mx_route::RouteError;
 
 use super::Destination;
 use crate::bulk::scan::Sweep;
 use crate::outcome::classify;
-use crate::outcome::record::Path;
+use crate::outcome::record::DeliveryPath;
 
 /// How soon a failed MX lookup is retried while the queue's sessions are working.
-const AGAIN_AFTER: Duration = Duration::from_secs(10);
+const LOOKUP_RETRY: Duration = Duration::from_secs(10);
 
 /// Whether the queue's mail is known to stay in this queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Home {
+pub(super) enum RollupStatus {
     /// The mail stays, regardless of the domain's MX records.
     Here,
     /// The mail stays; the MX records must be checked again after this time.
     HereUntil(Instant),
     Unknown,
     /// An MX lookup is in progress.
-    Asked,
+    Resolving,
 }
 
 impl Destination {
     /// Whether messages may be sent from this queue. If that is unknown, starts an MX lookup and
     /// returns false.
-    pub(super) fn is_home(&mut self, ctx: &mut Context<Self>) -> bool {
-        match self.home {
-            Home::Here => true,
-            Home::HereUntil(until) if monotonic() < until => true,
+    pub(super) fn check_rollup(&mut self, ctx: &mut Context<Self>) -> bool {
+        match self.rollup {
+            RollupStatus::Here => true,
+            RollupStatus::HereUntil(until) if monotonic() < until => true,
             // No lookup is needed while there is nothing to send.
-            Home::HereUntil(_) | Home::Unknown if self.ready.is_empty() => true,
-            Home::HereUntil(_) | Home::Unknown => {
-                self.find_home(ctx);
+            RollupStatus::HereUntil(_) | RollupStatus::Unknown if self.ready.is_empty() => true,
+            RollupStatus::HereUntil(_) | RollupStatus::Unknown => {
+                self.find_rollup(ctx);
                 false
             }
-            Home::Asked => false,
+            RollupStatus::Resolving => false,
         }
     }
 
-    fn find_home(&mut self, ctx: &mut Context<Self>) {
-        self.home = Home::Asked;
+    fn find_rollup(&mut self, ctx: &mut Context<Self>) {
+        self.rollup = RollupStatus::Resolving;
         let (env, config) = (Arc::clone(&self.env), Arc::clone(&self.config));
         let queue = self.queue.clone();
         let finding =
@@ -55,17 +55,17 @@ impl Destination {
         ctx.spawn(finding.into_actor(self).map(|found, this, ctx| {
             match found {
                 Ok(Some(rollup)) => {
-                    this.home = Home::Unknown;
-                    this.join(rollup, ctx);
+                    this.rollup = RollupStatus::Unknown;
+                    this.move_to_rollup(rollup, ctx);
                 }
-                Ok(None) => this.home = Home::HereUntil(monotonic() + FRESH),
-                Err(_) if this.slots.working() > 0 => {
-                    this.home = Home::HereUntil(monotonic() + AGAIN_AFTER);
+                Ok(None) => this.rollup = RollupStatus::HereUntil(monotonic() + MX_CACHE_TTL),
+                Err(_) if this.sessions.working() > 0 => {
+                    this.rollup = RollupStatus::HereUntil(monotonic() + LOOKUP_RETRY);
                 }
                 Err(text) => {
-                    this.home = Home::Unknown;
+                    this.rollup = RollupStatus::Unknown;
                     let failure = classify::route(&RouteError::Temporary(text), &this.settings);
-                    let path = Path { dlv_type: "smtp", ..Path::default() };
+                    let path = DeliveryPath { dlv_type: "smtp", ..DeliveryPath::default() };
                     this.failed(failure, Box::new(path), ctx);
                 }
             }
@@ -74,16 +74,16 @@ impl Destination {
     }
 
     /// Moves all mail, including messages that are not yet due, to the rollup's queue.
-    fn join(&mut self, rollup: String, ctx: &mut Context<Self>) {
+    fn move_to_rollup(&mut self, rollup: String, ctx: &mut Context<Self>) {
         let to = rollup.clone();
-        let sweep = Sweep::joining(
+        let sweep = Sweep::to_rollup(
             rollup,
             Arc::clone(&self.env),
             Arc::clone(&self.config),
             Arc::clone(&self.settings),
             self.queue.clone(),
         );
-        self.slots.let_go(Duration::ZERO, monotonic());
+        self.sessions.close_idle(Duration::ZERO, monotonic());
         self.move_all(sweep, format!("to the queue of {to}"), ctx);
     }
 }

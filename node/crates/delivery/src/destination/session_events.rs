@@ -7,13 +7,13 @@ use actix::Context;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::GroupId;
 use convoy_message::Outcome;
-use convoy_state::model::Start;
+use convoy_state::model::DueCursor;
 
-use super::pool::Task;
-use super::{CONNECT_HOLD_MAX, Destination, PAUSE, Reach};
+use super::pool::AssignedBatch;
+use super::{CONNECT_HOLD_MAX, Destination, PAUSE, Reachability};
 use crate::messages::{BatchEnd, SessionEnd};
 use crate::outcome::classify::QueueFailure;
-use crate::outcome::record::{self, Path};
+use crate::outcome::record::{self, DeliveryPath};
 use crate::outcome::retry;
 
 impl Destination {
@@ -24,24 +24,24 @@ impl Destination {
         source: Option<IpAddr>,
     ) {
         self.skip(unreachable);
-        if !matches!(self.reach, Reach::Told(_)) {
-            self.reach = Reach::Open;
+        if !matches!(self.reachability, Reachability::DeferredByPattern(_)) {
+            self.reachability = Reachability::Open;
             self.failures = 0;
             self.env.board.reached(&self.queue);
         }
-        self.env.stranded.free(&self.queue);
-        self.env.failures.free(&self.queue);
+        self.env.stranded.remove(&self.queue);
+        self.env.failures.remove(&self.queue);
         if self.settings.retry_upon_new_mail {
-            self.env.eager.free(&self.queue);
+            self.env.eager.remove(&self.queue);
         }
-        self.slots.opened(number, source);
+        self.sessions.opened(number, source);
     }
 
     /// Skips the given hosts for one retry interval.
     pub(super) fn skip(&mut self, hosts: &[SocketAddr]) {
         let until = self.skipped_until();
         for host in hosts {
-            self.hosts.skip(*host, until, None);
+            self.skipped_hosts.skip(*host, until, None);
         }
     }
 
@@ -50,25 +50,25 @@ impl Destination {
     }
 
     pub(super) fn batch_ended(&mut self, number: u64, result: BatchEnd, last: bool) {
-        let key = self.slots.ended(number, last);
+        let key = self.sessions.ended(number, last);
         if last {
-            let left = self.slots.gave_back(number);
+            let left = self.sessions.take_unfinished(number);
             self.read_again(left);
         }
         // Recipients that were in flight during the last reroute sweep still have to be moved.
-        self.must_move |= !self.goals.is_empty();
+        self.must_move |= !self.reroute_targets.is_empty();
         match (result, key) {
             (BatchEnd::Reported { later: Some(later) }, Some(key)) => {
-                self.feed.note(key.group, later);
+                self.reader.add_work(key.group, later);
             }
-            (BatchEnd::Reported { .. }, _) | (BatchEnd::SetAside, None) => {}
-            (BatchEnd::SetAside, Some(key)) => {
-                self.set_aside = true;
-                self.feed.set_aside(key.group, key.due, &key.recipients);
+            (BatchEnd::Reported { .. }, _) | (BatchEnd::JobPaused, None) => {}
+            (BatchEnd::JobPaused, Some(key)) => {
+                self.has_paused = true;
+                self.reader.skip_paused(key.group, key.due, &key.recipients);
             }
             (BatchEnd::NotTried, key) => self.read_again(key),
             (BatchEnd::Lost, _) => {
-                self.feed.rewind();
+                self.reader.rewind();
                 self.read_hold = Some(monotonic() + PAUSE);
             }
         }
@@ -76,16 +76,16 @@ impl Destination {
 
     /// Schedules unfinished batches to be read again. Earlier rows are not re-read, because most of
     /// the queue may belong to a paused job.
-    fn read_again(&mut self, left: impl IntoIterator<Item = Task>) {
-        for Task { group, due: at, recipients } in left {
+    fn read_again(&mut self, left: impl IntoIterator<Item = AssignedBatch>) {
+        for AssignedBatch { group, due: at, recipients } in left {
             let message = recipients.first().map(|(message, _)| *message);
-            self.feed.note(group, Start { at, message });
+            self.reader.add_work(group, DueCursor { at, message });
         }
     }
 
     pub(super) fn session_gone(&mut self, number: u64, end: SessionEnd, ctx: &mut Context<Self>) {
         // The session reported no result for these batches.
-        let left = self.slots.remove(number);
+        let left = self.sessions.remove(number);
         let had_batch = !left.is_empty();
         self.read_again(left);
         let has_waited = self.ready.is_empty() || self.message_hold.is_some();
@@ -94,7 +94,7 @@ impl Destination {
             // Not a failure: the server timed out an idle connection while there was nothing to
             // send.
             SessionEnd::Unused { .. } if has_waited && !had_batch => {}
-            SessionEnd::Held { until } => self.connect_hold = Some(until),
+            SessionEnd::Throttled { until } => self.connect_hold = Some(until),
             SessionEnd::Failed { failure, path, .. } | SessionEnd::Unused { failure, path } => {
                 self.failed(failure, path, ctx);
             }
@@ -103,12 +103,12 @@ impl Destination {
                 self.record(&outcome, &path);
                 if let Some(host) = host {
                     let until = self.skipped_until();
-                    self.hosts.skip(host, until, Some(outcome));
+                    self.skipped_hosts.skip(host, until, Some(outcome));
                 }
             }
         }
-        if self.slots.len() == 0 && self.reach == Reach::Open {
-            self.reach = Reach::Probing;
+        if self.sessions.len() == 0 && self.reachability == Reachability::Open {
+            self.reachability = Reachability::Probing;
         }
     }
 
@@ -116,19 +116,19 @@ impl Destination {
     pub(super) fn failed(
         &mut self,
         failure: QueueFailure,
-        path: Box<Path>,
+        path: Box<DeliveryPath>,
         ctx: &mut Context<Self>,
     ) {
         // If the queue is already deferred, another connection has reported the same failure.
-        let waits = self.reach.until().is_some();
-        if waits && (!failure.bounces_all() || !failure.is_ordered() || self.sweeping) {
+        let waits = self.reachability.until().is_some();
+        if waits && (!failure.bounces_all() || !failure.is_from_pattern() || self.sweeping) {
             return;
         }
         let outcome = failure.outcome();
         let text = if outcome.reply.is_empty() { &outcome.reason } else { &outcome.reply };
         let now = Timestamp::now();
         let jitter = rand::random();
-        if self.slots.working() > 0 && !failure.is_ordered() {
+        if self.sessions.working() > 0 && !failure.is_from_pattern() {
             // Other sessions are working, so the server may just be limiting concurrent
             // connections.
             self.env.board.failed(&self.queue, now, text, None);
@@ -150,13 +150,17 @@ impl Destination {
         };
         // A back-off retry interval must not extend past the end of back-off mode.
         let until = self.mode_until.map_or(now + wait, |end| end.min(now + wait));
-        self.reach = if failure.is_ordered() { Reach::Told(until) } else { Reach::Waiting(until) };
+        self.reachability = if failure.is_from_pattern() {
+            Reachability::DeferredByPattern(until)
+        } else {
+            Reachability::Waiting(until)
+        };
         if self.settings.retry_upon_new_mail {
             let is_unreached =
                 matches!(failure, QueueFailure::Retry(_) | QueueFailure::RetryDns(_));
             match is_unreached {
                 true => self.env.eager.put(&self.queue, monotonic()),
-                false => self.env.eager.free(&self.queue),
+                false => self.env.eager.remove(&self.queue),
             }
         }
         let retry_at = (!failure.bounces_all()).then_some(until);
@@ -164,7 +168,7 @@ impl Destination {
         tracing::info!("{}: {text}", self.queue);
         // A skipped host's refusal already has an accounting record, and no host has been contacted
         // since.
-        let is_known = path.destination_ip.is_empty() && self.hosts.have_said(outcome);
+        let is_known = path.destination_ip.is_empty() && self.skipped_hosts.has_refusal(outcome);
         if !failure.bounces_all() && !is_known {
             self.record(&failure.while_waiting(), &path);
         }
@@ -172,11 +176,11 @@ impl Destination {
     }
 
     /// Writes the `tq` accounting record for a failure of the whole queue.
-    fn record(&self, outcome: &Outcome, path: &Path) {
+    fn record(&self, outcome: &Outcome, path: &DeliveryPath) {
         let now = Timestamp::now();
         let row = record::of_queue(&self.config, &self.settings, &self.queue, path, outcome, now);
         let led: Vec<GroupId> = self.env.work.led().into_iter().map(|(group, _)| group).collect();
-        let of_queue = self.feed.groups().into_iter().find(|group| led.contains(group));
+        let of_queue = self.reader.groups().into_iter().find(|group| led.contains(group));
         let (Some(row), Some(group)) = (row, of_queue) else { return };
         let work = Arc::clone(&self.env.work);
         let recording = async move {

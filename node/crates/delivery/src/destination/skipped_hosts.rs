@@ -17,11 +17,11 @@ struct Skipped {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Hosts {
+pub(super) struct SkippedHosts {
     skipped: Vec<Skipped>,
 }
 
-impl Hosts {
+impl SkippedHosts {
     /// Skips `host` until the given time.
     pub(super) fn skip(&mut self, host: SocketAddr, until: Instant, refusal: Option<Outcome>) {
         self.skipped.retain(|known| known.host != host);
@@ -31,7 +31,7 @@ impl Hosts {
     }
 
     /// Whether one of the skipped hosts refused mail with this outcome.
-    pub(super) fn have_said(&self, outcome: &Outcome) -> bool {
+    pub(super) fn has_refusal(&self, outcome: &Outcome) -> bool {
         self.skipped.iter().any(|known| known.refusal.as_ref() == Some(outcome))
     }
 

@@ -11,14 +11,14 @@ use convoy_config::settings::Rate;
 
 /// The burst size of a rate limit (recipients or bytes) is its per-period allowance divided by
 /// this. The rest of the period is slowed down to compensate.
-const STEP_PART: u64 = 50;
+const BURST_DIVISOR: u64 = 50;
 
 /// The name of a cluster-wide limit: a directive and the object that it applies to. Nodes identify
 /// limits to each other by this text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(Arc<str>);
+pub struct LimitKey(Arc<str>);
 
-impl Key {
+impl LimitKey {
     /// The key of a limit on one queue.
     #[must_use]
     pub fn of_queue(directive: &str, queue: &QueueName) -> Self {
@@ -56,7 +56,7 @@ impl Key {
     }
 }
 
-impl fmt::Display for Key {
+impl fmt::Display for LimitKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
@@ -64,7 +64,7 @@ impl fmt::Display for Key {
 
 /// What a limit counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Measure {
+pub enum LimitKind {
     /// Concurrent connections.
     Places,
     /// Events per period, spaced evenly.
@@ -81,44 +81,44 @@ pub enum Measure {
 /// A node with `n` units of a rate sends at most `n` events in any period, regardless of its
 /// history, so the shares add up to the whole limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Bound {
+pub struct LimitSpec {
     /// The name of the limit.
-    pub key: Key,
+    pub key: LimitKey,
     /// What the limit counts.
-    pub measure: Measure,
+    pub measure: LimitKind,
     /// The total for the whole cluster; never 0.
     pub units: u64,
     /// The period of a rate limit; zero for a connection limit.
     pub period: Duration,
 }
 
-impl Bound {
+impl LimitSpec {
     /// A limit on connections.
-    pub fn places(key: Key, limit: u32) -> Self {
+    pub fn connections(key: LimitKey, limit: u32) -> Self {
         let units = u64::from(limit).max(1);
-        Self { key, measure: Measure::Places, units, period: Duration::ZERO }
+        Self { key, measure: LimitKind::Places, units, period: Duration::ZERO }
     }
 
     /// A limit on events per period.
-    pub fn events(key: Key, rate: Rate) -> Self {
+    pub fn events(key: LimitKey, rate: Rate) -> Self {
         let units = rate.events.max(1);
-        let step = (units / STEP_PART).max(1);
-        let gap = rate.period.mul_f64(precise(step) / precise(units));
-        Self { key, measure: Measure::Events { step, gap }, units, period: rate.period }
+        let step = (units / BURST_DIVISOR).max(1);
+        let gap = rate.period.mul_f64(to_f64(step) / to_f64(units));
+        Self { key, measure: LimitKind::Events { step, gap }, units, period: rate.period }
     }
 
     /// The burst size; unlimited for a connection limit.
-    pub(crate) const fn step(&self) -> u64 {
+    pub(crate) const fn burst(&self) -> u64 {
         match self.measure {
-            Measure::Places => u64::MAX,
-            Measure::Events { step, .. } => step,
+            LimitKind::Places => u64::MAX,
+            LimitKind::Events { step, .. } => step,
         }
     }
 
     /// The sustained rate of a node that has `share` units, or `None` if the share is too small for
     /// any event.
-    pub fn pace(&self, share: u64) -> Option<Rate> {
-        let Measure::Events { step, .. } = self.measure else { return None };
+    pub fn sustained_rate(&self, share: u64) -> Option<Rate> {
+        let LimitKind::Events { step, .. } = self.measure else { return None };
         let events = (share + 1).checked_sub(step).filter(|events| *events > 0)?;
         Some(Rate { events, period: self.period })
     }
@@ -126,7 +126,7 @@ impl Bound {
 
 /// Converts to `f64`, which is exact because limits are far below 2^53.
 #[expect(clippy::cast_precision_loss, reason = "configured limits are far below 2^53")]
-pub(crate) const fn precise(number: u64) -> f64 {
+pub(crate) const fn to_f64(number: u64) -> f64 {
     number as f64
 }
 
@@ -138,21 +138,22 @@ mod tests {
     fn burst_size_and_sustained_rate_add_up_to_the_share() {
         for events in [1, 3, 49, 50, 99, 1000, 100_000] {
             let rate = Rate { events, period: Duration::from_secs(3600) };
-            let bound = Bound::events(Key::from_text("k"), rate);
+            let bound = LimitSpec::events(LimitKey::from_text("k"), rate);
             for share in 1..=events.min(2000) {
-                let Some(pace) = bound.pace(share) else { continue };
-                assert_eq!(pace.events + bound.step() - 1, share);
+                let Some(pace) = bound.sustained_rate(share) else { continue };
+                assert_eq!(pace.events + bound.burst() - 1, share);
             }
-            assert!(bound.pace(events).is_some() && bound.pace(0).is_none());
+            assert!(bound.sustained_rate(events).is_some() && bound.sustained_rate(0).is_none());
         }
     }
 
     #[test]
     fn keys_name_the_directive_and_its_object() {
         let queue: QueueName = "x.example/v".parse().unwrap();
-        assert_eq!(Key::of_queue("max-msg-rate", &queue).as_str(), "max-msg-rate x.example/v");
-        assert_eq!(Key::of_vmta("max-smtp-out", "v").as_str(), "max-smtp-out */v");
-        let key = Key::of_host("mx-connection-limit", "mx.example", "10.0.0.1".parse().unwrap());
+        assert_eq!(LimitKey::of_queue("max-msg-rate", &queue).as_str(), "max-msg-rate x.example/v");
+        assert_eq!(LimitKey::of_vmta("max-smtp-out", "v").as_str(), "max-smtp-out */v");
+        let key =
+            LimitKey::of_host("mx-connection-limit", "mx.example", "10.0.0.1".parse().unwrap());
         assert_eq!(key.as_str(), "mx-connection-limit mx.example/* 10.0.0.1");
     }
 }

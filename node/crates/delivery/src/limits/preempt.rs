@@ -5,7 +5,7 @@ use tokio::sync::watch;
 
 /// What the holder of a connection slot must do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Stage {
+pub(crate) enum PreemptStage {
     /// Keep running.
     #[default]
     Stay,
@@ -17,18 +17,18 @@ pub(crate) enum Stage {
 
 /// The preemption signal for the holder of a permit.
 #[derive(Debug, Default)]
-pub(super) struct Recall {
-    stage: watch::Sender<Stage>,
+pub(super) struct Preemption {
+    stage: watch::Sender<PreemptStage>,
     /// The priority of the holder's queue.
     pub(super) priority: Priority,
 }
 
-impl Recall {
+impl Preemption {
     pub(super) fn new(priority: Priority) -> Self {
         Self { stage: watch::Sender::default(), priority }
     }
 
-    pub(super) fn raise(&self, stage: Stage) {
+    pub(super) fn raise(&self, stage: PreemptStage) {
         self.stage.send_if_modified(|old| {
             let higher = stage > *old;
             *old = stage.max(*old);
@@ -36,12 +36,12 @@ impl Recall {
         });
     }
 
-    pub(super) fn stage(&self) -> Stage {
+    pub(super) fn stage(&self) -> PreemptStage {
         *self.stage.borrow()
     }
 
     /// Resolves when preemption reaches the stage `least` or a later one.
-    pub(super) async fn raised(&self, least: Stage) {
+    pub(super) async fn raised(&self, least: PreemptStage) {
         let mut stage = self.stage.subscribe();
         // Never fails: `self` owns the sender.
         drop(stage.wait_for(|stage| *stage >= least).await);

@@ -7,21 +7,21 @@ use convoy_config::settings::Rate;
 
 /// After a late wake-up, the limiter may catch up by the period divided by this number, clamped to
 /// the two bounds below.
-const SLACK_PART: u32 = 100;
+const SLACK_DIVISOR: u32 = 100;
 const SLACK_MIN: Duration = Duration::from_millis(5);
 const SLACK_MAX: Duration = Duration::from_millis(100);
 /// Safety factor for a receiver whose clock runs slower than this node's.
-const CLOCKS: f64 = 1.002;
+const CLOCK_DRIFT: f64 = 1.002;
 
 /// Spaces events evenly, so that no window of one period holds more than the limit. The exception
 /// is a burst of several events, which is allowed as a whole and paid off afterwards.
 #[derive(Debug)]
-pub struct Pace {
+pub struct RateLimiter {
     rate: Rate,
     next: Instant,
 }
 
-impl Pace {
+impl RateLimiter {
     /// Creates a limiter whose first event is allowed at `next`.
     pub const fn new(rate: Rate, next: Instant) -> Self {
         Self { rate, next }
@@ -32,9 +32,10 @@ impl Pace {
         if rate == self.rate {
             return;
         }
-        let events = self.next.saturating_duration_since(now).as_secs_f64() / self.each_s();
+        let events =
+            self.next.saturating_duration_since(now).as_secs_f64() / self.seconds_per_event();
         self.rate = rate;
-        self.next = self.next.min(now) + duration(self.each_s() * events);
+        self.next = self.next.min(now) + duration(self.seconds_per_event() * events);
     }
 
     /// Allows no event before `at`.
@@ -60,23 +61,23 @@ impl Pace {
     }
 
     /// Refunds `events` that did not happen after all.
-    pub(crate) fn give_back(&mut self, events: u32) {
+    pub(crate) fn refund(&mut self, events: u32) {
         self.next = self.next.checked_sub(self.cost(events)).unwrap_or(self.next);
     }
 
     fn slack(&self) -> Duration {
-        (self.rate.period / SLACK_PART).clamp(SLACK_MIN, SLACK_MAX)
+        (self.rate.period / SLACK_DIVISOR).clamp(SLACK_MIN, SLACK_MAX)
     }
 
     fn cost(&self, events: u32) -> Duration {
-        duration(self.each_s() * f64::from(events))
+        duration(self.seconds_per_event() * f64::from(events))
     }
 
     /// The cost of one event in seconds. This is a float because one byte may cost less than a
     /// nanosecond.
-    fn each_s(&self) -> f64 {
-        let seconds = (self.rate.period + self.slack()).as_secs_f64() * CLOCKS;
-        seconds / super::precise(self.rate.events.max(1))
+    fn seconds_per_event(&self) -> f64 {
+        let seconds = (self.rate.period + self.slack()).as_secs_f64() * CLOCK_DRIFT;
+        seconds / super::to_f64(self.rate.events.max(1))
     }
 }
 
@@ -90,7 +91,7 @@ mod tests {
 
     use super::*;
 
-    fn take(pace: &mut Pace, events: u32, now: Instant) -> Result<(), Instant> {
+    fn take(pace: &mut RateLimiter, events: u32, now: Instant) -> Result<(), Instant> {
         pace.ready(now)?;
         pace.charge(events, now);
         Ok(())
@@ -99,7 +100,8 @@ mod tests {
     /// Counts the events allowed within `seconds` when polling every `step_ms`.
     fn taken(events: u64, period_s: u64, seconds: u64, step_ms: u64) -> u64 {
         let start = monotonic();
-        let mut pace = Pace::new(Rate { events, period: Duration::from_secs(period_s) }, start);
+        let mut pace =
+            RateLimiter::new(Rate { events, period: Duration::from_secs(period_s) }, start);
         let steps = seconds * 1000 / step_ms;
         (0..steps)
             .filter(|i| take(&mut pace, 1, start + Duration::from_millis(i * step_ms)).is_ok())
@@ -118,7 +120,7 @@ mod tests {
     #[test]
     fn a_burst_is_paid_off_afterwards() {
         let now = monotonic();
-        let mut pace = Pace::new(Rate { events: 60, period: Duration::from_secs(60) }, now);
+        let mut pace = RateLimiter::new(Rate { events: 60, period: Duration::from_secs(60) }, now);
         assert!(take(&mut pace, 30, now).is_ok());
         let when = take(&mut pace, 1, now).unwrap_err();
         assert!(when >= now + Duration::from_secs(29), "{:?}", when - now);
@@ -128,12 +130,12 @@ mod tests {
     #[test]
     fn refunded_events_cost_nothing() {
         let now = monotonic();
-        let mut pace = Pace::new(Rate { events: 60, period: Duration::from_secs(60) }, now);
+        let mut pace = RateLimiter::new(Rate { events: 60, period: Duration::from_secs(60) }, now);
         assert!(take(&mut pace, 30, now).is_ok());
-        pace.give_back(20);
+        pace.refund(20);
         let left = pace.next() - now;
         assert!(left > Duration::from_secs(9) && left < Duration::from_secs(11), "{left:?}");
-        pace.give_back(10);
+        pace.refund(10);
         assert!(take(&mut pace, 1, now + Duration::from_millis(1)).is_ok());
     }
 
@@ -141,7 +143,7 @@ mod tests {
     fn large_volumes_are_counted_to_the_byte() {
         let now = monotonic();
         let (tib, hour) = (1 << 40, Duration::from_secs(3600));
-        let mut pace = Pace::new(Rate { events: tib, period: hour }, now);
+        let mut pace = RateLimiter::new(Rate { events: tib, period: hour }, now);
         for _ in 0..1024 {
             pace.charge(1 << 30, now);
         }
@@ -153,7 +155,7 @@ mod tests {
     fn a_debt_is_paid_at_the_new_rate() {
         let now = monotonic();
         let minute = Duration::from_secs(60);
-        let mut pace = Pace::new(Rate { events: 60, period: minute }, now);
+        let mut pace = RateLimiter::new(Rate { events: 60, period: minute }, now);
         assert!(take(&mut pace, 10, now).is_ok());
         pace.set_rate(Rate { events: 6, period: minute }, now);
         assert!(pace.next() >= now + Duration::from_secs(100));

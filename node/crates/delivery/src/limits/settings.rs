@@ -6,65 +6,68 @@ use convoy_base::id::QueueName;
 use convoy_config::settings::{DeliveryType, PerSource, Rate};
 use convoy_config::{Config, DomainSettings};
 
-use super::key::{Bound, Key};
+use super::key::{LimitKey, LimitSpec};
 
 /// The limits of a queue that apply regardless of the source address.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OfQueue {
+pub(crate) struct QueueLimits {
     /// Limits on concurrent connections.
-    pub(crate) places: Vec<Bound>,
+    pub(crate) connections: Vec<LimitSpec>,
     /// Limits on the rate of new connections.
-    pub(crate) connects: Vec<Bound>,
+    pub(crate) connects: Vec<LimitSpec>,
     /// The rate limits that a connection is charged to before its source address is chosen. If
     /// source addresses have their own limits, `max-connect-rate` is instead charged once an
     /// address is available.
-    pub(crate) counted_here: Vec<Bound>,
+    pub(crate) charged_upfront: Vec<LimitSpec>,
     /// Limits on the rate of recipients attempted.
-    pub(crate) messages: Vec<Bound>,
+    pub(crate) messages: Vec<LimitSpec>,
     /// The maximum number of recipients in one transaction.
-    pub(crate) step: usize,
+    pub(crate) batch_max: usize,
     /// Limits on the rate of bytes delivered.
-    pub(crate) volumes: Vec<Bound>,
+    pub(crate) volumes: Vec<LimitSpec>,
     /// Whether any limit, including those of source addresses, depends on message size.
-    pub(crate) weighs: bool,
+    pub(crate) needs_sizes: bool,
 }
 
-impl OfQueue {
+impl QueueLimits {
     pub(crate) fn new(config: &Config, settings: &DomainSettings, queue: &QueueName) -> Self {
         // A pseudo-queue sends nothing, so it is not charged to its virtual MTA's limits.
         let sends = settings.delivery_type != DeliveryType::Aside;
         let vmta = config.vmtas.get(&queue.vmta).filter(|_| sends);
-        let of_queue = |directive| Key::of_queue(directive, queue);
-        let of_vmta = |directive| Key::of_vmta(directive, &queue.vmta);
-        let places = settings.max_smtp_out.map(|n| Bound::places(of_queue("max-smtp-out"), n));
+        let of_queue = |directive| LimitKey::of_queue(directive, queue);
+        let of_vmta = |directive| LimitKey::of_vmta(directive, &queue.vmta);
+        let places =
+            settings.max_smtp_out.map(|n| LimitSpec::connections(of_queue("max-smtp-out"), n));
         let all = vmta.and_then(|vmta| vmta.max_smtp_out);
-        let all = all.map(|n| Bound::places(of_vmta("max-smtp-out"), n));
+        let all = all.map(|n| LimitSpec::connections(of_vmta("max-smtp-out"), n));
         let connects = settings.max_connect_rate;
-        let connects = connects.map(|r| Bound::events(of_queue("max-connect-rate"), r));
+        let connects = connects.map(|r| LimitSpec::events(of_queue("max-connect-rate"), r));
         let interval = settings.smtp_out_rampup_interval;
         let one = Rate { events: 1, period: interval };
-        let rampup = || Bound::events(of_queue("smtp-out-rampup-interval"), one);
+        let rampup = || LimitSpec::events(of_queue("smtp-out-rampup-interval"), one);
         let rampup = (!interval.is_zero()).then(rampup);
-        let messages = settings.max_msg_rate.map(|r| Bound::events(of_queue("max-msg-rate"), r));
+        let messages =
+            settings.max_msg_rate.map(|r| LimitSpec::events(of_queue("max-msg-rate"), r));
         let mails = vmta.and_then(|vmta| vmta.max_smtp_msg_rate);
-        let mails = mails.map(|rate| Bound::events(of_vmta("max-smtp-msg-rate"), rate));
+        let mails = mails.map(|rate| LimitSpec::events(of_vmta("max-smtp-msg-rate"), rate));
         let messages: Vec<_> = messages.into_iter().chain(mails).collect();
-        let of_sources = OfSources::new(settings, queue);
-        let steps = messages.iter().map(Bound::step).chain(of_sources.steps());
+        let of_sources = SourceLimits::new(settings, queue);
+        let steps = messages.iter().map(LimitSpec::burst).chain(of_sources.bursts());
         let step = steps.fold(u64::from(settings.max_rcpt_per_transaction.max(1)), u64::min);
         let volume = settings.max_data_volume_rate;
-        let volume = volume.map(|rate| Bound::events(of_queue("max-data-volume-rate"), rate));
+        let volume = volume.map(|rate| LimitSpec::events(of_queue("max-data-volume-rate"), rate));
         let bytes = vmta.and_then(|vmta| vmta.max_smtp_data_volume_rate);
-        let bytes = bytes.map(|rate| Bound::events(of_vmta("max-smtp-data-volume-rate"), rate));
+        let bytes = bytes.map(|rate| LimitSpec::events(of_vmta("max-smtp-data-volume-rate"), rate));
         let volumes: Vec<_> = volume.into_iter().chain(bytes).collect();
         let at_once = connects.clone().filter(|_| !of_sources.any());
         Self {
-            places: places.into_iter().chain(all).collect(),
+            connections: places.into_iter().chain(all).collect(),
             connects: connects.into_iter().collect(),
-            counted_here: at_once.into_iter().chain(rampup).collect(),
+            charged_upfront: at_once.into_iter().chain(rampup).collect(),
             messages,
-            step: usize::try_from(step).unwrap_or(usize::MAX),
-            weighs: !(volumes.is_empty() && settings.source_ip_max_data_volume_rate.is_empty()),
+            batch_max: usize::try_from(step).unwrap_or(usize::MAX),
+            needs_sizes: !(volumes.is_empty()
+                && settings.source_ip_max_data_volume_rate.is_empty()),
             volumes,
         }
     }
@@ -72,12 +75,12 @@ impl OfQueue {
 
 /// The limits that a queue has for each of its source addresses.
 #[derive(Clone, Debug)]
-pub(crate) struct OfSources<'a> {
+pub(crate) struct SourceLimits<'a> {
     settings: &'a DomainSettings,
     queue: &'a QueueName,
 }
 
-impl<'a> OfSources<'a> {
+impl<'a> SourceLimits<'a> {
     pub(crate) const fn new(settings: &'a DomainSettings, queue: &'a QueueName) -> Self {
         Self { settings, queue }
     }
@@ -92,65 +95,65 @@ impl<'a> OfSources<'a> {
     }
 
     /// Limits on concurrent connections from `source`.
-    pub(crate) fn places(&self, source: IpAddr) -> Vec<Bound> {
+    pub(crate) fn connections(&self, source: IpAddr) -> Vec<LimitSpec> {
         let limit = self.settings.source_ip_max_smtp_out.of(source);
-        let key = || Key::of_source("source-ip-max-smtp-out", self.queue, source);
-        limit.map(|n| Bound::places(key(), n)).into_iter().collect()
+        let key = || LimitKey::of_source("source-ip-max-smtp-out", self.queue, source);
+        limit.map(|n| LimitSpec::connections(key(), n)).into_iter().collect()
     }
 
     /// Limits on the rate of new connections from `source`.
-    pub(crate) fn connects(&self, source: IpAddr) -> Vec<Bound> {
+    pub(crate) fn connects(&self, source: IpAddr) -> Vec<LimitSpec> {
         self.rate("source-ip-max-connect-rate", &self.settings.source_ip_max_connect_rate, source)
     }
 
     /// Limits on the rate of recipients attempted from `source`.
-    pub(crate) fn messages(&self, source: IpAddr) -> Vec<Bound> {
+    pub(crate) fn messages(&self, source: IpAddr) -> Vec<LimitSpec> {
         self.rate("source-ip-max-msg-rate", &self.settings.source_ip_max_msg_rate, source)
     }
 
     /// Limits on the rate of bytes delivered from `source`.
-    pub(crate) fn volumes(&self, source: IpAddr) -> Vec<Bound> {
+    pub(crate) fn volumes(&self, source: IpAddr) -> Vec<LimitSpec> {
         let rates = &self.settings.source_ip_max_data_volume_rate;
         self.rate("source-ip-max-data-volume-rate", rates, source)
     }
 
-    fn rate(&self, directive: &str, rates: &PerSource<Rate>, source: IpAddr) -> Vec<Bound> {
-        let key = || Key::of_source(directive, self.queue, source);
-        rates.of(source).map(|rate| Bound::events(key(), rate)).into_iter().collect()
+    fn rate(&self, directive: &str, rates: &PerSource<Rate>, source: IpAddr) -> Vec<LimitSpec> {
+        let key = || LimitKey::of_source(directive, self.queue, source);
+        rates.of(source).map(|rate| LimitSpec::events(key(), rate)).into_iter().collect()
     }
 
     /// The burst size of each per-source message rate, which caps the recipients in one
     /// transaction.
-    fn steps(&self) -> Vec<u64> {
+    fn bursts(&self) -> Vec<u64> {
         let rates = self.settings.source_ip_max_msg_rate.values();
-        rates.map(|rate| Bound::events(Key::from_text(""), rate).step()).collect()
+        rates.map(|rate| LimitSpec::events(LimitKey::from_text(""), rate).burst()).collect()
     }
 }
 
 /// The connection limits of one remote host, per source address and across all queues.
 #[derive(Clone, Debug)]
-pub(crate) struct OfHost(Vec<HostLimit>);
+pub(crate) struct RemoteHostLimits(Vec<HostLimit>);
 
 #[derive(Clone, Debug)]
 struct HostLimit {
     directive: &'static str,
     /// The host's name or address.
     host: String,
-    most: u32,
+    max: u32,
 }
 
-impl OfHost {
+impl RemoteHostLimits {
     pub(crate) fn new(config: &Config, host: &str, address: IpAddr) -> Self {
         let limits = &config.host_limits;
-        let by_name = limits.of_name(host).map(|most| HostLimit {
+        let by_name = limits.of_name(host).map(|max| HostLimit {
             directive: "mx-connection-limit",
             host: host.to_owned(),
-            most,
+            max,
         });
-        let by_address = limits.of_address(address).map(|most| HostLimit {
+        let by_address = limits.of_address(address).map(|max| HostLimit {
             directive: "ip-connection-limit",
             host: address.to_string(),
-            most,
+            max,
         });
         Self(by_name.into_iter().chain(by_address).collect())
     }
@@ -161,9 +164,9 @@ impl OfHost {
     }
 
     /// Limits on concurrent connections from `source` to the host.
-    pub(crate) fn places(&self, source: IpAddr) -> impl Iterator<Item = Bound> + '_ {
-        self.0.iter().map(move |HostLimit { directive, host, most }| {
-            Bound::places(Key::of_host(directive, host, source), *most)
+    pub(crate) fn connections(&self, source: IpAddr) -> impl Iterator<Item = LimitSpec> + '_ {
+        self.0.iter().map(move |HostLimit { directive, host, max }| {
+            LimitSpec::connections(LimitKey::of_host(directive, host, source), *max)
         })
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use convoy_base::clock::Instant;
 use tokio::sync::watch;
 
-use super::key::{Bound, Key};
+use super::key::{LimitKey, LimitSpec};
 
 /// A node's current usage of a limit, and its demand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,10 +34,10 @@ pub struct Share {
 }
 
 /// Divides cluster-wide limits between the nodes.
-pub trait Shared: Send + Sync + fmt::Debug + 'static {
+pub trait LimitAllocator: Send + Sync + fmt::Debug + 'static {
     /// Records this node's usage of `bound` and returns its share. This call is cheap and does no
     /// network I/O.
-    fn share(&self, bound: &Bound, usage: Usage, now: Instant) -> Share;
+    fn share(&self, bound: &LimitSpec, usage: Usage, now: Instant) -> Share;
 
     /// A watch that changes whenever shares have changed.
     fn changed(&self) -> watch::Receiver<u64>;
@@ -45,18 +45,18 @@ pub trait Shared: Send + Sync + fmt::Debug + 'static {
 
 /// The allocator of a standalone node, which gets the whole of every limit.
 #[derive(Debug)]
-pub struct Alone {
+pub struct LocalAllocator {
     changed: watch::Sender<u64>,
 }
 
-impl Default for Alone {
+impl Default for LocalAllocator {
     fn default() -> Self {
         Self { changed: watch::Sender::new(0) }
     }
 }
 
-impl Shared for Alone {
-    fn share(&self, bound: &Bound, _: Usage, _: Instant) -> Share {
+impl LimitAllocator for LocalAllocator {
+    fn share(&self, bound: &LimitSpec, _: Usage, _: Instant) -> Share {
         Share { units: bound.units, held: u64::MAX, ready_at: None }
     }
 
@@ -66,10 +66,10 @@ impl Shared for Alone {
 }
 
 /// How long the demand of a refused request stays valid unless it is renewed.
-pub(super) const WISH: Duration = Duration::from_secs(5);
+pub(super) const DEMAND_TTL: Duration = Duration::from_secs(5);
 
 /// Exposes the limit's name for display.
-impl AsRef<str> for Key {
+impl AsRef<str> for LimitKey {
     fn as_ref(&self) -> &str {
         self.as_str()
     }

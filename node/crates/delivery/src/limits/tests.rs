@@ -12,12 +12,12 @@ fn config(total: u32, vmta: u32) -> Config {
 }
 
 fn limits(config: &Config) -> Limits {
-    Limits::new(config, Arc::new(Alone::default()))
+    Limits::new(config, Arc::new(LocalAllocator::default()))
 }
 
-fn bounds(config: &Config, vmta: &str) -> Vec<Bound> {
+fn bounds(config: &Config, vmta: &str) -> Vec<LimitSpec> {
     let queue = QueueName { domain: "x.example".into(), vmta: vmta.into() };
-    OfQueue::new(config, &config.queue(&queue.domain, vmta), &queue).places
+    QueueLimits::new(config, &config.queue(&queue.domain, vmta), &queue).connections
 }
 
 fn now(limits: &Limits, config: &Config, vmta: &str) -> Option<Permit> {
@@ -43,9 +43,9 @@ fn a_lower_limit_takes_effect_as_connections_end() {
     let limits = limits(&many);
     let mut held: Vec<_> = (0..3).map(|_| now(&limits, &many, "v").unwrap()).collect();
     assert!(now(&limits, &one, "v").is_none());
-    limits.settle();
+    limits.rebalance();
     let stages: Vec<_> = held.iter().map(Permit::stage).collect();
-    assert_eq!(stages, [Stage::Stay, Stage::Finish, Stage::Finish]);
+    assert_eq!(stages, [PreemptStage::Stay, PreemptStage::Finish, PreemptStage::Finish]);
     held.truncate(1);
     assert!(now(&limits, &one, "v").is_none(), "one permit is still held");
     held.clear();
@@ -94,7 +94,7 @@ fn a_higher_priority_gets_the_next_connection_under_either_limit() {
         let held = limits.acquire(&bounds, 1, priority(10)).now_or_never().unwrap();
         let mut first = Box::pin(limits.acquire(&bounds, 1, priority(10)));
         assert!(first.as_mut().now_or_never().is_none());
-        assert_eq!(held.stage(), Stage::Stay, "a waiter of equal priority does not preempt");
+        assert_eq!(held.stage(), PreemptStage::Stay, "a waiter of equal priority does not preempt");
         let mut higher = Box::pin(limits.acquire(&bounds, 1, priority(60)));
         // The first waiter may hold a slot of the virtual MTA, and must give it up.
         for _ in 0..2 {
@@ -102,7 +102,7 @@ fn a_higher_priority_gets_the_next_connection_under_either_limit() {
             assert!(first.as_mut().now_or_never().is_none());
         }
         assert!(higher.as_mut().now_or_never().is_none());
-        assert_eq!(held.stage(), Stage::Finish, "{total} {vmta}");
+        assert_eq!(held.stage(), PreemptStage::Finish, "{total} {vmta}");
         drop(held);
         assert!(first.as_mut().now_or_never().is_none());
         assert!(higher.as_mut().now_or_never().is_some(), "{total} {vmta}");
@@ -115,7 +115,7 @@ fn a_lower_total_takes_effect_as_connections_end() {
     let held: Vec<_> = (0..2).map(|_| now(&limits, &config(2, 9), "v").unwrap()).collect();
     limits.reconfigure(&config(1, 9));
     let stages: Vec<_> = held.iter().map(Permit::stage).collect();
-    assert_eq!(stages, [Stage::Stay, Stage::Finish]);
+    assert_eq!(stages, [PreemptStage::Stay, PreemptStage::Finish]);
     limits.reconfigure(&config(3, 9));
     assert!(now(&limits, &config(3, 9), "v").is_some());
 }
@@ -125,23 +125,23 @@ fn rate_limit_state_persists_between_callers() {
     let rate = convoy_config::settings::Rate { events: 1, period: Duration::from_secs(1200) };
     let config = config(1, 1);
     let limits = limits(&config);
-    let bound = [Bound::events(Key::from_text("max-msg-rate x/v"), rate)];
+    let bound = [LimitSpec::events(LimitKey::from_text("max-msg-rate x/v"), rate)];
     let start = monotonic();
     assert_eq!(limits.ready(&bound, start), Ok(()), "checking does not charge");
     assert_eq!(limits.spend(&bound, 1, start), Ok(()));
     assert!(limits.ready(&bound, start).is_err());
     let when = limits.spend(&bound, 1, start).unwrap_err();
     assert!(when >= start + rate.period);
-    limits.book.settle(start + rate.period / 2);
+    limits.shared_usage.rebalance(start + rate.period / 2);
     assert!(limits.spend(&bound, 1, start + rate.period / 2).is_err());
 }
 
 /// An allocator in which another node holds all units until this node asks for some.
 #[derive(Debug, Default)]
-struct Elsewhere(Mutex<u64>, Alone);
+struct RemoteAllocator(Mutex<u64>, LocalAllocator);
 
-impl Shared for Elsewhere {
-    fn share(&self, _: &Bound, usage: Usage, now: Instant) -> Share {
+impl LimitAllocator for RemoteAllocator {
+    fn share(&self, _: &LimitSpec, usage: Usage, now: Instant) -> Share {
         let mut asked = self.0.lock();
         let wanted = usage.wanted_until.is_none_or(|until| until > now);
         let units = *asked;
@@ -159,16 +159,17 @@ impl Shared for Elsewhere {
 #[test]
 fn a_source_address_without_a_slot_requests_a_share() {
     let config = config(10, 10);
-    let limits = Limits::new(&config, Arc::new(Elsewhere::default()));
-    let of_source = [Bound::places(Key::from_text("source-ip-max-smtp-out x/v 10.0.0.1"), 2)];
+    let limits = Limits::new(&config, Arc::new(RemoteAllocator::default()));
+    let of_source =
+        [LimitSpec::connections(LimitKey::from_text("source-ip-max-smtp-out x/v 10.0.0.1"), 2)];
     let permit = limits.acquire(&[], 1, Priority::default()).now_or_never().unwrap();
     assert!(!limits.extend(&permit, &of_source), "this node has no share yet");
     assert!(limits.extend(&permit, &of_source), "the failed attempt should have requested a share");
     drop(permit);
     // The demand expires when no caller retries.
     let later = monotonic() + Duration::from_secs(10);
-    limits.book.settle(later);
-    assert!(limits.book.try_take(&of_source, &Arc::default(), later).is_none());
+    limits.shared_usage.rebalance(later);
+    assert!(limits.shared_usage.try_take(&of_source, &Arc::default(), later).is_none());
 }
 
 #[test]
@@ -181,8 +182,8 @@ fn per_source_limits_are_resolved_from_the_settings() {
     .unwrap();
     let queue: QueueName = "x.example".parse().unwrap();
     let settings = config.queue(&queue.domain, &queue.vmta);
-    let limits = OfSources::new(&settings, &queue);
-    let units = |ip: &str| limits.places(ip.parse().unwrap()).first().map(|bound| bound.units);
+    let limits = SourceLimits::new(&settings, &queue);
+    let units = |ip: &str| limits.connections(ip.parse().unwrap()).first().map(|bound| bound.units);
     assert_eq!(units("10.1.2.3"), Some(2));
     assert_eq!(units("10.2.2.3"), Some(5));
     assert_eq!(units("192.0.2.1"), Some(9));
@@ -190,7 +191,7 @@ fn per_source_limits_are_resolved_from_the_settings() {
     let rates = limits.messages("10.2.2.3".parse().unwrap());
     assert_eq!(rates[0].key.as_str(), "source-ip-max-msg-rate x.example/{default} 10.2.2.3");
     assert!(limits.messages("192.0.2.1".parse().unwrap()).is_empty());
-    assert_eq!(OfQueue::new(&config, &settings, &queue).step, 20);
+    assert_eq!(QueueLimits::new(&config, &settings, &queue).batch_max, 20);
 }
 
 #[test]
@@ -198,16 +199,16 @@ fn undelivered_bytes_are_refunded() {
     let config = config(1, 1);
     let limits = limits(&config);
     let rate = convoy_config::settings::Rate { events: 1000, period: Duration::from_secs(3600) };
-    let bounds = || vec![Bound::events(Key::from_text("max-data-volume-rate x/v"), rate)];
+    let bounds = || vec![LimitSpec::events(LimitKey::from_text("max-data-volume-rate x/v"), rate)];
     let now = monotonic();
     let later = now + Duration::from_secs(1);
     // A message larger than the whole hourly allowance is still sent.
     let refused = limits.charge(bounds(), 5000, now).unwrap();
     let when = limits.charge(bounds(), 1, later).unwrap_err();
-    assert!(when <= later + LOOK_AGAIN, "the retry must come soon enough to see a refund");
+    assert!(when <= later + REFUND_POLL, "the retry must come soon enough to see a refund");
     drop(refused);
     let taken = limits.charge(bounds(), 5000, later).unwrap();
-    taken.iter().for_each(Volume::keep);
+    taken.iter().for_each(VolumeCharge::keep);
     drop(taken);
     let much_later = later + Duration::from_secs(4 * 3600);
     assert!(
@@ -227,7 +228,7 @@ fn volumes_and_new_connections_have_limits_of_their_own() {
          <domain y.example>\n max-connect-rate 9/m\n</domain>\n",
     )
     .unwrap();
-    let names = |bounds: &[Bound]| -> Vec<String> {
+    let names = |bounds: &[LimitSpec]| -> Vec<String> {
         bounds.iter().map(|bound| format!("{} {}", bound.key, bound.units)).collect()
     };
     let queue = |name: &str| -> (QueueName, Arc<convoy_config::DomainSettings>) {
@@ -236,20 +237,20 @@ fn volumes_and_new_connections_have_limits_of_their_own() {
         (queue, settings)
     };
     let (name, settings) = queue("x.example/v");
-    let limits = OfQueue::new(&config, &settings, &name);
+    let limits = QueueLimits::new(&config, &settings, &name);
     let expected =
         ["max-data-volume-rate x.example/v 5120", "max-smtp-data-volume-rate */v 1073741824"];
     assert_eq!(names(&limits.volumes), expected);
-    assert!(limits.weighs);
+    assert!(limits.needs_sizes);
     // With per-source limits, the connection rate is charged only once a source address is
     // available.
-    assert_eq!(names(&limits.counted_here), ["smtp-out-rampup-interval x.example/v 1"]);
-    let of_source = OfSources::new(&settings, &name).volumes("10.0.0.1".parse().unwrap());
+    assert_eq!(names(&limits.charged_upfront), ["smtp-out-rampup-interval x.example/v 1"]);
+    let of_source = SourceLimits::new(&settings, &name).volumes("10.0.0.1".parse().unwrap());
     assert_eq!(names(&of_source), ["source-ip-max-data-volume-rate x.example/v 10.0.0.1 1024"]);
     let (name, settings) = queue("y.example");
-    let limits = OfQueue::new(&config, &settings, &name);
-    assert_eq!(names(&limits.counted_here), ["max-connect-rate y.example/{default} 9"]);
-    assert!(!limits.weighs && limits.volumes.is_empty());
+    let limits = QueueLimits::new(&config, &settings, &name);
+    assert_eq!(names(&limits.charged_upfront), ["max-connect-rate y.example/{default} 9"]);
+    assert!(!limits.needs_sizes && limits.volumes.is_empty());
 }
 
 #[test]
@@ -258,8 +259,8 @@ fn a_host_has_limits_for_each_source_address() {
         Config::from_text("mx-connection-limit *.example 3\n ip-connection-limit 192.0.2.0/24 2\n")
             .unwrap();
     let names = |host: &str, address: &str| -> Vec<String> {
-        let limits = OfHost::new(&config, host, address.parse().unwrap());
-        let places = limits.places("10.0.0.1".parse().unwrap());
+        let limits = RemoteHostLimits::new(&config, host, address.parse().unwrap());
+        let places = limits.connections("10.0.0.1".parse().unwrap());
         places.map(|bound| format!("{} {}", bound.key, bound.units)).collect()
     };
     let by_name = "mx-connection-limit mx.example/* 10.0.0.1 3";

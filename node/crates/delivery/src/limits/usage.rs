@@ -12,49 +12,49 @@ use convoy_config::settings::Priority;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::key::{Bound, Key};
-use super::preempt::Recall;
-use super::rate_limiter::Pace;
-use super::shared::{Share, Shared, Usage, WISH};
-use super::wait_queue::Line;
+use super::key::{LimitKey, LimitSpec};
+use super::preempt::Preemption;
+use super::rate_limiter::RateLimiter;
+use super::shared::{DEMAND_TTL, LimitAllocator, Share, Usage};
+use super::wait_queue::WaitQueue;
 
 /// The window over which events are counted to estimate a queue's demand.
 const WINDOW: Duration = Duration::from_secs(4);
 /// Retry interval for a queue whose share of a rate is zero.
-const AGAIN_AFTER: Duration = Duration::from_millis(200);
+const NO_SHARE_RETRY: Duration = Duration::from_millis(200);
 /// Interval at which a rate-limited queue renews its demand with the other nodes.
-const SAY_AGAIN: Duration = Duration::from_secs(2);
+const RENEW_DEMAND_AFTER: Duration = Duration::from_secs(2);
 /// A rate limiter that has been unused for this long and has no debt is dropped.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 
 /// The usage of all active limits.
 #[derive(Debug)]
-pub(super) struct Book {
-    shared: Arc<dyn Shared>,
-    lines: Mutex<Lines>,
+pub(super) struct UsageTable {
+    shared: Arc<dyn LimitAllocator>,
+    state: Mutex<UsageState>,
 }
 
 #[derive(Debug, Default)]
-struct Lines {
-    places: HashMap<Key, Places>,
-    paces: HashMap<Key, Paced>,
+struct UsageState {
+    connections: HashMap<LimitKey, ConnectionLimit>,
+    rates: HashMap<LimitKey, RateLimit>,
     next: u64,
 }
 
 /// The state of one connection limit.
 #[derive(Debug)]
-struct Places {
-    bound: Bound,
-    line: Line,
+struct ConnectionLimit {
+    bound: LimitSpec,
+    queue: WaitQueue,
     /// How many more connections the waiting queue could use.
     more: u64,
     /// A request found no free slot and did not wait, but will retry before this time.
     refused_until: Option<Instant>,
 }
 
-impl Places {
+impl ConnectionLimit {
     fn usage(&self, now: Instant) -> Usage {
-        let (used, waiting) = (self.line.taken(), self.line.waiting());
+        let (used, waiting) = (self.queue.taken(), self.queue.waiting());
         let refused_until = self.refused_until.filter(|until| *until > now);
         let (more, wanted_until) = match (waiting, refused_until) {
             (0, None) => (0, None),
@@ -66,54 +66,54 @@ impl Places {
         Usage { used, wanted: used + more, wanted_until, busy_until: None }
     }
 
-    fn share(&self, shared: &dyn Shared, now: Instant) -> Share {
+    fn share(&self, shared: &dyn LimitAllocator, now: Instant) -> Share {
         let usage = self.usage(now);
         shared.share(&self.bound, usage, now)
     }
 
     fn is_idle(&self, now: Instant) -> bool {
         let is_wanted = self.refused_until.is_some_and(|until| until > now);
-        self.line.taken() == 0 && self.line.waiting() == 0 && !is_wanted
+        self.queue.taken() == 0 && self.queue.waiting() == 0 && !is_wanted
     }
 
     /// Preempts excess connections and grants free slots to waiters. Returns true if a slot is
     /// still free afterwards.
-    fn settle(&mut self, shared: &dyn Shared, now: Instant) -> bool {
+    fn rebalance(&mut self, shared: &dyn LimitAllocator, now: Instant) -> bool {
         let share = self.share(shared, now);
-        if self.line.settle(share.units, share.held, now) {
+        if self.queue.rebalance(share.units, share.held, now) {
             // Slots were granted, so report the higher usage to the allocator.
             self.share(shared, now);
         }
-        share.units > self.line.taken()
+        share.units > self.queue.taken()
     }
 }
 
 /// The state of one rate limit.
 #[derive(Debug)]
-struct Paced {
-    pace: Pace,
+struct RateLimit {
+    limiter: RateLimiter,
     since: Instant,
     events: u64,
     last_used: Instant,
 }
 
-impl Paced {
+impl RateLimit {
     /// Estimated demand: the recent number of events per period of `bound`, plus 25%.
-    fn need(&mut self, bound: &Bound, now: Instant) -> u64 {
+    fn demand(&mut self, bound: &LimitSpec, now: Instant) -> u64 {
         let watched = now.saturating_duration_since(self.since);
         let scale = bound.period.as_secs_f64() / watched.max(WINDOW).as_secs_f64();
-        let need = super::precise(self.events) * scale * 1.25;
+        let need = super::to_f64(self.events) * scale * 1.25;
         if watched > WINDOW * 2 {
             (self.since, self.events) = (now.checked_sub(WINDOW).unwrap_or(now), self.events / 2);
         }
-        let most = super::precise(bound.units);
-        whole(need.min(most)).saturating_add(bound.step()).min(bound.units)
+        let most = super::to_f64(bound.units);
+        to_u64(need.min(most)).saturating_add(bound.burst()).min(bound.units)
     }
 
     /// The usage to report to the other nodes after a charge or refund.
-    fn usage(&mut self, bound: &Bound, now: Instant) -> Usage {
-        let (wanted, wanted_until) = (self.need(bound, now), Some(now + WISH));
-        Usage { used: 0, wanted, wanted_until, busy_until: Some(self.pace.next()) }
+    fn usage(&mut self, bound: &LimitSpec, now: Instant) -> Usage {
+        let (wanted, wanted_until) = (self.demand(bound, now), Some(now + DEMAND_TTL));
+        Usage { used: 0, wanted, wanted_until, busy_until: Some(self.limiter.next()) }
     }
 }
 
@@ -122,47 +122,47 @@ impl Paced {
     clippy::cast_sign_loss,
     reason = "the value is between zero and a configured limit"
 )]
-const fn whole(number: f64) -> u64 {
+const fn to_u64(number: f64) -> u64 {
     number as u64
 }
 
 /// A slot under a connection limit, or a position in its wait queue. Released on drop.
 #[derive(Debug)]
-pub(super) struct Place {
-    book: Arc<Book>,
-    key: Key,
+pub(super) struct Slot {
+    table: Arc<UsageTable>,
+    key: LimitKey,
     number: u64,
     priority: Priority,
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
-        self.book.release(self);
+        self.table.release(self);
     }
 }
 
 /// A pending request for a connection slot.
 #[derive(Debug)]
-pub(super) struct Wait {
-    place: Place,
+pub(super) struct SlotWait {
+    place: Slot,
     turn: oneshot::Receiver<()>,
 }
 
-impl Wait {
+impl SlotWait {
     /// Resolves to the slot once it is granted, or to `None` if its limit was removed from the
     /// table.
-    pub(super) async fn over(self) -> Option<Place> {
+    pub(super) async fn granted(self) -> Option<Slot> {
         let Self { place, turn } = self;
         turn.await.is_ok().then_some(place)
     }
 }
 
-impl Book {
-    pub(super) fn new(shared: Arc<dyn Shared>) -> Self {
-        Self { shared, lines: Mutex::default() }
+impl UsageTable {
+    pub(super) fn new(shared: Arc<dyn LimitAllocator>) -> Self {
+        Self { shared, state: Mutex::default() }
     }
 
-    pub(super) fn shared(&self) -> &dyn Shared {
+    pub(super) fn shared(&self) -> &dyn LimitAllocator {
         &*self.shared
     }
 
@@ -171,15 +171,17 @@ impl Book {
     /// many slots the caller could use, including this one.
     pub(super) fn take(
         self: &Arc<Self>,
-        bounds: &[Bound],
-        held: Option<Place>,
-        recall: &Arc<Recall>,
+        bounds: &[LimitSpec],
+        held: Option<Slot>,
+        recall: &Arc<Preemption>,
         more: u64,
         now: Instant,
-    ) -> Result<Vec<Place>, Wait> {
-        let is_open = |bound: &&Bound| held.as_ref().is_none_or(|place| !place.is_of(&bound.key));
-        let mut lines = self.lines.lock();
-        let full = bounds.iter().filter(is_open).find(|b| !lines.has_place(b, &*self.shared, now));
+    ) -> Result<Vec<Slot>, SlotWait> {
+        let is_open =
+            |bound: &&LimitSpec| held.as_ref().is_none_or(|place| !place.is_of(&bound.key));
+        let mut lines = self.state.lock();
+        let full =
+            bounds.iter().filter(is_open).find(|b| !lines.has_free_slot(b, &*self.shared, now));
         if let Some(full) = full {
             let wait = self.wait(&mut lines, full, recall, more, now);
             // Unlock first, because dropping a slot takes the lock.
@@ -188,7 +190,7 @@ impl Book {
             return Err(wait);
         }
         let open = bounds.iter().filter(is_open);
-        let mut places: Vec<Place> =
+        let mut places: Vec<Slot> =
             open.map(|bound| self.enter(&mut lines, bound, recall, now)).collect();
         places.extend(held);
         Ok(places)
@@ -196,37 +198,38 @@ impl Book {
 
     fn wait(
         self: &Arc<Self>,
-        lines: &mut Lines,
-        bound: &Bound,
-        recall: &Arc<Recall>,
+        lines: &mut UsageState,
+        bound: &LimitSpec,
+        recall: &Arc<Preemption>,
         more: u64,
         now: Instant,
-    ) -> Wait {
+    ) -> SlotWait {
         let number = lines.number();
-        let places = lines.places(bound);
-        let turn = places.line.wait(number, recall, now);
+        let places = lines.connections(bound);
+        let turn = places.queue.wait(number, recall, now);
         places.more = more;
-        places.settle(&*self.shared, now);
-        Wait { place: self.place(bound, number, recall), turn }
+        places.rebalance(&*self.shared, now);
+        SlotWait { place: self.new_slot(bound, number, recall), turn }
     }
 
-    fn place(self: &Arc<Self>, bound: &Bound, number: u64, recall: &Recall) -> Place {
+    fn new_slot(self: &Arc<Self>, bound: &LimitSpec, number: u64, recall: &Preemption) -> Slot {
         let (book, key) = (Arc::clone(self), bound.key.clone());
-        Place { book, key, number, priority: recall.priority }
+        Slot { table: book, key, number, priority: recall.priority }
     }
 
     /// Takes a slot under every limit without waiting. A caller that gets `None` is expected to
     /// retry within `DEMAND_TTL`.
     pub(super) fn try_take(
         self: &Arc<Self>,
-        bounds: &[Bound],
-        recall: &Arc<Recall>,
+        bounds: &[LimitSpec],
+        recall: &Arc<Preemption>,
         now: Instant,
-    ) -> Option<Vec<Place>> {
-        let mut lines = self.lines.lock();
-        if let Some(full) = bounds.iter().find(|bound| !lines.has_place(bound, &*self.shared, now))
+    ) -> Option<Vec<Slot>> {
+        let mut lines = self.state.lock();
+        if let Some(full) =
+            bounds.iter().find(|bound| !lines.has_free_slot(bound, &*self.shared, now))
         {
-            lines.refuse(full, &*self.shared, now);
+            lines.record_demand(full, &*self.shared, now);
             return None;
         }
         Some(bounds.iter().map(|bound| self.enter(&mut lines, bound, recall, now)).collect())
@@ -234,58 +237,63 @@ impl Book {
 
     fn enter(
         self: &Arc<Self>,
-        lines: &mut Lines,
-        bound: &Bound,
-        recall: &Arc<Recall>,
+        lines: &mut UsageState,
+        bound: &LimitSpec,
+        recall: &Arc<Preemption>,
         now: Instant,
-    ) -> Place {
+    ) -> Slot {
         let number = lines.number();
-        let places = lines.places(bound);
-        places.line.enter(number, recall);
+        let places = lines.connections(bound);
+        places.queue.enter(number, recall);
         places.share(&*self.shared, now);
-        self.place(bound, number, recall)
+        self.new_slot(bound, number, recall)
     }
 
-    fn release(&self, Place { key, number, priority, .. }: &Place) {
+    fn release(&self, Slot { key, number, priority, .. }: &Slot) {
         let now = convoy_base::clock::monotonic();
-        let mut lines = self.lines.lock();
-        let Some(places) = lines.places.get_mut(key) else { return };
-        places.line.leave(*number, *priority);
-        places.settle(&*self.shared, now);
+        let mut lines = self.state.lock();
+        let Some(places) = lines.connections.get_mut(key) else { return };
+        places.queue.leave(*number, *priority);
+        places.rebalance(&*self.shared, now);
         if places.is_idle(now) {
-            lines.places.remove(key);
+            lines.connections.remove(key);
         }
     }
 
     /// Applies a new size to a connection limit.
-    pub(super) fn resize(&self, bound: &Bound, now: Instant) {
-        self.lines.lock().places(bound).settle(&*self.shared, now);
+    pub(super) fn resize(&self, bound: &LimitSpec, now: Instant) {
+        self.state.lock().connections(bound).rebalance(&*self.shared, now);
     }
 
     /// Charges `events` to each limit, or returns the time to try again.
-    pub(super) fn spend(&self, bounds: &[Bound], events: u32, now: Instant) -> Result<(), Instant> {
+    pub(super) fn spend(
+        &self,
+        bounds: &[LimitSpec],
+        events: u32,
+        now: Instant,
+    ) -> Result<(), Instant> {
         if bounds.is_empty() {
             return Ok(());
         }
-        let mut lines = self.lines.lock();
+        let mut lines = self.state.lock();
         for bound in bounds {
             if let Err(when) = lines.ready(bound, &*self.shared, now) {
                 let wish = Usage {
                     used: 0,
                     wanted: bound.units,
-                    wanted_until: Some(now + WISH),
+                    wanted_until: Some(now + DEMAND_TTL),
                     busy_until: None,
                 };
                 let share = self.shared.share(bound, wish, now);
                 // A node that shares the limit with others must keep renewing its demand for a
                 // larger share.
                 let alone = share.units >= bound.units;
-                return Err(if alone { when } else { when.min(now + SAY_AGAIN) });
+                return Err(if alone { when } else { when.min(now + RENEW_DEMAND_AFTER) });
             }
         }
         for bound in bounds {
-            let Some(paced) = lines.paces.get_mut(&bound.key) else { continue };
-            paced.pace.charge(events, now);
+            let Some(paced) = lines.rates.get_mut(&bound.key) else { continue };
+            paced.limiter.charge(events, now);
             paced.events += u64::from(events);
             paced.last_used = now;
             self.shared.share(bound, paced.usage(bound, now), now);
@@ -294,16 +302,16 @@ impl Book {
     }
 
     /// Refunds `events` that were charged but did not happen.
-    pub(super) fn give_back(&self, bounds: &[Bound], events: u32) {
+    pub(super) fn refund(&self, bounds: &[LimitSpec], events: u32) {
         if bounds.is_empty() {
             return;
         }
         let now = convoy_base::clock::monotonic();
-        let mut lines = self.lines.lock();
+        let mut lines = self.state.lock();
         for bound in bounds {
             // A rate limiter that has been dropped had no debt to refund.
-            let Some(paced) = lines.paces.get_mut(&bound.key) else { continue };
-            paced.pace.give_back(events);
+            let Some(paced) = lines.rates.get_mut(&bound.key) else { continue };
+            paced.limiter.refund(events);
             paced.events = paced.events.saturating_sub(u64::from(events));
             // Report the refund; otherwise another node would wait until the original charge had
             // been paid off.
@@ -312,47 +320,47 @@ impl Book {
     }
 
     /// Applies changed shares to all limits and drops unused entries.
-    pub(super) fn settle(&self, now: Instant) {
-        let mut lines = self.lines.lock();
-        for places in lines.places.values_mut() {
-            places.settle(&*self.shared, now);
+    pub(super) fn rebalance(&self, now: Instant) {
+        let mut lines = self.state.lock();
+        for places in lines.connections.values_mut() {
+            places.rebalance(&*self.shared, now);
         }
-        lines.places.retain(|_, places| !places.is_idle(now));
+        lines.connections.retain(|_, places| !places.is_idle(now));
         let in_use =
-            |paced: &Paced| paced.pace.next() > now || paced.last_used + FORGET_AFTER > now;
-        lines.paces.retain(|_, paced| in_use(paced));
+            |paced: &RateLimit| paced.limiter.next() > now || paced.last_used + FORGET_AFTER > now;
+        lines.rates.retain(|_, paced| in_use(paced));
     }
 
     /// Re-evaluates one connection limit.
-    pub(super) fn look(&self, key: &Key, now: Instant) {
-        if let Some(places) = self.lines.lock().places.get_mut(key) {
-            places.settle(&*self.shared, now);
+    pub(super) fn recheck(&self, key: &LimitKey, now: Instant) {
+        if let Some(places) = self.state.lock().connections.get_mut(key) {
+            places.rebalance(&*self.shared, now);
         }
     }
 }
 
-impl Place {
+impl Slot {
     /// Re-evaluates this slot's limit, preempting any connections that now exceed it.
-    pub(super) fn look(&self, now: Instant) {
-        self.book.look(&self.key, now);
+    pub(super) fn recheck(&self, now: Instant) {
+        self.table.recheck(&self.key, now);
     }
 
-    pub(super) fn is_of(&self, key: &Key) -> bool {
+    pub(super) fn is_of(&self, key: &LimitKey) -> bool {
         self.key == *key
     }
 }
 
-impl Lines {
+impl UsageState {
     /// Allocates the next connection sequence number.
     fn number(&mut self) -> u64 {
         self.next += 1;
         self.next
     }
 
-    fn places(&mut self, bound: &Bound) -> &mut Places {
-        let places = self.places.entry(bound.key.clone()).or_insert_with(|| Places {
+    fn connections(&mut self, bound: &LimitSpec) -> &mut ConnectionLimit {
+        let places = self.connections.entry(bound.key.clone()).or_insert_with(|| ConnectionLimit {
             bound: bound.clone(),
-            line: Line::default(),
+            queue: WaitQueue::default(),
             more: 0,
             refused_until: None,
         });
@@ -362,36 +370,49 @@ impl Lines {
         places
     }
 
-    fn has_place(&mut self, bound: &Bound, shared: &dyn Shared, now: Instant) -> bool {
-        self.places(bound).settle(shared, now)
+    fn has_free_slot(
+        &mut self,
+        bound: &LimitSpec,
+        shared: &dyn LimitAllocator,
+        now: Instant,
+    ) -> bool {
+        self.connections(bound).rebalance(shared, now)
     }
 
     /// Records demand from a caller that will retry soon. Without that, no other node would give up
     /// part of its share.
-    fn refuse(&mut self, bound: &Bound, shared: &dyn Shared, now: Instant) {
-        let places = self.places(bound);
-        places.refused_until = Some(now + WISH);
+    fn record_demand(&mut self, bound: &LimitSpec, shared: &dyn LimitAllocator, now: Instant) {
+        let places = self.connections(bound);
+        places.refused_until = Some(now + DEMAND_TTL);
         places.share(shared, now);
     }
 
     /// Checks whether the rate limit allows an event now. If not, returns the time to try again.
-    fn ready(&mut self, bound: &Bound, shared: &dyn Shared, now: Instant) -> Result<(), Instant> {
-        let known = self.paces.get_mut(&bound.key);
-        let need = known.map_or(0, |paced| paced.need(bound, now));
-        let wanted = need.max(bound.step());
-        let usage = Usage { used: 0, wanted, wanted_until: Some(now + WISH), busy_until: None };
+    fn ready(
+        &mut self,
+        bound: &LimitSpec,
+        shared: &dyn LimitAllocator,
+        now: Instant,
+    ) -> Result<(), Instant> {
+        let known = self.rates.get_mut(&bound.key);
+        let need = known.map_or(0, |paced| paced.demand(bound, now));
+        let wanted = need.max(bound.burst());
+        let usage =
+            Usage { used: 0, wanted, wanted_until: Some(now + DEMAND_TTL), busy_until: None };
         let share = shared.share(bound, usage, now);
-        let Some(rate) = bound.pace(share.units) else { return Err(now + AGAIN_AFTER) };
-        let paced = self.paces.entry(bound.key.clone()).or_insert_with(|| Paced {
-            pace: Pace::new(rate, now),
+        let Some(rate) = bound.sustained_rate(share.units) else {
+            return Err(now + NO_SHARE_RETRY);
+        };
+        let paced = self.rates.entry(bound.key.clone()).or_insert_with(|| RateLimit {
+            limiter: RateLimiter::new(rate, now),
             since: now,
             events: 0,
             last_used: now,
         });
-        paced.pace.set_rate(rate, now);
+        paced.limiter.set_rate(rate, now);
         if let Some(at) = share.ready_at {
-            paced.pace.hold_until(at);
+            paced.limiter.hold_until(at);
         }
-        paced.pace.ready(now)
+        paced.limiter.ready(now)
     }
 }

@@ -5,27 +5,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::key::Bound;
-use super::usage::Book;
+use super::key::LimitSpec;
+use super::usage::UsageTable;
 
 /// Polling interval for a queue that waits on a volume limit. Polling is needed because refunds
 /// send no notification.
-pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(2);
+pub(crate) const REFUND_POLL: Duration = Duration::from_secs(2);
 
 /// The bytes of a message in flight, charged to data volume limits. They are refunded on drop
 /// unless the message was delivered.
 #[derive(Debug)]
-pub(crate) struct Volume {
-    book: Arc<Book>,
-    bounds: Vec<Bound>,
+pub(crate) struct VolumeCharge {
+    table: Arc<UsageTable>,
+    bounds: Vec<LimitSpec>,
     bytes: u32,
     is_delivered: AtomicBool,
 }
 
-impl Volume {
+impl VolumeCharge {
     /// Records that `bytes` have been charged to each of `bounds`.
-    pub(super) const fn new(book: Arc<Book>, bounds: Vec<Bound>, bytes: u32) -> Self {
-        Self { book, bounds, bytes, is_delivered: AtomicBool::new(false) }
+    pub(super) const fn new(book: Arc<UsageTable>, bounds: Vec<LimitSpec>, bytes: u32) -> Self {
+        Self { table: book, bounds, bytes, is_delivered: AtomicBool::new(false) }
     }
 
     /// Keeps the charge, because the message was delivered.
@@ -34,10 +34,10 @@ impl Volume {
     }
 }
 
-impl Drop for Volume {
+impl Drop for VolumeCharge {
     fn drop(&mut self) {
         if !*self.is_delivered.get_mut() {
-            self.book.give_back(&self.bounds, self.bytes);
+            self.table.refund(&self.bounds, self.bytes);
         }
     }
 }

@@ -13,33 +13,33 @@ use convoy_base::clock::Instant;
 use convoy_config::settings::{Interruption, Priority};
 use tokio::sync::oneshot;
 
-use super::preempt::{Recall, Stage};
+use super::preempt::{PreemptStage, Preemption};
 
 /// Sort key for preemption: interruptible holders first, then the lowest priority, then the newest
 /// connection.
-type Leaving = (bool, u8, Reverse<u64>);
+type PreemptOrder = (bool, u8, Reverse<u64>);
 /// Sort key for granting slots: the highest priority first, then the oldest request.
-type Entering = (Reverse<u8>, u64);
+type GrantOrder = (Reverse<u8>, u64);
 
-fn leaving(number: u64, priority: Priority) -> Leaving {
+fn preempt_order(number: u64, priority: Priority) -> PreemptOrder {
     (priority.interruption == Interruption::Never, priority.level, Reverse(number))
 }
 
-const fn entering(number: u64, priority: Priority) -> Entering {
+const fn grant_order(number: u64, priority: Priority) -> GrantOrder {
     (Reverse(priority.level), number)
 }
 
 #[derive(Debug)]
 struct Waiter {
-    recall: Arc<Recall>,
-    turn: oneshot::Sender<()>,
+    recall: Arc<Preemption>,
+    granted: oneshot::Sender<()>,
     since: Instant,
 }
 
 impl Waiter {
     /// How many holders this waiter preempts: one, plus one for every second it has waited. The
     /// first may be stuck on a large message or an unresponsive server.
-    fn asks(&self, now: Instant) -> usize {
+    fn preempt_count(&self, now: Instant) -> usize {
         let waited_s = now.saturating_duration_since(self.since).as_secs();
         usize::try_from(waited_s).unwrap_or(usize::MAX).saturating_add(1)
     }
@@ -48,12 +48,12 @@ impl Waiter {
 /// The holders and waiters of one limit. Each has a sequence number that increases in order of
 /// arrival.
 #[derive(Debug, Default)]
-pub(super) struct Line {
-    taken: BTreeMap<Leaving, Arc<Recall>>,
-    waiting: BTreeMap<Entering, Waiter>,
+pub(super) struct WaitQueue {
+    taken: BTreeMap<PreemptOrder, Arc<Preemption>>,
+    waiting: BTreeMap<GrantOrder, Waiter>,
 }
 
-impl Line {
+impl WaitQueue {
     /// The number of slots in use.
     pub(super) fn taken(&self) -> u64 {
         self.taken.len() as u64
@@ -65,39 +65,41 @@ impl Line {
     }
 
     /// Takes a slot, which must be free.
-    pub(super) fn enter(&mut self, number: u64, recall: &Arc<Recall>) {
-        self.taken.insert(leaving(number, recall.priority), Arc::clone(recall));
+    pub(super) fn enter(&mut self, number: u64, recall: &Arc<Preemption>) {
+        self.taken.insert(preempt_order(number, recall.priority), Arc::clone(recall));
     }
 
     /// Joins the wait queue. The returned receiver resolves when the slot is granted.
     pub(super) fn wait(
         &mut self,
         number: u64,
-        recall: &Arc<Recall>,
+        recall: &Arc<Preemption>,
         now: Instant,
     ) -> oneshot::Receiver<()> {
-        let (turn, told) = oneshot::channel();
-        let waiter = Waiter { recall: Arc::clone(recall), turn, since: now };
-        self.waiting.insert(entering(number, recall.priority), waiter);
-        told
+        let (turn, receiver) = oneshot::channel();
+        let waiter = Waiter { recall: Arc::clone(recall), granted: turn, since: now };
+        self.waiting.insert(grant_order(number, recall.priority), waiter);
+        receiver
     }
 
     /// Releases a slot, or cancels the wait for one.
     pub(super) fn leave(&mut self, number: u64, priority: Priority) {
-        if self.taken.remove(&leaving(number, priority)).is_none() {
-            self.waiting.remove(&entering(number, priority));
+        if self.taken.remove(&preempt_order(number, priority)).is_none() {
+            self.waiting.remove(&grant_order(number, priority));
         }
     }
 
     /// Grants free slots and preempts excess holders: those beyond `units` close after their
     /// current message, those beyond `held` immediately. Returns true if any slot was granted.
-    pub(super) fn settle(&mut self, units: u64, held: u64, now: Instant) -> bool {
+    pub(super) fn rebalance(&mut self, units: u64, held: u64, now: Instant) -> bool {
         let surplus = self.beyond(units);
-        for (count, stage) in [(surplus, Stage::Finish), (self.beyond(held), Stage::Stop)] {
+        for (count, stage) in
+            [(surplus, PreemptStage::Finish), (self.beyond(held), PreemptStage::Stop)]
+        {
             self.taken.values().take(count).for_each(|recall| recall.raise(stage));
         }
-        let was_given = self.give(units);
-        self.press(surplus, now);
+        let was_given = self.grant(units);
+        self.preempt(surplus, now);
         was_given
     }
 
@@ -105,10 +107,11 @@ impl Line {
         usize::try_from(self.taken().saturating_sub(limit)).unwrap_or(usize::MAX)
     }
 
-    fn give(&mut self, units: u64) -> bool {
+    fn grant(&mut self, units: u64) -> bool {
         let before = self.taken();
         while self.taken() < units
-            && let Some(((_, number), Waiter { recall, turn, .. })) = self.waiting.pop_first()
+            && let Some(((_, number), Waiter { recall, granted: turn, .. })) =
+                self.waiting.pop_first()
         {
             // A waiter whose receiver is gone is about to cancel, so skip it.
             if turn.send(()).is_ok() {
@@ -121,17 +124,18 @@ impl Line {
     /// Preempts holders in favour of higher-priority waiters. Holders are always picked in the same
     /// order, so repeated calls preempt no more than needed. The first `surplus` holders are
     /// skipped, since closing them frees no slot.
-    fn press(&self, surplus: usize, now: Instant) {
+    fn preempt(&self, surplus: usize, now: Instant) {
         let wanted = self.waiting.iter();
-        let wanted = wanted.flat_map(|((level, _), waiter)| repeat_n(level.0, waiter.asks(now)));
+        let wanted =
+            wanted.flat_map(|((level, _), waiter)| repeat_n(level.0, waiter.preempt_count(now)));
         let holders = self.taken.iter().skip(surplus);
-        for (level, ((is_firm, own, _), recall)) in wanted.zip(holders) {
-            if *is_firm || *own >= level {
+        for (level, ((is_uninterruptible, own, _), recall)) in wanted.zip(holders) {
+            if *is_uninterruptible || *own >= level {
                 break;
             }
             recall.raise(match recall.priority.interruption {
-                Interruption::AtOnce => Stage::Stop,
-                Interruption::AfterMessage | Interruption::Never => Stage::Finish,
+                Interruption::AtOnce => PreemptStage::Stop,
+                Interruption::AfterMessage | Interruption::Never => PreemptStage::Finish,
             });
         }
     }

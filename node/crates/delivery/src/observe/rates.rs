@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use convoy_base::clock::Instant;
 use convoy_base::id::QueueName;
 use convoy_message::Outcomes;
-use convoy_message::attempt_stats::LATELY;
+use convoy_message::attempt_stats::RECENT_WINDOW;
 
 /// Number of time slots in the window. The oldest slot is dropped when a new one starts.
 const SLOTS: usize = 30;
@@ -15,14 +15,14 @@ const QUEUES_MAX: usize = 2000;
 
 /// This node's recent outcome counts, per queue.
 #[derive(Debug, Default)]
-pub(crate) struct Flow {
+pub(crate) struct RecentOutcomes {
     began: Option<Instant>,
     queues: HashMap<QueueName, Ring>,
     /// The time slot in which inactive queues were last evicted.
     swept: u64,
 }
 
-impl Flow {
+impl RecentOutcomes {
     pub(crate) fn add(&mut self, now: Instant, queue: &QueueName, outcomes: Outcomes) {
         let slot = self.slot(now);
         if let Some(ring) = self.queues.get_mut(queue) {
@@ -33,8 +33,8 @@ impl Flow {
         self.queues.entry(name).or_default().add(slot, outcomes);
     }
 
-    /// The outcome counts of each queue that was active within [`LATELY`].
-    pub(crate) fn lately(&mut self, now: Instant) -> Vec<(QueueName, Outcomes)> {
+    /// The outcome counts of each queue that was active within [`RECENT_WINDOW`].
+    pub(crate) fn recent(&mut self, now: Instant) -> Vec<(QueueName, Outcomes)> {
         let slot = self.slot(now);
         let sums = self.queues.iter().map(|(queue, ring)| (queue, ring.sum(slot)));
         let busy = sums.filter(|(_, sum)| *sum != Outcomes::default());
@@ -44,7 +44,7 @@ impl Flow {
     /// The number of the time slot for `now`, counted from the first call.
     fn slot(&mut self, now: Instant) -> u64 {
         let began = *self.began.get_or_insert(now);
-        now.saturating_duration_since(began).as_secs() / (LATELY.as_secs() / SLOTS as u64)
+        now.saturating_duration_since(began).as_secs() / (RECENT_WINDOW.as_secs() / SLOTS as u64)
     }
 
     fn has_room(&mut self, slot: u64) -> bool {
@@ -68,19 +68,19 @@ impl Ring {
     fn add(&mut self, slot: u64, outcomes: Outcomes) {
         // Clear the counts left over from the previous pass around the ring.
         for passed in (self.last + 1..=slot).rev().take(SLOTS) {
-            self.slots[place(passed)] = Outcomes::default();
+            self.slots[ring_index(passed)] = Outcomes::default();
         }
         self.last = self.last.max(slot);
-        self.slots[place(slot)] += outcomes;
+        self.slots[ring_index(slot)] += outcomes;
     }
 
     fn sum(&self, slot: u64) -> Outcomes {
         let first = (slot + 1).saturating_sub(SLOTS as u64);
-        (first..=slot.min(self.last)).map(|slot| self.slots[place(slot)]).sum()
+        (first..=slot.min(self.last)).map(|slot| self.slots[ring_index(slot)]).sum()
     }
 }
 
-const fn place(slot: u64) -> usize {
+const fn ring_index(slot: u64) -> usize {
     (slot % SLOTS as u64) as usize
 }
 
@@ -100,10 +100,10 @@ mod tests {
 
     #[test]
     fn counts_cover_the_last_five_minutes() {
-        let (mut flow, start) = (Flow::default(), monotonic());
+        let (mut flow, start) = (RecentOutcomes::default(), monotonic());
         let at = |second| start + Duration::from_secs(second);
-        let delivered = |flow: &mut Flow, second| {
-            flow.lately(at(second)).first().map_or(0, |(_, outcomes)| outcomes.delivered)
+        let delivered = |flow: &mut RecentOutcomes, second| {
+            flow.recent(at(second)).first().map_or(0, |(_, outcomes)| outcomes.delivered)
         };
         for second in 0..1000 {
             flow.add(at(second), &queue("a.example"), ONE);
@@ -113,24 +113,24 @@ mod tests {
         }
         // After a long gap, no counts remain from the previous pass around the ring.
         flow.add(at(5000), &queue("a.example"), ONE);
-        assert_eq!(flow.lately(at(5000)), [(queue("a.example"), ONE)]);
+        assert_eq!(flow.recent(at(5000)), [(queue("a.example"), ONE)]);
     }
 
     #[test]
     fn queues_beyond_the_bound_are_counted_by_their_virtual_mta() {
-        let (mut flow, start) = (Flow::default(), monotonic());
+        let (mut flow, start) = (RecentOutcomes::default(), monotonic());
         for n in 0..QUEUES_MAX + 5 {
             flow.add(start, &queue(&format!("d{n}.example/v")), ONE);
         }
-        let others = |flow: &mut Flow, now| {
-            let found = flow.lately(now).into_iter().find(|(name, _)| name.domain == "*");
+        let others = |flow: &mut RecentOutcomes, now| {
+            let found = flow.recent(now).into_iter().find(|(name, _)| name.domain == "*");
             found.map(|(name, outcomes)| (name.vmta, outcomes.delivered))
         };
         assert_eq!(others(&mut flow, start), Some(("v".to_owned(), 5)));
         // Inactive queues are evicted to make space.
-        let later = start + LATELY;
+        let later = start + RECENT_WINDOW;
         flow.add(later, &queue("new.example/v"), ONE);
-        assert_eq!(flow.lately(later), [(queue("new.example/v"), ONE)]);
+        assert_eq!(flow.recent(later), [(queue("new.example/v"), ONE)]);
         assert_eq!(flow.queues.len(), 1);
     }
 }

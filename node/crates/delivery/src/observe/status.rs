@@ -13,10 +13,10 @@ use convoy_config::Config;
 use convoy_config::settings::RecordedEvents;
 use convoy_message::{Attempts, Class, Outcomes};
 use convoy_state::activity::{Activity, Event, EventKind};
-use convoy_state::model::Report;
+use convoy_state::model::AttemptReport;
 use parking_lot::Mutex;
 
-use super::rates::Flow;
+use super::rates::RecentOutcomes;
 
 /// Hard limit on events kept per queue, regardless of `max-events-recorded`.
 const EVENTS_MAX: usize = 1000;
@@ -25,12 +25,12 @@ pub(crate) const RECIPIENT_EVENTS_MAX: usize = 50;
 /// Limit on events over all queues. Above it, a queue that gets a new event is trimmed to its last
 /// few.
 const ALL_EVENTS_MAX: usize = 200_000;
-const EVENTS_FEW: usize = 10;
+const EVENTS_WHEN_FULL: usize = 10;
 /// Maximum number of queues whose status is kept.
 const QUEUES_MAX: usize = 10_000;
 /// A failure is not added as an event if the previous event contains the same text and is more
 /// recent than this.
-const JUST_NOW: Duration = Duration::from_secs(1);
+const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 /// Maximum length of an event's text, in characters.
 const TEXT_MAX: usize = 500;
 
@@ -43,7 +43,7 @@ pub struct Counters {
     messages: AtomicU64,
     bytes: AtomicU64,
     attempts: Mutex<Attempts>,
-    flow: Mutex<Flow>,
+    flow: Mutex<RecentOutcomes>,
 }
 
 impl Counters {
@@ -80,7 +80,7 @@ impl Counters {
     /// Recipient outcomes per queue within the last [`crate::message::attempts::LATELY`].
     #[must_use]
     pub fn lately(&self) -> Vec<(QueueName, Outcomes)> {
-        self.flow.lock().lately(monotonic())
+        self.flow.lock().recent(monotonic())
     }
 
     /// Adds recipient outcomes to a queue's recent counts.
@@ -91,7 +91,7 @@ impl Counters {
     }
 
     /// Counts the recipients in `report` that were deferred by an attempt, bounced or expired.
-    pub(crate) fn count_failures(&self, report: &Report) {
+    pub(crate) fn count_failures(&self, report: &AttemptReport) {
         let mut attempts = self.attempts.lock();
         for result in &report.results {
             // A recipient that was only moved or rescheduled does not count as a failure.
@@ -120,22 +120,22 @@ impl Counters {
 
 /// The status of every queue that delivery has worked on, plus the node's counters.
 #[derive(Debug)]
-pub(crate) struct Board {
+pub(crate) struct StatusTable {
     /// Determines how many events each queue keeps.
     config: Arc<ArcSwap<Config>>,
-    known: Mutex<Known>,
+    known: Mutex<QueueStatuses>,
     /// The node's delivery counters.
     pub(crate) counters: Counters,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct QueueStatuses {
     queues: HashMap<QueueName, Activity>,
     /// The total number of events over all queues.
     events: usize,
 }
 
-impl Board {
+impl StatusTable {
     pub(crate) fn new(config: Arc<ArcSwap<Config>>) -> Self {
         Self { config, known: Mutex::default(), counters: Counters::default() }
     }
@@ -177,8 +177,9 @@ impl Board {
         self.change(queue, |activity| {
             activity.retry_at = retry_at.or(activity.retry_at);
             activity.last_error = Some((at, text.clone()));
-            let said = |last: &Event| last.text.contains(&text) && at.since(last.at) < JUST_NOW;
-            if !activity.events.last().is_some_and(said) {
+            let is_duplicate =
+                |last: &Event| last.text.contains(&text) && at.since(last.at) < DUPLICATE_WINDOW;
+            if !activity.events.last().is_some_and(is_duplicate) {
                 push(activity, Event { kind: EventKind::Queue, at, text }, recorded);
             }
         });
@@ -198,14 +199,14 @@ impl Board {
     fn change(&self, queue: &QueueName, change: impl FnOnce(&mut Activity)) {
         let known = &mut *self.known.lock();
         if known.queues.len() >= QUEUES_MAX && !known.queues.contains_key(queue) {
-            forget_half(&mut known.queues);
+            evict_half(&mut known.queues);
             known.events = known.queues.values().map(|activity| activity.events.len()).sum();
         }
         let activity = known.queues.entry(queue.clone()).or_default();
         known.events -= activity.events.len();
         change(activity);
         if known.events + activity.events.len() > ALL_EVENTS_MAX {
-            let excess = activity.events.len().saturating_sub(EVENTS_FEW);
+            let excess = activity.events.len().saturating_sub(EVENTS_WHEN_FULL);
             activity.events.drain(..excess);
         }
         known.events += activity.events.len();
@@ -215,24 +216,24 @@ impl Board {
 /// Appends an event and drops the oldest events that exceed the limit.
 fn push(activity: &mut Activity, event: Event, recorded: RecordedEvents) {
     let RecordedEvents { most, tracks_recipients } = recorded;
-    let is_apart = |event: &Event| tracks_recipients && event.kind == EventKind::Recipient;
+    let has_own_quota = |event: &Event| tracks_recipients && event.kind == EventKind::Recipient;
     let most = usize::try_from(most).map_or(EVENTS_MAX, |most| most.min(EVENTS_MAX));
     activity.events.push(event);
     for (apart, most) in [(false, most), (true, RECIPIENT_EVENTS_MAX)] {
-        let count = activity.events.iter().filter(|event| is_apart(event) == apart).count();
+        let count = activity.events.iter().filter(|event| has_own_quota(event) == apart).count();
         let mut excess = count.saturating_sub(most);
         if excess > 0 {
             activity.events.retain(|event| {
-                let goes = excess > 0 && is_apart(event) == apart;
-                excess -= usize::from(goes);
-                !goes
+                let is_dropped = excess > 0 && has_own_quota(event) == apart;
+                excess -= usize::from(is_dropped);
+                !is_dropped
             });
         }
     }
 }
 
 /// Evicts the half of the queues without connections whose last event is oldest.
-fn forget_half(queues: &mut HashMap<QueueName, Activity>) {
+fn evict_half(queues: &mut HashMap<QueueName, Activity>) {
     let last = |activity: &Activity| activity.events.last().map(|event| event.at);
     let idle = |activity: &Activity| activity.connections == 0;
     let mut times: Vec<_> = queues.values().filter(|a| idle(a)).map(last).collect();
@@ -249,8 +250,8 @@ mod tests {
         name.parse().unwrap()
     }
 
-    fn board(config: &str) -> Board {
-        Board::new(Arc::new(ArcSwap::from_pointee(Config::from_text(config).unwrap())))
+    fn board(config: &str) -> StatusTable {
+        StatusTable::new(Arc::new(ArcSwap::from_pointee(Config::from_text(config).unwrap())))
     }
 
     #[test]

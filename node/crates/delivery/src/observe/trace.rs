@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::DomainSettings;
-use convoy_smtp::client::Line;
+use convoy_smtp::client::ClientTranscriptLine;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tracing::info;
@@ -49,7 +49,7 @@ impl Traces {
 
 /// The category of a transcript line, which selects the directive that enables logging it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum About {
+pub(crate) enum LineKind {
     Connection,
     Command,
     Resolution,
@@ -58,7 +58,7 @@ pub(crate) enum About {
 
 /// Writes the transcript of one connection to the log and to its subscribers.
 #[derive(Debug)]
-pub(crate) struct Dialogue {
+pub(crate) struct Transcript {
     number: u64,
     connections: bool,
     commands: bool,
@@ -67,7 +67,7 @@ pub(crate) struct Dialogue {
     readers: Mutex<Vec<mpsc::Sender<TraceLine>>>,
 }
 
-impl Dialogue {
+impl Transcript {
     /// Creates the transcript of connection `number`, attaching the queue's waiting subscribers.
     pub(crate) fn new(
         traces: &Traces,
@@ -86,7 +86,7 @@ impl Dialogue {
     }
 
     /// Creates a transcript that goes to a single reader and is not logged.
-    pub(crate) fn to(reader: mpsc::Sender<TraceLine>) -> Self {
+    pub(crate) fn for_reader(reader: mpsc::Sender<TraceLine>) -> Self {
         Self {
             number: 0,
             connections: false,
@@ -103,19 +103,23 @@ impl Dialogue {
     }
 
     /// Writes a command or reply. As in PowerMTA, `>>>` marks received lines and `<<<` sent ones.
-    pub(crate) fn line(&self, line: &Line) {
+    pub(crate) fn line(&self, line: &ClientTranscriptLine) {
         match line {
-            Line::Received(text) => self.say(About::Command, &format!(">>> {text}")),
-            Line::Sent(text) => self.say(About::Command, &format!("<<< {text}")),
+            ClientTranscriptLine::Received(text) => {
+                self.write(LineKind::Command, &format!(">>> {text}"))
+            }
+            ClientTranscriptLine::Sent(text) => {
+                self.write(LineKind::Command, &format!("<<< {text}"))
+            }
         }
     }
 
-    pub(crate) fn say(&self, about: About, text: &str) {
-        let logged = match about {
-            About::Connection => self.connections,
-            About::Command => self.commands,
-            About::Resolution => self.resolution,
-            About::Tls => self.tls,
+    pub(crate) fn write(&self, kind: LineKind, text: &str) {
+        let logged = match kind {
+            LineKind::Connection => self.connections,
+            LineKind::Command => self.commands,
+            LineKind::Resolution => self.resolution,
+            LineKind::Tls => self.tls,
         };
         if logged {
             info!("({:>3}) {text}", self.number);

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use convoy_config::DomainSettings;
-use convoy_config::model::smtp_patterns::{Course, ReplyPatterns};
+use convoy_config::model::smtp_patterns::{QueueAction, ReplyPatterns};
 use convoy_config::settings::BounceUponNoMx;
 use convoy_dns::mx_route::RouteError;
 use convoy_message::{Class, Outcome, Status};
-use convoy_smtp::client::{Answer, Failure, Lack, Phase, Verdict};
+use convoy_smtp::client::{Failure, MissingCapability, Phase, RcptResult, RemoteReply};
 
-use crate::backoff::reply_matcher::Order;
+use crate::backoff::reply_matcher::MatchedAction;
 
 /// A failure of a whole queue, and its effect on the queue's messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl QueueFailure {
 
     /// Whether a reply pattern requested this failure, in which case it applies whatever state the
     /// queue is in.
-    pub(crate) const fn is_ordered(&self) -> bool {
+    pub(crate) const fn is_from_pattern(&self) -> bool {
         matches!(self, Self::Defer(_) | Self::BounceQueue(_))
     }
 
@@ -99,18 +99,18 @@ impl QueueFailure {
 }
 
 /// An outcome generated locally, with no SMTP reply.
-pub(crate) fn own(class: Class, status: Status, reason: impl Into<String>) -> Outcome {
+pub(crate) fn local_outcome(class: Class, status: Status, reason: impl Into<String>) -> Outcome {
     let (reply, mta) = (String::new(), String::new());
     Outcome { class, status, reply, reason: reason.into(), mta }
 }
 
 /// The outcome of a transaction for one recipient. `mta` is the server as `name (address)`.
-pub(crate) fn recipient(verdict: &Verdict, mta: &str, settings: &DomainSettings) -> Outcome {
+pub(crate) fn recipient(verdict: &RcptResult, mta: &str, settings: &DomainSettings) -> Outcome {
     let outcome = match verdict {
-        Verdict::Accepted(answer) => replied(Class::Delivered, answer),
-        Verdict::Refused { phase, answer } => refused(*phase, answer, settings),
-        Verdict::Lacks(lack) => lacking(*lack),
-        Verdict::Broken(failure) => broken(failure, settings),
+        RcptResult::Accepted(answer) => from_reply(Class::Delivered, answer),
+        RcptResult::Refused { phase, answer } => refused(*phase, answer, settings),
+        RcptResult::Lacks(lack) => unsupported(*lack),
+        RcptResult::Broken(failure) => broken(failure, settings),
     };
     Outcome { mta: mta.to_owned(), ..outcome }
 }
@@ -121,73 +121,83 @@ pub(crate) const QUEUE_BOUNCED: &str = "queue bounced";
 
 /// The effect of a reply pattern on a recipient's result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ruling {
+pub(crate) enum PatternEffect {
     /// The reply keeps its normal meaning.
-    Stands,
+    Unchanged,
     /// The reply is ignored and another host is tried.
-    Open,
+    TryNextHost,
     /// The recipient bounces.
     Bounces(Outcome),
 }
 
 /// Matches the reply to a recipient against the queue's reply patterns.
-pub(crate) fn ruling(verdict: &Verdict, patterns: &ReplyPatterns, mta: &str) -> Ruling {
+pub(crate) fn pattern_effect(
+    verdict: &RcptResult,
+    patterns: &ReplyPatterns,
+    mta: &str,
+) -> PatternEffect {
     let (answer, of_rcpt) = match verdict {
-        Verdict::Refused { phase, answer } => (answer, *phase == Phase::Rcpt),
-        Verdict::Broken(Failure::ServiceClosed { answer, .. }) => (answer, false),
-        Verdict::Accepted(_) | Verdict::Lacks(_) | Verdict::Broken(_) => return Ruling::Stands,
+        RcptResult::Refused { phase, answer } => (answer, *phase == Phase::Rcpt),
+        RcptResult::Broken(Failure::ServiceClosed { answer, .. }) => (answer, false),
+        RcptResult::Accepted(_) | RcptResult::Lacks(_) | RcptResult::Broken(_) => {
+            return PatternEffect::Unchanged;
+        }
     };
-    let Some(rule) = patterns.find(&answer.to_string()) else { return Ruling::Stands };
+    let Some(rule) = patterns.find(&answer.to_string()) else { return PatternEffect::Unchanged };
     let bounces = |what| {
         let reason = format!("{what} by smtp-pattern-list {}", patterns.name());
-        let outcome = Outcome { reason, ..replied(Class::Bounced, answer) };
-        Ruling::Bounces(Outcome { mta: mta.to_owned(), ..outcome })
+        let outcome = Outcome { reason, ..from_reply(Class::Bounced, answer) };
+        PatternEffect::Bounces(Outcome { mta: mta.to_owned(), ..outcome })
     };
     match rule.actions.course {
-        Some(Course::SkipMx) => Ruling::Open,
-        Some(Course::BounceQueue) => bounces(QUEUE_BOUNCED),
-        Some(Course::DeferQueue) | None => {
+        Some(QueueAction::SkipMx) => PatternEffect::TryNextHost,
+        Some(QueueAction::BounceQueue) => bounces(QUEUE_BOUNCED),
+        Some(QueueAction::DeferQueue) | None => {
             let applies = rule.actions.bounce_rcpt && of_rcpt && answer.is_transient();
-            if applies { bounces("bounced") } else { Ruling::Stands }
+            if applies { bounces("bounced") } else { PatternEffect::Unchanged }
         }
     }
 }
 
 /// The failure of the host or queue that results from a matched reply pattern.
-pub(crate) fn ordered(order: &Order, mta: &str) -> QueueFailure {
+pub(crate) fn from_pattern(order: &MatchedAction, mta: &str) -> QueueFailure {
     let outcome = |class, what| {
         let reason = format!("{what} by {}", order.by);
-        Outcome { mta: mta.to_owned(), reason, ..replied(class, &order.answer) }
+        Outcome { mta: mta.to_owned(), reason, ..from_reply(class, &order.answer) }
     };
     match order.course {
-        Course::SkipMx => QueueFailure::Retry(outcome(Class::Deferred, "skip of MX requested")),
-        Course::DeferQueue => QueueFailure::Defer(outcome(Class::Deferred, "queue deferred")),
-        Course::BounceQueue => QueueFailure::BounceQueue(outcome(Class::Bounced, QUEUE_BOUNCED)),
+        QueueAction::SkipMx => {
+            QueueFailure::Retry(outcome(Class::Deferred, "skip of MX requested"))
+        }
+        QueueAction::DeferQueue => QueueFailure::Defer(outcome(Class::Deferred, "queue deferred")),
+        QueueAction::BounceQueue => {
+            QueueFailure::BounceQueue(outcome(Class::Bounced, QUEUE_BOUNCED))
+        }
     }
 }
 
 /// The failure for a host that refuses plaintext mail after TLS with it has failed.
-pub(crate) fn refused_in_clear(answer: &Answer, mta: &str) -> QueueFailure {
+pub(crate) fn plaintext_refused(answer: &RemoteReply, mta: &str) -> QueueFailure {
     let reason = "TLS with it has failed".to_owned();
-    let outcome = Outcome { mta: mta.to_owned(), reason, ..replied(Class::Deferred, answer) };
+    let outcome = Outcome { mta: mta.to_owned(), reason, ..from_reply(Class::Deferred, answer) };
     QueueFailure::Retry(outcome)
 }
 
-fn replied(class: Class, answer: &Answer) -> Outcome {
+fn from_reply(class: Class, answer: &RemoteReply) -> Outcome {
     let digit = match class {
         Class::Delivered => 2,
         Class::Deferred => 4,
         Class::Bounced => 5,
     };
     let status = answer.enhanced.map_or(Status(digit, 0, 0), |e| Status(digit, e.1, e.2));
-    Outcome { reply: answer.to_string(), ..own(class, status, "") }
+    Outcome { reply: answer.to_string(), ..local_outcome(class, status, "") }
 }
 
-fn refused(phase: Phase, answer: &Answer, settings: &DomainSettings) -> Outcome {
+fn refused(phase: Phase, answer: &RemoteReply, settings: &DomainSettings) -> Outcome {
     if !answer.is_permanent() {
-        return replied(Class::Deferred, answer);
+        return from_reply(Class::Deferred, answer);
     }
-    let outcome = replied(Class::Bounced, answer);
+    let outcome = from_reply(Class::Bounced, answer);
     let invalid_mailbox = answer.code == 553
         && answer.enhanced.is_none()
         && phase == Phase::Rcpt
@@ -195,18 +205,20 @@ fn refused(phase: Phase, answer: &Answer, settings: &DomainSettings) -> Outcome 
     if invalid_mailbox { Outcome { status: Status(5, 1, 1), ..outcome } } else { outcome }
 }
 
-fn lacking(lack: Lack) -> Outcome {
+fn unsupported(lack: MissingCapability) -> Outcome {
     let (status, reason) = match lack {
-        Lack::SmtpUtf8 => {
+        MissingCapability::SmtpUtf8 => {
             let reason = "an address or the header needs SMTPUTF8 and the server lacks it";
             (Status(5, 6, 7), reason.to_owned())
         }
-        Lack::RequireTls => (Status(5, 7, 30), "the server does not offer REQUIRETLS".to_owned()),
-        Lack::Size { limit_bytes } => {
+        MissingCapability::RequireTls => {
+            (Status(5, 7, 30), "the server does not offer REQUIRETLS".to_owned())
+        }
+        MissingCapability::Size { limit_bytes } => {
             (Status(5, 3, 4), format!("the server takes messages up to {limit_bytes} bytes"))
         }
     };
-    own(Class::Bounced, status, reason)
+    local_outcome(Class::Bounced, status, reason)
 }
 
 /// The outcome when the session failed before the server accepted or rejected the message.
@@ -214,17 +226,17 @@ fn broken(failure: &Failure, settings: &DomainSettings) -> Outcome {
     match failure {
         Failure::TimedOut(Phase::End) if settings.assume_delivery_upon_data_termination_timeout => {
             let reason = "no answer to the end of the message, delivery is assumed";
-            own(Class::Delivered, Status(2, 0, 0), reason)
+            local_outcome(Class::Delivered, Status(2, 0, 0), reason)
         }
         Failure::TimedOut(Phase::Body | Phase::End)
         | Failure::Closed { phase: Phase::Body | Phase::End, .. }
             if settings.bounce_upon_transfer_failure =>
         {
-            own(Class::Bounced, Status(5, 4, 2), failure.to_string())
+            local_outcome(Class::Bounced, Status(5, 4, 2), failure.to_string())
         }
         Failure::ServiceClosed { answer, .. } => service_closed(answer),
         Failure::Unexpected { .. } | Failure::Garbled { .. } => {
-            own(Class::Deferred, Status(4, 5, 0), failure.to_string())
+            local_outcome(Class::Deferred, Status(4, 5, 0), failure.to_string())
         }
         Failure::Closed { .. }
         | Failure::TimedOut(_)
@@ -232,29 +244,29 @@ fn broken(failure: &Failure, settings: &DomainSettings) -> Outcome {
         | Failure::Hello(_)
         | Failure::Login(_)
         | Failure::NoMechanism { .. }
-        | Failure::Injected => own(Class::Deferred, Status(4, 4, 2), failure.to_string()),
+        | Failure::Injected => local_outcome(Class::Deferred, Status(4, 4, 2), failure.to_string()),
     }
 }
 
-fn service_closed(answer: &Answer) -> Outcome {
-    let outcome = replied(Class::Deferred, answer);
+fn service_closed(answer: &RemoteReply) -> Outcome {
+    let outcome = from_reply(Class::Deferred, answer);
     let status = if answer.enhanced.is_some() { outcome.status } else { Status(4, 3, 2) };
     Outcome { status, ..outcome }
 }
 
 /// Classifies a session that failed before it was ready to send a message.
 pub(crate) fn session(failure: &Failure, mta: &str, settings: &DomainSettings) -> QueueFailure {
-    let deferred = |status| own(Class::Deferred, status, failure.to_string());
+    let deferred = |status| local_outcome(Class::Deferred, status, failure.to_string());
     let outcome = match failure {
         Failure::Greeting(answer) if answer.is_permanent() && settings.bounce_upon_5xx_greeting => {
-            let outcome = replied(Class::Bounced, answer);
+            let outcome = from_reply(Class::Bounced, answer);
             let outcome = Outcome { mta: mta.to_owned(), ..outcome };
             return QueueFailure::Bounce { outcome, after: Duration::ZERO };
         }
         Failure::Greeting(answer) | Failure::ServiceClosed { answer, .. } => service_closed(answer),
-        Failure::Hello(answer) => replied(Class::Deferred, answer),
+        Failure::Hello(answer) => from_reply(Class::Deferred, answer),
         Failure::Login(answer) => {
-            let outcome = replied(Class::Deferred, answer);
+            let outcome = from_reply(Class::Deferred, answer);
             let status = if answer.enhanced.is_some() { outcome.status } else { Status(4, 7, 0) };
             Outcome { status, ..outcome }
         }
@@ -293,7 +305,7 @@ pub(crate) const NO_SUCH_DOMAIN: &str = "no such domain";
 /// Classifies a failure to find a route to the domain.
 pub(crate) fn route(error: &RouteError, settings: &DomainSettings) -> QueueFailure {
     let bounce = |status, reason: &str, after| {
-        let outcome = own(Class::Bounced, status, reason);
+        let outcome = local_outcome(Class::Bounced, status, reason);
         QueueFailure::Bounce { outcome, after }
     };
     let reason = error.to_string();
@@ -305,11 +317,11 @@ pub(crate) fn route(error: &RouteError, settings: &DomainSettings) -> QueueFailu
             BounceUponNoMx::Always => bounce(Status(5, 4, 4), &reason, Duration::ZERO),
             BounceUponNoMx::After(after) => bounce(Status(5, 4, 4), &reason, after),
             BounceUponNoMx::Never => {
-                QueueFailure::Retry(own(Class::Deferred, Status(4, 4, 4), reason))
+                QueueFailure::Retry(local_outcome(Class::Deferred, Status(4, 4, 4), reason))
             }
         },
         RouteError::Temporary(_) => {
-            QueueFailure::RetryDns(own(Class::Deferred, Status(4, 4, 3), reason))
+            QueueFailure::RetryDns(local_outcome(Class::Deferred, Status(4, 4, 3), reason))
         }
     }
 }
@@ -323,7 +335,7 @@ pub(crate) fn expired(last: Option<&Outcome>) -> Outcome {
             let Status(_, subject, detail) = last.status;
             Outcome { class: Class::Bounced, status: Status(4, subject, detail), ..last.clone() }
         }
-        Some(_) | None => own(Class::Bounced, Status(4, 4, 7), "message expired"),
+        Some(_) | None => local_outcome(Class::Bounced, Status(4, 4, 7), "message expired"),
     }
 }
 

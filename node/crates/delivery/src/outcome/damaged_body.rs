@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use convoy_message::{Class, Outcome, Status};
-use convoy_state::model::{BodyFault, RecipientResult, Waiting};
+use convoy_state::model::{BodyFault, OpenRecipient, RecipientResult};
 
 use super::classify;
 use super::record::Attempt;
-use super::report::{self, Tried};
-use super::results::{Pending, Results};
+use super::report::{self, RecipientOutcome};
+use super::results::{AttemptResults, Pending};
 
 const LOST: &str = "message body is damaged in the spool";
 const UNAVAILABLE: &str = "message body is damaged on this node; waiting for another replica";
@@ -29,16 +29,18 @@ pub(crate) fn is_cause_of(outcome: &Outcome) -> bool {
 /// content.
 pub(crate) fn results<'a>(
     attempt: &Attempt<'a>,
-    recipients: impl Iterator<Item = &'a Waiting>,
+    recipients: impl Iterator<Item = &'a OpenRecipient>,
     fault: BodyFault,
-) -> Results<'a> {
+) -> AttemptResults<'a> {
     match fault {
-        BodyFault::Unavailable => {
-            Results::new(attempt, recipients.map(|waiting| defer(attempt, waiting)).collect())
-        }
+        BodyFault::Unavailable => AttemptResults::new(
+            attempt,
+            recipients.map(|waiting| defer(attempt, waiting)).collect(),
+        ),
         BodyFault::Lost => {
-            let outcome = classify::own(Class::Bounced, Status(5, 3, 0), LOST);
-            let tried = |waiting| Tried { waiting, outcome: outcome.clone(), counts: false };
+            let outcome = classify::local_outcome(Class::Bounced, Status(5, 3, 0), LOST);
+            let tried =
+                |waiting| RecipientOutcome { waiting, outcome: outcome.clone(), counts: false };
             let tried: Vec<_> = recipients.map(tried).collect();
             let (id, count) = (attempt.stored.envelope.id, tried.len());
             tracing::error!("message {id}: bouncing {count} recipient(s): {LOST}");
@@ -49,8 +51,8 @@ pub(crate) fn results<'a>(
 
 /// A deferral that bypasses the retry schedule: it does not count as an attempt and never expires
 /// the recipient.
-fn defer<'a>(attempt: &Attempt<'_>, waiting: &'a Waiting) -> Pending<'a> {
-    let outcome = classify::own(Class::Deferred, Status(4, 3, 0), UNAVAILABLE);
+fn defer<'a>(attempt: &Attempt<'_>, waiting: &'a OpenRecipient) -> Pending<'a> {
+    let outcome = classify::local_outcome(Class::Deferred, Status(4, 3, 0), UNAVAILABLE);
     let is_first = waiting.last.as_ref() != Some(&outcome);
     let result = RecipientResult {
         recipient: waiting.recipient,

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 /// All transactions in flight on this node. The number of sessions bounds their count.
 #[derive(Debug, Default)]
-pub(crate) struct UnderWay {
+pub(crate) struct InFlight {
     state: Mutex<State>,
 }
 
@@ -27,7 +27,7 @@ enum Stage {
     /// The transaction has not sent its final dot.
     Begun,
     /// The transaction was cancelled and must not send its final dot.
-    CalledOff,
+    Cancelled,
     /// The transaction must be allowed to finish, because the server may have the message after the
     /// final dot. With `allow-cancel-during-transfer no`, this applies from its start.
     Finishing,
@@ -35,19 +35,19 @@ enum Stage {
 
 /// Registers a transaction as in flight until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Transaction {
-    all: Arc<UnderWay>,
+pub(crate) struct InFlightGuard {
+    all: Arc<InFlight>,
     number: u64,
 }
 
-impl UnderWay {
+impl InFlight {
     /// Registers a new transaction.
-    pub(crate) fn begin(self: &Arc<Self>, group: GroupId) -> Transaction {
+    pub(crate) fn begin(self: &Arc<Self>, group: GroupId) -> InFlightGuard {
         let mut state = self.state.lock();
         let number = state.next;
         state.next += 1;
         state.transactions.insert(number, (group, Stage::Begun));
-        Transaction { all: Arc::clone(self), number }
+        InFlightGuard { all: Arc::clone(self), number }
     }
 
     /// Whether `group` has a transaction in flight.
@@ -62,14 +62,14 @@ impl UnderWay {
     }
 
     /// Cancels the group's transactions that can still be cancelled, and returns their number.
-    pub(crate) fn call_off(&self, group: GroupId) -> usize {
+    pub(crate) fn cancel(&self, group: GroupId) -> usize {
         let mut state = self.state.lock();
         let begun = state.transactions.values_mut().filter(|one| **one == (group, Stage::Begun));
-        begun.map(|one| one.1 = Stage::CalledOff).count()
+        begun.map(|one| one.1 = Stage::Cancelled).count()
     }
 }
 
-impl Transaction {
+impl InFlightGuard {
     /// Makes the transaction uncancellable. Returns false if it was already cancelled and must not
     /// be completed.
     #[must_use]
@@ -80,12 +80,12 @@ impl Transaction {
                 *stage = Stage::Finishing;
                 true
             }
-            Some((_, Stage::CalledOff)) | None => false,
+            Some((_, Stage::Cancelled)) | None => false,
         }
     }
 }
 
-impl Drop for Transaction {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.all.state.lock().transactions.remove(&self.number);
     }
@@ -97,11 +97,11 @@ mod tests {
 
     #[test]
     fn only_transactions_before_their_final_dot_are_cancelled() {
-        let all = Arc::new(UnderWay::default());
+        let all = Arc::new(InFlight::default());
         let (mine, other) = (GroupId(2), GroupId(3));
         let (early, late, elsewhere) = (all.begin(mine), all.begin(mine), all.begin(other));
         assert!(late.finish());
-        assert_eq!(all.call_off(mine), 1);
+        assert_eq!(all.cancel(mine), 1);
         assert!(!early.finish(), "another node may have sent the message meanwhile");
         assert!(late.finish() && elsewhere.finish());
         assert!(all.any_of(mine) && all.any_finishing(mine));

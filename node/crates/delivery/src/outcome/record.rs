@@ -8,15 +8,15 @@ use convoy_config::{Config, DomainSettings};
 use convoy_message::headers::Headers;
 use convoy_message::{Class, Outcome, Record, RecordType, Status, TlsInfo};
 use convoy_state::codec;
-use convoy_state::model::{Stored, Waiting};
-use convoy_tls::policy::Situation;
+use convoy_state::model::{OpenRecipient, Stored};
+use convoy_tls::policy::PolicyInput;
 
 use super::classify::{NO_SUCH_DOMAIN, QUEUE_BOUNCED};
 use super::damaged_body;
 
 /// The connection details of a delivery attempt.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Path {
+pub(crate) struct DeliveryPath {
     /// The delivery type: `smtp`, `discard`, `file`, `pipe` or `http-delivery`.
     pub(crate) dlv_type: &'static str,
     /// The connection's source address. If no connection was made, this is the intended address, or
@@ -32,7 +32,7 @@ pub(crate) struct Path {
     pub(crate) verdict: &'static str,
     /// The inputs to the TLS policy decision. Messages on the same connection may have stricter or
     /// looser requirements.
-    pub(crate) situation: Option<Situation>,
+    pub(crate) situation: Option<PolicyInput>,
     /// The TLS key exchange group.
     pub(crate) group: &'static str,
     /// Whether the server supports the DSN extension and so takes over sending success DSNs.
@@ -49,7 +49,7 @@ pub(crate) struct Attempt<'a> {
     pub(crate) stored: &'a Stored,
     /// The message content; empty if it could not be loaded.
     pub(crate) body: &'a Bytes,
-    pub(crate) path: &'a Path,
+    pub(crate) path: &'a DeliveryPath,
     pub(crate) now: Timestamp,
 }
 
@@ -68,10 +68,10 @@ const fn kind(outcome: &Outcome) -> RecordType {
 }
 
 /// The encoded accounting record for one recipient, or `None` if no accounting file wants it.
-pub(crate) fn of(
+pub(crate) fn of_recipient(
     attempt: &Attempt<'_>,
     headers: Option<&Headers<'_>>,
-    waiting: &Waiting,
+    waiting: &OpenRecipient,
     outcome: &Outcome,
 ) -> Option<Bytes> {
     let Attempt { config, settings, stored, body, path, now } = *attempt;
@@ -86,8 +86,8 @@ pub(crate) fn of(
     if path.is_final && outcome.class == Class::Delivered {
         record.dsn_action = "delivered".to_owned();
     }
-    name_missing_way(&mut record, path, outcome);
-    name_bounced_queue(&mut record, outcome);
+    set_routing_status(&mut record, path, outcome);
+    set_queue_bounce_diag(&mut record, outcome);
     if damaged_body::is_cause_of(outcome) {
         // Bypass the bounce category patterns, which could blame the address for a spool failure.
         "other".clone_into(&mut record.bounce_cat);
@@ -120,7 +120,7 @@ fn discards_as_bounce(settings: &DomainSettings) -> bool {
 
 /// Uses PowerMTA's status texts for routing failures, because programs that read the records match
 /// on them.
-fn name_missing_way(record: &mut Record, path: &Path, outcome: &Outcome) {
+fn set_routing_status(record: &mut Record, path: &DeliveryPath, outcome: &Outcome) {
     let Outcome { status, reply, reason, .. } = outcome;
     if !reply.is_empty() {
         return;
@@ -141,7 +141,7 @@ fn name_missing_way(record: &mut Record, path: &Path, outcome: &Outcome) {
 
 /// Marks a reply that bounced the whole queue in PowerMTA's format, to distinguish it from a reply
 /// about this recipient.
-fn name_bounced_queue(record: &mut Record, outcome: &Outcome) {
+fn set_queue_bounce_diag(record: &mut Record, outcome: &Outcome) {
     if !outcome.reply.is_empty() && outcome.reason.starts_with(QUEUE_BOUNCED) {
         record.dsn_diag = format!("x-pmta;bounce-queue;reply:{}", outcome.reply);
     }
@@ -167,7 +167,7 @@ fn category(config: &Config, outcome: &Outcome) -> String {
     category.to_owned()
 }
 
-fn fill_path(record: &mut Record, path: &Path) {
+fn fill_path(record: &mut Record, path: &DeliveryPath) {
     path.dlv_type.clone_into(&mut record.dlv_type);
     record.dlv_source_ip.clone_from(&path.source_ip);
     record.dlv_destination_ip.clone_from(&path.destination_ip);
@@ -188,7 +188,7 @@ pub(crate) fn of_queue(
     config: &Config,
     settings: &DomainSettings,
     queue: &QueueName,
-    path: &Path,
+    path: &DeliveryPath,
     outcome: &Outcome,
     now: Timestamp,
 ) -> Option<Record> {
@@ -198,7 +198,7 @@ pub(crate) fn of_queue(
     }
     let mut record = Record::new(kind, now);
     record.set_outcome(outcome);
-    name_missing_way(&mut record, path, outcome);
+    set_routing_status(&mut record, path, outcome);
     record.dsn_action.clear();
     fill_path(&mut record, path);
     record.vmta.clone_from(&queue.vmta);

@@ -9,21 +9,21 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{DEFAULT_VMTA, MessageId, QueueName};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::address::{Address, ReversePath};
-use convoy_message::dsn::{self, Kind, Notice, Reported, Wording};
+use convoy_message::dsn::{self, Dsn, DsnRecipient, DsnTemplates, Kind};
 use convoy_message::{
     BodyType, Class, Envelope, Notify, Origin, Outcome, Recipient, RecordType, RequireTls, Ret,
 };
-use convoy_state::model::{RecipientResult, Stored, Submission, Waiting};
+use convoy_state::model::{OpenRecipient, RecipientResult, Stored, Submission};
 
 use super::classify;
 use super::record::Attempt;
-use super::results::{Pending, Results};
+use super::results::{AttemptResults, Pending};
 use super::retry::{self, Next};
 
 /// The result of an attempt for one recipient.
 #[derive(Clone, Debug)]
-pub(crate) struct Tried<'a> {
-    pub(crate) waiting: &'a Waiting,
+pub(crate) struct RecipientOutcome<'a> {
+    pub(crate) waiting: &'a OpenRecipient,
     pub(crate) outcome: Outcome,
     /// Whether this counts as an attempt, which requires that a transaction was tried for the
     /// recipient.
@@ -34,15 +34,15 @@ pub(crate) struct Tried<'a> {
 /// `jitter` is between 0 and 1.
 pub(crate) fn reports<'a>(
     attempt: &Attempt<'a>,
-    tried: Vec<Tried<'a>>,
+    tried: Vec<RecipientOutcome<'a>>,
     jitter: f64,
-) -> Results<'a> {
-    let pending = |tried: Tried<'a>| {
+) -> AttemptResults<'a> {
+    let pending = |tried: RecipientOutcome<'a>| {
         let row_for = Some(tried.waiting);
         let result = result(attempt, tried, jitter);
-        Pending { dsn: notice_kind(attempt, &result), result, row_for }
+        Pending { dsn: dsn_kind(attempt, &result), result, row_for }
     };
-    Results::new(attempt, tried.into_iter().map(pending).collect())
+    AttemptResults::new(attempt, tried.into_iter().map(pending).collect())
 }
 
 /// The single `bcc-upon-delivery` copy for all recipients that the attempt delivered to. There is
@@ -66,12 +66,12 @@ pub(crate) fn bcc_copy(attempt: &Attempt<'_>, results: &[RecipientResult]) -> Op
 fn copy(attempt: &Attempt<'_>, to: &Address) -> Submission {
     let Attempt { config, stored: Stored { envelope, .. }, body, now, .. } = *attempt;
     let id = MessageId::new(now, rand::random());
-    let own = notice_envelope(config, to, id, &Bytes::new(), now);
+    let own = internal_envelope(config, to, id, &Bytes::new(), now);
     let envelope = Envelope {
         size_bytes: body.len() as u64,
         body_type: envelope.body_type,
         smtputf8: envelope.smtputf8 || own.smtputf8,
-        require_tls: notice_needs(envelope.require_tls),
+        require_tls: dsn_require_tls(envelope.require_tls),
         dated_when_sent: envelope.dated_when_sent,
         ..own
     };
@@ -86,8 +86,8 @@ pub(crate) fn needs_headers(config: &Config) -> bool {
 
 /// The result for one recipient, still without its accounting record. A deferral becomes a bounce
 /// if the message has expired.
-fn result(attempt: &Attempt<'_>, tried: Tried<'_>, jitter: f64) -> RecipientResult {
-    let Tried { waiting, mut outcome, counts } = tried;
+fn result(attempt: &Attempt<'_>, tried: RecipientOutcome<'_>, jitter: f64) -> RecipientResult {
+    let RecipientOutcome { waiting, mut outcome, counts } = tried;
     let mut next_due = attempt.now;
     if outcome.class == Class::Deferred {
         let attempts = waiting.attempts.saturating_add(u32::from(counts));
@@ -110,7 +110,7 @@ fn result(attempt: &Attempt<'_>, tried: Tried<'_>, jitter: f64) -> RecipientResu
 }
 
 /// Whether DSNs may be sent to the message's sender.
-fn may_be_told(attempt: &Attempt<'_>) -> bool {
+fn may_send_dsn(attempt: &Attempt<'_>) -> bool {
     let envelope = &attempt.stored.envelope;
     // Such a DSN would reach this server's own bounce processor and create a second record for the
     // same delivery.
@@ -127,31 +127,33 @@ fn settings_of(config: &Config, sender: &Address) -> Arc<DomainSettings> {
 }
 
 /// The kind of DSN that a result triggers, if any.
-fn notice_kind(attempt: &Attempt<'_>, result: &RecipientResult) -> Option<Kind> {
+fn dsn_kind(attempt: &Attempt<'_>, result: &RecipientResult) -> Option<Kind> {
     let envelope = &attempt.stored.envelope;
     let notify = envelope.recipients[usize::from(result.recipient)].notify;
     let kind = match result.outcome.class {
         Class::Bounced if notify.failure() => Kind::Failure,
         Class::Delivered if notify.success() && !attempt.path.passes_dsn => Kind::Success,
-        Class::Deferred if notify.delay() && is_late(attempt, result.next_due) => Kind::Delay,
+        Class::Deferred if notify.delay() && is_delay_dsn_due(attempt, result.next_due) => {
+            Kind::Delay
+        }
         Class::Bounced | Class::Delivered | Class::Deferred => return None,
     };
-    may_be_told(attempt).then_some(kind)
+    may_send_dsn(attempt).then_some(kind)
 }
 
 /// Builds delay DSNs for those of `recipients` that requested them. No attempt is counted, and
 /// their due times do not change.
-pub(crate) fn delay<'a>(
+pub(crate) fn delay_dsns<'a>(
     attempt: &Attempt<'a>,
     recipients: &[u16],
     outcome: &Outcome,
-) -> Results<'a> {
+) -> AttemptResults<'a> {
     let Stored { envelope, waiting, .. } = attempt.stored;
-    let asks = |waiting: &&Waiting| {
+    let asks = |waiting: &&OpenRecipient| {
         let number = waiting.recipient;
         recipients.contains(&number) && envelope.recipients[usize::from(number)].notify.delay()
     };
-    let result = |waiting: &Waiting| RecipientResult {
+    let result = |waiting: &OpenRecipient| RecipientResult {
         recipient: waiting.recipient,
         outcome: outcome.clone(),
         next_due: waiting.due,
@@ -161,13 +163,13 @@ pub(crate) fn delay<'a>(
     };
     let pending =
         |waiting| Pending { result: result(waiting), row_for: None, dsn: Some(Kind::Delay) };
-    let told = may_be_told(attempt).then(|| waiting.iter().filter(asks).map(pending).collect());
-    Results::new(attempt, told.unwrap_or_default())
+    let told = may_send_dsn(attempt).then(|| waiting.iter().filter(asks).map(pending).collect());
+    AttemptResults::new(attempt, told.unwrap_or_default())
 }
 
 /// Whether the message's age crosses a multiple of the delay interval before the next attempt. This
 /// yields one DSN per interval without storing which were sent.
-fn is_late(attempt: &Attempt<'_>, next_due: Timestamp) -> bool {
+fn is_delay_dsn_due(attempt: &Attempt<'_>, next_due: Timestamp) -> bool {
     let Some(interval) = attempt.settings.notify_of_delay_every else { return false };
     let received_at = attempt.stored.envelope.received_at;
     let intervals = |at: Timestamp| at.since(received_at).as_millis() / interval.as_millis();
@@ -175,7 +177,7 @@ fn is_late(attempt: &Attempt<'_>, next_due: Timestamp) -> bool {
 }
 
 /// Builds the DSN of the given kind for `results`.
-pub(crate) fn notice(
+pub(crate) fn build_dsn(
     attempt: &Attempt<'_>,
     kind: Kind,
     results: &[RecipientResult],
@@ -183,14 +185,15 @@ pub(crate) fn notice(
     let Attempt { config, settings, stored, body, path, now } = *attempt;
     let sender = stored.envelope.sender.address()?;
     let id = MessageId::new(now, rand::random());
-    let outcomes: Vec<_> = results.iter().map(|one| told(settings, &one.outcome)).collect();
-    let reported = results.iter().zip(&outcomes).map(|(result, outcome)| Reported {
+    let outcomes: Vec<_> =
+        results.iter().map(|one| outcome_for_sender(settings, &one.outcome)).collect();
+    let reported = results.iter().zip(&outcomes).map(|(result, outcome)| DsnRecipient {
         recipient: usize::from(result.recipient),
         outcome,
         final_delivery: path.is_final,
     });
     let words = &config.server.failure_notice;
-    let text = dsn::compose(&Notice {
+    let text = dsn::compose(&Dsn {
         kind,
         id,
         envelope: &stored.envelope,
@@ -201,7 +204,7 @@ pub(crate) fn notice(
         default_return: Ret::Headers,
         at: now,
         give_up_at: (kind == Kind::Delay).then(|| retry::expires_at(settings, &stored.envelope)),
-        wording: Wording {
+        wording: DsnTemplates {
             from: words.from.as_deref(),
             subject: words.subject.as_deref(),
             body: words.body.as_deref(),
@@ -213,8 +216,8 @@ pub(crate) fn notice(
     let body = Bytes::from(text);
     Some(Submission {
         envelope: Envelope {
-            require_tls: notice_needs(stored.envelope.require_tls),
-            ..notice_envelope(config, sender, id, &body, now)
+            require_tls: dsn_require_tls(stored.envelope.require_tls),
+            ..internal_envelope(config, sender, id, &body, now)
         },
         body,
         records: vec![],
@@ -222,7 +225,7 @@ pub(crate) fn notice(
 }
 
 /// The outcome as shown to the sender, after applying `replace-smtp-421-service-response`.
-fn told<'a>(settings: &DomainSettings, outcome: &'a Outcome) -> Cow<'a, Outcome> {
+fn outcome_for_sender<'a>(settings: &DomainSettings, outcome: &'a Outcome) -> Cow<'a, Outcome> {
     if !settings.replace_smtp_421_service_response || !outcome.reply.starts_with("421") {
         return Cow::Borrowed(outcome);
     }
@@ -230,7 +233,7 @@ fn told<'a>(settings: &DomainSettings, outcome: &'a Outcome) -> Cow<'a, Outcome>
 }
 
 /// The envelope of a locally generated message to one address.
-pub(crate) fn notice_envelope(
+pub(crate) fn internal_envelope(
     config: &Config,
     to: &Address,
     id: MessageId,
@@ -257,7 +260,7 @@ pub(crate) fn notice_envelope(
 /// The TLS requirement of a DSN. A DSN reveals details of its message and so inherits REQUIRETLS
 /// (RFC 8689 5). `TLS-Required: no` is not inherited, because it says nothing about the return
 /// path.
-const fn notice_needs(message: RequireTls) -> RequireTls {
+const fn dsn_require_tls(message: RequireTls) -> RequireTls {
     match message {
         RequireTls::Required => RequireTls::Required,
         RequireTls::Unasked | RequireTls::NotRequired => RequireTls::Unasked,

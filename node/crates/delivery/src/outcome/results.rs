@@ -13,7 +13,7 @@ use convoy_message::RecordType;
 use convoy_message::dsn::Kind;
 use convoy_message::headers::Headers;
 use convoy_state::codec::entry_size::{SPLIT_BYTES, result_bytes};
-use convoy_state::model::{RecipientResult, Report, Waiting};
+use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
 
 use super::record::{self, Attempt};
 use super::report;
@@ -26,13 +26,13 @@ const LARGE_BYTES: usize = 256 << 10;
 pub(crate) struct Pending<'a> {
     pub(crate) result: RecipientResult,
     /// The recipient, if the result needs an accounting record that has not been built yet.
-    pub(crate) row_for: Option<&'a Waiting>,
+    pub(crate) row_for: Option<&'a OpenRecipient>,
     /// The kind of DSN that the result triggers.
     pub(crate) dsn: Option<Kind>,
 }
 
 /// An iterator over the reports of one attempt at one message.
-pub(crate) struct Results<'a> {
+pub(crate) struct AttemptResults<'a> {
     attempt: Attempt<'a>,
     headers: Option<Headers<'a>>,
     /// Results that cause the same kind of DSN are adjacent.
@@ -41,7 +41,7 @@ pub(crate) struct Results<'a> {
     lacks_copy: bool,
 }
 
-impl<'a> Results<'a> {
+impl<'a> AttemptResults<'a> {
     pub(crate) fn new(attempt: &Attempt<'a>, mut pending: Vec<Pending<'a>>) -> Self {
         pending.sort_by_key(|one| match one.dsn {
             None => 0,
@@ -73,7 +73,7 @@ impl<'a> Results<'a> {
         while let Some(next) = self.pending.front_mut().filter(|next| next.dsn == dsn) {
             if let Some(waiting) = next.row_for.take() {
                 let (headers, outcome) = (self.headers.as_ref(), &next.result.outcome);
-                next.result.record = record::of(&self.attempt, headers, waiting, outcome);
+                next.result.record = record::of_recipient(&self.attempt, headers, waiting, outcome);
             }
             bytes += result_bytes(&next.result);
             if bytes > SPLIT_BYTES && !run.is_empty() {
@@ -85,16 +85,16 @@ impl<'a> Results<'a> {
     }
 }
 
-impl Iterator for Results<'_> {
-    type Item = Report;
+impl Iterator for AttemptResults<'_> {
+    type Item = AttemptReport;
 
-    fn next(&mut self) -> Option<Report> {
+    fn next(&mut self) -> Option<AttemptReport> {
         let dsn = self.pending.front()?.dsn;
         let results = self.take_run(dsn);
-        let notice = dsn.and_then(|kind| report::notice(&self.attempt, kind, &results));
+        let notice = dsn.and_then(|kind| report::build_dsn(&self.attempt, kind, &results));
         let copy = self.lacks_copy.then(|| report::bcc_copy(&self.attempt, &results)).flatten();
         self.lacks_copy &= copy.is_none();
-        Some(Report { locator: self.locator(), results, notice, copy })
+        Some(AttemptReport { locator: self.locator(), results, notice, copy })
     }
 }
 

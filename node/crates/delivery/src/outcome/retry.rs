@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::DomainSettings;
-use convoy_message::{Envelope, Schedule, Turn};
+use convoy_message::{Envelope, Schedule, ScheduleState};
 
 /// What happens next to a deferred recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,24 +25,24 @@ const JITTER_MAX: Duration = Duration::from_secs(60);
 /// list, whose last value repeats.
 fn interval(settings: &DomainSettings, failures: u32) -> Duration {
     let list = &settings.retry_after;
-    let place = usize::try_from(failures.saturating_sub(1)).unwrap_or(usize::MAX);
-    list.get(place).or(list.last()).copied().unwrap_or(Duration::from_secs(600))
+    let index = usize::try_from(failures.saturating_sub(1)).unwrap_or(usize::MAX);
+    list.get(index).or(list.last()).copied().unwrap_or(Duration::from_secs(600))
 }
 
 /// Adds jitter to an interval. `jitter` is between 0 and 1.
-fn spread(interval: Duration, jitter: f64) -> Duration {
-    let most = interval.mul_f64(JITTER_SHARE).min(JITTER_MAX);
-    interval + most.mul_f64(jitter.clamp(0.0, 1.0))
+fn with_jitter(interval: Duration, jitter: f64) -> Duration {
+    let max_jitter = interval.mul_f64(JITTER_SHARE).min(JITTER_MAX);
+    interval + max_jitter.mul_f64(jitter.clamp(0.0, 1.0))
 }
 
 /// How long a whole queue is deferred after `failures` consecutive failures to reach its hosts.
 pub(crate) fn queue_wait(settings: &DomainSettings, failures: u32, jitter: f64) -> Duration {
-    spread(interval(settings, failures), jitter)
+    with_jitter(interval(settings, failures), jitter)
 }
 
 /// How long a queue waits after name resolution failed.
 pub(crate) fn dns_wait(settings: &DomainSettings, jitter: f64) -> Duration {
-    spread(settings.retry_after_dns_error, jitter)
+    with_jitter(settings.retry_after_dns_error, jitter)
 }
 
 /// When a message expires: after `bounce-after`, or at the end of its schedule.
@@ -67,10 +67,10 @@ pub(crate) fn recipient(
         return Next::Expired;
     }
     let wait = interval(settings, attempts).max(settings.retry_recipients_after);
-    let at = (now + spread(wait, jitter)).min(end);
+    let at = (now + with_jitter(wait, jitter)).min(end);
     match schedule.map(|schedule| schedule.turn(at)) {
-        Some(Turn::From(later)) => Next::Retry(later),
-        Some(Turn::Now | Turn::Over) | None => Next::Retry(at),
+        Some(ScheduleState::From(later)) => Next::Retry(later),
+        Some(ScheduleState::Now | ScheduleState::Over) | None => Next::Retry(at),
     }
 }
 

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use convoy_base::clock::lazy_timer::Alarm;
+use convoy_base::clock::lazy_timer::LazyTimer;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_smtp::client::{Client, Event};
 use convoy_tls as tls;
@@ -20,12 +20,12 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::client::TlsStream;
 
 use super::egress::{self, Io};
-use crate::backoff::reply_matcher::{Ear, Order};
-use crate::observe::trace::Dialogue;
+use crate::backoff::reply_matcher::{MatchedAction, ReplyMatcher};
+use crate::observe::trace::Transcript;
 
 const READ_BYTES: usize = 4096;
 /// Small buffers are coalesced up to this size, so that a group of pipelined commands is one write.
-const JOIN_BYTES: usize = 16 * 1024;
+const COALESCE_BYTES: usize = 16 * 1024;
 
 /// Why a connection could not be opened, with a short description.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,11 +50,14 @@ pub async fn connect(
         let socket = socket.map_err(failed)?;
         if let Some(source) = source {
             socket.bind(SocketAddr::new(source, 0)).map_err(|error| {
-                ConnectError::Source(format!("cannot send from {source}: {}", phrase(&error)))
+                ConnectError::Source(format!(
+                    "cannot send from {source}: {}",
+                    describe_io_error(&error)
+                ))
             })?;
         }
         let connected = socket.connect(address).await;
-        let stream = connected.map_err(|error| ConnectError::Server(phrase(&error)))?;
+        let stream = connected.map_err(|error| ConnectError::Server(describe_io_error(&error)))?;
         // Disable Nagle's algorithm, since commands are already coalesced here.
         stream.set_nodelay(true).map_err(failed)?;
         Ok(stream)
@@ -64,10 +67,10 @@ pub async fn connect(
 }
 
 /// Describes an I/O error without the OS error number.
-pub fn phrase(error: &io::Error) -> String {
+pub fn describe_io_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::Other => error.to_string(),
-        kind => tls_error(error).map_or_else(|| kind.to_string(), tls::phrase),
+        kind => tls_error(error).map_or_else(|| kind.to_string(), tls::describe_session_error),
     }
 }
 
@@ -77,8 +80,8 @@ fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
 }
 
 /// The byte stream underneath a connection.
-pub(crate) enum Wire {
-    Straight(TcpStream),
+pub(crate) enum RawStream {
+    Direct(TcpStream),
     /// A tunnel through the node that has the source address.
     Tunnel {
         stream: Box<dyn Io>,
@@ -87,51 +90,55 @@ pub(crate) enum Wire {
     },
 }
 
-impl Wire {
+impl RawStream {
     pub(crate) fn tunnel(stream: Box<dyn Io>) -> Self {
         Self::Tunnel { stream, cut: Arc::default() }
     }
 
     fn cut(&self) -> Option<Arc<AtomicBool>> {
         match self {
-            Self::Straight(_) => None,
+            Self::Direct(_) => None,
             Self::Tunnel { cut, .. } => Some(Arc::clone(cut)),
         }
     }
 }
 
 /// Passes an I/O result through, setting the flag if it is a tunnel failure.
-fn noted<T>(result: Poll<io::Result<T>>, cut: &AtomicBool) -> Poll<io::Result<T>> {
+fn note_tunnel_error<T>(result: Poll<io::Result<T>>, cut: &AtomicBool) -> Poll<io::Result<T>> {
     if let Poll::Ready(Err(error)) = &result
-        && egress::is_cut(error)
+        && egress::is_tunnel_error(error)
     {
         cut.store(true, Ordering::Relaxed);
     }
     result
 }
 
-impl AsyncRead for Wire {
+impl AsyncRead for RawStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Straight(stream) => Pin::new(stream).poll_read(cx, buffer),
-            Self::Tunnel { stream, cut } => noted(Pin::new(stream).poll_read(cx, buffer), cut),
+            Self::Direct(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::Tunnel { stream, cut } => {
+                note_tunnel_error(Pin::new(stream).poll_read(cx, buffer), cut)
+            }
         }
     }
 }
 
-impl AsyncWrite for Wire {
+impl AsyncWrite for RawStream {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Self::Straight(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Self::Tunnel { stream, cut } => noted(Pin::new(stream).poll_write(cx, bytes), cut),
+            Self::Direct(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::Tunnel { stream, cut } => {
+                note_tunnel_error(Pin::new(stream).poll_write(cx, bytes), cut)
+            }
         }
     }
 
@@ -143,39 +150,41 @@ impl AsyncWrite for Wire {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Self::Straight(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Self::Direct(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
             Self::Tunnel { stream, cut } => {
-                noted(Pin::new(stream).poll_write_vectored(cx, slices), cut)
+                note_tunnel_error(Pin::new(stream).poll_write_vectored(cx, slices), cut)
             }
         }
     }
 
     fn is_write_vectored(&self) -> bool {
         match self {
-            Self::Straight(stream) => stream.is_write_vectored(),
+            Self::Direct(stream) => stream.is_write_vectored(),
             Self::Tunnel { stream, .. } => stream.is_write_vectored(),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Straight(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Tunnel { stream, cut } => noted(Pin::new(stream).poll_flush(cx), cut),
+            Self::Direct(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Tunnel { stream, cut } => note_tunnel_error(Pin::new(stream).poll_flush(cx), cut),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Straight(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Tunnel { stream, cut } => noted(Pin::new(stream).poll_shutdown(cx), cut),
+            Self::Direct(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Tunnel { stream, cut } => {
+                note_tunnel_error(Pin::new(stream).poll_shutdown(cx), cut)
+            }
         }
     }
 }
 
 /// A plaintext or TLS connection.
 pub(crate) enum Stream {
-    Clear(Wire),
-    Tls(Box<TlsStream<Wire>>),
+    Plain(RawStream),
+    Tls(Box<TlsStream<RawStream>>),
     /// The stream has been closed, or moved out for a TLS handshake.
     None,
 }
@@ -187,7 +196,7 @@ impl Stream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match self {
-            Self::Clear(stream) => Pin::new(stream).poll_read(cx, buffer),
+            Self::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
             Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
             Self::None => Poll::Ready(Ok(())),
         }
@@ -195,7 +204,7 @@ impl Stream {
 
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self {
-            Self::Clear(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
             Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
             Self::None => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
@@ -207,7 +216,7 @@ impl Stream {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self {
-            Self::Clear(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
             Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
             Self::None => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
@@ -215,7 +224,7 @@ impl Stream {
 
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
-            Self::Clear(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
             Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
             Self::None => Poll::Ready(Ok(())),
         }
@@ -225,32 +234,32 @@ impl Stream {
 /// The bytes for one vectored write. Small buffers are coalesced before and after one large buffer,
 /// which is not copied.
 #[derive(Default)]
-struct Unsent {
+struct WriteBuffer {
     before: BytesMut,
     large: Bytes,
     /// Empty unless there is a large buffer.
     after: BytesMut,
 }
 
-impl Unsent {
+impl WriteBuffer {
     fn is_empty(&self) -> bool {
         self.before.is_empty() && self.large.is_empty()
     }
 
     /// Whether the next buffer can be added, whatever its size.
     fn has_room(&self) -> bool {
-        self.large.is_empty() && self.before.len() < JOIN_BYTES
+        self.large.is_empty() && self.before.len() < COALESCE_BYTES
     }
 
     /// Whether a small buffer can be added after the large one.
     fn has_room_behind(&self) -> bool {
-        !self.large.is_empty() && self.after.len() < JOIN_BYTES
+        !self.large.is_empty() && self.after.len() < COALESCE_BYTES
     }
 
     fn push(&mut self, bytes: Bytes) {
         if !self.large.is_empty() {
             self.after.extend_from_slice(&bytes);
-        } else if bytes.len() < JOIN_BYTES {
+        } else if bytes.len() < COALESCE_BYTES {
             self.before.extend_from_slice(&bytes);
         } else {
             self.large = bytes;
@@ -294,18 +303,18 @@ enum Progress {
     Sent,
     Closed(String),
     /// The SMTP client's deadline has passed.
-    TooLate,
+    TimedOut,
 }
 
 /// Drives a [`Client`] over a [`Stream`].
 pub(crate) struct Driver {
     pub(crate) client: Client,
     pub(crate) stream: Stream,
-    pub(crate) dialogue: Arc<Dialogue>,
+    pub(crate) transcript: Arc<Transcript>,
     /// Bytes received and sent, for the log.
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
-    unsent: Unsent,
+    unsent: WriteBuffer,
     unflushed: bool,
     /// The error of a failed write. Reading continues, since the server's reply may explain the
     /// failure.
@@ -313,31 +322,31 @@ pub(crate) struct Driver {
     /// For a tunnelled connection, whether the tunnel has failed.
     cut: Option<Arc<AtomicBool>>,
     /// Matches the server's replies against the queue's patterns.
-    pub(crate) ear: Option<Ear>,
-    alarm: Alarm,
+    pub(crate) matcher: Option<ReplyMatcher>,
+    alarm: LazyTimer,
     input: Box<[u8; READ_BYTES]>,
 }
 
 impl Driver {
-    pub(crate) fn new(client: Client, wire: Wire, dialogue: Arc<Dialogue>) -> Self {
+    pub(crate) fn new(client: Client, wire: RawStream, transcript: Arc<Transcript>) -> Self {
         Self {
             client,
-            dialogue,
+            transcript,
             bytes_in: 0,
             bytes_out: 0,
-            unsent: Unsent::default(),
+            unsent: WriteBuffer::default(),
             unflushed: false,
             cannot_write: None,
             cut: wire.cut(),
-            stream: Stream::Clear(wire),
-            ear: None,
-            alarm: Alarm::default(),
+            stream: Stream::Plain(wire),
+            matcher: None,
+            alarm: LazyTimer::default(),
             input: Box::new([0; READ_BYTES]),
         }
     }
 
     /// Whether the tunnel has failed, as opposed to the server.
-    pub(crate) fn is_cut(&self) -> bool {
+    pub(crate) fn is_tunnel_broken(&self) -> bool {
         self.cut.as_ref().is_some_and(|cut| cut.load(Ordering::Relaxed))
     }
 
@@ -346,8 +355,8 @@ impl Driver {
         let mut now = monotonic();
         loop {
             self.gather(now);
-            self.show();
-            self.listen();
+            self.write_transcript();
+            self.match_replies();
             if let Some(event) = self.client.poll() {
                 return event;
             }
@@ -360,7 +369,7 @@ impl Driver {
                 }
                 Progress::Sent => self.client.transmitted(now),
                 Progress::Closed(cause) => self.client.connection_closed(&cause),
-                Progress::TooLate => self.client.expire(now),
+                Progress::TimedOut => self.client.expire(now),
             }
         }
     }
@@ -384,38 +393,38 @@ impl Driver {
         }
         // Append the final dot and the next message's pipelined commands.
         while self.unsent.has_room_behind()
-            && let Some(bytes) = self.client.transmit_short(JOIN_BYTES)
+            && let Some(bytes) = self.client.transmit_short(COALESCE_BYTES)
         {
             self.unsent.push(bytes);
         }
     }
 
     /// Writes new commands and replies to the transcript.
-    pub(crate) fn show(&mut self) {
+    pub(crate) fn write_transcript(&mut self) {
         while let Some(line) = self.client.take_line() {
-            self.dialogue.line(&line);
+            self.transcript.line(&line);
         }
     }
 
     /// Passes new replies to the reply matcher.
-    fn listen(&mut self) {
+    fn match_replies(&mut self) {
         while let Some((phase, answer)) = self.client.take_reply() {
-            if let Some(ear) = &mut self.ear {
-                ear.hear(phase, &answer);
+            if let Some(ear) = &mut self.matcher {
+                ear.on_reply(phase, &answer);
             }
         }
     }
 
     /// The action that a matched reply pattern requires of the session, if any.
-    pub(crate) fn order(&self) -> Option<&Order> {
-        self.ear.as_ref().and_then(Ear::order)
+    pub(crate) fn matched_action(&self) -> Option<&MatchedAction> {
+        self.matcher.as_ref().and_then(ReplyMatcher::action)
     }
 
     fn poll_progress(&mut self, cx: &mut Context<'_>) -> Poll<Progress> {
         match self.poll_exchange(cx) {
             Poll::Pending => {
                 let deadline = self.client.deadline();
-                self.alarm.poll_until(cx, deadline).map(|()| Progress::TooLate)
+                self.alarm.poll_until(cx, deadline).map(|()| Progress::TimedOut)
             }
             ready @ Poll::Ready(_) => ready,
         }
@@ -435,7 +444,9 @@ impl Driver {
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return Poll::Ready(Progress::Closed(String::new()));
             }
-            Poll::Ready(Err(error)) => return Poll::Ready(Progress::Closed(phrase(&error))),
+            Poll::Ready(Err(error)) => {
+                return Poll::Ready(Progress::Closed(describe_io_error(&error)));
+            }
             Poll::Pending => {}
         }
         if self.cannot_write.is_some() {
@@ -445,7 +456,7 @@ impl Driver {
             Ok(true) => Poll::Ready(Progress::Sent),
             Ok(false) => Poll::Pending,
             Err(error) => {
-                self.cannot_write = Some(phrase(&error));
+                self.cannot_write = Some(describe_io_error(&error));
                 cx.waker().wake_by_ref();
                 Poll::Pending
             }
@@ -484,17 +495,17 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let records = [&b"one"[..], b"two", b"three"].map(IoSlice::new);
-        assert_eq!(Wire::Straight(stream).write_vectored(&records).await.unwrap(), 11);
+        assert_eq!(RawStream::Direct(stream).write_vectored(&records).await.unwrap(), 11);
     }
 
     #[test]
     fn small_buffers_are_written_with_a_large_one_in_order() {
-        let (large, dot) = (vec![b'x'; JOIN_BYTES], b".\r\n".to_vec());
+        let (large, dot) = (vec![b'x'; COALESCE_BYTES], b".\r\n".to_vec());
         let expected = [&b"A: 1\r\n"[..], &large, &dot, b"MAIL", &large].concat();
-        for most in [999, JOIN_BYTES, JOIN_BYTES + 7, usize::MAX] {
-            let (mut unsent, mut sent) = (Unsent::default(), Vec::new());
-            let all = |unsent: &Unsent| unsent.slices().map(|slice| slice.to_vec()).concat();
-            let mut write = |unsent: &mut Unsent| {
+        for most in [999, COALESCE_BYTES, COALESCE_BYTES + 7, usize::MAX] {
+            let (mut unsent, mut sent) = (WriteBuffer::default(), Vec::new());
+            let all = |unsent: &WriteBuffer| unsent.slices().map(|slice| slice.to_vec()).concat();
+            let mut write = |unsent: &mut WriteBuffer| {
                 while !unsent.is_empty() {
                     let all = all(unsent);
                     let count = all.len().min(most);
@@ -506,7 +517,7 @@ mod tests {
             unsent.push(large.clone().into());
             assert!(!unsent.has_room() && unsent.has_room_behind());
             unsent.push(dot.clone().into());
-            assert_eq!(all(&unsent).len(), 6 + JOIN_BYTES + 3, "everything fits in one write");
+            assert_eq!(all(&unsent).len(), 6 + COALESCE_BYTES + 3, "everything fits in one write");
             write(&mut unsent);
             assert!(unsent.has_room() && !unsent.has_room_behind());
             unsent.push(Bytes::from_static(b"MAIL"));

@@ -21,7 +21,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}
 
 /// The nodes on which a source address is configured.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Places {
+pub struct SourceLocation {
     /// Whether this node has the address.
     pub here: bool,
     /// The other reachable nodes that have the address.
@@ -30,7 +30,7 @@ pub struct Places {
     pub had: Option<NodeId>,
 }
 
-impl Places {
+impl SourceLocation {
     /// Whether any live node has the address, so that mail can be sent from it.
     #[must_use]
     pub const fn is_somewhere(&self) -> bool {
@@ -40,9 +40,9 @@ impl Places {
 
 /// Formats the reason why a source address that is on no live node cannot be used. The text starts
 /// with the address.
-pub(crate) struct Nowhere<'a>(pub(crate) IpAddr, pub(crate) &'a Places);
+pub(crate) struct SourceUnavailable<'a>(pub(crate) IpAddr, pub(crate) &'a SourceLocation);
 
-impl fmt::Display for Nowhere<'_> {
+impl fmt::Display for SourceUnavailable<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "source address {} exists on no node that is up", self.0)?;
         match self.1.had {
@@ -54,7 +54,7 @@ impl fmt::Display for Nowhere<'_> {
 
 /// The parameters of a connection that another node opens for this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Route {
+pub struct TunnelRoute {
     /// The source address of the connection.
     pub source: IpAddr,
     /// The server to connect to.
@@ -76,7 +76,7 @@ pub struct Tunnel {
 
 /// Why a tunnel could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoTunnel {
+pub enum OpenTunnelError {
     /// The other node cannot reach the server, for the given reason. Another server may work.
     #[error("{0}")]
     Server(String),
@@ -89,26 +89,30 @@ pub enum NoTunnel {
 /// The error for a tunnel that broke through no fault of the server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Cut(pub String);
+pub struct TunnelBroken(pub String);
 
-impl From<Cut> for io::Error {
-    fn from(cut: Cut) -> Self {
+impl From<TunnelBroken> for io::Error {
+    fn from(cut: TunnelBroken) -> Self {
         Self::other(cut)
     }
 }
 
 /// Whether `error` is a failure of the tunnel rather than of the server.
-pub(crate) fn is_cut(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|inner| inner.is::<Cut>())
+pub(crate) fn is_tunnel_error(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<TunnelBroken>())
 }
 
 /// Locates source addresses in the cluster and opens connections from addresses on other nodes.
 pub trait Egress: Send + Sync + 'static {
     /// The nodes that currently have `source`. This call is cheap.
-    fn places(&self, source: IpAddr) -> Places;
+    fn places(&self, source: IpAddr) -> SourceLocation;
 
     /// Connects through `node`. The future may be dropped at any time.
-    fn connect(&self, node: NodeId, route: Route) -> BoxFuture<'static, Result<Tunnel, NoTunnel>>;
+    fn connect(
+        &self,
+        node: NodeId,
+        route: TunnelRoute,
+    ) -> BoxFuture<'static, Result<Tunnel, OpenTunnelError>>;
 
     /// Reports that this node could not bind to an address that it was believed to have. Returns
     /// true if other addresses should be tried instead.
@@ -120,17 +124,21 @@ pub trait Egress: Send + Sync + 'static {
 
 /// Egress for a standalone node: every source address is assumed to be local.
 #[derive(Debug, Default)]
-pub struct Alone {
+pub struct LocalEgress {
     changes: watch::Sender<u64>,
 }
 
-impl Egress for Alone {
-    fn places(&self, _: IpAddr) -> Places {
-        Places { here: true, ..Places::default() }
+impl Egress for LocalEgress {
+    fn places(&self, _: IpAddr) -> SourceLocation {
+        SourceLocation { here: true, ..SourceLocation::default() }
     }
 
-    fn connect(&self, node: NodeId, _: Route) -> BoxFuture<'static, Result<Tunnel, NoTunnel>> {
-        std::future::ready(Err(NoTunnel::Node(format!("{node} is not known")))).boxed()
+    fn connect(
+        &self,
+        node: NodeId,
+        _: TunnelRoute,
+    ) -> BoxFuture<'static, Result<Tunnel, OpenTunnelError>> {
+        std::future::ready(Err(OpenTunnelError::Node(format!("{node} is not known")))).boxed()
     }
 
     fn missing(&self, _: IpAddr) -> bool {

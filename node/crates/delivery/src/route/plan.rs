@@ -7,7 +7,7 @@ use convoy_base::id::DEFAULT_VMTA;
 use convoy_config::settings::{BounceUponNoMx, RouteHost, RouteTarget, SourceHost};
 use convoy_config::{Config, DomainSettings};
 use convoy_dns::Resolve;
-use convoy_dns::mx_route::{self, Candidate, Hop, RouteError, Sender, Target};
+use convoy_dns::mx_route::{self, Candidate, Hop, RouteError, RouteOrigin, Target};
 
 use super::egress::Egress;
 
@@ -50,7 +50,7 @@ pub(crate) async fn plan(
 ) -> Result<Vec<Candidate>, RouteError> {
     let needs_mx =
         settings.smtp_hosts.is_empty() && settings.bounce_upon_no_mx == BounceUponNoMx::Always;
-    let sender = Sender { needs_mx, ..sender(config, sources) };
+    let sender = RouteOrigin { needs_mx, ..sender(config, sources) };
     let seed = rand::random();
     let port = settings.default_smtp_port;
     if settings.smtp_hosts.is_empty() {
@@ -74,12 +74,12 @@ fn target(target: &RouteTarget) -> Target {
     }
 }
 
-fn sender(config: &Config, sources: &[SourceHost]) -> Sender {
+fn sender(config: &Config, sources: &[SourceHost]) -> RouteOrigin {
     let mut names = config.server.local_names.clone();
     names.push(config.server.host_name.clone());
     let sockets = config.listeners.iter().map(|listener| listener.address).collect();
     let any = sources.is_empty();
-    Sender {
+    RouteOrigin {
         names,
         sockets,
         ipv4: any || sources.iter().any(|source| source.address.is_ipv4()),
@@ -93,7 +93,7 @@ mod tests {
     use convoy_dns::DnsError;
 
     use super::*;
-    use crate::testing::Table;
+    use crate::testing::FakeResolver;
 
     const CONFIG: &str = "host-name mta.example\n\
         <virtual-mta v>\n smtp-source-host 192.0.2.1 one.example\n\
@@ -124,10 +124,10 @@ mod tests {
     #[tokio::test]
     async fn the_implicit_mx_is_tried_unless_bounce_upon_no_mx_is_set() {
         let domain = "d.example".to_owned();
-        let table = Table {
+        let table = FakeResolver {
             mx: [(domain.clone(), Err(DnsError::NoRecords))].into(),
             hosts: [(domain.clone(), vec![[192, 0, 2, 1].into()])].into(),
-            ..Table::default()
+            ..FakeResolver::default()
         };
         for (lines, is_tried) in [
             ("bounce-upon-no-mx no", true),

@@ -11,26 +11,28 @@ use convoy_config::settings::{SourceHost, VirtualMta};
 use convoy_config::{Config, DomainSettings};
 use convoy_dns::mx_route::Candidate;
 use convoy_message::RequireTls;
-use convoy_smtp::client::{Client, Event, Profile};
+use convoy_smtp::client::{Client, Event, SmtpClientOptions};
 use convoy_tls::connector::Established;
-use convoy_tls::policy::{self, Applied, Clear, Decision, Demand, Step, Told};
+use convoy_tls::policy::{
+    self, AppliedPolicy, Decision, PlaintextReason, RequiredVerification, Step, TlsRptResult,
+};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-use super::connection::{self, ConnectError, Driver, Stream, Wire};
+use super::connection::{self, ConnectError, Driver, RawStream, Stream};
 use super::{plan, proxies};
 use crate::context::Environment;
-use crate::observe::trace::{Dialogue, TraceLine};
+use crate::observe::trace::{TraceLine, Transcript};
 use crate::outcome::classify;
 use crate::session::HANDSHAKE_TIMEOUT;
-use crate::tls::policy_lookup::{Asker, Assessment};
+use crate::tls::policy_lookup::{HostTlsPolicy, PolicyLookup};
 
 /// Maximum number of probe events buffered for the reader.
-const STEPS_MAX: usize = 256;
+const EVENTS_MAX: usize = 256;
 
 /// The parameters of a host probe.
 #[derive(Clone, Debug)]
-pub struct Visit {
+pub struct ProbeOptions {
     /// The queue whose settings apply.
     pub queue: QueueName,
     /// The host to probe.
@@ -45,7 +47,7 @@ pub struct Visit {
 
 /// One line of a probe's output.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Sight {
+pub enum ProbeEvent {
     /// An informational finding.
     Fact(String),
     /// A step that failed.
@@ -57,55 +59,55 @@ pub enum Sight {
 }
 
 /// The receiver of the probe's output has been dropped.
-struct Gone;
+struct ReceiverGone;
 
-struct Visitor {
+struct Prober {
     env: Arc<Environment>,
     settings: Arc<DomainSettings>,
-    visit: Visit,
-    steps: mpsc::Sender<Sight>,
+    probe: ProbeOptions,
+    steps: mpsc::Sender<ProbeEvent>,
 }
 
 /// Starts a probe. The channel closes when the probe has finished.
-pub(crate) fn begin(env: &Arc<Environment>, visit: Visit) -> mpsc::Receiver<Sight> {
-    let (steps, receiver) = mpsc::channel(STEPS_MAX);
+pub(crate) fn begin(env: &Arc<Environment>, visit: ProbeOptions) -> mpsc::Receiver<ProbeEvent> {
+    let (steps, receiver) = mpsc::channel(EVENTS_MAX);
     let settings = env.config.load().queue(&visit.queue.domain, &visit.queue.vmta);
-    let visitor = Visitor { env: Arc::clone(env), settings, visit, steps };
+    let prober = Prober { env: Arc::clone(env), settings, probe: visit, steps };
     // Spawning fails only if the arbiter has stopped, which means that the node is stopping.
     env.arbiter().spawn(async move {
-        let _gone = Box::pin(visitor.run()).await;
+        let _gone = Box::pin(prober.run()).await;
     });
     receiver
 }
 
-impl Visitor {
-    async fn tell(&self, sight: Sight) -> Result<(), Gone> {
-        self.steps.send(sight).await.map_err(|_| Gone)
+impl Prober {
+    async fn emit(&self, output: ProbeEvent) -> Result<(), ReceiverGone> {
+        self.steps.send(output).await.map_err(|_| ReceiverGone)
     }
 
-    async fn fact(&self, text: String) -> Result<(), Gone> {
-        self.tell(Sight::Fact(text)).await
+    async fn fact(&self, text: String) -> Result<(), ReceiverGone> {
+        self.emit(ProbeEvent::Fact(text)).await
     }
 
-    async fn problem(&self, text: String) -> Result<(), Gone> {
-        self.tell(Sight::Problem(text)).await
+    async fn problem(&self, text: String) -> Result<(), ReceiverGone> {
+        self.emit(ProbeEvent::Problem(text)).await
     }
 
-    async fn run(self) -> Result<(), Gone> {
-        let asker = Asker {
+    async fn run(self) -> Result<(), ReceiverGone> {
+        let asker = PolicyLookup {
             env: &self.env,
             settings: &self.settings,
-            use_dane: self.settings.use_dane || self.visit.use_dane,
-            use_mta_sts: self.settings.use_mta_sts || self.visit.use_mta_sts,
+            use_dane: self.settings.use_dane || self.probe.use_dane,
+            use_mta_sts: self.settings.use_mta_sts || self.probe.use_mta_sts,
             require: RequireTls::Unasked,
             waited: false,
         };
-        let candidate = &self.visit.candidate;
-        let assessment = Assessment::of(asker, candidate).await;
+        let candidate = &self.probe.candidate;
+        let assessment = HostTlsPolicy::look_up(asker, candidate).await;
         for step in assessment.dane.iter().flat_map(|found| &found.steps) {
             self.fact(step.clone()).await?;
         }
-        let asked = candidate.domain.as_ref().filter(|_| asker.asks_sts());
+        let asked = candidate.domain.as_ref().filter(|_| asker.needs_sts());
         if let Some(line) = assessment.sts_line(&candidate.host) {
             self.fact(line).await?;
         } else if let Some(domain) = asked {
@@ -114,26 +116,28 @@ impl Visitor {
         }
         let rule = assessment.situation.rule();
         let demand = match (rule.applied, rule.demand) {
-            (Applied::None, _) => "encryption is switched off (use-starttls no)",
-            (_, Demand::Nothing) => "any certificate is accepted",
-            (_, Demand::Pkix) => "the certificate has to be valid for the host's name",
-            (_, Demand::Tlsa) => "the certificate has to match a TLSA record",
+            (AppliedPolicy::None, _) => "encryption is switched off (use-starttls no)",
+            (_, RequiredVerification::Nothing) => "any certificate is accepted",
+            (_, RequiredVerification::Pkix) => {
+                "the certificate has to be valid for the host's name"
+            }
+            (_, RequiredVerification::Tlsa) => "the certificate has to match a TLSA record",
         };
         self.fact(format!("policy {}: {demand}", rule.applied)).await?;
         if let Err(decision) = assessment.situation.admits() {
             return self.decided(decision).await.map(drop);
         }
-        if self.visit.connect { self.talk(&assessment).await } else { Ok(()) }
+        if self.probe.connect { self.run_session(&assessment).await } else { Ok(()) }
     }
 
     /// Reports a policy decision. Returns whether the session continues.
-    async fn decided(&self, Decision { step, told }: Decision) -> Result<bool, Gone> {
+    async fn decided(&self, Decision { step, told }: Decision) -> Result<bool, ReceiverGone> {
         let told = match told {
-            Told::Nothing => String::new(),
-            Told::Success => "; reported as a success".to_owned(),
-            Told::Failure(result) => format!("; reported as {result}"),
+            TlsRptResult::Nothing => String::new(),
+            TlsRptResult::Success => "; reported as a success".to_owned(),
+            TlsRptResult::Failure(result) => format!("; reported as {result}"),
         };
-        let (text, goes_on) = match step {
+        let (text, continues) = match step {
             Step::StartTls => ("STARTTLS".to_owned(), true),
             Step::GoOn => (format!("mail goes out inside TLS{told}"), true),
             Step::ClearHere(why) => (format!("mail goes out in plaintext: {why}{told}"), true),
@@ -147,13 +151,13 @@ impl Visitor {
             }
         };
         self.fact(format!("decision: {text}")).await?;
-        Ok(goes_on)
+        Ok(continues)
     }
 
     /// The virtual MTA's name as spelled in the configuration.
     fn vmta<'a>(&self, config: &'a Config) -> &'a str {
-        let is_meant = |vmta: &&VirtualMta| vmta.name.eq_ignore_ascii_case(&self.visit.queue.vmta);
-        config.vmtas.values().find(is_meant).map_or(DEFAULT_VMTA, |vmta| &vmta.name)
+        let matches = |vmta: &&VirtualMta| vmta.name.eq_ignore_ascii_case(&self.probe.queue.vmta);
+        config.vmtas.values().find(matches).map_or(DEFAULT_VMTA, |vmta| &vmta.name)
     }
 
     /// Connects from the same source address as real mail, since receivers judge by it, and through
@@ -190,8 +194,8 @@ impl Visitor {
         Err(reason)
     }
 
-    async fn talk(&self, assessment: &Assessment) -> Result<(), Gone> {
-        let Candidate { host, address, .. } = &self.visit.candidate;
+    async fn run_session(&self, assessment: &HostTlsPolicy) -> Result<(), ReceiverGone> {
+        let Candidate { host, address, .. } = &self.probe.candidate;
         self.fact(format!("connecting to {host} ({address})")).await?;
         let config = self.env.config.load_full();
         let (stream, source) = match self.connect(&config, *address).await {
@@ -203,32 +207,32 @@ impl Visitor {
             self.fact(format!("{}from {address}", by.unwrap_or_default())).await?;
         }
         let helo = plan::helo(&config, self.vmta(&config), source.as_ref());
-        let mut profile = Profile::of(&self.settings, helo);
+        let mut profile = SmtpClientOptions::of(&self.settings, helo);
         profile.keeps_dialogue = true;
         profile.credentials = None;
-        let (lines, reader) = mpsc::channel(STEPS_MAX);
-        let dialogue = Arc::new(Dialogue::to(lines));
+        let (lines, reader) = mpsc::channel(EVENTS_MAX);
+        let transcript = Arc::new(Transcript::for_reader(lines));
         let client = Client::new(profile, monotonic());
-        let driver = Driver::new(client, Wire::Straight(stream), dialogue);
-        Talk { visitor: self, assessment, driver, reader, in_tls: false }.run().await
+        let driver = Driver::new(client, RawStream::Direct(stream), transcript);
+        ProbeSession { prober: self, assessment, driver, reader, in_tls: false }.run().await
     }
 }
 
 /// The SMTP session of a probe.
-struct Talk<'a> {
-    visitor: &'a Visitor,
-    assessment: &'a Assessment,
+struct ProbeSession<'a> {
+    prober: &'a Prober,
+    assessment: &'a HostTlsPolicy,
     driver: Driver,
     reader: mpsc::Receiver<TraceLine>,
     in_tls: bool,
 }
 
-impl Talk<'_> {
-    async fn run(mut self) -> Result<(), Gone> {
+impl ProbeSession<'_> {
+    async fn run(mut self) -> Result<(), ReceiverGone> {
         loop {
             let event = self.driver.event().await;
-            self.pass_on().await?;
-            let goes_on = match event {
+            self.forward_transcript().await?;
+            let continues = match event {
                 Event::Hello if self.in_tls => {
                     self.driver.client.proceed(monotonic());
                     true
@@ -245,68 +249,68 @@ impl Talk<'_> {
                     self.decide(policy::Event::HandshakeFailed, &failure.to_string()).await?
                 }
                 Event::Failed(failure) => {
-                    let text = format!("{}: {failure}", self.visitor.visit.candidate.address);
-                    return self.visitor.problem(text).await;
+                    let text = format!("{}: {failure}", self.prober.probe.candidate.address);
+                    return self.prober.problem(text).await;
                 }
                 Event::Ready | Event::Finishing | Event::Done(_) | Event::Next | Event::Closed => {
                     false
                 }
             };
-            if !goes_on {
+            if !continues {
                 break;
             }
         }
         if self.driver.client.may_quit() {
             self.driver.quit().await;
         }
-        self.pass_on().await
+        self.forward_transcript().await
     }
 
     /// Forwards the new transcript lines to the reader.
-    async fn pass_on(&mut self) -> Result<(), Gone> {
+    async fn forward_transcript(&mut self) -> Result<(), ReceiverGone> {
         while let Ok((_, line)) = self.reader.try_recv() {
-            let sight = match (line.strip_prefix(">>> "), line.strip_prefix("<<< ")) {
-                (Some(text), _) => Sight::Received(text.to_owned()),
-                (_, Some(text)) => Sight::Sent(text.to_owned()),
-                (None, None) => Sight::Fact(line),
+            let output = match (line.strip_prefix(">>> "), line.strip_prefix("<<< ")) {
+                (Some(text), _) => ProbeEvent::Received(text.to_owned()),
+                (_, Some(text)) => ProbeEvent::Sent(text.to_owned()),
+                (None, None) => ProbeEvent::Fact(line),
             };
-            self.visitor.tell(sight).await?;
+            self.prober.emit(output).await?;
         }
         Ok(())
     }
 
-    async fn decide(&mut self, event: policy::Event, why: &str) -> Result<bool, Gone> {
+    async fn decide(&mut self, event: policy::Event, why: &str) -> Result<bool, ReceiverGone> {
         if !why.is_empty() {
-            self.visitor.problem(why.to_owned()).await?;
+            self.prober.problem(why.to_owned()).await?;
         }
         let decision = self.assessment.situation.decide(event);
-        if let (Step::ClearHere(Clear::Remembered), Some(why)) =
+        if let (Step::ClearHere(PlaintextReason::Remembered), Some(why)) =
             (decision.step, &self.assessment.broken)
         {
             let text =
                 format!("TLS is not tried until `mtactl tls forget`, since it failed: {why}");
-            self.visitor.fact(text).await?;
+            self.prober.fact(text).await?;
         }
-        let goes_on = self.visitor.decided(decision).await?;
+        let continues = self.prober.decided(decision).await?;
         match decision.step {
             Step::StartTls => self.driver.client.start_tls(monotonic()),
             Step::ClearHere(_) => self.driver.client.proceed(monotonic()),
             Step::GoOn | Step::ClearOnNewConnection(_) | Step::Leave(_) => {}
         }
-        Ok(goes_on)
+        Ok(continues)
     }
 
-    async fn handshake(&mut self) -> Result<bool, Gone> {
+    async fn handshake(&mut self) -> Result<bool, ReceiverGone> {
         let failed = policy::Event::HandshakeFailed;
-        let connector = match self.visitor.env.connectors.get(&self.visitor.settings.tls) {
+        let connector = match self.prober.env.connectors.get(&self.prober.settings.tls) {
             Ok(connector) => connector,
             Err(error) => return self.decide(failed, &error.to_string()).await,
         };
-        let Stream::Clear(stream) = std::mem::replace(&mut self.driver.stream, Stream::None) else {
+        let Stream::Plain(stream) = std::mem::replace(&mut self.driver.stream, Stream::None) else {
             return Ok(false);
         };
         let check = self.assessment.check();
-        let name = self.assessment.server_name(&self.visitor.visit.candidate).to_owned();
+        let name = self.assessment.server_name(&self.prober.probe.candidate).to_owned();
         let connecting = connector.connect(stream, &name, &check);
         match tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting).await {
             Ok(Ok((stream, established))) => {
@@ -318,18 +322,18 @@ impl Talk<'_> {
         }
     }
 
-    async fn secured(&mut self, established: Established) -> Result<bool, Gone> {
+    async fn secured(&mut self, established: Established) -> Result<bool, ReceiverGone> {
         let Established { summary, group, certificate, verdict, record, fault, .. } = &established;
-        self.visitor.fact(format!("{summary}, key exchange {group}")).await?;
-        self.visitor.fact(certificate.clone()).await?;
+        self.prober.fact(format!("{summary}, key exchange {group}")).await?;
+        self.prober.fact(certificate.clone()).await?;
         let by = record.as_ref().map(|record| format!(" by TLSA {record}")).unwrap_or_default();
         let why = fault.as_ref().map(|fault| format!(": {fault}")).unwrap_or_default();
-        self.visitor.fact(format!("verdict {verdict}{by}{why}")).await?;
-        let goes_on = self.decide(policy::Event::Secured(established.seen), "").await?;
-        if goes_on {
+        self.prober.fact(format!("verdict {verdict}{by}{why}")).await?;
+        let continues = self.decide(policy::Event::Secured(established.seen), "").await?;
+        if continues {
             self.in_tls = true;
             self.driver.client.tls_started(monotonic());
         }
-        Ok(goes_on)
+        Ok(continues)
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_config::Config;
-use convoy_config::settings::{ByProxy, ProxyServer, SourceHost};
+use convoy_config::settings::{ProxyRoute, ProxyServer, SourceHost};
 use convoy_dns::Resolve;
 use convoy_smtp::proxy::header;
 use parking_lot::Mutex;
@@ -18,16 +18,16 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::connection::{self, ConnectError, phrase};
+use super::connection::{self, ConnectError, describe_io_error};
 use crate::context::Environment;
 
 /// Connect timeout. Proxies are nearby, so one that takes longer is considered down.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a proxy that is down is health-checked.
-const ASK_EVERY: Duration = Duration::from_secs(3);
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Delay before recovery is announced a second time, for sessions that saw the proxy down just
 /// before it recovered.
-const LATE: Duration = Duration::from_secs(1);
+const RENOTIFY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of proxies named in an error text.
 const NAMED_MAX: usize = 3;
 
@@ -36,7 +36,7 @@ const NAMED_MAX: usize = 3;
 pub(crate) struct Proxies {
     /// Each proxy that is down, with the reason.
     down: Mutex<HashMap<ProxyServer, String>>,
-    returns: watch::Sender<()>,
+    recoveries: watch::Sender<()>,
 }
 
 impl Proxies {
@@ -73,13 +73,13 @@ impl Proxies {
         Ok(sources)
     }
 
-    pub(crate) fn is_down(&self, way: &ByProxy) -> bool {
+    pub(crate) fn is_down(&self, way: &ProxyRoute) -> bool {
         self.down.lock().contains_key(&way.server)
     }
 
     /// A watch that changes when a proxy that was down accepts connections again.
-    pub(crate) fn returns(&self) -> watch::Receiver<()> {
-        self.returns.subscribe()
+    pub(crate) fn recoveries(&self) -> watch::Receiver<()> {
+        self.recoveries.subscribe()
     }
 }
 
@@ -95,7 +95,7 @@ fn unreachable(server: &ProxyServer, reason: &str) -> String {
 /// Returns the reason if the proxy is unreachable. The proxy is then not used until it recovers.
 pub(crate) async fn connect(
     env: &Arc<Environment>,
-    way: &ByProxy,
+    way: &ProxyRoute,
     source: SocketAddr,
     to: SocketAddr,
     timeout: Duration,
@@ -103,7 +103,7 @@ pub(crate) async fn connect(
     let announced = async {
         let mut stream = dial(env.resolver.as_ref(), way, timeout.min(TIMEOUT)).await?;
         let header = header(source, to, way.version);
-        stream.write_all(&header).await.map_err(|error| phrase(&error))?;
+        stream.write_all(&header).await.map_err(|error| describe_io_error(&error))?;
         Ok(stream)
     };
     announced.await.map_err(|reason: String| {
@@ -112,7 +112,7 @@ pub(crate) async fn connect(
             tracing::warn!("{text}");
             // Spawning fails only if the arbiter has stopped, which means that the node is
             // stopping.
-            env.arbiter().spawn(await_return(Arc::clone(env), way.clone()));
+            env.arbiter().spawn(await_recovery(Arc::clone(env), way.clone()));
         }
         text
     })
@@ -121,7 +121,7 @@ pub(crate) async fn connect(
 /// Connects to the proxy itself.
 async fn dial(
     resolver: &dyn Resolve,
-    way: &ByProxy,
+    way: &ProxyRoute,
     timeout: Duration,
 ) -> Result<TcpStream, String> {
     let addresses = match &way.server {
@@ -160,20 +160,20 @@ async fn dial_from(
 
 /// Waits until a proxy that is down accepts a connection or is removed from the configuration, then
 /// wakes the queues that wait for it.
-async fn await_return(env: Arc<Environment>, way: ByProxy) {
+async fn await_recovery(env: Arc<Environment>, way: ProxyRoute) {
     tokio::select! {
         () = env.stopped() => return,
-        () = ask(&env, &way) => {}
+        () = poll_until_up(&env, &way) => {}
     }
     env.proxies.down.lock().remove(&way.server);
-    env.proxies.returns.send_replace(());
-    tokio::time::sleep(LATE).await;
-    env.proxies.returns.send_replace(());
+    env.proxies.recoveries.send_replace(());
+    tokio::time::sleep(RENOTIFY_DELAY).await;
+    env.proxies.recoveries.send_replace(());
 }
 
-async fn ask(env: &Environment, way: &ByProxy) {
+async fn poll_until_up(env: &Environment, way: &ProxyRoute) {
     loop {
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(HEALTH_CHECK_INTERVAL).await;
         if !is_used(&env.config.load(), &way.server) {
             return;
         }

@@ -10,7 +10,7 @@ use convoy_base::id::{GroupId, QueueName};
 
 /// The scheduling state of a queue that has no running destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Rest {
+pub(crate) struct QueueSchedule {
     /// The earliest due time in each partition.
     pub(crate) due: BTreeMap<GroupId, Timestamp>,
     /// No delivery is attempted before this time.
@@ -18,30 +18,30 @@ pub(crate) struct Rest {
     /// Consecutive failures to reach the queue's hosts.
     pub(crate) failures: u32,
     /// Whether some recipients were skipped because their job is paused.
-    pub(crate) set_aside: bool,
+    pub(crate) has_paused: bool,
     /// The queue is not scanned for expired messages before this time.
     pub(crate) sweep_hold: Option<Instant>,
 }
 
-impl Rest {
+impl QueueSchedule {
     /// When the scheduler should next start the queue.
-    fn at(&self) -> Option<Timestamp> {
+    fn next_start(&self) -> Option<Timestamp> {
         self.due.values().min().map(|due| self.not_before.max(*due))
     }
 }
 
 /// All queues that have work, ordered by due time.
 #[derive(Debug, Default)]
-pub(crate) struct Agenda {
-    queues: HashMap<QueueName, Rest>,
+pub(crate) struct DueQueues {
+    queues: HashMap<QueueName, QueueSchedule>,
     times: BTreeSet<(Timestamp, QueueName)>,
     /// Queues that are checked out to a destination. New work may still be added for them.
     taken: HashSet<QueueName>,
 }
 
-impl Agenda {
+impl DueQueues {
     /// Records that `queue` has work in `group` that is due at `due`.
-    pub(crate) fn note(&mut self, queue: &QueueName, group: GroupId, due: Timestamp) {
+    pub(crate) fn add_work(&mut self, queue: &QueueName, group: GroupId, due: Timestamp) {
         self.change(queue, |rest| {
             let known = rest.due.entry(group).or_insert(due);
             *known = due.min(*known);
@@ -50,7 +50,7 @@ impl Agenda {
 
     /// Checks a queue back in when its destination stops; `rest` is the remaining work. A queue
     /// with no work is removed.
-    pub(crate) fn put(&mut self, queue: &QueueName, rest: Rest) {
+    pub(crate) fn check_in(&mut self, queue: &QueueName, rest: QueueSchedule) {
         self.taken.remove(queue);
         self.change(queue, |known| {
             let noted = std::mem::replace(known, rest);
@@ -59,7 +59,7 @@ impl Agenda {
                 *known = due.min(*known);
             }
         });
-        let empty = |rest: &Rest| rest.due.is_empty() && !rest.set_aside;
+        let empty = |rest: &QueueSchedule| rest.due.is_empty() && !rest.has_paused;
         if self.queues.get(queue).is_some_and(empty) {
             self.queues.remove(queue);
         }
@@ -71,7 +71,7 @@ impl Agenda {
     }
 
     /// Makes the queue due immediately in all of `groups`, cancelling any retry delay.
-    pub(crate) fn hasten(&mut self, queue: &QueueName, groups: &[GroupId]) {
+    pub(crate) fn retry_now(&mut self, queue: &QueueName, groups: &[GroupId]) {
         if self.queues.contains_key(queue) {
             self.change(queue, |rest| {
                 rest.not_before = Timestamp(0);
@@ -83,19 +83,23 @@ impl Agenda {
     }
 
     /// The queues with work for which the predicate returns true.
-    pub(crate) fn find(&self, is_meant: impl Fn(&QueueName) -> bool) -> Vec<QueueName> {
-        self.queues.keys().filter(|queue| is_meant(queue)).cloned().collect()
+    pub(crate) fn find(&self, matches: impl Fn(&QueueName) -> bool) -> Vec<QueueName> {
+        self.queues.keys().filter(|queue| matches(queue)).cloned().collect()
     }
 
     /// The queues that contain recipients of paused jobs.
-    pub(crate) fn set_aside(&self) -> Vec<QueueName> {
-        let aside = self.queues.iter().filter(|(_, rest)| rest.set_aside);
+    pub(crate) fn with_paused_jobs(&self) -> Vec<QueueName> {
+        let aside = self.queues.iter().filter(|(_, rest)| rest.has_paused);
         aside.map(|(queue, _)| queue.clone()).collect()
     }
 
     /// Checks out up to `limit` queues that are due, with their recorded work. The caller is
     /// responsible for each queue until it checks it back in.
-    pub(crate) fn take_due(&mut self, now: Timestamp, limit: usize) -> Vec<(QueueName, Rest)> {
+    pub(crate) fn take_due(
+        &mut self,
+        now: Timestamp,
+        limit: usize,
+    ) -> Vec<(QueueName, QueueSchedule)> {
         let mut due = Vec::new();
         while due.len() < limit {
             let Some((at, _)) = self.times.first() else { break };
@@ -136,13 +140,13 @@ impl Agenda {
         self.queues.len()
     }
 
-    fn change(&mut self, queue: &QueueName, change: impl FnOnce(&mut Rest)) {
+    fn change(&mut self, queue: &QueueName, change: impl FnOnce(&mut QueueSchedule)) {
         let rest = self.queues.entry(queue.clone()).or_default();
-        if let Some(at) = rest.at() {
+        if let Some(at) = rest.next_start() {
             self.times.remove(&(at, queue.clone()));
         }
         change(rest);
-        if let Some(at) = rest.at() {
+        if let Some(at) = rest.next_start() {
             self.times.insert((at, queue.clone()));
         }
     }
@@ -158,24 +162,24 @@ mod tests {
         name.parse().unwrap()
     }
 
-    fn names(due: &[(QueueName, Rest)]) -> Vec<String> {
+    fn names(due: &[(QueueName, QueueSchedule)]) -> Vec<String> {
         due.iter().map(|(queue, _)| queue.domain.clone()).collect()
     }
 
     #[test]
     fn due_queues_are_returned_once_in_order_of_due_time() {
-        let mut agenda = Agenda::default();
-        agenda.note(&queue("b"), GROUP, Timestamp(20));
-        agenda.note(&queue("a"), GROUP, Timestamp(30));
-        agenda.note(&queue("a"), GroupId(3), Timestamp(10));
-        agenda.note(&queue("c"), GROUP, Timestamp(99));
+        let mut agenda = DueQueues::default();
+        agenda.add_work(&queue("b"), GROUP, Timestamp(20));
+        agenda.add_work(&queue("a"), GROUP, Timestamp(30));
+        agenda.add_work(&queue("a"), GroupId(3), Timestamp(10));
+        agenda.add_work(&queue("c"), GROUP, Timestamp(99));
         assert_eq!(agenda.next(), Some(Timestamp(10)));
         assert_eq!(agenda.due(&queue("a")), Some(Timestamp(10)));
         assert_eq!(names(&agenda.take_due(Timestamp(50), 10)), ["a", "b"]);
         assert_eq!(agenda.due(&queue("a")), None, "the queue is checked out");
         assert!(agenda.take_due(Timestamp(50), 10).is_empty());
         assert_eq!(agenda.taken().len(), 2);
-        agenda.note(&queue("a"), GROUP, Timestamp(40));
+        agenda.add_work(&queue("a"), GROUP, Timestamp(40));
         assert_eq!(agenda.taken().len(), 2, "adding work leaves the queue checked out");
         let again = agenda.take_due(Timestamp(50), 10);
         assert_eq!(
@@ -187,44 +191,48 @@ mod tests {
 
     #[test]
     fn new_work_does_not_shorten_the_retry_delay_of_an_unreachable_queue() {
-        let mut agenda = Agenda::default();
+        let mut agenda = DueQueues::default();
         let due = BTreeMap::from([(GROUP, Timestamp(5))]);
         let not_before = Timestamp(100);
-        agenda.put(&queue("a"), Rest { due, not_before, failures: 2, ..Rest::default() });
-        agenda.note(&queue("a"), GROUP, Timestamp(7));
+        agenda.check_in(
+            &queue("a"),
+            QueueSchedule { due, not_before, failures: 2, ..QueueSchedule::default() },
+        );
+        agenda.add_work(&queue("a"), GROUP, Timestamp(7));
         assert!(agenda.take_due(Timestamp(99), 10).is_empty());
         let taken = agenda.take_due(Timestamp(100), 10);
         assert_eq!(taken[0].1.failures, 2);
         assert_eq!(taken[0].1.due, BTreeMap::from([(GROUP, Timestamp(5))]));
-        agenda.put(&queue("a"), taken[0].1.clone());
-        agenda.hasten(&queue("a"), &[GROUP]);
+        agenda.check_in(&queue("a"), taken[0].1.clone());
+        agenda.retry_now(&queue("a"), &[GROUP]);
         assert_eq!(names(&agenda.take_due(Timestamp(0), 10)), ["a"]);
     }
 
     #[test]
     fn an_empty_queue_is_removed_but_one_with_a_paused_job_is_kept() {
-        let mut agenda = Agenda::default();
-        agenda.note(&queue("a"), GROUP, Timestamp(5));
+        let mut agenda = DueQueues::default();
+        agenda.add_work(&queue("a"), GROUP, Timestamp(5));
         agenda.take_due(Timestamp(5), 10);
-        agenda.note(&queue("a"), GROUP, Timestamp(7));
-        agenda.put(&queue("a"), Rest::default());
+        agenda.add_work(&queue("a"), GROUP, Timestamp(7));
+        agenda.check_in(&queue("a"), QueueSchedule::default());
         assert_eq!(
             agenda.next(),
             Some(Timestamp(7)),
             "work added while the queue was checked out is kept"
         );
         agenda.take_due(Timestamp(7), 10);
-        agenda.put(&queue("a"), Rest::default());
+        agenda.check_in(&queue("a"), QueueSchedule::default());
         assert_eq!((agenda.len(), agenda.next()), (0, None));
         assert!(agenda.is_on_hold(&queue("b")), "an unknown queue has nothing due");
-        agenda.note(&queue("b"), GROUP, Timestamp(3));
+        agenda.add_work(&queue("b"), GROUP, Timestamp(3));
         assert!(!agenda.is_on_hold(&queue("b")), "the queue has work due");
         agenda.take_due(Timestamp(5), 10);
         assert!(!agenda.is_on_hold(&queue("b")), "the queue is checked out");
-        agenda.put(&queue("b"), Rest { set_aside: true, ..Rest::default() });
+        agenda
+            .check_in(&queue("b"), QueueSchedule { has_paused: true, ..QueueSchedule::default() });
         assert!(agenda.is_on_hold(&queue("b")));
-        assert_eq!(agenda.set_aside(), [queue("b")]);
-        agenda.hasten(&queue("b"), &[GROUP]);
+        assert_eq!(agenda.with_paused_jobs(), [queue("b")]);
+        agenda.retry_now(&queue("b"), &[GROUP]);
         assert_eq!(names(&agenda.take_due(Timestamp(5), 10)), ["b"]);
     }
 }

@@ -13,20 +13,20 @@ use parking_lot::Mutex;
 
 use super::Scheduler;
 use crate::context::Environment;
-use crate::destination::can_send::is_free;
-use crate::messages::Hasten;
+use crate::destination::can_send::can_send_now;
+use crate::messages::RetryNow;
 
 /// Maximum number of queues tracked. An evicted queue waits for its normal retry time.
 const QUEUES_MAX: usize = 10_000;
 /// Minimum interval between attempts at an unreachable server, however much mail arrives.
-const PAUSE: Duration = Duration::from_secs(10);
+const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Allowance for clock skew: mail accepted by another node may appear to be due slightly in the
 /// future.
 const SKEW: Duration = Duration::from_secs(1);
 
 /// The deferred queues that have `retry-upon-new-mail` set.
 #[derive(Debug, Default)]
-pub(crate) struct Eager {
+pub(crate) struct RetryOnNewMail {
     queues: Mutex<HashMap<QueueName, Failure>>,
 }
 
@@ -34,10 +34,10 @@ pub(crate) struct Eager {
 struct Failure {
     at: Instant,
     /// Whether new mail has arrived and a retry is already scheduled.
-    is_expected: bool,
+    retry_scheduled: bool,
 }
 
-impl Eager {
+impl RetryOnNewMail {
     /// Records that the queue failed at `at` and is now deferred.
     pub(crate) fn put(&self, queue: &QueueName, at: Instant) {
         let mut queues = self.queues.lock();
@@ -49,11 +49,11 @@ impl Eager {
                 queues.remove(&any);
             }
         }
-        queues.insert(queue.clone(), Failure { at, is_expected: false });
+        queues.insert(queue.clone(), Failure { at, retry_scheduled: false });
     }
 
     /// Removes a queue that is no longer deferred.
-    pub(crate) fn free(&self, queue: &QueueName) {
+    pub(crate) fn remove(&self, queue: &QueueName) {
         self.queues.lock().remove(queue);
     }
 
@@ -67,7 +67,7 @@ impl Eager {
         let mut found = Vec::new();
         for wake in wakes.iter().filter(|wake| wake.is_new && wake.due <= now + SKEW) {
             if let Some(failure) = queues.get_mut(&wake.queue)
-                && !std::mem::replace(&mut failure.is_expected, true)
+                && !std::mem::replace(&mut failure.retry_scheduled, true)
             {
                 found.push((wake.queue.clone(), failure.at));
             }
@@ -87,13 +87,13 @@ impl Eager {
 
     /// Moves all failure times into the past, to simulate elapsed time.
     #[cfg(test)]
-    pub(crate) fn grow_older(&self, by: Duration) {
+    pub(crate) fn advance_time(&self, by: Duration) {
         self.queues.lock().values_mut().for_each(|failure| failure.at -= by);
     }
 }
 
 /// Schedules a retry for each deferred queue that has received new mail.
-pub(crate) fn follow(
+pub(crate) fn on_new_work(
     env: &Arc<Environment>,
     scheduler: &Arc<Mutex<Addr<Scheduler>>>,
     wakes: &[Wake],
@@ -111,12 +111,12 @@ async fn try_again(
     queue: QueueName,
     since: Instant,
 ) {
-    tokio::time::sleep_until((since + PAUSE).into()).await;
+    tokio::time::sleep_until((since + MIN_RETRY_INTERVAL).into()).await;
     // Skip queues that cannot send; in back-off mode the delay is intentional.
-    if env.eager.take(&queue, since) && is_free(&env, &queue) {
+    if env.eager.take(&queue, since) && can_send_now(&env, &queue) {
         let scheduler = scheduler.lock().clone();
         // If the scheduler has died, its replacement rechecks every queue.
-        let _gone = scheduler.send(Hasten(queue)).await;
+        let _gone = scheduler.send(RetryNow(queue)).await;
     }
 }
 
@@ -129,7 +129,8 @@ mod tests {
 
     #[test]
     fn new_mail_triggers_one_retry_per_failure() {
-        let (eager, queue): (_, QueueName) = (Eager::default(), "x.example".parse().unwrap());
+        let (eager, queue): (_, QueueName) =
+            (RetryOnNewMail::default(), "x.example".parse().unwrap());
         let (now, first) = (Timestamp::now(), monotonic());
         let wake = |is_new, due| {
             let (group, queue) = (GroupId(2), queue.clone());
@@ -153,7 +154,7 @@ mod tests {
         assert_eq!(woken(wake(true, now)), 1);
         assert!(eager.take(&queue, second) && !eager.take(&queue, second));
         eager.put(&queue, second);
-        eager.free(&queue);
+        eager.remove(&queue);
         assert_eq!(woken(wake(true, now)), 0);
     }
 }

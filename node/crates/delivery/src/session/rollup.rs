@@ -11,25 +11,25 @@ use std::net::{IpAddr, SocketAddr};
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::QueueName;
 use convoy_config::model::rollups::Rollup;
-use convoy_dns::mx_cache::{FRESH, Silence, routed_by};
+use convoy_dns::mx_cache::{MX_CACHE_TTL, MxLookupFailure, routed_by};
 use convoy_dns::mx_route::{Candidate, RouteError, literal};
 use convoy_message::RequireTls;
-use convoy_state::model::Waiting;
-use convoy_tls::policy::{Demand, Situation};
+use convoy_state::model::OpenRecipient;
+use convoy_tls::policy::{PolicyInput, RequiredVerification};
 use futures_util::future::join_all;
 use tokio::sync::mpsc;
 
-use super::connect::hosts::{self, Link, Purpose, Unopened};
-use super::send::prepare::{Loaded, load};
-use super::send::transfer::{After, Transferred};
+use super::connect::hosts::{self, OpenError, Requirements, SmtpConnection};
+use super::send::prepare::{LoadedBatch, load};
+use super::send::transfer::{NextStep, TransferResult};
 use super::send::{no_attempt, requiretls};
-use super::{SessionEnd, Spec, serve, settle};
-use crate::bulk::scan::moves;
+use super::{SessionContext, SessionEnd, commit_reports, serve};
+use crate::bulk::scan::move_report;
 use crate::destination::cursor::Batch;
-use crate::limits::OfSources;
+use crate::limits::SourceLimits;
 use crate::messages::{BatchEnd, SessionEvent};
 use crate::outcome::classify::{self, QueueFailure};
-use crate::tls::policy_lookup::Assessment;
+use crate::tls::policy_lookup::HostTlsPolicy;
 
 /// Maximum number of domains cached per connection.
 const DOMAINS_MAX: usize = 1000;
@@ -37,25 +37,25 @@ const DOMAINS_MAX: usize = 1000;
 /// The domains whose mail a connection may carry, each with its TLS policy inputs and the entry's
 /// expiry time.
 #[derive(Default)]
-pub(super) struct Served(HashMap<String, (Situation, Instant)>);
+pub(super) struct ServedDomains(HashMap<String, (PolicyInput, Instant)>);
 
-impl Served {
-    fn get(&self, domain: &str) -> Option<Situation> {
+impl ServedDomains {
+    fn get(&self, domain: &str) -> Option<PolicyInput> {
         let (situation, until) = self.0.get(domain)?;
         (monotonic() < *until).then_some(*situation)
     }
 
-    fn put(&mut self, domain: &str, situation: Situation) {
+    fn put(&mut self, domain: &str, situation: PolicyInput) {
         if self.0.len() >= DOMAINS_MAX {
             self.0.clear();
         }
-        self.0.insert(domain.to_owned(), (situation, monotonic() + FRESH));
+        self.0.insert(domain.to_owned(), (situation, monotonic() + MX_CACHE_TTL));
     }
 }
 
-impl Link {
+impl SmtpConnection {
     /// Records that the connection can carry the domain for which it was opened.
-    fn serves(&mut self, purpose: Purpose<'_>) {
+    fn serves(&mut self, purpose: Requirements<'_>) {
         if let (Some(domain), Some(situation)) = (purpose.domain, self.path.situation)
             && purpose.require == RequireTls::Unasked
         {
@@ -65,86 +65,91 @@ impl Link {
 }
 
 /// The result of handling a session's first message.
-enum First {
+enum FirstMessage {
     /// A connection was opened for the message.
-    Opened(Box<Link>, Vec<SocketAddr>),
+    Opened(Box<SmtpConnection>, Vec<SocketAddr>),
     /// The message needed no connection, or none could be opened for a reason that does not affect
     /// other messages.
     Done(BatchEnd),
-    Over(SessionEnd),
+    SessionEnded(SessionEnd),
 }
 
 /// Runs a rollup session, which gets its first message before it connects.
-pub(super) async fn run(spec: &Spec, assignments: &mut mpsc::Receiver<Batch>) -> SessionEnd {
-    spec.tell(SessionEvent::Willing).await;
+pub(super) async fn run(
+    spec: &SessionContext,
+    assignments: &mut mpsc::Receiver<Batch>,
+) -> SessionEnd {
+    spec.notify(SessionEvent::WantsFirstBatch).await;
     let mut is_counted = true;
     loop {
         let batch = tokio::select! {
             biased;
             () = spec.env.stopped() => None,
-            () = spec.permit.recalled() => None,
+            () = spec.permit.preempted() => None,
             batch = assignments.recv() => batch,
         };
         let Some(batch) = batch else { return SessionEnd::Finished };
         match first(spec, &batch, &mut is_counted).await {
-            First::Opened(link, unreachable) => {
+            FirstMessage::Opened(link, unreachable) => {
                 return serve(spec, *link, unreachable, Some(batch), assignments).await;
             }
-            First::Done(result) => {
+            FirstMessage::Done(result) => {
                 // Release the batch's claims before the destination re-reads them.
                 drop(batch);
                 let last = result == BatchEnd::Lost;
-                spec.tell(SessionEvent::Ended { result, last }).await;
+                spec.notify(SessionEvent::Ended { result, last }).await;
                 if last {
                     return SessionEnd::Finished;
                 }
             }
-            First::Over(end) => return end,
+            FirstMessage::SessionEnded(end) => return end,
         }
     }
 }
 
-async fn first(spec: &Spec, batch: &Batch, is_counted: &mut bool) -> First {
+async fn first(spec: &SessionContext, batch: &Batch, is_counted: &mut bool) -> FirstMessage {
     let mut loaded = match load(spec, batch).await {
         Ok(loaded) => loaded,
-        Err(result) => return First::Done(result),
+        Err(result) => return FirstMessage::Done(result),
     };
-    if let Some(result) = no_attempt::put_off(spec, batch, &loaded).await {
-        return First::Done(result);
+    if let Some(result) = no_attempt::defer_if_unscheduled(spec, batch, &loaded).await {
+        return FirstMessage::Done(result);
     }
-    if let Err(result) = send_home(spec, batch, &mut loaded).await {
-        return First::Done(result);
+    if let Err(result) = move_out_of_rollup(spec, batch, &mut loaded).await {
+        return FirstMessage::Done(result);
     }
     let domain = domain_of(spec, &loaded, &loaded.waiting[0]);
-    if let Some(result) = put_off(spec, batch, &mut loaded, &domain).await {
-        return First::Done(result);
+    if let Some(result) = defer_on_dns_failure(spec, batch, &mut loaded, &domain).await {
+        return FirstMessage::Done(result);
     }
-    let purpose = Purpose {
+    let purpose = Requirements {
         require: loaded.stored.envelope.require_tls,
         domain: Some(&domain),
         is_counted: std::mem::take(is_counted),
     };
     let opened = tokio::select! {
         opened = Box::pin(hosts::open(spec, purpose)) => opened,
-        () = spec.env.stopped() => return First::Over(SessionEnd::Finished),
-        () = spec.permit.recalled() => return First::Over(SessionEnd::Finished),
+        () = spec.env.stopped() => return FirstMessage::SessionEnded(SessionEnd::Finished),
+        () = spec.permit.preempted() => return FirstMessage::SessionEnded(SessionEnd::Finished),
     };
-    let is_by_domain = opened.as_ref().is_err_and(Unopened::is_by_domain);
+    let is_by_domain = opened.as_ref().is_err_and(OpenError::is_domain_policy);
     let (failure, path, hosts) = match opened {
         Ok((mut link, unreachable)) => {
             link.serves(purpose);
-            return First::Opened(Box::new(link), unreachable);
+            return FirstMessage::Opened(Box::new(link), unreachable);
         }
-        Err(Unopened::Held { until }) => return First::Over(SessionEnd::Held { until }),
-        Err(Unopened::Astray { failure, path, .. }) => (failure, path, None),
-        Err(Unopened::Failed { failure, path, hosts, .. }) => (failure, path, Some(hosts)),
+        Err(OpenError::Throttled { until }) => {
+            return FirstMessage::SessionEnded(SessionEnd::Throttled { until });
+        }
+        Err(OpenError::NoRoute { failure, path, .. }) => (failure, path, None),
+        Err(OpenError::Failed { failure, path, hosts, .. }) => (failure, path, Some(hosts)),
     };
-    if !failure.is_ordered() && !matches!(failure, QueueFailure::NoSource(_)) {
+    if !failure.is_from_pattern() && !matches!(failure, QueueFailure::NoSource(_)) {
         // Defer this message even if the failure affects the whole queue, so that the next attempt
         // starts with another domain.
         keep_only(spec, &mut loaded, &domain);
-        let result = requiretls::unreached(spec, batch, &loaded, &path, &failure).await;
-        let result = or_left(result, &loaded);
+        let result = requiretls::report_unreachable(spec, batch, &loaded, &path, &failure).await;
+        let result = not_tried_if_partial(result, &loaded);
         // The failure affects only this message if it came from its domain's route or TLS policy,
         // or from its sender's TLS requirement. A bounce cannot be undone, so other domains, whose
         // hosts may differ, get their own attempts.
@@ -153,22 +158,26 @@ async fn first(spec: &Spec, batch: &Batch, is_counted: &mut bool) -> First {
             || purpose.require != RequireTls::Unasked
             || (bounces && spec.settings.smtp_hosts.is_empty());
         let Some(hosts) = hosts.filter(|_| !is_alone && result != BatchEnd::Lost) else {
-            return First::Done(result);
+            return FirstMessage::Done(result);
         };
-        if is_of_domain(spec, &failure, &hosts) {
+        if is_domain_specific(spec, &failure, &hosts) {
             let is_known = hosts.is_empty();
             skip(spec, &failure, hosts).await;
             // End the session, so that a new one starts with these hosts skipped.
-            return if is_known { First::Done(result) } else { First::Over(SessionEnd::Finished) };
+            return if is_known {
+                FirstMessage::Done(result)
+            } else {
+                FirstMessage::SessionEnded(SessionEnd::Finished)
+            };
         }
     }
-    First::Over(SessionEnd::Failed { failure, path, by_domain: false })
+    FirstMessage::SessionEnded(SessionEnd::Failed { failure, path, by_domain: false })
 }
 
 /// Whether an unresponsive host affects only this domain, as is the case when the rollup matches
 /// hosts by pattern. If `hosts` is empty, none was tried and the failure is a skipped host's
 /// earlier refusal.
-fn is_of_domain(spec: &Spec, failure: &QueueFailure, hosts: &[SocketAddr]) -> bool {
+fn is_domain_specific(spec: &SessionContext, failure: &QueueFailure, hosts: &[SocketAddr]) -> bool {
     let rollup = spec.config.rollups.named(&spec.queue.domain);
     let are_same =
         rollup.is_some_and(Rollup::has_same_hosts) || !spec.settings.smtp_hosts.is_empty();
@@ -176,60 +185,66 @@ fn is_of_domain(spec: &Spec, failure: &QueueFailure, hosts: &[SocketAddr]) -> bo
 }
 
 /// Asks the destination to skip failed hosts that serve only some of the rollup's domains.
-pub(super) async fn skip(spec: &Spec, failure: &QueueFailure, hosts: Vec<SocketAddr>) {
-    if spec.is_shared && !hosts.is_empty() && is_of_domain(spec, failure, &hosts) {
-        spec.tell(SessionEvent::Unreachable(hosts)).await;
+pub(super) async fn skip(spec: &SessionContext, failure: &QueueFailure, hosts: Vec<SocketAddr>) {
+    if spec.is_rollup && !hosts.is_empty() && is_domain_specific(spec, failure, &hosts) {
+        spec.notify(SessionEvent::Unreachable(hosts)).await;
     }
 }
 
 /// Changes the result to `NotTried` if some recipients were left out, since they are still due.
-fn or_left(result: BatchEnd, loaded: &Loaded) -> BatchEnd {
-    if loaded.is_part && result != BatchEnd::Lost { BatchEnd::NotTried } else { result }
+fn not_tried_if_partial(result: BatchEnd, loaded: &LoadedBatch) -> BatchEnd {
+    if loaded.is_partial && result != BatchEnd::Lost { BatchEnd::NotTried } else { result }
 }
 
 /// The domain whose MX hosts are used to reach a recipient.
-fn domain_of(spec: &Spec, loaded: &Loaded, waiting: &Waiting) -> String {
+fn domain_of(spec: &SessionContext, loaded: &LoadedBatch, waiting: &OpenRecipient) -> String {
     let address = &loaded.stored.envelope.recipients[usize::from(waiting.recipient)].address;
     routed_by(&spec.config, &address.domain_key(), &spec.queue.vmta)
 }
 
 /// Removes the recipients of all other domains from the loaded message.
-fn keep_only(spec: &Spec, loaded: &mut Loaded, domain: &str) {
+fn keep_only(spec: &SessionContext, loaded: &mut LoadedBatch, domain: &str) {
     let waiting = std::mem::take(&mut loaded.waiting);
     let (kept, others): (Vec<_>, Vec<_>) =
         waiting.into_iter().partition(|waiting| domain_of(spec, loaded, waiting) == domain);
     loaded.waiting = kept;
-    loaded.is_part |= !others.is_empty();
+    loaded.is_partial |= !others.is_empty();
 }
 
 /// Defers mail for a domain whose name servers do not respond, since a route lookup would query
 /// them again and block the messages behind it. Returns `None` if they respond or no lookup is
 /// needed.
-async fn put_off(
-    spec: &Spec,
+async fn defer_on_dns_failure(
+    spec: &SessionContext,
     batch: &Batch,
-    loaded: &mut Loaded,
+    loaded: &mut LoadedBatch,
     domain: &str,
 ) -> Option<BatchEnd> {
     if !spec.settings.smtp_hosts.is_empty() || literal(domain).is_some() {
         return None;
     }
-    let Silence { reason, .. } = spec.env.exchangers.answer(domain).await.err()?;
+    let MxLookupFailure { reason, .. } = spec.env.exchangers.answer(domain).await.err()?;
     keep_only(spec, loaded, domain);
     let failure = classify::route(&RouteError::Temporary(reason), &spec.settings);
-    let result = requiretls::unreached(spec, batch, loaded, &hosts::smtp_path(), &failure).await;
-    Some(or_left(result, loaded))
+    let result =
+        requiretls::report_unreachable(spec, batch, loaded, &hosts::smtp_path(), &failure).await;
+    Some(not_tried_if_partial(result, loaded))
 }
 
 /// Moves recipients whose domain is not, or no longer, in the rollup to their own queues.
 /// Recipients stay while their MX lookup fails.
-async fn send_home(spec: &Spec, batch: &Batch, loaded: &mut Loaded) -> Result<(), BatchEnd> {
+async fn move_out_of_rollup(
+    spec: &SessionContext,
+    batch: &Batch,
+    loaded: &mut LoadedBatch,
+) -> Result<(), BatchEnd> {
     let vmta = &spec.queue.vmta;
     // Use the current configuration. With the session's older one, the other queue could move the
     // mail straight back.
     let config = spec.env.config.load_full();
     let recipients = &loaded.stored.envelope.recipients;
-    let key = |waiting: &Waiting| recipients[usize::from(waiting.recipient)].address.domain_key();
+    let key =
+        |waiting: &OpenRecipient| recipients[usize::from(waiting.recipient)].address.domain_key();
     let domains: BTreeSet<String> = loaded.waiting.iter().map(key).collect();
     // Resolve all domains concurrently, since each lookup may be slow.
     let home = |domain: String| {
@@ -252,9 +267,9 @@ async fn send_home(spec: &Spec, batch: &Batch, loaded: &mut Loaded) -> Result<()
         .into_iter()
         .partition(|waiting| leaving.contains_key(&key(waiting)));
     loaded.waiting = stay;
-    let next = |waiting: &Waiting| (leaving[&key(waiting)].clone(), waiting.due);
-    let report = moves(&spec.queue, loaded.stored.locator, &gone, next);
-    if !settle(&spec.env, batch.term, vec![report]).await {
+    let next = |waiting: &OpenRecipient| (leaving[&key(waiting)].clone(), waiting.due);
+    let report = move_report(&spec.queue, loaded.stored.locator, &gone, next);
+    if !commit_reports(&spec.env, batch.term, vec![report]).await {
         return Err(BatchEnd::Lost);
     }
     if loaded.waiting.is_empty() { Err(BatchEnd::Reported { later: None }) } else { Ok(()) }
@@ -262,19 +277,23 @@ async fn send_home(spec: &Spec, batch: &Batch, loaded: &mut Loaded) -> Result<()
 
 /// Charges the first message to the limits of the source address that was chosen for it. Returns
 /// `None` if the message must wait for them.
-pub(super) async fn admit(spec: &Spec, source: Option<IpAddr>, mut batch: Batch) -> Option<Batch> {
-    if may_go(spec, source, &mut batch) {
+pub(super) async fn admit(
+    spec: &SessionContext,
+    source: Option<IpAddr>,
+    mut batch: Batch,
+) -> Option<Batch> {
+    if charge_source(spec, source, &mut batch) {
         return Some(batch);
     }
     drop(batch);
-    spec.tell(SessionEvent::Ended { result: BatchEnd::NotTried, last: false }).await;
+    spec.notify(SessionEvent::Ended { result: BatchEnd::NotTried, last: false }).await;
     None
 }
 
 /// Charges a message to the limits of a source address. Returns false if they do not allow it now.
-fn may_go(spec: &Spec, source: Option<IpAddr>, batch: &mut Batch) -> bool {
+fn charge_source(spec: &SessionContext, source: Option<IpAddr>, batch: &mut Batch) -> bool {
     let Some(source) = source else { return true };
-    let (of_source, limits) = (OfSources::new(&spec.settings, &spec.queue), &spec.env.limits);
+    let (of_source, limits) = (SourceLimits::new(&spec.settings, &spec.queue), &spec.env.limits);
     let now = monotonic();
     let volume = limits.charge(of_source.volumes(source), batch.size_bytes, now);
     let Ok(volume) = volume else { return false };
@@ -292,14 +311,14 @@ fn may_go(spec: &Spec, source: Option<IpAddr>, batch: &mut Batch) -> bool {
 /// # Errors
 ///
 /// Returns the result of the batch if the message cannot be sent now.
-pub(super) async fn fit(
-    spec: &Spec,
-    link: &mut Link,
+pub(super) async fn ensure_connection(
+    spec: &SessionContext,
+    link: &mut SmtpConnection,
     batch: &mut Batch,
-    loaded: &mut Loaded,
-) -> Result<(), Transferred> {
-    let ready = |result| Transferred { result, after: After::Ready };
-    send_home(spec, batch, loaded).await.map_err(ready)?;
+    loaded: &mut LoadedBatch,
+) -> Result<(), TransferResult> {
+    let ready = |result| TransferResult { result, after: NextStep::Ready };
+    move_out_of_rollup(spec, batch, loaded).await.map_err(ready)?;
     let require = loaded.stored.envelope.require_tls;
     let domain = domain_of(spec, loaded, &loaded.waiting[0]);
     let carries = link.protection.carries(require).is_ok();
@@ -309,25 +328,28 @@ pub(super) async fn fit(
             if other == domain || is_served(spec, link, &other, require).await {
                 loaded.waiting.push(waiting);
             } else {
-                loaded.is_part = true;
+                loaded.is_partial = true;
             }
         }
     } else {
-        if let Some(result) = put_off(spec, batch, loaded, &domain).await {
+        if let Some(result) = defer_on_dns_failure(spec, batch, loaded, &domain).await {
             return Err(ready(result));
         }
         keep_only(spec, loaded, &domain);
-        let purpose = Purpose { domain: Some(&domain), ..Purpose::messages(require) };
+        let purpose = Requirements { domain: Some(&domain), ..Requirements::messages(require) };
         let before = link.source;
-        let moved = requiretls::move_to(spec, link, batch, loaded, purpose).await;
-        moved.map_err(|end| Transferred { result: or_left(end.result, loaded), ..end })?;
+        let moved = requiretls::reconnect(spec, link, batch, loaded, purpose).await;
+        moved.map_err(|end| TransferResult {
+            result: not_tried_if_partial(end.result, loaded),
+            ..end
+        })?;
         link.serves(purpose);
         let source = link.source;
         if source != before {
             // The destination charges later batches to the source address that was last reported to
             // it.
-            spec.tell(SessionEvent::Ready { unreachable: Vec::new(), source }).await;
-            if !may_go(spec, source, batch) {
+            spec.notify(SessionEvent::Ready { unreachable: Vec::new(), source }).await;
+            if !charge_source(spec, source, batch) {
                 return Err(ready(BatchEnd::NotTried));
             }
         }
@@ -338,33 +360,42 @@ pub(super) async fn fit(
 
 /// Returns the message if the connection is already known to serve all of its recipients, so that
 /// it can be prefetched.
-pub(super) fn foresee(spec: &Spec, link: &Link, mut loaded: Loaded) -> Option<Loaded> {
-    if !spec.is_shared {
+pub(super) fn if_known_served(
+    spec: &SessionContext,
+    link: &SmtpConnection,
+    mut loaded: LoadedBatch,
+) -> Option<LoadedBatch> {
+    if !spec.is_rollup {
         return Some(loaded);
     }
-    let known = |waiting: &Waiting| link.served.get(&domain_of(spec, &loaded, waiting));
-    let situations: Option<Vec<Situation>> = loaded.waiting.iter().map(known).collect();
+    let known = |waiting: &OpenRecipient| link.served.get(&domain_of(spec, &loaded, waiting));
+    let situations: Option<Vec<PolicyInput>> = loaded.waiting.iter().map(known).collect();
     loaded.situation = situations?.first().copied();
     (loaded.stored.envelope.require_tls != RequireTls::Required).then_some(loaded)
 }
 
 /// Whether the open connection can carry mail for `domain`.
-async fn is_served(spec: &Spec, link: &mut Link, domain: &str, require: RequireTls) -> bool {
+async fn is_served(
+    spec: &SessionContext,
+    link: &mut SmtpConnection,
+    domain: &str,
+    require: RequireTls,
+) -> bool {
     // REQUIRETLS has stricter routing requirements, so it cannot use the cache.
     if require != RequireTls::Required && link.served.get(domain).is_some() {
         return true;
     }
-    let (name, address) = (link.exchanger.clone(), link.host);
-    let exchanger = as_exchanger(spec, &name, address, domain).await;
+    let (name, address) = (link.host_name.clone(), link.host);
+    let exchanger = as_mx_candidate(spec, &name, address, domain).await;
     let Some(candidate) = exchanger else { return false };
     if require == RequireTls::NotRequired {
         return true;
     }
-    let situation = Assessment::of(spec.asker(require), &candidate).await.situation;
+    let situation = HostTlsPolicy::look_up(spec.policy_lookup(require), &candidate).await.situation;
     // A certificate verified for one host name does not authenticate another name.
     let is_named = candidate.host == name;
-    let fits =
-        situation.accepts(link.proof) && (is_named || situation.rule().demand == Demand::Nothing);
+    let fits = situation.accepts(link.proof)
+        && (is_named || situation.rule().demand == RequiredVerification::Nothing);
     if fits && require == RequireTls::Unasked {
         link.served.put(domain, situation);
     }
@@ -373,8 +404,8 @@ async fn is_served(spec: &Spec, link: &mut Link, domain: &str, require: RequireT
 
 /// The connected host as a routing candidate for `domain`, or `None` if it is not one of the
 /// domain's MX hosts.
-async fn as_exchanger(
-    spec: &Spec,
+async fn as_mx_candidate(
+    spec: &SessionContext,
     name: &str,
     address: SocketAddr,
     domain: &str,
@@ -406,7 +437,11 @@ async fn as_exchanger(
 
 /// Applies the domain's TLS policy to hosts from `smtp-hosts` if they are among its MX hosts, or if
 /// the MX lookup fails.
-pub(super) async fn vouch(spec: &Spec, domain: &str, candidates: &mut [Candidate]) {
+pub(super) async fn attach_domain_policy(
+    spec: &SessionContext,
+    domain: &str,
+    candidates: &mut [Candidate],
+) {
     if spec.settings.smtp_hosts.is_empty() {
         return;
     }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-use convoy_dns::dnssec::{Security, Signed, SignedHost, Unanswered, Validate};
+use convoy_dns::dnssec::{DnssecError, Security, Signed, SignedHost, Validate};
 use convoy_dns::tlsa::Tlsa;
 use convoy_dns::{DnsError, Mx, Resolve};
 use convoy_tls::mta_sts::{StsAnswer, StsPolicies};
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 /// A resolver backed by tables. Names that are not listed do not exist.
 #[derive(Default)]
-pub(crate) struct Table {
+pub(crate) struct FakeResolver {
     pub(crate) mx: HashMap<String, Result<Vec<Mx>, DnsError>>,
     /// The domain of every MX query, in order.
     pub(crate) asked: Mutex<Vec<String>>,
@@ -22,16 +22,16 @@ pub(crate) struct Table {
     /// Whether all answers are reported as DNSSEC-secure.
     pub(crate) signed: bool,
     /// TLSA records by owner name. Other names have none.
-    pub(crate) tlsa: HashMap<String, Result<Vec<Tlsa>, Unanswered>>,
+    pub(crate) tlsa: HashMap<String, Result<Vec<Tlsa>, DnssecError>>,
 }
 
-impl Table {
+impl FakeResolver {
     fn security(&self) -> Security {
         if self.signed { Security::Secure } else { Security::Insecure }
     }
 }
 
-impl Resolve for Table {
+impl Resolve for FakeResolver {
     fn mx(&self, domain: String) -> BoxFuture<'_, Result<Vec<Mx>, DnsError>> {
         let found = self.mx.get(&domain).cloned().unwrap_or(Err(DnsError::NoSuchDomain));
         self.asked.lock().push(domain);
@@ -50,8 +50,8 @@ impl Resolve for Table {
     fn clear_cache(&self) {}
 }
 
-impl Validate for Table {
-    fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, Unanswered>> {
+impl Validate for FakeResolver {
+    fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, DnssecError>> {
         let records = match self.mx.get(&domain) {
             Some(Ok(found)) => found.clone(),
             Some(Err(_)) | None => Vec::new(),
@@ -63,14 +63,14 @@ impl Validate for Table {
         &self,
         host: String,
         ipv6: bool,
-    ) -> BoxFuture<'_, Result<SignedHost, Unanswered>> {
+    ) -> BoxFuture<'_, Result<SignedHost, DnssecError>> {
         let mut records = self.hosts.get(&host).cloned().unwrap_or_default();
         records.retain(|address| address.is_ipv6() == ipv6);
         let addresses = Signed { records, security: self.security() };
         std::future::ready(Ok(SignedHost { addresses, canonical: None })).boxed()
     }
 
-    fn signed_tlsa(&self, owner: String) -> BoxFuture<'_, Result<Signed<Tlsa>, Unanswered>> {
+    fn signed_tlsa(&self, owner: String) -> BoxFuture<'_, Result<Signed<Tlsa>, DnssecError>> {
         let found = self.tlsa.get(&owner).cloned().unwrap_or_else(|| Ok(Vec::new()));
         let signed = found.map(|records| Signed { records, security: self.security() });
         std::future::ready(signed).boxed()
@@ -79,9 +79,9 @@ impl Validate for Table {
 
 /// MTA-STS policies by domain.
 #[derive(Default)]
-pub(crate) struct Policies(pub(crate) HashMap<String, StsAnswer>);
+pub(crate) struct FakePolicies(pub(crate) HashMap<String, StsAnswer>);
 
-impl StsPolicies for Policies {
+impl StsPolicies for FakePolicies {
     fn policy_for<'a>(&'a self, domain: &'a str) -> BoxFuture<'a, StsAnswer> {
         let answer = self.0.get(domain).cloned().unwrap_or(StsAnswer::None);
         std::future::ready(answer).boxed()
@@ -90,9 +90,9 @@ impl StsPolicies for Policies {
 
 /// The TLS-RPT events that were reported.
 #[derive(Default)]
-pub(crate) struct Noted(pub(crate) Mutex<Vec<TlsEvent>>);
+pub(crate) struct RecordedTlsEvents(pub(crate) Mutex<Vec<TlsEvent>>);
 
-impl TlsReports for Noted {
+impl TlsReports for RecordedTlsEvents {
     fn note(&self, event: TlsEvent) {
         self.0.lock().push(event);
     }

@@ -79,7 +79,7 @@ pub(crate) struct Received {
     /// The parameters of the MAIL command.
     pub(crate) mail: String,
     /// Whether the next message was pipelined before this one got its reply.
-    pub(crate) is_followed: bool,
+    pub(crate) next_was_pipelined: bool,
 }
 
 #[derive(Default)]
@@ -100,7 +100,7 @@ pub(crate) struct Sink {
     /// Notified when the server has accepted a DATA command.
     pub(crate) data_began: Arc<Bell>,
     /// A test notifies this to make the server time out a connection that is idle after EHLO.
-    pub(crate) loses_patience: Arc<Bell>,
+    pub(crate) idle_timeout: Arc<Bell>,
 }
 
 impl Sink {
@@ -109,7 +109,7 @@ impl Sink {
         let address = listener.local_addr().unwrap();
         let (seen, arrived) = (Arc::default(), Arc::default());
         let (data_began, loses_patience) = (Arc::default(), Arc::default());
-        let sink = Self { address, seen, arrived, data_began, loses_patience };
+        let sink = Self { address, seen, arrived, data_began, idle_timeout: loses_patience };
         let serving = sink.clone();
         tokio::task::spawn_local(async move {
             let mut first = behaviour.first_greetings.iter();
@@ -141,18 +141,18 @@ impl Sink {
 
     async fn serve(&self, stream: TcpStream, behaviour: &Behaviour) -> std::io::Result<()> {
         let mut clear = BufStream::new(stream);
-        say(&mut clear, behaviour.greeting).await?;
-        if !self.talk(&mut clear, behaviour, false).await? {
+        write_line(&mut clear, behaviour.greeting).await?;
+        if !self.serve_commands(&mut clear, behaviour, false).await? {
             return Ok(());
         }
         match &behaviour.tls {
             Tls::Offered(acceptor) => {
                 let stream = acceptor.accept(clear.into_inner()).await?;
-                self.talk(&mut BufStream::new(stream), behaviour, true).await?;
+                self.serve_commands(&mut BufStream::new(stream), behaviour, true).await?;
             }
             Tls::Garbage => {
                 clear.fill_buf().await?;
-                say(&mut clear, "this is not TLS").await?;
+                write_line(&mut clear, "this is not TLS").await?;
             }
             Tls::NotOffered | Tls::Refused | Tls::Hangs | Tls::Injects => {}
         }
@@ -160,7 +160,7 @@ impl Sink {
     }
 
     /// Serves SMTP commands. Returns true if a TLS handshake should follow.
-    async fn talk<S: AsyncRead + AsyncWrite + Unpin>(
+    async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: &mut BufStream<S>,
         behaviour: &Behaviour,
@@ -170,9 +170,9 @@ impl Sink {
         let mut mail = String::new();
         loop {
             let line = tokio::select! {
-                line = hear(stream) => line?,
-                () = self.loses_patience.notified(), if !helo.is_empty() => {
-                    return say(stream, "421 4.4.2 idle for too long").await.map(|()| false);
+                line = read_line(stream) => line?,
+                () = self.idle_timeout.notified(), if !helo.is_empty() => {
+                    return write_line(stream, "421 4.4.2 idle for too long").await.map(|()| false);
                 }
             };
             let upper = line.to_ascii_uppercase();
@@ -184,41 +184,41 @@ impl Sink {
                     (false, true) => behaviour.in_tls,
                     (false, false) => "",
                 };
-                say(stream, &format!("250-sink.example\r\n{tls}250 PIPELINING")).await?;
+                write_line(stream, &format!("250-sink.example\r\n{tls}250 PIPELINING")).await?;
             } else if upper == "STARTTLS" {
                 match behaviour.tls {
-                    Tls::Refused => say(stream, "454 4.7.0 not now").await?,
+                    Tls::Refused => write_line(stream, "454 4.7.0 not now").await?,
                     Tls::Hangs => return Ok(false),
                     Tls::Injects => {
-                        say(stream, "220 go\r\n250 fake").await?;
+                        write_line(stream, "220 go\r\n250 fake").await?;
                         return Ok(true);
                     }
                     Tls::NotOffered | Tls::Garbage | Tls::Offered(_) => {
-                        say(stream, "220 go").await?;
+                        write_line(stream, "220 go").await?;
                         return Ok(true);
                     }
                 }
             } else if upper.starts_with("MAIL") && count >= behaviour.closes_after {
-                return say(stream, "421 4.3.2 enough").await.map(|()| false);
+                return write_line(stream, "421 4.3.2 enough").await.map(|()| false);
             } else if upper.starts_with("MAIL") {
                 mail = line.split_once('>').map(|(_, rest)| rest.to_owned()).unwrap_or_default();
-                say(stream, "250 ok").await?;
+                write_line(stream, "250 ok").await?;
             } else if let Some(path) = line.strip_prefix("RCPT TO:<") {
                 let refused = behaviour.rcpt.iter().find(|(start, _)| path.starts_with(start));
                 let is_full = |(most, _): &(usize, &str)| recipients.len() >= *most;
                 let refusal = refused.map(|(_, answer)| *answer);
                 let too_many = behaviour.too_many.filter(is_full).map(|(_, answer)| answer);
                 match refusal.or(too_many) {
-                    Some(answer) => say(stream, answer).await?,
+                    Some(answer) => write_line(stream, answer).await?,
                     None => {
                         recipients.push(path.trim_end_matches('>').to_owned());
-                        say(stream, "250 2.1.5 ok").await?;
+                        write_line(stream, "250 2.1.5 ok").await?;
                     }
                 }
             } else if upper == "DATA" && recipients.is_empty() {
-                say(stream, "503 5.5.1 no recipients").await?;
+                write_line(stream, "503 5.5.1 no recipients").await?;
             } else if upper == "DATA" {
-                say(stream, "354 go").await?;
+                write_line(stream, "354 go").await?;
                 self.data_began.notify_one();
                 if let Some(gate) = &behaviour.data_gate {
                     gate.acquire().await.unwrap().forget();
@@ -234,23 +234,30 @@ impl Sink {
                 let is_followed = more.is_some_and(|more| more.is_ok_and(|more| !more.is_empty()));
                 let (helo, recipients) = (helo.clone(), std::mem::take(&mut recipients));
                 let mail = mail.clone();
-                let message = Received { helo, recipients, data, encrypted, mail, is_followed };
+                let message = Received {
+                    helo,
+                    recipients,
+                    data,
+                    encrypted,
+                    mail,
+                    next_was_pipelined: is_followed,
+                };
                 if behaviour.final_answer.starts_with('2') {
                     self.seen.lock().messages.push(message);
                 }
-                say(stream, behaviour.final_answer).await?;
+                write_line(stream, behaviour.final_answer).await?;
             } else if upper == "RSET" {
-                say(stream, behaviour.rset).await?;
+                write_line(stream, behaviour.rset).await?;
             } else if upper == "QUIT" {
-                return say(stream, "221 bye").await.map(|()| false);
+                return write_line(stream, "221 bye").await.map(|()| false);
             } else {
-                say(stream, "250 ok").await?;
+                write_line(stream, "250 ok").await?;
             }
         }
     }
 }
 
-async fn say<S: AsyncRead + AsyncWrite + Unpin>(
+async fn write_line<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut BufStream<S>,
     line: &str,
 ) -> std::io::Result<()> {
@@ -258,7 +265,7 @@ async fn say<S: AsyncRead + AsyncWrite + Unpin>(
     stream.flush().await
 }
 
-async fn hear<S: AsyncRead + AsyncWrite + Unpin>(
+async fn read_line<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut BufStream<S>,
 ) -> std::io::Result<String> {
     let mut line = String::new();
@@ -273,7 +280,7 @@ async fn read_data<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> std::io::Result<String> {
     let mut data = String::new();
     loop {
-        let line = hear(stream).await?;
+        let line = read_line(stream).await?;
         if line == "." {
             return Ok(data);
         }
@@ -284,7 +291,7 @@ async fn read_data<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// A TLS acceptor using the certificate and key in `path`. If `clients` is given, it is the CA file
 /// against which client certificates are required to verify.
-pub(crate) fn accepting(path: PathBuf, clients: Option<PathBuf>) -> TlsAcceptor {
+pub(crate) fn tls_acceptor(path: PathBuf, clients: Option<PathBuf>) -> TlsAcceptor {
     let tls = ServerTls {
         certificate: CertificateFile { path, password: None },
         further_certificates: Vec::new(),

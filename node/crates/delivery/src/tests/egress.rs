@@ -5,21 +5,25 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::NodeId;
-use convoy_dns::mx_cache::Exchangers;
+use convoy_dns::mx_cache::MxCache;
 use convoy_message::{Class, Record, RecordType};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use crate::route::egress::{Cut, Egress, NoTunnel, Places, Route, Tunnel};
-use crate::testing::{self, Behaviour, FakeQueue, Message, Noted, Policies, Sink, Table};
+use crate::route::egress::{
+    Egress, OpenTunnelError, SourceLocation, Tunnel, TunnelBroken, TunnelRoute,
+};
+use crate::testing::{
+    self, Behaviour, FakePolicies, FakeQueue, FakeResolver, Message, RecordedTlsEvents, Sink,
+};
 use crate::*;
 
 /// A fake cluster whose nodes all run in this process, using loopback addresses as source
 /// addresses.
 #[derive(Default)]
 struct Cluster {
-    places: Mutex<HashMap<u8, Places>>,
+    places: Mutex<HashMap<u8, SourceLocation>>,
     changes: watch::Sender<u64>,
     /// Nodes that do not respond.
     dead: Mutex<Vec<NodeId>>,
@@ -35,7 +39,9 @@ impl Cluster {
     fn put(&self, last: u8, nodes: &[u64]) {
         let here = nodes.contains(&1);
         let others = nodes.iter().filter(|node| **node != 1).map(|node| NodeId(*node)).collect();
-        self.places.lock().insert(last, Places { here, nodes: others, had: Some(NodeId(3)) });
+        self.places
+            .lock()
+            .insert(last, SourceLocation { here, nodes: others, had: Some(NodeId(3)) });
         self.changes.send_modify(|count| *count += 1);
     }
 
@@ -48,31 +54,31 @@ impl Cluster {
 }
 
 impl Egress for Cluster {
-    fn places(&self, source: std::net::IpAddr) -> Places {
-        let std::net::IpAddr::V4(source) = source else { return Places::default() };
+    fn places(&self, source: std::net::IpAddr) -> SourceLocation {
+        let std::net::IpAddr::V4(source) = source else { return SourceLocation::default() };
         self.places.lock().get(&source.octets()[3]).cloned().unwrap_or_default()
     }
 
     fn connect(
         &self,
         node: NodeId,
-        route: Route,
-    ) -> futures_util::future::BoxFuture<'static, Result<Tunnel, NoTunnel>> {
+        route: TunnelRoute,
+    ) -> futures_util::future::BoxFuture<'static, Result<Tunnel, OpenTunnelError>> {
         let is_dead = self.dead.lock().contains(&node);
         let mut death = self.deaths.lock().entry(node).or_default().subscribe();
         self.opened.lock().push((node, route.source));
         let leaving = self.leaving.subscribe();
         Box::pin(async move {
             if is_dead {
-                return Err(NoTunnel::Node("it does not answer".to_owned()));
+                return Err(OpenTunnelError::Node("it does not answer".to_owned()));
             }
-            let Route { source, destination, timeout } = route;
+            let TunnelRoute { source, destination, timeout } = route;
             let stream = route::connection::connect(destination, Some(source), timeout)
                 .await
-                .map_err(|error| NoTunnel::Server(error.to_string()))?;
+                .map_err(|error| OpenTunnelError::Server(error.to_string()))?;
             let local = stream.local_addr().unwrap();
             let died = Box::pin(async move { drop(death.wait_for(|dead| *dead).await) });
-            Ok(Tunnel { local, stream: Box::new(Mortal { stream, died }), leaving })
+            Ok(Tunnel { local, stream: Box::new(BreakableStream { stream, died }), leaving })
         })
     }
 
@@ -86,12 +92,12 @@ impl Egress for Cluster {
 }
 
 /// A tunnel that breaks when its node is killed.
-struct Mortal {
+struct BreakableStream {
     stream: TcpStream,
     died: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-impl AsyncRead for Mortal {
+impl AsyncRead for BreakableStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -99,13 +105,13 @@ impl AsyncRead for Mortal {
     ) -> Poll<std::io::Result<()>> {
         if self.died.as_mut().poll(cx).is_ready() {
             self.died = Box::pin(std::future::ready(()));
-            return Poll::Ready(Err(Cut("the way by n3 broke".to_owned()).into()));
+            return Poll::Ready(Err(TunnelBroken("the way by n3 broke".to_owned()).into()));
         }
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
-impl AsyncWrite for Mortal {
+impl AsyncWrite for BreakableStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -123,13 +129,13 @@ impl AsyncWrite for Mortal {
     }
 }
 
-struct Site {
+struct Harness {
     queue: Arc<FakeQueue>,
     delivery: Delivery,
     cluster: Arc<Cluster>,
 }
 
-impl Site {
+impl Harness {
     fn start(sink: &Sink, rest: &str) -> Self {
         let (ip, port) = (sink.address.ip(), sink.address.port());
         let text = format!(
@@ -140,15 +146,15 @@ impl Site {
         );
         let config = Config::from_text(&text).unwrap_or_else(|errors| panic!("{errors:#?}"));
         let (queue, cluster) = (FakeQueue::new(), Arc::new(Cluster::default()));
-        let doors = Doors {
+        let doors = DeliveryDeps {
             work: queue.clone(),
             doubts: queue.clone(),
-            resolver: Arc::new(Table::default()),
-            exchangers: Exchangers::new(Arc::new(Table::default())).0,
-            validator: Arc::new(Table::default()),
-            policies: Arc::new(Policies::default()),
-            reports: Arc::new(Noted::default()),
-            shared: Arc::new(limits::Alone::default()),
+            resolver: Arc::new(FakeResolver::default()),
+            exchangers: MxCache::new(Arc::new(FakeResolver::default())).0,
+            validator: Arc::new(FakeResolver::default()),
+            policies: Arc::new(FakePolicies::default()),
+            reports: Arc::new(RecordedTlsEvents::default()),
+            shared: Arc::new(limits::LocalAllocator::default()),
             egress: cluster.clone(),
         };
         let config = Arc::new(ArcSwap::from_pointee(config));
@@ -173,14 +179,14 @@ fn queue() -> QueueName {
 #[actix_rt::test]
 async fn local_and_remote_source_addresses_are_used_round_robin_and_recorded() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&sink, "max-msg-per-connection 1\n max-smtp-out 1");
+    let site = Harness::start(&sink, "max-msg-per-connection 1\n max-smtp-out 1");
     site.cluster.put(2, &[1]);
     site.cluster.put(3, &[3]);
     let mut trace = site.delivery.trace(queue()).unwrap();
     for _ in 0..4 {
         site.send().await;
     }
-    let rows = site.queue.look(testing::State::rows);
+    let rows = site.queue.inspect(testing::State::rows);
     let mut sources: Vec<_> = rows.iter().map(|row| row.dlv_source_ip.as_str()).collect();
     sources.sort_unstable();
     assert_eq!(sources, ["127.0.0.2", "127.0.0.2", "127.0.0.3", "127.0.0.3"]);
@@ -198,7 +204,7 @@ async fn local_and_remote_source_addresses_are_used_round_robin_and_recorded() {
 #[actix_rt::test]
 async fn a_message_is_deferred_with_a_reason_until_its_source_address_is_back() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&sink, "");
+    let site = Harness::start(&sink, "");
     site.cluster.put(2, &[]);
     site.cluster.put(3, &[]);
     site.queue.submit(message());
@@ -218,7 +224,7 @@ async fn a_message_is_deferred_with_a_reason_until_its_source_address_is_back() 
     site.queue.until(|state| (state.records.len() == 2).then_some(())).await;
     site.cluster.put(3, &[4]);
     site.queue.until_empty().await;
-    let rows = site.queue.look(testing::State::rows);
+    let rows = site.queue.inspect(testing::State::rows);
     assert_eq!((rows.len(), rows[1].dlv_source_ip.as_str()), (2, "127.0.0.3"));
 }
 
@@ -230,7 +236,7 @@ async fn only_mail_submitted_to_a_pool_fails_over_to_members_that_can_send() {
         </virtual-mta>\n<virtual-mta gone>\n smtp-source-host 127.0.0.6 six.example\n\
         </virtual-mta>\n<virtual-mta-pool p>\n virtual-mta v\n virtual-mta w\n\
         virtual-mta gone\n virtual-mta u\n</virtual-mta-pool>\n<domain y.example>";
-    let site = Site::start(&sink, pool);
+    let site = Harness::start(&sink, pool);
     site.cluster.put(4, &[3]);
     site.cluster.put(5, &[1]);
     for _ in 0..4 {
@@ -260,7 +266,7 @@ async fn new_mail_for_a_queue_without_a_source_address_is_deferred_or_fails_over
     let pool = "</domain>\n<virtual-mta w>\n smtp-source-host 127.0.0.4 four.example\n\
         </virtual-mta>\n<virtual-mta-pool p>\n virtual-mta v\n virtual-mta w\n\
         </virtual-mta-pool>\n<domain y.example>";
-    let site = Site::start(&sink, pool);
+    let site = Harness::start(&sink, pool);
     site.cluster.put(4, &[1]);
     site.queue.submit(message());
     site.queue.until(|state| (state.rows().len() == 1).then_some(())).await;
@@ -268,11 +274,11 @@ async fn new_mail_for_a_queue_without_a_source_address_is_deferred_or_fails_over
     site.queue.submit(message());
     site.queue.until(|state| (state.rows().len() == 4).then_some(())).await;
     let kinds =
-        site.queue.look(|state| state.rows().iter().map(|row| row.kind).collect::<Vec<_>>());
+        site.queue.inspect(|state| state.rows().iter().map(|row| row.kind).collect::<Vec<_>>());
     assert_eq!(kinds.iter().filter(|kind| **kind == RecordType::Transient).count(), 3);
     assert_eq!(sink.messages()[0].helo, "four.example");
     assert_eq!(
-        site.queue.look(|state| state.records.len()),
+        site.queue.inspect(|state| state.records.len()),
         1,
         "the new messages cause no connection attempt"
     );
@@ -283,11 +289,12 @@ async fn a_tunnelled_message_is_in_doubt_between_final_dot_and_commit() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
     let sink = Sink::start(behaviour).await;
-    let site = Site::start(&sink, "");
+    let site = Harness::start(&sink, "");
     site.cluster.put(3, &[3]);
     site.queue.submit(message());
     sink.arrived.notified().await;
-    let known = || site.queue.look(|state| state.dots.iter().map(|dot| dot.1).collect::<Vec<_>>());
+    let known =
+        || site.queue.inspect(|state| state.dots.iter().map(|dot| dot.1).collect::<Vec<_>>());
     assert_eq!(known(), [None], "only the session on the leader knows the result");
     assert_eq!(*site.cluster.opened.lock(), [(NodeId(3), [127, 0, 0, 3].into())]);
     gate.add_permits(1);
@@ -298,14 +305,14 @@ async fn a_tunnelled_message_is_in_doubt_between_final_dot_and_commit() {
 #[actix_rt::test]
 async fn another_address_is_used_when_the_owning_node_does_not_respond() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&sink, "max-msg-per-connection 1\n max-smtp-out 1");
+    let site = Harness::start(&sink, "max-msg-per-connection 1\n max-smtp-out 1");
     site.cluster.put(2, &[1]);
     site.cluster.put(3, &[3]);
     site.cluster.kill(3);
     for _ in 0..3 {
         site.send().await;
     }
-    let rows = site.queue.look(testing::State::rows);
+    let rows = site.queue.inspect(testing::State::rows);
     assert_eq!(rows.len(), 3, "no message was deferred");
     assert!(rows.iter().all(|row| row.dlv_source_ip == "127.0.0.2"));
     assert!(!site.cluster.opened.lock().is_empty(), "a tunnel to the owning node was attempted");
@@ -318,7 +325,7 @@ async fn a_tunnel_failure_before_the_final_dot_retries_at_once_from_another_addr
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let stall = Some(Arc::clone(&gate));
     let sink = Sink::start(Behaviour { data_gate: stall, ..Behaviour::default() }).await;
-    let site = Site::start(&sink, "bounce-upon-transfer-failure yes");
+    let site = Harness::start(&sink, "bounce-upon-transfer-failure yes");
     site.cluster.put(3, &[3]);
     let body = format!("Subject: long\r\n\r\n{}", "0123456789abcdef\r\n".repeat(600_000));
     site.queue.submit(Message { body: &body, ..message() });
@@ -332,7 +339,7 @@ async fn a_tunnel_failure_before_the_final_dot_retries_at_once_from_another_addr
     assert_eq!((messages.len(), messages[0].helo.as_str()), (1, "two.example"));
     assert!(messages[0].data.len() > 10_000_000, "the whole body arrived");
     assert_eq!(
-        site.queue.look(|state| state.count(Class::Deferred)),
+        site.queue.inspect(|state| state.count(Class::Deferred)),
         0,
         "the interrupted transfer does not count as an attempt"
     );
@@ -342,7 +349,7 @@ async fn a_tunnel_failure_before_the_final_dot_retries_at_once_from_another_addr
 async fn a_tunnel_failure_after_the_final_dot_defers_the_message() {
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let sink = Sink::start(Behaviour { gate: Some(gate), ..Behaviour::default() }).await;
-    let site = Site::start(&sink, "bounce-upon-transfer-failure yes");
+    let site = Harness::start(&sink, "bounce-upon-transfer-failure yes");
     site.cluster.put(3, &[3]);
     site.queue.submit(message());
     sink.arrived.notified().await;
@@ -350,7 +357,7 @@ async fn a_tunnel_failure_after_the_final_dot_defers_the_message() {
     let outcome = site.queue.until(|state| state.outcomes().into_iter().next()).await;
     assert_eq!(outcome.class, Class::Deferred);
     assert_eq!(outcome.reason, "the way by n3 broke while waiting for the answer to the message");
-    assert_eq!(site.queue.look(|state| state.messages.len()), 1);
+    assert_eq!(site.queue.inspect(|state| state.messages.len()), 1);
 }
 
 #[actix_rt::test]
@@ -358,7 +365,7 @@ async fn sessions_through_a_node_that_is_about_to_stop_end_after_their_message()
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let behaviour = Behaviour { gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
     let sink = Sink::start(behaviour).await;
-    let site = Site::start(&sink, "max-smtp-out 1\n connection-idle-timeout 10m");
+    let site = Harness::start(&sink, "max-smtp-out 1\n connection-idle-timeout 10m");
     site.cluster.put(3, &[3]);
     site.queue.submit(message());
     sink.arrived.notified().await;
@@ -367,7 +374,7 @@ async fn sessions_through_a_node_that_is_about_to_stop_end_after_their_message()
     site.cluster.leaving.send_replace(true);
     gate.add_permits(1);
     site.queue.until_empty().await;
-    assert_eq!(site.queue.look(|state| state.count(Class::Delivered)), 1);
+    assert_eq!(site.queue.inspect(|state| state.count(Class::Delivered)), 1);
     // The next message opens a second connection, which then stays idle.
     site.cluster.leaving.send_replace(false);
     gate.add_permits(1);
@@ -392,7 +399,7 @@ async fn sessions_through_a_node_that_is_about_to_stop_end_after_their_message()
 async fn a_refusal_by_the_server_does_not_fail_over_to_another_source_address() {
     let sink =
         Sink::start(Behaviour { greeting: "421 4.3.2 go away", ..Behaviour::default() }).await;
-    let site = Site::start(&sink, "");
+    let site = Harness::start(&sink, "");
     site.cluster.put(2, &[3]);
     site.cluster.put(3, &[3]);
     site.queue.submit(message());

@@ -7,18 +7,18 @@ use std::net::{IpAddr, Ipv4Addr};
 use convoy_message::RequireTls;
 use convoy_tls::testing::web_server::WebServer;
 
-use super::{Site, to};
-use crate::testing::{Message, State, Table};
+use super::{Harness, to};
+use crate::testing::{FakeResolver, Message, State};
 
 /// Starts delivery with `x.example` routed to the web server under the name `host`.
-fn site(server: &WebServer, host: &str) -> Site {
+fn site(server: &WebServer, host: &str) -> Harness {
     let (port, authorities) = (server.port, server.authorities.display());
     let text = format!(
         "<domain x.example>\n type http-delivery\n retry-after 1h\n smtp-tls-ca-file {authorities}\n\
          http-delivery-url https://{host}:{port}/in?key=1\n</domain>\n"
     );
     let hosts = HashMap::from([(host.to_owned(), vec![IpAddr::V4(Ipv4Addr::LOCALHOST)])]);
-    Site::with_resolver(&text, Table { hosts, ..Table::default() })
+    Harness::with_resolver(&text, FakeResolver { hosts, ..FakeResolver::default() })
 }
 
 #[actix_rt::test]
@@ -33,7 +33,7 @@ async fn each_recipient_is_posted_and_gets_an_accounting_record() {
     recipients.sort_unstable();
     assert_eq!(recipients, [Some("a@x.example"), Some("b@x.example")]);
     assert_eq!(posts[0]["content"]["email_rfc822"], Message::default().body);
-    let rows = site.queue.look(State::rows);
+    let rows = site.queue.inspect(State::rows);
     assert_eq!(rows.len(), 2);
     let row = &rows[0];
     assert_eq!((row.kind.short(), row.dlv_type.as_str()), ("d", "http-delivery"));
@@ -43,7 +43,7 @@ async fn each_recipient_is_posted_and_gets_an_accounting_record() {
         (row.dlv_destination_ip.as_str(), row.dlv_tls_verdict.as_str()),
         ("127.0.0.1", "Verified")
     );
-    site.queue.look(|state| assert!(state.dots.iter().all(|(_, known)| *known == Some(true))));
+    site.queue.inspect(|state| assert!(state.dots.iter().all(|(_, known)| *known == Some(true))));
 }
 
 /// The JSON body of a request.
@@ -75,19 +75,19 @@ async fn an_http_error_affects_one_message_or_the_whole_queue() {
     server.answers("422 No", "text/plain", "");
     let site = site(&server, "hook.test");
     site.send(to(&["a@x.example"])).await;
-    assert_eq!(site.queue.look(|state| state.rows().remove(0)).kind.short(), "b");
+    assert_eq!(site.queue.inspect(|state| state.rows().remove(0)).kind.short(), "b");
     // These statuses defer only the message, not its queue.
     for (count, status) in [(2, "500 Oops"), (3, "404 Gone")] {
         server.answers(status, "text/plain", "");
         site.queue.submit(to(&["a@x.example"]));
         site.queue.until(|state| (state.reports.len() == count).then_some(())).await;
     }
-    site.queue.look(|state| assert!(state.records.is_empty(), "{:?}", state.records));
+    site.queue.inspect(|state| assert!(state.records.is_empty(), "{:?}", state.records));
     server.answers("503 Busy", "text/plain", "");
     site.queue.submit(to(&["a@x.example"]));
     let row = site.queue_row().await;
     assert_eq!((row.kind.short(), row.dlv_type.as_str()), ("tq", "http-delivery"));
-    assert_eq!(site.queue.look(|state| state.messages.len()), 3);
+    assert_eq!(site.queue.inspect(|state| state.messages.len()), 3);
 }
 
 #[actix_rt::test]
@@ -98,16 +98,16 @@ async fn a_server_with_an_invalid_certificate_gets_no_request() {
     let row = site.queue_row().await;
     assert!(row.dsn_diag.contains("not for other.test"), "{row:?}");
     assert!(server.requests.lock().is_empty());
-    site.queue.look(|state| assert!(state.dots.is_empty() && state.messages.len() == 1));
+    site.queue.inspect(|state| assert!(state.dots.is_empty() && state.messages.len() == 1));
 }
 
 #[actix_rt::test]
 async fn a_requiretls_message_is_not_posted_in_plaintext() {
     let text = "<domain x.example>\n type http-delivery\n http-delivery-url http://hook.test/in\n\
                 </domain>\n";
-    let site = Site::with_resolver(text, Table::default());
+    let site = Harness::with_resolver(text, FakeResolver::default());
     site.send(Message { require_tls: RequireTls::Required, ..to(&["a@x.example"]) }).await;
-    let row = site.queue.look(|state| state.rows().remove(0));
+    let row = site.queue.inspect(|state| state.rows().remove(0));
     assert_eq!((row.kind.short(), row.dlv_type.as_str()), ("b", "http-delivery"));
     assert!(row.dsn_status.starts_with("5.7.10"), "{}", row.dsn_status);
 }

@@ -3,16 +3,16 @@
 use convoy_base::clock::Timestamp;
 use convoy_message::{Class, Record};
 
-use super::{Site, to};
+use super::{Harness, to};
 use crate::testing::{self, Behaviour, Sink};
 use crate::*;
 
 /// Starts delivery with the given reply patterns, routing mail to `sinks` in order.
-fn site(rules: &str, sinks: &[&Sink], rest: &str) -> Site {
+fn site(rules: &str, sinks: &[&Sink], rest: &str) -> Harness {
     let hosts: Vec<String> =
         sinks.iter().map(|sink| format!("[127.0.0.1]:{}", sink.address.port())).collect();
     let rules: String = rules.lines().map(|rule| format!("reply {rule}\n")).collect();
-    Site::start(&format!(
+    Harness::start(&format!(
         "<smtp-pattern-list rules>\n{rules}</smtp-pattern-list>\n\
          <virtual-mta two>\n smtp-source-host 127.0.0.1 one.example\n\
          smtp-source-host 127.0.0.2 two.example\n</virtual-mta>\n\
@@ -36,12 +36,12 @@ fn name(vmta: &str) -> QueueName {
     QueueName { domain: "x.example".to_owned(), vmta: vmta.to_owned() }
 }
 
-fn retry_at(site: &Site) -> Option<Timestamp> {
+fn retry_at(site: &Harness) -> Option<Timestamp> {
     site.delivery.activity().remove(&name("{default}"))?.retry_at
 }
 
 /// Waits for at least `count` `tq` accounting records and returns them.
-async fn queue_rows(site: &Site, count: usize) -> Vec<Record> {
+async fn queue_rows(site: &Harness, count: usize) -> Vec<Record> {
     site.queue.until(|state| (state.records.len() >= count).then(|| state.records.clone())).await
 }
 
@@ -56,7 +56,7 @@ async fn skip_mx_retries_the_recipient_on_the_next_host() {
     };
     assert_eq!(recipients(&full), ["b@x.example"]);
     assert_eq!(recipients(&other), ["a@x.example"]);
-    site.queue.look(|state| assert_eq!(state.count(Class::Delivered), state.outcomes().len()));
+    site.queue.inspect(|state| assert_eq!(state.count(Class::Delivered), state.outcomes().len()));
 }
 
 #[actix_rt::test]
@@ -64,7 +64,7 @@ async fn bounce_rcpt_turns_a_deferral_into_a_bounce() {
     let sink = answering(&[("a@", "452 4.2.2 over quota")]).await;
     let site = site("/over quota/ bounce-rcpt", &[&sink], "");
     site.send(to(&["a@x.example", "b@x.example"])).await;
-    let rows = site.queue.look(|state| state.rows());
+    let rows = site.queue.inspect(|state| state.rows());
     let bounced = rows.iter().find(|row| row.rcpt == "a@x.example").unwrap();
     let diag = "smtp;452 4.2.2 over quota (bounced by smtp-pattern-list rules)";
     assert_eq!((bounced.dsn_diag.as_str(), &bounced.dsn_status[..5]), (diag, "5.2.2"));
@@ -78,7 +78,7 @@ async fn bounce_queue_also_bounces_messages_that_are_not_yet_due() {
     site.queue.until(|state| (state.outcomes().len() == 1).then_some(())).await;
     site.queue.submit(to(&["a@x.example"]));
     site.queue.until_empty().await;
-    site.queue.look(|state| {
+    site.queue.inspect(|state| {
         assert_eq!((state.count(Class::Bounced), state.count(Class::Deferred)), (2, 1));
         let rows = state.rows();
         let last = rows.iter().rfind(|row| row.rcpt == "later@x.example").unwrap();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use convoy_message::Class;
 
-use super::{Site, to};
+use super::{Harness, to};
 use crate::testing::{Behaviour, GROUP, Message, Sink};
 use crate::*;
 
@@ -16,8 +16,8 @@ fn domain(name: &str, sink: &Sink, rest: &str) -> String {
 
 /// Starts delivery with a single connection slot, shared by a newsletter domain and a
 /// higher-priority domain.
-fn site(newsletter: &Sink, reset: &Sink, rest: &str) -> Site {
-    Site::start(&format!(
+fn site(newsletter: &Sink, reset: &Sink, rest: &str) -> Harness {
+    Harness::start(&format!(
         "total-max-smtp-out 1\n{}{}",
         domain("news.example", newsletter, &format!("max-smtp-out 1\n{rest}")),
         domain("reset.example", reset, "queue-priority 51"),
@@ -25,7 +25,7 @@ fn site(newsletter: &Sink, reset: &Sink, rest: &str) -> Site {
 }
 
 /// Waits until a queue has found no free connection slot.
-async fn until_scarce(site: &Site) {
+async fn until_scarce(site: &Harness) {
     while !site.delivery.env.limits.are_scarce() {
         tokio::task::yield_now().await;
     }
@@ -53,7 +53,7 @@ async fn a_higher_priority_preempts_a_lower_one_after_its_current_message() {
         (40, 1),
         "each message is delivered exactly once"
     );
-    assert_eq!(site.queue.look(|state| state.count(Class::Deferred)), 0);
+    assert_eq!(site.queue.inspect(|state| state.count(Class::Deferred)), 0);
 }
 
 #[actix_rt::test]
@@ -64,7 +64,7 @@ async fn a_connection_waiting_for_a_greeting_is_preempted() {
     let reset = Sink::start(Behaviour::default()).await;
     let news = format!("<domain news.example>\n smtp-hosts [127.0.0.1]:{port}\n</domain>\n");
     let reset_domain = domain("reset.example", &reset, "queue-priority 51");
-    let site = Site::start(&format!("total-max-smtp-out 1\n{news}{reset_domain}"));
+    let site = Harness::start(&format!("total-max-smtp-out 1\n{news}{reset_domain}"));
     site.queue.submit(to(&["a@news.example"]));
     let _connection = silent.accept().await.unwrap();
     site.queue.submit(to(&["b@reset.example"]));
@@ -92,7 +92,7 @@ async fn a_message_interrupted_by_preemption_is_resent_without_a_duplicate() {
     assert_eq!((newsletter.arrivals(), newsletter.messages().len()), (1, 1));
     assert!(newsletter.messages()[0].data.len() > 10_000_000, "the whole body arrived");
     assert_eq!(
-        site.queue.look(|state| state.count(Class::Deferred)),
+        site.queue.inspect(|state| state.count(Class::Deferred)),
         0,
         "the interrupted transfer does not count as an attempt"
     );
@@ -105,10 +105,10 @@ async fn a_leadership_transfer_cancels_a_message_unless_its_domain_forbids_it() 
         let gate = Arc::new(tokio::sync::Semaphore::new(0));
         let behaviour = Behaviour { data_gate: Some(Arc::clone(&gate)), ..Behaviour::default() };
         let sink = Sink::start(behaviour).await;
-        let site = Site::start(&domain("x.example", &sink, line));
+        let site = Harness::start(&domain("x.example", &sink, line));
         site.queue.submit(Message { body: &body, ..to(&["a@x.example"]) });
         sink.data_began.notified().await;
-        assert_eq!(site.delivery.env.under_way.call_off(GROUP), broken_off, "{line}");
+        assert_eq!(site.delivery.env.under_way.cancel(GROUP), broken_off, "{line}");
         gate.add_permits(2);
         if broken_off == 0 {
             site.queue.until_empty().await;
@@ -123,11 +123,12 @@ async fn new_mail_triggers_a_retry_of_an_unreachable_queue() {
     let port = listener.local_addr().unwrap().port();
     drop(listener);
     let hosts = format!("smtp-hosts [127.0.0.1]:{port}\n retry-after 1h");
-    let site =
-        Site::start(&format!("<domain x.example>\n {hosts}\n retry-upon-new-mail yes\n</domain>"));
+    let site = Harness::start(&format!(
+        "<domain x.example>\n {hosts}\n retry-upon-new-mail yes\n</domain>"
+    ));
     site.queue.submit(to(&["a@x.example"]));
     site.queue.until(|state| (state.records.len() == 1).then_some(())).await;
-    site.delivery.env.eager.grow_older(Duration::from_secs(60));
+    site.delivery.env.eager.advance_time(Duration::from_secs(60));
     site.queue.submit(to(&["b@x.example"]));
     site.queue.until(|state| (state.records.len() == 2).then_some(())).await;
 }

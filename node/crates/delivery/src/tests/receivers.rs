@@ -3,14 +3,14 @@
 use convoy_base::id::QueueName;
 use convoy_message::Class;
 
-use super::{Site, to};
+use super::{Harness, to};
 use crate::testing::{Behaviour, Sink, Tls};
 
 /// Starts delivery with all domains routed to `sinks`, in order.
-fn site(sinks: &[&Sink], rest: &str) -> Site {
+fn site(sinks: &[&Sink], rest: &str) -> Harness {
     let hosts: Vec<String> =
         sinks.iter().map(|sink| format!("[127.0.0.1]:{}", sink.address.port())).collect();
-    Site::start(&format!("<domain *>\n smtp-hosts {}\n{rest}\n</domain>\n", hosts.join("; ")))
+    Harness::start(&format!("<domain *>\n smtp-hosts {}\n{rest}\n</domain>\n", hosts.join("; ")))
 }
 
 #[actix_rt::test]
@@ -29,7 +29,7 @@ async fn a_server_that_sends_extra_replies_gets_each_message_once() {
             30,
             "each message is delivered exactly once with {pipelining}"
         );
-        site.queue.look(|state| {
+        site.queue.inspect(|state| {
             assert_eq!(state.outcomes().len(), 30, "each message needs only one attempt")
         });
     }
@@ -45,7 +45,7 @@ async fn a_server_that_rejects_rset_gets_the_next_message_on_a_new_connection() 
     }
     site.queue.until_empty().await;
     assert_eq!((sink.messages().len(), sink.connections()), (1, 2));
-    site.queue.look(|state| assert_eq!(state.count(Class::Deferred), 0));
+    site.queue.inspect(|state| assert_eq!(state.count(Class::Deferred), 0));
 }
 
 #[actix_rt::test]
@@ -57,17 +57,17 @@ async fn a_5xx_greeting_bounces_mail_only_if_all_hosts_give_one() {
     for sinks in [[&refuses, &takes], [&takes, &refuses]] {
         let site = site(&sinks, "");
         site.send(to(&["a@x.example"])).await;
-        site.queue.look(|state| assert_eq!(state.count(Class::Delivered), 1));
+        site.queue.inspect(|state| assert_eq!(state.count(Class::Delivered), 1));
     }
     for sinks in [[&refuses, &busy], [&busy, &refuses]] {
         let site = site(&sinks, "");
         site.queue.submit(to(&["a@x.example"]));
         site.queue_row().await;
-        site.queue.look(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 0)));
+        site.queue.inspect(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 0)));
     }
     let site = site(&[&refuses, &refuses], "");
     site.send(to(&["a@x.example"])).await;
-    site.queue.look(|state| assert_eq!(state.count(Class::Bounced), 1));
+    site.queue.inspect(|state| assert_eq!(state.count(Class::Bounced), 1));
 }
 
 #[actix_rt::test]
@@ -78,7 +78,7 @@ async fn mail_is_deferred_when_the_server_requires_tls_and_the_handshake_fails()
     failing.queue.submit(to(&["a@x.example"]));
     let row = failing.queue_row().await;
     assert!(row.dsn_diag.starts_with("smtp;530 5.7.0 Must issue"), "{row:?}");
-    failing.queue.look(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 0)));
+    failing.queue.inspect(|state| assert_eq!((state.messages.len(), state.reports.len()), (1, 0)));
     // Plaintext would be refused again, so the next attempt must also try TLS first.
     let queue: QueueName = "x.example".parse().unwrap();
     while failing.delivery.activity().get(&queue).is_none_or(|a| a.retry_at.is_none()) {
@@ -90,7 +90,7 @@ async fn mail_is_deferred_when_the_server_requires_tls_and_the_handshake_fails()
     // With TLS disabled, retrying would not help, so the message bounces.
     let switched_off = site(&[&sink], "use-starttls no");
     switched_off.send(to(&["a@x.example"])).await;
-    switched_off.queue.look(|state| assert_eq!(state.count(Class::Bounced), 1));
+    switched_off.queue.inspect(|state| assert_eq!(state.count(Class::Bounced), 1));
 }
 
 #[actix_rt::test]

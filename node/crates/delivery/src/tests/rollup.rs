@@ -4,19 +4,21 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 
 use convoy_base::clock::monotonic;
-use convoy_dns::mx_cache::Exchangers;
+use convoy_dns::mx_cache::MxCache;
 use convoy_dns::{DnsError, Mx};
 use convoy_message::{Record, RecordType, RequireTls};
-use convoy_state::model::Switches;
+use convoy_state::model::PauseRules;
 use convoy_tls::mta_sts::{self, StsAnswer};
 
 use crate::route::egress;
-use crate::testing::{Behaviour, FakeQueue, Message, Noted, Policies, Sink, State, Table};
+use crate::testing::{
+    Behaviour, FakePolicies, FakeQueue, FakeResolver, Message, RecordedTlsEvents, Sink, State,
+};
 use crate::*;
 
 /// Test domains and their MX hosts: two that share a host, two whose hosts share an address, one
 /// that is unreachable, two whose hosts count as distinct, and one outside any rollup.
-const EXCHANGERS: [(&str, &str); 8] = [
+const MX_HOSTS: [(&str, &str); 8] = [
     ("a.test", "mx.big.test"),
     ("b.test", "mx.big.test"),
     ("c.test", "c.mail.test"),
@@ -32,11 +34,11 @@ const LISTS: &str = "<mx-rollup-list>\n mx mx.big.test big.rollup\n \
     <virtual-mta v>\n smtp-source-host 127.0.0.2 two.example\n \
     smtp-source-host 127.0.0.3 three.example\n</virtual-mta>\n";
 
-struct Site {
+struct Harness {
     queue: Arc<FakeQueue>,
     delivery: Delivery,
     config: Arc<ArcSwap<Config>>,
-    table: Arc<Table>,
+    table: Arc<FakeResolver>,
 }
 
 /// A configuration in which every MX host except the dead one is `sink`. `rest` applies to all
@@ -50,33 +52,33 @@ fn configuration(sink: &Sink, rest: &str) -> Config {
     Config::from_text(&text).unwrap_or_else(|errors| panic!("{errors:#?}"))
 }
 
-impl Site {
-    fn start(sink: &Sink, policies: Policies, rest: &str) -> Self {
+impl Harness {
+    fn start(sink: &Sink, policies: FakePolicies, rest: &str) -> Self {
         let exchanger = |host: &str| Ok(vec![Mx { preference: 10, host: host.to_owned() }]);
         let here = vec![IpAddr::from([127, 0, 0, 1])];
         let lives = |(_, host): &&(&str, &str)| !host.starts_with("dead");
         let silent = ("mail.rollup".to_owned(), Err(DnsError::Temporary("no answer".to_owned())));
-        let known = EXCHANGERS.iter().map(|(of, host)| ((*of).to_owned(), exchanger(host)));
-        let table = Arc::new(Table {
+        let known = MX_HOSTS.iter().map(|(of, host)| ((*of).to_owned(), exchanger(host)));
+        let table = Arc::new(FakeResolver {
             mx: known.chain([silent]).collect(),
-            hosts: EXCHANGERS
+            hosts: MX_HOSTS
                 .iter()
                 .filter(lives)
                 .map(|(_, host)| ((*host).to_owned(), here.clone()))
                 .collect(),
-            ..Table::default()
+            ..FakeResolver::default()
         });
         let queue = FakeQueue::new();
-        let doors = Doors {
+        let doors = DeliveryDeps {
             work: queue.clone(),
             doubts: queue.clone(),
             resolver: table.clone(),
-            exchangers: Exchangers::new(table.clone()).0,
+            exchangers: MxCache::new(table.clone()).0,
             validator: table.clone(),
             policies: Arc::new(policies),
-            reports: Arc::new(Noted::default()),
-            shared: Arc::new(limits::Alone::default()),
-            egress: Arc::new(egress::Alone::default()),
+            reports: Arc::new(RecordedTlsEvents::default()),
+            shared: Arc::new(limits::LocalAllocator::default()),
+            egress: Arc::new(egress::LocalEgress::default()),
         };
         let config = Arc::new(ArcSwap::from_pointee(configuration(sink, rest)));
         let arbiters = vec![actix_rt::Arbiter::current()];
@@ -104,7 +106,7 @@ fn to<'a>(recipients: &'a [&'a str]) -> Message<'a> {
 #[actix_rt::test]
 async fn mail_uses_the_queue_and_the_connections_of_the_rollup() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&sink, Policies::default(), "max-smtp-out 1");
+    let site = Harness::start(&sink, FakePolicies::default(), "max-smtp-out 1");
     for (recipients, queue) in [
         (["u@a.test", "u@b.test"], "big.rollup/{default}"),
         (["u@c.test", "u@d.test"], "mail.rollup/{default}"),
@@ -129,7 +131,7 @@ async fn mail_uses_the_queue_and_the_connections_of_the_rollup() {
 #[actix_rt::test]
 async fn an_unreachable_domain_does_not_block_the_others() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&sink, Policies::default(), "max-smtp-out 1");
+    let site = Harness::start(&sink, FakePolicies::default(), "max-smtp-out 1");
     site.queue.submit(to(&["u@dead.test", "u@c.test"]));
     let row = site.row("u@dead.test").await;
     assert_eq!((row.kind, row.queue.as_str()), (RecordType::Transient, "mail.rollup/{default}"));
@@ -142,13 +144,13 @@ async fn an_unreachable_domain_does_not_block_the_others() {
 async fn a_permanent_refusal_for_one_domain_does_not_bounce_other_domains() {
     let first_greetings = &["554 5.7.1 not for you"];
     let sink = Sink::start(Behaviour { first_greetings, ..Behaviour::default() }).await;
-    let site = Site::start(&sink, Policies::default(), "max-smtp-out 1");
+    let site = Harness::start(&sink, FakePolicies::default(), "max-smtp-out 1");
     // Pause the rollup's queue until both recipients have moved into it.
     let paused_queues = vec!["mail.rollup/*".to_owned()];
-    site.queue.switches.send_replace(Switches { paused_queues, ..Switches::default() });
+    site.queue.switches.send_replace(PauseRules { paused_queues, ..PauseRules::default() });
     site.queue.submit(to(&["u@c.test", "u@d.test"]));
     site.queue.until(|state| (moved(state) == 2).then_some(())).await;
-    site.queue.switches.send_replace(Switches::default());
+    site.queue.switches.send_replace(PauseRules::default());
     assert_eq!(site.row("u@c.test").await.kind, RecordType::Bounce);
     assert_eq!(site.row("u@d.test").await.kind, RecordType::Delivery);
 }
@@ -159,7 +161,7 @@ async fn mail_deferred_by_a_skipped_host_records_the_reply_of_that_host() {
     let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;
     let rest = "</domain>\n<smtp-pattern-list rules>\n reply /blocked/ skip-mx\n\
                 </smtp-pattern-list>\n<domain *>\n max-smtp-out 1\n smtp-pattern-list rules";
-    let site = Site::start(&sink, Policies::default(), rest);
+    let site = Harness::start(&sink, FakePolicies::default(), rest);
     site.queue.submit(to(&["u@c.test"]));
     let row = site.row("u@c.test").await;
     assert_eq!((row.kind, &row.dsn_status[..5]), (RecordType::Transient, "4.7.1"), "{row:?}");
@@ -170,7 +172,7 @@ async fn mail_deferred_by_a_skipped_host_records_the_reply_of_that_host() {
 async fn a_session_with_an_old_configuration_does_not_move_mail_back() {
     let sink = Sink::start(Behaviour::default()).await;
     let alone = "max-smtp-out 1\n</domain>\n<domain b.test>\n disable-mx-rollup yes";
-    let site = Site::start(&sink, Policies::default(), alone);
+    let site = Harness::start(&sink, FakePolicies::default(), alone);
     site.queue.submit(to(&["u@a.test"]));
     site.row("u@a.test").await;
     // The rollup's queue is not notified of the change, so it keeps its session.
@@ -178,13 +180,13 @@ async fn a_session_with_an_old_configuration_does_not_move_mail_back() {
     site.queue.submit(to(&["u@b.test"]));
     let row = site.row("u@b.test").await;
     assert_eq!((row.kind, row.queue.as_str()), (RecordType::Delivery, "big.rollup/{default}"));
-    assert_eq!(site.queue.look(moved), 2, "each recipient was moved once");
+    assert_eq!(site.queue.inspect(moved), 2, "each recipient was moved once");
 }
 
 #[actix_rt::test]
 async fn unresponsive_name_servers_are_not_queried_for_each_message() {
     let sink = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&sink, Policies::default(), "max-smtp-out 1");
+    let site = Harness::start(&sink, FakePolicies::default(), "max-smtp-out 1");
     // A recipient whose domain is the rollup's own name starts out in the rollup's queue.
     let silent = ["1@mail.rollup", "2@mail.rollup", "3@mail.rollup"];
     for rcpt in silent.into_iter().chain(["u@c.test"]) {
@@ -203,7 +205,7 @@ async fn unresponsive_name_servers_are_not_queried_for_each_message() {
 async fn a_per_source_rate_applies_after_a_session_switches_to_that_address() {
     let sink = Sink::start(Behaviour::default()).await;
     let rest = "max-smtp-out 1\n source-ip-max-msg-rate 127.0.0.2/32 1/s";
-    let site = Site::start(&sink, Policies::default(), rest);
+    let site = Harness::start(&sink, FakePolicies::default(), rest);
     let start = monotonic();
     // Each message needs a new connection, and the source addresses alternate.
     for rcpt in ["1@e.test", "2@f.test", "3@e.test", "4@f.test"] {
@@ -223,8 +225,8 @@ async fn the_tls_policy_of_a_domain_applies_only_to_its_own_mail() {
     let max_age = Duration::from_secs(86_400);
     let policy = mta_sts::Policy { id: "1".to_owned(), mode: mta_sts::Mode::Enforce, max_age, mx };
     let policy = StsAnswer::Policy(Arc::new(policy));
-    let policies = Policies(HashMap::from([("b.test".to_owned(), policy)]));
-    let site = Site::start(&sink, policies, "use-mta-sts yes\n max-smtp-out 1");
+    let policies = FakePolicies(HashMap::from([("b.test".to_owned(), policy)]));
+    let site = Harness::start(&sink, policies, "use-mta-sts yes\n max-smtp-out 1");
     // The server offers no TLS, so mail for the enforcing domain is deferred whether or not a
     // connection is already open.
     site.queue.submit(to(&["first@b.test"]));

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use convoy_base::id::Locator;
-use convoy_dns::dnssec::Unanswered;
-use convoy_dns::mx_cache::Exchangers;
+use convoy_dns::dnssec::DnssecError;
+use convoy_dns::mx_cache::MxCache;
 use convoy_dns::tlsa::Tlsa;
 use convoy_dns::{DnsError, Mx};
 use convoy_message::{Class, Record, RecordType, RequireTls, Status};
@@ -18,7 +18,8 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::route::egress;
 use crate::testing::{
-    self, Behaviour, FakeQueue, GROUP, Message, Noted, Policies, Sink, Table, Tls, accepting,
+    self, Behaviour, FakePolicies, FakeQueue, FakeResolver, GROUP, Message, RecordedTlsEvents,
+    Sink, Tls, tls_acceptor,
 };
 use crate::*;
 
@@ -49,7 +50,7 @@ impl Identity {
     }
 
     fn acceptor(&self) -> TlsAcceptor {
-        accepting(self.directory.path().join("server.pem"), None)
+        tls_acceptor(self.directory.path().join("server.pem"), None)
     }
 
     async fn sink(&self, in_tls: &'static str) -> Sink {
@@ -74,15 +75,15 @@ impl Identity {
 }
 
 /// DNS records that route `x.example` to `sink`.
-fn table(sink: &Sink, tlsa: Result<Vec<Tlsa>, Unanswered>) -> Table {
+fn table(sink: &Sink, tlsa: Result<Vec<Tlsa>, DnssecError>) -> FakeResolver {
     let mx = Mx { preference: 10, host: HOST.to_owned() };
     let owner = format!("_{}._tcp.{HOST}", sink.address.port());
-    Table {
+    FakeResolver {
         mx: HashMap::from([("x.example".to_owned(), Ok(vec![mx]))]),
         hosts: HashMap::from([(HOST.to_owned(), vec![LOOPBACK])]),
         signed: true,
         tlsa: HashMap::from([(owner, tlsa)]),
-        ..Table::default()
+        ..FakeResolver::default()
     }
 }
 
@@ -92,31 +93,32 @@ fn policy(mode: mta_sts::Mode, mx: &str) -> StsAnswer {
     StsAnswer::Policy(Arc::new(mta_sts::Policy { id, mode, max_age, mx }))
 }
 
-struct Site {
+struct Harness {
     queue: Arc<FakeQueue>,
-    noted: Arc<Noted>,
+    noted: Arc<RecordedTlsEvents>,
     delivery: Delivery,
 }
 
-impl Site {
-    fn start(sink: &Sink, table: Table, sts: StsAnswer, rest: &str) -> Self {
+impl Harness {
+    fn start(sink: &Sink, table: FakeResolver, sts: StsAnswer, rest: &str) -> Self {
         let text = format!(
             "host-name mta.example\n<acct-file acct.csv>\n records d, b, t, tq\n</acct-file>\n\
              <domain x.example>\n default-smtp-port {}\n retry-after 1h\n{rest}\n</domain>\n",
             sink.address.port()
         );
         let config = Config::from_text(&text).unwrap_or_else(|errors| panic!("{errors:#?}"));
-        let (queue, noted, table) = (FakeQueue::new(), Arc::new(Noted::default()), Arc::new(table));
-        let doors = Doors {
+        let (queue, noted, table) =
+            (FakeQueue::new(), Arc::new(RecordedTlsEvents::default()), Arc::new(table));
+        let doors = DeliveryDeps {
             work: queue.clone(),
             doubts: queue.clone(),
             resolver: table.clone(),
-            exchangers: Exchangers::new(table.clone()).0,
+            exchangers: MxCache::new(table.clone()).0,
             validator: table,
-            policies: Arc::new(Policies(HashMap::from([("x.example".to_owned(), sts)]))),
+            policies: Arc::new(FakePolicies(HashMap::from([("x.example".to_owned(), sts)]))),
             reports: noted.clone(),
-            shared: Arc::new(limits::Alone::default()),
-            egress: Arc::new(egress::Alone::default()),
+            shared: Arc::new(limits::LocalAllocator::default()),
+            egress: Arc::new(egress::LocalEgress::default()),
         };
         let config = Arc::new(ArcSwap::from_pointee(config));
         let delivery = Delivery::start(config, doors, vec![actix_rt::Arbiter::current()]);
@@ -129,25 +131,25 @@ impl Site {
     }
 
     /// Submits a message and returns the `tq` record of the deferred queue.
-    async fn waits(&self) -> Record {
+    async fn deferred(&self) -> Record {
         self.queue.submit(Message::default());
         self.queue.until(|state| state.records.first().cloned()).await
     }
 
-    fn told(&self) -> Vec<(PolicyUsed, Outcome)> {
+    fn reported(&self) -> Vec<(PolicyUsed, Outcome)> {
         let events = self.noted.0.lock();
         events.iter().map(|event| (event.policy.clone(), event.outcome.clone())).collect()
     }
 
     fn failure(&self) -> ResultType {
-        match &self.told()[..] {
+        match &self.reported()[..] {
             [(_, Outcome::Failure { result, .. })] => *result,
             other => panic!("{other:?}"),
         }
     }
 }
 
-fn words(row: &Record) -> (&str, &str) {
+fn policy_and_result(row: &Record) -> (&str, &str) {
     (&row.dlv_tls_policy, &row.dlv_tls_verdict)
 }
 
@@ -156,13 +158,13 @@ async fn a_matching_tlsa_record_authenticates_the_server() {
     let identity = Identity::new();
     let sink = identity.sink("").await;
     let table = table(&sink, Ok(identity.record(true)));
-    let site = Site::start(&sink, table, StsAnswer::None, "use-dane yes");
+    let site = Harness::start(&sink, table, StsAnswer::None, "use-dane yes");
     let row = site.delivered(RequireTls::Unasked).await;
-    assert_eq!(words(&row), ("dane", "Verified"));
+    assert_eq!(policy_and_result(&row), ("dane", "Verified"));
     assert_eq!((row.dlv_tls_protocol.as_str(), row.dlv_tls_group.as_str()), ("TLSv1.3", "X25519"));
     assert!(sink.messages()[0].encrypted);
     let records = identity.record(true).iter().map(ToString::to_string).collect();
-    assert_eq!(site.told(), [(PolicyUsed::Tlsa { records }, Outcome::Success)]);
+    assert_eq!(site.reported(), [(PolicyUsed::Tlsa { records }, Outcome::Success)]);
 }
 
 #[actix_rt::test]
@@ -170,11 +172,11 @@ async fn a_tlsa_mismatch_defers_delivery() {
     let identity = Identity::new();
     let sink = identity.sink("").await;
     let table = table(&sink, Ok(identity.record(false)));
-    let site = Site::start(&sink, table, StsAnswer::None, "use-dane yes");
-    let row = site.waits().await;
+    let site = Harness::start(&sink, table, StsAnswer::None, "use-dane yes");
+    let row = site.deferred().await;
     assert_eq!(row.dsn_status, "4.7.5 (cryptographic failure)");
     assert!(row.dsn_diag.contains("matches no TLSA record"), "{}", row.dsn_diag);
-    assert_eq!(words(&row), ("dane", ""));
+    assert_eq!(policy_and_result(&row), ("dane", ""));
     assert!(sink.messages().is_empty());
     assert_eq!(site.failure(), ResultType::TlsaInvalid);
 }
@@ -184,8 +186,8 @@ async fn tlsa_records_prevent_starttls_stripping() {
     let identity = Identity::new();
     let sink = Sink::start(Behaviour::default()).await;
     let table = table(&sink, Ok(identity.record(true)));
-    let site = Site::start(&sink, table, StsAnswer::None, "use-dane yes");
-    let row = site.waits().await;
+    let site = Harness::start(&sink, table, StsAnswer::None, "use-dane yes");
+    let row = site.deferred().await;
     assert!(row.dsn_diag.contains("does not offer STARTTLS"), "{}", row.dsn_diag);
     assert!(sink.messages().is_empty());
     assert_eq!(site.failure(), ResultType::StarttlsNotSupported);
@@ -209,22 +211,27 @@ async fn stripping_starttls_leads_to_plaintext_only_where_the_policy_allows_it()
         ("use-dane yes", none(), ("dane", ""), true),
         ("use-mta-sts yes", enforce, ("sts", ""), true),
     ];
-    for (rest, sts, expected, is_told) in cases {
+    for (rest, sts, expected, is_reported) in cases {
         let sink = Sink::start(Behaviour::default()).await;
         let records = if rest == "use-dane yes" { identity.record(true) } else { Vec::new() };
-        let site = Site::start(&sink, table(&sink, Ok(records)), sts, rest);
-        let in_clear = !expected.1.is_empty();
-        let row = match in_clear {
+        let site = Harness::start(&sink, table(&sink, Ok(records)), sts, rest);
+        let is_plaintext = !expected.1.is_empty();
+        let row = match is_plaintext {
             true => site.delivered(RequireTls::Unasked).await,
-            false => site.waits().await,
+            false => site.deferred().await,
         };
-        assert_eq!(words(&row), expected, "{rest}");
-        assert_eq!(row.kind == RecordType::Delivery, in_clear, "{rest}");
-        assert_eq!(row.dsn_status.starts_with("4.7.4"), !in_clear, "{rest}: {}", row.dsn_status);
-        assert_eq!(sink.messages().len(), usize::from(in_clear), "{rest}");
-        match is_told {
+        assert_eq!(policy_and_result(&row), expected, "{rest}");
+        assert_eq!(row.kind == RecordType::Delivery, is_plaintext, "{rest}");
+        assert_eq!(
+            row.dsn_status.starts_with("4.7.4"),
+            !is_plaintext,
+            "{rest}: {}",
+            row.dsn_status
+        );
+        assert_eq!(sink.messages().len(), usize::from(is_plaintext), "{rest}");
+        match is_reported {
             true => assert_eq!(site.failure(), ResultType::StarttlsNotSupported, "{rest}"),
-            false => assert_eq!(site.told(), [], "{rest}"),
+            false => assert_eq!(site.reported(), [], "{rest}"),
         }
     }
 }
@@ -233,15 +240,15 @@ async fn stripping_starttls_leads_to_plaintext_only_where_the_policy_allows_it()
 async fn replies_injected_before_the_handshake_are_rejected() {
     let sink = Sink::start(Behaviour { tls: Tls::Injects, ..Behaviour::default() }).await;
     let names = table(&sink, Ok(Vec::new()));
-    let site = Site::start(&sink, names, StsAnswer::None, "require-starttls yes");
-    let row = site.waits().await;
+    let site = Harness::start(&sink, names, StsAnswer::None, "require-starttls yes");
+    let row = site.deferred().await;
     assert!(row.dsn_status.starts_with("4.7.5"), "{}", row.dsn_status);
     assert!(sink.messages().is_empty());
     assert_eq!(site.failure(), ResultType::ValidationFailure);
     let names = table(&sink, Ok(Vec::new()));
-    let site = Site::start(&sink, names, StsAnswer::None, "use-starttls yes");
+    let site = Harness::start(&sink, names, StsAnswer::None, "use-starttls yes");
     let row = site.delivered(RequireTls::Unasked).await;
-    assert_eq!(words(&row), ("may", "Clear (handshake failed)"));
+    assert_eq!(policy_and_result(&row), ("may", "Clear (handshake failed)"));
     assert_eq!(sink.connections(), 3, "the plaintext fallback uses a new connection");
 }
 
@@ -251,7 +258,7 @@ async fn tls_fallback_is_immediate_delayed_or_disabled() {
         let sink = Sink::start(Behaviour { tls: Tls::Garbage, ..Behaviour::default() }).await;
         let names = table(&sink, Ok(Vec::new()));
         let rest = format!("tls-fallback {when}");
-        let site = Site::start(&sink, names, StsAnswer::None, &rest);
+        let site = Harness::start(&sink, names, StsAnswer::None, &rest);
         site.queue.submit(Message::default());
         let first = |state: &testing::State| {
             state.rows().first().cloned().or_else(|| state.records.first().cloned())
@@ -263,21 +270,21 @@ async fn tls_fallback_is_immediate_delayed_or_disabled() {
             // A retry forced by an operator counts as the end of the delay.
             site.delivery.wake("x.example".parse().unwrap());
             let row = site.queue.until(|state| state.rows().first().cloned()).await;
-            assert_eq!(words(&row), ("may", "Clear (handshake failed)"));
+            assert_eq!(policy_and_result(&row), ("may", "Clear (handshake failed)"));
         }
     }
 }
 
 #[actix_rt::test]
 async fn dnssec_validation_failures_defer_delivery() {
-    for why in [Unanswered::Bogus, Unanswered::Failed("DNS server answered SERVFAIL".into())] {
+    for why in [DnssecError::Bogus, DnssecError::Failed("DNS server answered SERVFAIL".into())] {
         let identity = Identity::new();
         let sink = identity.sink("").await;
         let table = table(&sink, Err(why));
-        let site = Site::start(&sink, table, StsAnswer::None, "use-dane yes");
-        let row = site.waits().await;
+        let site = Harness::start(&sink, table, StsAnswer::None, "use-dane yes");
+        let row = site.deferred().await;
         assert!(row.dsn_diag.contains("do not validate"), "{}", row.dsn_diag);
-        assert_eq!(words(&row), ("dane", ""));
+        assert_eq!(policy_and_result(&row), ("dane", ""));
         assert_eq!(sink.connections(), 0);
         assert_eq!(site.failure(), ResultType::DnssecInvalid);
     }
@@ -286,10 +293,10 @@ async fn dnssec_validation_failures_defer_delivery() {
     let mut names = table(&sink, Ok(Vec::new()));
     let temporary = DnsError::Temporary("the answer does not validate".to_owned());
     names.mx.insert("x.example".to_owned(), Err(temporary));
-    let site = Site::start(&sink, names, StsAnswer::None, "use-dane yes");
-    let row = site.waits().await;
+    let site = Harness::start(&sink, names, StsAnswer::None, "use-dane yes");
+    let row = site.deferred().await;
     assert!(row.dsn_diag.contains("does not validate"), "{}", row.dsn_diag);
-    assert_eq!(words(&row), ("dane", ""));
+    assert_eq!(policy_and_result(&row), ("dane", ""));
     assert_eq!(site.failure(), ResultType::DnssecInvalid);
 }
 
@@ -299,13 +306,13 @@ async fn unusable_tlsa_records_still_require_encryption() {
     let identity = Identity::new();
     let sink = identity.sink("").await;
     let names = table(&sink, Ok(vec![useless.clone()]));
-    let site = Site::start(&sink, names, StsAnswer::None, "use-dane yes");
+    let site = Harness::start(&sink, names, StsAnswer::None, "use-dane yes");
     let row = site.delivered(RequireTls::Unasked).await;
     assert_eq!(row.dlv_tls_policy, "dane-unusable");
     assert_eq!(site.failure(), ResultType::TlsaInvalid);
     let clear = Sink::start(Behaviour::default()).await;
     let names = table(&clear, Ok(vec![useless]));
-    Site::start(&clear, names, StsAnswer::None, "use-dane yes").waits().await;
+    Harness::start(&clear, names, StsAnswer::None, "use-dane yes").deferred().await;
     assert!(clear.messages().is_empty());
 }
 
@@ -315,9 +322,9 @@ async fn dane_and_mta_sts_are_ignored_unless_enabled() {
     let sink = Sink::start(Behaviour::default()).await;
     let table = table(&sink, Ok(identity.record(true)));
     let enforce = policy(mta_sts::Mode::Enforce, "other.example");
-    let site = Site::start(&sink, table, enforce, "use-starttls yes");
+    let site = Harness::start(&sink, table, enforce, "use-starttls yes");
     let row = site.delivered(RequireTls::Unasked).await;
-    assert_eq!(words(&row), ("may", "Clear (not offered)"));
+    assert_eq!(policy_and_result(&row), ("may", "Clear (not offered)"));
     assert_eq!(site.failure(), ResultType::StarttlsNotSupported);
 }
 
@@ -328,21 +335,21 @@ async fn an_enforced_mta_sts_policy_requires_a_listed_host_and_a_valid_certifica
     let start = |mx: &str, rest: &str| {
         let enforce = policy(mta_sts::Mode::Enforce, mx);
         let names = table(&sink, Ok(Vec::new()));
-        Site::start(&sink, names, enforce, &format!("use-mta-sts yes\n{rest}"))
+        Harness::start(&sink, names, enforce, &format!("use-mta-sts yes\n{rest}"))
     };
     let site = start("*.x.example", &identity.trusted());
     let row = site.delivered(RequireTls::Unasked).await;
-    assert_eq!(words(&row), ("sts", "Verified"));
-    assert!(matches!(&site.told()[..], [(PolicyUsed::Sts(Some(_)), Outcome::Success)]));
+    assert_eq!(policy_and_result(&row), ("sts", "Verified"));
+    assert!(matches!(&site.reported()[..], [(PolicyUsed::Sts(Some(_)), Outcome::Success)]));
 
     let other = Identity::new();
     let site = start("*.x.example", &other.trusted());
-    let row = site.waits().await;
+    let row = site.deferred().await;
     assert!(row.dsn_diag.contains("cannot be verified"), "{}", row.dsn_diag);
     assert_eq!(site.failure(), ResultType::CertificateNotTrusted);
 
     let site = start("mx.other.example", &identity.trusted());
-    let row = site.waits().await;
+    let row = site.deferred().await;
     assert!(row.dsn_diag.contains("does not name the host"), "{}", row.dsn_diag);
     assert_eq!(site.failure(), ResultType::ValidationFailure);
     assert_eq!(sink.messages().len(), 1);
@@ -352,15 +359,15 @@ async fn an_enforced_mta_sts_policy_requires_a_listed_host_and_a_valid_certifica
 async fn a_missing_client_certificate_counts_as_a_failed_handshake() {
     let identity = Identity::new();
     let [own, clients] = ["server.pem", "ca.pem"].map(|name| identity.directory.path().join(name));
-    let tls = Tls::Offered(accepting(own, Some(clients)));
+    let tls = Tls::Offered(tls_acceptor(own, Some(clients)));
     let sink = Sink::start(Behaviour { tls, ..Behaviour::default() }).await;
     let names = table(&sink, Ok(Vec::new()));
-    let site = Site::start(&sink, names, StsAnswer::None, "require-starttls yes");
-    let row = site.waits().await;
+    let site = Harness::start(&sink, names, StsAnswer::None, "require-starttls yes");
+    let row = site.deferred().await;
     // Under TLS 1.3 the client completes its handshake before it sees the rejection.
     let why = "and TLS is required: the server ended TLS: certificate required";
     assert!(row.dsn_diag.contains(why), "{}", row.dsn_diag);
-    assert_eq!(words(&row), ("encrypt", ""));
+    assert_eq!(policy_and_result(&row), ("encrypt", ""));
     assert_eq!(site.failure(), ResultType::ValidationFailure);
     assert_eq!(site.delivery.tls_since_start().encrypted, 0);
 }
@@ -369,9 +376,9 @@ async fn a_missing_client_certificate_counts_as_a_failed_handshake() {
 async fn an_mta_sts_policy_in_testing_mode_is_reported_but_not_enforced() {
     let sink = Sink::start(Behaviour::default()).await;
     let testing = policy(mta_sts::Mode::Testing, "*.x.example");
-    let site = Site::start(&sink, table(&sink, Ok(Vec::new())), testing, "use-mta-sts yes");
+    let site = Harness::start(&sink, table(&sink, Ok(Vec::new())), testing, "use-mta-sts yes");
     let row = site.delivered(RequireTls::Unasked).await;
-    assert_eq!(words(&row), ("sts-testing", "Clear (not offered)"));
+    assert_eq!(policy_and_result(&row), ("sts-testing", "Clear (not offered)"));
     assert_eq!(site.failure(), ResultType::StarttlsNotSupported);
 }
 
@@ -380,9 +387,9 @@ async fn a_requiretls_message_gets_a_new_authenticated_connection() {
     let identity = Identity::new();
     let sink = identity.sink("250-REQUIRETLS\r\n").await;
     let table = table(&sink, Ok(identity.record(true)));
-    let site = Site::start(&sink, table, StsAnswer::None, "use-starttls yes\nmax-smtp-out 1");
+    let site = Harness::start(&sink, table, StsAnswer::None, "use-starttls yes\nmax-smtp-out 1");
     let row = site.delivered(RequireTls::Required).await;
-    assert_eq!((row.kind, words(&row)), (RecordType::Delivery, ("dane", "Verified")));
+    assert_eq!((row.kind, policy_and_result(&row)), (RecordType::Delivery, ("dane", "Verified")));
     let message = sink.messages().remove(0);
     assert!(message.mail.ends_with(" REQUIRETLS"), "{}", message.mail);
     // The first connection was opened without the requirement and then closed.
@@ -399,25 +406,25 @@ async fn a_requiretls_message_bounces_if_the_requirement_cannot_be_met() {
     let proved = identity.record(true);
     let sink = identity.sink("").await;
     let names = table(&sink, Ok(proved.clone()));
-    let site = Site::start(&sink, names, StsAnswer::None, "use-starttls yes");
+    let site = Harness::start(&sink, names, StsAnswer::None, "use-starttls yes");
     let row = site.delivered(RequireTls::Required).await;
     assert_eq!(row.kind, RecordType::Bounce);
     assert!(row.dsn_status.starts_with("5.7.30"), "{}", row.dsn_status);
 
     let sink = identity.sink("250-REQUIRETLS\r\n").await;
-    let unsigned = Table { signed: false, ..table(&sink, Ok(proved.clone())) };
-    let site = Site::start(&sink, unsigned, StsAnswer::None, &identity.trusted());
+    let unsigned = FakeResolver { signed: false, ..table(&sink, Ok(proved.clone())) };
+    let site = Harness::start(&sink, unsigned, StsAnswer::None, &identity.trusted());
     let row = site.delivered(RequireTls::Required).await;
     assert!(row.dsn_status.starts_with("5.7.10"), "{}", row.dsn_status);
     assert!(row.dsn_diag.contains("vouches for"), "{}", row.dsn_diag);
 
     let clear = Sink::start(Behaviour::default()).await;
-    let site = Site::start(&clear, table(&clear, Ok(proved)), StsAnswer::None, "");
+    let site = Harness::start(&clear, table(&clear, Ok(proved)), StsAnswer::None, "");
     let row = site.delivered(RequireTls::Required).await;
     assert!(row.dsn_status.starts_with("5.7.10"), "{}", row.dsn_status);
     assert!(sink.messages().is_empty() && clear.messages().is_empty());
     let bounced = |state: &testing::State| state.outcomes()[0].clone();
-    let outcome = site.queue.look(bounced);
+    let outcome = site.queue.inspect(bounced);
     assert_eq!((outcome.class, outcome.status), (Class::Bounced, Status(5, 7, 10)));
 }
 
@@ -426,16 +433,16 @@ async fn a_message_with_tls_required_no_bypasses_a_policy_that_blocks_others() {
     let identity = Identity::new();
     let sink = identity.sink("").await;
     let names = table(&sink, Ok(identity.record(false)));
-    let site = Site::start(&sink, names, StsAnswer::None, "use-dane yes");
+    let site = Harness::start(&sink, names, StsAnswer::None, "use-dane yes");
     site.queue.submit(Message { from: "held@client.example", ..Message::default() });
     let require_tls = RequireTls::NotRequired;
     site.queue.submit(Message { require_tls, ..Message::default() });
     let row = site.queue.until(|state| state.rows().first().cloned()).await;
     assert_eq!((row.kind, row.orig.as_str()), (RecordType::Delivery, "sender@client.example"));
-    assert_eq!(words(&row), ("tls-required-no", "Untrusted"));
+    assert_eq!(policy_and_result(&row), ("tls-required-no", "Untrusted"));
     assert_eq!(sink.messages().len(), 1);
     assert_eq!(
-        site.queue.look(|state| state.outcomes().len()),
+        site.queue.inspect(|state| state.outcomes().len()),
         1,
         "the other message stays queued"
     );
@@ -447,14 +454,18 @@ async fn a_message_with_tls_required_no_is_sent_while_its_queue_is_deferred() {
     let sink = identity.sink("").await;
     let names = table(&sink, Ok(identity.record(false)));
     let rest = "use-dane yes\nmax-msg-per-connection 1";
-    let site = Site::start(&sink, names, StsAnswer::None, rest);
-    site.waits().await;
+    let site = Harness::start(&sink, names, StsAnswer::None, rest);
+    site.deferred().await;
     let require_tls = RequireTls::NotRequired;
     for _ in 0..3 {
         site.queue.submit(Message { require_tls, ..Message::default() });
     }
     site.queue.until(|state| (state.count(Class::Delivered) == 3).then_some(())).await;
-    assert_eq!(site.queue.look(|state| state.messages.len()), 1, "the first message stays queued");
+    assert_eq!(
+        site.queue.inspect(|state| state.messages.len()),
+        1,
+        "the first message stays queued"
+    );
 }
 
 #[actix_rt::test]
@@ -462,13 +473,13 @@ async fn a_message_with_tls_required_no_is_sent_after_a_brief_claim_by_another_t
     let identity = Identity::new();
     let sink = identity.sink("").await;
     let names = table(&sink, Ok(identity.record(false)));
-    let site = Site::start(&sink, names, StsAnswer::None, "use-dane yes");
+    let site = Harness::start(&sink, names, StsAnswer::None, "use-dane yes");
     // Claim the message, as a sweep for expired messages would.
     let first = Locator { group: GROUP, index: 1, slot: 0 };
     let taken = site.delivery.env.claims.take(first, [0]).unwrap();
     let require_tls = RequireTls::NotRequired;
     assert_eq!(site.queue.submit(Message { require_tls, ..Message::default() }), first);
-    site.waits().await;
+    site.deferred().await;
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(sink.messages().is_empty());
     drop(taken);
@@ -481,7 +492,7 @@ async fn a_probe_shows_each_step_and_the_resulting_decision() {
     let sink = identity.sink("").await;
     let names = table(&sink, Ok(identity.record(true)));
     let testing = policy(mta_sts::Mode::Testing, "*.x.example");
-    let site = Site::start(&sink, names, testing, "use-starttls yes");
+    let site = Harness::start(&sink, names, testing, "use-starttls yes");
     let candidate = convoy_dns::mx_route::Candidate {
         host: HOST.to_owned(),
         address: sink.address,
@@ -489,15 +500,15 @@ async fn a_probe_shows_each_step_and_the_resulting_decision() {
         domain: Some("x.example".to_owned()),
     };
     let queue: QueueName = "x.example".parse().unwrap();
-    let visit = Visit { queue, candidate, connect: true, use_dane: true, use_mta_sts: true };
+    let visit = ProbeOptions { queue, candidate, connect: true, use_dane: true, use_mta_sts: true };
     let mut sights = site.delivery.visit(visit);
     let mut text = String::new();
     while let Some(sight) = sights.recv().await {
         text.push_str(&match sight {
-            Sight::Fact(line) => format!("{line}\n"),
-            Sight::Problem(line) => format!("! {line}\n"),
-            Sight::Sent(line) => format!("<<< {line}\n"),
-            Sight::Received(line) => format!(">>> {line}\n"),
+            ProbeEvent::Fact(line) => format!("{line}\n"),
+            ProbeEvent::Problem(line) => format!("! {line}\n"),
+            ProbeEvent::Sent(line) => format!("<<< {line}\n"),
+            ProbeEvent::Received(line) => format!(">>> {line}\n"),
         });
     }
     for expected in [
@@ -514,5 +525,5 @@ async fn a_probe_shows_each_step_and_the_resulting_decision() {
     ] {
         assert!(text.contains(expected), "{expected} is missing in\n{text}");
     }
-    assert!(site.told().is_empty() && sink.messages().is_empty());
+    assert!(site.reported().is_empty() && sink.messages().is_empty());
 }

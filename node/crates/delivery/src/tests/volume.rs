@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 
-use super::{Site, to};
+use super::{Harness, to};
 use crate::testing::{Behaviour, Message, Sink};
 use crate::*;
 
 /// Starts delivery with all domains routed to `sinks`, in order.
-fn site(sinks: &[&Sink], rest: &str) -> Site {
+fn site(sinks: &[&Sink], rest: &str) -> Harness {
     let hosts: Vec<String> =
         sinks.iter().map(|sink| format!("[127.0.0.1]:{}", sink.address.port())).collect();
-    Site::start(&format!("<domain *>\n smtp-hosts {}\n{rest}\n</domain>\n", hosts.join("; ")))
+    Harness::start(&format!("<domain *>\n smtp-hosts {}\n{rest}\n</domain>\n", hosts.join("; ")))
 }
 
 fn of_size(bytes: usize) -> String {
@@ -80,13 +80,13 @@ async fn mx_connection_attempts_limits_the_hosts_and_the_next_attempt_tries_the_
     site.send(Message::default()).await;
     assert_eq!((busy.connections(), good.connections()), (1, 1));
     // The queue was deferred between the two attempts.
-    site.queue.look(|state| assert_eq!(state.records.len(), 1));
+    site.queue.inspect(|state| assert_eq!(state.records.len(), 1));
 }
 
 #[actix_rt::test]
 async fn an_unroutable_host_fails_even_if_it_has_connection_limits() {
     let host = "<domain x.example>\n smtp-hosts [255.255.255.255]:25\n</domain>\n";
-    let site = Site::start(&format!("ip-connection-limit 255.255.255.0/24 5\n{host}"));
+    let site = Harness::start(&format!("ip-connection-limit 255.255.255.0/24 5\n{host}"));
     site.queue.submit(Message::default());
     let row = site.queue_row().await;
     assert!(row.dsn_status.starts_with("4.4.1"), "{row:?}");

@@ -20,15 +20,15 @@ use tokio::time::timeout;
 use crate::context::Environment;
 
 /// Maximum number of hosts that this node keeps in addition to those in the cluster state.
-const OWN_MAX: usize = 4096;
+const LOCAL_MAX: usize = 4096;
 /// Maximum number of hosts in one proposal.
 const BATCH: usize = 64;
 /// Interval between proposals, during which the next batch accumulates.
-const BETWEEN: Duration = Duration::from_secs(1);
+const PROPOSAL_INTERVAL: Duration = Duration::from_secs(1);
 /// A proposal that takes longer than this is retried.
-const STEP: Duration = Duration::from_secs(10);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a failed proposal. There is probably no quorum, so retrying sooner would not help.
-const AFTER_FAILURE: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum length of a stored reason or host name, in characters.
 const TEXT_MAX: usize = 200;
 
@@ -45,34 +45,34 @@ fn shortened(text: &str) -> String {
 
 /// TLS failures that this node has observed and that are not yet in the cluster state.
 #[derive(Debug, Default)]
-struct Memory {
-    own: BTreeMap<Key, Own>,
+struct LocalHosts {
+    own: BTreeMap<Key, LocalEntry>,
     /// The time of the last configuration reload. Older failures are ignored.
     ignored_before: Timestamp,
     /// When each of these hosts last refused plaintext. Its failures up to that time are ignored.
-    insisting: BTreeMap<SocketAddr, Timestamp>,
+    refused_plaintext_at: BTreeMap<SocketAddr, Timestamp>,
 }
 
 #[derive(Clone, Debug)]
-struct Own {
+struct LocalEntry {
     host: BrokenHost,
     proposed: bool,
 }
 
-impl Memory {
+impl LocalHosts {
     /// Adds a host. Returns true if it is new and needs to be proposed.
     fn remember(&mut self, host: BrokenHost, cluster: &Cluster, now: Timestamp) -> bool {
         // Keep one name per address; otherwise several names would keep replacing each other.
         if host.until <= now || self.known(cluster, key(&host), None, now).is_some() {
             return false;
         }
-        if self.own.len() >= OWN_MAX {
+        if self.own.len() >= LOCAL_MAX {
             self.own.retain(|_, own| own.host.until > now);
         }
-        if self.own.len() >= OWN_MAX {
+        if self.own.len() >= LOCAL_MAX {
             return false;
         }
-        self.own.insert(key(&host), Own { host, proposed: false });
+        self.own.insert(key(&host), LocalEntry { host, proposed: false });
         true
     }
 
@@ -85,24 +85,25 @@ impl Memory {
         name: Option<&str>,
         now: Timestamp,
     ) -> Option<&'a BrokenHost> {
-        let insisted = self.insisting.get(&key.0).copied();
+        let refused_at = self.refused_plaintext_at.get(&key.0).copied();
         let counts = |host: &&BrokenHost| {
             let same =
                 !host.verifies || name.is_none_or(|name| host.name.eq_ignore_ascii_case(name));
-            let is_news = host.at >= self.ignored_before && insisted.is_none_or(|at| host.at > at);
-            host.until > now && is_news && same
+            let is_recent =
+                host.at >= self.ignored_before && refused_at.is_none_or(|at| host.at > at);
+            host.until > now && is_recent && same
         };
         let own = self.own.get(&key).map(|own| &own.host).filter(counts);
         own.or_else(|| cluster.broken_tls.get(&key).filter(counts))
     }
 
     /// Records that the host refuses plaintext, so that skipping the handshake would be pointless.
-    fn insists(&mut self, host: SocketAddr, now: Timestamp) {
+    fn refuses_plaintext(&mut self, host: SocketAddr, now: Timestamp) {
         self.own.retain(|(own, _), _| *own != host);
-        if self.insisting.len() >= OWN_MAX {
-            self.insisting.clear();
+        if self.refused_plaintext_at.len() >= LOCAL_MAX {
+            self.refused_plaintext_at.clear();
         }
-        self.insisting.insert(host, now);
+        self.refused_plaintext_at.insert(host, now);
     }
 
     /// Returns the next batch of hosts to propose and marks them as proposed.
@@ -118,7 +119,7 @@ impl Memory {
     }
 
     /// Marks the hosts of a failed proposal to be proposed again.
-    fn lost(&mut self, batch: &[BrokenHost]) {
+    fn requeue(&mut self, batch: &[BrokenHost]) {
         for host in batch {
             if let Some(own) = self.own.get_mut(&key(host)) {
                 own.proposed = false;
@@ -128,7 +129,7 @@ impl Memory {
 
     /// Drops local entries that have appeared in the cluster state, which is authoritative from
     /// then on.
-    fn shown(&mut self, cluster: &Cluster) {
+    fn drop_replicated(&mut self, cluster: &Cluster) {
         self.own.retain(|key, own| {
             cluster.broken_tls.get(key).is_none_or(|known| known.at < own.host.at)
         });
@@ -143,10 +144,10 @@ impl Memory {
 
 /// Hosts with broken TLS, from this node's own observations and from the cluster state.
 pub(crate) struct BrokenHosts {
-    memory: Mutex<Memory>,
+    memory: Mutex<LocalHosts>,
     /// Unset if the list is not shared with a cluster.
     meta: OnceLock<Arc<dyn Meta>>,
-    news: Notify,
+    has_pending: Notify,
     /// Held while a proposal is in flight.
     proposing: tokio::sync::Mutex<()>,
 }
@@ -156,7 +157,7 @@ impl Default for BrokenHosts {
         Self {
             memory: Mutex::default(),
             meta: OnceLock::new(),
-            news: Notify::new(),
+            has_pending: Notify::new(),
             proposing: tokio::sync::Mutex::new(()),
         }
     }
@@ -181,13 +182,13 @@ impl BrokenHosts {
         let (name, reason, until) = (shortened(name), shortened(reason), at + memory);
         let host = BrokenHost { host, verifies, until, name, reason, at };
         if self.memory.lock().remember(host, &self.cluster(), at) {
-            self.news.notify_one();
+            self.has_pending.notify_one();
         }
     }
 
     /// Records that the host refuses plaintext, so that the next connection tries TLS again.
-    pub(crate) fn insists(&self, host: SocketAddr) {
-        self.memory.lock().insists(host, Timestamp::now());
+    pub(crate) fn refuses_plaintext(&self, host: SocketAddr) {
+        self.memory.lock().refuses_plaintext(host, Timestamp::now());
     }
 
     /// If the handshake with this host should be skipped, returns how and when its TLS failed.
@@ -209,7 +210,7 @@ impl BrokenHosts {
     pub(crate) fn own(&self) -> Vec<BrokenHost> {
         let (now, cluster) = (Timestamp::now(), self.cluster());
         let mut memory = self.memory.lock();
-        memory.shown(&cluster);
+        memory.drop_replicated(&cluster);
         let own = memory.own.values().map(|own| own.host.clone());
         own.filter(|host| host.until > now).collect()
     }
@@ -218,12 +219,12 @@ impl BrokenHosts {
     /// there were. When this resolves, any proposal that was in flight has either reached the
     /// cluster state or will not be retried.
     pub(crate) async fn forget(&self, word: &str) -> u64 {
-        let _none_under_way = self.proposing.lock().await;
+        let _no_proposal = self.proposing.lock().await;
         let cluster = self.cluster();
         let mut memory = self.memory.lock();
         // Entries that are already in the cluster state are counted by the cluster, so drop them
         // first.
-        memory.shown(&cluster);
+        memory.drop_replicated(&cluster);
         memory.forget(word)
     }
 }
@@ -238,18 +239,18 @@ pub(crate) async fn share(env: Arc<Environment>, meta: Arc<dyn Meta>) {
     loop {
         tokio::select! {
             () = env.stopped() => return,
-            () = hosts.news.notified() => {}
+            () = hosts.has_pending.notified() => {}
             changed = cluster.changed() => {
                 if changed.is_err() {
                     return;
                 }
-                hosts.memory.lock().shown(&cluster.borrow_and_update());
+                hosts.memory.lock().drop_replicated(&cluster.borrow_and_update());
                 continue;
             }
         }
         while let Some(proposed) = propose(hosts, meta.as_ref()).await {
-            hosts.memory.lock().shown(&cluster.borrow_and_update());
-            let pause = if proposed { BETWEEN } else { AFTER_FAILURE };
+            hosts.memory.lock().drop_replicated(&cluster.borrow_and_update());
+            let pause = if proposed { PROPOSAL_INTERVAL } else { RETRY_DELAY };
             tokio::select! {
                 () = env.stopped() => return,
                 () = tokio::time::sleep(pause) => {}
@@ -261,15 +262,15 @@ pub(crate) async fn share(env: Arc<Environment>, meta: Arc<dyn Meta>) {
 /// Proposes one batch and returns whether it was committed, or `None` if there was nothing to
 /// propose.
 async fn propose(hosts: &BrokenHosts, meta: &dyn Meta) -> Option<bool> {
-    let _under_way = hosts.proposing.lock().await;
+    let _proposing = hosts.proposing.lock().await;
     let batch = hosts.memory.lock().batch(Timestamp::now());
     if batch.is_empty() {
         return None;
     }
-    let proposed = timeout(STEP, meta.change(Change::broken_tls(&batch))).await;
+    let proposed = timeout(PROPOSAL_TIMEOUT, meta.change(Change::broken_tls(&batch))).await;
     let done = matches!(proposed, Ok(Ok(_)));
     if !done {
-        hosts.memory.lock().lost(&batch);
+        hosts.memory.lock().requeue(&batch);
     }
     Some(done)
 }

@@ -8,19 +8,21 @@ use convoy_config::DomainSettings;
 use convoy_dns::Resolve;
 use convoy_dns::mx_route::Candidate;
 use convoy_message::RequireTls;
-use convoy_tls::connector::verify::Check;
-use convoy_tls::dane::lookup::{self, Found, Target};
+use convoy_tls::connector::verify::VerifyMode;
+use convoy_tls::dane::lookup::{self, DaneLookup, Target};
 use convoy_tls::mta_sts::{Mode, StsAnswer};
-use convoy_tls::policy::{Clear, Dane, Demand, Situation, Sts, Told};
+use convoy_tls::policy::{
+    Dane, PlaintextReason, PolicyInput, RequiredVerification, Sts, TlsRptResult,
+};
 use convoy_tls::tlsrpt_event::{Outcome, PolicyUsed, TlsEvent};
 
 use crate::context::Environment;
 
 /// Everything that determines how connections to one host are encrypted.
-pub(crate) struct Assessment {
-    pub(crate) situation: Situation,
+pub(crate) struct HostTlsPolicy {
+    pub(crate) situation: PolicyInput,
     /// The result of the DANE lookup, or `None` if no DNSSEC lookup was made.
-    pub(crate) dane: Option<Found>,
+    pub(crate) dane: Option<DaneLookup>,
     /// How and when TLS with the host failed, if it is listed as having broken TLS.
     pub(crate) broken: Option<String>,
     sts: StsAnswer,
@@ -28,7 +30,7 @@ pub(crate) struct Assessment {
 
 /// The parameters of a TLS policy lookup.
 #[derive(Clone, Copy)]
-pub(crate) struct Asker<'a> {
+pub(crate) struct PolicyLookup<'a> {
     pub(crate) env: &'a Environment,
     pub(crate) settings: &'a DomainSettings,
     pub(crate) use_dane: bool,
@@ -39,26 +41,26 @@ pub(crate) struct Asker<'a> {
     pub(crate) waited: bool,
 }
 
-impl<'a> Asker<'a> {
+impl<'a> PolicyLookup<'a> {
     /// The resolver to use for routing: the DNSSEC-validating one if the policy needs it.
     pub(crate) fn resolver(&self) -> &'a dyn Resolve {
-        if self.asks_dnssec() { self.env.validator.as_ref() } else { self.env.resolver.as_ref() }
+        if self.needs_dnssec() { self.env.validator.as_ref() } else { self.env.resolver.as_ref() }
     }
 
     /// The policy inputs that are known without any DNS or HTTPS lookup.
-    pub(crate) fn situation(&self) -> Situation {
-        Situation { require: self.require, waited: self.waited, ..Situation::of(self.settings) }
+    pub(crate) fn situation(&self) -> PolicyInput {
+        PolicyInput { require: self.require, waited: self.waited, ..PolicyInput::of(self.settings) }
     }
 
     /// Whether DNSSEC is needed: for DANE, or for REQUIRETLS, which also demands an authenticated
     /// MX lookup (RFC 8689 4.2.1).
-    pub(crate) fn asks_dnssec(&self) -> bool {
+    pub(crate) fn needs_dnssec(&self) -> bool {
         let wanted = self.use_dane || self.require == RequireTls::Required;
         wanted && self.situation().heeds_domain()
     }
 
-    async fn dane(&self, candidate: &Candidate) -> Option<Found> {
-        if self.asks_dnssec() {
+    async fn dane(&self, candidate: &Candidate) -> Option<DaneLookup> {
+        if self.needs_dnssec() {
             Some(lookup::find(self.env.validator.as_ref(), target(candidate)).await)
         } else {
             None
@@ -66,20 +68,20 @@ impl<'a> Asker<'a> {
     }
 
     /// Whether the recipient domain's MTA-STS policy applies.
-    pub(crate) fn asks_sts(&self) -> bool {
+    pub(crate) fn needs_sts(&self) -> bool {
         self.use_mta_sts && self.situation().heeds_domain()
     }
 
     async fn sts(&self, candidate: &Candidate) -> StsAnswer {
         match &candidate.domain {
-            Some(domain) if self.asks_sts() => self.env.policies.policy_for(domain).await,
+            Some(domain) if self.needs_sts() => self.env.policies.policy_for(domain).await,
             Some(_) | None => StsAnswer::None,
         }
     }
 }
 
-impl Assessment {
-    pub(crate) async fn of(asker: Asker<'_>, candidate: &Candidate) -> Self {
+impl HostTlsPolicy {
+    pub(crate) async fn look_up(asker: PolicyLookup<'_>, candidate: &Candidate) -> Self {
         let (dane, sts) = (asker.dane(candidate).await, asker.sts(candidate).await);
         let mut situation = asker.situation();
         situation.sts = state_of(&sts, &candidate.host);
@@ -87,7 +89,7 @@ impl Assessment {
         situation.sound_route = dane.as_ref().is_some_and(|found| found.sound_route)
             || candidate.domain.is_none()
             || matches!(situation.sts, Sts::Enforce { names: true } | Sts::Testing { names: true });
-        let verifies = situation.rule().demand != Demand::Nothing;
+        let verifies = situation.rule().demand != RequiredVerification::Nothing;
         let broken = asker.env.broken_tls.reason(candidate.address, verifies, &candidate.host);
         situation.broken = broken.is_some();
         Self { situation, dane, broken, sts }
@@ -113,13 +115,15 @@ impl Assessment {
     }
 
     /// How the server's certificate must be verified.
-    pub(crate) fn check(&self) -> Check {
+    pub(crate) fn check(&self) -> VerifyMode {
         let records = self.dane.as_ref().and_then(|found| found.check.clone());
         match (self.situation.rule().demand, records) {
-            (Demand::Tlsa, Some(records)) => Check::Tlsa(Arc::new(records)),
+            (RequiredVerification::Tlsa, Some(records)) => VerifyMode::Tlsa(Arc::new(records)),
             // Without a usable TLSA record, the policy decision treats no certificate as a match.
-            (Demand::Tlsa, None) | (Demand::Pkix, _) => Check::Pkix,
-            (Demand::Nothing, _) => Check::Record,
+            (RequiredVerification::Tlsa, None) | (RequiredVerification::Pkix, _) => {
+                VerifyMode::Pkix
+            }
+            (RequiredVerification::Nothing, _) => VerifyMode::Record,
         }
     }
 
@@ -133,8 +137,8 @@ impl Assessment {
     }
 
     /// Explains why plaintext is used, including the remembered TLS failure if that is the reason.
-    pub(crate) fn clear(&self, clear: Clear) -> String {
-        let broken = self.broken.as_ref().filter(|_| clear == Clear::Remembered);
+    pub(crate) fn plaintext_reason(&self, clear: PlaintextReason) -> String {
+        let broken = self.broken.as_ref().filter(|_| clear == PlaintextReason::Remembered);
         broken.map_or_else(|| clear.to_string(), |why| format!("{clear}: {why}"))
     }
 
@@ -144,15 +148,15 @@ impl Assessment {
         candidate: &Candidate,
         queue_domain: &str,
         reached: Option<(IpAddr, Option<IpAddr>)>,
-        told: Told,
+        told: TlsRptResult,
         detail: &str,
     ) -> Option<TlsEvent> {
         let outcome = match told {
-            Told::Nothing => return None,
-            Told::Success => Outcome::Success,
+            TlsRptResult::Nothing => return None,
+            TlsRptResult::Success => Outcome::Success,
             // If the MTA-STS policy could not be fetched, report the fetch error and not the
             // connection's detail.
-            Told::Failure(result) => {
+            TlsRptResult::Failure(result) => {
                 let detail = match &self.sts {
                     StsAnswer::FetchFailed { result: of, detail } if *of == result => detail,
                     _ => detail,

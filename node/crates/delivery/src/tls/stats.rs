@@ -6,7 +6,7 @@
 mod window;
 
 use convoy_base::clock::{Timestamp, monotonic};
-use convoy_message::{TlsLately, TlsTally};
+use convoy_message::{RecentTlsStats, TlsStats};
 use convoy_tls::connector::Established;
 use convoy_tls::policy::{Event, Step};
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ const FAILURES_MAX: usize = 8;
 
 /// The TLS events of one attempt at a host.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Observed {
+pub(crate) struct TlsObservation {
     encrypted: Option<Encrypted>,
     clear: &'static str,
     failures: Vec<(&'static str, String)>,
@@ -34,7 +34,7 @@ struct Encrypted {
     resumed: bool,
 }
 
-impl Observed {
+impl TlsObservation {
     /// Starts a new connection, discarding the handshake of a previous one that broke or fell back
     /// to plaintext.
     pub(crate) fn connecting(&mut self) {
@@ -60,7 +60,7 @@ impl Observed {
     }
 
     /// Records the reason why the session, if it is opened, uses plaintext.
-    pub(crate) const fn in_clear(&mut self, reason: &'static str) {
+    pub(crate) const fn plaintext(&mut self, reason: &'static str) {
         self.clear = reason;
     }
 
@@ -81,13 +81,13 @@ impl Observed {
             Event::Secured(_) => {}
         }
         if let Step::ClearHere(clear) | Step::ClearOnNewConnection(clear) = step {
-            self.in_clear(clear.reason());
+            self.plaintext(clear.reason());
         }
     }
 
     /// The counts for this attempt. `is_open` says whether a session was opened.
-    fn tally(&self, is_open: bool, now: Timestamp) -> TlsTally {
-        let mut tally = TlsTally::default();
+    fn tally(&self, is_open: bool, now: Timestamp) -> TlsStats {
+        let mut tally = TlsStats::default();
         for (kind, reason) in &self.failures {
             tally.fail(kind, now, reason);
         }
@@ -114,24 +114,24 @@ impl Observed {
 
 /// The outbound TLS statistics of this node.
 #[derive(Default)]
-pub(crate) struct TlsLog {
+pub(crate) struct OutboundTlsStats {
     window: Mutex<Window>,
 }
 
-impl TlsLog {
+impl OutboundTlsStats {
     /// Counts a finished attempt at a host of `domain`, whether or not it opened a session.
-    pub(crate) fn opened(&self, domain: &str, observed: &Observed, is_open: bool) {
+    pub(crate) fn opened(&self, domain: &str, observed: &TlsObservation, is_open: bool) {
         let tally = observed.tally(is_open, Timestamp::now());
         self.window.lock().add(monotonic(), domain, &tally);
     }
 
     /// The statistics for the last hour.
-    pub(crate) fn lately(&self) -> TlsLately {
-        self.window.lock().lately(monotonic())
+    pub(crate) fn last_hour(&self) -> RecentTlsStats {
+        self.window.lock().last_hour(monotonic())
     }
 
     /// The statistics since startup.
-    pub(crate) fn since_start(&self) -> TlsTally {
+    pub(crate) fn since_start(&self) -> TlsStats {
         self.window.lock().since_start().clone()
     }
 }
@@ -140,7 +140,7 @@ impl TlsLog {
 mod tests {
     use convoy_message::{Status, TlsInfo};
     use convoy_tls::connector::verify::Verdict;
-    use convoy_tls::policy::{Cause, Clear, Leave, Seen};
+    use convoy_tls::policy::{HandshakeResult, PlaintextReason, SkipHost, VerifyFailure};
 
     use super::*;
 
@@ -153,7 +153,7 @@ mod tests {
             group: if resumed { "" } else { "X25519" },
             verdict: Verdict::Trusted,
             fault: None,
-            seen: Seen::Unverified(Cause::WrongName),
+            seen: HandshakeResult::Unverified(VerifyFailure::WrongName),
             record: None,
             summary: String::new(),
             certificate: String::new(),
@@ -162,21 +162,21 @@ mod tests {
     }
 
     const LEFT: Step =
-        Step::Leave(Leave { bounces: false, status: Status(4, 7, 5), reason: "", held: "" });
+        Step::Leave(SkipHost { bounces: false, status: Status(4, 7, 5), reason: "", held: "" });
 
     /// Formats the counts `encrypted resumed clear failed`, then the plaintext reasons and the
     /// failure kinds.
-    fn line(tally: &TlsTally) -> String {
+    fn line(tally: &TlsStats) -> String {
         let names: Vec<_> = tally.clear_reasons.iter().map(|(name, _)| name).collect();
         let kinds: Vec<_> = tally.failures.iter().map(|(kind, _)| kind.as_str()).collect();
-        let TlsTally { encrypted, resumed, clear, failed, .. } = tally;
+        let TlsStats { encrypted, resumed, clear, failed, .. } = tally;
         format!("{encrypted}{resumed}{clear}{failed} {} {}", names.join(","), kinds.join(","))
     }
 
     #[test]
     fn every_connection_attempt_is_counted_once() {
         let check = |events: &[(Event, Step)], is_open: bool, expected: &str| {
-            let mut observed = Observed::default();
+            let mut observed = TlsObservation::default();
             for (event, step) in events {
                 observed.decided(*event, *step, "why");
             }
@@ -184,17 +184,17 @@ mod tests {
         };
         let start = (Event::Offered, Step::StartTls);
         let here = Step::ClearHere;
-        check(&[(Event::NotOffered, here(Clear::NotOffered))], true, "0010 not offered ");
+        check(&[(Event::NotOffered, here(PlaintextReason::NotOffered))], true, "0010 not offered ");
         check(&[(Event::NotOffered, LEFT)], false, "0001  STARTTLS not offered");
-        check(&[(Event::Offered, here(Clear::Off))], true, "0010 switched off ");
-        check(&[(Event::Offered, here(Clear::Remembered))], true, "0010 known to fail ");
-        let clear = [start, (Event::Refused, here(Clear::Refused))];
+        check(&[(Event::Offered, here(PlaintextReason::Off))], true, "0010 switched off ");
+        check(&[(Event::Offered, here(PlaintextReason::Remembered))], true, "0010 known to fail ");
+        let clear = [start, (Event::Refused, here(PlaintextReason::Refused))];
         check(&clear, true, "0010 refused STARTTLS refused");
-        let again = Step::ClearOnNewConnection(Clear::HandshakeFailed);
+        let again = Step::ClearOnNewConnection(PlaintextReason::HandshakeFailed);
         let failed = [start, (Event::HandshakeFailed, again)];
         check(&failed, true, "0010 handshake failed handshake failed");
         check(&failed, false, "0001  handshake failed");
-        let deferred = [start, (Event::Unverified(Cause::Expired), LEFT)];
+        let deferred = [start, (Event::Unverified(VerifyFailure::Expired), LEFT)];
         check(&deferred, false, "0001  certificate not verified");
         // An unreachable host is not counted in the TLS statistics.
         check(&[], false, "0000  ");
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn negotiated_tls_parameters_are_counted() {
-        let mut observed = Observed::default();
+        let mut observed = TlsObservation::default();
         observed.decided(Event::Offered, Step::StartTls, "");
         observed.encrypted(&established(false));
         // The handshake counts as encrypted even if the session fails afterwards.

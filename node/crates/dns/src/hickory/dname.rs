@@ -18,7 +18,7 @@ use super::validating::ALIASES_MAX;
 
 /// The maximum number of ancestors of a name that are queried for a DNAME record. Without a limit,
 /// the owner of a zone that fails validation could trigger a hundred queries.
-const ABOVE_MAX: usize = 8;
+const ANCESTORS_MAX: usize = 8;
 
 impl SystemResolver {
     /// Resolves a name that hickory rejected, one alias at a time. The result includes the aliases
@@ -37,7 +37,7 @@ impl SystemResolver {
             if kind == RecordType::CNAME {
                 return Ok(Lookup::new_with_max_ttl(query, answers));
             }
-            match self.ask(name.clone(), kind).await {
+            match self.query(name.clone(), kind).await {
                 // The target is itself an alias, so keep following.
                 Err(NetError::Dns(NetDnsError::DnssecBogus)) => {}
                 Err(other) => return Err(other),
@@ -52,7 +52,7 @@ impl SystemResolver {
 
     /// The CNAME of a name: its own record, or one synthesized from a DNAME record above it.
     async fn alias(&self, name: &Name) -> Option<Record<CNAME>> {
-        match self.ask(name.clone(), RecordType::CNAME).await {
+        match self.query(name.clone(), RecordType::CNAME).await {
             Ok(found) => {
                 let mut own = found.answers().iter().filter(|record| record.name == *name);
                 own.find_map(|record| record.clone().map(cname))
@@ -65,12 +65,12 @@ impl SystemResolver {
     /// Searches the name's ancestors for a DNAME record, and synthesizes the CNAME from it.
     async fn redirected(&self, name: &Name) -> Option<Record<CNAME>> {
         let mut above = name.base_name();
-        for _ in 0..ABOVE_MAX {
+        for _ in 0..ANCESTORS_MAX {
             if above.is_root() {
                 break;
             }
-            match self.ask(above.clone(), RecordType::DNAME).await {
-                Ok(found) => return redirection(name, found.answers()),
+            match self.query(above.clone(), RecordType::DNAME).await {
+                Ok(found) => return synthesize_cname(name, found.answers()),
                 // This ancestor may itself be below the DNAME record.
                 Err(NetError::Dns(NetDnsError::DnssecBogus)) => above = above.base_name(),
                 // An ancestor that resolves normally cannot have a DNAME record above it.
@@ -90,7 +90,7 @@ fn cname(data: RData) -> Option<CNAME> {
 
 /// Synthesizes the CNAME for `name` from a signed DNAME record in `records` that is above it (RFC
 /// 6672 2.2).
-fn redirection(name: &Name, records: &[Record]) -> Option<Record<CNAME>> {
+fn synthesize_cname(name: &Name, records: &[Record]) -> Option<Record<CNAME>> {
     let covers = |record: &&Record| {
         record.record_type() == RecordType::DNAME
             && record.proof == Proof::Secure
@@ -139,7 +139,7 @@ mod tests {
             let data = RData::Unknown { code: RecordType::DNAME, rdata };
             let mut record = Record::from_rdata(name("old.test."), 600, data);
             record.proof = proof;
-            let alias = redirection(&name(asked), &[record]);
+            let alias = synthesize_cname(&name(asked), &[record]);
             let found = alias.map(|alias| (alias.name, alias.data.0, alias.proof));
             let expected = expected.map(|target| (name(asked), name(target), Proof::Secure));
             assert_eq!(found, expected, "{asked} {target} {proof}");

@@ -245,13 +245,13 @@ fn without_a_name_server_there_is_no_resolver() {
     };
     check(Err(io::ErrorKind::NotFound.into()), Err("no name servers: none configured"));
     check(Ok("search example.com\n"), Err("no name servers: none configured"));
-    let usual = "domain example.com\nsearch a.example b.example\nnameserver 192.0.2.53\n";
-    check(Ok(usual), Ok(&["192.0.2.53"]));
+    let typical = "domain example.com\nsearch a.example b.example\nnameserver 192.0.2.53\n";
+    check(Ok(typical), Ok(&["192.0.2.53"]));
 }
 
 #[tokio::test]
 async fn the_edns_payload_size_is_advertised() {
-    for (given, told) in [(None, 1232), (Some(600), 600)] {
+    for (given, advertised) in [(None, 1232), (Some(600), 600)] {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         let resolver = SystemResolver::new(&[address], given).expect("a resolver");
@@ -259,7 +259,7 @@ async fn the_edns_payload_size_is_advertised() {
         let mut buffer = [0; 1500];
         let (length, _) = socket.recv_from(&mut buffer).await.unwrap();
         let query = Message::from_vec(&buffer[..length]).expect("a query");
-        assert_eq!(query.edns.map(|edns| edns.max_payload()), Some(told));
+        assert_eq!(query.edns.map(|edns| edns.max_payload()), Some(advertised));
         asking.abort();
     }
 }

@@ -13,8 +13,8 @@ use hickory_resolver::proto::dnssec::{Proof, TrustAnchors};
 use hickory_resolver::proto::op::ResponseCode;
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 
-use super::{ResolverError, SystemResolver, complete, host_text};
-use crate::dnssec::{Canonical, Security, Signed, SignedHost, Unanswered, Validate};
+use super::{ResolverError, SystemResolver, fully_qualified, host_text};
+use crate::dnssec::{Canonical, DnssecError, Security, Signed, SignedHost, Validate};
 use crate::tlsa::{DATA_MAX_BYTES, RECORDS_MAX, Tlsa};
 use crate::{DnsError, Mx};
 
@@ -78,10 +78,10 @@ impl SystemResolver {
         Self::build(name_servers, udp_bytes, Some(Arc::new(keys)))
     }
 
-    async fn signed(&self, name: Name, kind: RecordType) -> Result<Found, Unanswered> {
+    async fn signed(&self, name: Name, kind: RecordType) -> Result<ValidatedLookup, DnssecError> {
         match self.raw(name, kind).await {
-            Ok(found) => Ok(Found::of(found, kind)),
-            Err(error) => Found::none(error),
+            Ok(found) => Ok(ValidatedLookup::of(found, kind)),
+            Err(error) => ValidatedLookup::from_error(error),
         }
     }
 
@@ -91,41 +91,41 @@ impl SystemResolver {
 
     /// Converts a failed lookup to a `DnsError`. When validating, an unproven denial becomes a
     /// temporary error, because an attacker who could deny an existing name could make mail bounce.
-    pub(super) async fn reason(&self, name: &Name, error: NetError) -> DnsError {
+    pub(super) async fn classify_failure(&self, name: &Name, error: NetError) -> DnsError {
         let reason = super::error(error.clone());
         if !self.validates() || matches!(reason, DnsError::Temporary(_)) {
             return reason;
         }
-        let proved = match Found::none(error) {
-            Ok(denial) => self.prove(name, &denial).await,
+        let proved = match ValidatedLookup::from_error(error) {
+            Ok(denial) => self.verify_denial(name, &denial).await,
             Err(unanswered) => Err(unanswered),
         };
         proved.map_or_else(|unanswered| DnsError::Temporary(unanswered.to_string()), |()| reason)
     }
 
     /// Checks that a denial of existence is authenticated, or that the zone is provably unsigned.
-    async fn prove(&self, name: &Name, found: &Found) -> Result<(), Unanswered> {
+    async fn verify_denial(&self, name: &Name, found: &ValidatedLookup) -> Result<(), DnssecError> {
         let mut end = name.clone();
         for _ in 0..ALIASES_MAX {
-            if found.holds_for(&end) {
+            if found.is_trusted_for(&end) {
                 return Ok(());
             }
             let alias = self.signed(end.clone(), RecordType::CNAME).await?.canonical(&end);
             let Some(next) = alias else { break };
-            end = wire(&next.name)?;
+            end = query_name(&next.name)?;
         }
-        if self.is_unsigned(end).await? { Ok(()) } else { Err(Unanswered::Bogus) }
+        if self.is_unsigned(end).await? { Ok(()) } else { Err(DnssecError::Bogus) }
     }
 
     /// Whether the name is in an unsigned zone.
-    async fn is_unsigned(&self, name: Name) -> Result<bool, Unanswered> {
+    async fn is_unsigned(&self, name: Name) -> Result<bool, DnssecError> {
         if host_text(&name).rsplit('.').next().is_some_and(|last| RESERVED.contains(&last)) {
             return Ok(true);
         }
         let mut owner = name;
         while !owner.is_root() {
             let servers = self.signed(owner.clone(), RecordType::NS).await?;
-            if servers.holds_for(&owner) {
+            if servers.is_trusted_for(&owner) {
                 return Ok(servers.security == Security::Insecure);
             }
             owner = owner.base_name();
@@ -133,18 +133,18 @@ impl SystemResolver {
         Ok(false)
     }
 
-    async fn mx_with_proof(&self, domain: String) -> Result<Signed<Mx>, Unanswered> {
-        let name = wire(&domain)?;
+    async fn mx_with_proof(&self, domain: String) -> Result<Signed<Mx>, DnssecError> {
+        let name = query_name(&domain)?;
         let found = self.signed(name.clone(), RecordType::MX).await?;
-        self.prove(&name, &found).await?;
+        self.verify_denial(&name, &found).await?;
         Ok(found.map(|data| match data {
             RData::MX(mx) => Some(Mx { preference: mx.preference, host: host_text(&mx.exchange) }),
             _ => None,
         }))
     }
 
-    async fn host_with_proof(&self, host: String, ipv6: bool) -> Result<SignedHost, Unanswered> {
-        let name = wire(&host)?;
+    async fn host_with_proof(&self, host: String, ipv6: bool) -> Result<SignedHost, DnssecError> {
+        let name = query_name(&host)?;
         let unsigned = |records| SignedHost {
             addresses: Signed { records, security: Security::Insecure },
             canonical: None,
@@ -159,10 +159,10 @@ impl SystemResolver {
         Ok(SignedHost { addresses: found.map(RData::ip_addr), canonical })
     }
 
-    async fn tlsa_with_proof(&self, owner: String) -> Result<Signed<Tlsa>, Unanswered> {
-        let name = wire(&owner)?;
+    async fn tlsa_with_proof(&self, owner: String) -> Result<Signed<Tlsa>, DnssecError> {
+        let name = query_name(&owner)?;
         let found = self.signed(name.clone(), RecordType::TLSA).await?;
-        self.prove(&name, &found).await?;
+        self.verify_denial(&name, &found).await?;
         let mut signed = found.map(|data| match data {
             RData::TLSA(tlsa) if tlsa.cert_data.len() <= DATA_MAX_BYTES => Some(Tlsa {
                 usage: tlsa.cert_usage.into(),
@@ -179,7 +179,7 @@ impl SystemResolver {
 }
 
 impl Validate for SystemResolver {
-    fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, Unanswered>> {
+    fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, DnssecError>> {
         self.mx_with_proof(domain).boxed()
     }
 
@@ -187,17 +187,17 @@ impl Validate for SystemResolver {
         &self,
         host: String,
         ipv6: bool,
-    ) -> BoxFuture<'_, Result<SignedHost, Unanswered>> {
+    ) -> BoxFuture<'_, Result<SignedHost, DnssecError>> {
         self.host_with_proof(host, ipv6).boxed()
     }
 
-    fn signed_tlsa(&self, owner: String) -> BoxFuture<'_, Result<Signed<Tlsa>, Unanswered>> {
+    fn signed_tlsa(&self, owner: String) -> BoxFuture<'_, Result<Signed<Tlsa>, DnssecError>> {
         self.tlsa_with_proof(owner).boxed()
     }
 }
 
 /// The result of a lookup, with its DNSSEC status.
-struct Found {
+struct ValidatedLookup {
     records: Vec<Record>,
     kind: RecordType,
     security: Security,
@@ -207,7 +207,7 @@ struct Found {
     unsigned: Vec<Name>,
 }
 
-impl Found {
+impl ValidatedLookup {
     fn of(found: Lookup, kind: RecordType) -> Self {
         let wanted = |record: &&Record| {
             record.record_type() == kind || record.record_type() == RecordType::CNAME
@@ -231,15 +231,15 @@ impl Found {
     }
 
     /// Converts a lookup error to a negative result, unless it is a failure or does not validate.
-    fn none(error: NetError) -> Result<Self, Unanswered> {
+    fn from_error(error: NetError) -> Result<Self, DnssecError> {
         match error {
-            NetError::Dns(NetDnsError::DnssecBogus) => Err(Unanswered::Bogus),
+            NetError::Dns(NetDnsError::DnssecBogus) => Err(DnssecError::Bogus),
             NetError::Dns(NetDnsError::Nsec { response, proof, .. }) => {
                 let by = response.authorities.iter();
                 match proof {
                     Proof::Insecure => Ok(Self::denied(Security::Insecure, by)),
                     Proof::Secure => Ok(Self::denied(Security::Secure, by)),
-                    Proof::Bogus | Proof::Indeterminate => Err(Unanswered::Bogus),
+                    Proof::Bogus | Proof::Indeterminate => Err(DnssecError::Bogus),
                 }
             }
             NetError::Dns(NetDnsError::NoRecordsFound(none))
@@ -257,7 +257,7 @@ impl Found {
                 Ok(Self::denied(security, by()))
             }
             other => match super::error(other) {
-                DnsError::Temporary(text) => Err(Unanswered::Failed(text)),
+                DnsError::Temporary(text) => Err(DnssecError::Failed(text)),
                 DnsError::NoSuchDomain | DnsError::NoRecords => {
                     Ok(Self::denied(Security::Insecure, std::iter::empty()))
                 }
@@ -270,7 +270,7 @@ impl Found {
     }
 
     /// Whether the result has records, or is a trustworthy denial for this name.
-    fn holds_for(&self, name: &Name) -> bool {
+    fn is_trusted_for(&self, name: &Name) -> bool {
         self.has_records()
             || self.security == Security::Secure
             || self.unsigned.iter().any(|zone| zone.zone_of(name))
@@ -329,8 +329,8 @@ fn weakest(records: &[Record]) -> Security {
     }
 }
 
-fn wire(name: &str) -> Result<Name, Unanswered> {
-    complete(name).map_err(|_| Unanswered::Failed(format!("{name} is no domain name")))
+fn query_name(name: &str) -> Result<Name, DnssecError> {
+    fully_qualified(name).map_err(|_| DnssecError::Failed(format!("{name} is no domain name")))
 }
 
 #[cfg(test)]
@@ -373,9 +373,9 @@ mod tests {
             (&[("d.test.", Proof::Bogus)], false),
             (&[], false),
         ] {
-            let found = Found::none(denial(zones)).expect("a denial");
+            let found = ValidatedLookup::from_error(denial(zones)).expect("a denial");
             assert_eq!(found.security, Security::Insecure, "{zones:?}");
-            assert_eq!(found.holds_for(&owner), holds, "{zones:?}");
+            assert_eq!(found.is_trusted_for(&owner), holds, "{zones:?}");
         }
     }
 
@@ -383,7 +383,7 @@ mod tests {
     /// attacker could disable DANE.
     #[test]
     fn records_of_unrelated_names_are_rejected() {
-        let exchanger = |owner: &str, proof| {
+        let mx_record = |owner: &str, proof| {
             record(owner, RData::MX(MX::new(10, name("mx.other.test."))), proof)
         };
         let alias = |owner: &str, target: &str| {
@@ -392,12 +392,12 @@ mod tests {
         let (insecure, secure) = (Proof::Insecure, Proof::Secure);
         let domain = name("d.test.");
         for (records, expected) in [
-            (vec![exchanger("D.test.", secure)], true),
-            (vec![exchanger("other.test.", insecure)], false),
-            (vec![exchanger("d.test.", secure), exchanger("other.test.", insecure)], false),
-            (vec![exchanger("d.test.", Proof::Bogus)], false),
-            (vec![alias("d.test.", "e.test."), exchanger("e.test.", insecure)], true),
-            (vec![alias("d.test.", "e.test."), exchanger("other.test.", insecure)], false),
+            (vec![mx_record("D.test.", secure)], true),
+            (vec![mx_record("other.test.", insecure)], false),
+            (vec![mx_record("d.test.", secure), mx_record("other.test.", insecure)], false),
+            (vec![mx_record("d.test.", Proof::Bogus)], false),
+            (vec![alias("d.test.", "e.test."), mx_record("e.test.", insecure)], true),
+            (vec![alias("d.test.", "e.test."), mx_record("other.test.", insecure)], false),
             (vec![alias("d.test.", "e.test."), alias("e.test.", "d.test.")], true),
             (vec![], true),
         ] {

@@ -14,23 +14,23 @@ const CONFIG: &str = "<mx-rollup-list>\n mx mx.big.test big.rollup\n</mx-rollup-
 type Answer = Result<Vec<Mx>, DnsError>;
 
 /// A fake resolver that gives every domain the same MX result and counts the queries.
-struct Names(Mutex<(Answer, usize)>);
+struct FakeResolver(Mutex<(Answer, usize)>);
 
-impl Names {
+impl FakeResolver {
     fn new(answer: Answer) -> Arc<Self> {
         Arc::new(Self(Mutex::new((answer, 0))))
     }
 
-    fn say(&self, answer: Answer) {
+    fn set_answer(&self, answer: Answer) {
         self.0.lock().0 = answer;
     }
 
-    fn asked(&self) -> usize {
+    fn query_count(&self) -> usize {
         self.0.lock().1
     }
 }
 
-impl Resolve for Names {
+impl Resolve for FakeResolver {
     fn mx(&self, _: String) -> BoxFuture<'_, Answer> {
         let mut state = self.0.lock();
         state.1 += 1;
@@ -48,15 +48,15 @@ impl Resolve for Names {
     fn clear_cache(&self) {}
 }
 
-fn at(hosts: &[(u16, &str)]) -> Answer {
+fn mx_records(hosts: &[(u16, &str)]) -> Answer {
     Ok(hosts.iter().map(|&(preference, host)| Mx { preference, host: host.to_owned() }).collect())
 }
 
 /// Makes every cache entry stale.
-fn grow_old(exchangers: &Exchangers) {
+fn expire_all(exchangers: &MxCache) {
     let now = monotonic();
-    for known in exchangers.known.lock().values_mut() {
-        (known.fresh_until, known.asked_until) = (now, now);
+    for known in exchangers.entries.lock().values_mut() {
+        (known.fresh_until, known.pending_until) = (now, now);
     }
 }
 
@@ -64,19 +64,19 @@ fn grow_old(exchangers: &Exchangers) {
 async fn mx_records_determine_the_queue_domain() {
     let config = Config::from_text(CONFIG).unwrap();
     for (answer, domain, expected) in [
-        (at(&[(10, "mx.big.test")]), "member.test", "big.rollup"),
-        (at(&[(20, "alt.big.test"), (10, "mx.big.test")]), "member.test", "big.rollup"),
-        (at(&[(10, "first.test"), (20, "mx.big.test")]), "member.test", "member.test"),
-        (at(&[(0, "")]), "member.test", "member.test"),
+        (mx_records(&[(10, "mx.big.test")]), "member.test", "big.rollup"),
+        (mx_records(&[(20, "alt.big.test"), (10, "mx.big.test")]), "member.test", "big.rollup"),
+        (mx_records(&[(10, "first.test"), (20, "mx.big.test")]), "member.test", "member.test"),
+        (mx_records(&[(0, "")]), "member.test", "member.test"),
         (Err(DnsError::NoRecords), "member.test", "member.test"),
         (Err(DnsError::NoRecords), "mx.big.test", "big.rollup"),
         (Err(DnsError::NoSuchDomain), "member.test", "member.test"),
-        (at(&[(10, "mx.big.test")]), "own.test", "own.test"),
-        (at(&[(10, "mx.big.test")]), "other.test", "big.rollup"),
-        (at(&[(10, "mx.small.test")]), "other.test", "member.test"),
-        (at(&[(10, "mx.small.test")]), "direct.test", "big.rollup"),
+        (mx_records(&[(10, "mx.big.test")]), "own.test", "own.test"),
+        (mx_records(&[(10, "mx.big.test")]), "other.test", "big.rollup"),
+        (mx_records(&[(10, "mx.small.test")]), "other.test", "member.test"),
+        (mx_records(&[(10, "mx.small.test")]), "direct.test", "big.rollup"),
     ] {
-        let (exchangers, _) = Exchangers::new(Names::new(answer.clone()));
+        let (exchangers, _) = MxCache::new(FakeResolver::new(answer.clone()));
         let home = exchangers.home(&config, domain, DEFAULT_VMTA).await;
         assert_eq!(home.as_deref(), Ok(expected), "{domain} {answer:?}");
         // The result is now cached.
@@ -90,37 +90,41 @@ async fn mx_records_determine_the_queue_domain() {
 #[tokio::test]
 async fn a_stale_result_is_used_when_the_lookup_fails() {
     let config = Config::from_text(CONFIG).unwrap();
-    let names = Names::new(Err(DnsError::Temporary("no answer".to_owned())));
-    let (exchangers, _) = Exchangers::new(Arc::clone(&names) as Arc<dyn Resolve>);
+    let names = FakeResolver::new(Err(DnsError::Temporary("no answer".to_owned())));
+    let (exchangers, _) = MxCache::new(Arc::clone(&names) as Arc<dyn Resolve>);
     let home = || exchangers.home(&config, "member.test", DEFAULT_VMTA);
     assert_eq!(home().await, Err("no answer".to_owned()));
-    names.say(at(&[(10, "mx.big.test")]));
+    names.set_answer(mx_records(&[(10, "mx.big.test")]));
     assert_eq!(
         home().await,
         Err("no answer".to_owned()),
         "the failure is cached, so that other mail does not wait"
     );
-    assert_eq!(names.asked(), 1);
+    assert_eq!(names.query_count(), 1);
     let rollup = exchangers.rollup(&config, "member.test", DEFAULT_VMTA).await;
     assert_eq!(rollup, Ok(Some("big.rollup".to_owned())), "a queue retries its own lookup");
     assert_eq!(home().await.as_deref(), Ok("big.rollup"));
-    names.say(Err(DnsError::Temporary("no answer".to_owned())));
-    let asked = names.asked();
+    names.set_answer(Err(DnsError::Temporary("no answer".to_owned())));
+    let asked = names.query_count();
     assert_eq!(home().await.as_deref(), Ok("big.rollup"));
-    assert_eq!(names.asked(), asked, "the answer is fresh");
-    grow_old(&exchangers);
+    assert_eq!(names.query_count(), asked, "the answer is fresh");
+    expire_all(&exchangers);
     for _ in 0..3 {
         assert_eq!(home().await.as_deref(), Ok("big.rollup"));
     }
-    assert_eq!(names.asked(), asked + 1, "the failed lookup is not repeated for each message");
+    assert_eq!(
+        names.query_count(),
+        asked + 1,
+        "the failed lookup is not repeated for each message"
+    );
     assert!(
         exchangers.answer("member.test").await.is_err(),
         "the current result is still the failure"
     );
-    names.say(at(&[(10, "mx.small.test")]));
-    grow_old(&exchangers);
+    names.set_answer(mx_records(&[(10, "mx.small.test")]));
+    expire_all(&exchangers);
     assert_eq!(home().await.as_deref(), Ok("member.test"));
-    names.say(at(&[(10, "mx.big.test")]));
+    names.set_answer(mx_records(&[(10, "mx.big.test")]));
     exchangers.forget("other.test");
     assert_eq!(home().await.as_deref(), Ok("member.test"), "only another domain was evicted");
     exchangers.forget("member.test");
@@ -130,21 +134,21 @@ async fn a_stale_result_is_used_when_the_lookup_fails() {
 #[tokio::test]
 async fn new_mail_does_not_wait_and_triggers_one_background_lookup() {
     let config = Config::from_text(CONFIG).unwrap();
-    let names = Names::new(at(&[(10, "mx.big.test")]));
-    let (exchangers, looking) = Exchangers::new(Arc::clone(&names) as Arc<dyn Resolve>);
+    let names = FakeResolver::new(mx_records(&[(10, "mx.big.test")]));
+    let (exchangers, looking) = MxCache::new(Arc::clone(&names) as Arc<dyn Resolve>);
     let queue = || exchangers.queue_domain(&config, "member.test", DEFAULT_VMTA);
     assert_eq!((queue(), queue()), ("member.test".to_owned(), "member.test".to_owned()));
     let looking = tokio::spawn(looking);
-    while names.asked() == 0 {
+    while names.query_count() == 0 {
         tokio::task::yield_now().await;
     }
     assert_eq!(queue(), "big.rollup");
-    assert_eq!(names.asked(), 1);
+    assert_eq!(names.query_count(), 1);
     // A stale entry is used while it is refreshed in the background.
-    grow_old(&exchangers);
-    names.say(at(&[(10, "mx.small.test")]));
+    expire_all(&exchangers);
+    names.set_answer(mx_records(&[(10, "mx.small.test")]));
     assert_eq!(queue(), "big.rollup");
-    while names.asked() == 1 {
+    while names.query_count() == 1 {
         tokio::task::yield_now().await;
     }
     assert_eq!(queue(), "member.test");
@@ -152,5 +156,5 @@ async fn new_mail_does_not_wait_and_triggers_one_background_lookup() {
 
     let empty = Config::from_text("").unwrap();
     assert_eq!(exchangers.queue_domain(&empty, "new.test", DEFAULT_VMTA), "new.test");
-    assert_eq!(names.asked(), 2, "no lookups are made without a rollup list");
+    assert_eq!(names.query_count(), 2, "no lookups are made without a rollup list");
 }

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
-use super::{Candidate, Hop, RouteError, Sender, Target, graver};
+use super::{Candidate, Hop, RouteError, RouteOrigin, Target, error_to_report};
 use crate::{DnsError, Mx, Resolve};
 
 /// The maximum number of MX hosts per domain that are considered.
@@ -16,7 +16,7 @@ const HOSTS_MAX: usize = 10;
 /// The state for planning one route.
 pub(super) struct Planner<'a> {
     pub(super) resolver: &'a dyn Resolve,
-    pub(super) sender: &'a Sender,
+    pub(super) sender: &'a RouteOrigin,
     pub(super) rng: StdRng,
 }
 
@@ -87,8 +87,8 @@ impl Planner<'_> {
         records: Vec<Mx>,
         port: u16,
     ) -> Result<Vec<Candidate>, RouteError> {
-        let looking = records.iter().map(|mx| self.resolver.addresses(mx.host.clone()));
-        let answers = join_all(looking).await;
+        let lookups = records.iter().map(|mx| self.resolver.addresses(mx.host.clone()));
+        let answers = join_all(lookups).await;
         let (mut found, mut why, mut own) = (Vec::new(), RouteError::NoMx, None);
         for (mx, answer) in records.iter().zip(answers) {
             let candidates = answer
@@ -101,12 +101,12 @@ impl Planner<'_> {
                 Ok(new) => found.extend(new),
                 // A nonexistent MX host does not mean that the domain does not exist.
                 Err(RouteError::NoSuchDomain) => {}
-                Err(error) => why = graver(why, error),
+                Err(error) => why = error_to_report(why, error),
             }
         }
         if let Some(own) = own {
             found.retain(|c| c.preference < own);
-            why = graver(RouteError::Loop, why);
+            why = error_to_report(RouteError::Loop, why);
         }
         if found.is_empty() { Err(why) } else { Ok(found) }
     }
@@ -129,7 +129,7 @@ impl Planner<'_> {
         v4.shuffle(&mut self.rng);
         let count = v6.len() + v4.len();
         let (mut v6, mut v4) = (v6.into_iter(), v4.into_iter());
-        let turns =
+        let interleaved =
             (0..count * 2).filter_map(|turn| if turn % 2 == 0 { v6.next() } else { v4.next() });
         let candidate = |address| Candidate {
             host: host.to_ascii_lowercase(),
@@ -137,7 +137,7 @@ impl Planner<'_> {
             preference,
             domain: None,
         };
-        Ok(turns.map(candidate).collect())
+        Ok(interleaved.map(candidate).collect())
     }
 }
 

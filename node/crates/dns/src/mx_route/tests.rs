@@ -71,8 +71,8 @@ impl Resolve for Zone {
     fn clear_cache(&self) {}
 }
 
-fn sender() -> Sender {
-    Sender {
+fn sender() -> RouteOrigin {
+    RouteOrigin {
         names: vec!["US.test".to_owned()],
         sockets: vec!["192.0.2.99:25".parse().unwrap()],
         ipv4: true,
@@ -137,7 +137,7 @@ async fn a_domain_without_mx_records_is_its_own_implicit_mx() {
     // If the MX lookup fails, the address record must not be used as an implicit MX.
     check(&["d.test mx down", "d.test a 192.0.2.1"], "d.test", Err(down().into())).await;
     let zone = Zone::new(&["d.test mx none", "d.test a 192.0.2.1"]);
-    let strict = Sender { needs_mx: true, ..sender() };
+    let strict = RouteOrigin { needs_mx: true, ..sender() };
     assert_eq!(plan(&zone, "d.test", 25, &strict, 0).await, Err(RouteError::NoMx));
 }
 
@@ -210,7 +210,7 @@ async fn a_server_that_listens_on_all_addresses_is_not_reached_by_loopback() {
         ("0.0.0.0:25", "192.0.2.1", false),
     ] {
         let zone = Zone::new(&["d.test mx 10 trap.test", &format!("trap.test a {address}")]);
-        let here = Sender { sockets: vec![own.parse().unwrap()], ..sender() };
+        let here = RouteOrigin { sockets: vec![own.parse().unwrap()], ..sender() };
         let found = plan(&zone, "d.test", 25, &here, 0).await;
         assert_eq!(found == Err(RouteError::Loop), is_loop, "{own} {address}: {found:?}");
     }
@@ -231,7 +231,7 @@ async fn literals_need_no_look_up() {
 #[tokio::test]
 async fn an_unreachable_address_family_is_a_temporary_error() {
     let zone = Zone::new(&["d.test mx 10 six.test", "six.test a 2001:db8::1"]);
-    let old = Sender { ipv6: false, ..sender() };
+    let old = RouteOrigin { ipv6: false, ..sender() };
     let found = plan(&zone, "d.test", 25, &old, 0).await;
     assert!(matches!(&found, Err(RouteError::Temporary(text)) if text.contains("six.test")));
 }

@@ -11,12 +11,12 @@ use hyper::header::{
 /// Maximum size of a header file.
 const FILE_MAX_BYTES: usize = 64 << 10;
 /// Headers that the client sets itself and that the file may not override.
-const OURS: [HeaderName; 5] =
+const RESERVED: [HeaderName; 5] =
     [CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, HOST, TRANSFER_ENCODING];
 
 /// An error in a header file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HeadersFault {
+pub enum HeaderFileError {
     /// The file cannot be read.
     #[error("{}: {why}", path.display())]
     Unreadable {
@@ -42,13 +42,13 @@ pub enum HeadersFault {
 /// # Errors
 ///
 /// Fails if the file cannot be read, or if a line is not a valid or permitted header.
-pub fn load(path: &Path) -> Result<HeaderMap, HeadersFault> {
-    let unreadable = |why: String| HeadersFault::Unreadable { path: path.to_owned(), why };
+pub fn load(path: &Path) -> Result<HeaderMap, HeaderFileError> {
+    let unreadable = |why: String| HeaderFileError::Unreadable { path: path.to_owned(), why };
     let text = std::fs::read_to_string(path).map_err(|error| unreadable(error.to_string()))?;
     if text.len() > FILE_MAX_BYTES {
         return Err(unreadable("the file is too large for a header file".to_owned()));
     }
-    let wrong = |(line, why)| HeadersFault::Line { path: path.to_owned(), line, why };
+    let wrong = |(line, why)| HeaderFileError::Line { path: path.to_owned(), line, why };
     parse(&text).map_err(wrong)
 }
 
@@ -64,7 +64,7 @@ fn parse(text: &str) -> Result<HeaderMap, (usize, String)> {
         let (name, value) =
             line.split_once(':').ok_or_else(|| wrong("`Name: value` is expected"))?;
         let name: HeaderName = name.trim_end().parse().map_err(|_| wrong("invalid header name"))?;
-        if OURS.contains(&name) {
+        if RESERVED.contains(&name) {
             return Err((
                 index + 1,
                 format!("{name} is set automatically and cannot be overridden"),

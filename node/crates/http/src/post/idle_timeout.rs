@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A stream that records its last activity.
-pub(super) struct Watched<S> {
+pub(super) struct ActivityStream<S> {
     stream: S,
     last: Arc<Mutex<Instant>>,
 }
@@ -19,7 +19,7 @@ pub(super) struct Watched<S> {
 /// A handle for observing the stream's activity from outside.
 pub(super) struct Progress(Arc<Mutex<Instant>>);
 
-impl<S> Watched<S> {
+impl<S> ActivityStream<S> {
     pub(super) fn new(stream: S) -> (Self, Progress) {
         let last = Arc::new(Mutex::new(monotonic()));
         (Self { stream, last: Arc::clone(&last) }, Progress(last))
@@ -35,9 +35,9 @@ impl<S> Watched<S> {
 
 impl Progress {
     /// Resolves when the stream has been idle for `idle_timeout`.
-    pub(super) async fn ends(&self, patience: Duration) {
+    pub(super) async fn idle_for(&self, idle_timeout: Duration) {
         loop {
-            let end = *self.0.lock() + patience;
+            let end = *self.0.lock() + idle_timeout;
             if end <= monotonic() {
                 return;
             }
@@ -46,7 +46,7 @@ impl Progress {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for ActivityStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -57,7 +57,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for ActivityStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -1,7 +1,7 @@
 use std::io::Read as _;
 
 use convoy_config::Config;
-use convoy_tls::testing::web_server::{Names, WebServer};
+use convoy_tls::testing::web_server::{LocalhostResolver, WebServer};
 use flate2::read::GzDecoder;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -35,7 +35,7 @@ async fn an_https_post_arrives_as_configured() {
     std::fs::write(&headers, "Authorization: Bearer x\ncontent-type: text/plain\n").unwrap();
     let (authorities, port) = (server.authorities.display(), server.port);
     let url = format!("https://hook.test:{port}/in?key=1");
-    let posting = Posting::new(Arc::new(Names::default()));
+    let posting = HttpPoster::new(Arc::new(LocalhostResolver::default()));
 
     let plain = webhook(&url, &format!("http-webhook-ca-file {authorities}"));
     let reply = posting.post(&plain, post()).await.unwrap();
@@ -45,9 +45,9 @@ async fn an_https_post_arrives_as_configured() {
          http-webhook-transfer-encoding gzip",
         headers.display()
     );
-    server.answers("500 Error", "text/plain", &"x".repeat(2 * TEXT_MAX));
+    server.answers("500 Error", "text/plain", &"x".repeat(2 * MAX_BODY_BYTES));
     let reply = posting.post(&webhook(&url, &lines), post()).await.unwrap();
-    assert_eq!(reply.text, "x".repeat(TEXT_MAX), "a long response body is truncated");
+    assert_eq!(reply.text, "x".repeat(MAX_BODY_BYTES), "a long response body is truncated");
 
     let requests = server.requests.lock();
     let (head, content) = parts(&requests[0]);
@@ -72,7 +72,7 @@ async fn nothing_is_sent_to_a_server_that_fails_verification() {
     let server = WebServer::start(&["hook.test"]).await;
     let authorities = server.authorities.display();
     let other = WebServer::start(&["hook.test"]).await;
-    let posting = Posting::new(Arc::new(Names::default()));
+    let posting = HttpPoster::new(Arc::new(LocalhostResolver::default()));
     for (host, port, why) in [
         ("other.test", server.port, "the certificate is not for other.test but for hook.test"),
         // This certificate comes from a CA with the same name but a different key.
@@ -81,8 +81,8 @@ async fn nothing_is_sent_to_a_server_that_fails_verification() {
     ] {
         let url = format!("https://{host}:{port}/");
         let to = webhook(&url, &format!("http-webhook-ca-file {authorities}"));
-        let said = posting.post(&to, post()).await.unwrap_err();
-        assert!(said.contains(why), "{said}");
+        let result = posting.post(&to, post()).await.unwrap_err();
+        assert!(result.contains(why), "{result}");
     }
     assert!(server.requests.lock().is_empty() && other.requests.lock().is_empty());
 }
@@ -108,7 +108,7 @@ async fn slow_server(answer: Option<&'static str>) -> u16 {
 
 #[tokio::test]
 async fn the_timeout_applies_only_to_an_idle_server() {
-    let posting = Posting::new(Arc::new(Names::default()));
+    let posting = HttpPoster::new(Arc::new(LocalhostResolver::default()));
     let to = async |answer| {
         let port = slow_server(answer).await;
         webhook(&format!("http://127.0.0.1:{port}"), "http-webhook-io-timeout 1s")
@@ -117,6 +117,6 @@ async fn the_timeout_applies_only_to_an_idle_server() {
     let reply = posting.post(&to(Some(busy)).await, post()).await.unwrap();
     assert_eq!((reply.status, reply.retry_after), (503, Some(Duration::from_secs(120))));
     assert_eq!(reply.phrase, "503 Service Unavailable");
-    let said = posting.post(&to(None).await, post()).await;
-    assert_eq!(said, Err("no answer within 1 s".to_owned()));
+    let result = posting.post(&to(None).await, post()).await;
+    assert_eq!(result, Err("no answer within 1 s".to_owned()));
 }

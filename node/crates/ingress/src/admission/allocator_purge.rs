@@ -14,38 +14,38 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::memory::resident_bytes;
-use crate::context::Shared;
+use crate::context::IngressContext;
 
 /// Interval between checks. About 20 MiB can arrive in this time.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Checks memory usage periodically while large messages are being throttled, and purges if it is
 /// high.
-pub(crate) async fn watch(shared: Arc<Shared>) {
+pub(crate) async fn watch(shared: Arc<IngressContext>) {
     loop {
-        shared.admission.crowded().await;
-        let near = shared.config.load().server.max_bytes_in_flight / 16 * 11;
-        let look = move || resident_bytes().is_none_or(|used| used <= near) || trim();
+        shared.admission.memory_contended().await;
+        let threshold = shared.config.load().server.max_bytes_in_flight / 16 * 11;
+        let check = move || resident_bytes().is_none_or(|used| used <= threshold) || purge();
         // The blocking task fails only when the node is stopping.
-        if matches!(spawn_blocking(look).await, Ok(false)) {
+        if matches!(spawn_blocking(check).await, Ok(false)) {
             tracing::warn!("cannot return freed memory to the system early, memory usage may rise");
             return;
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Purges the free pages of all arenas by briefly setting `arena.<i>.dirty_decay_ms` to zero (see
 /// jemalloc(3)), since `arena.<i>.purge` cannot be called from safe code. Returns false if no arena
 /// was purged. Blocks.
-fn trim() -> bool {
+fn purge() -> bool {
     let mut has_worked = false;
     for arena in 0..arenas::narenas::read().unwrap_or_default() {
         let name = format!("arena.{arena}.dirty_decay_ms\0");
         let decay = name.name();
         // This fails for an arena that no thread has used yet.
-        let told = decay.read().and_then(|ms: isize| decay.write(0_isize).and(decay.write(ms)));
-        has_worked |= told.is_ok();
+        let purged = decay.read().and_then(|ms: isize| decay.write(0_isize).and(decay.write(ms)));
+        has_worked |= purged.is_ok();
     }
     has_worked
 }
@@ -62,7 +62,7 @@ mod tests {
         let kept_for = decay();
         drop(black_box(vec![vec![1_u8; 64 << 10]; 2048]));
         let before = resident_bytes().unwrap();
-        assert!(trim());
+        assert!(purge());
         let after = resident_bytes().unwrap();
         assert!(after + (64 << 20) < before, "{before} bytes, then {after}");
         assert_eq!(decay(), kept_for);

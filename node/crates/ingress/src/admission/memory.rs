@@ -10,14 +10,14 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
-use crate::context::Shared;
+use crate::context::IngressContext;
 
 /// Interval between measurements.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The latest memory measurement, and whether memory is too low to accept new messages.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryMonitor {
     is_short: AtomicBool,
     /// Whether the last measurement failed.
     is_unknown: AtomicBool,
@@ -40,7 +40,7 @@ impl Usage {
     }
 }
 
-impl Memory {
+impl MemoryMonitor {
     pub(crate) fn is_short(&self) -> bool {
         self.is_short.load(Ordering::Relaxed)
     }
@@ -54,7 +54,7 @@ impl Memory {
     /// Records a measurement. `max_percent` is the configured limit. If usage cannot be measured,
     /// memory is assumed to be sufficient; otherwise one stale measurement could block mail
     /// forever.
-    fn note(&self, usage: Option<Usage>, most: u32) {
+    fn record(&self, usage: Option<Usage>, max_percent: u32) {
         let was_unknown = self.is_unknown.swap(usage.is_none(), Ordering::Relaxed);
         let Some(usage) = usage else {
             self.is_short.store(false, Ordering::Relaxed);
@@ -66,7 +66,7 @@ impl Memory {
         self.used_bytes.store(usage.used_bytes, Ordering::Relaxed);
         self.total_bytes.store(usage.total_bytes, Ordering::Relaxed);
         let percent = usage.percent();
-        let is_short = percent > u64::from(most);
+        let is_short = percent > u64::from(max_percent);
         if self.is_short.swap(is_short, Ordering::Relaxed) == is_short {
             return;
         }
@@ -79,13 +79,13 @@ impl Memory {
 }
 
 /// Measures memory usage periodically.
-pub(crate) async fn watch(shared: Arc<Shared>) {
-    let mut every = tokio::time::interval(LOOK_EVERY);
+pub(crate) async fn watch(shared: Arc<IngressContext>) {
+    let mut every = tokio::time::interval(POLL_INTERVAL);
     loop {
         every.tick().await;
-        let most = shared.config.load().server.max_memory_percent;
+        let max_percent = shared.config.load().server.max_memory_percent;
         let usage = spawn_blocking(measure).await.ok().flatten();
-        shared.memory.note(usage, most);
+        shared.memory.record(usage, max_percent);
     }
 }
 
@@ -141,22 +141,22 @@ mod tests {
 
     #[test]
     fn usage_above_the_configured_percentage_is_a_shortage() {
-        let memory = Memory::default();
-        for (used_bytes, most, expected) in
+        let memory = MemoryMonitor::default();
+        for (used_bytes, max_percent, expected) in
             [(900, 90, false), (910, 90, true), (910, 91, false), (1000, 100, false)]
         {
-            memory.note(Some(Usage { used_bytes, total_bytes: 1000 }), most);
-            assert_eq!(memory.is_short(), expected, "{used_bytes} {most}");
+            memory.record(Some(Usage { used_bytes, total_bytes: 1000 }), max_percent);
+            assert_eq!(memory.is_short(), expected, "{used_bytes} {max_percent}");
             assert_eq!(memory.usage().used_bytes, used_bytes);
         }
     }
 
     #[test]
     fn a_failed_measurement_clears_the_shortage() {
-        let memory = Memory::default();
-        memory.note(Some(Usage { used_bytes: 950, total_bytes: 1000 }), 90);
+        let memory = MemoryMonitor::default();
+        memory.record(Some(Usage { used_bytes: 950, total_bytes: 1000 }), 90);
         assert!(memory.is_short());
-        memory.note(None, 90);
+        memory.record(None, 90);
         assert!(!memory.is_short());
     }
 }

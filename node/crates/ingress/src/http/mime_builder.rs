@@ -12,11 +12,11 @@ use mail_builder::headers::{Header, HeaderType};
 use mail_builder::mime::MimePart;
 
 use super::request::{Content, File, Mailbox};
-use super::response::Fault;
+use super::response::ApiError;
 
 /// Header fields that a request may not set directly, because they are generated from other request
 /// fields or would reveal blind copy recipients.
-const OWN_FIELDS: [&str; 9] = [
+const RESERVED_FIELDS: [&str; 9] = [
     "from",
     "to",
     "subject",
@@ -38,32 +38,34 @@ const ENCODED_LINE_BYTES: usize = 76;
 /// Builds the message except for the `To` field, which differs per recipient. The MIME boundaries
 /// are derived from `seed`, so the same request yields the same message and a duplicate submission
 /// can be detected.
-pub(super) fn text(content: &Content, seed: &str) -> Result<Vec<u8>, Fault> {
-    let from = content.from.as_ref().ok_or_else(|| Fault::missing("content.from"))?;
-    let subject = content.subject.as_deref().ok_or_else(|| Fault::missing("content.subject"))?;
+pub(super) fn build_message(content: &Content, seed: &str) -> Result<Vec<u8>, ApiError> {
+    let from = content.from.as_ref().ok_or_else(|| ApiError::missing("content.from"))?;
+    let subject = content.subject.as_deref().ok_or_else(|| ApiError::missing("content.subject"))?;
     let mut text = Vec::new();
-    put(&mut text, "From", &address("content.from", from)?);
-    put(&mut text, "Subject", &value(one_line("content.subject", subject)?));
+    write_field(&mut text, "From", &address("content.from", from)?);
+    write_field(&mut text, "Subject", &value(one_line("content.subject", subject)?));
     if let Some(to) = &content.reply_to {
-        put(&mut text, "Reply-To", &address("content.reply_to", &Mailbox::of(to))?);
+        write_field(&mut text, "Reply-To", &address("content.reply_to", &Mailbox::parse(to))?);
     }
     for (name, line) in &content.headers {
         let what = format!("content.headers.{name}");
         let has_name = |names: &[&str]| names.iter().any(|own| own.eq_ignore_ascii_case(name));
-        if !is_field_name(name) || has_name(&OWN_FIELDS) {
-            return Err(Fault::invalid(format!("{what} cannot be set")));
+        if !is_field_name(name) || has_name(&RESERVED_FIELDS) {
+            return Err(ApiError::invalid(format!("{what} cannot be set")));
         }
         if has_name(&ADDRESS_FIELDS) && !line.is_ascii() {
-            return Err(Fault::invalid(format!("{what} must be ASCII (RFC 2047 encodes names)")));
+            return Err(ApiError::invalid(format!(
+                "{what} must be ASCII (RFC 2047 encodes names)"
+            )));
         }
-        put(&mut text, name, &value(one_line(&what, line)?));
+        write_field(&mut text, name, &value(one_line(&what, line)?));
     }
     text.extend_from_slice(b"MIME-Version: 1.0\r\n");
     body(content, seed)?.write_part(&mut text);
     // Body lines are encoded before they reach the limit, but a long word in a header field cannot
     // be folded.
     if text.split(|byte| *byte == b'\n').any(|line| line.len() > MAX_LINE_BYTES + "\r".len()) {
-        return Err(Fault::invalid(format!(
+        return Err(ApiError::invalid(format!(
             "a header field contains a word of over {MAX_LINE_BYTES} bytes"
         )));
     }
@@ -71,9 +73,9 @@ pub(super) fn text(content: &Content, seed: &str) -> Result<Vec<u8>, Fault> {
 }
 
 /// The value of a recipient's `To` field, without the field name and the final CRLF.
-pub(super) fn to_field(receiver: &Mailbox) -> Result<String, Fault> {
+pub(super) fn to_field(receiver: &Mailbox) -> Result<String, ApiError> {
     let what = "recipients[].address";
-    let shown = receiver.header_to.as_deref().map(Mailbox::of);
+    let shown = receiver.header_to.as_deref().map(Mailbox::parse);
     let address = address(what, shown.as_ref().unwrap_or(receiver))?;
     let mut field = Vec::new();
     address.write_header(&mut field, "To: ".len());
@@ -81,7 +83,7 @@ pub(super) fn to_field(receiver: &Mailbox) -> Result<String, Fault> {
     Ok(field.strip_suffix("\r\n").unwrap_or(&field).to_owned())
 }
 
-fn put(text: &mut Vec<u8>, name: &str, value: &impl Header) {
+fn write_field(text: &mut Vec<u8>, name: &str, value: &impl Header) {
     text.extend_from_slice(name.as_bytes());
     text.extend_from_slice(b": ");
     value.write_header(text, name.len() + ": ".len());
@@ -93,34 +95,35 @@ fn value(line: &str) -> HeaderType<'_> {
     if line.is_ascii() { Raw::new(line).into() } else { Text::new(line).into() }
 }
 
-fn address<'a>(what: &str, mailbox: &'a Mailbox) -> Result<Address<'a>, Fault> {
+fn address<'a>(what: &str, mailbox: &'a Mailbox) -> Result<Address<'a>, ApiError> {
     let email = convoy_message::address::Address::parse(&mailbox.email)
-        .map_err(|error| Fault::invalid(format!("{what}: {error}")))?;
+        .map_err(|error| ApiError::invalid(format!("{what}: {error}")))?;
     let name = mailbox.name.as_deref().map(|name| one_line(what, name)).transpose()?;
     Ok(Address::new_address(name, email.standard().into_owned()))
 }
 
 /// Rejects control characters, to prevent header injection.
-fn one_line<'a>(what: &str, text: &'a str) -> Result<&'a str, Fault> {
+fn one_line<'a>(what: &str, text: &'a str) -> Result<&'a str, ApiError> {
     if text.chars().any(|c| c.is_control() && c != '\t') {
-        return Err(Fault::invalid(format!(
+        return Err(ApiError::invalid(format!(
             "{what} contains a line break or another control character"
         )));
     }
     Ok(text)
 }
 
-fn body<'a>(content: &'a Content, seed: &str) -> Result<MimePart<'a>, Fault> {
+fn body<'a>(content: &'a Content, seed: &str) -> Result<MimePart<'a>, ApiError> {
     let plain = content.text.as_deref().map(|text| MimePart::new("text/plain", text));
     let mut html = content.html.as_deref().map(|html| MimePart::new("text/html", html));
     if !content.inline_images.is_empty() {
-        let text = html.take().ok_or_else(|| Fault::missing("content.html with inline_images"))?;
+        let text =
+            html.take().ok_or_else(|| ApiError::missing("content.html with inline_images"))?;
         let mut parts = vec![text];
         for image in &content.inline_images {
             let what = "content.inline_images[].name";
             let name = one_line(what, &image.name)?;
             if !name.is_ascii() || name.contains(['<', '>']) {
-                return Err(Fault::invalid(format!("{what} must be ASCII without < and >")));
+                return Err(ApiError::invalid(format!("{what} must be ASCII without < and >")));
             }
             parts.push(file("content.inline_images[]", image)?.inline().cid(name));
         }
@@ -129,7 +132,7 @@ fn body<'a>(content: &'a Content, seed: &str) -> Result<MimePart<'a>, Fault> {
     let readable = match (plain, html) {
         (Some(plain), Some(html)) => multipart("multipart/alternative", seed, vec![plain, html]),
         (Some(only), None) | (None, Some(only)) => only,
-        (None, None) => return Err(Fault::missing("content.text or content.html")),
+        (None, None) => return Err(ApiError::missing("content.text or content.html")),
     };
     if content.attachments.is_empty() {
         return Ok(readable);
@@ -143,13 +146,13 @@ fn body<'a>(content: &'a Content, seed: &str) -> Result<MimePart<'a>, Fault> {
 
 /// Builds the MIME part for a file. It stays in base64 even if it is text, so that its line endings
 /// are preserved.
-fn file<'a>(what: &str, file: &'a File) -> Result<MimePart<'a>, Fault> {
+fn file<'a>(what: &str, file: &'a File) -> Result<MimePart<'a>, ApiError> {
     if let Err(error) = STANDARD.decode(&file.data) {
-        return Err(Fault::invalid(format!("{what}.data: {error}")));
+        return Err(ApiError::invalid(format!("{what}.data: {error}")));
     }
     let kind = one_line(&format!("{what}.type"), &file.kind)?;
     if !kind.is_ascii() || !kind.contains('/') {
-        return Err(Fault::invalid(format!("{what}.type is not a media type")));
+        return Err(ApiError::invalid(format!("{what}.type is not a media type")));
     }
     let lines: Vec<&[u8]> = file.data.as_bytes().chunks(ENCODED_LINE_BYTES).collect();
     Ok(MimePart::new(kind, lines.join(b"\r\n".as_slice())).transfer_encoding("base64"))

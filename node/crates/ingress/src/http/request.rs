@@ -20,7 +20,7 @@ pub(super) struct Request {
     #[serde(default)]
     pub(super) options: Options,
     #[serde(deserialize_with = "list")]
-    pub(super) recipients: Vec<Receiver>,
+    pub(super) recipients: Vec<RequestRecipient>,
     /// The envelope sender for recipients that do not specify their own.
     pub(super) return_path: Option<String>,
     /// The job id.
@@ -43,7 +43,7 @@ pub(super) struct Options {
 /// A recipient of the message.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with `address`")]
-pub(super) struct Receiver {
+pub(super) struct RequestRecipient {
     pub(super) address: Mailbox,
     /// The envelope sender for this recipient.
     pub(super) return_path: Option<String>,
@@ -95,7 +95,7 @@ pub(super) struct Mailbox {
 
 impl Mailbox {
     /// Parses `a@b.example` or `Ann <a@b.example>`.
-    pub(super) fn of(text: &str) -> Self {
+    pub(super) fn parse(text: &str) -> Self {
         let parts = text.trim().strip_suffix('>').and_then(|text| text.rsplit_once('<'));
         let Some((name, email)) = parts else {
             return Self { email: text.trim().to_owned(), ..Self::default() };
@@ -108,22 +108,22 @@ impl Mailbox {
 
 impl<'de> Deserialize<'de> for Mailbox {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(TextOrObject)
+        deserializer.deserialize_any(MailboxVisitor)
     }
 }
 
 /// The object form of an address.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Named {
+struct MailboxObject {
     email: String,
     name: Option<String>,
     header_to: Option<String>,
 }
 
-struct TextOrObject;
+struct MailboxVisitor;
 
-impl<'de> Visitor<'de> for TextOrObject {
+impl<'de> Visitor<'de> for MailboxVisitor {
     type Value = Mailbox;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -131,11 +131,12 @@ impl<'de> Visitor<'de> for TextOrObject {
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Mailbox, E> {
-        Ok(Mailbox::of(text))
+        Ok(Mailbox::parse(text))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Mailbox, A::Error> {
-        let Named { email, name, header_to } = Named::deserialize(MapAccessDeserializer::new(map))?;
+        let MailboxObject { email, name, header_to } =
+            MailboxObject::deserialize(MapAccessDeserializer::new(map))?;
         Ok(Mailbox { email, name: name.filter(|name| !name.is_empty()), header_to })
     }
 }
@@ -145,13 +146,13 @@ where
     D: Deserializer<'de>,
     T: Deserialize<'de>,
 {
-    deserializer.deserialize_seq(Items(PhantomData))
+    deserializer.deserialize_seq(BoundedListVisitor(PhantomData))
 }
 
 /// A visitor for a list that stops parsing when the list gets too long.
-struct Items<T>(PhantomData<T>);
+struct BoundedListVisitor<T>(PhantomData<T>);
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for Items<T> {
+impl<'de, T: Deserialize<'de>> Visitor<'de> for BoundedListVisitor<T> {
     type Value = Vec<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -173,13 +174,13 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Items<T> {
 fn fields<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<String, String>, D::Error> {
-    deserializer.deserialize_map(Fields)
+    deserializer.deserialize_map(BoundedMapVisitor)
 }
 
 /// A visitor for an object with arbitrary keys that stops parsing when there are too many.
-struct Fields;
+struct BoundedMapVisitor;
 
-impl<'de> Visitor<'de> for Fields {
+impl<'de> Visitor<'de> for BoundedMapVisitor {
     type Value = BTreeMap<String, String>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 /// Maximum number of errors in a response, and maximum characters of each. With these limits a
 /// response fits in the socket's send buffer, so the server never waits for a client that does not
 /// read.
-const MAX_FAULTS: usize = 20;
+const MAX_ERRORS: usize = 20;
 const MAX_CHARS: usize = 300;
 
 /// Why a request or a recipient is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Fault {
+pub(super) struct ApiError {
     /// A fixed text for this kind of error.
     pub(super) message: &'static str,
     /// The details of this particular error.
@@ -25,7 +25,7 @@ pub(super) struct Fault {
     pub(super) code: u16,
 }
 
-impl Fault {
+impl ApiError {
     /// An error for a field with an invalid format or value.
     pub(super) fn invalid(description: impl Into<String>) -> Self {
         let message = "invalid data format/type";
@@ -45,40 +45,40 @@ impl Fault {
     }
 
     fn list(all: &[Self]) -> Value {
-        all.iter().take(MAX_FAULTS).map(Self::json).collect()
+        all.iter().take(MAX_ERRORS).map(Self::json).collect()
     }
 }
 
 /// A response to be sent to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Answer {
+pub(super) struct ApiResponse {
     pub(super) status: StatusCode,
     /// The JSON body.
     pub(super) text: String,
 }
 
-impl Answer {
+impl ApiResponse {
     /// The response for a stored message.
-    pub(super) fn stored(id: MessageId, accepted: usize, rejected: &[Fault]) -> Self {
+    pub(super) fn stored(id: MessageId, accepted: usize, rejected: &[ApiError]) -> Self {
         let mut results = json!({
             "total_accepted_recipients": accepted,
             "total_rejected_recipients": rejected.len(),
             "id": id.to_string(),
         });
         if !rejected.is_empty() {
-            results["rcpt_to_errors"] = Fault::list(rejected);
+            results["rcpt_to_errors"] = ApiError::list(rejected);
         }
         Self { status: StatusCode::OK, text: json!({ "results": results }).to_string() }
     }
 
     /// The response for a rejected or invalid request.
-    pub(super) fn refused(status: StatusCode, faults: &[Fault]) -> Self {
-        Self { status, text: json!({ "errors": Fault::list(faults) }).to_string() }
+    pub(super) fn refused(status: StatusCode, faults: &[ApiError]) -> Self {
+        Self { status, text: json!({ "errors": ApiError::list(faults) }).to_string() }
     }
 
     /// Converts an SMTP rejection into a response. A transient reply becomes status 503, which the
     /// client may retry.
-    pub(super) fn refused_by(reply: &Reply) -> Self {
+    pub(super) fn from_reply(reply: &Reply) -> Self {
         let mut line = BytesMut::new();
         reply.write(&mut line);
         let (status, message) = match reply.is_transient() {
@@ -86,10 +86,10 @@ impl Answer {
             false => (StatusCode::BAD_REQUEST, "not accepted"),
         };
         let description = String::from_utf8_lossy(&line).trim_end().to_owned();
-        Self::refused(status, &[Fault { message, description, code: reply.code() }])
+        Self::refused(status, &[ApiError { message, description, code: reply.code() }])
     }
 
-    pub(super) fn response(self) -> Response<Full<Bytes>> {
+    pub(super) fn into_http(self) -> Response<Full<Bytes>> {
         let mut response = Response::new(Full::new(Bytes::from(self.text)));
         *response.status_mut() = self.status;
         let headers = response.headers_mut();

@@ -6,30 +6,30 @@ use convoy_smtp::server::{HEADROOM_BYTES, Incoming as Letter};
 use super::*;
 
 /// Parses a request with `lines` as the content of `<source {transmissions-api}>`.
-fn read(lines: &str, json: &str) -> Result<Transmission, Vec<Fault>> {
+fn read(lines: &str, json: &str) -> Result<Transmission, Vec<ApiError>> {
     let text = format!("host-name mx.example\n<source {{transmissions-api}}>\n{lines}</source>\n");
     let config = Config::from_text(&text).unwrap();
     let (protocol, cipher) = ("TLSv1.3".to_owned(), "C".to_owned());
-    let terms = Terms {
-        settings: Arc::new(source(&config, IpAddr::from([192, 0, 2, 1]))),
+    let terms = RequestParser {
+        settings: Arc::new(api_source_settings(&config, IpAddr::from([192, 0, 2, 1]))),
         greeting: Greeting { name: "[192.0.2.1]".to_owned(), esmtp: true },
         tls: Tls { protocol, cipher, client_certificate: None, certificate_user: None },
         max_bytes: 10_000,
     };
-    terms.read(json.as_bytes())
+    terms.parse(json.as_bytes())
 }
 
 /// The sender, recipients and content of each message.
-fn messages(posting: &Posting) -> Vec<(String, Vec<String>, String)> {
-    let shown = |letter: &Letter| {
-        let recipients = letter.recipients.iter().map(|rcpt| rcpt.address.to_string()).collect();
-        let text = String::from_utf8(letter.body[HEADROOM_BYTES..].to_vec()).unwrap();
-        (letter.mail.path.to_string(), recipients, text)
+fn messages(posting: &MessageOrBatch) -> Vec<(String, Vec<String>, String)> {
+    let shown = |incoming: &Letter| {
+        let recipients = incoming.recipients.iter().map(|rcpt| rcpt.address.to_string()).collect();
+        let text = String::from_utf8(incoming.body[HEADROOM_BYTES..].to_vec()).unwrap();
+        (incoming.mail.path.to_string(), recipients, text)
     };
     match posting {
-        Posting::Whole(letter) => vec![shown(letter)],
-        Posting::Each(batch) => {
-            let terms = merge::Terms { date: String::new(), expands_undefined: false };
+        MessageOrBatch::Whole(incoming) => vec![shown(incoming)],
+        MessageOrBatch::Each(batch) => {
+            let terms = merge::ExpandOptions { date: String::new(), expands_undefined: false };
             let message = |one| shown(&batch.message(one, &terms, 0));
             batch.recipients.iter().map(message).collect()
         }
@@ -50,8 +50,10 @@ fn a_raw_message_is_one_message_for_all_recipients() {
     let text = "Subject: x\r\n\r\nhello [name]\r\n".to_owned();
     let expected = [("s@z.example".to_owned(), recipients, text)];
     assert_eq!(messages(&transmission.posting), expected);
-    let Posting::Whole(letter) = &transmission.posting else { panic!("expected a single message") };
-    assert_eq!(letter.choices.job.as_deref(), Some("spring"));
+    let MessageOrBatch::Whole(incoming) = &transmission.posting else {
+        panic!("expected a single message")
+    };
+    assert_eq!(incoming.choices.job.as_deref(), Some("spring"));
     assert_eq!((transmission.accepted, transmission.rejected.len()), (2, 0));
 }
 
@@ -123,8 +125,8 @@ fn invalid_recipients_are_skipped() {
     let transmission = read("", &json(r#"{"address": "a@"}, {"address": "b@x.example"}"#)).unwrap();
     assert_eq!((transmission.accepted, transmission.rejected.len()), (1, 1));
     assert_eq!(messages(&transmission.posting)[0].1, ["b@x.example"]);
-    for nobody in ["", r#"{"address": "a@"}"#] {
-        let faults = read("", &json(nobody)).unwrap_err();
+    for invalid in ["", r#"{"address": "a@"}"#] {
+        let faults = read("", &json(invalid)).unwrap_err();
         assert_eq!(faults[0].code, 1400, "{faults:?}");
     }
     let faults = read("", &json(r#""a@x.example""#)).unwrap_err();
@@ -171,25 +173,25 @@ fn a_source_may_let_clients_choose_a_virtual_mta() {
     let json = r#"{"recipients": [{"address": "a@x.example"}], "options": {"ip_pool": "fast"},
         "content": {"from": "a@z.example", "subject": "x", "text": "y"}}"#;
     let transmission = read("process-x-virtual-mta yes\n", json).unwrap();
-    let Posting::Each(batch) = transmission.posting else {
+    let MessageOrBatch::Each(batch) = transmission.posting else {
         panic!("a message without Message-ID must become a batch")
     };
-    let terms = merge::Terms { date: String::new(), expands_undefined: false };
-    let letter = batch.message(&batch.recipients[0], &terms, 0);
-    assert_eq!(letter.choices.vmta.as_deref(), Some("fast"));
+    let terms = merge::ExpandOptions { date: String::new(), expands_undefined: false };
+    let incoming = batch.message(&batch.recipients[0], &terms, 0);
+    assert_eq!(incoming.choices.vmta.as_deref(), Some("fast"));
 }
 
 #[test]
 fn responses_use_the_sparkpost_format() {
     let id = MessageId(7);
-    let fault = Fault::missing("x");
-    let stored = Answer::stored(id, 2, std::slice::from_ref(&fault));
+    let fault = ApiError::missing("x");
+    let stored = ApiResponse::stored(id, 2, std::slice::from_ref(&fault));
     let value: serde_json::Value = serde_json::from_str(&stored.text).unwrap();
     let results = &value["results"];
     assert_eq!(results["total_accepted_recipients"], 2);
     assert_eq!(results["id"], id.to_string());
     assert_eq!(results["rcpt_to_errors"][0]["code"], "1400");
-    let refused = Answer::refused_by(&Reply::new(452, 3, 1, "full"));
+    let refused = ApiResponse::from_reply(&Reply::new(452, 3, 1, "full"));
     assert_eq!(refused.status, StatusCode::SERVICE_UNAVAILABLE);
     let expected = r#"{"errors":[{"code":"452","description":"452 4.3.1 full","message":"not accepted now"}]}"#;
     assert_eq!(refused.text, expected);
@@ -214,7 +216,7 @@ fn addresses_in_the_header_may_need_smtputf8() {
                 "subject": "ü", "text": "ü", "reply_to": "{reply_to}"}}}}"#
         );
         let posting = read("allow-smtputf8 yes\n", &json).unwrap().posting;
-        let Posting::Each(batch) = posting else {
+        let MessageOrBatch::Each(batch) = posting else {
             panic!("a message without Message-ID must become a batch")
         };
         assert_eq!(batch.mail.smtputf8, needed, "{reply_to}");

@@ -10,14 +10,14 @@ use convoy_message::address::{Address, ReversePath};
 use convoy_message::esmtp_params::{BodyType, Notify};
 use convoy_message::headers::Headers;
 use convoy_smtp::command::{MailFrom, RcptTo};
-use convoy_smtp::merge::{Batch, Personal, Posting, Variables, with_return_paths};
-use convoy_smtp::server::{Choices, Greeting, HEADROOM_BYTES, Incoming, Tls};
+use convoy_smtp::merge::{Batch, MergeRecipient, MessageOrBatch, Variables, apply_verp};
+use convoy_smtp::server::{Greeting, HEADROOM_BYTES, Incoming, MessageOverrides, Tls};
 use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 
 use super::mime_builder;
-use super::request::{Content, MAX_ITEMS, Mailbox, Options, Receiver, Request};
-use super::response::Fault;
+use super::request::{Content, MAX_ITEMS, Mailbox, Options, Request, RequestRecipient};
+use super::response::ApiError;
 use crate::pickup::parser::push_lines;
 
 /// Maximum characters in a job id or virtual MTA name.
@@ -28,7 +28,7 @@ const SEED_BYTES: usize = 16;
 const TO: &str = "to";
 
 /// Parses requests, using the connection's details and source settings.
-pub(super) struct Terms {
+pub(super) struct RequestParser {
     pub(super) settings: Arc<SourceSettings>,
     pub(super) greeting: Greeting,
     pub(super) tls: Tls,
@@ -39,15 +39,15 @@ pub(super) struct Terms {
 /// A parsed request.
 #[derive(Debug)]
 pub(super) struct Transmission {
-    pub(super) posting: Posting,
+    pub(super) posting: MessageOrBatch,
     /// The number of accepted recipients.
     pub(super) accepted: usize,
     /// The errors of the rejected recipients.
-    pub(super) rejected: Vec<Fault>,
+    pub(super) rejected: Vec<ApiError>,
 }
 
 /// A recipient that passed validation.
-struct Reader {
+struct ValidRecipient {
     rcpt: RcptTo,
     /// The recipient's own envelope sender, if given.
     sender: Option<ReversePath>,
@@ -56,31 +56,31 @@ struct Reader {
 }
 
 /// Message data, preceded by headroom for trace fields.
-struct Letter {
+struct MessageData {
     body: BytesMut,
     /// Whether the message was built from fields, and so still needs a `To` field.
-    is_made: bool,
+    is_built: bool,
 }
 
-impl Terms {
+impl RequestParser {
     /// Parses a complete request body.
-    pub(super) fn read(&self, json: impl AsRef<[u8]>) -> Result<Transmission, Vec<Fault>> {
+    pub(super) fn parse(&self, json: impl AsRef<[u8]>) -> Result<Transmission, Vec<ApiError>> {
         let request: Request = serde_json::from_slice(json.as_ref())
-            .map_err(|error| vec![Fault::invalid(error.to_string())])?;
+            .map_err(|error| vec![ApiError::invalid(error.to_string())])?;
         let seed = seed(json.as_ref());
         // Free the JSON early: the parsed request is a second copy of the content, and the message
         // will be a third.
         drop(json);
         let Request { options, recipients, return_path, campaign_id, content } = request;
-        self.check(&options).map_err(|fault| vec![fault])?;
+        self.check_options(&options).map_err(|fault| vec![fault])?;
         let most = self.settings.max_rcpt_per_message.and_then(|most| usize::try_from(most).ok());
         let most = most.map_or(MAX_ITEMS, |most| most.min(MAX_ITEMS));
         if recipients.len() > most {
-            return Err(vec![Fault::invalid(format!("there are more than {most} recipients"))]);
+            return Err(vec![ApiError::invalid(format!("there are more than {most} recipients"))]);
         }
-        let (readers, rejected) = readers(&recipients, content.email_rfc822.is_none());
+        let (readers, rejected) = validate_recipients(&recipients, content.email_rfc822.is_none());
         if readers.is_empty() {
-            let none = Fault::missing("at least one valid recipient");
+            let none = ApiError::missing("at least one valid recipient");
             return Err(std::iter::once(none).chain(rejected).collect());
         }
         let accepted = readers.len();
@@ -88,7 +88,7 @@ impl Terms {
         let path = return_path.as_deref().or(author);
         let choices = choices(&options, campaign_id);
         let posting = choices.and_then(|choices| {
-            let letter = letter(&seed, &content)?;
+            let letter = message_data(&seed, &content)?;
             let utf8 = options.smtputf8 || letter.has_utf8_addresses();
             let mail = self.mail(path, &readers, utf8)?;
             self.posting(mail, readers, choices, letter)
@@ -98,37 +98,42 @@ impl Terms {
     }
 
     /// Rejects options that are unsupported or not enabled.
-    fn check(&self, options: &Options) -> Result<(), Fault> {
+    fn check_options(&self, options: &Options) -> Result<(), ApiError> {
         if options.open_tracking || options.click_tracking {
-            return Err(Fault::invalid(
+            return Err(ApiError::invalid(
                 "options.open_tracking and click_tracking can only be false",
             ));
         }
         if options.ip_pool.is_some() && !self.settings.process_x_virtual_mta {
-            return Err(Fault::invalid("options.ip_pool needs process-x-virtual-mta yes"));
+            return Err(ApiError::invalid("options.ip_pool needs process-x-virtual-mta yes"));
         }
         Ok(())
     }
 
     /// Builds the equivalent of the `MAIL FROM` command and its parameters.
-    fn mail(&self, path: Option<&str>, readers: &[Reader], utf8: bool) -> Result<MailFrom, Fault> {
+    fn mail(
+        &self,
+        path: Option<&str>,
+        readers: &[ValidRecipient],
+        utf8: bool,
+    ) -> Result<MailFrom, ApiError> {
         let own = || readers.iter().map(|reader| reader.sender.clone()).collect::<Option<Vec<_>>>();
         let path = match path {
             Some(path) => ReversePath::parse(path)
-                .map_err(|error| Fault::invalid(format!("return_path: {error}")))?,
+                .map_err(|error| ApiError::invalid(format!("return_path: {error}")))?,
             // Without a common return path, every recipient must have its own.
             None => own().and_then(|mut all| all.pop()).ok_or_else(|| {
-                Fault::missing("return_path, for the request or for each recipient,")
+                ApiError::missing("return_path, for the request or for each recipient,")
             })?,
         };
-        let is_ascii = |reader: &Reader| {
+        let is_ascii = |reader: &ValidRecipient| {
             let sender = reader.sender.as_ref();
             let addresses = reader.rcpt.address.is_ascii() && reader.to.is_ascii();
             addresses && sender.is_none_or(ReversePath::is_ascii)
         };
         let smtputf8 = utf8 || !path.is_ascii() || !readers.iter().all(is_ascii);
         if smtputf8 && !self.settings.allow_smtputf8 {
-            return Err(Fault::invalid("UTF-8 in addresses and headers needs allow-smtputf8"));
+            return Err(ApiError::invalid("UTF-8 in addresses and headers needs allow-smtputf8"));
         }
         Ok(MailFrom {
             path,
@@ -147,29 +152,29 @@ impl Terms {
     fn posting(
         &self,
         mut mail: MailFrom,
-        readers: Vec<Reader>,
-        choices: Choices,
-        letter: Letter,
-    ) -> Result<Posting, Fault> {
+        readers: Vec<ValidRecipient>,
+        choices: MessageOverrides,
+        letter: MessageData,
+    ) -> Result<MessageOrBatch, ApiError> {
         let text = &letter.body[HEADROOM_BYTES..];
         if text.len() as u64 > self.max_bytes {
             let description = format!("the message has more than {} bytes", self.max_bytes);
-            return Err(Fault { message: "message too big", description, code: 552 });
+            return Err(ApiError { message: "message too big", description, code: 552 });
         }
         if !text.is_ascii() {
             mail.body = BodyType::EightBitMime;
         }
         let is_named = Headers::first(text, "message-id").is_some();
-        let is_same = !letter.is_made || readers.iter().all(|reader| reader.to == readers[0].to);
+        let is_same = !letter.is_built || readers.iter().all(|reader| reader.to == readers[0].to);
         let has_paths = readers.iter().any(|reader| reader.sender.is_some());
         let is_apart = has_paths || self.settings.verp_default && readers.len() > 1;
         // A message without a Message-ID is stored as a batch, because duplicates are detected for
         // batches even without one.
         if !is_same || is_apart || readers.len() == 1 && !is_named {
-            return self.each(mail, readers, &choices, letter, is_same);
+            return self.build_batch(mail, readers, &choices, letter, is_same);
         }
         let body =
-            if letter.is_made { letter.addressed(&readers[0].to, false) } else { letter.body };
+            if letter.is_built { letter.with_to_field(&readers[0].to, false) } else { letter.body };
         let incoming = Incoming {
             greeting: self.greeting.clone(),
             settings: Arc::clone(&self.settings),
@@ -180,25 +185,25 @@ impl Terms {
             choices,
             body,
         };
-        Ok(with_return_paths(Box::new(incoming)))
+        Ok(apply_verp(Box::new(incoming)))
     }
 
-    fn each(
+    fn build_batch(
         &self,
         mail: MailFrom,
-        readers: Vec<Reader>,
-        choices: &Choices,
-        letter: Letter,
+        readers: Vec<ValidRecipient>,
+        choices: &MessageOverrides,
+        letter: MessageData,
         is_same: bool,
-    ) -> Result<Posting, Fault> {
-        let has_names = letter.is_made && !is_same;
-        let mut body = match (letter.is_made, is_same) {
+    ) -> Result<MessageOrBatch, ApiError> {
+        let has_names = letter.is_built && !is_same;
+        let mut body = match (letter.is_built, is_same) {
             (false, _) => letter.body,
-            (true, true) => letter.addressed(&readers[0].to, false),
-            (true, false) => letter.addressed(&format!("[{TO}]"), true),
+            (true, true) => letter.with_to_field(&readers[0].to, false),
+            (true, false) => letter.with_to_field(&format!("[{TO}]"), true),
         };
-        let personal = |reader: Reader| {
-            let wrong = |error: &dyn ToString| Fault::invalid(error.to_string());
+        let personal = |reader: ValidRecipient| {
+            let wrong = |error: &dyn ToString| ApiError::invalid(error.to_string());
             let sender = reader.sender.map(|path| path.to_string());
             let given = [
                 ("*from", sender),
@@ -209,15 +214,16 @@ impl Terms {
             let given = given.into_iter().filter_map(|(name, value)| Some((name, value?)));
             let variables = Variables::of(given).map_err(|error| wrong(&error))?;
             let verp = self.settings.verp_default;
-            let named = Personal::new(&mail, verp, reader.rcpt.clone(), variables.clone());
+            let named = MergeRecipient::new(&mail, verp, reader.rcpt.clone(), variables.clone());
             // As over SMTP, VERP is skipped if the return path would get too long.
-            let personal = named.or_else(|_| Personal::new(&mail, false, reader.rcpt, variables));
+            let personal =
+                named.or_else(|_| MergeRecipient::new(&mail, false, reader.rcpt, variables));
             personal.map_err(|error| wrong(&error))
         };
-        let recipients: Vec<Personal> =
+        let recipients: Vec<MergeRecipient> =
             readers.into_iter().map(personal).collect::<Result<_, _>>()?;
         let text = body.split_off(HEADROOM_BYTES).freeze();
-        Ok(Posting::Each(Box::new(Batch {
+        Ok(MessageOrBatch::Each(Box::new(Batch {
             greeting: self.greeting.clone(),
             settings: Arc::clone(&self.settings),
             tls: Some(self.tls.clone()),
@@ -230,16 +236,16 @@ impl Terms {
     }
 }
 
-impl Letter {
+impl MessageData {
     /// Whether a generated header has non-ASCII addresses. All other non-ASCII text in it is
     /// encoded.
     fn has_utf8_addresses(&self) -> bool {
-        self.is_made && !Headers::parse(&self.body[HEADROOM_BYTES..]).section().is_ascii()
+        self.is_built && !Headers::parse(&self.body[HEADROOM_BYTES..]).section().is_ascii()
     }
 
     /// Returns the message with a `To` field prepended. If the field is a merge variable, brackets
     /// in the rest of the message are escaped.
-    fn addressed(&self, to: &str, has_names: bool) -> BytesMut {
+    fn with_to_field(&self, to: &str, has_names: bool) -> BytesMut {
         let text = &self.body[HEADROOM_BYTES..];
         let mut body = BytesMut::with_capacity(self.body.len() + to.len() + 64);
         body.resize(HEADROOM_BYTES, 0);
@@ -261,10 +267,13 @@ impl Letter {
 }
 
 /// Splits the recipients into valid ones and the errors of the others.
-fn readers(recipients: &[Receiver], is_made: bool) -> (Vec<Reader>, Vec<Fault>) {
+fn validate_recipients(
+    recipients: &[RequestRecipient],
+    is_made: bool,
+) -> (Vec<ValidRecipient>, Vec<ApiError>) {
     let (mut readers, mut rejected) = (Vec::with_capacity(recipients.len()), Vec::new());
     for receiver in recipients {
-        match reader(receiver, is_made) {
+        match validate_recipient(receiver, is_made) {
             Ok(reader) => readers.push(reader),
             Err(fault) => rejected.push(fault),
         }
@@ -272,12 +281,15 @@ fn readers(recipients: &[Receiver], is_made: bool) -> (Vec<Reader>, Vec<Fault>) 
     (readers, rejected)
 }
 
-fn reader(receiver: &Receiver, is_made: bool) -> Result<Reader, Fault> {
+fn validate_recipient(
+    receiver: &RequestRecipient,
+    is_made: bool,
+) -> Result<ValidRecipient, ApiError> {
     let Mailbox { email, .. } = &receiver.address;
-    let wrong = |error| Fault::invalid(format!("recipient {email}: {error}"));
+    let wrong = |error| ApiError::invalid(format!("recipient {email}: {error}"));
     let address = Address::parse(email).map_err(wrong)?;
     let sender = receiver.return_path.as_deref().map(ReversePath::parse);
-    Ok(Reader {
+    Ok(ValidRecipient {
         rcpt: RcptTo { address, notify: Notify::Unspecified, orcpt: None },
         sender: sender.transpose().map_err(wrong)?,
         to: if is_made { mime_builder::to_field(&receiver.address)? } else { String::new() },
@@ -285,9 +297,12 @@ fn reader(receiver: &Receiver, is_made: bool) -> Result<Reader, Fault> {
 }
 
 /// Builds the message data, with every line ending in CRLF.
-fn letter(seed: &str, content: &Content) -> Result<Letter, Fault> {
+fn message_data(seed: &str, content: &Content) -> Result<MessageData, ApiError> {
     let Some(whole) = &content.email_rfc822 else {
-        return Ok(Letter { body: lines(&mime_builder::text(content, seed)?)?, is_made: true });
+        return Ok(MessageData {
+            body: normalize_lines(&mime_builder::build_message(content, seed)?)?,
+            is_built: true,
+        });
     };
     let others = [&content.text, &content.html, &content.subject, &content.reply_to];
     let has_pieces = others.iter().any(|piece| piece.is_some())
@@ -296,17 +311,17 @@ fn letter(seed: &str, content: &Content) -> Result<Letter, Fault> {
         || !content.attachments.is_empty()
         || !content.inline_images.is_empty();
     if has_pieces {
-        return Err(Fault::invalid(
+        return Err(ApiError::invalid(
             "content.email_rfc822 cannot be combined with other content fields",
         ));
     }
-    Ok(Letter { body: lines(whole.as_bytes())?, is_made: false })
+    Ok(MessageData { body: normalize_lines(whole.as_bytes())?, is_built: false })
 }
 
-fn lines(text: &[u8]) -> Result<BytesMut, Fault> {
+fn normalize_lines(text: &[u8]) -> Result<BytesMut, ApiError> {
     let mut body = BytesMut::with_capacity(HEADROOM_BYTES + text.len() + text.len() / 16);
     body.resize(HEADROOM_BYTES, 0);
-    push_lines(&mut body, text, false).map_err(|fault| Fault::invalid(fault.to_string()))?;
+    push_lines(&mut body, text, false).map_err(|fault| ApiError::invalid(fault.to_string()))?;
     Ok(body)
 }
 
@@ -316,17 +331,17 @@ fn seed(json: &[u8]) -> String {
 }
 
 /// Validates and returns the job id and virtual MTA named in the request.
-fn choices(options: &Options, job: Option<String>) -> Result<Choices, Fault> {
+fn choices(options: &Options, job: Option<String>) -> Result<MessageOverrides, ApiError> {
     let given = |what: &str, name: Option<String>| {
         let name = name.filter(|name| !name.is_empty());
         let is_bad = |name: &String| {
             name.chars().count() > MAX_NAME_CHARS || name.chars().any(char::is_control)
         };
         match name.as_ref().is_some_and(is_bad) {
-            true => Err(Fault::invalid(format!("{what} is too long or has control characters"))),
+            true => Err(ApiError::invalid(format!("{what} is too long or has control characters"))),
             false => Ok(name),
         }
     };
     let vmta = given("options.ip_pool", options.ip_pool.clone())?;
-    Ok(Choices { vmta, job: given("campaign_id", job)?, ..Choices::default() })
+    Ok(MessageOverrides { vmta, job: given("campaign_id", job)?, ..MessageOverrides::default() })
 }

@@ -15,33 +15,33 @@ use convoy_base::id::MessageId;
 use convoy_config::settings::Pickup;
 use rustix::fs::{Access, Mode, OFlags, access};
 
-use super::watch::Stamp;
+use super::watch::FileStamp;
 
 /// The mode of a copied file. It is private because it may contain any user's mail.
-const PRIVATE: u32 = 0o600;
+const PRIVATE_MODE: u32 = 0o600;
 /// The sticky bit: only the owner of a file or of its directory may remove the file.
 const STICKY: u32 = 0o1000;
 
 /// Why a file was not imported.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Trouble {
+pub(super) enum ImportError {
     /// The file is permanently invalid.
-    Bad(String),
+    Invalid(String),
     /// A problem with this file must be resolved first; retry later.
-    PutOff(String),
+    RetryLater(String),
     /// The file is being written, has disappeared or must wait briefly; retry soon.
-    Changing,
+    RetrySoon,
     /// No file can be imported at the moment.
-    All(String),
+    AllBlocked(String),
 }
 
-impl Stamp {
+impl FileStamp {
     fn of(metadata: &Metadata) -> Self {
         Self {
             inode: metadata.ino(),
             size_bytes: metadata.size(),
-            written: (metadata.mtime(), metadata.mtime_nsec()),
-            changed: (metadata.ctime(), metadata.ctime_nsec()),
+            mtime: (metadata.mtime(), metadata.mtime_nsec()),
+            ctime: (metadata.ctime(), metadata.ctime_nsec()),
         }
     }
 }
@@ -63,50 +63,52 @@ pub(super) fn names(directory: &Path) -> io::Result<impl Iterator<Item = OsStrin
 }
 
 /// Returns a file's metadata, without following symbolic links.
-pub(super) fn stamp(path: &Path) -> Option<Stamp> {
-    fs::symlink_metadata(path).ok().map(|metadata| Stamp::of(&metadata))
+pub(super) fn stamp(path: &Path) -> Option<FileStamp> {
+    fs::symlink_metadata(path).ok().map(|metadata| FileStamp::of(&metadata))
 }
 
 /// Reads a file, provided that it still matches `stamp` and that this process may also remove it.
-pub(super) fn read(path: &Path, stamp: Stamp, max_bytes: u64) -> Result<Vec<u8>, Trouble> {
+pub(super) fn read(path: &Path, stamp: FileStamp, max_bytes: u64) -> Result<Vec<u8>, ImportError> {
     let metadata = fs::symlink_metadata(path).map_err(gone_or)?;
-    if Stamp::of(&metadata) != stamp {
-        return Err(Trouble::Changing);
+    if FileStamp::of(&metadata) != stamp {
+        return Err(ImportError::RetrySoon);
     }
     check_removable(path, &metadata)?;
     if !metadata.is_file() {
-        return Err(Trouble::Bad("not a regular file".to_owned()));
+        return Err(ImportError::Invalid("not a regular file".to_owned()));
     }
     if stamp.size_bytes > max_bytes {
-        return Err(Trouble::Bad(format!("the file has more than {max_bytes} bytes")));
+        return Err(ImportError::Invalid(format!("the file has more than {max_bytes} bytes")));
     }
     let file = open(path).map_err(|error| match error.kind() {
-        ErrorKind::PermissionDenied => Trouble::Bad(format!("cannot read the file: {error}")),
+        ErrorKind::PermissionDenied => {
+            ImportError::Invalid(format!("cannot read the file: {error}"))
+        }
         _ => gone_or(error),
     })?;
     // A writer may lock the file while writing it in place. If the file system does not support
     // locks, the file is treated as unlocked.
     if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
-        return Err(Trouble::Changing);
+        return Err(ImportError::RetrySoon);
     }
     let mut content = Vec::with_capacity(usize::try_from(stamp.size_bytes).unwrap_or_default());
-    let same = || file.metadata().is_ok_and(|metadata| Stamp::of(&metadata) == stamp);
+    let same = || file.metadata().is_ok_and(|metadata| FileStamp::of(&metadata) == stamp);
     if !same() {
-        return Err(Trouble::Changing);
+        return Err(ImportError::RetrySoon);
     }
-    let failed = |error| Trouble::PutOff(format!("cannot read the file: {error}"));
+    let failed = |error| ImportError::RetryLater(format!("cannot read the file: {error}"));
     (&file).take(stamp.size_bytes + 1).read_to_end(&mut content).map_err(failed)?;
     if content.len() as u64 == stamp.size_bytes && same() {
         Ok(content)
     } else {
-        Err(Trouble::Changing)
+        Err(ImportError::RetrySoon)
     }
 }
 
-fn gone_or(error: io::Error) -> Trouble {
+fn gone_or(error: io::Error) -> ImportError {
     match error.kind() {
-        ErrorKind::NotFound => Trouble::Changing,
-        _ => Trouble::PutOff(error.to_string()),
+        ErrorKind::NotFound => ImportError::RetrySoon,
+        _ => ImportError::RetryLater(error.to_string()),
     }
 }
 
@@ -118,22 +120,23 @@ fn open(path: &Path) -> io::Result<File> {
 
 /// Checks that the file can be removed. An imported file that stays in place would be sent again
 /// later.
-fn check_removable(path: &Path, file: &Metadata) -> Result<(), Trouble> {
+fn check_removable(path: &Path, file: &Metadata) -> Result<(), ImportError> {
     let directory = path.parent().unwrap_or(path);
-    let unusable = |error: io::Error| Trouble::All(format!("{}: {error}", directory.display()));
+    let unusable =
+        |error: io::Error| ImportError::AllBlocked(format!("{}: {error}", directory.display()));
     access(directory, Access::WRITE_OK | Access::EXEC_OK).map_err(|e| unusable(e.into()))?;
     let about = fs::metadata(directory).map_err(unusable)?;
     let me = fs::metadata("/proc/self").map_err(unusable)?.uid();
     if about.mode() & STICKY == 0 || me == 0 || [about.uid(), file.uid()].contains(&me) {
         return Ok(());
     }
-    Err(Trouble::PutOff(
+    Err(ImportError::RetryLater(
         "the directory's sticky bit allows only the file's owner to remove it".to_owned(),
     ))
 }
 
 /// Removes a file whose message is stored, unless another file has replaced it in the meantime.
-pub(super) fn remove(path: &Path, stamp: Stamp) -> io::Result<()> {
+pub(super) fn remove(path: &Path, stamp: FileStamp) -> io::Result<()> {
     match self::stamp(path) {
         Some(now) if now.has_content_of(stamp) => fs::remove_file(path),
         Some(_) | None => Ok(()),
@@ -141,7 +144,7 @@ pub(super) fn remove(path: &Path, stamp: Stamp) -> io::Result<()> {
 }
 
 /// Moves a file to the bad directory and returns its new path. Never overwrites a file there.
-pub(super) fn set_aside(path: &Path, bad_directory: &Path) -> io::Result<PathBuf> {
+pub(super) fn move_to_bad_directory(path: &Path, bad_directory: &Path) -> io::Result<PathBuf> {
     let name = path.file_name().unwrap_or_default();
     let mut target = bad_directory.join(name);
     if fs::symlink_metadata(&target).is_ok() {
@@ -162,7 +165,7 @@ fn copy(path: &Path, target: &Path) -> io::Result<()> {
     if !from.metadata()?.is_file() {
         return Err(io::Error::other("only regular files can be moved to another file system"));
     }
-    let mut to = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(target)?;
+    let mut to = OpenOptions::new().write(true).create_new(true).mode(PRIVATE_MODE).open(target)?;
     let copied = io::copy(&mut from, &mut to).and_then(|_| to.sync_all());
     if copied.is_err() {
         // Remove the incomplete copy. It does no harm if that fails.
@@ -196,22 +199,31 @@ mod tests {
         let _socket = UnixListener::bind(at("socket")).unwrap();
         assert_eq!(listed(place.path()), ["file", "link", "socket"]);
 
-        let read_now = |name: &str, most| read(&at(name), stamp(&at(name)).unwrap(), most);
+        let read_now =
+            |name: &str, max_bytes| read(&at(name), stamp(&at(name)).unwrap(), max_bytes);
         assert_eq!(read_now("file", 4), Ok(b"text".to_vec()));
-        for (name, most) in [("file", 3), ("link", 100), ("socket", 100)] {
-            assert!(matches!(read_now(name, most), Err(Trouble::Bad(_))), "{name}");
+        for (name, max_bytes) in [("file", 3), ("link", 100), ("socket", 100)] {
+            assert!(matches!(read_now(name, max_bytes), Err(ImportError::Invalid(_))), "{name}");
         }
         let before = stamp(&at("file")).unwrap();
         let writer = OpenOptions::new().append(true).open(at("file")).unwrap();
         writer.lock().unwrap();
-        assert_eq!(read_now("file", 9), Err(Trouble::Changing), "a writer has locked the file");
+        assert_eq!(
+            read_now("file", 9),
+            Err(ImportError::RetrySoon),
+            "a writer has locked the file"
+        );
         drop(writer);
         fs::write(at("file"), "longer").unwrap();
-        assert_eq!(read(&at("file"), before, 9), Err(Trouble::Changing));
+        assert_eq!(read(&at("file"), before, 9), Err(ImportError::RetrySoon));
         remove(&at("file"), before).unwrap();
         assert!(at("file").exists(), "a replaced file must not be removed");
         remove(&at("file"), stamp(&at("file")).unwrap()).unwrap();
-        assert_eq!(read(&at("file"), before, 9), Err(Trouble::Changing), "the file was removed");
+        assert_eq!(
+            read(&at("file"), before, 9),
+            Err(ImportError::RetrySoon),
+            "the file was removed"
+        );
     }
 
     #[test]
@@ -223,14 +235,17 @@ mod tests {
         prepare(&pickup).unwrap();
         for text in ["one", "two"] {
             fs::write(at("in/a"), text).unwrap();
-            let target = set_aside(&at("in/a"), &pickup.bad_directory).unwrap();
+            let target = move_to_bad_directory(&at("in/a"), &pickup.bad_directory).unwrap();
             assert_eq!(fs::read_to_string(target).unwrap(), text);
         }
         assert_eq!(listed(&pickup.bad_directory).len(), 2);
         fs::write(at("in/a"), "three").unwrap();
         copy(&at("in/a"), &at("sub/bad/b")).unwrap();
         assert_eq!(fs::read_to_string(at("sub/bad/b")).unwrap(), "three");
-        assert_eq!(fs::metadata(at("sub/bad/b")).unwrap().permissions().mode() & 0o777, PRIVATE);
+        assert_eq!(
+            fs::metadata(at("sub/bad/b")).unwrap().permissions().mode() & 0o777,
+            PRIVATE_MODE
+        );
         assert!(listed(&pickup.directory).is_empty());
     }
 }

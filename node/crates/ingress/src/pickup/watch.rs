@@ -8,91 +8,93 @@ use std::time::Duration;
 use convoy_base::clock::Instant;
 
 /// A file counts as complete once it has been unchanged for this long.
-const QUIET: Duration = Duration::from_secs(1);
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// Maximum number of names examined and tracked per scan.
-const NAMES_MAX: usize = 10_000;
+const MAX_TRACKED_FILES: usize = 10_000;
 /// Maximum number of files imported per scan.
-pub(super) const TURN_MAX: usize = 256;
+pub(super) const MAX_FILES_PER_SCAN: usize = 256;
 
 /// File metadata that changes whenever the file is written, renamed or replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(super) struct FileStamp {
     pub(super) inode: u64,
     pub(super) size_bytes: u64,
     /// The mtime, in seconds and nanoseconds.
-    pub(super) written: (i64, i64),
+    pub(super) mtime: (i64, i64),
     /// The ctime, in seconds and nanoseconds. Users cannot set it.
-    pub(super) changed: (i64, i64),
+    pub(super) ctime: (i64, i64),
 }
 
-impl Stamp {
+impl FileStamp {
     /// Whether this is the same file with the same content, ignoring permission changes.
     pub(super) fn has_content_of(self, other: Self) -> bool {
-        let content = |stamp: Self| (stamp.inode, stamp.size_bytes, stamp.written);
+        let content = |stamp: Self| (stamp.inode, stamp.size_bytes, stamp.mtime);
         content(self) == content(other)
     }
 }
 
 /// A file that is complete and ready to import.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct ReadyFile {
     pub(super) name: OsString,
-    pub(super) stamp: Stamp,
+    pub(super) stamp: FileStamp,
     /// Whether the message is already stored, so that the file only has to be removed.
     pub(super) stored: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Seen {
-    stamp: Stamp,
+struct TrackedFile {
+    stamp: FileStamp,
     not_before: Instant,
     stored: bool,
 }
 
-impl Seen {
+impl TrackedFile {
     /// Whether the file is unchanged. Permission changes on a stored file are ignored, since an
     /// operator may make them to allow its removal.
-    fn is(&self, stamp: Stamp) -> bool {
+    fn matches(&self, stamp: FileStamp) -> bool {
         self.stamp == stamp || (self.stored && self.stamp.has_content_of(stamp))
     }
 }
 
 /// The tracked state of the files in a directory.
 #[derive(Debug, Default)]
-pub(super) struct Watch {
-    seen: HashMap<OsString, Seen>,
+pub(super) struct FileTracker {
+    seen: HashMap<OsString, TrackedFile>,
 }
 
-impl Watch {
+impl FileTracker {
     /// Takes the names in the directory and returns at most [`MAX_FILES_PER_SCAN`] complete files.
     /// `stamp` fetches the metadata of one file.
-    pub(super) fn look(
+    pub(super) fn scan(
         &mut self,
         now: Instant,
         names: impl Iterator<Item = OsString>,
-        stamp: impl Fn(&OsStr) -> Option<Stamp>,
-    ) -> Vec<Found> {
+        stamp: impl Fn(&OsStr) -> Option<FileStamp>,
+    ) -> Vec<ReadyFile> {
         let mut before = std::mem::take(&mut self.seen);
         // While an imported file cannot be removed, import no others: they might also stay, and be
         // imported again after a restart.
         let stuck = before.values().any(|file| file.stored);
         let mut found = Vec::new();
-        for name in names.take(NAMES_MAX) {
+        for name in names.take(MAX_TRACKED_FILES) {
             let known = before.remove(&name);
-            let waits = |file: &Seen| {
-                now < file.not_before || found.len() >= TURN_MAX || (stuck && !file.stored)
+            let waits = |file: &TrackedFile| {
+                now < file.not_before
+                    || found.len() >= MAX_FILES_PER_SCAN
+                    || (stuck && !file.stored)
             };
             if let Some(file) = known.filter(waits) {
                 self.seen.insert(name, file);
                 continue;
             }
             let Some(stamp) = stamp(&name) else { continue };
-            let file = match known.filter(|file| file.is(stamp)) {
+            let file = match known.filter(|file| file.matches(stamp)) {
                 Some(file) => {
-                    found.push(Found { name: name.clone(), stamp, stored: file.stored });
+                    found.push(ReadyFile { name: name.clone(), stamp, stored: file.stored });
                     file
                 }
-                None => Seen { stamp, not_before: now + QUIET, stored: false },
+                None => TrackedFile { stamp, not_before: now + QUIET_PERIOD, stored: false },
             };
             self.seen.insert(name, file);
         }
@@ -105,7 +107,7 @@ impl Watch {
     }
 
     /// Skips a file until the given time.
-    pub(super) fn put_off(&mut self, name: &OsStr, until: Instant, stored: bool) {
+    pub(super) fn defer(&mut self, name: &OsStr, until: Instant, stored: bool) {
         if let Some(file) = self.seen.get_mut(name) {
             file.not_before = until;
             file.stored = stored;
@@ -124,18 +126,18 @@ mod tests {
 
     use super::*;
 
-    const STAMP: Stamp = Stamp { inode: 1, size_bytes: 5, written: (1, 0), changed: (1, 0) };
+    const STAMP: FileStamp = FileStamp { inode: 1, size_bytes: 5, mtime: (1, 0), ctime: (1, 0) };
 
     /// A fake directory with a manually advanced clock.
     struct Case {
-        watch: Watch,
+        watch: FileTracker,
         now: Instant,
-        files: Vec<(&'static str, Stamp)>,
+        files: Vec<(&'static str, FileStamp)>,
     }
 
     impl Case {
-        fn new(files: &[(&'static str, Stamp)]) -> Self {
-            Self { watch: Watch::default(), now: monotonic(), files: files.to_vec() }
+        fn new(files: &[(&'static str, FileStamp)]) -> Self {
+            Self { watch: FileTracker::default(), now: monotonic(), files: files.to_vec() }
         }
 
         /// Advances the clock by `ms`, scans, and returns the names of the complete files.
@@ -145,7 +147,7 @@ mod tests {
             let stamp = |name: &OsStr| {
                 self.files.iter().find(|(known, _)| *known == name).map(|(_, stamp)| *stamp)
             };
-            let found = self.watch.look(self.now, names, stamp);
+            let found = self.watch.scan(self.now, names, stamp);
             found.into_iter().map(|file| file.name.into_string().unwrap()).collect()
         }
     }
@@ -161,7 +163,7 @@ mod tests {
         case.watch.forget(OsStr::new("a"));
         assert_eq!(case.after(0), ["b"], "this is a new file named a");
         // File b is replaced by one that differs only in ctime.
-        case.files[1].1.changed = (1, 1);
+        case.files[1].1.ctime = (1, 1);
         assert_eq!(case.after(1000), ["a"]);
     }
 
@@ -171,7 +173,7 @@ mod tests {
         case.after(0);
         assert_eq!(case.after(1000), ["a", "b"]);
         let until = case.now + Duration::from_secs(60);
-        case.watch.put_off(OsStr::new("a"), until, false);
+        case.watch.defer(OsStr::new("a"), until, false);
         assert_eq!(case.after(59_000), ["b"]);
         assert_eq!(case.after(1000), ["a", "b"]);
     }
@@ -181,9 +183,9 @@ mod tests {
         let mut case = Case::new(&[("a", STAMP), ("b", STAMP)]);
         case.after(0);
         assert_eq!(case.after(1000), ["a", "b"]);
-        case.watch.put_off(OsStr::new("a"), case.now, true);
+        case.watch.defer(OsStr::new("a"), case.now, true);
         // A permission change does not make it a different file.
-        case.files[0].1.changed = (9, 9);
+        case.files[0].1.ctime = (9, 9);
         assert_eq!(case.after(1000), ["a"]);
         case.watch.forget(OsStr::new("a"));
         case.files.remove(0);
@@ -197,14 +199,14 @@ mod tests {
             asked.set(asked.get() + 1);
             Some(STAMP)
         };
-        let names = || (0..3 * NAMES_MAX).map(|n| OsString::from(n.to_string()));
-        let (mut watch, now) = (Watch::default(), monotonic());
-        assert!(watch.look(now, names(), stamp).is_empty());
-        assert_eq!(asked.replace(0), NAMES_MAX);
-        assert!(watch.look(now, names(), stamp).is_empty());
+        let names = || (0..3 * MAX_TRACKED_FILES).map(|n| OsString::from(n.to_string()));
+        let (mut watch, now) = (FileTracker::default(), monotonic());
+        assert!(watch.scan(now, names(), stamp).is_empty());
+        assert_eq!(asked.replace(0), MAX_TRACKED_FILES);
+        assert!(watch.scan(now, names(), stamp).is_empty());
         assert_eq!(asked.replace(0), 0, "no file is due yet");
-        assert_eq!(watch.look(now + QUIET, names(), stamp).len(), TURN_MAX);
-        assert_eq!(asked.get(), TURN_MAX);
-        assert_eq!(watch.seen.len(), NAMES_MAX);
+        assert_eq!(watch.scan(now + QUIET_PERIOD, names(), stamp).len(), MAX_FILES_PER_SCAN);
+        assert_eq!(asked.get(), MAX_FILES_PER_SCAN);
+        assert_eq!(watch.seen.len(), MAX_TRACKED_FILES);
     }
 }

@@ -52,7 +52,10 @@ impl CertificateUsers {
 }
 
 /// Returns the user if the credentials match that user's password.
-pub(crate) fn prove<'a>(config: &'a Config, credentials: &Credentials) -> Option<&'a SmtpUser> {
+pub(crate) fn verify_password<'a>(
+    config: &'a Config,
+    credentials: &Credentials,
+) -> Option<&'a SmtpUser> {
     let user = config.users.get(credentials.user())?;
     match &user.method {
         UserMethod::Password(password) => credentials.prove(password).then_some(user),
@@ -75,7 +78,7 @@ pub(crate) fn identity(
 
 /// Failed authentication attempts per client.
 #[derive(Default)]
-pub(crate) struct Failures {
+pub(crate) struct AuthFailures {
     windows: Mutex<HashMap<IpAddr, Window>>,
 }
 
@@ -92,9 +95,9 @@ impl Window {
     }
 }
 
-impl Failures {
+impl AuthFailures {
     /// Whether the client has reached `smtp-max-auth-failure-rate` and is locked out.
-    pub(crate) fn locked(&self, now: Instant, client: IpAddr, rate: Option<Rate>) -> bool {
+    pub(crate) fn is_locked_out(&self, now: Instant, client: IpAddr, rate: Option<Rate>) -> bool {
         let Some(rate) = rate else { return false };
         let windows = self.windows.lock();
         let current = windows.get(&network_of(client)).filter(|window| !window.is_over(now));
@@ -102,7 +105,7 @@ impl Failures {
     }
 
     /// Counts a failure.
-    pub(crate) fn count(&self, now: Instant, client: IpAddr, rate: Option<Rate>) {
+    pub(crate) fn record(&self, now: Instant, client: IpAddr, rate: Option<Rate>) {
         let Some(rate) = rate else { return };
         let client = network_of(client);
         let mut windows = self.windows.lock();
@@ -133,32 +136,35 @@ mod tests {
 
     #[test]
     fn a_client_is_locked_out_for_the_rest_of_the_period() {
-        let (failures, now) = (Failures::default(), monotonic());
+        let (failures, now) = (AuthFailures::default(), monotonic());
         let (one, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
-        failures.count(now, one, RATE);
-        assert!(!failures.locked(now, one, RATE));
-        failures.count(now, one, RATE);
-        assert!(failures.locked(now, one, RATE));
-        assert!(!failures.locked(now, other, RATE));
-        assert!(!failures.locked(now, one, None));
-        assert!(!failures.locked(now + Duration::from_secs(60), one, RATE));
+        failures.record(now, one, RATE);
+        assert!(!failures.is_locked_out(now, one, RATE));
+        failures.record(now, one, RATE);
+        assert!(failures.is_locked_out(now, one, RATE));
+        assert!(!failures.is_locked_out(now, other, RATE));
+        assert!(!failures.is_locked_out(now, one, None));
+        assert!(!failures.is_locked_out(now + Duration::from_secs(60), one, RATE));
     }
 
     #[test]
     fn failures_are_counted_per_ipv6_network() {
-        let (failures, now) = (Failures::default(), monotonic());
+        let (failures, now) = (AuthFailures::default(), monotonic());
         let [one, neighbour, other] =
             ["2001:db8::1", "2001:db8::ffff:1", "2001:db8:0:1::1"].map(|ip| ip.parse().unwrap());
-        failures.count(now, one, RATE);
-        failures.count(now, neighbour, RATE);
-        assert!(failures.locked(now, neighbour, RATE) && !failures.locked(now, other, RATE));
+        failures.record(now, one, RATE);
+        failures.record(now, neighbour, RATE);
+        assert!(
+            failures.is_locked_out(now, neighbour, RATE)
+                && !failures.is_locked_out(now, other, RATE)
+        );
     }
 
     #[test]
     fn the_number_of_clients_is_bounded() {
-        let (failures, now) = (Failures::default(), monotonic());
+        let (failures, now) = (AuthFailures::default(), monotonic());
         for n in 0..u32::try_from(MAX_CLIENTS).unwrap() + 10 {
-            failures.count(now, IpAddr::from(n.to_be_bytes()), RATE);
+            failures.record(now, IpAddr::from(n.to_be_bytes()), RATE);
         }
         assert_eq!(failures.windows.lock().len(), MAX_CLIENTS);
     }

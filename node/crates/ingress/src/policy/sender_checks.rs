@@ -14,52 +14,52 @@ use bytes::BytesMut;
 use convoy_base::clock::Timestamp;
 use convoy_config::settings::DnsCheck;
 use convoy_dns::{DnsError, Family, Resolve};
-use convoy_mailauth::auth_results::{self, Finding, Judgement, Verdict};
+use convoy_mailauth::auth_results::{self, AuthCheckResult, MethodResult, Verdict};
 use convoy_mailauth::dkim::{self, Keys, Signature};
-use convoy_mailauth::spf::{self, Facts};
+use convoy_mailauth::spf::{self, SpfInput};
 use convoy_message::address::Address;
 use convoy_message::headers::Headers;
 use convoy_smtp::reply::Reply;
-use convoy_smtp::server::{Claim, HEADROOM_BYTES, MAX_HEADER_BYTES};
+use convoy_smtp::server::{HEADROOM_BYTES, MAX_HEADER_BYTES, SenderClaim};
 use tokio::task::spawn_blocking;
 
-use self::dns::Look;
-use crate::admission::fair_semaphore::Turns;
+use self::dns::TracingResolver;
+use crate::admission::fair_semaphore::FairSemaphore;
 
 /// Maximum concurrent checks; further checks wait. Each check has one DNS query in flight at a
 /// time, which leaves half of the resolver's concurrency for delivery.
-const CHECKS_MAX: usize = 128;
+const MAX_CHECKS: usize = 128;
 /// Maximum concurrent checks per client, so that a client whose DNS lookups hang delays only
 /// itself.
-const CLIENT_CHECKS_MAX: usize = 16;
+const MAX_CHECKS_PER_CLIENT: usize = 16;
 /// Timeout of a check, including the wait for a permit. A check that exceeds it yields a temporary
 /// error (RFC 7208 4.6.4).
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of a client's PTR names that are resolved.
-const NAMES_MAX: usize = 10;
+const MAX_PTR_NAMES: usize = 10;
 /// Messages up to this size are hashed on the connection's thread, which is quick enough not to
 /// delay other connections.
-const QUICK_BYTES: usize = 256 * 1024;
+const MAX_INLINE_HASH_BYTES: usize = 256 * 1024;
 
 /// Runs the sender checks of a node.
-pub(crate) struct Checks {
+pub(crate) struct SenderChecks {
     resolver: Arc<dyn Resolve>,
-    turns: Turns,
-    patience: Duration,
+    permits: FairSemaphore,
+    timeout: Duration,
 }
 
 /// The results of the checks for one message.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Findings {
+pub(crate) struct CheckResults {
     /// The host names of this server and its cluster. Incoming `Authentication-Results` fields
     /// under these names are forged and are removed.
-    pub(crate) speakers: Vec<String>,
-    results: Vec<Finding>,
+    pub(crate) own_names: Vec<String>,
+    results: Vec<MethodResult>,
     /// The DNS queries of each check for which tracing is enabled.
     traces: Vec<(&'static str, Vec<String>)>,
 }
 
-impl Findings {
+impl CheckResults {
     /// The header fields to prepend to the message.
     pub(crate) fn fields(&self, host: &str) -> String {
         let mut fields = auth_results::field(host, &self.results);
@@ -72,13 +72,13 @@ impl Findings {
     }
 
     /// The log lines for the traced checks.
-    pub(crate) fn lines(&self) -> Vec<String> {
+    pub(crate) fn log_lines(&self) -> Vec<String> {
         let mut told = Vec::new();
         for (method, lines) in &self.traces {
             told.extend(lines.iter().map(|line| format!("{method}: {line}")));
             let results = self.results.iter().filter(|finding| finding.method == *method);
             told.extend(results.map(|finding| {
-                let Judgement { verdict, reason } = &finding.judgement;
+                let AuthCheckResult { verdict, reason } = &finding.judgement;
                 let reason = if reason.is_empty() { String::new() } else { format!(": {reason}") };
                 // The reason may quote untrusted DNS data, so control characters are replaced.
                 format!("{method}: {}{reason}", verdict.name()).replace(char::is_control, "?")
@@ -92,25 +92,30 @@ impl Findings {
         self.traces.extend(more.traces);
     }
 
-    fn trace(&mut self, method: &'static str, look: Look<'_>) {
-        self.traces.extend(look.told().map(|lines| (method, lines)));
+    fn trace(&mut self, method: &'static str, look: TracingResolver<'_>) {
+        self.traces.extend(look.into_trace().map(|lines| (method, lines)));
     }
 }
 
-impl Checks {
+impl SenderChecks {
     pub(crate) fn new(resolver: Arc<dyn Resolve>) -> Self {
-        let turns = Turns::new(CHECKS_MAX, CLIENT_CHECKS_MAX);
-        Self { resolver, turns, patience: CHECK_TIMEOUT }
+        let turns = FairSemaphore::new(MAX_CHECKS, MAX_CHECKS_PER_CLIENT);
+        Self { resolver, permits: turns, timeout: CHECK_TIMEOUT }
     }
 
     /// Runs the SPF and reverse DNS checks. Also returns the rejection reply if the message must be
     /// refused.
-    pub(crate) async fn sender(&self, claim: &Claim, client: IpAddr) -> (Findings, Option<Reply>) {
+    pub(crate) async fn check_sender(
+        &self,
+        claim: &SenderClaim,
+        client: IpAddr,
+    ) -> (CheckResults, Option<Reply>) {
         let client = client.to_canonical();
         let checks = &claim.settings.checks;
-        let mut looks = [checks.spf, checks.iprev]
-            .map(|check| Look::new(&*self.resolver, check.is_some_and(|check| check.traces)));
-        let [by_policy, by_name] = &mut looks;
+        let mut lookups = [checks.spf, checks.iprev].map(|check| {
+            TracingResolver::new(&*self.resolver, check.is_some_and(|check| check.traces))
+        });
+        let [by_policy, by_name] = &mut lookups;
         let policy = async {
             let judging = spf(by_policy, claim, client, checks.spf_max_voids);
             Some((checks.spf?, self.bounded(client, judging).await.unwrap_or_else(|late| late)))
@@ -120,8 +125,8 @@ impl Checks {
             Some((checks.iprev?, self.bounded(client, judging).await.unwrap_or_else(|late| late)))
         };
         let (policy, name) = futures_util::join!(policy, name);
-        let (mut findings, mut refusal) = (Findings::default(), None);
-        let [by_policy, by_name] = looks;
+        let (mut findings, mut refusal) = (CheckResults::default(), None);
+        let [by_policy, by_name] = lookups;
         if let Some((check, judgement)) = policy {
             refusal =
                 rejects(check, judgement.verdict).then(|| spf_refusal(&judgement, claim, client));
@@ -129,7 +134,11 @@ impl Checks {
                 Some(address) => ("smtp.mailfrom", address.to_string()),
                 None => ("smtp.helo", claim.greeting.clone()),
             };
-            findings.results.push(Finding { method: "spf", judgement, properties: vec![sender] });
+            findings.results.push(MethodResult {
+                method: "spf",
+                judgement,
+                properties: vec![sender],
+            });
             findings.trace("spf", by_policy);
         }
         if let Some((check, judgement)) = name {
@@ -137,40 +146,42 @@ impl Checks {
             refusal = is_refused.then(|| iprev_refusal(&judgement, client)).or(refusal);
             let shown = (!claim.settings.hide_message_source).then(|| client.to_string());
             let properties = shown.map(|client| ("policy.iprev", client)).into_iter().collect();
-            findings.results.push(Finding { method: "iprev", judgement, properties });
+            findings.results.push(MethodResult { method: "iprev", judgement, properties });
             findings.trace("iprev", by_name);
         }
         (findings, refusal)
     }
 
     /// Verifies the DKIM signatures of a message.
-    pub(crate) async fn signatures(
+    pub(crate) async fn check_dkim(
         &self,
         check: DnsCheck,
         client: IpAddr,
         message: &mut BytesMut,
-    ) -> Findings {
+    ) -> CheckResults {
         // A message with a longer header is about to be rejected anyway.
         let headers = Headers::within(&message[HEADROOM_BYTES..], MAX_HEADER_BYTES);
         let signatures = headers.map(|headers| dkim::signatures(&headers)).unwrap_or_default();
-        let mut look = Look::new(&*self.resolver, check.traces);
-        let finding = |(judgement, properties)| Finding { method: "dkim", judgement, properties };
-        let mut findings = Findings::default();
+        let mut look = TracingResolver::new(&*self.resolver, check.traces);
+        let finding =
+            |(judgement, properties)| MethodResult { method: "dkim", judgement, properties };
+        let mut findings = CheckResults::default();
         if signatures.is_empty() {
             findings.results.push(finding((Verdict::None.into(), Vec::new())));
         } else {
             let properties: Vec<_> = signatures.iter().map(properties).collect();
-            let keys = self.keys(&mut look, client, &signatures).await;
-            let judgements = judge(message, signatures.into_iter().zip(keys).collect()).await;
+            let keys = self.fetch_keys(&mut look, client, &signatures).await;
+            let judgements =
+                verify_signatures(message, signatures.into_iter().zip(keys).collect()).await;
             findings.results.extend(judgements.into_iter().zip(properties).map(finding));
         }
         findings.trace("dkim", look);
         findings
     }
 
-    async fn keys(
+    async fn fetch_keys(
         &self,
-        look: &mut Look<'_>,
+        look: &mut TracingResolver<'_>,
         client: IpAddr,
         signatures: &[Signature],
     ) -> Vec<Keys> {
@@ -182,7 +193,9 @@ impl Checks {
                     None => Ok(Vec::new()),
                 };
                 keys.push(match found {
-                    Err(DnsError::Temporary(why)) => Err(Judgement::new(Verdict::TempError, why)),
+                    Err(DnsError::Temporary(why)) => {
+                        Err(AuthCheckResult::new(Verdict::TempError, why))
+                    }
                     found => Ok(found.unwrap_or_default()),
                 });
             }
@@ -198,28 +211,33 @@ impl Checks {
         &self,
         client: IpAddr,
         check: impl Future<Output = T>,
-    ) -> Result<T, Judgement> {
-        let work = self.turns.take(client, check);
-        let late = || Judgement::new(Verdict::TempError, "the DNS took too long");
-        tokio::time::timeout(self.patience, work).await.map_err(|_| late())
+    ) -> Result<T, AuthCheckResult> {
+        let work = self.permits.run(client, check);
+        let late = || AuthCheckResult::new(Verdict::TempError, "the DNS took too long");
+        tokio::time::timeout(self.timeout, work).await.map_err(|_| late())
     }
 }
 
-async fn spf(look: &mut Look<'_>, claim: &Claim, client: IpAddr, max_voids: u32) -> Judgement {
-    spf::judge(Facts::new(client, &claim.greeting, &claim.sender), max_voids, look).await
+async fn spf(
+    look: &mut TracingResolver<'_>,
+    claim: &SenderClaim,
+    client: IpAddr,
+    max_voids: u32,
+) -> AuthCheckResult {
+    spf::evaluate(SpfInput::new(client, &claim.greeting, &claim.sender), max_voids, look).await
 }
 
 /// Forward-confirmed reverse DNS (RFC 8601 2.7.3).
-async fn iprev(look: &mut Look<'_>, client: IpAddr) -> Judgement {
+async fn iprev(look: &mut TracingResolver<'_>, client: IpAddr) -> AuthCheckResult {
     let names = match look.names(client).await {
         Ok(names) => names,
-        Err(DnsError::Temporary(why)) => return Judgement::new(Verdict::TempError, why),
+        Err(DnsError::Temporary(why)) => return AuthCheckResult::new(Verdict::TempError, why),
         Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {
-            return Judgement::new(Verdict::PermError, "the address has no name");
+            return AuthCheckResult::new(Verdict::PermError, "the address has no name");
         }
     };
     let mut failure = None;
-    for name in names.into_iter().take(NAMES_MAX) {
+    for name in names.into_iter().take(MAX_PTR_NAMES) {
         match look.addresses(name, Family::of(&client)).await {
             Ok(found) if found.contains(&client) => return Verdict::Pass.into(),
             Err(DnsError::Temporary(why)) => failure = Some(why),
@@ -227,21 +245,24 @@ async fn iprev(look: &mut Look<'_>, client: IpAddr) -> Judgement {
         }
     }
     match failure {
-        Some(why) => Judgement::new(Verdict::TempError, why),
-        None => Judgement::new(Verdict::Fail, "no name of the address leads back to it"),
+        Some(why) => AuthCheckResult::new(Verdict::TempError, why),
+        None => AuthCheckResult::new(Verdict::Fail, "no name of the address leads back to it"),
     }
 }
 
 /// Verifies the signatures cryptographically. Large messages are handled on a blocking thread, so
 /// that other connections are not delayed.
-async fn judge(message: &mut BytesMut, signatures: Vec<(Signature, Keys)>) -> Vec<Judgement> {
+async fn verify_signatures(
+    message: &mut BytesMut,
+    signatures: Vec<(Signature, Keys)>,
+) -> Vec<AuthCheckResult> {
     let now = Timestamp::now();
     let judge = move |message: &[u8], signatures: &[(Signature, Keys)]| {
         let text = &message[HEADROOM_BYTES..];
         let headers = Headers::parse(text);
         dkim::verify(&headers, &text[headers.body_offset()..], signatures, now)
     };
-    if message.len() <= QUICK_BYTES {
+    if message.len() <= MAX_INLINE_HASH_BYTES {
         return judge(message, &signatures);
     }
     let count = signatures.len();
@@ -250,7 +271,7 @@ async fn judge(message: &mut BytesMut, signatures: Vec<(Signature, Keys)>) -> Ve
     let judged = spawn_blocking(move || judge(&lent, &signatures)).await;
     // This is the only remaining reference, so the conversion does not copy.
     *message = BytesMut::from(whole);
-    let failed = Judgement::new(Verdict::TempError, "the check ended abnormally");
+    let failed = AuthCheckResult::new(Verdict::TempError, "the check ended abnormally");
     judged.unwrap_or_else(|_| vec![failed; count])
 }
 
@@ -275,10 +296,10 @@ const fn rejects(check: DnsCheck, verdict: Verdict) -> bool {
 }
 
 /// The rejection reply for an SPF result (RFC 7208 8.4 to 8.7, RFC 7372 3.2).
-fn spf_refusal(judgement: &Judgement, claim: &Claim, client: IpAddr) -> Reply {
+fn spf_refusal(judgement: &AuthCheckResult, claim: &SenderClaim, client: IpAddr) -> Reply {
     let sender = claim.sender.address();
     let domain = sender.map_or_else(|| claim.greeting.clone(), Address::domain_key);
-    let Judgement { verdict, reason } = judgement;
+    let AuthCheckResult { verdict, reason } = judgement;
     let policy = format!("the SPF policy of {domain}");
     if *verdict == Verdict::TempError {
         Reply::new(451, 4, 3, format!("{policy} is not known now, try again later"))
@@ -290,7 +311,7 @@ fn spf_refusal(judgement: &Judgement, claim: &Claim, client: IpAddr) -> Reply {
 }
 
 /// The rejection reply for a reverse DNS result (RFC 7372 3.3).
-fn iprev_refusal(judgement: &Judgement, client: IpAddr) -> Reply {
+fn iprev_refusal(judgement: &AuthCheckResult, client: IpAddr) -> Reply {
     if judgement.verdict == Verdict::TempError {
         let text = format!("the name of {client} is not known now, try again later");
         return Reply::new(451, 4, 3, text);

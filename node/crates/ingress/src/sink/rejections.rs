@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use convoy_smtp::reply::Reply;
 
 /// An optional line prefix in the reply file, which marks a reply that is chosen at random.
-const BY_CHANCE: &str = "random_bounce:";
+const RANDOM_PREFIX: &str = "random_bounce:";
 /// Maximum number of replies read from the file. Further ones are ignored.
 const MAX_REPLIES: usize = 10_000;
 
@@ -18,17 +18,17 @@ const BUILT_IN: &str = "550 5.1.1 <RCPT_USER>@<RCPT_DOMAIN>: no such user\n\
 
 /// The replies with which the SMTP sink rejects mail.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusals(Vec<Refusal>);
+pub struct SinkRejections(Vec<Rejection>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Refusal {
+struct Rejection {
     code: u16,
     /// The reply text, including the enhanced status code if there is one.
     text: String,
 }
 
 /// The details of a message that are substituted for placeholders in a reply.
-pub(super) struct Letter {
+pub(super) struct Placeholders {
     pub(super) client: IpAddr,
     pub(super) server: String,
     pub(super) sender: String,
@@ -36,20 +36,20 @@ pub(super) struct Letter {
     pub(super) domain: String,
 }
 
-impl Default for Refusals {
+impl Default for SinkRejections {
     fn default() -> Self {
         Self::read(BUILT_IN).0
     }
 }
 
-impl Refusals {
+impl SinkRejections {
     /// Parses the content of a `dummy-smtp-blacklist` file, which has one reply per line. Also
     /// returns the number of invalid lines, not counting blank lines and comments.
     #[must_use]
     pub fn read(text: &str) -> (Self, usize) {
         let lines = text.lines().map(str::trim);
         let lines: Vec<_> = lines.filter(|l| !l.is_empty() && !l.starts_with('#')).collect();
-        let replies: Vec<_> = lines.iter().filter_map(|line| refusal(line)).collect();
+        let replies: Vec<_> = lines.iter().filter_map(|line| parse_rejection(line)).collect();
         let odd = lines.len() - replies.len();
         (Self(replies.into_iter().take(MAX_REPLIES).collect()), odd)
     }
@@ -62,17 +62,17 @@ impl Refusals {
 
     /// Returns a rejection reply for `percent` percent of messages. `chance` must be a uniformly
     /// distributed random number.
-    pub(super) fn of(&self, percent: u32, chance: u32, letter: &Letter) -> Option<Reply> {
+    pub(super) fn pick(&self, percent: u32, chance: u32, letter: &Placeholders) -> Option<Reply> {
         if chance % 100 >= percent || self.0.is_empty() {
             return None;
         }
         let at = usize::try_from(chance / 100).unwrap_or_default() % self.0.len();
-        let Refusal { code, text } = &self.0[at];
+        let Rejection { code, text } = &self.0[at];
         Some(Reply::plain(*code, letter.fill(text)))
     }
 }
 
-impl Letter {
+impl Placeholders {
     /// Replaces the supported placeholders of PowerMTA's file format. Other placeholders are left
     /// as they are.
     fn fill(&self, text: &str) -> String {
@@ -85,11 +85,11 @@ impl Letter {
 }
 
 /// Parses `random_bounce:CODE TEXT` or `CODE TEXT`. Only 4xx and 5xx codes are valid.
-fn refusal(line: &str) -> Option<Refusal> {
-    let line = line.strip_prefix(BY_CHANCE).unwrap_or(line);
+fn parse_rejection(line: &str) -> Option<Rejection> {
+    let line = line.strip_prefix(RANDOM_PREFIX).unwrap_or(line);
     let (code, text) = line.split_once(' ').unwrap_or((line, "refused"));
     let code = code.parse::<u16>().ok().filter(|code| (400..600).contains(code))?;
-    Some(Refusal { code, text: text.to_owned() })
+    Some(Rejection { code, text: text.to_owned() })
 }
 
 #[cfg(test)]
@@ -98,8 +98,8 @@ mod tests {
 
     use super::*;
 
-    fn letter() -> Letter {
-        Letter {
+    fn letter() -> Placeholders {
+        Placeholders {
             client: [192, 0, 2, 1].into(),
             server: "mx.example".to_owned(),
             sender: "news@a.example".to_owned(),
@@ -108,7 +108,7 @@ mod tests {
         }
     }
 
-    fn words(reply: Option<Reply>) -> Option<String> {
+    fn reply_text(reply: Option<Reply>) -> Option<String> {
         let mut line = BytesMut::new();
         reply?.write(&mut line);
         Some(String::from_utf8_lossy(&line).trim_end().to_owned())
@@ -131,22 +131,22 @@ mod tests {
             ("other_bounce:550 no", None),
             ("600 no", None),
         ] {
-            let (refusals, odd) = Refusals::read(&format!("# a comment\n\n{line}\n"));
+            let (refusals, odd) = SinkRejections::read(&format!("# a comment\n\n{line}\n"));
             assert_eq!(odd, usize::from(expected.is_none()), "{line}");
-            assert_eq!(words(refusals.of(100, 7, &letter())).as_deref(), expected, "{line}");
+            assert_eq!(reply_text(refusals.pick(100, 7, &letter())).as_deref(), expected, "{line}");
         }
     }
 
     #[test]
     fn the_configured_percentage_is_rejected_using_all_replies() {
-        let refusals = Refusals::default();
+        let refusals = SinkRejections::default();
         for (percent, expected) in [(0, 0), (4, 40), (100, 1000)] {
-            let refused = (0..1000).filter_map(|n| refusals.of(percent, n, &letter())).count();
+            let refused = (0..1000).filter_map(|n| refusals.pick(percent, n, &letter())).count();
             assert_eq!(refused, expected, "{percent}");
         }
         let mut codes: Vec<_> = (0..400)
             .step_by(100)
-            .filter_map(|n| refusals.of(1, n, &letter()))
+            .filter_map(|n| refusals.pick(1, n, &letter()))
             .map(|reply| reply.code())
             .collect();
         codes.sort_unstable();

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::{Buf, BufMut, BytesMut};
-use convoy_base::clock::lazy_timer::{Alarm, within};
+use convoy_base::clock::lazy_timer::{LazyTimer, lazy_timeout};
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_config::settings::Config;
 use convoy_smtp::sasl::Credentials;
@@ -31,20 +31,20 @@ use tokio::sync::watch;
 use tokio_rustls::server::TlsStream;
 use tracing::{info, warn};
 
-use self::stream::Wire;
+use self::stream::ClientStream;
 use super::handshake;
-use super::listener::{FULL, ListenerState, refusal};
-use super::proxy_protocol::{Ends, HEADER_TIMEOUT, NoHeader};
+use super::listener::{ListenerState, TOO_MANY_CONNECTIONS, refusal};
+use super::proxy_protocol::{Endpoints, HEADER_TIMEOUT, ProxyReadError};
 use crate::admission::{ByteLease, ConnectionPermit};
-use crate::context::{Phase, Shared, Unconfirmed};
+use crate::context::{IngressContext, Phase, Unconfirmed};
 use crate::policy::auth::{self, FAILURE_DELAY};
-use crate::policy::sender_checks::Findings;
+use crate::policy::sender_checks::CheckResults;
 
 /// The connection is closed if the client does not read its replies for this long.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum time that reading a message is throttled in favour of other messages. Clients wait three
 /// minutes for a write to complete (RFC 5321 4.5.3.2.5).
-const GIVE_WAY: Duration = Duration::from_secs(30);
+const MAX_THROTTLE: Duration = Duration::from_secs(30);
 /// Maximum input that has been read but not yet consumed by the state machine.
 pub(crate) const MAX_BUFFERED_BYTES: usize = 32 * 1024;
 /// Bytes requested per read.
@@ -65,17 +65,17 @@ const _: () = assert!(MAX_BUFFERED_BYTES > MIN_BUFFER_BYTES);
 type Socket = BufReader<TcpStream>;
 
 /// A newly accepted connection.
-pub(crate) struct Accepted {
+pub(crate) struct AcceptedConnection {
     pub(crate) stream: std::net::TcpStream,
     pub(crate) peer: SocketAddr,
     pub(crate) listener: Arc<ListenerState>,
     /// The listener's current state, which a reload may replace.
-    pub(crate) place: Arc<ArcSwap<ListenerState>>,
+    pub(crate) current_listener: Arc<ArcSwap<ListenerState>>,
     pub(crate) permit: ConnectionPermit,
 }
 
 /// Why the session on one stream (plaintext or TLS) ended.
-enum End {
+enum SessionEnd {
     /// The state machine closed the session.
     Closed,
     /// The connection was lost.
@@ -86,52 +86,54 @@ enum End {
 
 /// The outcome of one step of the connection loop.
 enum Step {
-    On,
-    End(End),
+    Continue,
+    End(SessionEnd),
 }
 
 struct Connection {
-    shared: Arc<Shared>,
+    shared: Arc<IngressContext>,
     /// The generation number of `config`, used to detect reloads.
     generation: u64,
     config: Arc<Config>,
     listener: Arc<ListenerState>,
-    place: Arc<ArcSwap<ListenerState>>,
+    current_listener: Arc<ArcSwap<ListenerState>>,
     number: u64,
     client: IpAddr,
     local: SocketAddr,
     server: Server,
     phase: watch::Receiver<Phase>,
-    alarm: Alarm,
+    timer: LazyTimer,
     input: BytesMut,
     output: BytesMut,
     lease: ByteLease,
     /// The last stored message, while the client may not have seen its `250`.
     unconfirmed: Option<Unconfirmed>,
     /// The results of the sender checks for the current message.
-    findings: Findings,
+    findings: CheckResults,
     received_bytes: u64,
     sent_bytes: u64,
 }
 
 /// Serves a client until the connection ends.
-pub(crate) async fn serve(shared: Arc<Shared>, accepted: Accepted) {
-    let Accepted { stream, peer, listener, place, mut permit } = accepted;
+pub(crate) async fn serve(shared: Arc<IngressContext>, accepted: AcceptedConnection) {
+    let AcceptedConnection { stream, peer, listener, current_listener: place, mut permit } =
+        accepted;
     let Ok(mut stream) = TcpStream::from_std(stream) else { return };
     // Replies are short and the client waits for them, so disable Nagle's algorithm. If this fails
     // the socket still works, only more slowly.
     let _ = stream.set_nodelay(true);
-    let Some(ends) = ends(&mut stream, peer, &listener).await else { return };
-    if ends.proxy.is_some() && !shared.has_place(&listener.settings, ends.client, &mut permit) {
+    let Some(ends) = endpoints(&mut stream, peer, &listener).await else { return };
+    if ends.proxy.is_some() && !shared.admit_to_group(&listener.settings, ends.client, &mut permit)
+    {
         // Best effort: a client that expects TLS or reads late just sees the connection close.
-        let _ = stream.try_write(&refusal(FULL));
+        let _ = stream.try_write(&refusal(TOO_MANY_CONNECTIONS));
         return;
     }
-    let has_spoken = has_spoken(&stream);
+    let has_spoken = has_early_input(&stream);
     let mut connection = Connection::new(shared, place, ends);
     let log = connection.server.settings().log_connections;
     let number = connection.number;
-    let Ends { client, local, proxy } = ends;
+    let Endpoints { client, local, proxy } = ends;
     if log {
         let by = proxy.map(|proxy| format!(" by proxy {proxy}")).unwrap_or_default();
         info!("({number}) connection from {client}{by} on {local}");
@@ -149,14 +151,18 @@ pub(crate) async fn serve(shared: Arc<Shared>, accepted: Accepted) {
 
 /// Determines the client and server addresses, from the socket or from the PROXY header. Returns
 /// `None` if a required PROXY header is missing or invalid.
-async fn ends(stream: &mut TcpStream, peer: SocketAddr, listener: &ListenerState) -> Option<Ends> {
+async fn endpoints(
+    stream: &mut TcpStream,
+    peer: SocketAddr,
+    listener: &ListenerState,
+) -> Option<Endpoints> {
     let local = stream.local_addr().ok()?;
     if listener.settings.proxies.is_none() {
-        return Some(Ends::of_socket(peer, local));
+        return Some(Endpoints::from_socket(peer, local));
     }
-    match Ends::of_header(stream, peer, local, HEADER_TIMEOUT).await {
+    match Endpoints::from_proxy_header(stream, peer, local, HEADER_TIMEOUT).await {
         Ok(ends) => Some(ends),
-        Err(NoHeader::Nothing) => None,
+        Err(ProxyReadError::Empty) => None,
         Err(reason) => {
             warn!("closed the connection from proxy {peer} on {local}: {reason}");
             None
@@ -166,13 +172,17 @@ async fn ends(stream: &mut TcpStream, peer: SocketAddr, listener: &ListenerState
 
 /// Whether the client has already sent data. This peeks at the socket directly, because the async
 /// runtime may not have polled it yet.
-fn has_spoken(stream: &TcpStream) -> bool {
+fn has_early_input(stream: &TcpStream) -> bool {
     matches!(SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]), Ok(1))
 }
 
 impl Connection {
-    fn new(shared: Arc<Shared>, place: Arc<ArcSwap<ListenerState>>, ends: Ends) -> Self {
-        let Ends { client, local, proxy: _ } = ends;
+    fn new(
+        shared: Arc<IngressContext>,
+        place: Arc<ArcSwap<ListenerState>>,
+        ends: Endpoints,
+    ) -> Self {
+        let Endpoints { client, local, proxy: _ } = ends;
         // Read the generation before the configuration, so that a reload between the two reads is
         // detected later.
         let generation = shared.generation();
@@ -184,19 +194,19 @@ impl Connection {
             local,
             server: Server::new(monotonic(), setup),
             phase: shared.phase.clone(),
-            alarm: Alarm::default(),
+            timer: LazyTimer::default(),
             input: BytesMut::new(),
             output: BytesMut::new(),
             lease: shared.admission.lease(),
             unconfirmed: None,
-            findings: Findings::default(),
+            findings: CheckResults::default(),
             received_bytes: 0,
             sent_bytes: 0,
             shared,
             generation,
             config,
             listener,
-            place,
+            current_listener: place,
         }
     }
 
@@ -204,57 +214,61 @@ impl Connection {
         if self.listener.settings.immediate_tls {
             let Some((mut stream, tls)) = self.handshake(stream).await else { return };
             self.server.tls_from_start(monotonic(), tls);
-            let end = self.open(&mut stream, false).await;
+            let end = self.start_session(&mut stream, false).await;
             return self.finish(&mut stream, end).await;
         }
-        match self.open(&mut stream, has_spoken).await {
-            End::StartTls => {
+        match self.start_session(&mut stream, has_spoken).await {
+            SessionEnd::StartTls => {
                 let Some((mut stream, tls)) = self.handshake(stream).await else { return };
                 self.server.tls_started(monotonic(), tls);
-                let end = self.converse(&mut stream).await;
+                let end = self.drive(&mut stream).await;
                 self.finish(&mut stream, end).await;
             }
-            end @ (End::Closed | End::Lost) => self.finish(&mut stream, end).await,
+            end @ (SessionEnd::Closed | SessionEnd::Lost) => self.finish(&mut stream, end).await,
         }
     }
 
     /// Sends the greeting, unless the client has sent data prematurely, and runs the session.
-    async fn open<S: Wire>(&mut self, stream: &mut S, has_spoken: bool) -> End {
+    async fn start_session<S: ClientStream>(
+        &mut self,
+        stream: &mut S,
+        has_spoken: bool,
+    ) -> SessionEnd {
         self.input.reserve(READ_BYTES);
         // With TLS, data that arrived with the handshake is readable immediately.
         match stream.read_buf(&mut self.input).now_or_never() {
             None if has_spoken => {}
             None => self.server.greet(monotonic()),
             Some(Ok(n)) if n > 0 => self.received_bytes += n as u64,
-            Some(_) => return End::Lost,
+            Some(_) => return SessionEnd::Lost,
         }
         if *self.phase.borrow_and_update() != Phase::Running {
             self.server.drain();
         }
-        self.converse(stream).await
+        self.drive(stream).await
     }
 
     /// Drives the state machine until the session ends or switches to TLS.
-    async fn converse<S: Wire>(&mut self, stream: &mut S) -> End {
+    async fn drive<S: ClientStream>(&mut self, stream: &mut S) -> SessionEnd {
         loop {
             while let Some(action) = self.server.poll() {
-                if let Step::End(end) = self.act(stream, action).await {
+                if let Step::End(end) = self.perform(stream, action).await {
                     return end;
                 }
             }
             if !self.input.is_empty() {
-                self.follow();
+                self.apply_reload();
                 let conditions = self.shared.conditions(&self.config, self.server.settings());
                 self.server.set_conditions(conditions);
                 let taken = self.server.receive(monotonic(), &self.input);
                 if taken > 0 {
                     self.input.advance(taken);
-                    self.account();
+                    self.update_lease();
                     continue;
                 }
             }
             if self.output.has_remaining() && self.flush(stream).await.is_err() {
-                return End::Lost;
+                return SessionEnd::Lost;
             }
             if let Step::End(end) = self.wait(stream).await {
                 return end;
@@ -264,7 +278,7 @@ impl Connection {
 
     /// Resizes the memory lease to what the state machine holds. If the lease cannot grow, the
     /// incomplete message is discarded.
-    fn account(&mut self) {
+    fn update_lease(&mut self) {
         let max = self.server.settings().share_of(self.config.server.max_bytes_in_flight);
         if !self.lease.resize(self.server.held_bytes() as u64, max) {
             self.server.shed();
@@ -272,22 +286,26 @@ impl Connection {
         }
         // The client sent more input after the last reply, which shows that it received that reply.
         if let Some(known) = self.unconfirmed.take() {
-            self.shared.confirmed(known);
+            self.shared.confirm(known);
         }
     }
 
-    async fn act<S: Wire>(&mut self, stream: &mut S, action: Action) -> Step {
+    async fn perform<S: ClientStream>(&mut self, stream: &mut S, action: Action) -> Step {
         match action {
             Action::Log(line) => self.log(&line),
             Action::Send(bytes) => {
                 self.output.extend_from_slice(&bytes);
                 if self.output.len() >= MAX_UNSENT_BYTES && self.flush(stream).await.is_err() {
-                    return Step::End(End::Lost);
+                    return Step::End(SessionEnd::Lost);
                 }
             }
             Action::StartTls => {
                 let sent = self.flush(stream).await;
-                return Step::End(if sent.is_ok() { End::StartTls } else { End::Lost });
+                return Step::End(if sent.is_ok() {
+                    SessionEnd::StartTls
+                } else {
+                    SessionEnd::Lost
+                });
             }
             Action::Authenticate(credentials) => {
                 let result = self.authenticate(&credentials).await;
@@ -295,33 +313,33 @@ impl Connection {
             }
             Action::Check(mut claim) => {
                 if self.flush(stream).await.is_err() {
-                    return Step::End(End::Lost);
+                    return Step::End(SessionEnd::Lost);
                 }
                 let refusal = self.check(&mut claim).await;
                 self.server.checked(monotonic(), refusal);
             }
             Action::Submit(incoming) => {
                 if self.flush(stream).await.is_err() {
-                    return Step::End(End::Lost);
+                    return Step::End(SessionEnd::Lost);
                 }
                 self.submit(stream, incoming).await;
             }
             Action::SubmitMerge(batch) => {
                 if self.flush(stream).await.is_err() {
-                    return Step::End(End::Lost);
+                    return Step::End(SessionEnd::Lost);
                 }
                 self.submit_merge(stream, *batch).await;
             }
             Action::Close => {
                 let sent = self.flush(stream).await;
-                return Step::End(if sent.is_ok() { End::Closed } else { End::Lost });
+                return Step::End(if sent.is_ok() { SessionEnd::Closed } else { SessionEnd::Lost });
             }
         }
-        Step::On
+        Step::Continue
     }
 
     /// Waits for input, the timeout, or a shutdown of the node.
-    async fn wait<S: Wire>(&mut self, stream: &mut S) -> Step {
+    async fn wait<S: ClientStream>(&mut self, stream: &mut S) -> Step {
         self.input.reserve(READ_BYTES);
         let room = MAX_BUFFERED_BYTES - self.input.len();
         let deadline = self.server.deadline();
@@ -329,14 +347,14 @@ impl Connection {
         let settings = self.server.settings();
         let max = settings.share_of(self.config.server.max_bytes_in_flight);
         // Throttling must end before it makes the client exceed the data timeout.
-        let patience = GIVE_WAY.min(settings.smtp_data_timeout / 2);
+        let max_wait = MAX_THROTTLE.min(settings.smtp_data_timeout / 2);
         let mut limited = (&mut self.input).limit(room);
         let read = async {
             if is_amid_text {
-                self.lease.give_way(max, patience).await;
+                self.lease.throttle(max, max_wait).await;
                 match stream.read_buf(&mut limited).now_or_never() {
                     Some(read) => return read,
-                    None => stream.acknowledge(),
+                    None => stream.quick_ack(),
                 }
             }
             stream.read_buf(&mut limited).await
@@ -344,20 +362,20 @@ impl Connection {
         tokio::select! {
             read = read => match read {
                 Ok(n) if n > 0 => self.received_bytes += n as u64,
-                Ok(_) | Err(_) => return Step::End(End::Lost),
+                Ok(_) | Err(_) => return Step::End(SessionEnd::Lost),
             },
-            () = self.alarm.until(deadline) => self.server.timed_out(),
+            () = self.timer.until(deadline) => self.server.timed_out(),
             changed = self.phase.changed() => {
                 let phase = *self.phase.borrow_and_update();
                 if changed.is_err() || phase == Phase::Ending {
-                    return Step::End(End::Lost);
+                    return Step::End(SessionEnd::Lost);
                 }
                 if phase != Phase::Running {
                     self.server.drain();
                 }
             }
         }
-        Step::On
+        Step::Continue
     }
 
     async fn flush<S: AsyncWrite + Unpin>(&mut self, stream: &mut S) -> io::Result<()> {
@@ -368,18 +386,18 @@ impl Connection {
             stream.write_all(&self.output).await?;
             stream.flush().await
         };
-        within(WRITE_TIMEOUT, write).await??;
+        lazy_timeout(WRITE_TIMEOUT, write).await??;
         self.sent_bytes += self.output.len() as u64;
         self.output.clear();
         Ok(())
     }
 
     /// Closes the stream gracefully, so that the last reply reaches the client.
-    async fn finish<S: AsyncRead + AsyncWrite + Unpin>(&mut self, stream: &mut S, end: End) {
+    async fn finish<S: AsyncRead + AsyncWrite + Unpin>(&mut self, stream: &mut S, end: SessionEnd) {
         match end {
-            End::Lost | End::StartTls => {}
-            End::Closed => {
-                let farewell = async {
+            SessionEnd::Lost | SessionEnd::StartTls => {}
+            SessionEnd::Closed => {
+                let lingering_close = async {
                     stream.shutdown().await?;
                     let mut rest = [0; 1024];
                     let mut left = MAX_LINGER_BYTES;
@@ -392,26 +410,26 @@ impl Connection {
                     io::Result::Ok(())
                 };
                 // The session is over, so errors no longer matter.
-                let _ = tokio::time::timeout(LINGER, farewell).await;
+                let _ = tokio::time::timeout(LINGER, lingering_close).await;
             }
         }
     }
 
     async fn authenticate(&self, credentials: &Credentials) -> AuthResult {
         let rate = self.server.settings().max_auth_failure_rate;
-        let failures = &self.shared.failures;
-        if failures.locked(monotonic(), self.client, rate) {
+        let failures = &self.shared.auth_failures;
+        if failures.is_locked_out(monotonic(), self.client, rate) {
             tokio::time::sleep(FAILURE_DELAY).await;
             return AuthResult::Locked;
         }
-        match auth::prove(&self.config, credentials) {
+        match auth::verify_password(&self.config, credentials) {
             Some(user) => {
                 let source = self.listener.settings.source.as_deref();
                 let identity = auth::identity(&self.config, self.client, source, user);
                 AuthResult::Accepted(identity)
             }
             None => {
-                failures.count(monotonic(), self.client, rate);
+                failures.record(monotonic(), self.client, rate);
                 tokio::time::sleep(FAILURE_DELAY).await;
                 AuthResult::Refused
             }
@@ -432,9 +450,9 @@ impl Connection {
         let socket = BufReader::with_capacity(RECORD_BYTES, stream);
         match handshake::accept(&self.shared, &setup.config, self.client, socket).await {
             Ok(stream) => {
-                let tls = self.describe(&stream)?;
+                let tls = self.tls_details(&stream)?;
                 let resumed = stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed);
-                self.shared.counters.encrypted(&tls.protocol, &tls.cipher, resumed);
+                self.shared.counters.record_handshake(&tls.protocol, &tls.cipher, resumed);
                 Some((stream, tls))
             }
             Err(failed) => {
@@ -446,7 +464,7 @@ impl Connection {
         }
     }
 
-    fn describe(&self, stream: &TlsStream<Socket>) -> Option<Tls> {
+    fn tls_details(&self, stream: &TlsStream<Socket>) -> Option<Tls> {
         let setup = self.listener.tls.as_ref()?;
         let (_, connection) = stream.get_ref();
         let negotiated = Negotiated::of(connection)?;

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use crate::context::Shared;
+use crate::context::IngressContext;
 
 /// Timeout for the whole handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -24,7 +24,7 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Why a TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{kind}: {why}")]
-pub(crate) struct Failed {
+pub(crate) struct InboundHandshakeError {
     /// The failure category, one of a few fixed strings.
     kind: &'static str,
     why: String,
@@ -33,11 +33,11 @@ pub(crate) struct Failed {
 /// Performs the TLS handshake with a client and counts failures. Nothing may be sent on the
 /// connection after a failure.
 pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
-    shared: &Shared,
+    shared: &IngressContext,
     config: &Arc<ServerConfig>,
     client: IpAddr,
     socket: S,
-) -> Result<TlsStream<S>, Failed> {
+) -> Result<TlsStream<S>, InboundHandshakeError> {
     let attempt = async {
         // Take a permit only after the `ClientHello` arrives: an idle client costs no CPU and must
         // not hold one.
@@ -45,13 +45,13 @@ pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         let rest = hello.into_stream(Arc::clone(config));
         let finished = async { timeout(FINISH_TIMEOUT, rest).await };
         let late = || io::Error::new(ErrorKind::TimedOut, "the client did not finish it in time");
-        shared.admission.handshakes.take(client, finished).await.map_err(|_| late())?
+        shared.admission.handshakes.run(client, finished).await.map_err(|_| late())?
     };
     let (kind, why) = match timeout(HANDSHAKE_TIMEOUT, attempt).await {
         Ok(Ok(stream)) => return Ok(stream),
-        Ok(Err(error)) => (failure::kind(&error), failure::why(&error)),
+        Ok(Err(error)) => (failure::kind(&error), failure::describe(&error)),
         Err(_) => (failure::TIMED_OUT, "no handshake in time".to_owned()),
     };
-    shared.counters.not_encrypted(kind, &why);
-    Err(Failed { kind, why })
+    shared.counters.record_handshake_failure(kind, &why);
+    Err(InboundHandshakeError { kind, why })
 }

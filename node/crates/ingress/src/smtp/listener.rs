@@ -15,36 +15,36 @@ use arc_swap::ArcSwap;
 use convoy_base::descriptors::{self, Consumer};
 use convoy_config::settings::SmtpListener;
 use convoy_smtp::reply::Reply;
-use convoy_tls::acceptor::Acceptance;
+use convoy_tls::acceptor::ListenerTlsConfig;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 
-use super::connection::{self, Accepted};
+use super::connection::{self, AcceptedConnection};
 use crate::admission::ConnectionPermit;
-use crate::context::Shared;
+use crate::context::IngressContext;
 use crate::http;
 
 /// The listen backlog: connections that the kernel queues until they are accepted.
 const BACKLOG: i32 = 1024;
 /// The reply text when no connection slot is free.
-pub(crate) const FULL: &str = "too many connections, try again later";
+pub(crate) const TOO_MANY_CONNECTIONS: &str = "too many connections, try again later";
 /// Pause after a failed accept, for example when file descriptors run out.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How often to check for a free connection slot while a client is waiting.
-pub(crate) const SLOT_STEP: Duration = Duration::from_millis(10);
+pub(crate) const SLOT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The protocol that a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Speech {
+pub(crate) enum ListenerProtocol {
     Smtp,
     /// HTTP, always over implicit TLS.
     Http,
 }
 
-impl Speech {
+impl ListenerProtocol {
     /// The protocol's label in certificate listings.
-    pub(crate) const fn word(self) -> &'static str {
+    pub(crate) const fn label(self) -> &'static str {
         match self {
             Self::Smtp => "smtp",
             Self::Http => "api",
@@ -56,9 +56,9 @@ impl Speech {
 /// between messages.
 pub(crate) struct ListenerState {
     /// The protocol that the listener serves.
-    pub(crate) speech: Speech,
+    pub(crate) protocol: ListenerProtocol,
     pub(crate) settings: SmtpListener,
-    pub(crate) tls: Option<Arc<Acceptance>>,
+    pub(crate) tls: Option<Arc<ListenerTlsConfig>>,
 }
 
 /// Opens a listening socket. IPv6 sockets are IPv6-only, so that `0.0.0.0` and `[::]` can both be
@@ -80,7 +80,7 @@ pub fn bind(address: SocketAddr) -> std::io::Result<StdListener> {
 pub(crate) struct Listener {
     socket: Arc<StdListener>,
     state: Arc<ArcSwap<ListenerState>>,
-    shared: Arc<Shared>,
+    shared: Arc<IngressContext>,
     arbiters: Arc<[ArbiterHandle]>,
     accepting: Option<SpawnHandle>,
 }
@@ -89,7 +89,7 @@ impl Listener {
     pub(crate) fn new(
         socket: Arc<StdListener>,
         state: Arc<ArcSwap<ListenerState>>,
-        shared: Arc<Shared>,
+        shared: Arc<IngressContext>,
         arbiters: Arc<[ArbiterHandle]>,
     ) -> Self {
         Self { socket, state, shared, arbiters, accepting: None }
@@ -138,7 +138,7 @@ impl Handler<Stop> for Listener {
 struct Acceptor {
     socket: TcpListener,
     state: Arc<ArcSwap<ListenerState>>,
-    shared: Arc<Shared>,
+    shared: Arc<IngressContext>,
     arbiters: Arc<[ArbiterHandle]>,
 }
 
@@ -149,7 +149,7 @@ impl Acceptor {
             match self.socket.accept().await {
                 Ok((stream, peer)) => {
                     if let Ok(stream) = stream.into_std() {
-                        self.hand_over(stream, peer, turn).await;
+                        self.dispatch(stream, peer, turn).await;
                     }
                 }
                 Err(error) => {
@@ -160,16 +160,17 @@ impl Acceptor {
         }
     }
 
-    async fn hand_over(&self, stream: std::net::TcpStream, peer: SocketAddr, turn: usize) {
-        let Some((listener, permit)) = self.admitted(&stream, peer).await else { return };
-        let speech = listener.speech;
+    async fn dispatch(&self, stream: std::net::TcpStream, peer: SocketAddr, turn: usize) {
+        let Some((listener, permit)) = self.admit(&stream, peer).await else { return };
+        let speech = listener.protocol;
         let place = Arc::clone(&self.state);
-        let accepted = Accepted { stream, peer, listener, place, permit };
+        let accepted =
+            AcceptedConnection { stream, peer, listener, current_listener: place, permit };
         let shared = Arc::clone(&self.shared);
         let serve = move || {
             match speech {
-                Speech::Smtp => actix_rt::spawn(connection::serve(shared, accepted)),
-                Speech::Http => actix_rt::spawn(http::serve(shared, accepted)),
+                ListenerProtocol::Smtp => actix_rt::spawn(connection::serve(shared, accepted)),
+                ListenerProtocol::Http => actix_rt::spawn(http::serve(shared, accepted)),
             };
         };
         if !self.arbiters[turn].spawn_fn(serve) {
@@ -180,7 +181,7 @@ impl Acceptor {
     /// Acquires a connection permit and returns it with the listener's state at that moment, or
     /// `None` if the client was refused. While one client waits for a slot, no further connections
     /// are accepted.
-    async fn admitted(
+    async fn admit(
         &self,
         stream: &std::net::TcpStream,
         peer: SocketAddr,
@@ -189,17 +190,19 @@ impl Acceptor {
             // Load the state on each attempt, because a reload may happen while the client waits.
             let listener = self.state.load_full();
             let settings = &listener.settings;
-            if !self.is_welcome(settings, stream, peer) {
+            if !self.is_allowed(settings, stream, peer) {
                 return None;
             }
             let Some(descriptor) = descriptors::try_lease(Consumer::Inbound) else {
                 self.shared.counters.refuse_connection();
-                turn_away(settings, stream, FULL);
+                refuse_if_plaintext(settings, stream, TOO_MANY_CONNECTIONS);
                 return None;
             };
-            let permit = self.slot(settings.awaits_slot).map(|permit| permit.with(descriptor));
+            let permit = self
+                .try_slot(settings.awaits_slot)
+                .map(|permit| permit.with_descriptor(descriptor));
             if permit.is_none() && settings.awaits_slot {
-                tokio::time::sleep(SLOT_STEP).await;
+                tokio::time::sleep(SLOT_POLL_INTERVAL).await;
                 continue;
             }
             let permit = permit.and_then(|mut permit| {
@@ -207,11 +210,12 @@ impl Acceptor {
                 // read.
                 let is_known = settings.proxies.is_none();
                 let client = peer.ip().to_canonical();
-                let has_place = !is_known || self.shared.has_place(settings, client, &mut permit);
+                let has_place =
+                    !is_known || self.shared.admit_to_group(settings, client, &mut permit);
                 has_place.then_some(permit)
             });
             if permit.is_none() {
-                turn_away(settings, stream, FULL);
+                refuse_if_plaintext(settings, stream, TOO_MANY_CONNECTIONS);
             }
             return Some((listener, permit?));
         }
@@ -219,7 +223,7 @@ impl Acceptor {
 
     /// Whether connections from this peer are allowed now, regardless of free slots. If not, the
     /// connection is refused here.
-    fn is_welcome(
+    fn is_allowed(
         &self,
         settings: &SmtpListener,
         stream: &std::net::TcpStream,
@@ -229,8 +233,8 @@ impl Acceptor {
             info!("refused {peer} on {}: not a proxy-trusted-source", settings.address);
             return false;
         }
-        if self.shared.declines() {
-            turn_away(settings, stream, "this server takes no mail now, try another one");
+        if self.shared.is_declining() {
+            refuse_if_plaintext(settings, stream, "this server takes no mail now, try another one");
             return false;
         }
         true
@@ -238,7 +242,7 @@ impl Acceptor {
 
     /// Acquires a permit if a slot is free. If the client `waits` for a slot, a failed attempt is
     /// not counted as a refused connection.
-    fn slot(&self, waits: bool) -> Option<ConnectionPermit> {
+    fn try_slot(&self, waits: bool) -> Option<ConnectionPermit> {
         let total_max = self.shared.config.load().server.total_max_smtp_in;
         let is_full = || self.shared.counters.figures().connections >= u64::from(total_max);
         if waits && is_full() {
@@ -250,7 +254,7 @@ impl Acceptor {
 
 /// Sends the refusal on plaintext listeners only, since a client that expects TLS could not read
 /// it.
-fn turn_away(settings: &SmtpListener, stream: &std::net::TcpStream, why: &'static str) {
+fn refuse_if_plaintext(settings: &SmtpListener, stream: &std::net::TcpStream, why: &'static str) {
     if !settings.immediate_tls {
         refuse(stream, why);
     }

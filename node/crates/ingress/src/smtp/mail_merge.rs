@@ -11,7 +11,7 @@ use convoy_base::id::MessageId;
 use convoy_config::settings::Config;
 use convoy_message::headers::Headers;
 use convoy_message::received;
-use convoy_smtp::merge::{Batch, Terms};
+use convoy_smtp::merge::{Batch, ExpandOptions};
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::HEADROOM_BYTES;
 use convoy_state::model::{Pressure, SubmitError};
@@ -19,32 +19,32 @@ use futures_util::future::join_all;
 use tracing::warn;
 
 use crate::admission::ByteLease;
-use crate::context::{Shared, Submitted, Unconfirmed, refusal, undecided};
-use crate::policy::sender_checks::Findings;
-use crate::submission::dedup::{Fate, Fingerprint, Token};
-use crate::submission::{Entrance, Passage, Reception};
+use crate::context::{IngressContext, Submitted, Unconfirmed, commit_timeout_reply, refusal};
+use crate::policy::sender_checks::CheckResults;
+use crate::submission::dedup::{CommitState, DedupEntry, Fingerprint};
+use crate::submission::{ConnectionInfo, Reception, SubmitChannel};
 
 /// Maximum number and total size of messages built at a time. A larger message is processed alone.
-const AT_ONCE: usize = 128;
-const AT_ONCE_BYTES: u64 = 8 * 1024 * 1024;
+const MAX_GROUP_MESSAGES: usize = 128;
+const MAX_GROUP_BYTES: u64 = 8 * 1024 * 1024;
 
-impl Shared {
+impl IngressContext {
     /// Stores one message per recipient. `text` is the memory lease of the template.
     pub(crate) async fn submit_merge(
         &self,
         config: &Config,
-        passage: Passage,
+        passage: ConnectionInfo,
         batch: &Batch,
         text: &ByteLease,
-        findings: Option<&Findings>,
+        findings: Option<&CheckResults>,
     ) -> Submitted {
         let at = Timestamp::now();
-        let terms = Terms {
+        let terms = ExpandOptions {
             date: received::date(at),
             expands_undefined: config.server.mailmerge_expands_undefined,
         };
         let first = MessageId::generate();
-        let (shared, Passage { entrance, client, local }) = (self, passage);
+        let (shared, ConnectionInfo { channel: entrance, client, local }) = (self, passage);
         let mut merge = Merge {
             shared,
             config,
@@ -58,25 +58,25 @@ impl Shared {
             first,
             at,
         };
-        let letters = match merge.check().await {
-            Ok(letters) => letters,
+        let plan = match merge.check().await {
+            Ok(plan) => plan,
             Err(reply) => return Submitted::Refused(reply),
         };
         let fingerprint = Fingerprint::of_merge(client, batch);
-        if let Some(token) = self.tokens.take(monotonic(), &fingerprint) {
+        if let Some(token) = self.dedup.take(monotonic(), &fingerprint) {
             merge.first = token.id;
         }
         let id = merge.first;
         // From here on, a client that retries on any node resumes this merge.
-        self.leave(fingerprint, Token { id, fate: Fate::Stored });
-        if let Err(reply) = merge.store(&letters, &mut Progress::default()).await {
+        self.record_submission(fingerprint, DedupEntry { id, fate: CommitState::Stored });
+        if let Err(reply) = merge.store(&plan, &mut Progress::default()).await {
             return Submitted::Refused(reply);
         }
         // The entry is gone if the client has meanwhile retried on another node and got its reply
         // there.
-        let is_known = self.tokens.settle(&fingerprint, id, Some(Fate::Stored));
-        let is_named = merge.is_named();
-        let unconfirmed = Unconfirmed { fingerprint, id, repeated: true, is_named };
+        let is_known = self.dedup.resolve(&fingerprint, id, Some(CommitState::Stored));
+        let is_named = merge.has_message_id();
+        let unconfirmed = Unconfirmed { fingerprint, id, repeated: true, has_message_id: is_named };
         let unconfirmed = is_known.then_some(unconfirmed);
         Submitted::Stored { id, unconfirmed }
     }
@@ -91,14 +91,14 @@ impl Shared {
         text: &ByteLease,
         first: MessageId,
         progress: &mut Progress,
-    ) -> Result<(), Unstored> {
+    ) -> Result<(), BatchError> {
         let at = Timestamp::now();
-        let terms = Terms {
+        let terms = ExpandOptions {
             date: received::date(at),
             expands_undefined: config.server.mailmerge_expands_undefined,
         };
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        let (entrance, client, local) = (Entrance::Pickup, here, here);
+        let (entrance, client, local) = (SubmitChannel::Pickup, here, here);
         let (shared, findings) = (self, None);
         let merge = Merge {
             shared,
@@ -113,14 +113,14 @@ impl Shared {
             first,
             at,
         };
-        let letters = merge.check().await.map_err(Unstored::Refused)?;
-        merge.store(&letters, progress).await.map_err(Unstored::Failed)
+        let plan = merge.check().await.map_err(BatchError::Refused)?;
+        merge.store(&plan, progress).await.map_err(BatchError::Failed)
     }
 }
 
 /// Why not all messages of a pickup file were stored.
 #[derive(Debug)]
-pub(crate) enum Unstored {
+pub(crate) enum BatchError {
     /// The file was rejected permanently.
     Refused(Reply),
     /// Storing failed and can be retried. Some messages may have been stored.
@@ -138,16 +138,16 @@ pub(crate) struct Progress {
 
 /// A merge that is being stored in the queue.
 struct Merge<'a> {
-    shared: &'a Shared,
+    shared: &'a IngressContext,
     config: &'a Config,
-    entrance: Entrance,
+    entrance: SubmitChannel,
     client: IpAddr,
     local: IpAddr,
     batch: &'a Batch,
     /// The memory lease held for the batch.
     text: &'a ByteLease,
-    findings: Option<&'a Findings>,
-    terms: Terms,
+    findings: Option<&'a CheckResults>,
+    terms: ExpandOptions,
     /// The id of the first message. The other ids follow consecutively.
     first: MessageId,
     at: Timestamp,
@@ -155,7 +155,7 @@ struct Merge<'a> {
 
 /// The messages that a merge expands to: one per recipient, followed by their `bcc` copies.
 #[derive(Default)]
-struct Letters {
+struct MergePlan {
     sizes: Vec<u64>,
     /// Indexes of the recipients whose messages get a separate `bcc` copy.
     copies: Vec<usize>,
@@ -163,44 +163,44 @@ struct Letters {
 
 impl Merge<'_> {
     /// Checks that every message is acceptable, and computes their sizes.
-    async fn check(&self) -> Result<Letters, Reply> {
-        let most = self.room_bytes();
-        let most = self.batch.settings.max_message_size_bytes.map_or(most, |own| own.min(most));
-        let mut letters = Letters::default();
+    async fn check(&self) -> Result<MergePlan, Reply> {
+        let max = self.memory_limit();
+        let max = self.batch.settings.max_message_size_bytes.map_or(max, |own| own.min(max));
+        let mut plan = MergePlan::default();
         for (number, personal) in self.batch.recipients.iter().enumerate() {
             let size_bytes = self.batch.text_bytes(personal, &self.terms);
-            if size_bytes > most {
+            if size_bytes > max {
                 return Err(Reply::new(552, 3, 4, "message too big"));
             }
             let reception = self.reception(number);
             let header = self.batch.header(personal, &self.terms);
             reception.check(&header)?;
-            letters.sizes.push(size_bytes);
-            if reception.is_copied_apart(header) {
-                letters.copies.push(number);
+            plan.sizes.push(size_bytes);
+            if reception.needs_separate_copy(header) {
+                plan.copies.push(number);
             }
             // Messages may be large, so let other connections on this thread run.
             tokio::task::yield_now().await;
         }
-        let copied: Vec<u64> = letters.copies.iter().map(|copy| letters.sizes[*copy]).collect();
-        letters.sizes.extend(copied);
-        Ok(letters)
+        let copied: Vec<u64> = plan.copies.iter().map(|copy| plan.sizes[*copy]).collect();
+        plan.sizes.extend(copied);
+        Ok(plan)
     }
 
     /// Whether the template has a `Message-ID`.
-    fn is_named(&self) -> bool {
+    fn has_message_id(&self) -> bool {
         let header = self.batch.header(&self.batch.recipients[0], &self.terms);
         Headers::first(&header.body[HEADROOM_BYTES..], "message-id").is_some()
     }
 
     /// Stores the messages that are still missing, and records them in `progress`.
-    async fn store(&self, letters: &Letters, progress: &mut Progress) -> Result<(), Reply> {
-        let sizes = &letters.sizes;
+    async fn store(&self, plan: &MergePlan, progress: &mut Progress) -> Result<(), Reply> {
+        let sizes = &plan.sizes;
         while progress.from < sizes.len() {
             let end = progress.from + group_len(&sizes[progress.from..]);
             let mut missing: Vec<usize> = (progress.from..end).collect();
             missing.retain(|number| !progress.others.contains(number));
-            let group = missing.into_iter().map(|number| self.store_one(number, letters));
+            let group = missing.into_iter().map(|number| self.store_one(number, plan));
             let mut failure = None;
             // Wait for all results, because some messages may be stored even if others fail.
             for stored in join_all(group).await {
@@ -224,44 +224,45 @@ impl Merge<'_> {
     }
 
     /// Stores one message and returns its index.
-    async fn store_one(&self, number: usize, letters: &Letters) -> Result<usize, Reply> {
-        let (shared, size_bytes) = (self.shared, letters.sizes[number]);
+    async fn store_one(&self, number: usize, plan: &MergePlan) -> Result<usize, Reply> {
+        let (shared, size_bytes) = (self.shared, plan.sizes[number]);
         let mut lease = shared.admission.lease();
         // Exclude the template from the limit, or a large template would block the messages built
         // from it.
-        let most = self.room_bytes().saturating_add(self.text.held_bytes());
-        let has_room = lease.resize(size_bytes, most);
+        let max = self.memory_limit().saturating_add(self.text.held_bytes());
+        let has_room = lease.resize(size_bytes, max);
         if !has_room || shared.inbox.pressure() != Pressure::Normal {
             return Err(refusal(&SubmitError::Busy));
         }
         let copy = number.checked_sub(self.batch.recipients.len());
-        let recipient = copy.map_or(number, |copy| letters.copies[copy]);
+        let recipient = copy.map_or(number, |copy| plan.copies[copy]);
         let personal = &self.batch.recipients[recipient];
         let mut incoming = self.batch.message(personal, &self.terms, size_bytes);
         incoming.choices.is_copy = copy.is_some();
         let mut submission = self.reception(number).compose(incoming)?;
-        shared.place(self.config, &mut submission).await;
+        shared.finalize_queues(self.config, &mut submission).await;
         let (recipients, size_bytes) =
             (submission.envelope.recipients.len(), submission.envelope.size_bytes);
-        let patience = shared.patience.slow + shared.patience.given_up;
+        let patience = shared.commit_timeouts.slow + shared.commit_timeouts.give_up;
         let storing = tokio::time::timeout(patience, shared.inbox.submit_once(submission));
-        let accepted = storing.await.map_err(|_| undecided())?.map_err(|error| refusal(&error))?;
+        let accepted =
+            storing.await.map_err(|_| commit_timeout_reply())?.map_err(|error| refusal(&error))?;
         if !accepted.repeated {
-            shared.counters.message(recipients, size_bytes);
+            shared.counters.record_message(recipients, size_bytes);
         }
         Ok(number)
     }
 
-    fn room_bytes(&self) -> u64 {
+    fn memory_limit(&self) -> u64 {
         self.batch.settings.share_of(self.config.server.max_bytes_in_flight)
     }
 
     fn reception(&self, number: usize) -> Reception<'_> {
         Reception {
             config: self.config,
-            rounds: &self.shared.rounds,
+            round_robin: &self.shared.round_robin,
             exchangers: self.shared.exchangers.as_deref(),
-            entrance: self.entrance,
+            channel: self.entrance,
             client: self.client,
             local: self.local,
             findings: self.findings,
@@ -276,9 +277,9 @@ impl Merge<'_> {
 /// How many messages to build in the next group. Always at least one.
 fn group_len(sizes: &[u64]) -> usize {
     let mut sum = 0_u64;
-    let fits = sizes.iter().take(AT_ONCE).take_while(|size| {
+    let fits = sizes.iter().take(MAX_GROUP_MESSAGES).take_while(|size| {
         sum = sum.saturating_add(**size);
-        sum <= AT_ONCE_BYTES
+        sum <= MAX_GROUP_BYTES
     });
     fits.count().max(1)
 }
@@ -289,9 +290,9 @@ mod tests {
 
     #[test]
     fn groups_are_bounded_by_number_and_size() {
-        assert_eq!(group_len(&[1; 1000]), AT_ONCE);
+        assert_eq!(group_len(&[1; 1000]), MAX_GROUP_MESSAGES);
         assert_eq!(group_len(&[1; 3]), 3);
-        assert_eq!(group_len(&[AT_ONCE_BYTES / 2, AT_ONCE_BYTES / 2, 1]), 2);
+        assert_eq!(group_len(&[MAX_GROUP_BYTES / 2, MAX_GROUP_BYTES / 2, 1]), 2);
         assert_eq!(group_len(&[u64::MAX, 1]), 1, "a large message gets its own group");
         assert_eq!(group_len(&[1, u64::MAX]), 1);
     }

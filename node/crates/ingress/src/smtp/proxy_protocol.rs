@@ -7,18 +7,18 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use convoy_smtp::proxy::{Fault, Fed, Header, Reader};
+use convoy_smtp::proxy::{Header, ParseProgress, ProxyParseError, Reader};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 /// Timeout for the PROXY header, which a proxy sends immediately.
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes peeked at a time.
-const PIECE_BYTES: usize = 512;
+const PEEK_BYTES: usize = 512;
 
 /// The endpoints of a connection, as used for source settings, limits, accounting records and logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ends {
+pub(crate) struct Endpoints {
     /// The client's address.
     pub(crate) client: IpAddr,
     /// The address that the client connected to.
@@ -29,44 +29,44 @@ pub(crate) struct Ends {
 
 /// Why a required PROXY header could not be read.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoHeader {
+pub(crate) enum ProxyReadError {
     /// The peer closed the connection without sending anything, as load balancer health checks do.
     #[error("no data received")]
-    Nothing,
+    Empty,
     /// The peer closed the connection in the middle of the header.
     #[error("truncated PROXY header")]
-    Cut,
+    Truncated,
     /// The data is not a valid PROXY header.
     #[error(transparent)]
-    Fault(#[from] Fault),
+    Invalid(#[from] ProxyParseError),
     /// The header did not arrive in time.
     #[error("timed out waiting for the PROXY header")]
-    Late,
+    TimedOut,
     /// Reading from the connection failed.
     #[error(transparent)]
-    Lost(#[from] std::io::Error),
+    Io(#[from] std::io::Error),
 }
 
-impl Ends {
+impl Endpoints {
     /// The endpoints of a direct connection, taken from the socket.
-    pub(crate) fn of_socket(peer: SocketAddr, local: SocketAddr) -> Self {
+    pub(crate) fn from_socket(peer: SocketAddr, local: SocketAddr) -> Self {
         Self { client: peer.ip().to_canonical(), local, proxy: None }
     }
 
     /// Reads the PROXY header and returns its endpoints, or those of the socket if the header has
     /// no addresses. The stream is left just after the header.
-    pub(crate) async fn of_header(
+    pub(crate) async fn from_proxy_header(
         stream: &mut TcpStream,
         peer: SocketAddr,
         local: SocketAddr,
         timeout: Duration,
-    ) -> Result<Self, NoHeader> {
+    ) -> Result<Self, ProxyReadError> {
         let header = tokio::time::timeout(timeout, read(stream)).await;
-        Ok(match header.map_err(|_| NoHeader::Late)?? {
-            Header::Unnamed => Self::of_socket(peer, local),
-            Header::Named { source, destination } => Self {
+        Ok(match header.map_err(|_| ProxyReadError::TimedOut)?? {
+            Header::NoAddresses => Self::from_socket(peer, local),
+            Header::Proxied { source, destination } => Self {
                 proxy: Some(peer.ip().to_canonical()),
-                ..Self::of_socket(source, destination)
+                ..Self::from_socket(source, destination)
             },
         })
     }
@@ -74,20 +74,20 @@ impl Ends {
 
 /// Reads the header. Each piece is peeked and parsed before it is consumed, so that no byte after
 /// the header is consumed.
-async fn read(stream: &mut TcpStream) -> Result<Header, NoHeader> {
+async fn read(stream: &mut TcpStream) -> Result<Header, ProxyReadError> {
     let mut reader = Reader::default();
-    let mut piece = [0; PIECE_BYTES];
+    let mut piece = [0; PEEK_BYTES];
     let mut nothing_yet = true;
     loop {
         let seen = match stream.peek(&mut piece).await? {
-            0 if nothing_yet => return Err(NoHeader::Nothing),
-            0 => return Err(NoHeader::Cut),
+            0 if nothing_yet => return Err(ProxyReadError::Empty),
+            0 => return Err(ProxyReadError::Truncated),
             seen => seen,
         };
         nothing_yet = false;
         match reader.feed(&piece[..seen])? {
-            Fed::More => stream.read_exact(&mut piece[..seen]).await?,
-            Fed::Whole { taken, header } => {
+            ParseProgress::Incomplete => stream.read_exact(&mut piece[..seen]).await?,
+            ParseProgress::Complete { taken, header } => {
                 stream.read_exact(&mut piece[..taken]).await?;
                 return Ok(header);
             }
@@ -108,19 +108,19 @@ mod tests {
         (client, listener.accept().await.unwrap().0)
     }
 
-    async fn ends(stream: &mut TcpStream, timeout: Duration) -> Result<Ends, NoHeader> {
+    async fn ends(stream: &mut TcpStream, timeout: Duration) -> Result<Endpoints, ProxyReadError> {
         let (peer, local) = (stream.peer_addr().unwrap(), stream.local_addr().unwrap());
-        Ends::of_header(stream, peer, local, timeout).await
+        Endpoints::from_proxy_header(stream, peer, local, timeout).await
     }
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
     #[tokio::test]
     async fn data_after_the_header_stays_in_the_stream() {
         let line = b"PROXY TCP6 ::ffff:192.0.2.7 2001:db8::1 1 25\r\nEHLO x\r\n";
         let (mut client, mut server) = pair().await;
         client.write_all(line).await.unwrap();
-        let ends = ends(&mut server, PATIENCE).await.unwrap();
+        let ends = ends(&mut server, TEST_TIMEOUT).await.unwrap();
         assert_eq!(ends.client.to_string(), "192.0.2.7");
         assert_eq!(ends.local.to_string(), "[2001:db8::1]:25");
         assert_eq!(ends.proxy, Some([127, 0, 0, 1].into()));
@@ -136,8 +136,9 @@ mod tests {
         header.extend_from_slice(&[0; 0x0800]);
         let (mut client, mut server) = pair().await;
         client.write_all(&header).await.unwrap();
-        let socket = Ends::of_socket(server.peer_addr().unwrap(), server.local_addr().unwrap());
-        assert_eq!(ends(&mut server, PATIENCE).await.unwrap(), socket);
+        let socket =
+            Endpoints::from_socket(server.peer_addr().unwrap(), server.local_addr().unwrap());
+        assert_eq!(ends(&mut server, TEST_TIMEOUT).await.unwrap(), socket);
         client.write_all(b"!").await.unwrap();
         assert_eq!(server.read_u8().await.unwrap(), b'!');
     }
@@ -146,20 +147,23 @@ mod tests {
     async fn a_missing_header_is_reported_with_its_cause() {
         let (client, mut server) = pair().await;
         let late = ends(&mut server, Duration::from_millis(5)).await;
-        assert!(matches!(late, Err(NoHeader::Late)), "{late:?}");
+        assert!(matches!(late, Err(ProxyReadError::TimedOut)), "{late:?}");
         drop(client);
-        let nothing = ends(&mut server, PATIENCE).await;
-        assert!(matches!(nothing, Err(NoHeader::Nothing)), "{nothing:?}");
+        let nothing = ends(&mut server, TEST_TIMEOUT).await;
+        assert!(matches!(nothing, Err(ProxyReadError::Empty)), "{nothing:?}");
 
         let (mut client, mut server) = pair().await;
         client.write_all(b"PROXY TCP4").await.unwrap();
         client.shutdown().await.unwrap();
-        let cut = ends(&mut server, PATIENCE).await;
-        assert!(matches!(cut, Err(NoHeader::Cut)), "{cut:?}");
+        let cut = ends(&mut server, TEST_TIMEOUT).await;
+        assert!(matches!(cut, Err(ProxyReadError::Truncated)), "{cut:?}");
 
         let (mut client, mut server) = pair().await;
         client.write_all(b"EHLO client.example\r\n").await.unwrap();
-        let fault = ends(&mut server, PATIENCE).await;
-        assert!(matches!(fault, Err(NoHeader::Fault(Fault::NotAHeader))), "{fault:?}");
+        let fault = ends(&mut server, TEST_TIMEOUT).await;
+        assert!(
+            matches!(fault, Err(ProxyReadError::Invalid(ProxyParseError::NotAHeader))),
+            "{fault:?}"
+        );
     }
 }

@@ -8,7 +8,7 @@ use convoy_smtp::command::RcptTo;
 
 /// Replaces aliased recipients with their targets, without creating duplicates. The original
 /// recipient is kept as `ORCPT` for DSNs (RFC 3461 5.2.1).
-pub(crate) fn forward(config: &Config, recipients: &mut Vec<RcptTo>) {
+pub(crate) fn expand_aliases(config: &Config, recipients: &mut Vec<RcptTo>) {
     if !config.forwards() {
         return;
     }
@@ -87,7 +87,7 @@ mod tests {
                 orcpt: None,
             };
             let mut recipients: Vec<RcptTo> = named.split(' ').map(rcpt).collect();
-            forward(&config, &mut recipients);
+            expand_aliases(&config, &mut recipients);
             let shown = recipients.iter().map(|rcpt| match &rcpt.orcpt {
                 Some(orcpt) => format!("{} for {orcpt}", rcpt.address),
                 None => rcpt.address.to_string(),

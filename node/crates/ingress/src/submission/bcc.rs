@@ -10,10 +10,10 @@ use convoy_smtp::command::RcptTo;
 use convoy_smtp::server::Incoming;
 
 use super::Reception;
-use super::alias::forward;
+use super::alias::expand_aliases;
 
 /// The client's recipients for this message. Empty if the message is a separate `bcc` copy.
-pub(super) fn named(incoming: &Incoming) -> &[RcptTo] {
+pub(super) fn client_recipients(incoming: &Incoming) -> &[RcptTo] {
     if incoming.choices.is_copy { &[] } else { &incoming.recipients }
 }
 
@@ -24,25 +24,25 @@ pub(super) fn sender(incoming: &Incoming) -> &ReversePath {
 }
 
 /// The `bcc` recipient to add to this message, if any.
-pub(super) fn reader(incoming: &Incoming) -> Option<RcptTo> {
+pub(super) fn added_recipient(incoming: &Incoming) -> Option<RcptTo> {
     let is_apart = incoming.choices.sender.is_some() && !incoming.choices.is_copy;
-    copied_to(incoming).filter(|_| !is_apart)
+    bcc_recipient(incoming).filter(|_| !is_apart)
 }
 
 impl Reception<'_> {
     /// Whether the `bcc` copy of this message must be a separate message.
-    pub(crate) fn is_copied_apart(&self, mut incoming: Incoming) -> bool {
+    pub(crate) fn needs_separate_copy(&self, mut incoming: Incoming) -> bool {
         if incoming.choices.sender.is_none() || incoming.settings.bcc.is_none() {
             return false;
         }
-        self.complete(&mut incoming);
-        forward(self.config, &mut incoming.recipients);
-        copied_to(&incoming).is_some()
+        self.qualify_address(&mut incoming);
+        expand_aliases(self.config, &mut incoming.recipients);
+        bcc_recipient(&incoming).is_some()
     }
 }
 
 /// The `bcc` address, unless it is already a recipient. No DSN is sent for the copy.
-fn copied_to(incoming: &Incoming) -> Option<RcptTo> {
+fn bcc_recipient(incoming: &Incoming) -> Option<RcptTo> {
     let to = Address::parse(incoming.settings.bcc.as_ref()?).ok()?;
     let mailbox = to.mailbox();
     let is_there = incoming.recipients.iter().any(|rcpt| rcpt.address.mailbox() == mailbox);

@@ -20,22 +20,22 @@ use sha2::{Digest, Sha256};
 /// How long a submission is remembered. The queue must remember message ids for longer than this.
 const LIFETIME: Duration = Duration::from_secs(600);
 /// Maximum number of entries. The oldest is evicted first.
-const MAX_TOKENS: usize = 10_000;
+const MAX_ENTRIES: usize = 10_000;
 
 /// A deduplication update about one submission, exchanged between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct DedupUpdate {
     /// SHA-256 of the properties that identify a submission.
     pub fingerprint: [u8; 32],
     /// The id of the submission's message.
     pub id: MessageId,
     /// Whether to remember or forget the submission.
-    pub fate: ToldFate,
+    pub fate: DedupStatus,
 }
 
 /// The status of a submission in a deduplication update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ToldFate {
+pub enum DedupStatus {
     /// The message is stored, but the client may not have received the reply.
     Stored,
     /// Forget the submission: it may not be stored, or the client has received the reply.
@@ -43,9 +43,9 @@ pub enum ToldFate {
 }
 
 /// The other nodes of the cluster, on any of which a client may retry a submission.
-pub trait Others: Send + Sync + 'static {
+pub trait DedupPeers: Send + Sync + 'static {
     /// Sends an update to the other nodes. Does not wait, and the update may be lost.
-    fn tell(&self, told: Told);
+    fn tell(&self, told: DedupUpdate);
 }
 
 /// Identifies a submission by its client address, envelope, size and content.
@@ -55,12 +55,12 @@ pub(crate) struct Fingerprint([u8; 32]);
 impl Fingerprint {
     /// Builds the update for other nodes. A pending or unknown outcome is reported as forgotten,
     /// because they could not resolve it if this node failed.
-    pub(crate) const fn told(&self, id: MessageId, fate: Option<Fate>) -> Told {
+    pub(crate) const fn to_update(&self, id: MessageId, fate: Option<CommitState>) -> DedupUpdate {
         let fate = match fate {
-            Some(Fate::Stored) => ToldFate::Stored,
-            Some(Fate::Pending | Fate::Unknown) | None => ToldFate::Forgotten,
+            Some(CommitState::Stored) => DedupStatus::Stored,
+            Some(CommitState::Pending | CommitState::Unknown) | None => DedupStatus::Forgotten,
         };
-        Told { fingerprint: self.0, id, fate }
+        DedupUpdate { fingerprint: self.0, id, fate }
     }
 
     /// Returns the fingerprint of a message, and whether it has a `Message-ID`. Without one, a
@@ -127,7 +127,7 @@ fn add_to(hash: &mut Sha256, part: &[u8]) {
 
 /// The commit state of a submission whose reply did not reach the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum CommitState {
     /// The commit is still in progress.
     Pending,
     /// The message is stored on a quorum.
@@ -138,73 +138,75 @@ pub(crate) enum Fate {
 
 /// A remembered submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Token {
+pub(crate) struct DedupEntry {
     pub(crate) id: MessageId,
-    pub(crate) fate: Fate,
+    pub(crate) fate: CommitState,
 }
 
 /// The cache of remembered submissions.
 #[derive(Default)]
-pub(crate) struct Tokens {
+pub(crate) struct DedupCache {
     inner: Mutex<Inner>,
 }
 
 #[derive(Default)]
 struct Inner {
-    tokens: HashMap<Fingerprint, (Instant, Token)>,
+    entries: HashMap<Fingerprint, (Instant, DedupEntry)>,
     /// Entries in insertion order, for expiry. Those removed or replaced since are skipped.
     ages: VecDeque<(Instant, Fingerprint)>,
 }
 
-impl Tokens {
+impl DedupCache {
     /// Remembers a submission.
-    pub(crate) fn leave(&self, now: Instant, fingerprint: Fingerprint, token: Token) {
+    pub(crate) fn insert(&self, now: Instant, fingerprint: Fingerprint, token: DedupEntry) {
         let mut inner = self.inner.lock();
-        inner.forget_old(now);
-        inner.tokens.insert(fingerprint, (now, token));
+        inner.evict(now);
+        inner.entries.insert(fingerprint, (now, token));
         inner.ages.push_back((now, fingerprint));
     }
 
     /// Looks up the submission with this fingerprint, and removes it unless it is pending.
-    pub(crate) fn take(&self, now: Instant, fingerprint: &Fingerprint) -> Option<Token> {
+    pub(crate) fn take(&self, now: Instant, fingerprint: &Fingerprint) -> Option<DedupEntry> {
         let mut inner = self.inner.lock();
-        inner.forget_old(now);
-        let (_, token) = *inner.tokens.get(fingerprint)?;
-        if token.fate != Fate::Pending {
-            inner.tokens.remove(fingerprint);
+        inner.evict(now);
+        let (_, token) = *inner.entries.get(fingerprint)?;
+        if token.fate != CommitState::Pending {
+            inner.entries.remove(fingerprint);
         }
         Some(token)
     }
 
     /// Updates the commit state of a submission; `None` removes the entry. Returns false if there
     /// is no entry with this fingerprint and id.
-    pub(crate) fn settle(
+    pub(crate) fn resolve(
         &self,
         fingerprint: &Fingerprint,
         id: MessageId,
-        fate: Option<Fate>,
+        fate: Option<CommitState>,
     ) -> bool {
         let mut inner = self.inner.lock();
-        let Some((_, token)) = inner.tokens.get_mut(fingerprint) else { return false };
+        let Some((_, token)) = inner.entries.get_mut(fingerprint) else { return false };
         if token.id != id {
             return false;
         }
         match fate {
             Some(fate) => token.fate = fate,
             None => {
-                inner.tokens.remove(fingerprint);
+                inner.entries.remove(fingerprint);
             }
         }
         true
     }
 
     /// Applies an update from another node.
-    pub(crate) fn hear(&self, now: Instant, told: Told) {
+    pub(crate) fn apply_update(&self, now: Instant, told: DedupUpdate) {
         let (fingerprint, id) = (Fingerprint(told.fingerprint), told.id);
         match told.fate {
-            ToldFate::Stored => self.leave(now, fingerprint, Token { id, fate: Fate::Stored }),
-            ToldFate::Forgotten => {
-                let _unknown = self.settle(&fingerprint, id, None);
+            DedupStatus::Stored => {
+                self.insert(now, fingerprint, DedupEntry { id, fate: CommitState::Stored })
+            }
+            DedupStatus::Forgotten => {
+                let _unknown = self.resolve(&fingerprint, id, None);
             }
         }
     }
@@ -212,16 +214,16 @@ impl Tokens {
 
 impl Inner {
     /// Evicts expired entries, then the oldest entries until there is space for one more.
-    fn forget_old(&mut self, now: Instant) {
-        while let Some((left_at, fingerprint)) = self.ages.front().copied() {
-            let expired = now.saturating_duration_since(left_at) >= LIFETIME;
-            if !expired && self.ages.len() < MAX_TOKENS {
+    fn evict(&mut self, now: Instant) {
+        while let Some((inserted_at, fingerprint)) = self.ages.front().copied() {
+            let expired = now.saturating_duration_since(inserted_at) >= LIFETIME;
+            if !expired && self.ages.len() < MAX_ENTRIES {
                 return;
             }
             self.ages.pop_front();
-            let same = self.tokens.get(&fingerprint).is_some_and(|(at, _)| *at == left_at);
+            let same = self.entries.get(&fingerprint).is_some_and(|(at, _)| *at == inserted_at);
             if same {
-                self.tokens.remove(&fingerprint);
+                self.entries.remove(&fingerprint);
             }
         }
     }
@@ -233,47 +235,49 @@ mod tests {
 
     use super::*;
 
-    fn print(n: u32) -> Fingerprint {
+    fn test_fingerprint(n: u32) -> Fingerprint {
         let mut bytes = [0; 32];
         bytes[..4].copy_from_slice(&n.to_be_bytes());
         Fingerprint(bytes)
     }
 
-    const STORED: Token = Token { id: MessageId(7), fate: Fate::Stored };
-    const PENDING: Token = Token { id: MessageId(8), fate: Fate::Pending };
+    const STORED: DedupEntry = DedupEntry { id: MessageId(7), fate: CommitState::Stored };
+    const PENDING: DedupEntry = DedupEntry { id: MessageId(8), fate: CommitState::Pending };
 
     #[test]
     fn updates_from_other_nodes_are_applied() {
-        let (tokens, now) = (Tokens::default(), monotonic());
-        let stored = |n| print(n).told(PENDING.id, Some(Fate::Stored));
-        tokens.hear(now, stored(1));
-        let taken = tokens.take(now, &print(1));
-        assert_eq!(taken, Some(Token { id: PENDING.id, fate: Fate::Stored }));
-        tokens.hear(now, stored(2));
-        tokens.hear(now, print(2).told(MessageId(99), None));
+        let (tokens, now) = (DedupCache::default(), monotonic());
+        let stored = |n| test_fingerprint(n).to_update(PENDING.id, Some(CommitState::Stored));
+        tokens.apply_update(now, stored(1));
+        let taken = tokens.take(now, &test_fingerprint(1));
+        assert_eq!(taken, Some(DedupEntry { id: PENDING.id, fate: CommitState::Stored }));
+        tokens.apply_update(now, stored(2));
+        tokens.apply_update(now, test_fingerprint(2).to_update(MessageId(99), None));
         assert!(
-            tokens.take(now, &print(2)).is_some(),
+            tokens.take(now, &test_fingerprint(2)).is_some(),
             "an update for a different id removed the entry"
         );
         // A forgotten submission is removed, and so is one whose outcome only the other node could
         // resolve.
-        for (n, fate) in [(3, None), (4, Some(Fate::Pending)), (5, Some(Fate::Unknown))] {
-            tokens.hear(now, stored(n));
-            tokens.hear(now, print(n).told(PENDING.id, fate));
-            assert_eq!(tokens.take(now, &print(n)), None, "{fate:?}");
+        for (n, fate) in
+            [(3, None), (4, Some(CommitState::Pending)), (5, Some(CommitState::Unknown))]
+        {
+            tokens.apply_update(now, stored(n));
+            tokens.apply_update(now, test_fingerprint(n).to_update(PENDING.id, fate));
+            assert_eq!(tokens.take(now, &test_fingerprint(n)), None, "{fate:?}");
         }
     }
 
     #[test]
     fn an_entry_is_used_once_and_expires_after_ten_minutes() {
-        let (tokens, start) = (Tokens::default(), monotonic());
-        tokens.leave(start, print(1), STORED);
-        assert_eq!(tokens.take(start, &print(2)), None);
-        assert_eq!(tokens.take(start, &print(1)), Some(STORED));
-        assert_eq!(tokens.take(start, &print(1)), None);
+        let (tokens, start) = (DedupCache::default(), monotonic());
+        tokens.insert(start, test_fingerprint(1), STORED);
+        assert_eq!(tokens.take(start, &test_fingerprint(2)), None);
+        assert_eq!(tokens.take(start, &test_fingerprint(1)), Some(STORED));
+        assert_eq!(tokens.take(start, &test_fingerprint(1)), None);
 
-        tokens.leave(start, print(1), STORED);
-        assert_eq!(tokens.take(start + LIFETIME, &print(1)), None);
+        tokens.insert(start, test_fingerprint(1), STORED);
+        assert_eq!(tokens.take(start + LIFETIME, &test_fingerprint(1)), None);
     }
 
     /// If the queue forgot an id before this cache does, an in-doubt message that the client
@@ -283,36 +287,43 @@ mod tests {
         // A message may be stored well before its entry is recorded, while the commit reply is
         // awaited. The retry may be delayed in the same way.
         let waits = Duration::from_secs(2 * 20);
-        assert!(convoy_state::model::REMEMBERED > LIFETIME + waits);
+        assert!(convoy_state::model::DEDUP_WINDOW > LIFETIME + waits);
     }
 
     #[test]
     fn a_pending_entry_stays_until_it_is_resolved() {
-        let (tokens, now) = (Tokens::default(), monotonic());
-        tokens.leave(now, print(1), PENDING);
-        assert_eq!(tokens.take(now, &print(1)), Some(PENDING));
-        tokens.settle(&print(1), MessageId(9), None);
+        let (tokens, now) = (DedupCache::default(), monotonic());
+        tokens.insert(now, test_fingerprint(1), PENDING);
+        assert_eq!(tokens.take(now, &test_fingerprint(1)), Some(PENDING));
+        tokens.resolve(&test_fingerprint(1), MessageId(9), None);
         assert_eq!(
-            tokens.take(now, &print(1)),
+            tokens.take(now, &test_fingerprint(1)),
             Some(PENDING),
             "a different id must not resolve the entry"
         );
-        tokens.settle(&print(1), PENDING.id, Some(Fate::Stored));
-        assert_eq!(tokens.take(now, &print(1)).map(|t| t.fate), Some(Fate::Stored));
+        tokens.resolve(&test_fingerprint(1), PENDING.id, Some(CommitState::Stored));
+        assert_eq!(
+            tokens.take(now, &test_fingerprint(1)).map(|t| t.fate),
+            Some(CommitState::Stored)
+        );
 
-        tokens.leave(now, print(2), PENDING);
-        tokens.settle(&print(2), PENDING.id, None);
-        assert_eq!(tokens.take(now, &print(2)), None);
+        tokens.insert(now, test_fingerprint(2), PENDING);
+        tokens.resolve(&test_fingerprint(2), PENDING.id, None);
+        assert_eq!(tokens.take(now, &test_fingerprint(2)), None);
     }
 
     #[test]
     fn the_oldest_entries_are_evicted_when_full() {
-        let (tokens, now) = (Tokens::default(), monotonic());
-        for n in 0..=u32::try_from(MAX_TOKENS).unwrap() {
-            tokens.leave(now, print(n), STORED);
+        let (tokens, now) = (DedupCache::default(), monotonic());
+        for n in 0..=u32::try_from(MAX_ENTRIES).unwrap() {
+            tokens.insert(now, test_fingerprint(n), STORED);
         }
-        assert_eq!(tokens.take(now, &print(0)), None);
-        assert_eq!(tokens.take(now, &print(1)), None, "space for one more entry is always kept");
-        assert_eq!(tokens.take(now, &print(2)), Some(STORED));
+        assert_eq!(tokens.take(now, &test_fingerprint(0)), None);
+        assert_eq!(
+            tokens.take(now, &test_fingerprint(1)),
+            None,
+            "space for one more entry is always kept"
+        );
+        assert_eq!(tokens.take(now, &test_fingerprint(2)), Some(STORED));
     }
 }

@@ -2,7 +2,7 @@
 
 use convoy_config::settings::SourceSettings;
 use convoy_message::headers::Headers;
-use convoy_message::{DkimWishes, KeyText, RequireTls};
+use convoy_message::{KeyText, MessageDkimOptions, RequireTls};
 
 /// Maximum characters of `x-dkim-options:` that are parsed.
 const MAX_OPTIONS_CHARS: usize = 2_000;
@@ -23,7 +23,10 @@ pub(super) fn require_tls(parameter: bool, headers: &Headers<'_>) -> RequireTls 
 }
 
 /// The DKIM signing options in the message's header, if its source is configured to process them.
-pub(super) fn dkim_wishes(settings: &SourceSettings, headers: &Headers<'_>) -> Option<DkimWishes> {
+pub(super) fn dkim_options(
+    settings: &SourceSettings,
+    headers: &Headers<'_>,
+) -> Option<MessageDkimOptions> {
     let given = |processed: bool, name| processed.then(|| headers.get(name)).flatten();
     let options = given(settings.process_x_dkim_options, "x-dkim-options");
     let key = given(settings.process_x_dkim_key, "x-dkim-key");
@@ -33,7 +36,7 @@ pub(super) fn dkim_wishes(settings: &SourceSettings, headers: &Headers<'_>) -> O
     let options: String = options.unwrap_or_default().chars().take(MAX_OPTIONS_CHARS).collect();
     let key = key.filter(|key| key.len() <= MAX_KEY_BYTES);
     let key = key.and_then(|key| KeyText::from_header(&key));
-    Some(DkimWishes { key, ..DkimWishes::parse(&options) })
+    Some(MessageDkimOptions { key, ..MessageDkimOptions::parse(&options) })
 }
 
 /// Strips parenthesised comments from a structured field value (RFC 5322 3.2.2).

@@ -2,10 +2,10 @@
 //! must not be sent, or not yet.
 
 use convoy_base::clock::Timestamp;
-use convoy_config::model::pseudo_queues::{Aside, sends_nothing};
+use convoy_config::model::pseudo_queues::{PseudoQueue, sends_nothing};
 use convoy_config::settings::SourceSettings;
 use convoy_message::headers::Headers;
-use convoy_message::{Envelope, Schedule, Turn};
+use convoy_message::{Envelope, Schedule, ScheduleState};
 use convoy_smtp::reply::Reply;
 use convoy_state::model::Submission;
 
@@ -44,7 +44,7 @@ impl Reception<'_> {
             let (address, queue) = (&recipient.address, &mut recipient.queue);
             let list = self.config.suppressed_by(settings, address.local(), &address.domain_key());
             if let Some(list) = list.filter(|_| !sends_nothing(&queue.domain)) {
-                queue.domain = Aside::Suppressed(list).to_string();
+                queue.domain = PseudoQueue::Suppressed(list).to_string();
             }
         }
     }
@@ -52,14 +52,14 @@ impl Reception<'_> {
 
 /// Moves a message whose scheduled time has not come to a pseudo-queue, for which no connections
 /// are opened.
-pub(crate) fn put_off(submission: &mut Submission, now: Timestamp) {
+pub(crate) fn hold_until_scheduled(submission: &mut Submission, now: Timestamp) {
     let envelope = &mut submission.envelope;
     let Some(schedule) = &envelope.schedule else { return };
-    if schedule.turn(now) == Turn::Now {
+    if schedule.turn(now) == ScheduleState::Now {
         return;
     }
     let queues = envelope.recipients.iter_mut().map(|recipient| &mut recipient.queue);
     for queue in queues.filter(|queue| !sends_nothing(&queue.domain)) {
-        queue.domain = Aside::Scheduled.to_string();
+        queue.domain = PseudoQueue::Scheduled.to_string();
     }
 }

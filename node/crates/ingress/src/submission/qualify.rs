@@ -9,18 +9,18 @@ use super::Reception;
 impl Reception<'_> {
     /// Appends the domain suffix to unqualified envelope addresses, if the source has
     /// `auto-qualify-domain`.
-    pub(crate) fn complete(&self, incoming: &mut Incoming) {
+    pub(crate) fn qualify_address(&self, incoming: &mut Incoming) {
         for rcpt in &mut incoming.recipients {
-            complete(self.config, &incoming.settings, &mut rcpt.address);
+            qualify_address(self.config, &incoming.settings, &mut rcpt.address);
         }
         if let ReversePath::Address(sender) = &mut incoming.mail.path {
-            complete(self.config, &incoming.settings, sender);
+            qualify_address(self.config, &incoming.settings, sender);
         }
     }
 
     /// Resolves a bare `<postmaster>` to the configured postmaster address, or else to the
     /// postmaster at this host.
-    pub(crate) fn qualified(&self, address: &Address) -> Address {
+    pub(crate) fn resolve_postmaster(&self, address: &Address) -> Address {
         if !address.domain().is_empty() || address.is_malformed() {
             return address.clone();
         }
@@ -35,7 +35,7 @@ impl Reception<'_> {
 
 /// Appends the domain suffix to an unqualified address, if the source has `auto-qualify-domain`.
 /// The address is left unchanged if the result would be too long.
-pub(crate) fn complete(config: &Config, settings: &SourceSettings, address: &mut Address) {
+pub(crate) fn qualify_address(config: &Config, settings: &SourceSettings, address: &mut Address) {
     if !settings.auto_qualify_domain {
         return;
     }

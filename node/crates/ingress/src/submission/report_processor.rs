@@ -8,41 +8,43 @@
 
 use std::cell::OnceCell;
 
-use convoy_config::model::processors::{Processor, Reads, ReportPattern};
+use convoy_config::model::processors::{Processor, ProcessorKind, ReportPattern};
 use convoy_config::settings::Config;
 use convoy_message::address::Address;
-use convoy_message::report::{self, About, Action, Complaint, DeliveryReport, Reading, Words};
-use convoy_message::{Record, RecordType, ReportFacts, status};
+use convoy_message::report::{
+    self, Action, Complaint, DeliveryReport, ParsedReport, ReportKind, ReportText,
+};
+use convoy_message::{Record, RecordType, ReportFields, status};
 use convoy_smtp::command::RcptTo;
 
 use super::Reception;
 
 /// What to do with the message for one recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way<'a> {
+pub(crate) enum Disposition<'a> {
     /// Deliver it normally.
-    On,
+    Deliver,
     /// Forward it to these addresses, and also deliver it if `and_deliver` is set.
-    Forward { to: &'a [String], and_on: bool },
+    Forward { to: &'a [String], and_deliver: bool },
     /// Discard it, because a processor has consumed it.
-    End(Reads),
+    Discard(ProcessorKind),
 }
 
 /// The result of report processing for one message: the parsed report and each recipient's
 /// disposition.
 #[derive(Debug)]
-pub(crate) struct Reports<'a> {
+pub(crate) struct ProcessedReport<'a> {
     /// The dispositions in recipient order, up to the last recipient handled by a processor.
-    ways: Vec<Way<'a>>,
+    dispositions: Vec<Disposition<'a>>,
     /// The parsed report, and the recipient address at which it arrived.
-    found: Option<(Reading, Address)>,
+    found: Option<(ParsedReport, Address)>,
 }
 
-impl<'a> Reports<'a> {
+impl<'a> ProcessedReport<'a> {
     /// Parses `message` as a report if a processor handles any of its recipients.
     pub(crate) fn new(config: &'a Config, recipients: &[RcptTo], message: &[u8]) -> Self {
         let (mut reading, mut ways, mut came_to) = (None, Vec::new(), None);
-        let mut unusual = Unusual::new(message);
+        let mut matcher = PatternMatcher::new(message);
         let recipients = if config.processors.is_empty() { &[] } else { recipients };
         for (number, recipient) in recipients.iter().enumerate() {
             let address = &recipient.address;
@@ -54,53 +56,56 @@ impl<'a> Reports<'a> {
             let processors: Vec<_> = config.processors.of(address.local(), &domain).collect();
             let Some(first) = processors.first().copied() else { continue };
             let read = reading.get_or_insert_with(|| report::read(message));
-            if matches!(read, Reading::Other | Reading::Broken(..))
-                && let Some(found) = processors.iter().copied().find_map(|one| unusual.read_by(one))
+            if matches!(read, ParsedReport::Other | ParsedReport::Broken(..))
+                && let Some(found) =
+                    processors.iter().copied().find_map(|one| matcher.try_processor(one))
             {
                 *read = found;
             }
-            let fitting = processors.into_iter().find(|one| Some(one.reads) == wanted_by(read));
+            let matching =
+                processors.into_iter().find(|one| Some(one.reads) == processor_kind(read));
             // Earlier recipients that no processor handles are delivered normally.
-            ways.resize(number, Way::On);
-            ways.push(fitting.map_or_else(|| unmatched(first), |one| matched(one, read)));
+            ways.resize(number, Disposition::Deliver);
+            ways.push(matching.map_or_else(|| unmatched(first), |one| matched(one, read)));
             // A report is logged once, however many recipients it has.
-            came_to = came_to.or_else(|| fitting.map(|_| address.clone()));
+            came_to = came_to.or_else(|| matching.map(|_| address.clone()));
         }
-        Self { ways, found: reading.zip(came_to) }
+        Self { dispositions: ways, found: reading.zip(came_to) }
     }
 
     /// The disposition of the recipient with this index.
-    pub(crate) fn way(&self, number: usize) -> Way<'a> {
-        self.ways.get(number).copied().unwrap_or(Way::On)
+    pub(crate) fn disposition(&self, number: usize) -> Disposition<'a> {
+        self.dispositions.get(number).copied().unwrap_or(Disposition::Deliver)
     }
 
     /// Whether the message is discarded for all of its `recipients` recipients.
-    pub(crate) fn end_all(&self, recipients: usize) -> bool {
-        self.ways.len() == recipients && self.ways.iter().all(|way| matches!(way, Way::End(_)))
+    pub(crate) fn discards_all(&self, recipients: usize) -> bool {
+        self.dispositions.len() == recipients
+            && self.dispositions.iter().all(|way| matches!(way, Disposition::Discard(_)))
     }
 }
 
 /// Matches custom patterns against a message that is not a standard report, and tracks which
 /// processors have tried.
-struct Unusual<'a> {
+struct PatternMatcher<'a> {
     message: &'a [u8],
-    words: OnceCell<Words<'a>>,
-    asked: Vec<&'a Processor>,
+    words: OnceCell<ReportText<'a>>,
+    tried: Vec<&'a Processor>,
 }
 
-impl<'a> Unusual<'a> {
+impl<'a> PatternMatcher<'a> {
     const fn new(message: &'a [u8]) -> Self {
-        Self { message, words: OnceCell::new(), asked: Vec::new() }
+        Self { message, words: OnceCell::new(), tried: Vec::new() }
     }
 
     /// Applies a processor's custom patterns, unless they have been tried already.
-    fn read_by(&mut self, processor: &'a Processor) -> Option<Reading> {
-        let is_asked = self.asked.iter().any(|asked| std::ptr::eq(*asked, processor));
-        if processor.patterns.is_empty() || is_asked {
+    fn try_processor(&mut self, processor: &'a Processor) -> Option<ParsedReport> {
+        let is_tried = self.tried.iter().any(|asked| std::ptr::eq(*asked, processor));
+        if processor.patterns.is_empty() || is_tried {
             return None;
         }
-        self.asked.push(processor);
-        let words = self.words.get_or_init(|| Words::of(self.message));
+        self.tried.push(processor);
+        let words = self.words.get_or_init(|| ReportText::of(self.message));
         let found = |pattern: &'a ReportPattern| Some((pattern, pattern.find(words.as_str())?));
         let (pattern, found) = processor.patterns.iter().find_map(found)?;
         if processor.log_match_info {
@@ -113,55 +118,59 @@ impl<'a> Unusual<'a> {
 }
 
 /// The kind of processor that handles this kind of report.
-const fn wanted_by(reading: &Reading) -> Option<Reads> {
+const fn processor_kind(reading: &ParsedReport) -> Option<ProcessorKind> {
     match reading {
-        Reading::Delivery(_) | Reading::Broken(About::Delivery, _) => Some(Reads::Bounces),
-        Reading::Complaint(_) | Reading::Broken(About::Complaint, _) => Some(Reads::Complaints),
-        Reading::Other => None,
+        ParsedReport::Delivery(_) | ParsedReport::Broken(ReportKind::Delivery, _) => {
+            Some(ProcessorKind::Bounces)
+        }
+        ParsedReport::Complaint(_) | ParsedReport::Broken(ReportKind::Complaint, _) => {
+            Some(ProcessorKind::Complaints)
+        }
+        ParsedReport::Other => None,
     }
 }
 
 /// The disposition of a report that matches its processor. A malformed report is never discarded,
 /// since no accounting row records it.
-fn matched<'a>(processor: &'a Processor, reading: &Reading) -> Way<'a> {
-    let is_broken = matches!(reading, Reading::Broken(..));
+fn matched<'a>(processor: &'a Processor, reading: &ParsedReport) -> Disposition<'a> {
+    let is_broken = matches!(reading, ParsedReport::Broken(..));
     match (is_broken, processor.forward_errors_to.as_slice()) {
-        (true, []) => Way::On,
-        (true, to) => Way::Forward { to, and_on: false },
-        (false, _) if processor.deliver_matched => Way::On,
-        (false, _) => Way::End(processor.reads),
+        (true, []) => Disposition::Deliver,
+        (true, to) => Disposition::Forward { to, and_deliver: false },
+        (false, _) if processor.deliver_matched => Disposition::Deliver,
+        (false, _) => Disposition::Discard(processor.reads),
     }
 }
 
-fn unmatched(processor: &Processor) -> Way<'_> {
+fn unmatched(processor: &Processor) -> Disposition<'_> {
     match (processor.forward_unmatched_to.as_slice(), processor.deliver_unmatched) {
-        ([], true) => Way::On,
-        ([], false) => Way::End(processor.reads),
-        (to, and_on) => Way::Forward { to, and_on },
+        ([], true) => Disposition::Deliver,
+        ([], false) => Disposition::Discard(processor.reads),
+        (to, and_deliver) => Disposition::Forward { to, and_deliver },
     }
 }
 
 impl Reception<'_> {
     /// The accounting rows for the report found in a message.
-    pub(crate) fn reported(&self, helo: &str, reports: &Reports<'_>) -> Vec<Record> {
+    pub(crate) fn report_records(&self, helo: &str, reports: &ProcessedReport<'_>) -> Vec<Record> {
         let Some((reading, came_to)) = &reports.found else { return Vec::new() };
         match reading {
-            Reading::Delivery(report) => self.of_deliveries(helo, report, came_to),
-            Reading::Complaint(complaint) => self.of_complaint(complaint, came_to),
-            Reading::Broken(_, why) => {
+            ParsedReport::Delivery(report) => self.dsn_records(helo, report, came_to),
+            ParsedReport::Complaint(complaint) => self.complaint_records(complaint, came_to),
+            ParsedReport::Broken(_, why) => {
                 tracing::info!("{}: cannot parse the report sent to {came_to}: {why}", self.id);
                 Vec::new()
             }
-            Reading::Other => Vec::new(),
+            ParsedReport::Other => Vec::new(),
         }
     }
 
     /// The accounting rows for a bounce or other DSN. The original sender is assumed to be the
     /// DSN's recipient, unless the DSN names one.
-    fn of_deliveries(&self, helo: &str, report: &DeliveryReport, came_to: &Address) -> Vec<Record> {
+    fn dsn_records(&self, helo: &str, report: &DeliveryReport, came_to: &Address) -> Vec<Record> {
         let known = Some(report.sender.clone()).filter(|sender| !sender.is_empty());
         let orig = known.unwrap_or_else(|| came_to.unquoted().into_owned());
-        let row = |reported: &report::Reported| {
+        let row = |reported: &report::RecipientStatus| {
             let kind = match reported.action {
                 Action::Failed => RecordType::RemoteBounce,
                 Action::Delayed | Action::Delivered | Action::Relayed | Action::Expanded => {
@@ -186,10 +195,10 @@ impl Reception<'_> {
             "smtp".clone_into(&mut row.src_type);
             row.src_mta = format!("{helo} ({})", self.client);
             row.env_id.clone_from(&report.envid);
-            row.report = Some(Box::new(ReportFacts {
+            row.report = Some(Box::new(ReportFields {
                 format: report.format.clone().into_owned(),
                 reporting_mta: report.reporting_mta.clone(),
-                ..ReportFacts::default()
+                ..ReportFields::default()
             }));
             Some(row)
         };
@@ -198,7 +207,7 @@ impl Reception<'_> {
 
     /// The accounting rows for a complaint: one per recipient, or a single row if the provider
     /// redacted the recipients.
-    fn of_complaint(&self, complaint: &Complaint, came_to: &Address) -> Vec<Record> {
+    fn complaint_records(&self, complaint: &Complaint, came_to: &Address) -> Vec<Record> {
         let Some(mut row) = self.row(RecordType::FeedbackLoop, &complaint.original) else {
             return Vec::new();
         };
@@ -211,7 +220,7 @@ impl Reception<'_> {
         row.dlv_source_ip.clone_from(&complaint.source_ip);
         row.rcv_destination_ip = self.local.to_string();
         let names = self.config.accounting_report_fields().iter();
-        row.report = Some(Box::new(ReportFacts {
+        row.report = Some(Box::new(ReportFields {
             format: complaint.format.clone().into_owned(),
             reporting_mta: complaint.reporting_mta.clone(),
             feedback_type: complaint.feedback_type.clone(),
@@ -228,7 +237,7 @@ impl Reception<'_> {
 
     /// Creates a row with the known details of the original message, if any accounting file logs
     /// this record type.
-    fn row(&self, kind: RecordType, original: &report::Original) -> Option<Record> {
+    fn row(&self, kind: RecordType, original: &report::OriginalHeader) -> Option<Record> {
         if !self.config.wants_records(kind) {
             return None;
         }

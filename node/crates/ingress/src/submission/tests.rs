@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use convoy_message::address::ReversePath;
 use convoy_smtp::command::{Command, MailFrom};
-use convoy_smtp::server::{Choices, Greeting};
+use convoy_smtp::server::{Greeting, MessageOverrides};
 
 use super::pseudo_queues;
 use super::*;
@@ -22,13 +22,13 @@ const CONFIG: &str = "host-name mta.example\n\
 
 struct Case {
     config: Config,
-    rounds: Rounds,
+    rounds: PoolRoundRobin,
 }
 
 fn case(source: &str) -> Case {
     let text = format!("{CONFIG}<source 0/0>\n{source}\n</source>\n");
     let config = Config::from_text(&text).unwrap();
-    Case { config, rounds: Rounds::new(Arc::new(|_| true)) }
+    Case { config, rounds: PoolRoundRobin::new(Arc::new(|_| true)) }
 }
 
 fn mail(line: &str) -> MailFrom {
@@ -57,7 +57,7 @@ impl Case {
             user: None,
             mail: mail("MAIL FROM:<a@b.example> RET=FULL ENVID=env1"),
             recipients: recipients.iter().map(|address| rcpt(address)).collect(),
-            choices: Choices::default(),
+            choices: MessageOverrides::default(),
             body,
         }
     }
@@ -68,14 +68,14 @@ impl Case {
 
     fn compose_with(
         &self,
-        findings: Option<&Findings>,
+        findings: Option<&CheckResults>,
         incoming: Incoming,
     ) -> Result<Submission, Reply> {
         let reception = Reception {
             config: &self.config,
-            rounds: &self.rounds,
+            round_robin: &self.rounds,
             exchangers: None,
-            entrance: Entrance::Smtp,
+            channel: SubmitChannel::Smtp,
             client: IpAddr::from([198, 51, 100, 7]),
             local: IpAddr::from([192, 0, 2, 20]),
             findings,
@@ -168,9 +168,9 @@ fn a_scheduled_message_waits_in_a_pseudo_queue_until_its_start() {
     assert_eq!(submission.body, "Subject: x\r\n\r\n");
     let begins = submission.envelope.schedule.as_ref().unwrap().spans()[0].from;
     let before = queues(&submission);
-    pseudo_queues::put_off(&mut submission, begins);
+    pseudo_queues::hold_until_scheduled(&mut submission, begins);
     assert_eq!(queues(&submission), before);
-    pseudo_queues::put_off(&mut submission, Timestamp(begins.0 - 1));
+    pseudo_queues::hold_until_scheduled(&mut submission, Timestamp(begins.0 - 1));
     let expected = ["{scheduled}/{default}", "{suppressed:gone}/{default}"];
     assert_eq!(queues(&submission), expected);
 
@@ -435,7 +435,7 @@ fn a_header_larger_than_the_headroom_is_still_prepended() {
     let mut body = BytesMut::zeroed(HEADROOM_BYTES);
     body.extend_from_slice(text.as_bytes());
     let section = vec![b'h'; HEADROOM_BYTES + 100];
-    let stored = prefixed(body, HEADROOM_BYTES + 8, &section);
+    let stored = replace_header(body, HEADROOM_BYTES + 8, &section);
     assert_eq!(stored.len(), section.len() + 102);
     assert!(stored.starts_with(b"hhh") && stored.ends_with(b"xxx\r\n"));
 }
@@ -498,12 +498,12 @@ fn receipt_rows_record_the_tls_protocol_and_cipher() {
 fn dkim_control_headers_apply_only_if_the_source_enables_them() {
     let text = "X-DKIM-Options: s=s1;\r\n d=b.example\r\nX-DKIM-Key: nonsense\r\nA: 1\r\n\r\n";
     let quiet = "add-received-header no\n";
-    let unheard = case(quiet).accept(&["c@d.example"], text);
-    assert_eq!(unheard.envelope.dkim, None);
-    assert_eq!(unheard.body, text);
+    let ignored_headers = case(quiet).accept(&["c@d.example"], text);
+    assert_eq!(ignored_headers.envelope.dkim, None);
+    assert_eq!(ignored_headers.body, text);
 
-    let heard = format!("{quiet}process-x-dkim-options yes\nprocess-x-dkim-key yes\n");
-    let submission = case(&heard).accept(&["c@d.example"], text);
+    let enabled = format!("{quiet}process-x-dkim-options yes\nprocess-x-dkim-key yes\n");
+    let submission = case(&enabled).accept(&["c@d.example"], text);
     let wishes = submission.envelope.dkim.unwrap();
     assert_eq!(
         (wishes.selector.as_deref(), wishes.domain.as_deref()),
@@ -512,7 +512,7 @@ fn dkim_control_headers_apply_only_if_the_source_enables_them() {
     assert_eq!(wishes.key, None);
     assert_eq!(submission.body, "A: 1\r\n\r\n");
 
-    let kept = format!("{heard}retain-x-dkim-options yes\nretain-x-dkim-key yes\n");
+    let kept = format!("{enabled}retain-x-dkim-options yes\nretain-x-dkim-key yes\n");
     assert_eq!(case(&kept).accept(&["c@d.example"], text).body, text);
 }
 
@@ -544,7 +544,7 @@ fn forged_authentication_results_after_a_malformed_line_end_up_in_the_body() {
     let forged = "Authentication-Results: mx.example; spf=pass\r\n";
     let text = format!("Subject: x\r\nno field\r\n{forged}\r\nx\r\n");
     let incoming = case.incoming(&["c@d.example"], &text);
-    let body = case.compose_with(Some(&Findings::default()), incoming).unwrap().body;
+    let body = case.compose_with(Some(&CheckResults::default()), incoming).unwrap().body;
     let (header, rest) = std::str::from_utf8(&body).unwrap().split_once("\r\n\r\n").unwrap();
     assert!(header.ends_with("Subject: x"), "{header}");
     assert!(rest.starts_with("no field\r\n"), "{rest}");

@@ -11,14 +11,14 @@ use parking_lot::Mutex;
 
 /// The virtual MTA or pool selected for a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Choice {
+pub(crate) enum VmtaChoice {
     /// A single virtual MTA.
     One(String),
     /// A pool, from which a member is chosen for each recipient.
     Pool(String),
 }
 
-impl Choice {
+impl VmtaChoice {
     fn default_vmta() -> Self {
         Self::One(DEFAULT_VMTA.to_owned())
     }
@@ -37,10 +37,10 @@ pub(crate) fn choose<'c>(
     header: Option<&str>,
     selected: impl FnOnce() -> Option<&'c str>,
     local: IpAddr,
-) -> Result<Choice, Reply> {
+) -> Result<VmtaChoice, Reply> {
     if let Some(name) = header.filter(|_| settings.process_x_virtual_mta) {
         if name.is_empty() && settings.allow_empty_x_virtual_mta {
-            return Ok(Choice::default_vmta());
+            return Ok(VmtaChoice::default_vmta());
         }
         return named(config, settings, name);
     }
@@ -53,7 +53,7 @@ pub(crate) fn choose<'c>(
         Some(name) => find(config, name),
         None => None,
     };
-    Ok(chosen.unwrap_or_else(Choice::default_vmta))
+    Ok(chosen.unwrap_or_else(VmtaChoice::default_vmta))
 }
 
 /// Resolves the virtual MTA or pool that the client named.
@@ -65,7 +65,7 @@ pub(crate) fn named(
     config: &Config,
     settings: &SourceSettings,
     name: &str,
-) -> Result<Choice, Reply> {
+) -> Result<VmtaChoice, Reply> {
     match find(config, name) {
         Some(choice) => Ok(choice),
         None if settings.reject_invalid_virtual_mta => {
@@ -76,13 +76,13 @@ pub(crate) fn named(
 }
 
 /// The virtual MTA or pool to use when the client names an unknown one.
-fn fallback(config: &Config) -> Choice {
+fn fallback(config: &Config) -> VmtaChoice {
     let name = config.server.invalid_vmta_fallback.as_deref();
-    name.and_then(|name| find(config, name)).unwrap_or_else(Choice::default_vmta)
+    name.and_then(|name| find(config, name)).unwrap_or_else(VmtaChoice::default_vmta)
 }
 
 /// Finds a virtual MTA or pool by exact name, or else case-insensitively.
-fn find(config: &Config, name: &str) -> Option<Choice> {
+fn find(config: &Config, name: &str) -> Option<VmtaChoice> {
     fn named<'a, T>(map: &'a HashMap<String, T>, name: &str) -> Option<&'a str> {
         match map.get_key_value(name) {
             Some((key, _)) => Some(key),
@@ -90,12 +90,12 @@ fn find(config: &Config, name: &str) -> Option<Choice> {
         }
     }
     match named(&config.vmtas, name) {
-        Some(vmta) => Some(Choice::One(vmta.to_owned())),
-        None => named(&config.pools, name).map(|pool| Choice::Pool(pool.to_owned())),
+        Some(vmta) => Some(VmtaChoice::One(vmta.to_owned())),
+        None => named(&config.pools, name).map(|pool| VmtaChoice::Pool(pool.to_owned())),
     }
 }
 
-fn by_address(config: &Config, local: IpAddr) -> Option<Choice> {
+fn by_address(config: &Config, local: IpAddr) -> Option<VmtaChoice> {
     let mut matching: Vec<&str> = config
         .vmtas
         .values()
@@ -104,27 +104,27 @@ fn by_address(config: &Config, local: IpAddr) -> Option<Choice> {
         .collect();
     // The map is unordered, so sort to make the choice for an address deterministic.
     matching.sort_unstable();
-    matching.first().map(|name| Choice::One((*name).to_owned()))
+    matching.first().map(|name| VmtaChoice::One((*name).to_owned()))
 }
 
 /// Reports whether mail can currently be sent from a source address, on this node or another.
-pub type Living = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
+pub type IsAddressUsable = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
 
 /// The round-robin position of each pool.
-pub(crate) struct Rounds {
+pub(crate) struct PoolRoundRobin {
     next: Mutex<HashMap<String, usize>>,
-    living: Living,
+    is_usable: IsAddressUsable,
 }
 
-impl Rounds {
-    pub(crate) fn new(living: Living) -> Self {
-        Self { next: Mutex::default(), living }
+impl PoolRoundRobin {
+    pub(crate) fn new(living: IsAddressUsable) -> Self {
+        Self { next: Mutex::default(), is_usable: living }
     }
 
     /// Returns the next pool member that can send, or the default virtual MTA if the pool is empty.
     /// If no member can send, all members are used round-robin anyway and the message waits in its
     /// queue.
-    pub(crate) fn draw(&self, config: &Config, pool: &str) -> String {
+    pub(crate) fn next_member(&self, config: &Config, pool: &str) -> String {
         let members = config.pools.get(pool).map_or(&[][..], |pool| &pool.members);
         if members.is_empty() {
             return DEFAULT_VMTA.to_owned();
@@ -149,7 +149,7 @@ impl Rounds {
         let own = config.vmtas.get(vmta).map_or(&[][..], |vmta| &vmta.source_hosts);
         let of_server = vmta == DEFAULT_VMTA && own.is_empty();
         let hosts = if of_server { &config.server.source_hosts } else { own };
-        hosts.is_empty() || hosts.iter().any(|h| h.way.is_some() || (self.living)(h.address))
+        hosts.is_empty() || hosts.iter().any(|h| h.way.is_some() || (self.is_usable)(h.address))
     }
 }
 
@@ -171,11 +171,11 @@ mod tests {
     /// usable.
     fn drawn(living: &[u8]) -> BTreeMap<String, usize> {
         let living: Vec<IpAddr> = living.iter().map(|n| IpAddr::from([10, 0, 0, *n])).collect();
-        let rounds = Rounds::new(Arc::new(move |address| living.contains(&address)));
+        let rounds = PoolRoundRobin::new(Arc::new(move |address| living.contains(&address)));
         let config = Config::from_text(CONFIG).unwrap();
         let mut counts = BTreeMap::new();
         for _ in 0..300 {
-            *counts.entry(rounds.draw(&config, "all")).or_default() += 1;
+            *counts.entry(rounds.next_member(&config, "all")).or_default() += 1;
         }
         counts
     }

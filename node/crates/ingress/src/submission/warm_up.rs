@@ -16,10 +16,10 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::QueueName;
 use convoy_config::settings::Config;
-use convoy_dns::mx_cache::Exchangers;
+use convoy_dns::mx_cache::MxCache;
 use convoy_message::{Recipient, RecordType};
 use convoy_state::api::Meta;
-use convoy_state::meta::model::{Change, Changed};
+use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::model::Submission;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared, join_all};
@@ -27,64 +27,64 @@ use parking_lot::Mutex;
 use tracing::{debug, warn};
 
 /// Maximum time that a message waits for the meta group to grant warm-up quota.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 /// After a failed quota request, no further requests are made for this long.
-const SILENT_FOR: Duration = Duration::from_secs(5);
+const CLAIM_BACKOFF: Duration = Duration::from_secs(5);
 /// Maximum number of (domain, virtual MTA) pairs tracked per day. Mail for further pairs uses the
 /// warm virtual MTA.
-const PAIRS_MAX: usize = 100_000;
+const MAX_PAIRS: usize = 100_000;
 
 /// Reports whether a queue can send now, that is, neither operators nor receivers have stopped it.
-pub type IsFree = Arc<dyn Fn(&QueueName) -> bool + Send + Sync>;
+pub type CanQueueSend = Arc<dyn Fn(&QueueName) -> bool + Send + Sync>;
 
 /// The services from the rest of the node that warm-up depends on.
-pub struct WarmingUp {
+pub struct WarmUpDeps {
     /// The meta group, which keeps the cluster-wide counts.
     pub meta: Arc<dyn Meta>,
     /// Used to skip cold virtual MTAs that cannot send.
-    pub is_free: IsFree,
+    pub is_free: CanQueueSend,
     /// Maps domains to rollup queues by their MX records.
-    pub exchangers: Arc<Exchangers>,
+    pub exchangers: Arc<MxCache>,
 }
 
 /// An in-flight quota request to the meta group, shared by all tasks that wait for it.
-type Asking = Shared<BoxFuture<'static, ()>>;
+type PendingClaim = Shared<BoxFuture<'static, ()>>;
 
 /// This node's remaining quota for one domain and one cold virtual MTA.
 #[derive(Default)]
-struct Pair {
+struct PairQuota {
     left: u64,
     /// The warm-up schedule under which today's quota is known to be exhausted.
     spent: Option<Arc<[u64]>>,
     /// The number of recipients waiting for a quota grant.
     waiting: u64,
-    asking: Option<Asking>,
+    pending_claim: Option<PendingClaim>,
 }
 
 /// The warm-up quota granted to this node for one day. Each (domain, cold virtual MTA) pair is
 /// keyed by its queue name.
 #[derive(Default)]
-struct Purse {
+struct DailyQuota {
     day: u32,
-    pairs: HashMap<QueueName, Pair>,
+    pairs: HashMap<QueueName, PairQuota>,
     /// The round-robin position among the cold virtual MTAs, for each warm queue.
-    turns: HashMap<QueueName, usize>,
-    silent_until: Option<Instant>,
+    round_robin: HashMap<QueueName, usize>,
+    backoff_until: Option<Instant>,
     /// Whether today's warning about uncounted domains has been logged.
     has_warned: bool,
 }
 
-impl Purse {
+impl DailyQuota {
     /// Discards the remaining quota when the day changes.
-    fn begin(&mut self, day: u32) {
+    fn start_day(&mut self, day: u32) {
         if self.day != day {
-            *self = Self { day, silent_until: self.silent_until, ..Self::default() };
+            *self = Self { day, backoff_until: self.backoff_until, ..Self::default() };
         }
     }
 
     /// Returns the entry for a pair, creating it if needed. Returns `None` if the table is full.
-    fn pair(&mut self, name: &QueueName) -> Option<&mut Pair> {
-        if self.pairs.len() >= PAIRS_MAX && !self.pairs.contains_key(name) {
+    fn pair(&mut self, name: &QueueName) -> Option<&mut PairQuota> {
+        if self.pairs.len() >= MAX_PAIRS && !self.pairs.contains_key(name) {
             return None;
         }
         Some(self.pairs.entry(name.clone()).or_default())
@@ -106,23 +106,25 @@ impl Purse {
 
     /// Records the response to a quota request for `day`. Each waiting task then takes its own
     /// share.
-    fn answered(
+    fn record_grant(
         &mut self,
         day: u32,
         name: &QueueName,
         schedule: &Arc<[u64]>,
-        answer: Result<Changed, String>,
+        answer: Result<ChangeOutcome, String>,
         now: Instant,
     ) {
         if self.day != day {
             return;
         }
         let Some(pair) = self.pairs.get_mut(name) else { return };
-        pair.asking = None;
+        pair.pending_claim = None;
         match answer {
-            Ok(Changed::Number(given)) if given > 0 => pair.left += given,
-            Ok(Changed::Number(_) | Changed::Done) => pair.spent = Some(Arc::clone(schedule)),
-            Ok(Changed::Refused) => {
+            Ok(ChangeOutcome::Number(given)) if given > 0 => pair.left += given,
+            Ok(ChangeOutcome::Number(_) | ChangeOutcome::Done) => {
+                pair.spent = Some(Arc::clone(schedule))
+            }
+            Ok(ChangeOutcome::Refused) => {
                 pair.spent = Some(Arc::clone(schedule));
                 if !std::mem::replace(&mut self.has_warned, true) {
                     warn!(
@@ -136,18 +138,20 @@ impl Purse {
                     "cannot get warm-up quota for {name}, using the warm virtual MTA for now: \
                      {reason}"
                 );
-                self.silent_until = Some(now + SILENT_FOR);
+                self.backoff_until = Some(now + CLAIM_BACKOFF);
             }
         }
     }
 
     /// Advances the round-robin position and returns the index of the cold virtual MTA to try
     /// first.
-    fn turn(&mut self, queue: &QueueName, among: usize) -> usize {
-        if among < 2 || (self.turns.len() >= PAIRS_MAX && !self.turns.contains_key(queue)) {
+    fn next_cold_index(&mut self, queue: &QueueName, among: usize) -> usize {
+        if among < 2
+            || (self.round_robin.len() >= MAX_PAIRS && !self.round_robin.contains_key(queue))
+        {
             return 0;
         }
-        let turn = self.turns.entry(queue.clone()).or_default();
+        let turn = self.round_robin.entry(queue.clone()).or_default();
         let now = *turn % among;
         *turn = now + 1;
         now
@@ -156,43 +160,43 @@ impl Purse {
 
 /// Decides which messages are diverted to cold virtual MTAs.
 pub(crate) struct WarmUp {
-    around: WarmingUp,
-    purse: Arc<Mutex<Purse>>,
+    deps: WarmUpDeps,
+    quota: Arc<Mutex<DailyQuota>>,
 }
 
 /// A guard that counts recipients as waiting for a quota grant until it is dropped.
-struct Waiting<'a> {
-    purse: &'a Mutex<Purse>,
+struct WaitingGuard<'a> {
+    quota: &'a Mutex<DailyQuota>,
     name: &'a QueueName,
     count: u64,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitingGuard<'_> {
     fn drop(&mut self) {
-        if let Some(pair) = self.purse.lock().pairs.get_mut(self.name) {
+        if let Some(pair) = self.quota.lock().pairs.get_mut(self.name) {
             pair.waiting = pair.waiting.saturating_sub(self.count);
         }
     }
 }
 
 impl WarmUp {
-    pub(crate) fn new(around: WarmingUp) -> Self {
-        Self { around, purse: Arc::default() }
+    pub(crate) fn new(around: WarmUpDeps) -> Self {
+        Self { deps: around, quota: Arc::default() }
     }
 
     /// Moves recipients to the queues of cold virtual MTAs while these have quota left today.
     /// Receipt rows are updated to match, except that a pool name in `vmta` is kept.
     pub(crate) async fn divert(&self, config: &Config, submission: &mut Submission) {
         let day = Timestamp::now().local_day();
-        self.purse.lock().begin(day);
+        self.quota.lock().start_day(day);
         let recipients = &submission.envelope.recipients;
         let mut queues: BTreeMap<&QueueName, Vec<usize>> = BTreeMap::new();
         for (number, recipient) in recipients.iter().enumerate() {
             queues.entry(&recipient.queue).or_default().push(number);
         }
         let chosen = queues.into_iter().map(|(queue, numbers)| {
-            let exchangers = self.around.exchangers.as_ref();
-            let choice = Choice { config, exchangers, recipients, queue, day };
+            let exchangers = self.deps.exchangers.as_ref();
+            let choice = DivertInput { config, exchangers, recipients, queue, day };
             self.choose(choice, numbers)
         });
         let chosen: Vec<(usize, QueueName)> =
@@ -212,7 +216,11 @@ impl WarmUp {
 
     /// Returns the recipients of one queue that are diverted, each with its new queue. Recipients
     /// stay together as long as the quota covers all of them.
-    async fn choose(&self, choice: Choice<'_>, mut numbers: Vec<usize>) -> Vec<(usize, QueueName)> {
+    async fn choose(
+        &self,
+        choice: DivertInput<'_>,
+        mut numbers: Vec<usize>,
+    ) -> Vec<(usize, QueueName)> {
         let mut chosen = Vec::new();
         let Some((cold, schedule)) = choice.config.warm_up_by(choice.queue) else { return chosen };
         // Do not divert until the domain's rollup is known, or a member of a rollup would get a
@@ -221,18 +229,20 @@ impl WarmUp {
         if !choice.exchangers.is_settled(choice.config, domain, vmta) {
             return chosen;
         }
-        let first = self.purse.lock().turn(choice.queue, cold.len());
+        let first = self.quota.lock().next_cold_index(choice.queue, cold.len());
         for vmta in cold.iter().cycle().skip(first).take(cold.len()) {
             let Some(number) = numbers.first() else { break };
             let domain = choice.queue.domain.clone();
             let name = QueueName { domain, vmta: vmta.clone() };
-            let is_spent = self.purse.lock().is_spent(&name, &schedule);
-            if is_spent || !(self.around.is_free)(&choice.by(vmta, *number)) {
+            let is_spent = self.quota.lock().is_spent(&name, &schedule);
+            if is_spent || !(self.deps.is_free)(&choice.queue_for(vmta, *number)) {
                 continue;
             }
             let taken = self.take(choice.day, &name, &schedule, numbers.len() as u64).await;
             let taken = usize::try_from(taken).unwrap_or(usize::MAX).min(numbers.len());
-            chosen.extend(numbers.drain(..taken).map(|number| (number, choice.by(vmta, number))));
+            chosen.extend(
+                numbers.drain(..taken).map(|number| (number, choice.queue_for(vmta, number))),
+            );
         }
         chosen
     }
@@ -240,51 +250,60 @@ impl WarmUp {
     /// Takes up to `wanted` units of quota, and requests more from the meta group if the local
     /// quota is insufficient.
     async fn take(&self, day: u32, name: &QueueName, schedule: &Arc<[u64]>, wanted: u64) -> u64 {
-        let mut taken = self.purse.lock().take(name, wanted);
+        let mut taken = self.quota.lock().take(name, wanted);
         while taken < wanted {
             let count = wanted - taken;
-            let Some((asking, _waiting)) = self.ask(day, name, schedule, count) else { break };
+            let Some((asking, _waiting)) = self.request_quota(day, name, schedule, count) else {
+                break;
+            };
             asking.await;
             // Other tasks may have used up the grant first, in which case the loop requests more.
-            taken += self.purse.lock().take(name, count);
+            taken += self.quota.lock().take(name, count);
         }
         taken
     }
 
     /// Starts or joins a quota request. Returns `None` if the quota is exhausted or the meta group
     /// cannot be asked.
-    fn ask<'a>(
+    fn request_quota<'a>(
         &'a self,
         day: u32,
         name: &'a QueueName,
         schedule: &Arc<[u64]>,
         count: u64,
-    ) -> Option<(Asking, Waiting<'a>)> {
-        let mut purse = self.purse.lock();
-        let is_silent = purse.silent_until.is_some_and(|until| monotonic() < until);
+    ) -> Option<(PendingClaim, WaitingGuard<'a>)> {
+        let mut purse = self.quota.lock();
+        let is_silent = purse.backoff_until.is_some_and(|until| monotonic() < until);
         if is_silent || purse.day != day || purse.is_spent(name, schedule) {
             return None;
         }
         let pair = purse.pair(name)?;
         pair.waiting += count;
         let wanted = pair.waiting;
-        let asking = pair.asking.get_or_insert_with(|| self.claim(day, name, schedule, wanted));
+        let asking =
+            pair.pending_claim.get_or_insert_with(|| self.claim(day, name, schedule, wanted));
         let asking = asking.clone();
         drop(purse);
-        Some((asking, Waiting { purse: &self.purse, name, count }))
+        Some((asking, WaitingGuard { quota: &self.quota, name, count }))
     }
 
     /// Creates a quota request to the meta group. It is sent only when first awaited.
-    fn claim(&self, day: u32, name: &QueueName, schedule: &Arc<[u64]>, wanted: u64) -> Asking {
-        let (meta, purse) = (Arc::clone(&self.around.meta), Arc::clone(&self.purse));
+    fn claim(
+        &self,
+        day: u32,
+        name: &QueueName,
+        schedule: &Arc<[u64]>,
+        wanted: u64,
+    ) -> PendingClaim {
+        let (meta, purse) = (Arc::clone(&self.deps.meta), Arc::clone(&self.quota));
         let (name, schedule) = (name.clone(), Arc::clone(schedule));
         let claim = Change::claim_warm_up((&name.domain, &name.vmta), day, &schedule, wanted);
         async move {
-            let answer = match tokio::time::timeout(PATIENCE, meta.change(claim)).await {
+            let answer = match tokio::time::timeout(CLAIM_TIMEOUT, meta.change(claim)).await {
                 Ok(answer) => answer.map_err(|error| error.to_string()),
                 Err(_) => Err("the request timed out".to_owned()),
             };
-            purse.lock().answered(day, &name, &schedule, answer, monotonic());
+            purse.lock().record_grant(day, &name, &schedule, answer, monotonic());
         }
         .boxed()
         .shared()
@@ -293,18 +312,18 @@ impl WarmUp {
 
 /// The inputs for diverting the recipients of one queue on one day.
 #[derive(Clone, Copy)]
-struct Choice<'a> {
+struct DivertInput<'a> {
     config: &'a Config,
-    exchangers: &'a Exchangers,
+    exchangers: &'a MxCache,
     recipients: &'a [Recipient],
     queue: &'a QueueName,
     day: u32,
 }
 
-impl Choice<'_> {
+impl DivertInput<'_> {
     /// The queue of a recipient under another virtual MTA. Its domain may differ because of that
     /// virtual MTA's `queue-to` or a rollup.
-    fn by(&self, vmta: &str, number: usize) -> QueueName {
+    fn queue_for(&self, vmta: &str, number: usize) -> QueueName {
         let domain = self.recipients[number].address.domain_key();
         let domain = self.exchangers.queue_domain(self.config, &domain, vmta);
         QueueName { domain, vmta: vmta.to_owned() }

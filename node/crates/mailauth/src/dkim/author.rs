@@ -6,14 +6,14 @@ use convoy_message::headers::Headers;
 /// The address responsible for the message: that of `Sender`, or else the first one in `From` (RFC
 /// 5322 3.6.2). Returns `None` if neither field has an address.
 #[must_use]
-pub fn author(headers: &Headers<'_>) -> Option<Address> {
+pub fn responsible_address(headers: &Headers<'_>) -> Option<Address> {
     let address = |name| headers.get(name).as_deref().and_then(first_address);
     address("sender").or_else(|| address("from"))
 }
 
 /// The first address in `From`, ignoring `Sender`.
 #[must_use]
-pub fn writer(headers: &Headers<'_>) -> Option<Address> {
+pub fn first_from_address(headers: &Headers<'_>) -> Option<Address> {
     headers.get("from").as_deref().and_then(first_address)
 }
 
@@ -88,7 +88,9 @@ mod tests {
 
     #[test]
     fn sender_takes_precedence_over_from() {
-        let author = |text: &str| author(&Headers::parse(text.as_bytes())).map(|a| a.to_string());
+        let author = |text: &str| {
+            responsible_address(&Headers::parse(text.as_bytes())).map(|a| a.to_string())
+        };
         let both = "From: a@x.example\r\nSender: S <s@y.example>\r\n\r\n";
         assert_eq!(author(both).as_deref(), Some("s@y.example"));
         let bad = "Sender: nobody\r\nFrom: a@x.example\r\n\r\n";

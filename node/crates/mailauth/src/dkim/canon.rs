@@ -51,23 +51,23 @@ impl BodyHash {
 }
 
 /// Passes the canonical form of a body to `emit`, in pieces.
-pub(super) fn canonical_body(canon: Canon, body: &[u8], mut give: impl FnMut(&[u8])) {
+pub(super) fn canonical_body(canon: Canon, body: &[u8], mut emit: impl FnMut(&[u8])) {
     match canon {
         Canon::Simple => {
             let mut text = body;
             while let Some(before) = text.strip_suffix(LINE_END) {
                 text = before;
             }
-            give(text);
-            give(LINE_END);
+            emit(text);
+            emit(LINE_END);
         }
         Canon::Relaxed => {
             // Lines with only white space become empty, and trailing empty lines are dropped, so
             // the body ends at the last character that is neither white space nor a line break.
             let last = body.iter().rposition(|byte| !is_blank(*byte) && !b"\r\n".contains(byte));
             if let Some(last) = last {
-                with_single_blanks(&body[..=last], &mut give);
-                give(LINE_END);
+                collapse_whitespace(&body[..=last], &mut emit);
+                emit(LINE_END);
             }
         }
     }
@@ -75,8 +75,8 @@ pub(super) fn canonical_body(canon: Canon, body: &[u8], mut give: impl FnMut(&[u
 
 /// Emits `text` with each run of white space reduced to one space, or removed at the end of a line.
 /// `text` must not end in white space.
-fn with_single_blanks(text: &[u8], give: &mut impl FnMut(&[u8])) {
-    let (mut given, mut at) = (0, 0);
+fn collapse_whitespace(text: &[u8], emit: &mut impl FnMut(&[u8])) {
+    let (mut emitted, mut at) = (0, 0);
     while let Some(found) = memchr2(b' ', b'\t', &text[at..]) {
         let start = at + found;
         at = start + text[start..].iter().take_while(|byte| is_blank(**byte)).count();
@@ -85,13 +85,13 @@ fn with_single_blanks(text: &[u8], give: &mut impl FnMut(&[u8])) {
             // The common case: a single space needs no change and stays in the current piece.
             continue;
         }
-        give(&text[given..start]);
+        emit(&text[emitted..start]);
         if !ends_line {
-            give(b" ");
+            emit(b" ");
         }
-        given = at;
+        emitted = at;
     }
-    give(&text[given..]);
+    emit(&text[emitted..]);
 }
 
 /// Appends a canonicalised header field without its final CRLF. `whole` is the raw field, and

@@ -6,7 +6,7 @@ use convoy_base::clock::Timestamp;
 use convoy_message::headers::Headers;
 
 use super::canon::{BodyHash, Canon, push_field};
-use super::{Algorithm, Key, Unsignable};
+use super::{Algorithm, Key, SignError};
 
 const NAME: &str = "DKIM-Signature";
 /// Maximum line length in characters, unless a single word is longer.
@@ -15,7 +15,7 @@ const LINE_MAX: usize = 76;
 /// Fields that are always signed if present: those that RFC 6376 5.4.1 recommends, the MIME fields
 /// that describe the body, and those that receivers act on only if they are signed (RFC 8058 4, RFC
 /// 8460 5.3).
-const ALWAYS: &[&str] = &[
+const ALWAYS_SIGNED: &[&str] = &[
     "from",
     "sender",
     "reply-to",
@@ -50,7 +50,7 @@ const ALWAYS: &[&str] = &[
 
 /// The tags of a signature, and the header fields that it covers.
 #[derive(Clone, Copy, Debug)]
-pub struct Terms<'a> {
+pub struct SignatureOptions<'a> {
     /// Tag `a`: the signing algorithm.
     pub algorithm: Algorithm,
     /// Header canonicalisation.
@@ -80,7 +80,7 @@ pub struct Terms<'a> {
 /// A signature field that still lacks the value of `b=`.
 #[derive(Clone, Debug)]
 pub struct Draft {
-    field: Folded,
+    field: FoldedField,
     /// The data to sign: the covered fields, followed by the signature field itself.
     data: Vec<u8>,
 }
@@ -92,20 +92,21 @@ pub struct Draft {
 /// Fails if the message has no `From` field or a malformed header, since no signature could be
 /// valid.
 pub fn draft(
-    terms: &Terms<'_>,
+    options: &SignatureOptions<'_>,
     body: &BodyHash,
     headers: &Headers<'_>,
-) -> Result<Draft, Unsignable> {
+) -> Result<Draft, SignError> {
     if headers.count("from") == 0 {
-        return Err(Unsignable::NoFrom);
+        return Err(SignError::NoFrom);
     }
     if !headers.is_complete() {
-        return Err(Unsignable::Malformed);
+        return Err(SignError::Malformed);
     }
-    let lists = [terms.further_fields, terms.closed_fields];
+    let lists = [options.further_fields, options.closed_fields];
     let covered = |name: &str| {
         let same = |known: &str| known.eq_ignore_ascii_case(name);
-        ALWAYS.iter().any(|known| same(known)) || lists.into_iter().flatten().any(|n| same(n))
+        ALWAYS_SIGNED.iter().any(|known| same(known))
+            || lists.into_iter().flatten().any(|n| same(n))
     };
     let (mut names, mut data) = (Vec::new(), Vec::new());
     // Verifiers process fields of the same name from the bottom up (RFC 6376 5.4.2).
@@ -113,14 +114,14 @@ pub fn draft(
         let name = str::from_utf8(&whole[..colon]).unwrap_or_default().trim_end();
         if covered(name) {
             names.push(name);
-            push_field(terms.headers_canon, whole, colon, &mut data);
+            push_field(options.headers_canon, whole, colon, &mut data);
             data.extend_from_slice(b"\r\n");
         }
     }
     // Oversigning: listing a name once more than it occurs signs the absence of another such field.
-    names.extend(terms.closed_fields.iter().map(String::as_str));
-    let field = text(terms, body, &names);
-    push_field(terms.headers_canon, field.text.as_bytes(), NAME.len(), &mut data);
+    names.extend(options.closed_fields.iter().map(String::as_str));
+    let field = text(options, body, &names);
+    push_field(options.headers_canon, field.text.as_bytes(), NAME.len(), &mut data);
     Ok(Draft { field, data })
 }
 
@@ -130,29 +131,29 @@ impl Draft {
     /// # Errors
     ///
     /// Fails if the private-key operation fails.
-    pub fn sign(self, key: &Key) -> Result<String, Unsignable> {
-        let signature = key.sign(&self.data).ok_or(Unsignable::Failed)?;
+    pub fn sign(self, key: &Key) -> Result<String, SignError> {
+        let signature = key.sign(&self.data).ok_or(SignError::Failed)?;
         let mut field = self.field;
         field.fill(&STANDARD.encode(signature));
         Ok(field.text + "\r\n")
     }
 }
 
-fn text(terms: &Terms<'_>, body: &BodyHash, names: &[&str]) -> Folded {
-    let mut field = Folded { text: format!("{NAME}:"), column: NAME.len() + 1 };
-    let canons = format!("{}/{}", terms.headers_canon.name(), terms.body_canon.name());
+fn text(options: &SignatureOptions<'_>, body: &BodyHash, names: &[&str]) -> FoldedField {
+    let mut field = FoldedField { text: format!("{NAME}:"), column: NAME.len() + 1 };
+    let canons = format!("{}/{}", options.headers_canon.name(), options.body_canon.name());
     let time = |at: Option<Timestamp>| at.map(|at| at.as_secs().to_string());
     let tags = [
         ("v", Some("1".to_owned())),
-        ("a", Some(terms.algorithm.name().to_owned())),
+        ("a", Some(options.algorithm.name().to_owned())),
         ("c", Some(canons)),
-        ("d", Some(terms.domain.to_owned())),
-        ("s", Some(terms.selector.to_owned())),
-        ("i", terms.identity.map(quoted_printable)),
-        ("q", terms.query_method.map(quoted_printable)),
-        ("t", time(terms.at)),
-        ("x", time(terms.expires_at)),
-        ("l", terms.limits_body.then(|| body.length_bytes.to_string())),
+        ("d", Some(options.domain.to_owned())),
+        ("s", Some(options.selector.to_owned())),
+        ("i", options.identity.map(quoted_printable)),
+        ("q", options.query_method.map(quoted_printable)),
+        ("t", time(options.at)),
+        ("x", time(options.expires_at)),
+        ("l", options.limits_body.then(|| body.length_bytes.to_string())),
     ];
     for (tag, value) in tags {
         if let Some(value) = value {
@@ -161,8 +162,8 @@ fn text(terms: &Terms<'_>, body: &BodyHash, names: &[&str]) -> Folded {
     }
     for (n, name) in names.iter().enumerate() {
         let end = if n + 1 == names.len() { ";" } else { ":" };
-        let (blank, tag) = if n == 0 { (" ", "h=") } else { ("", "") };
-        field.put(blank, &format!("{tag}{name}{end}"));
+        let (separator, tag) = if n == 0 { (" ", "h=") } else { ("", "") };
+        field.put(separator, &format!("{tag}{name}{end}"));
     }
     field.put(" ", &format!("bh={};", STANDARD.encode(body.hash)));
     field.put(" ", "b=");
@@ -171,19 +172,19 @@ fn text(terms: &Terms<'_>, body: &BodyHash, names: &[&str]) -> Folded {
 
 /// A header field under construction, folded whenever a line would become too long.
 #[derive(Clone, Debug)]
-struct Folded {
+struct FoldedField {
     text: String,
     column: usize,
 }
 
-impl Folded {
+impl FoldedField {
     /// Appends a word after `separator`, or on a new line if it does not fit.
-    fn put(&mut self, blank: &str, word: &str) {
-        if self.column + blank.len() + word.len() > LINE_MAX {
+    fn put(&mut self, separator: &str, word: &str) {
+        if self.column + separator.len() + word.len() > LINE_MAX {
             self.fold();
         } else {
-            self.text.push_str(blank);
-            self.column += blank.len();
+            self.text.push_str(separator);
+            self.column += separator.len();
         }
         self.text.push_str(word);
         self.column += word.len();

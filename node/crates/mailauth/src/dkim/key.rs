@@ -33,7 +33,7 @@ impl Algorithm {
 /// The key's type or size is not usable for DKIM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not an RSA key of at least 1024 bits, nor an Ed25519 key")]
-pub struct Refused;
+pub struct UnsupportedKey;
 
 enum Pair {
     Rsa(RsaKeyPair),
@@ -59,7 +59,7 @@ impl Key {
     /// # Errors
     ///
     /// Fails unless it is an RSA key of at least 1024 bits or an Ed25519 key.
-    pub fn new(key: &PrivateKeyDer<'_>) -> Result<Self, Refused> {
+    pub fn new(key: &PrivateKeyDer<'_>) -> Result<Self, UnsupportedKey> {
         let pair = match key {
             PrivateKeyDer::Pkcs1(der) => {
                 let der = der.secret_pkcs1_der();
@@ -78,7 +78,7 @@ impl Key {
             // that format.
             _ => None,
         };
-        pair.map(Self).ok_or(Refused)
+        pair.map(Self).ok_or(UnsupportedKey)
     }
 
     /// The signing algorithm for this key.

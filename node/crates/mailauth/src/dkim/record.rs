@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use super::{Algorithm, Key};
 
 /// Upper bound on the size of the `SubjectPublicKeyInfo` wrapper around a bare RSA public key.
-const FRAME_BYTES: usize = 32;
+const SPKI_WRAPPER_BYTES: usize = 32;
 
 /// The text of the DNS record to publish for a key.
 #[must_use]
@@ -33,7 +33,7 @@ pub(super) fn tags(text: &str) -> Vec<(&str, String)> {
 /// `published` records. A key that signs TLS reports may be restricted to that service (RFC 8460
 /// 3).
 #[must_use]
-pub fn faults(key: &Key, published: &[String], signs_reports: bool) -> Vec<String> {
+pub fn record_problems(key: &Key, published: &[String], signs_reports: bool) -> Vec<String> {
     let record = match published {
         [] => return vec!["there is no such record".to_owned()],
         [record] => record,
@@ -61,8 +61,9 @@ pub fn faults(key: &Key, published: &[String], signs_reports: bool) -> Vec<Strin
     let value = tag("p");
     let public = key.public().unwrap_or_default();
     // Some domains publish a bare RSA key without the wrapper, which receivers accept.
-    let same =
-        |found: Vec<u8>| public.ends_with(&found) && found.len() + FRAME_BYTES > public.len();
+    let same = |found: Vec<u8>| {
+        public.ends_with(&found) && found.len() + SPKI_WRAPPER_BYTES > public.len()
+    };
     let is_ours = value.and_then(|text| STANDARD.decode(text).ok()).is_some_and(same);
     check(
         tag("v").is_none_or(|version| version == "DKIM1"),

@@ -196,15 +196,15 @@ fn signing_reproduces_the_rfc_test_vectors() {
 fn unsupported_keys_are_rejected() {
     let short = pem::parse(RSA_KEY).unwrap().into_contents();
     let cut = PrivatePkcs1KeyDer::from(short[..short.len() - 9].to_vec());
-    assert_eq!(Key::new(&PrivateKeyDer::from(cut)).unwrap_err(), Refused);
+    assert_eq!(Key::new(&PrivateKeyDer::from(cut)).unwrap_err(), UnsupportedKey);
     let curve = rcgen::KeyPair::generate().unwrap().serialize_der();
     let curve = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(curve));
-    assert_eq!(Key::new(&curve).unwrap_err(), Refused);
+    assert_eq!(Key::new(&curve).unwrap_err(), UnsupportedKey);
     assert_eq!(format!("{:?}", rsa_key()), "Key(rsa-sha256, 1024 bits)");
 }
 
-fn terms<'a>(further: &'a [String], closed: &'a [String]) -> Terms<'a> {
-    Terms {
+fn options<'a>(further: &'a [String], closed: &'a [String]) -> SignatureOptions<'a> {
+    SignatureOptions {
         algorithm: Algorithm::RsaSha256,
         headers_canon: Canon::Relaxed,
         body_canon: Canon::Simple,
@@ -227,7 +227,7 @@ fn tag(field: &str, name: &str) -> Option<String> {
     plain.split(';').find_map(value)
 }
 
-fn signed(terms: &Terms<'_>, message: &str) -> Result<String, Unsignable> {
+fn signed(terms: &SignatureOptions<'_>, message: &str) -> Result<String, SignError> {
     let headers = Headers::parse(message.as_bytes());
     let body = &message.as_bytes()[headers.body_offset()..];
     draft(terms, &BodyHash::of(terms.body_canon, body), &headers)?.sign(&rsa_key())
@@ -242,7 +242,7 @@ fn fields_are_listed_once_per_occurrence_and_once_more_if_oversigned() {
         (list(&["x-a", "X-Absent"]), list(&[]), "To:From:To:X-A"),
         (list(&[]), list(&["Subject", "To", "x-b"]), "X-B:To:From:To:Subject:To:x-b"),
     ] {
-        let field = signed(&terms(&further, &closed), message).unwrap();
+        let field = signed(&options(&further, &closed), message).unwrap();
         assert_eq!(tag(&field, "h").unwrap(), names);
     }
 }
@@ -250,7 +250,7 @@ fn fields_are_listed_once_per_occurrence_and_once_more_if_oversigned() {
 #[test]
 fn tags_reflect_the_options() {
     let message = "From: b@c.example\r\n\r\nabc\r\n\r\n";
-    let plain = signed(&terms(&[], &[]), message).unwrap();
+    let plain = signed(&options(&[], &[]), message).unwrap();
     for (name, value) in [
         ("v", "1"),
         ("a", "rsa-sha256"),
@@ -264,13 +264,13 @@ fn tags_reflect_the_options() {
     for name in ["i", "q", "t", "x", "l"] {
         assert_eq!(tag(&plain, name), None, "{plain}");
     }
-    let full = Terms {
+    let full = SignatureOptions {
         identity: Some("a=b;\u{e9}@example.com"),
         query_method: Some("dns/txt"),
         at: Some(Timestamp(1_528_637_909_123)),
         expires_at: Some(Timestamp(1_528_637_910_123)),
         limits_body: true,
-        ..terms(&[], &[])
+        ..options(&[], &[])
     };
     let full = signed(&full, message).unwrap();
     for (name, value) in [
@@ -288,7 +288,7 @@ fn tags_reflect_the_options() {
 fn lines_are_short_and_folded() {
     let further: Vec<String> = (0..40).map(|n| format!("X-Header-Number-{n}")).collect();
     let fields: String = further.iter().map(|name| format!("{name}: x\r\n")).collect();
-    let field = signed(&terms(&further, &[]), &format!("{fields}From: a@b.c\r\n\r\n")).unwrap();
+    let field = signed(&options(&further, &[]), &format!("{fields}From: a@b.c\r\n\r\n")).unwrap();
     let mut lines = field.strip_suffix("\r\n").unwrap().split("\r\n");
     assert!(lines.next().unwrap().starts_with("DKIM-Signature: v=1;"));
     for line in lines {
@@ -300,13 +300,13 @@ fn lines_are_short_and_folded() {
 #[test]
 fn messages_that_verifiers_would_reject_are_not_signed() {
     for (message, expected) in [
-        ("Subject: x\r\n\r\n", Unsignable::NoFrom),
-        ("no header\r\n", Unsignable::NoFrom),
-        ("From: a@b.c\r\nno field\r\n\r\nx\r\n", Unsignable::Malformed),
+        ("Subject: x\r\n\r\n", SignError::NoFrom),
+        ("no header\r\n", SignError::NoFrom),
+        ("From: a@b.c\r\nno field\r\n\r\nx\r\n", SignError::Malformed),
     ] {
-        assert_eq!(signed(&terms(&[], &[]), message).unwrap_err(), expected, "{message:?}");
+        assert_eq!(signed(&options(&[], &[]), message).unwrap_err(), expected, "{message:?}");
     }
-    assert!(signed(&terms(&[], &[]), "From: a@b.c\r\n").is_ok());
+    assert!(signed(&options(&[], &[]), "From: a@b.c\r\n").is_ok());
 }
 
 #[test]
@@ -315,9 +315,9 @@ fn problems_in_key_records_are_detected() {
     let good = record(&key);
     assert_eq!(good, format!("v=DKIM1; k=ed25519; p={ED25519_PUBLIC}"));
     let rsa = format!("p={}", &RSA_PUBLIC[..100]) + " " + &RSA_PUBLIC[100..];
-    assert!(faults(&rsa_key(), &[rsa], false).is_empty());
+    assert!(record_problems(&rsa_key(), &[rsa], false).is_empty());
     let bare = STANDARD.encode(&STANDARD.decode(RSA_PUBLIC).unwrap()[22..]);
-    assert!(faults(&rsa_key(), &[format!("v=DKIM1; p={bare}")], false).is_empty());
+    assert!(record_problems(&rsa_key(), &[format!("v=DKIM1; p={bare}")], false).is_empty());
     for (records, expected) in [
         (vec![good.clone()], &[][..]),
         (vec![], &["there is no such record"]),
@@ -343,11 +343,11 @@ fn problems_in_key_records_are_detected() {
             ],
         ),
     ] {
-        assert_eq!(faults(&key, &records, false), expected, "{records:?}");
+        assert_eq!(record_problems(&key, &records, false), expected, "{records:?}");
     }
     let reports = [good.replace("DKIM1;", "DKIM1; s=tlsrpt;")];
-    assert_eq!(faults(&key, &reports, false), ["the s= tag does not allow email"]);
-    assert!(faults(&key, &reports, true).is_empty());
+    assert_eq!(record_problems(&key, &reports, false), ["the s= tag does not allow email"]);
+    assert!(record_problems(&key, &reports, true).is_empty());
 }
 
 /// The message of RFC 8463 A.3 with both of its signatures.
@@ -371,7 +371,7 @@ fn doubly_signed() -> String {
 
 /// Verifies each signature against the RFC's keys, or against the key record `other` if one is
 /// given.
-fn judged(message: &str, other: Option<&str>) -> Vec<(Verdict, String)> {
+fn verify_message(message: &str, other: Option<&str>) -> Vec<(Verdict, String)> {
     let headers = Headers::parse(message.as_bytes());
     let keys = |signature: Signature| {
         let own = match signature.selector.as_str() {
@@ -399,8 +399,8 @@ fn the_rfc_test_vectors_verify() {
     );
     assert_eq!(found[0].domain, "football.example.com");
     assert_eq!(found[0].shown, "/gCrinpc");
-    assert_eq!(judged(&message, None), vec![(Verdict::Pass, String::new()); 2]);
-    assert!(judged(MESSAGE, None).is_empty());
+    assert_eq!(verify_message(&message, None), vec![(Verdict::Pass, String::new()); 2]);
+    assert!(verify_message(MESSAGE, None).is_empty());
 }
 
 #[test]
@@ -432,7 +432,11 @@ fn modified_messages_and_unsuitable_keys_fail_verification() {
     ] {
         let changed = message.replace(old, new);
         assert_ne!(changed, message);
-        assert_eq!(judged(&changed, None)[1], (verdict, reason.to_owned()), "{old} -> {new}");
+        assert_eq!(
+            verify_message(&changed, None)[1],
+            (verdict, reason.to_owned()),
+            "{old} -> {new}"
+        );
     }
     let good = record(&rsa_key());
     for (found, reason) in [
@@ -445,21 +449,21 @@ fn modified_messages_and_unsuitable_keys_fail_verification() {
         ("p=A", "the key is no Base64"),
     ] {
         let expected = (Verdict::PermError, reason.to_owned());
-        assert_eq!(judged(&message, Some(found))[1], expected, "{found}");
+        assert_eq!(verify_message(&message, Some(found))[1], expected, "{found}");
     }
     let strict = good.replace("v=DKIM1;", "v=DKIM1; t=s;");
-    assert_eq!(judged(&message, Some(&strict))[1].0, Verdict::Pass);
+    assert_eq!(verify_message(&message, Some(&strict))[1].0, Verdict::Pass);
     let below = message.replace("i=@football", "i=@x.football");
     let expected = (Verdict::PermError, "the key is not for domains below its own".to_owned());
-    assert_eq!(judged(&below, Some(&strict))[1], expected);
-    assert_eq!(judged(&message, Some("p=AAAA"))[1].0, Verdict::Fail);
+    assert_eq!(verify_message(&below, Some(&strict))[1], expected);
+    assert_eq!(verify_message(&message, Some("p=AAAA"))[1].0, Verdict::Fail);
 }
 
 #[test]
 fn an_oversized_signature_field_is_not_parsed() {
     let tags: String = (0..5_000).map(|n| format!("t{n}=;")).collect();
     let message = format!("DKIM-Signature: {tags}\r\nFrom: a@b.example\r\n\r\nx\r\n");
-    assert_eq!(judged(&message, None), [(Verdict::Neutral, "it is too long".to_owned())]);
+    assert_eq!(verify_message(&message, None), [(Verdict::Neutral, "it is too long".to_owned())]);
 }
 
 #[test]
@@ -468,19 +472,19 @@ fn signed_messages_pass_verification() {
     for canon in [Canon::Simple, Canon::Relaxed] {
         for limits_body in [false, true] {
             let closed = ["Subject".to_owned()];
-            let terms = Terms {
+            let terms = SignatureOptions {
                 headers_canon: canon,
                 body_canon: canon,
                 limits_body,
-                ..terms(&[], &closed)
+                ..options(&[], &closed)
             };
             let whole = signed(&terms, message).unwrap() + message;
-            assert_eq!(judged(&whole, None), [(Verdict::Pass, String::new())], "{whole}");
+            assert_eq!(verify_message(&whole, None), [(Verdict::Pass, String::new())], "{whole}");
             let longer = whole.clone() + "more\r\n";
             let expected = if limits_body { Verdict::Pass } else { Verdict::Fail };
-            assert_eq!(judged(&longer, None)[0].0, expected, "{longer}");
+            assert_eq!(verify_message(&longer, None)[0].0, expected, "{longer}");
             let titled = whole.replace("To: a", "Subject: z\r\nTo: a");
-            assert_eq!(judged(&titled, None)[0].0, Verdict::Fail, "{titled}");
+            assert_eq!(verify_message(&titled, None)[0].0, Verdict::Fail, "{titled}");
         }
     }
 }
@@ -488,6 +492,6 @@ fn signed_messages_pass_verification() {
 #[test]
 fn the_number_of_verified_signatures_is_limited() {
     let message = "DKIM-Signature: v=1\r\n".repeat(50) + MESSAGE;
-    let found = judged(&message, None);
+    let found = verify_message(&message, None);
     assert_eq!(found, vec![(Verdict::Neutral, "no tag a".to_owned()); 8]);
 }

@@ -15,23 +15,23 @@ use convoy_message::headers::Headers;
 use super::canon::{Canon, canonical_body, push_field};
 use super::record::tags;
 use super::{Algorithm, is_field_name};
-use crate::auth_results::{Judgement, Verdict};
+use crate::auth_results::{AuthCheckResult, Verdict};
 
 const NAME: &str = "DKIM-Signature";
 /// Maximum number of signatures to verify per message. Mail that has passed through lists and
 /// forwarders has three or four.
 const SIGNATURES_MAX: usize = 8;
 /// Number of leading characters of `b=` that identify a signature in `header.b` (RFC 6008).
-const SHOWN_CHARS: usize = 8;
+const HEADER_B_CHARS: usize = 8;
 
 /// The TXT records found for a signature's key, or the result to report if the lookup failed.
-pub type Keys = Result<Vec<String>, Judgement>;
+pub type Keys = Result<Vec<String>, AuthCheckResult>;
 
 /// A parsed `DKIM-Signature` field.
 #[derive(Clone, Debug)]
 pub struct Signature {
     /// Index of the field, counted from the top of the header.
-    at: usize,
+    field_index: usize,
     /// Tag `d`: the signing domain. Empty if it is missing or invalid.
     pub domain: String,
     /// Tag `s`: the selector.
@@ -39,12 +39,12 @@ pub struct Signature {
     /// The first characters of tag `b`, which identify the signature in `Authentication-Results`.
     pub shown: String,
     /// The validated tags, or the reason why the signature is invalid regardless of the key.
-    claim: Result<Claim, Judgement>,
+    validated: Result<SignatureTags, AuthCheckResult>,
 }
 
 /// The validated tags of a signature.
 #[derive(Clone, Debug)]
-struct Claim {
+struct SignatureTags {
     algorithm: Algorithm,
     headers_canon: Canon,
     body_canon: Canon,
@@ -83,78 +83,86 @@ pub fn signatures(headers: &Headers<'_>) -> Vec<Signature> {
 impl Signature {
     fn unreadable(at: usize) -> Self {
         let [domain, selector, shown] = Default::default();
-        let claim = Err(Judgement::new(Verdict::Neutral, "it is too long"));
-        Self { at, domain, selector, shown, claim }
+        let claim = Err(AuthCheckResult::new(Verdict::Neutral, "it is too long"));
+        Self { field_index: at, domain, selector, shown, validated: claim }
     }
 
     fn read(at: usize, text: &str) -> Self {
         let tags = tags(text);
         let value = |name: &str| tags.iter().find(|(n, _)| *n == name).map(|(_, v)| v.as_str());
         let own = |name: &str| value(name).filter(|v| is_name(v)).unwrap_or_default().to_owned();
-        let shown = value("b").unwrap_or_default().chars().take(SHOWN_CHARS).collect();
-        let claim = Claim::read(&tags);
-        Self { at, domain: own("d").to_ascii_lowercase(), selector: own("s"), shown, claim }
+        let shown = value("b").unwrap_or_default().chars().take(HEADER_B_CHARS).collect();
+        let claim = SignatureTags::read(&tags);
+        Self {
+            field_index: at,
+            domain: own("d").to_ascii_lowercase(),
+            selector: own("s"),
+            shown,
+            validated: claim,
+        }
     }
 
     /// The DNS name of the key record. Returns `None` if the signature is invalid regardless of the
     /// key.
     #[must_use]
     pub fn record_name(&self) -> Option<String> {
-        let is_readable = self.claim.is_ok();
+        let is_readable = self.validated.is_ok();
         is_readable.then(|| format!("{}._domainkey.{}", self.selector, self.domain))
     }
 }
 
-impl Claim {
-    fn read(tags: &[(&str, String)]) -> Result<Self, Judgement> {
-        let unclear = |why: &str| Judgement::new(Verdict::Neutral, why);
+impl SignatureTags {
+    fn read(tags: &[(&str, String)]) -> Result<Self, AuthCheckResult> {
+        let neutral = |why: &str| AuthCheckResult::new(Verdict::Neutral, why);
         let value = |name: &str| tags.iter().find(|(n, _)| *n == name).map(|(_, v)| v.as_str());
-        let needed = |name: &str| value(name).ok_or_else(|| unclear(&format!("no tag {name}")));
+        let needed = |name: &str| value(name).ok_or_else(|| neutral(&format!("no tag {name}")));
         let bytes = |name: &str| {
             let decoded = STANDARD.decode(needed(name)?);
-            decoded.map_err(|_| unclear(&format!("tag {name} is no Base64")))
+            decoded.map_err(|_| neutral(&format!("tag {name} is no Base64")))
         };
         let number = |name: &str| {
             let number = value(name).map(str::parse::<u64>).transpose();
-            number.map_err(|_| unclear(&format!("tag {name} is no number")))
+            number.map_err(|_| neutral(&format!("tag {name} is no number")))
         };
         // Reject duplicate tags: another verifier might use the other value.
         let mut names = HashSet::new();
         if !tags.iter().all(|(name, _)| names.insert(*name)) {
-            return Err(unclear("a tag stands twice"));
+            return Err(neutral("a tag stands twice"));
         }
         if needed("v")? != "1" {
-            return Err(unclear("unknown version"));
+            return Err(neutral("unknown version"));
         }
         let algorithm = match needed("a")?.to_ascii_lowercase().as_str() {
             "rsa-sha256" => Algorithm::RsaSha256,
             "ed25519-sha256" => Algorithm::Ed25519Sha256,
-            "rsa-sha1" => return Err(Judgement::new(Verdict::Policy, "rsa-sha1 proves nothing")),
-            _ => return Err(unclear("unknown algorithm")),
+            "rsa-sha1" => {
+                return Err(AuthCheckResult::new(Verdict::Policy, "rsa-sha1 proves nothing"));
+            }
+            _ => return Err(neutral("unknown algorithm")),
         };
         let (domain, selector) = (needed("d")?.to_ascii_lowercase(), needed("s")?);
         if !is_name(&domain) || !is_name(selector) {
-            return Err(unclear("bad domain or selector"));
+            return Err(neutral("bad domain or selector"));
         }
         let identity = value("i").and_then(|text| text.rsplit_once('@')).map(|(_, domain)| domain);
         let identity = identity.map_or_else(|| domain.clone(), str::to_ascii_lowercase);
         let above = identity.strip_suffix(domain.as_str());
         if above.is_none_or(|above| !above.is_empty() && !above.ends_with('.')) {
-            return Err(Judgement::new(Verdict::PermError, "tag i is outside the domain"));
+            return Err(AuthCheckResult::new(Verdict::PermError, "tag i is outside the domain"));
         }
         if value("q").is_some_and(|methods| !methods.split(':').any(|one| one == "dns/txt")) {
-            return Err(unclear("unknown way to the key"));
+            return Err(neutral("unknown way to the key"));
         }
         let fields: Vec<String> =
             needed("h")?.split(':').map(|name| name.trim().to_ascii_lowercase()).collect();
         if !fields.iter().all(|name| is_field_name(name)) {
-            return Err(unclear("bad list of fields"));
+            return Err(neutral("bad list of fields"));
         }
         if !fields.iter().any(|name| name == "from") {
-            return Err(Judgement::new(Verdict::PermError, "the author is not signed"));
+            return Err(AuthCheckResult::new(Verdict::PermError, "the author is not signed"));
         }
         let (headers_canon, body_canon) =
-            canons(value("c")).ok_or_else(|| unclear("unknown canonical form"))?;
+            canons(value("c")).ok_or_else(|| neutral("unknown canonical form"))?;
         Ok(Self {
             algorithm,
             headers_canon,
@@ -204,40 +212,40 @@ pub fn verify(
     body: &[u8],
     signatures: &[(Signature, Keys)],
     now: Timestamp,
-) -> Vec<Judgement> {
+) -> Vec<AuthCheckResult> {
     let mut hashes = Vec::new();
     let verdict = |(signature, keys): &(Signature, Keys)| {
-        let judged = judge(headers, body, signature, keys, now, &mut hashes);
-        judged.err().unwrap_or_else(|| Verdict::Pass.into())
+        let result = verify_one(headers, body, signature, keys, now, &mut hashes);
+        result.err().unwrap_or_else(|| Verdict::Pass.into())
     };
     signatures.iter().map(verdict).collect()
 }
 
 /// Cache of body hashes, keyed by canonicalisation and length limit. The hash is `None` if the body
 /// is shorter than the limit.
-type Hashes = Vec<((Canon, Option<u64>), Option<Vec<u8>>)>;
+type BodyHashCache = Vec<((Canon, Option<u64>), Option<Vec<u8>>)>;
 
-fn judge(
+fn verify_one(
     headers: &Headers<'_>,
     body: &[u8],
     signature: &Signature,
     keys: &Keys,
     now: Timestamp,
-    hashes: &mut Hashes,
-) -> Result<(), Judgement> {
-    let claim = signature.claim.as_ref().map_err(Clone::clone)?;
-    let bad = |why: &str| Judgement::new(Verdict::Fail, why);
+    hashes: &mut BodyHashCache,
+) -> Result<(), AuthCheckResult> {
+    let claim = signature.validated.as_ref().map_err(Clone::clone)?;
+    let bad = |why: &str| AuthCheckResult::new(Verdict::Fail, why);
     // If the header is malformed, other software may see different fields from those that were
     // signed.
     if !headers.is_complete() {
-        return Err(Judgement::new(Verdict::PermError, "the header is malformed"));
+        return Err(AuthCheckResult::new(Verdict::PermError, "the header is malformed"));
     }
     if claim.expires_at_s.is_some_and(|at| at < now.as_secs()) {
         return Err(bad("the signature has expired"));
     }
     let texts = keys.as_ref().map_err(Clone::clone)?;
     let key = public_key(texts, claim, &signature.domain)
-        .map_err(|why| Judgement::new(Verdict::PermError, why))?;
+        .map_err(|why| AuthCheckResult::new(Verdict::PermError, why))?;
     let of = (claim.body_canon, claim.limit_bytes);
     let known = hashes.iter().find(|(known, _)| *known == of).map(|(_, hash)| hash.clone());
     let hash = known.unwrap_or_else(|| {
@@ -248,7 +256,7 @@ fn judge(
     if hash.as_ref() != Some(&claim.body_hash) {
         return Err(bad("the body was changed"));
     }
-    let data = claim.signed_header(headers, signature.at);
+    let data = claim.signed_header(headers, signature.field_index);
     let verified = match claim.algorithm {
         Algorithm::RsaSha256 => {
             let algorithm = &RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY;
@@ -277,7 +285,11 @@ fn body_hash(canon: Canon, body: &[u8], limit_bytes: Option<u64>) -> Option<Vec<
 }
 
 /// Extracts the public key from the first TXT record that has a `p=` tag (RFC 6376 3.6.1).
-fn public_key(texts: &[String], claim: &Claim, domain: &str) -> Result<Vec<u8>, &'static str> {
+fn public_key(
+    texts: &[String],
+    claim: &SignatureTags,
+    domain: &str,
+) -> Result<Vec<u8>, &'static str> {
     let mut records = texts.iter().map(|text| tags(text));
     let tags = records.find(|tags| tags.iter().any(|tag| tag.0 == "p")).ok_or("there is no key")?;
     let value = |name: &str| tags.iter().find(|(n, _)| *n == name).map(|(_, v)| v.as_str());

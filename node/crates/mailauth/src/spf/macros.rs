@@ -2,14 +2,14 @@
 
 use std::net::IpAddr;
 
-use super::Facts;
+use super::SpfInput;
 
 /// Maximum length of a domain name in bytes, without its final dot.
 const NAME_MAX: usize = 253;
 
 /// A domain specification, which may contain macros.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Spec(Vec<Piece>);
+pub(super) struct DomainSpec(Vec<Piece>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
@@ -20,7 +20,7 @@ enum Piece {
 /// `%{LETTER[N][r][DELIMITERS]}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Macro {
-    letter: Letter,
+    letter: MacroLetter,
     /// The number of right-hand parts to keep.
     parts: usize,
     reversed: bool,
@@ -31,7 +31,7 @@ struct Macro {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Letter {
+enum MacroLetter {
     Sender,
     Local,
     SenderDomain,
@@ -42,7 +42,7 @@ enum Letter {
     Helo,
 }
 
-impl Spec {
+impl DomainSpec {
     /// Parses a macro string.
     pub(super) fn text(text: &str) -> Option<Self> {
         let (mut pieces, mut plain, mut rest) = (Vec::new(), String::new(), text.chars());
@@ -79,7 +79,7 @@ impl Spec {
             Piece::Value(_) => true,
             Piece::Text(text) => {
                 let text = text.strip_suffix('.').unwrap_or(text);
-                text.rsplit_once('.').is_some_and(|(_, label)| is_top(label))
+                text.rsplit_once('.').is_some_and(|(_, label)| is_top_label(label))
             }
         };
         is_name.then_some(spec)
@@ -87,7 +87,7 @@ impl Spec {
 
     /// Expands the macros for this sender within the policy of `domain`. If the name is too long,
     /// labels are removed from the left.
-    pub(super) fn expand(&self, facts: &Facts, domain: &str) -> String {
+    pub(super) fn expand(&self, facts: &SpfInput, domain: &str) -> String {
         let mut name = String::new();
         for piece in &self.0 {
             match piece {
@@ -103,7 +103,7 @@ impl Spec {
     }
 }
 
-fn is_top(label: &str) -> bool {
+fn is_top_label(label: &str) -> bool {
     let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     !label.is_empty()
         && label.bytes().all(is_inner)
@@ -116,14 +116,14 @@ impl Macro {
     fn read(inside: &str) -> Option<Self> {
         let first = inside.chars().next()?;
         let letter = match first.to_ascii_lowercase() {
-            's' => Letter::Sender,
-            'l' => Letter::Local,
-            'o' => Letter::SenderDomain,
-            'd' => Letter::Domain,
-            'i' => Letter::Client,
-            'p' => Letter::ClientName,
-            'v' => Letter::Family,
-            'h' => Letter::Helo,
+            's' => MacroLetter::Sender,
+            'l' => MacroLetter::Local,
+            'o' => MacroLetter::SenderDomain,
+            'd' => MacroLetter::Domain,
+            'i' => MacroLetter::Client,
+            'p' => MacroLetter::ClientName,
+            'v' => MacroLetter::Family,
+            'h' => MacroLetter::Helo,
             // The letters c, r and t are allowed only in explanations.
             _ => return None,
         };
@@ -135,8 +135,8 @@ impl Macro {
             if number.is_empty() { usize::MAX } else { number.parse().unwrap_or(usize::MAX) };
         let after = rest.strip_prefix(['r', 'R']);
         let delimiters = after.unwrap_or(rest);
-        let is_good = parts > 0 && delimiters.bytes().all(|byte| b".-+,/_=".contains(&byte));
-        is_good.then(|| Self {
+        let is_valid = parts > 0 && delimiters.bytes().all(|byte| b".-+,/_=".contains(&byte));
+        is_valid.then(|| Self {
             letter,
             parts,
             reversed: after.is_some(),
@@ -145,17 +145,17 @@ impl Macro {
         })
     }
 
-    fn expand(&self, facts: &Facts, domain: &str, to: &mut String) {
+    fn expand(&self, facts: &SpfInput, domain: &str, to: &mut String) {
         let value = match self.letter {
-            Letter::Sender => format!("{}@{}", facts.local, facts.domain),
-            Letter::Local => facts.local.clone(),
-            Letter::SenderDomain => facts.domain.clone(),
-            Letter::Domain => domain.to_owned(),
-            Letter::Client => dotted(facts.client),
-            Letter::ClientName => "unknown".to_owned(),
-            Letter::Family if facts.client.is_ipv4() => "in-addr".to_owned(),
-            Letter::Family => "ip6".to_owned(),
-            Letter::Helo => facts.helo.clone(),
+            MacroLetter::Sender => format!("{}@{}", facts.local, facts.domain),
+            MacroLetter::Local => facts.local.clone(),
+            MacroLetter::SenderDomain => facts.domain.clone(),
+            MacroLetter::Domain => domain.to_owned(),
+            MacroLetter::Client => dotted(facts.client),
+            MacroLetter::ClientName => "unknown".to_owned(),
+            MacroLetter::Family if facts.client.is_ipv4() => "in-addr".to_owned(),
+            MacroLetter::Family => "ip6".to_owned(),
+            MacroLetter::Helo => facts.helo.clone(),
         };
         let mut parts: Vec<&str> = value.split(|c: char| self.delimiters.contains(c)).collect();
         if self.reversed {

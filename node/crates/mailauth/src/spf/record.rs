@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
-use super::Spec;
+use super::DomainSpec;
 use crate::auth_results::Verdict;
 
 const VERSION: &str = "v=spf1";
@@ -13,7 +13,7 @@ const SHOWN_CHARS: usize = 60;
 
 /// An error in a published SPF policy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Fault {
+pub(super) enum RecordError {
     /// The domain has more than one SPF record.
     #[error("there is more than one policy")]
     Several,
@@ -28,8 +28,8 @@ pub(super) struct Policy {
     /// The directives in evaluation order. The first match decides.
     pub(super) directives: Vec<Directive>,
     /// The domain whose policy applies if nothing matches (`redirect=`).
-    pub(super) redirect: Option<Spec>,
-    is_explained: bool,
+    pub(super) redirect: Option<DomainSpec>,
+    has_exp: bool,
 }
 
 /// A mechanism with its qualifier.
@@ -71,15 +71,15 @@ pub(super) enum Mechanism {
     /// `ip4`, `ip6`
     Network(IpNet),
     /// `a`
-    Addresses(Option<Spec>, Prefixes),
+    Addresses(Option<DomainSpec>, Prefixes),
     /// `mx`
-    Exchangers(Option<Spec>, Prefixes),
+    Exchangers(Option<DomainSpec>, Prefixes),
     /// `ptr`
-    Names(Option<Spec>),
+    Names(Option<DomainSpec>),
     /// `exists`
-    Exists(Spec),
+    Exists(DomainSpec),
     /// `include`
-    Include(Spec),
+    Include(DomainSpec),
 }
 
 /// CIDR prefix lengths for IPv4 and IPv6.
@@ -96,29 +96,29 @@ impl Policy {
     /// # Errors
     ///
     /// Fails if there are several SPF records or the record has a syntax error.
-    pub(super) fn among(texts: &[String]) -> Result<Option<Self>, Fault> {
+    pub(super) fn from_txt_records(texts: &[String]) -> Result<Option<Self>, RecordError> {
         let mut policies = texts.iter().filter_map(|text| terms(text));
         match (policies.next(), policies.next()) {
             (None, _) => Ok(None),
             (Some(terms), None) => Self::read(terms).map(Some),
-            (Some(_), Some(_)) => Err(Fault::Several),
+            (Some(_), Some(_)) => Err(RecordError::Several),
         }
     }
 
-    fn read(terms: &str) -> Result<Self, Fault> {
+    fn read(terms: &str) -> Result<Self, RecordError> {
         let mut policy = Self::default();
         for term in terms.split(' ').filter(|term| !term.is_empty()) {
-            let shown = || Fault::Term(term.chars().take(SHOWN_CHARS).collect());
-            policy.take(term).ok_or_else(shown)?;
+            let shown = || RecordError::Term(term.chars().take(SHOWN_CHARS).collect());
+            policy.parse_term(term).ok_or_else(shown)?;
         }
         Ok(policy)
     }
 
-    fn take(&mut self, term: &str) -> Option<()> {
+    fn parse_term(&mut self, term: &str) -> Option<()> {
         let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         let name_end = term.find(|c| !is_name(c)).unwrap_or(term.len());
         match term[name_end..].strip_prefix('=') {
-            Some(value) => self.modify(&term[..name_end], value),
+            Some(value) => self.parse_modifier(&term[..name_end], value),
             None => {
                 self.directives.push(Directive::read(term)?);
                 Some(())
@@ -126,21 +126,21 @@ impl Policy {
         }
     }
 
-    fn modify(&mut self, name: &str, value: &str) -> Option<()> {
+    fn parse_modifier(&mut self, name: &str, value: &str) -> Option<()> {
         if !name.starts_with(|c: char| c.is_ascii_alphabetic()) {
             return None;
         }
         if name.eq_ignore_ascii_case("redirect") {
             let is_first = self.redirect.is_none();
-            self.redirect = Some(Spec::domain(value)?);
+            self.redirect = Some(DomainSpec::domain(value)?);
             is_first.then_some(())
         } else if name.eq_ignore_ascii_case("exp") {
-            Spec::domain(value)?;
-            let is_first = !std::mem::replace(&mut self.is_explained, true);
+            DomainSpec::domain(value)?;
+            let is_first = !std::mem::replace(&mut self.has_exp, true);
             is_first.then_some(())
         } else {
             // Unknown modifiers are ignored, since later versions may define them.
-            Spec::text(value).map(drop)
+            DomainSpec::text(value).map(drop)
         }
     }
 }
@@ -176,9 +176,9 @@ impl Directive {
                 Mechanism::Exchangers(spec, prefixes)
             }
             "ptr" if argument.is_empty() => Mechanism::Names(None),
-            "ptr" => Mechanism::Names(Some(Spec::domain(value?)?)),
-            "exists" => Mechanism::Exists(Spec::domain(value?)?),
-            "include" => Mechanism::Include(Spec::domain(value?)?),
+            "ptr" => Mechanism::Names(Some(DomainSpec::domain(value?)?)),
+            "exists" => Mechanism::Exists(DomainSpec::domain(value?)?),
+            "include" => Mechanism::Include(DomainSpec::domain(value?)?),
             _ => return None,
         };
         Some(Self { qualifier, mechanism })
@@ -186,7 +186,7 @@ impl Directive {
 }
 
 /// `[:DOMAIN][/N][//N]`.
-fn with_prefixes(argument: &str) -> Option<(Option<Spec>, Prefixes)> {
+fn with_prefixes(argument: &str) -> Option<(Option<DomainSpec>, Prefixes)> {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     let (rest, v6) = match argument.rsplit_once("//") {
         Some((rest, bits)) if is_number(bits) => (rest, length(bits, 128)?),
@@ -198,7 +198,7 @@ fn with_prefixes(argument: &str) -> Option<(Option<Spec>, Prefixes)> {
     };
     let spec = match rest {
         "" => None,
-        rest => Some(Spec::domain(rest.strip_prefix(':')?)?),
+        rest => Some(DomainSpec::domain(rest.strip_prefix(':')?)?),
     };
     Some((spec, Prefixes { v4, v6 }))
 }

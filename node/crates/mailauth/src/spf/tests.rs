@@ -16,28 +16,28 @@ impl Zone {
         Self(zone)
     }
 
-    fn answer(&self, question: &Question) -> Answer {
+    fn answer(&self, question: &SpfQuery) -> SpfAnswer {
         let (kind, name) = match question {
-            Question::Texts(name) => ("TXT", name.clone()),
-            Question::Addresses { host: name, .. } => ("A", name.clone()),
-            Question::Exchangers(name) => ("MX", name.clone()),
-            Question::Names(address) => ("PTR", address.to_string()),
+            SpfQuery::Texts(name) => ("TXT", name.clone()),
+            SpfQuery::Addresses { host: name, .. } => ("A", name.clone()),
+            SpfQuery::Exchangers(name) => ("MX", name.clone()),
+            SpfQuery::Names(address) => ("PTR", address.to_string()),
         };
         let found = self.0.get(&(kind, name.to_ascii_lowercase()));
         match found.map(Vec::as_slice) {
-            None => Answer::Nothing,
-            Some(["!"]) => Answer::Failed("server failure".to_owned()),
+            None => SpfAnswer::Nothing,
+            Some(["!"]) => SpfAnswer::Failed("server failure".to_owned()),
             Some(found) if kind == "A" => {
                 let found = found.iter().map(|text| text.parse().unwrap());
-                Answer::Addresses(found.filter(|a| question.is_about(a)).collect())
+                SpfAnswer::Addresses(found.filter(|a| question.is_about(a)).collect())
             }
-            Some(found) => Answer::Texts(found.iter().map(|text| (*text).to_owned()).collect()),
+            Some(found) => SpfAnswer::Texts(found.iter().map(|text| (*text).to_owned()).collect()),
         }
     }
 
     /// Returns the result and the number of DNS queries made.
-    fn check(&self, facts: Facts, max_voids: u32) -> (Judgement, usize) {
-        let (mut check, mut step) = Check::begin(facts, max_voids);
+    fn check(&self, facts: SpfInput, max_voids: u32) -> (AuthCheckResult, usize) {
+        let (mut check, mut step) = SpfCheck::begin(facts, max_voids);
         for asked in 0.. {
             match step {
                 Step::Done(judgement) => return (judgement, asked),
@@ -48,20 +48,20 @@ impl Zone {
     }
 }
 
-impl Question {
+impl SpfQuery {
     fn is_about(&self, address: &IpAddr) -> bool {
         matches!(self, Self::Addresses { of_ipv6, .. } if *of_ipv6 == address.is_ipv6())
     }
 }
 
-fn facts(client: &str) -> Facts {
+fn facts(client: &str) -> SpfInput {
     let sender = ReversePath::parse("<strong-bad@email.example.com>").unwrap();
-    Facts::new(client.parse().unwrap(), "mx.example.org", &sender)
+    SpfInput::new(client.parse().unwrap(), "mx.example.org", &sender)
 }
 
 /// Checks against the zone of RFC 7208 appendix A, with `policy` as the record of the sender's
 /// domain.
-fn check(client: &str, policy: &'static str) -> (Judgement, usize) {
+fn check(client: &str, policy: &'static str) -> (AuthCheckResult, usize) {
     let zone = Zone::new(&[
         ("TXT", "email.example.com", "unrelated"),
         ("TXT", "email.example.com", policy),
@@ -222,7 +222,7 @@ fn dns_lookup_limits_are_enforced() {
 fn the_null_sender_is_checked_by_helo_name() {
     let zone = Zone::new(&[("TXT", "mx.example.org", "v=spf1 exists:%{l}.%{h} -all")]);
     let check = |helo: &str| {
-        let facts = Facts::new([192, 0, 2, 1].into(), helo, &ReversePath::parse("<>").unwrap());
+        let facts = SpfInput::new([192, 0, 2, 1].into(), helo, &ReversePath::parse("<>").unwrap());
         zone.check(facts, 2)
     };
     assert_eq!(check("MX.example.org").0.verdict, Verdict::Fail);
@@ -258,15 +258,15 @@ fn macros_expand_as_in_the_rfc_examples() {
         ("%{h}", "mx.example.org"),
         ("%{p}", "unknown"),
     ] {
-        let spec = Spec::text(text).unwrap();
+        let spec = DomainSpec::text(text).unwrap();
         assert_eq!(spec.expand(&facts("192.0.2.3"), "email.example.com"), expected, "{text}");
     }
-    let six = Spec::text("%{ir}.%{v}._spf.%{d2}").unwrap();
+    let six = DomainSpec::text("%{ir}.%{v}._spf.%{d2}").unwrap();
     assert_eq!(
         six.expand(&facts("2001:db8::cb01"), "email.example.com"),
         "1.0.b.c.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.8.b.d.0.1.0.0.2.ip6._spf.example.com"
     );
-    let long = Spec::text(&"%{d}.".repeat(40)).unwrap();
+    let long = DomainSpec::text(&"%{d}.".repeat(40)).unwrap();
     let name = long.expand(&facts("192.0.2.3"), "email.example.com");
     assert!(name.len() <= 253 && name.ends_with("email.example.com"), "{name}");
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The operator's templates (`dsn-failed-…`). Where one is `None`, the built-in text is used.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Wording<'a> {
+pub struct DsnTemplates<'a> {
     /// Template for the `From:` field.
     pub from: Option<&'a str>,
     /// Template for the `Subject:` field.
@@ -31,27 +31,27 @@ pub const TEMPLATE_NAMES: [&str; 9] = [
 ];
 
 /// A template variable and its single-line value.
-pub(super) type Fact = (&'static str, String);
+pub(super) type Variable = (&'static str, String);
 
 /// Replaces the variables in a template with their values. Unknown variables are left as they are.
-pub(super) fn fill(template: &str, facts: &[Fact]) -> String {
+pub(super) fn fill(template: &str, variables: &[Variable]) -> String {
     let mut filled = String::with_capacity(template.len() + 256);
     let mut rest = template;
     while let Some((before, after)) = rest.split_once("${") {
         filled += before;
-        let known = after.split_once('}').and_then(|(name, behind)| {
-            let fact = facts.iter().find(|(known, _)| known.eq_ignore_ascii_case(name))?;
-            Some((fact.1.as_str(), behind))
+        let known = after.split_once('}').and_then(|(name, tail)| {
+            let variable = variables.iter().find(|(known, _)| known.eq_ignore_ascii_case(name))?;
+            Some((variable.1.as_str(), tail))
         });
-        let (value, behind) = known.unwrap_or(("${", after));
+        let (value, tail) = known.unwrap_or(("${", after));
         filled += value;
-        rest = behind;
+        rest = tail;
     }
     filled + rest
 }
 
 /// Formats a duration in configuration syntax, such as `4d12h` or `90s`.
-pub(super) fn period(length: Duration) -> String {
+pub(super) fn format_duration(length: Duration) -> String {
     let mut left_s = length.as_secs();
     let mut text = String::new();
     for (unit, seconds) in [('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)] {
@@ -69,7 +69,8 @@ mod tests {
 
     #[test]
     fn variables_are_replaced_with_values() {
-        let facts = [("hostname", "mx.example".to_owned()), ("subject", "${hostname}".to_owned())];
+        let variables =
+            [("hostname", "mx.example".to_owned()), ("subject", "${hostname}".to_owned())];
         for (template, expected) in [
             ("", ""),
             ("no names", "no names"),
@@ -79,14 +80,14 @@ mod tests {
             ("$5 ${ ${hostname", "$5 ${ ${hostname"),
             ("${${hostname}}", "${mx.example}"),
         ] {
-            assert_eq!(fill(template, &facts), expected, "{template}");
+            assert_eq!(fill(template, &variables), expected, "{template}");
         }
     }
 
     #[test]
     fn durations_are_formatted_in_configuration_syntax() {
         for (seconds, expected) in [(0, "0s"), (90, "1m30s"), (600, "10m"), (388_800, "4d12h")] {
-            assert_eq!(period(Duration::from_secs(seconds)), expected);
+            assert_eq!(format_duration(Duration::from_secs(seconds)), expected);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use super::fields::{self, Group};
 use super::mime::Part;
-use super::{About, Original, RECIPIENTS_MAX, Reading, extract};
+use super::{OriginalHeader, ParsedReport, RECIPIENTS_MAX, ReportKind, extract};
 use crate::headers::Headers;
 
 /// The header in which Microsoft names the recipient that complained.
@@ -40,7 +40,7 @@ pub struct Complaint {
     /// The domain that is held responsible.
     pub reported_domain: String,
     /// The header of the original message.
-    pub original: Original,
+    pub original: OriginalHeader,
     /// All fields of the report, with names in lower case.
     pub(super) fields: Vec<(String, String)>,
 }
@@ -70,22 +70,22 @@ fn quoted(value: &str) -> String {
 }
 
 /// Parses the machine-readable part of an ARF report.
-pub(super) fn read(text: &[u8], original: Original) -> Reading {
+pub(super) fn read(text: &[u8], original: OriginalHeader) -> ParsedReport {
     let report = Group::joined(fields::groups(text));
     if report.is_empty() {
-        return Reading::Broken(About::Complaint, "it has no fields");
+        return ParsedReport::Broken(ReportKind::Complaint, "it has no fields");
     }
     let get = |name| extract::line(report.get(name));
     let named = report.all("original-rcpt-to").filter_map(extract::address);
     let mut recipients: Vec<String> = named.take(RECIPIENTS_MAX + 1).collect();
     if recipients.len() > RECIPIENTS_MAX {
-        return Reading::Broken(About::Complaint, "it lists too many recipients");
+        return ParsedReport::Broken(ReportKind::Complaint, "it lists too many recipients");
     }
     if recipients.is_empty() {
         recipients.extend(original.address(JMRP_RECIPIENT));
     }
     let sender = extract::address(report.get("original-mail-from"));
-    Reading::Complaint(Complaint {
+    ParsedReport::Complaint(Complaint {
         format: "arf".into(),
         feedback_type: get("feedback-type"),
         user_agent: get("user-agent"),
@@ -101,8 +101,8 @@ pub(super) fn read(text: &[u8], original: Original) -> Reading {
 }
 
 /// Parses a Microsoft JMRP report. Returns `None` if the message is not one.
-pub(super) fn of_jmrp(headers: &Headers<'_>, parts: &[Part<'_>]) -> Option<Reading> {
-    let original = Original::among(parts);
+pub(super) fn parse_jmrp(headers: &Headers<'_>, parts: &[Part<'_>]) -> Option<ParsedReport> {
+    let original = OriginalHeader::from_parts(parts);
     if original.is_empty() {
         return None;
     }
@@ -117,7 +117,7 @@ pub(super) fn of_jmrp(headers: &Headers<'_>, parts: &[Part<'_>]) -> Option<Readi
     }
     let source = subject.split_whitespace().next_back().filter(|_| is_titled);
     let source = source.and_then(|word| word.parse::<IpAddr>().ok());
-    Some(Reading::Complaint(Complaint {
+    Some(ParsedReport::Complaint(Complaint {
         format: "jmrp".into(),
         sender: original.address("return-path").unwrap_or_default(),
         recipients: recipient.into_iter().collect(),

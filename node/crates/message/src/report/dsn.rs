@@ -1,33 +1,37 @@
 //! Parser for the machine-readable part of a DSN (RFC 3464).
 
 use super::fields::{self, Group};
-use super::{About, Action, DeliveryReport, Original, RECIPIENTS_MAX, Reading, Reported, extract};
+use super::{
+    Action, DeliveryReport, OriginalHeader, ParsedReport, RECIPIENTS_MAX, RecipientStatus,
+    ReportKind, extract,
+};
 use crate::Status;
 
 /// Fields that mark a group as a per-recipient group.
-const OF_RECIPIENT: [&str; 4] = ["final-recipient", "original-recipient", "action", "status"];
+const PER_RECIPIENT_FIELDS: [&str; 4] =
+    ["final-recipient", "original-recipient", "action", "status"];
 
 /// Parses the `message/delivery-status` part.
-pub(super) fn read(text: &[u8], original: Original) -> Reading {
+pub(super) fn read(text: &[u8], original: OriginalHeader) -> ParsedReport {
     let groups = fields::groups(text);
-    let of_message = |name| groups.iter().map(|group| group.get(name)).find(|v| !v.is_empty());
-    let envid = extract::line(of_message("original-envelope-id").unwrap_or_default());
-    let reporting_mta = of_message("reporting-mta").map(extract::value).map(extract::line);
+    let message_field = |name| groups.iter().map(|group| group.get(name)).find(|v| !v.is_empty());
+    let envid = extract::line(message_field("original-envelope-id").unwrap_or_default());
+    let reporting_mta = message_field("reporting-mta").map(extract::value).map(extract::line);
     let reporting_mta = reporting_mta.unwrap_or_default();
 
     // Some servers omit the blank line between two recipients.
-    let parted = groups.into_iter().flat_map(|group| group.parted_by("final-recipient"));
-    let recipients: Vec<_> = parted
-        .filter(|group| OF_RECIPIENT.iter().any(|name| group.has(name)))
+    let split = groups.into_iter().flat_map(|group| group.split_at_repeats("final-recipient"));
+    let recipients: Vec<_> = split
+        .filter(|group| PER_RECIPIENT_FIELDS.iter().any(|name| group.has(name)))
         .take(RECIPIENTS_MAX + 1)
-        .map(|group| reported(&group))
+        .map(|group| recipient_status(&group))
         .collect();
     match recipients.len() {
-        0 => Reading::Broken(About::Delivery, "it names no recipient"),
+        0 => ParsedReport::Broken(ReportKind::Delivery, "it names no recipient"),
         count if count > RECIPIENTS_MAX => {
-            Reading::Broken(About::Delivery, "it lists too many recipients")
+            ParsedReport::Broken(ReportKind::Delivery, "it lists too many recipients")
         }
-        _ => Reading::Delivery(DeliveryReport {
+        _ => ParsedReport::Delivery(DeliveryReport {
             format: "dsn".into(),
             sender: String::new(),
             envid,
@@ -38,13 +42,15 @@ pub(super) fn read(text: &[u8], original: Original) -> Reading {
     }
 }
 
-fn reported(group: &Group) -> Reported {
+fn recipient_status(group: &Group) -> RecipientStatus {
     let diagnostic = group.get("diagnostic-code");
     let status = match (extract::status(group.get("status")), extract::status(diagnostic)) {
         // Some servers put only the class in `Status`; the full code is then in the remote server's
         // diagnostic.
-        (Some(Status(class, 0, 0)), Some(said)) if said.0 == class => Some(said),
-        (status, said) => status.or(said),
+        (Some(Status(class, 0, 0)), Some(from_diagnostic)) if from_diagnostic.0 == class => {
+            Some(from_diagnostic)
+        }
+        (status, from_diagnostic) => status.or(from_diagnostic),
     };
     let word = group.get("action").split_whitespace().next().unwrap_or_default();
     let action = Action::parse(word).unwrap_or(match status {
@@ -55,7 +61,7 @@ fn reported(group: &Group) -> Reported {
     let original = group.get("original-recipient");
     let recipient = extract::address(group.get("final-recipient"));
     let mta = extract::value(group.get("remote-mta"));
-    Reported {
+    RecipientStatus {
         action,
         recipient: recipient.or_else(|| extract::address(original)).unwrap_or_default(),
         original_recipient: extract::typed(original),

@@ -6,13 +6,13 @@ use crate::Status;
 use crate::address::Address;
 
 /// Maximum length of an extracted value, in characters.
-const FACT_CHARS: usize = 1000;
+const MAX_VALUE_CHARS: usize = 1000;
 
 /// Normalises text to one line: collapses white space, removes control characters and limits the
 /// length.
 pub(super) fn line(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
-    words.join(" ").chars().filter(|c| !c.is_control()).take(FACT_CHARS).collect()
+    words.join(" ").chars().filter(|c| !c.is_control()).take(MAX_VALUE_CHARS).collect()
 }
 
 /// The value in `type; value` (RFC 3464 2.1.2).
@@ -34,12 +34,12 @@ pub(super) fn address(text: &str) -> Option<String> {
     let text = value(text);
     let inner = text.split_once('<').and_then(|(_, rest)| rest.split_once('>'));
     let word = inner.map_or(text, |(inner, _)| inner).split_whitespace().next()?;
-    complete(word.trim_end_matches([',', ':', '.']))
+    normalize_address(word.trim_end_matches([',', ':', '.']))
 }
 
 /// Parses an address that has a domain and removes the quotes that Convoy puts around unusual local
 /// parts, so that all accounting rows spell the address the same way.
-fn complete(text: &str) -> Option<String> {
+fn normalize_address(text: &str) -> Option<String> {
     let address = Address::parse(text).ok().filter(|address| !address.domain().is_empty())?;
     Some(address.unquoted().into_owned())
 }
@@ -51,7 +51,7 @@ pub fn verp(sender: &str) -> Option<String> {
     let (local, _) = sender.rsplit_once('@')?;
     let (_, recipient) = local.split_once('-')?;
     let (user, domain) = recipient.rsplit_once('=')?;
-    complete(&format!("{user}@{domain}")).filter(|_| domain.contains('.'))
+    normalize_address(&format!("{user}@{domain}")).filter(|_| domain.contains('.'))
 }
 
 /// The first enhanced status code in a text.
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn extracted_values_are_single_lines_of_limited_length() {
         assert_eq!(line(" a\r\n\tb\u{7}  c "), "a b c");
-        assert_eq!(line(&"\u{fc}".repeat(5000)).chars().count(), FACT_CHARS);
+        assert_eq!(line(&"\u{fc}".repeat(5000)).chars().count(), MAX_VALUE_CHARS);
         assert_eq!(typed("smtp; 550  no\r\n such user"), "smtp;550 no such user");
         assert_eq!(typed("plain"), "plain");
     }

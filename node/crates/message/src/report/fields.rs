@@ -36,7 +36,7 @@ impl Group {
     }
 
     /// Splits the group before each field called `name`, except the first.
-    pub(super) fn parted_by(self, name: &str) -> Vec<Self> {
+    pub(super) fn split_at_repeats(self, name: &str) -> Vec<Self> {
         let mut groups = vec![Self::default()];
         for field in self.0 {
             let last = groups.len() - 1;
@@ -101,9 +101,9 @@ mod tests {
     #[test]
     fn a_group_is_split_where_a_name_repeats() {
         let group = groups(b"x: 0\r\na: 1\r\nb: 2\r\na: 3\r\nb: 4\r\n").remove(0);
-        let parted = group.parted_by("a");
-        let shown: Vec<_> = parted.iter().map(|one| (one.get("a"), one.get("b"))).collect();
+        let split = group.split_at_repeats("a");
+        let shown: Vec<_> = split.iter().map(|one| (one.get("a"), one.get("b"))).collect();
         assert_eq!(shown, [("1", "2"), ("3", "4")]);
-        assert_eq!(parted[0].get("x"), "0");
+        assert_eq!(split[0].get("x"), "0");
     }
 }

@@ -8,7 +8,10 @@
 use std::collections::HashMap;
 
 use super::mime::Part;
-use super::{About, Action, DeliveryReport, Original, RECIPIENTS_MAX, Reading, Reported, extract};
+use super::{
+    Action, DeliveryReport, OriginalHeader, ParsedReport, RECIPIENTS_MAX, RecipientStatus,
+    ReportKind, extract,
+};
 use crate::Status;
 use crate::headers::Headers;
 
@@ -20,52 +23,55 @@ const QMAIL: &str = "Hi. This is the";
 const SENDMAIL: &str = "had permanent fatal errors -----";
 
 /// Parses a qmail, Exim or Sendmail bounce. Returns `None` for any other message.
-pub(super) fn read(headers: &Headers<'_>, parts: &[Part<'_>]) -> Option<Reading> {
+pub(super) fn read(headers: &Headers<'_>, parts: &[Part<'_>]) -> Option<ParsedReport> {
     let text = parts.iter().find(|part| matches!(part.kind.as_str(), "" | "text/plain"))?;
     let content = text.content();
     let text = String::from_utf8_lossy(&content);
     let (format, recipients) = if headers.count(FAILED) > 0 {
-        ("exim", of_header(headers, &text))
+        ("exim", parse_exim(headers, &text))
     } else if text.trim_start().starts_with(QMAIL) {
-        ("qmail", of_qmail(&text))
+        ("qmail", parse_qmail(&text))
     } else {
-        ("sendmail", of_sendmail(&text))
+        ("sendmail", parse_sendmail(&text))
     };
     if recipients.is_empty() {
         return None;
     }
     if recipients.len() > RECIPIENTS_MAX {
-        return Some(Reading::Broken(About::Delivery, "it lists too many recipients"));
+        return Some(ParsedReport::Broken(ReportKind::Delivery, "it lists too many recipients"));
     }
-    let enclosed = Some(Original::among(parts)).filter(|original| !original.is_empty());
-    Some(Reading::Delivery(DeliveryReport {
+    let enclosed = Some(OriginalHeader::from_parts(parts)).filter(|original| !original.is_empty());
+    Some(ParsedReport::Delivery(DeliveryReport {
         format: format.into(),
         sender: String::new(),
         envid: String::new(),
         reporting_mta: String::new(),
         recipients,
-        original: enclosed.unwrap_or_else(|| below_mark(&content)),
+        original: enclosed.unwrap_or_else(|| quoted_original(&content)),
     }))
 }
 
 /// Parses a bounce with `X-Failed-Recipients: a@x.example, b@y.example`. The body gives the reason,
 /// either below each address or once for all.
-fn of_header(headers: &Headers<'_>, text: &str) -> Vec<Reported> {
-    let text = notice_alone(text);
-    let reasons = below_addresses(text);
-    let of_all = failed(text);
+fn parse_exim(headers: &Headers<'_>, text: &str) -> Vec<RecipientStatus> {
+    let text = strip_quoted_message(text);
+    let reasons = reasons_by_address(text);
+    let common = failed(text);
     let lists: Vec<String> = headers.all(FAILED).collect();
     let named = lists.iter().flat_map(|list| list.split(',')).filter_map(extract::address);
-    let about = |recipient: String| {
-        let said = reasons.get(&recipient.to_lowercase());
-        Reported { recipient, ..said.map_or_else(|| of_all.clone(), |said| failed(said)) }
+    let status_of = |recipient: String| {
+        let explanation = reasons.get(&recipient.to_lowercase());
+        RecipientStatus {
+            recipient,
+            ..explanation.map_or_else(|| common.clone(), |explanation| failed(explanation))
+        }
     };
-    named.take(RECIPIENTS_MAX + 1).map(about).collect()
+    named.take(RECIPIENTS_MAX + 1).map(status_of).collect()
 }
 
 /// Maps each address that is alone on a line to the text below it, up to the next address or blank
 /// line.
-fn below_addresses(text: &str) -> HashMap<String, String> {
+fn reasons_by_address(text: &str) -> HashMap<String, String> {
     let mut reasons: HashMap<String, String> = HashMap::new();
     let mut current = None;
     for line in text.lines().map(str::trim) {
@@ -75,9 +81,9 @@ fn below_addresses(text: &str) -> HashMap<String, String> {
         } else if let Some(recipient) = extract::address(line).filter(|_| is_word) {
             current = Some(recipient.to_lowercase());
         } else if let Some(recipient) = &current {
-            let said = reasons.entry(recipient.clone()).or_default();
-            said.push_str(line);
-            said.push(' ');
+            let explanation = reasons.entry(recipient.clone()).or_default();
+            explanation.push_str(line);
+            explanation.push(' ');
         }
     }
     reasons
@@ -85,35 +91,37 @@ fn below_addresses(text: &str) -> HashMap<String, String> {
 
 /// Parses a qmail bounce: the paragraphs that begin with `<recipient>:`, up to one that begins with
 /// a hyphen.
-fn of_qmail(text: &str) -> Vec<Reported> {
+fn parse_qmail(text: &str) -> Vec<RecipientStatus> {
     let paragraphs = text.split("\r\n\r\n").map(str::trim_start);
     let paragraphs = paragraphs.take_while(|paragraph| !paragraph.starts_with('-'));
-    let about = |paragraph: &str| {
-        let (recipient, said) = paragraph.strip_prefix('<')?.split_once(">:")?;
-        let said = said.split_once("\r\nGiving up on ").map_or(said, |(decisive, _)| decisive);
-        Some(Reported { recipient: extract::address(recipient)?, ..failed(said) })
+    let status_of = |paragraph: &str| {
+        let (recipient, explanation) = paragraph.strip_prefix('<')?.split_once(">:")?;
+        let explanation = explanation
+            .split_once("\r\nGiving up on ")
+            .map_or(explanation, |(decisive, _)| decisive);
+        Some(RecipientStatus { recipient: extract::address(recipient)?, ..failed(explanation) })
     };
-    paragraphs.filter_map(about).take(RECIPIENTS_MAX + 1).collect()
+    paragraphs.filter_map(status_of).take(RECIPIENTS_MAX + 1).collect()
 }
 
 /// Parses a Sendmail bounce. Each line below the marker is a recipient or, in parentheses, the
 /// reason why the previous recipient failed. If there is no such reason, it is taken from the
 /// transcript that follows.
-fn of_sendmail(text: &str) -> Vec<Reported> {
+fn parse_sendmail(text: &str) -> Vec<RecipientStatus> {
     let Some((_, rest)) = text.split_once(SENDMAIL) else { return Vec::new() };
     let (list, transcript) = rest.trim_start().split_once("\r\n\r\n").unwrap_or((rest, ""));
     let transcript = transcript.split_once("\r\n").map_or("", |(_, below_title)| below_title);
-    let of_all = failed(notice_alone(transcript));
-    let mut recipients: Vec<Reported> = Vec::new();
+    let common = failed(strip_quoted_message(transcript));
+    let mut recipients: Vec<RecipientStatus> = Vec::new();
     for line in list.lines().map(str::trim) {
         if line.starts_with('(') {
             let reason = line.strip_prefix("(reason:").map(|rest| rest.trim_end_matches(')'));
             if let (Some(reason), Some(last)) = (reason, recipients.last_mut()) {
                 let recipient = std::mem::take(&mut last.recipient);
-                *last = Reported { recipient, ..failed(reason) };
+                *last = RecipientStatus { recipient, ..failed(reason) };
             }
         } else if let Some(recipient) = extract::address(line) {
-            recipients.push(Reported { recipient, ..of_all.clone() });
+            recipients.push(RecipientStatus { recipient, ..common.clone() });
         }
         if recipients.len() > RECIPIENTS_MAX {
             break;
@@ -123,37 +131,37 @@ fn of_sendmail(text: &str) -> Vec<Reported> {
 }
 
 /// Extracts the details of a failure from free text. The recipient is left empty.
-fn failed(said: &str) -> Reported {
-    let reply = extract::reply(said);
-    let decisive = reply.unwrap_or(said).split("\r\n\r\n").next().unwrap_or_default();
+fn failed(explanation: &str) -> RecipientStatus {
+    let reply = extract::reply(explanation);
+    let decisive = reply.unwrap_or(explanation).split("\r\n\r\n").next().unwrap_or_default();
     let kind = if reply.is_some() { "smtp" } else { "x-text" };
     let words = extract::line(decisive);
-    Reported {
+    RecipientStatus {
         action: Action::Failed,
         recipient: String::new(),
         original_recipient: String::new(),
         status: extract::status(decisive).unwrap_or(Status(5, 0, 0)),
         diagnostic: if words.is_empty() { words } else { format!("{kind};{words}") },
-        mta: extract::host(said).unwrap_or_default(),
+        mta: extract::host(explanation).unwrap_or_default(),
     }
 }
 
 /// The bounce text without the original message, which is quoted below a line of hyphens.
-fn notice_alone(text: &str) -> &str {
+fn strip_quoted_message(text: &str) -> &str {
     text.find("\r\n--").map_or(text, |end| &text[..end])
 }
 
 /// The header of the original message that is quoted below a line of hyphens.
-pub(super) fn below_mark(text: &[u8]) -> Original {
+pub(super) fn quoted_original(text: &[u8]) -> OriginalHeader {
     let mut at = 0;
     for line in text.split_inclusive(|byte| *byte == b'\n') {
         at += line.len();
         if line.trim_ascii_start().starts_with(b"--") {
-            let original = Original::new(&text[at..]);
+            let original = OriginalHeader::new(&text[at..]);
             if !original.is_empty() {
                 return original;
             }
         }
     }
-    Original::default()
+    OriginalHeader::default()
 }

@@ -40,11 +40,11 @@ impl Part<'_> {
 /// The leaf parts of a message in order, or the message itself if it is not multipart.
 pub(super) fn leaves(message: &[u8]) -> Vec<Part<'_>> {
     let mut found = Vec::new();
-    open(message, DEPTH_MAX, &mut found);
+    collect_leaves(message, DEPTH_MAX, &mut found);
     found
 }
 
-fn open<'a>(entity: &'a [u8], deeper: usize, found: &mut Vec<Part<'a>>) {
+fn collect_leaves<'a>(entity: &'a [u8], depth_left: usize, found: &mut Vec<Part<'a>>) {
     if found.len() >= PARTS_MAX {
         return;
     }
@@ -53,10 +53,10 @@ fn open<'a>(entity: &'a [u8], deeper: usize, found: &mut Vec<Part<'a>>) {
     let (kind, parameters) = declared.split_once(';').unwrap_or((&declared, ""));
     let kind = kind.trim().to_ascii_lowercase();
     let text = &entity[headers.body_offset()..];
-    let is_multipart = kind.starts_with("multipart/") && deeper > 0;
+    let is_multipart = kind.starts_with("multipart/") && depth_left > 0;
     if let Some(boundary) = parameter(parameters, "boundary").filter(|_| is_multipart) {
         for part in split(text, &boundary) {
-            open(part, deeper - 1, found);
+            collect_leaves(part, depth_left - 1, found);
         }
         return;
     }
@@ -139,11 +139,11 @@ fn from_quoted_printable(text: &[u8]) -> Vec<u8> {
         let after = &rest[at + 1..];
         rest = if let Some(next_line) = after.strip_prefix(b"\r\n") {
             next_line
-        } else if let [high, low, behind @ ..] = after
+        } else if let [high, low, after_escape @ ..] = after
             && let Some(byte) = quoted_printable_decode_char(*high, *low)
         {
             decoded.push(byte);
-            behind
+            after_escape
         } else {
             decoded.push(b'=');
             after

@@ -7,23 +7,25 @@ macro_rules! fixture {
     };
 }
 
-fn parse(text: &str) -> Reading {
+fn parse(text: &str) -> ParsedReport {
     read(text.replace('\n', "\r\n").as_bytes())
 }
 
 /// Formats a parsed report as lines of text for comparison.
-fn told(reading: &Reading) -> String {
-    let header = |original: &Original| {
+fn describe(reading: &ParsedReport) -> String {
+    let header = |original: &OriginalHeader| {
         let names = ["Subject", "X-Campaign"].map(str::to_owned);
         let values = original.values(&names).into_iter().map(|(_, value)| value);
         values.collect::<Vec<_>>().join("/")
     };
     match reading {
-        Reading::Delivery(report) => {
+        ParsedReport::Delivery(report) => {
             let DeliveryReport { format, envid, reporting_mta, recipients, original, .. } = report;
             let mut lines = format!("{format} [{envid}] by {reporting_mta}: {}", header(original));
             for one in recipients {
-                let Reported { recipient, original_recipient, status, diagnostic, mta, .. } = one;
+                let RecipientStatus {
+                    recipient, original_recipient, status, diagnostic, mta, ..
+                } = one;
                 lines.push_str(&format!(
                     "\n{} {recipient} ({original_recipient}) {status} {diagnostic} from {mta}",
                     one.action.word()
@@ -31,7 +33,7 @@ fn told(reading: &Reading) -> String {
             }
             lines
         }
-        Reading::Complaint(complaint) => {
+        ParsedReport::Complaint(complaint) => {
             let Complaint { format, feedback_type, user_agent, envid, sender, .. } = complaint;
             let Complaint { recipients, reporting_mta, source_ip, reported_domain, .. } = complaint;
             format!(
@@ -40,13 +42,13 @@ fn told(reading: &Reading) -> String {
                 header(&complaint.original)
             )
         }
-        Reading::Broken(about, why) => format!("{about:?}: {why}"),
-        Reading::Other => "other".to_owned(),
+        ParsedReport::Broken(about, why) => format!("{about:?}: {why}"),
+        ParsedReport::Other => "other".to_owned(),
     }
 }
 
 fn check((name, text): (&str, &str), expected: &str) {
-    assert_eq!(told(&parse(text)), expected, "{name}");
+    assert_eq!(describe(&parse(text)), expected, "{name}");
 }
 
 #[test]
@@ -168,7 +170,9 @@ fn complaints_from_common_providers_are_parsed() {
 
 #[test]
 fn a_complaint_exposes_all_arf_fields() {
-    let Reading::Complaint(complaint) = parse(fixture!("arf").1) else { panic!("no complaint") };
+    let ParsedReport::Complaint(complaint) = parse(fixture!("arf").1) else {
+        panic!("no complaint")
+    };
     let several = "http://sender.example/,mailto:news@sender.example";
     for (name, value) in [
         ("Source-IP", "198.51.100.7"),
@@ -199,6 +203,6 @@ fn malformed_reports_are_distinguished_from_ordinary_mail() {
         format!("Content-Type: message/delivery-status\n\nReporting-MTA: dns; x\n{groups}")
     };
     check(("too many", &many(RECIPIENTS_MAX + 1)), "Delivery: it lists too many recipients");
-    let Reading::Delivery(most) = parse(&many(RECIPIENTS_MAX)) else { panic!("not read") };
+    let ParsedReport::Delivery(most) = parse(&many(RECIPIENTS_MAX)) else { panic!("not read") };
     assert_eq!(most.recipients.len(), RECIPIENTS_MAX);
 }

@@ -3,7 +3,7 @@
 use convoy_config::settings::Credentials;
 
 use super::failure::Failure;
-use super::reply_parser::Answer;
+use super::reply_parser::RemoteReply;
 use crate::sasl;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,12 +42,12 @@ enum Step {
     /// Expecting LOGIN's prompt for the user name.
     User,
     /// The final response has been sent; expecting the result.
-    Proof,
+    Final,
 }
 
 /// An AUTH exchange in progress.
 #[derive(Debug)]
-pub(super) struct Login {
+pub(super) struct AuthExchange {
     credentials: Credentials,
     mechanisms: std::vec::IntoIter<Mechanism>,
     current: Mechanism,
@@ -65,21 +65,21 @@ pub(super) enum Progress {
     Failed(Failure),
 }
 
-impl Login {
+impl AuthExchange {
     /// Chooses a mechanism and returns the first line to send.
     pub(super) fn start(
         credentials: Credentials,
         offered: &[String],
-        allows_clear: bool,
+        allows_plaintext: bool,
     ) -> Result<(Self, String), Failure> {
         let is_offered = |m: &Mechanism| offered.iter().any(|name| name == m.name());
         let known: Vec<_> = Mechanism::ALL.into_iter().filter(is_offered).collect();
         let needs_tls = !known.is_empty();
         let usable: Vec<_> =
-            known.into_iter().filter(|m| allows_clear || m.hides_password()).collect();
+            known.into_iter().filter(|m| allows_plaintext || m.hides_password()).collect();
         let mut mechanisms = usable.into_iter();
         let current = mechanisms.next().ok_or(Failure::NoMechanism { needs_tls })?;
-        let mut login = Self { credentials, mechanisms, current, step: Step::Proof };
+        let mut login = Self { credentials, mechanisms, current, step: Step::Final };
         let line = login.begin();
         Ok((login, line))
     }
@@ -92,7 +92,7 @@ impl Login {
                 "AUTH CRAM-MD5".to_owned()
             }
             Mechanism::Plain => {
-                self.step = Step::Proof;
+                self.step = Step::Final;
                 format!("AUTH PLAIN {}", sasl::encode(&format!("\0{username}\0{password}")))
             }
             Mechanism::Login => {
@@ -102,10 +102,10 @@ impl Login {
         }
     }
 
-    pub(super) fn answered(&mut self, answer: &Answer) -> Progress {
+    pub(super) fn on_reply(&mut self, answer: &RemoteReply) -> Progress {
         match answer.code {
             235 => Progress::Done,
-            334 => self.challenged(answer),
+            334 => self.on_challenge(answer),
             // The mechanism is unsupported after all or too weak (RFC 4954 4 and 6), so try the
             // next one.
             504 | 534 => match self.mechanisms.next() {
@@ -119,7 +119,7 @@ impl Login {
         }
     }
 
-    fn challenged(&mut self, answer: &Answer) -> Progress {
+    fn on_challenge(&mut self, answer: &RemoteReply) -> Progress {
         let Credentials { username, password } = &self.credentials;
         let text = match (self.step, self.current) {
             (Step::User, _) => {
@@ -137,9 +137,9 @@ impl Login {
                 }
             }
             (Step::Challenge, Mechanism::Login | Mechanism::Plain) => password.clone(),
-            (Step::Proof, _) => return Progress::Failed(Failure::Login(answer.clone())),
+            (Step::Final, _) => return Progress::Failed(Failure::Login(answer.clone())),
         };
-        self.step = Step::Proof;
+        self.step = Step::Final;
         Progress::Send(sasl::encode(&text))
     }
 }
@@ -148,15 +148,15 @@ impl Login {
 mod tests {
     use super::*;
 
-    fn start(offered: &[&str], allows_clear: bool) -> Result<(Login, String), Failure> {
+    fn start(offered: &[&str], allows_plaintext: bool) -> Result<(AuthExchange, String), Failure> {
         let credentials =
             Credentials { username: "tim".to_owned(), password: "tanstaaftanstaaf".to_owned() };
         let offered: Vec<_> = offered.iter().map(|&name| name.to_owned()).collect();
-        Login::start(credentials, &offered, allows_clear)
+        AuthExchange::start(credentials, &offered, allows_plaintext)
     }
 
-    fn answer(code: u16, text: &str) -> Answer {
-        Answer { code, enhanced: None, lines: vec![text.to_owned()] }
+    fn answer(code: u16, text: &str) -> RemoteReply {
+        RemoteReply { code, enhanced: None, lines: vec![text.to_owned()] }
     }
 
     #[test]
@@ -177,30 +177,30 @@ mod tests {
         let (mut login, _) = start(&["CRAM-MD5"], false).unwrap();
         let challenge = "PDE4OTYuNjk3MTcwOTUyQHBvc3RvZmZpY2UucmVzdG9uLm1jaS5uZXQ+";
         let proof = "dGltIGI5MTNhNjAyYzdlZGE3YTQ5NWI0ZTZlNzMzNGQzODkw";
-        let next = login.answered(&answer(334, challenge));
+        let next = login.on_reply(&answer(334, challenge));
         assert_eq!(next, Progress::Send(proof.to_owned()));
-        assert_eq!(login.answered(&answer(235, "ok")), Progress::Done);
+        assert_eq!(login.on_reply(&answer(235, "ok")), Progress::Done);
     }
 
     #[test]
     fn login_sends_the_user_name_then_the_password() {
         let (mut login, first) = start(&["LOGIN"], true).unwrap();
         assert_eq!(first, "AUTH LOGIN");
-        let next = login.answered(&answer(334, "VXNlcm5hbWU6"));
+        let next = login.on_reply(&answer(334, "VXNlcm5hbWU6"));
         assert_eq!(next, Progress::Send("dGlt".to_owned()));
-        let next = login.answered(&answer(334, "UGFzc3dvcmQ6"));
+        let next = login.on_reply(&answer(334, "UGFzc3dvcmQ6"));
         assert_eq!(next, Progress::Send("dGFuc3RhYWZ0YW5zdGFhZg==".to_owned()));
         let refused = answer(535, "no");
         let failed = Progress::Failed(Failure::Login(refused.clone()));
-        assert_eq!(login.answered(&refused), failed);
+        assert_eq!(login.on_reply(&refused), failed);
     }
 
     #[test]
     fn a_rejected_mechanism_falls_back_to_the_next() {
         let (mut login, _) = start(&["CRAM-MD5", "LOGIN"], true).unwrap();
-        let next = login.answered(&answer(504, "no"));
+        let next = login.on_reply(&answer(504, "no"));
         assert_eq!(next, Progress::Send("AUTH LOGIN".to_owned()));
         let (mut login, _) = start(&["PLAIN"], true).unwrap();
-        assert!(matches!(login.answered(&answer(334, "")), Progress::Failed(_)));
+        assert!(matches!(login.on_reply(&answer(334, "")), Progress::Failed(_)));
     }
 }

@@ -15,21 +15,21 @@ pub(super) struct BodyWriter {
     head: Bytes,
     body: Bytes,
     at: usize,
-    dotted: bool,
+    dot_stuffed: bool,
     /// Whether the message begins with a dot that has yet to be doubled.
     doubles_first: bool,
 }
 
 impl BodyWriter {
     /// Creates a writer for DATA, which doubles the dot at the start of a line (RFC 5321 4.5.2).
-    pub(super) fn dotted(head: Bytes, body: Bytes) -> Self {
+    pub(super) fn dot_stuffed(head: Bytes, body: Bytes) -> Self {
         let doubles_first = body.starts_with(b".");
-        Self { head: stuffed(head), body, at: 0, dotted: true, doubles_first }
+        Self { head: stuffed(head), body, at: 0, dot_stuffed: true, doubles_first }
     }
 
     /// Creates a writer for BDAT, which sends the data unchanged.
     pub(super) const fn plain(head: Bytes, body: Bytes) -> Self {
-        Self { head, body, at: 0, dotted: false, doubles_first: false }
+        Self { head, body, at: 0, dot_stuffed: false, doubles_first: false }
     }
 
     /// Whether only the final portion is left, which is held back until the end of the message is
@@ -53,7 +53,7 @@ impl BodyWriter {
         let limit = rest.len().min(SLICE_BYTES);
         // Search two bytes beyond the limit, to find a CRLF and dot that span the slice boundary.
         let searched = &rest[..rest.len().min(limit + 2)];
-        let stuffed = if self.dotted { memmem::find(searched, b"\r\n.") } else { None };
+        let stuffed = if self.dot_stuffed { memmem::find(searched, b"\r\n.") } else { None };
         let length = stuffed.map_or(limit, |at| at + 3);
         let slice = self.body.slice(self.at..self.at + length);
         // The dot ends this slice and also starts the next one, which doubles it.
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     fn sent(body: &[u8]) -> Vec<u8> {
-        let mut writer = BodyWriter::dotted(Bytes::new(), Bytes::copy_from_slice(body));
+        let mut writer = BodyWriter::dot_stuffed(Bytes::new(), Bytes::copy_from_slice(body));
         let mut out = Vec::new();
         while let Some(slice) = writer.next() {
             assert!(slice.len() <= SLICE_BYTES + 2);
@@ -146,7 +146,7 @@ mod tests {
         let (head, body) = (Bytes::from_static(b"A: 1\r\n"), Bytes::from_static(b".x\r\n"));
         for (mut writer, expected) in [
             (BodyWriter::plain(head.clone(), body.clone()), "A: 1\r\n.x\r\n"),
-            (BodyWriter::dotted(head, body), "A: 1\r\n..x\r\n"),
+            (BodyWriter::dot_stuffed(head, body), "A: 1\r\n..x\r\n"),
         ] {
             let slices = std::iter::from_fn(|| writer.next());
             let sent: Vec<u8> = slices.flatten().collect();
@@ -161,7 +161,8 @@ mod tests {
             ("A: 1\r\n.\r\n.\r\n", "A: 1\r\n..\r\n..\r\n"),
             ("A: .\r\nB: 2.\r\n", "A: .\r\nB: 2.\r\n"),
         ] {
-            let mut writer = BodyWriter::dotted(Bytes::from_static(head.as_bytes()), Bytes::new());
+            let mut writer =
+                BodyWriter::dot_stuffed(Bytes::from_static(head.as_bytes()), Bytes::new());
             assert_eq!(writer.next().as_deref(), Some(expected.as_bytes()));
         }
     }

@@ -2,7 +2,7 @@
 
 #[cfg(doc)]
 use super::Client;
-use super::{Answer, Failure, Verdict};
+use super::{Failure, RcptResult, RemoteReply};
 
 /// An event that informs the caller or asks it for a decision.
 #[derive(Debug, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub enum Event {
     /// The server replied to EHLO. Call [`Client::start_tls`] or [`Client::proceed`].
     Hello,
     /// The server rejected STARTTLS. The session is in the same state as after EHLO.
-    TlsRefused(Answer),
+    TlsRefused(RemoteReply),
     /// Do the TLS handshake, then call [`Client::tls_started`].
     StartTls,
     /// A message can be sent.
@@ -20,7 +20,7 @@ pub enum Event {
     Finishing,
     /// The transaction is over, with one result per recipient. [`Event::Ready`], [`Event::Next`] or
     /// [`Event::Failed`] follows.
-    Done(Vec<Verdict>),
+    Done(Vec<RcptResult>),
     /// From now on, events refer to the transaction that was pipelined with [`Client::follow`].
     Next,
     /// The session has failed. Call [`Client::quit`] if [`Client::may_quit`] allows it, then drop
@@ -32,7 +32,7 @@ pub enum Event {
 
 /// A line of the SMTP transcript. Secrets are masked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Line {
+pub enum ClientTranscriptLine {
     /// A line received from the server.
     Received(String),
     /// A line sent to the server.

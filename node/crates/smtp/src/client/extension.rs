@@ -1,6 +1,6 @@
 //! ESMTP extensions that a server advertises in its EHLO reply.
 
-use super::reply_parser::Answer;
+use super::reply_parser::RemoteReply;
 
 /// Maximum number of extension keywords kept for the accounting row.
 const MAX_NAMES: usize = 40;
@@ -33,7 +33,7 @@ pub struct Extensions {
 impl Extensions {
     /// Parses an EHLO reply, skipping the first line, which holds the server's name.
     #[must_use]
-    pub fn read(answer: &Answer) -> Self {
+    pub fn read(answer: &RemoteReply) -> Self {
         let mut extensions = Self::default();
         for line in &answer.lines[1..] {
             extensions.add(line);
@@ -70,7 +70,7 @@ mod tests {
 
     fn read(lines: &[&str]) -> Extensions {
         let lines = lines.iter().map(|&line| line.to_owned()).collect();
-        Extensions::read(&Answer { code: 250, enhanced: None, lines })
+        Extensions::read(&RemoteReply { code: 250, enhanced: None, lines })
     }
 
     #[test]

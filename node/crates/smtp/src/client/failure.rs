@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::reply_parser::{Answer, AnswerError};
+use super::reply_parser::{RemoteReply, ReplyParseError};
 
 /// What a session is waiting for or doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,11 +57,11 @@ impl fmt::Display for Phase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The greeting was not 220.
-    Greeting(Answer),
+    Greeting(RemoteReply),
     /// The server rejected EHLO or HELO.
-    Hello(Answer),
+    Hello(RemoteReply),
     /// The server rejected AUTH.
-    Login(Answer),
+    Login(RemoteReply),
     /// Credentials are configured, but the server offers no usable mechanism.
     NoMechanism {
         /// Whether it offered mechanisms that would send the password in plaintext.
@@ -75,7 +75,7 @@ pub enum Failure {
         /// The phase in which the reply arrived.
         phase: Phase,
         /// The 421 reply.
-        answer: Answer,
+        answer: RemoteReply,
     },
     /// The connection was closed or failed.
     Closed {
@@ -91,21 +91,21 @@ pub enum Failure {
         /// The phase in which the output arrived.
         phase: Phase,
         /// The parse error.
-        cause: AnswerError,
+        cause: ReplyParseError,
     },
     /// The server sent a reply that is not valid at this point of the session.
     Unexpected {
         /// The phase in which the reply arrived.
         phase: Phase,
         /// The unexpected reply.
-        answer: Answer,
+        answer: RemoteReply,
     },
 }
 
 impl Failure {
     /// The reply that caused the failure, if there was one.
     #[must_use]
-    pub const fn answer(&self) -> Option<&Answer> {
+    pub const fn answer(&self) -> Option<&RemoteReply> {
         match self {
             Self::Greeting(answer)
             | Self::Hello(answer)
@@ -151,7 +151,7 @@ impl fmt::Display for Failure {
 
 /// A capability that a message needs and the server lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lack {
+pub enum MissingCapability {
     /// An address or header needs SMTPUTF8, which the server does not advertise.
     SmtpUtf8,
     /// The sender demands REQUIRETLS, which the server does not advertise.
@@ -165,18 +165,18 @@ pub enum Lack {
 
 /// The result of a transaction for one recipient.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum RcptResult {
     /// The server accepted responsibility for the message.
-    Accepted(Answer),
+    Accepted(RemoteReply),
     /// The server rejected or deferred the recipient.
     Refused {
         /// The phase of the negative reply: `Mail`, `Rcpt`, `Data` or `End`.
         phase: Phase,
         /// The reply, 4xx or 5xx.
-        answer: Answer,
+        answer: RemoteReply,
     },
     /// Nothing was sent, because the server lacks a capability that the message needs.
-    Lacks(Lack),
+    Lacks(MissingCapability),
     /// The session failed before the server gave a result for this recipient.
     Broken(Failure),
 }

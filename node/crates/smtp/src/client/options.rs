@@ -15,7 +15,7 @@ const QUIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The options of one client session.
 #[derive(Clone, Debug)]
-pub struct Profile {
+pub struct SmtpClientOptions {
     /// The host name to send in EHLO.
     pub helo: String,
     /// The credentials for AUTH.
@@ -46,7 +46,7 @@ pub struct Profile {
     pub keeps_replies: bool,
 }
 
-impl Profile {
+impl SmtpClientOptions {
     /// Builds the options from a queue's settings.
     #[must_use]
     pub fn of(settings: &DomainSettings, helo: String) -> Self {

@@ -3,7 +3,7 @@
 
 use convoy_base::clock::Instant;
 
-use super::transaction::{Course, Transaction};
+use super::transaction::{ActiveTransaction, Transaction};
 use super::{Client, Event, State};
 
 impl Client {
@@ -15,22 +15,22 @@ impl Client {
         if self.pix.holds_end() {
             return false;
         }
-        let mut next = Course::plan(transaction, &self.extensions, &self.profile, false);
+        let mut next = ActiveTransaction::plan(transaction, &self.extensions, &self.options, false);
         if next.is_decided() || !next.is_pipelined() {
             return false;
         }
-        self.say(next.commands());
+        self.send_group(next.commands());
         if let State::End(_, following) = &mut self.state {
             *following = Some(Box::new(next));
         }
-        self.wait(now);
+        self.reset_deadline(now);
         true
     }
 
     /// Makes the pipelined transaction the current one, once the previous message has its reply.
-    pub(super) fn go_on_with(&mut self, now: Instant, next: Box<Course>) {
+    pub(super) fn switch_to_pipelined(&mut self, now: Instant, next: Box<ActiveTransaction>) {
         self.events.push_back(Event::Next);
         self.state = State::Envelope(next);
-        self.wait(now);
+        self.reset_deadline(now);
     }
 }

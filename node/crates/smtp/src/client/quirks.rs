@@ -4,17 +4,17 @@
 use bytes::Bytes;
 use convoy_base::clock::Instant;
 
-use super::transaction::Course;
-use super::{Answer, Client, Event, Failure, Phase, State};
+use super::transaction::ActiveTransaction;
+use super::{Client, Event, Failure, Phase, RemoteReply, State};
 
 /// Minimum number of asterisks that identifies a greeting masked by a PIX firewall, which replaces
 /// most characters with them.
-const MASKED_MIN: usize = 10;
+const MIN_MASKED_CHARS: usize = 10;
 
 /// State of the workaround for a Cisco PIX firewall in front of the server.
 #[derive(Debug, Default)]
 pub(super) struct Pix {
-    is_there: bool,
+    is_detected: bool,
     /// The end-of-data marker, held back until all earlier data has been written.
     held: Option<Bytes>,
 }
@@ -30,20 +30,20 @@ impl Client {
     /// Whether the greeting indicates a PIX firewall.
     #[must_use]
     pub const fn is_behind_pix(&self) -> bool {
-        self.pix.is_there
+        self.pix.is_detected
     }
 
     /// Handles a positive greeting: detects a PIX firewall and sends EHLO.
-    pub(super) fn greeted(&mut self, now: Instant, answer: &Answer) {
+    pub(super) fn on_greeting(&mut self, now: Instant, answer: &RemoteReply) {
         let asterisks = answer.lines.iter().map(|line| line.matches('*').count()).sum::<usize>();
-        self.pix.is_there = asterisks >= MASKED_MIN;
+        self.pix.is_detected = asterisks >= MIN_MASKED_CHARS;
         self.hello(now);
     }
 
     /// Queues the end-of-data marker. Behind a PIX firewall it is held back until all earlier data
     /// is written, so that it gets its own packet.
-    pub(super) fn end_with(&mut self, end: Bytes) {
-        let waits = self.pix.is_there && self.profile.spares_pix && !self.out.is_empty();
+    pub(super) fn queue_end_of_data(&mut self, end: Bytes) {
+        let waits = self.pix.is_detected && self.options.spares_pix && !self.out.is_empty();
         if waits {
             self.pix.held = Some(end);
         } else {
@@ -53,7 +53,7 @@ impl Client {
 
     /// Releases the held-back end-of-data marker, if all earlier data of the message has been
     /// written.
-    pub(super) fn let_end_follow(&mut self) {
+    pub(super) fn release_end_of_data(&mut self) {
         if matches!(self.state, State::End(..)) && self.out.is_empty() {
             self.out.extend(self.pix.held.take());
         }
@@ -61,12 +61,12 @@ impl Client {
 
     /// Handles a reply that arrives before the end of the message. The message counts as not
     /// accepted, and the session ends because the two sides are out of sync.
-    pub(super) fn answered_early(&mut self, course: Course, answer: Answer) {
+    pub(super) fn on_early_reply(&mut self, active: ActiveTransaction, answer: RemoteReply) {
         let failure = Failure::Unexpected { phase: Phase::Body, answer: answer.clone() };
         let verdicts = if answer.is_transient() || answer.is_permanent() {
-            course.ended(&answer)
+            active.on_final_reply(&answer)
         } else {
-            course.broken(&failure)
+            active.on_failure(&failure)
         };
         self.events.push_back(Event::Done(verdicts));
         self.fail(failure);
@@ -77,7 +77,7 @@ impl Client {
     pub(super) fn await_rest(&mut self, now: Instant) {
         let is_awaited = self.deadline.is_some() && !matches!(self.state, State::Quit);
         if self.reader.has_begun() && is_awaited {
-            self.deadline = Some(now + self.profile.rest_timeout);
+            self.deadline = Some(now + self.options.rest_timeout);
         }
     }
 }

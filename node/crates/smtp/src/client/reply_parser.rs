@@ -18,7 +18,7 @@ const MAX_TEXT_CHARS: usize = 1000;
 
 /// A complete reply from a remote server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct RemoteReply {
     /// The three-digit code, 200 to 599.
     pub code: u16,
     /// The enhanced status code at the start of the first line, if its class matches `code`.
@@ -28,7 +28,7 @@ pub struct Answer {
     pub lines: Vec<String>,
 }
 
-impl Answer {
+impl RemoteReply {
     /// Whether the code is `2xx`.
     #[must_use]
     pub const fn is_positive(&self) -> bool {
@@ -57,7 +57,7 @@ impl Answer {
 
 /// Formats the code followed by the lines, joined by spaces. A repeated enhanced status code is
 /// written only once.
-impl fmt::Display for Answer {
+impl fmt::Display for RemoteReply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let repeated = self.enhanced.filter(|_| self.lines.len() > 1);
         let prefix = repeated.map(|Enhanced(c, s, d)| format!("{c}.{s}.{d}"));
@@ -82,7 +82,7 @@ impl fmt::Display for Answer {
 
 /// The server's output is not a valid SMTP reply or exceeds a size limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AnswerError {
+pub enum ReplyParseError {
     /// A line exceeds the length limit.
     #[error("a reply line is too long")]
     LineTooLong,
@@ -96,19 +96,19 @@ pub enum AnswerError {
 
 /// An incremental parser that assembles bytes into replies.
 #[derive(Debug, Default)]
-pub(super) struct AnswerReader {
+pub(super) struct ReplyParser {
     line: Vec<u8>,
     code: Option<u16>,
     lines: Vec<String>,
     size_bytes: usize,
     /// Whether `has_begun` has already returned true for the current reply.
-    is_told: bool,
+    start_reported: bool,
 }
 
-impl AnswerReader {
+impl ReplyParser {
     /// Whether a multi-line reply has begun but is not complete. Returns true only once per reply.
     pub(super) fn has_begun(&mut self) -> bool {
-        !self.lines.is_empty() && !std::mem::replace(&mut self.is_told, true)
+        !self.lines.is_empty() && !std::mem::replace(&mut self.start_reported, true)
     }
 
     /// Consumes bytes from the front of `input` until a reply is complete or `input` is empty.
@@ -117,9 +117,12 @@ impl AnswerReader {
     ///
     /// Fails if a limit is exceeded or the input is not a reply. The stream cannot be parsed
     /// further after that.
-    pub(super) fn read(&mut self, input: &mut &[u8]) -> Result<Option<Answer>, AnswerError> {
+    pub(super) fn read(
+        &mut self,
+        input: &mut &[u8],
+    ) -> Result<Option<RemoteReply>, ReplyParseError> {
         while let Some(line) = self.next_line(input)? {
-            let line = without_end(&line);
+            let line = strip_line_ending(&line);
             // Some servers send empty lines between replies.
             if line.is_empty() && self.size_bytes <= MAX_BYTES {
                 continue;
@@ -136,11 +139,11 @@ impl AnswerReader {
     fn next_line<'i>(
         &mut self,
         input: &mut &'i [u8],
-    ) -> Result<Option<Cow<'i, [u8]>>, AnswerError> {
+    ) -> Result<Option<Cow<'i, [u8]>>, ReplyParseError> {
         let end = memchr::memchr(b'\n', input);
         let (taken, rest) = input.split_at(end.map_or(input.len(), |end| end + 1));
         if self.line.len() + taken.len() > MAX_LINE_BYTES {
-            return Err(AnswerError::LineTooLong);
+            return Err(ReplyParseError::LineTooLong);
         }
         *input = rest;
         let line = if end.is_some() && self.line.is_empty() {
@@ -156,32 +159,32 @@ impl AnswerReader {
         Ok(Some(line))
     }
 
-    fn add(&mut self, line: &[u8]) -> Result<Option<Answer>, AnswerError> {
+    fn add(&mut self, line: &[u8]) -> Result<Option<RemoteReply>, ReplyParseError> {
         let (code, last, text) =
-            split(line).ok_or_else(|| AnswerError::NotAReply(visible(line, 80)))?;
+            split(line).ok_or_else(|| ReplyParseError::NotAReply(sanitize(line, 80)))?;
         // The last line's code wins. Postfix begins its greeting before it looks up the client, and
         // may then reject it in the same reply, which makes the earlier lines irrelevant.
         if self.code.is_some_and(|earlier| earlier / 100 != code / 100) {
             self.lines.clear();
         }
         if self.lines.len() >= MAX_LINES || self.size_bytes > MAX_BYTES {
-            return Err(AnswerError::TooLong);
+            return Err(ReplyParseError::TooLong);
         }
-        self.lines.push(visible(text, MAX_LINE_BYTES));
+        self.lines.push(sanitize(text, MAX_LINE_BYTES));
         self.code = Some(code);
         if !last {
             return Ok(None);
         }
         self.code = None;
         self.size_bytes = 0;
-        self.is_told = false;
+        self.start_reported = false;
         let lines = std::mem::take(&mut self.lines);
-        Ok(Some(Answer { code, enhanced: enhanced(code, &lines[0]), lines }))
+        Ok(Some(RemoteReply { code, enhanced: enhanced(code, &lines[0]), lines }))
     }
 }
 
 /// Strips the line ending. A bare LF is accepted, since SMTP smuggling does not apply to replies.
-fn without_end(line: &[u8]) -> &[u8] {
+fn strip_line_ending(line: &[u8]) -> &[u8] {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     line.strip_suffix(b"\r").unwrap_or(line)
 }
@@ -218,7 +221,7 @@ fn enhanced(code: u16, line: &str) -> Option<Enhanced> {
 
 /// Truncates the text and replaces control characters, which could end a line or move the terminal
 /// cursor.
-fn visible(bytes: &[u8], max_chars: usize) -> String {
+fn sanitize(bytes: &[u8], max_chars: usize) -> String {
     let text = String::from_utf8_lossy(bytes);
     if text.len() <= max_chars && text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         return text.into_owned();
@@ -237,8 +240,8 @@ fn visible(bytes: &[u8], max_chars: usize) -> String {
 mod tests {
     use super::*;
 
-    fn read(input: &[u8]) -> Result<Option<Answer>, AnswerError> {
-        AnswerReader::default().read(&mut &input[..])
+    fn read(input: &[u8]) -> Result<Option<RemoteReply>, ReplyParseError> {
+        ReplyParser::default().read(&mut &input[..])
     }
 
     #[test]
@@ -272,26 +275,26 @@ mod tests {
 
     #[test]
     fn invalid_and_oversized_replies_are_rejected() {
-        fn check(input: &[u8], expected: &AnswerError) {
+        fn check(input: &[u8], expected: &ReplyParseError) {
             assert_eq!(read(input).unwrap_err(), *expected);
         }
-        check(b"hello\r\n", &AnswerError::NotAReply("hello".to_owned()));
-        check(b"199 x\r\n", &AnswerError::NotAReply("199 x".to_owned()));
-        check(b"600 x\r\n", &AnswerError::NotAReply("600 x".to_owned()));
-        check(b"+50 x\r\n", &AnswerError::NotAReply("+50 x".to_owned()));
-        check(b"250x\r\n", &AnswerError::NotAReply("250x".to_owned()));
-        check(&[b'\n'; 9000], &AnswerError::NotAReply(String::new()));
+        check(b"hello\r\n", &ReplyParseError::NotAReply("hello".to_owned()));
+        check(b"199 x\r\n", &ReplyParseError::NotAReply("199 x".to_owned()));
+        check(b"600 x\r\n", &ReplyParseError::NotAReply("600 x".to_owned()));
+        check(b"+50 x\r\n", &ReplyParseError::NotAReply("+50 x".to_owned()));
+        check(b"250x\r\n", &ReplyParseError::NotAReply("250x".to_owned()));
+        check(&[b'\n'; 9000], &ReplyParseError::NotAReply(String::new()));
         let changing = "250-x\r\n550-x\r\n".repeat(1000);
-        check(changing.as_bytes(), &AnswerError::TooLong);
-        check(&[b'2'; 5000], &AnswerError::LineTooLong);
-        check("250-x\r\n".repeat(101).as_bytes(), &AnswerError::TooLong);
+        check(changing.as_bytes(), &ReplyParseError::TooLong);
+        check(&[b'2'; 5000], &ReplyParseError::LineTooLong);
+        check("250-x\r\n".repeat(101).as_bytes(), &ReplyParseError::TooLong);
         let long = format!("250-{}\r\n", "x".repeat(1000)).repeat(20);
-        check(long.as_bytes(), &AnswerError::TooLong);
+        check(long.as_bytes(), &ReplyParseError::TooLong);
     }
 
     #[test]
     fn split_input_is_joined_and_the_next_reply_is_left_unread() {
-        let mut reader = AnswerReader::default();
+        let mut reader = ReplyParser::default();
         let mut input: &[u8] = b"250-on";
         assert_eq!(reader.read(&mut input), Ok(None));
         let mut input: &[u8] = b"e\r\n250 two\r\n354 go";

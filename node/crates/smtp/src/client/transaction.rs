@@ -9,9 +9,9 @@ use convoy_message::esmtp_params::{BodyType, Notify, Ret};
 
 use super::body::BodyWriter;
 use super::extension::Extensions;
-use super::failure::{Failure, Lack, Phase, Verdict};
-use super::options::Profile;
-use super::reply_parser::Answer;
+use super::failure::{Failure, MissingCapability, Phase, RcptResult};
+use super::options::SmtpClientOptions;
+use super::reply_parser::RemoteReply;
 use crate::xtext;
 
 /// Initial buffer capacities: for a typical command, and for all commands of a single-recipient
@@ -137,47 +137,47 @@ pub(super) enum Next {
 
 /// The state of one recipient within a transaction.
 #[derive(Debug)]
-enum Standing {
-    Open,
+enum RcptState {
+    Pending,
     /// RCPT was accepted.
-    Taken,
-    Decided(Verdict),
+    Accepted,
+    Decided(RcptResult),
 }
 
 /// A transaction in progress.
 #[derive(Debug)]
-pub(super) struct Course {
+pub(super) struct ActiveTransaction {
     transaction: Transaction,
-    standings: Vec<Standing>,
+    rcpt_states: Vec<RcptState>,
     mail: String,
     dsn: bool,
     by_bdat: bool,
     pipelined: bool,
     unsent: VecDeque<Step>,
     awaited: VecDeque<Step>,
-    mail_refusal: Option<Answer>,
+    mail_refusal: Option<RemoteReply>,
 }
 
-impl Course {
+impl ActiveTransaction {
     /// Plans the sequence of commands. Recipients that need a capability the server lacks fail
     /// immediately.
     pub(super) fn plan(
         mut transaction: Transaction,
         extensions: &Extensions,
-        profile: &Profile,
+        profile: &SmtpClientOptions,
         needs_reset: bool,
     ) -> Self {
         if !extensions.smtputf8 {
             transaction.use_a_labels();
         }
         let standings: Vec<_> = (0..transaction.recipients.len())
-            .map(|i| match lack(&transaction, i, extensions) {
-                Some(lack) => Standing::Decided(Verdict::Lacks(lack)),
-                None => Standing::Open,
+            .map(|i| match missing_capability(&transaction, i, extensions) {
+                Some(lack) => RcptState::Decided(RcptResult::Lacks(lack)),
+                None => RcptState::Pending,
             })
             .collect();
         let by_bdat = extensions.chunking && !profile.ignore_chunking;
-        let open = (0..standings.len()).filter(|i| matches!(standings[*i], Standing::Open));
+        let open = (0..standings.len()).filter(|i| matches!(standings[*i], RcptState::Pending));
         let mut unsent: VecDeque<_> = open.map(Step::Rcpt).collect();
         if !unsent.is_empty() {
             unsent.push_front(Step::Mail);
@@ -194,7 +194,7 @@ impl Course {
             dsn,
             by_bdat,
             pipelined: extensions.pipelining && !profile.ignore_pipelining,
-            standings,
+            rcpt_states: standings,
             unsent,
             awaited: VecDeque::new(),
             mail_refusal: None,
@@ -245,7 +245,7 @@ impl Course {
         self.awaited.front().map_or(Phase::End, |step| step.phase())
     }
 
-    pub(super) fn answered(&mut self, answer: Answer) -> Next {
+    pub(super) fn on_reply(&mut self, answer: RemoteReply) -> Next {
         let Some(step) = self.awaited.pop_front() else {
             return Next::Failed(Failure::Unexpected { phase: Phase::Idle, answer });
         };
@@ -258,30 +258,32 @@ impl Course {
         match step {
             Step::Reset => {}
             Step::Mail => self.mail_refusal = refused.then_some(answer),
-            Step::Rcpt(i) => self.rcpt_answered(i, refused, answer),
+            Step::Rcpt(i) => self.on_rcpt_reply(i, refused, answer),
             Step::Data if good => return self.data_accepted(),
-            Step::Data => self
-                .decide_taken(|| Verdict::Refused { phase: Phase::Data, answer: answer.clone() }),
+            Step::Data => self.decide_accepted(|| RcptResult::Refused {
+                phase: Phase::Data,
+                answer: answer.clone(),
+            }),
             Step::EmptyEnd => return Next::Done { needs_reset: false },
         }
         self.next()
     }
 
-    fn rcpt_answered(&mut self, i: usize, refused: bool, answer: Answer) {
+    fn on_rcpt_reply(&mut self, i: usize, refused: bool, answer: RemoteReply) {
         // After a rejected MAIL, the replies to pipelined RCPT commands only report a bad command
         // sequence.
         if self.mail_refusal.is_some() {
             return;
         }
-        self.standings[i] = if refused {
-            Standing::Decided(Verdict::Refused { phase: Phase::Rcpt, answer })
+        self.rcpt_states[i] = if refused {
+            RcptState::Decided(RcptResult::Refused { phase: Phase::Rcpt, answer })
         } else {
-            Standing::Taken
+            RcptState::Accepted
         };
     }
 
     fn data_accepted(&mut self) -> Next {
-        if self.anyone_taken() {
+        if self.any_accepted() {
             return Next::Body;
         }
         // The server expects message data even though no recipient was accepted (RFC 2920 3.1).
@@ -297,21 +299,21 @@ impl Course {
             return Next::Done { needs_reset: false };
         }
         let rcpt_to_come = self.unsent.iter().any(|s| matches!(s, Step::Mail | Step::Rcpt(_)));
-        match (rcpt_to_come, self.anyone_taken(), self.unsent.is_empty()) {
+        match (rcpt_to_come, self.any_accepted(), self.unsent.is_empty()) {
             (true, _, _) | (false, true, false) => Next::Send,
             (false, false, _) => Next::Done { needs_reset: true },
             (false, true, true) => Next::Body,
         }
     }
 
-    fn anyone_taken(&self) -> bool {
-        self.standings.iter().any(|s| matches!(s, Standing::Taken))
+    fn any_accepted(&self) -> bool {
+        self.rcpt_states.iter().any(|s| matches!(s, RcptState::Accepted))
     }
 
-    fn decide_taken(&mut self, verdict: impl Fn() -> Verdict) {
-        for standing in &mut self.standings {
-            if matches!(standing, Standing::Taken) {
-                *standing = Standing::Decided(verdict());
+    fn decide_accepted(&mut self, verdict: impl Fn() -> RcptResult) {
+        for state in &mut self.rcpt_states {
+            if matches!(state, RcptState::Accepted) {
+                *state = RcptState::Decided(verdict());
             }
         }
     }
@@ -324,7 +326,7 @@ impl Course {
             let command = format!("BDAT {} LAST", self.transaction.size_bytes());
             (Some(command), BodyWriter::plain(head, body))
         } else {
-            (None, BodyWriter::dotted(head, body))
+            (None, BodyWriter::dot_stuffed(head, body))
         }
     }
 
@@ -335,80 +337,84 @@ impl Course {
 
     /// Applies the reply to the end of the message to all accepted recipients, and returns the
     /// results.
-    pub(super) fn ended(mut self, answer: &Answer) -> Vec<Verdict> {
-        self.decide_taken(|| {
+    pub(super) fn on_final_reply(mut self, answer: &RemoteReply) -> Vec<RcptResult> {
+        self.decide_accepted(|| {
             let answer = answer.clone();
             if answer.is_positive() {
-                Verdict::Accepted(answer)
+                RcptResult::Accepted(answer)
             } else {
-                Verdict::Refused { phase: Phase::End, answer }
+                RcptResult::Refused { phase: Phase::End, answer }
             }
         });
-        self.verdicts()
+        self.into_results()
     }
 
     /// Returns the per-recipient results. If MAIL was rejected, that reply applies to all undecided
     /// recipients.
-    pub(super) fn verdicts(self) -> Vec<Verdict> {
+    pub(super) fn into_results(self) -> Vec<RcptResult> {
         let refusal = self.mail_refusal;
         let undecided = || Failure::Closed { phase: Phase::Rcpt, cause: "undecided".to_owned() };
-        let decide = |standing| match (standing, &refusal) {
-            (Standing::Decided(verdict), _) => verdict,
-            (Standing::Open | Standing::Taken, Some(answer)) => {
-                Verdict::Refused { phase: Phase::Mail, answer: answer.clone() }
+        let decide = |state| match (state, &refusal) {
+            (RcptState::Decided(verdict), _) => verdict,
+            (RcptState::Pending | RcptState::Accepted, Some(answer)) => {
+                RcptResult::Refused { phase: Phase::Mail, answer: answer.clone() }
             }
-            (Standing::Open | Standing::Taken, None) => Verdict::Broken(undecided()),
+            (RcptState::Pending | RcptState::Accepted, None) => RcptResult::Broken(undecided()),
         };
-        self.standings.into_iter().map(decide).collect()
+        self.rcpt_states.into_iter().map(decide).collect()
     }
 
     /// Returns the per-recipient results when the session fails during the transaction.
-    pub(super) fn broken(mut self, failure: &Failure) -> Vec<Verdict> {
+    pub(super) fn on_failure(mut self, failure: &Failure) -> Vec<RcptResult> {
         let in_envelope = |phase: &Phase| matches!(phase, Phase::Mail | Phase::Rcpt | Phase::Data);
         if matches!(failure, Failure::Unexpected { phase, .. } if in_envelope(phase)) {
             self.forget_refusals();
         }
         if self.mail_refusal.is_none() {
-            for standing in &mut self.standings {
-                if !matches!(standing, Standing::Decided(_)) {
-                    *standing = Standing::Decided(Verdict::Broken(failure.clone()));
+            for state in &mut self.rcpt_states {
+                if !matches!(state, RcptState::Decided(_)) {
+                    *state = RcptState::Decided(RcptResult::Broken(failure.clone()));
                 }
             }
         }
-        self.verdicts()
+        self.into_results()
     }
 
     /// Discards the rejections received so far. After an unexpected reply, they may have belonged
     /// to the previous message or to other recipients.
     fn forget_refusals(&mut self) {
         self.mail_refusal = None;
-        for standing in &mut self.standings {
-            if matches!(standing, Standing::Decided(Verdict::Refused { .. })) {
-                *standing = Standing::Open;
+        for state in &mut self.rcpt_states {
+            if matches!(state, RcptState::Decided(RcptResult::Refused { .. })) {
+                *state = RcptState::Pending;
             }
         }
     }
 }
 
 /// The capability, if any, that the server lacks for this recipient.
-fn lack(transaction: &Transaction, number: usize, extensions: &Extensions) -> Option<Lack> {
+fn missing_capability(
+    transaction: &Transaction,
+    number: usize,
+    extensions: &Extensions,
+) -> Option<MissingCapability> {
     if transaction.require_tls && !extensions.require_tls {
-        return Some(Lack::RequireTls);
+        return Some(MissingCapability::RequireTls);
     }
     let size_bytes = transaction.size_bytes() as u64;
     if let Some(limit_bytes) = extensions.size.filter(|limit| *limit > 0 && size_bytes > *limit) {
-        return Some(Lack::Size { limit_bytes });
+        return Some(MissingCapability::Size { limit_bytes });
     }
     let ascii = transaction.sender.is_ascii()
         && transaction.recipients[number].address.is_ascii()
         && !(transaction.smtputf8 && transaction.has_8bit_header());
-    (!ascii && !extensions.smtputf8).then_some(Lack::SmtpUtf8)
+    (!ascii && !extensions.smtputf8).then_some(MissingCapability::SmtpUtf8)
 }
 
 fn mail_command(
     transaction: &Transaction,
     extensions: &Extensions,
-    profile: &Profile,
+    profile: &SmtpClientOptions,
     dsn: bool,
 ) -> String {
     let mut line = String::with_capacity(LINE_BYTES);

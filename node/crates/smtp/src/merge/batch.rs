@@ -12,14 +12,14 @@ use memchr::memmem;
 use super::template::{Piece, Pieces};
 use super::variables::Variables;
 use crate::command::{MailFrom, RcptTo};
-use crate::server::{Choices, Greeting, HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, Tls};
+use crate::server::{Greeting, HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, MessageOverrides, Tls};
 
 /// Estimated memory overhead per recipient, excluding addresses and variables.
 const RECIPIENT_BYTES: usize = 256;
 
 /// A recipient of a merge, which gets its own message.
 #[derive(Clone, Debug)]
-pub struct Personal {
+pub struct MergeRecipient {
     /// The recipient.
     pub rcpt: RcptTo,
     /// The envelope sender of this recipient's message.
@@ -28,7 +28,7 @@ pub struct Personal {
     pub variables: Variables,
 }
 
-impl Personal {
+impl MergeRecipient {
     /// Creates a merge recipient. Its envelope sender is `*from` if set, otherwise the merge's
     /// sender, with the recipient encoded in it if `verp` is set.
     ///
@@ -44,7 +44,7 @@ impl Personal {
         let sender = match (variables.sender(), &mail.path) {
             (Some(own), _) => own.clone(),
             (None, ReversePath::Address(sender)) if verp && !rcpt.address.is_malformed() => {
-                ReversePath::Address(return_path(sender, &rcpt.address)?)
+                ReversePath::Address(verp_address(sender, &rcpt.address)?)
             }
             (None, path) => path.clone(),
         };
@@ -61,14 +61,14 @@ impl Personal {
 
 /// Builds a VERP address: sender `news@b.example` and recipient `ann@c.example` give
 /// `news-ann=c.example@b.example`.
-pub(super) fn return_path(sender: &Address, recipient: &Address) -> Result<Address, AddressError> {
+pub(super) fn verp_address(sender: &Address, recipient: &Address) -> Result<Address, AddressError> {
     let [from, to] = [sender, recipient].map(|address| unquoted(address.local()));
     Address::parse(&format!("{from}-{to}={}@{}", recipient.domain(), sender.domain()))
 }
 
 /// Server-side inputs to template expansion.
 #[derive(Clone, Debug)]
-pub struct Terms {
+pub struct ExpandOptions {
     /// The value of `*date`.
     pub date: String,
     /// `mailmerge-expands-undefined-variables`: if set, an undefined variable expands to nothing;
@@ -90,7 +90,7 @@ pub struct Batch {
     /// The envelope sender and the parameters of `XMRG FROM`.
     pub mail: MailFrom,
     /// The recipients. There is at least one.
-    pub recipients: Vec<Personal>,
+    pub recipients: Vec<MergeRecipient>,
     /// The template parts by number, with CRLF line endings and without dot-stuffing.
     pub parts: BTreeMap<u16, Bytes>,
     /// Whether `[name]` variables are expanded. False for an ordinary message that was split by
@@ -108,14 +108,14 @@ impl Batch {
 
     /// The approximate memory usage in bytes.
     pub(crate) fn held_bytes(&self) -> usize {
-        let recipients = self.recipients.iter().map(Personal::held_bytes);
+        let recipients = self.recipients.iter().map(MergeRecipient::held_bytes);
         let parts = self.parts.values().map(Bytes::len);
         recipients.chain(parts).sum()
     }
 
     /// The size of a recipient's message after expansion.
     #[must_use]
-    pub fn text_bytes(&self, personal: &Personal, terms: &Terms) -> u64 {
+    pub fn text_bytes(&self, personal: &MergeRecipient, terms: &ExpandOptions) -> u64 {
         let mut bytes = 0;
         for part in self.parts_for(personal) {
             self.expand(part, personal, terms, &mut |piece| bytes += piece.len() as u64);
@@ -125,7 +125,12 @@ impl Batch {
 
     /// Builds a recipient's message. `text_bytes` is the capacity to allocate for it.
     #[must_use]
-    pub fn message(&self, personal: &Personal, terms: &Terms, text_bytes: u64) -> Incoming {
+    pub fn message(
+        &self,
+        personal: &MergeRecipient,
+        terms: &ExpandOptions,
+        text_bytes: u64,
+    ) -> Incoming {
         let mut body = self.headroom(text_bytes);
         for part in self.parts_for(personal) {
             self.expand(part, personal, terms, &mut |piece| body.extend_from_slice(piece));
@@ -135,7 +140,7 @@ impl Batch {
 
     /// Builds a recipient's message only up to the end of its header section.
     #[must_use]
-    pub fn header(&self, personal: &Personal, terms: &Terms) -> Incoming {
+    pub fn header(&self, personal: &MergeRecipient, terms: &ExpandOptions) -> Incoming {
         let mut body = self.headroom(0);
         for part in self.parts_for(personal) {
             let end = header_end(part);
@@ -157,7 +162,7 @@ impl Batch {
         body
     }
 
-    fn incoming(&self, personal: &Personal, body: BytesMut) -> Incoming {
+    fn incoming(&self, personal: &MergeRecipient, body: BytesMut) -> Incoming {
         let given = |name| personal.variables.get(name).filter(|value| !value.is_empty());
         let given = |name| given(name).map(str::to_owned);
         // If VERP changed the return path, keep the original sender as well.
@@ -170,7 +175,7 @@ impl Batch {
             user: self.user.clone(),
             mail: MailFrom { path: personal.sender.clone(), ..self.mail.clone() },
             recipients: vec![personal.rcpt.clone()],
-            choices: Choices {
+            choices: MessageOverrides {
                 vmta: given("*vmta"),
                 job: given("*jobid"),
                 envid: given("*envid"),
@@ -184,7 +189,7 @@ impl Batch {
 
     /// The parts that a recipient gets, in the order of `*parts` if set, otherwise in numerical
     /// order.
-    fn parts_for<'a>(&'a self, personal: &'a Personal) -> impl Iterator<Item = &'a [u8]> {
+    fn parts_for<'a>(&'a self, personal: &'a MergeRecipient) -> impl Iterator<Item = &'a [u8]> {
         let chosen = personal.variables.parts();
         let all = chosen.is_empty().then(|| self.parts.values());
         let chosen = chosen.iter().cloned().flatten().filter_map(|number| self.parts.get(&number));
@@ -193,7 +198,13 @@ impl Batch {
 
     /// Expands the variables in `text`. Values are inserted literally and are not expanded
     /// recursively.
-    fn expand(&self, text: &[u8], personal: &Personal, terms: &Terms, put: &mut impl FnMut(&[u8])) {
+    fn expand(
+        &self,
+        text: &[u8],
+        personal: &MergeRecipient,
+        terms: &ExpandOptions,
+        put: &mut impl FnMut(&[u8]),
+    ) {
         if !self.has_names {
             return put(text);
         }
@@ -212,8 +223,8 @@ impl Batch {
     fn value<'a>(
         &'a self,
         name: &str,
-        personal: &'a Personal,
-        terms: &'a Terms,
+        personal: &'a MergeRecipient,
+        terms: &'a ExpandOptions,
     ) -> Option<Cow<'a, str>> {
         let name = name.to_ascii_lowercase();
         match (name.as_str(), personal.variables.get(&name)) {

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use convoy_message::address::ReversePath;
 
-use super::batch::{Batch, Personal, return_path};
+use super::batch::{Batch, MergeRecipient, verp_address};
 use super::variables::Variables;
 use crate::command::RcptTo;
 use crate::server::{HEADROOM_BYTES, Incoming};
 
 /// A submission that is either a single message or a batch with one message per recipient.
 #[derive(Debug)]
-pub enum Posting {
+pub enum MessageOrBatch {
     /// A single message, unchanged or with the return path for its only recipient.
     Whole(Box<Incoming>),
     /// One message per recipient.
@@ -21,35 +21,37 @@ pub enum Posting {
 /// Applies VERP if the client (`VERP`) or its source asks for it. The null sender is left
 /// unchanged, as is a return path that would get too long.
 #[must_use]
-pub fn with_return_paths(mut incoming: Box<Incoming>) -> Posting {
+pub fn apply_verp(mut incoming: Box<Incoming>) -> MessageOrBatch {
     let is_asked = incoming.mail.verp || incoming.settings.verp_default;
-    let ReversePath::Address(sender) = &incoming.mail.path else { return Posting::Whole(incoming) };
+    let ReversePath::Address(sender) = &incoming.mail.path else {
+        return MessageOrBatch::Whole(incoming);
+    };
     if !is_asked {
-        return Posting::Whole(incoming);
+        return MessageOrBatch::Whole(incoming);
     }
     match incoming.recipients.as_slice() {
         // With `bcc`, the copy needs a different return path and is a separate message, so that
         // case becomes a batch.
         [only] if incoming.settings.bcc.is_none() => {
-            if let Ok(path) = return_path(sender, &only.address) {
+            if let Ok(path) = verp_address(sender, &only.address) {
                 let path = ReversePath::Address(path);
                 incoming.choices.sender = Some(std::mem::replace(&mut incoming.mail.path, path));
             }
-            Posting::Whole(incoming)
+            MessageOrBatch::Whole(incoming)
         }
-        _ => Posting::Each(Box::new(apart(*incoming))),
+        _ => MessageOrBatch::Each(Box::new(split_by_recipient(*incoming))),
     }
 }
 
 /// Splits a message into a batch with the same content for each recipient.
-fn apart(incoming: Incoming) -> Batch {
+fn split_by_recipient(incoming: Incoming) -> Batch {
     let Incoming { greeting, settings, tls, user, mail, recipients, choices: _, mut body } =
         incoming;
     let text = body.split_off(HEADROOM_BYTES).freeze();
     let personal = |rcpt: RcptTo| {
-        let own = mail.path.address().and_then(|sender| return_path(sender, &rcpt.address).ok());
+        let own = mail.path.address().and_then(|sender| verp_address(sender, &rcpt.address).ok());
         let sender = own.map_or_else(|| mail.path.clone(), ReversePath::Address);
-        Personal { rcpt, sender, variables: Variables::default() }
+        MergeRecipient { rcpt, sender, variables: Variables::default() }
     };
     let recipients = recipients.into_iter().map(personal).collect();
     let parts = BTreeMap::from([(1, text)]);
@@ -63,8 +65,8 @@ mod tests {
 
     use super::*;
     use crate::command::Command;
-    use crate::merge::Terms;
-    use crate::server::{Choices, Greeting};
+    use crate::merge::ExpandOptions;
+    use crate::server::{Greeting, MessageOverrides};
 
     fn incoming(sender: &str, recipients: &[&str], text: &str) -> Box<Incoming> {
         let config = Config::from_text("host-name mx.example\n").unwrap();
@@ -85,7 +87,7 @@ mod tests {
             user: None,
             mail,
             recipients: recipients.iter().map(rcpt).collect(),
-            choices: Choices::default(),
+            choices: MessageOverrides::default(),
             body,
         })
     }
@@ -107,7 +109,7 @@ mod tests {
             ("", "ann@c.example", "", None),
             ("n@b.example", &long, "n@b.example", None),
         ] {
-            let Posting::Whole(whole) = with_return_paths(incoming(sender, &[recipient], "x\r\n"))
+            let MessageOrBatch::Whole(whole) = apply_verp(incoming(sender, &[recipient], "x\r\n"))
             else {
                 panic!("{recipient}: expected a single message")
             };
@@ -120,8 +122,8 @@ mod tests {
     fn several_recipients_get_separate_messages_with_the_same_content() {
         let text = "Subject: [*to]\r\n\r\n[x] [[] [*from]\r\n";
         let whole = incoming("n@b.example", &["ann@c.example", "bob@d.example"], text);
-        let Posting::Each(batch) = with_return_paths(whole) else { panic!("expected a batch") };
-        let terms = Terms { date: String::new(), expands_undefined: true };
+        let MessageOrBatch::Each(batch) = apply_verp(whole) else { panic!("expected a batch") };
+        let terms = ExpandOptions { date: String::new(), expands_undefined: true };
         let messages = batch.recipients.iter().map(|one| {
             let bytes = batch.text_bytes(one, &terms);
             let message = batch.message(one, &terms, bytes);
@@ -139,7 +141,10 @@ mod tests {
                 expected("n-bob=d.example@b.example", "bob@d.example"),
             ]
         );
-        let nobody = with_return_paths(incoming("", &["a@c.example", "b@c.example"], "x\r\n"));
-        assert!(matches!(nobody, Posting::Whole(_)), "VERP does not apply to the null sender");
+        let null_sender = apply_verp(incoming("", &["a@c.example", "b@c.example"], "x\r\n"));
+        assert!(
+            matches!(null_sender, MessageOrBatch::Whole(_)),
+            "VERP does not apply to the null sender"
+        );
     }
 }

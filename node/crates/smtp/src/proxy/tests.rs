@@ -5,16 +5,16 @@ use proptest::prelude::*;
 use super::*;
 
 /// Feeds all input at once, and returns the header's length and the header.
-fn read(bytes: &[u8]) -> Result<Option<(usize, Header)>, Fault> {
+fn read(bytes: &[u8]) -> Result<Option<(usize, Header)>, ProxyParseError> {
     Ok(match Reader::default().feed(bytes)? {
-        Fed::More => None,
-        Fed::Whole { taken, header } => Some((taken, header)),
+        ParseProgress::Incomplete => None,
+        ParseProgress::Complete { taken, header } => Some((taken, header)),
     })
 }
 
 fn named(source: &str, destination: &str) -> Header {
     let end = |text: &str| text.parse().unwrap();
-    Header::Named { source: end(source), destination: end(destination) }
+    Header::Proxied { source: end(source), destination: end(destination) }
 }
 
 /// Builds a version 2 header.
@@ -40,8 +40,8 @@ fn version_1_headers_are_parsed() {
     for (line, expected) in [
         ("PROXY TCP4 192.0.2.7 198.51.100.1 56324 25\r\n", Ok(four)),
         ("PROXY TCP6 2001:db8::7 2001:db8::25 1 465\r\n", Ok(six)),
-        ("PROXY UNKNOWN\r\n", Ok(Header::Unnamed)),
-        (longest, Ok(Header::Unnamed)),
+        ("PROXY UNKNOWN\r\n", Ok(Header::NoAddresses)),
+        (longest, Ok(Header::NoAddresses)),
         ("PROXY TCP4 192.0.2.7 198.51.100.1 56324\r\n", Err("missing address or port")),
         ("PROXY TCP4 192.0.2.7 198.51.100.1 1 2 3\r\n", Err("extra data after the ports")),
         ("PROXY TCP4 192.0.2.7  198.51.100.1 1 2\r\n", Err("extra data after the ports")),
@@ -60,7 +60,7 @@ fn version_1_headers_are_parsed() {
         ("PROXY \r\n", Err("the protocol is not TCP4, TCP6 or UNKNOWN")),
     ] {
         let expected = expected.map(|header| Some((line.len(), header)));
-        assert_eq!(read(line.as_bytes()), expected.map_err(Fault::Malformed), "{line:?}");
+        assert_eq!(read(line.as_bytes()), expected.map_err(ProxyParseError::Malformed), "{line:?}");
     }
 }
 
@@ -69,7 +69,7 @@ fn other_protocols_are_rejected_at_the_first_wrong_byte() {
     for text in
         ["EHLO client.example\r\n", "\x16\x03\x01", "PROXX", "proxy TCP4", "\r\n\r\nQUIT", " "]
     {
-        assert_eq!(read(text.as_bytes()), Err(Fault::NotAHeader), "{text:?}");
+        assert_eq!(read(text.as_bytes()), Err(ProxyParseError::NotAHeader), "{text:?}");
     }
     for text in ["", "P", "PROXY ", "\r\n\r\n\0\r\nQUIT\n", "PROXY TCP4 192.0.2.7"] {
         assert_eq!(read(text.as_bytes()), Ok(None), "{text:?}");
@@ -82,11 +82,11 @@ fn a_line_has_at_most_107_bytes() {
         let padding = "x".repeat(bytes - "PROXY UNKNOWN \r\n".len());
         format!("PROXY UNKNOWN {padding}\r\n").into_bytes()
     };
-    assert_eq!(read(&line(107)), Ok(Some((107, Header::Unnamed))));
-    assert_eq!(read(&line(108)), Err(Fault::TooLong));
+    assert_eq!(read(&line(107)), Ok(Some((107, Header::NoAddresses))));
+    assert_eq!(read(&line(108)), Err(ProxyParseError::TooLong));
     let endless = [LINE_START, &[b'x'; 1000][..]].concat();
     let mut reader = Reader::default();
-    assert_eq!(reader.feed(&endless), Err(Fault::TooLong));
+    assert_eq!(reader.feed(&endless), Err(ProxyParseError::TooLong));
     assert_eq!(reader.bytes.len(), MAX_LINE_BYTES, "the buffer must not exceed the header limit");
 }
 
@@ -102,11 +102,11 @@ fn version_2_headers_are_parsed() {
         (binary(0x21, 0x11, &four), whole_named),
         (binary(0x21, 0x11, &extended), whole_named),
         (binary(0x21, 0x21, &six), Ok(named("[2001:db8::7]:1", "[::1]:465"))),
-        (binary(0x20, 0x00, &[]), Ok(Header::Unnamed)),
-        (binary(0x20, 0x11, &[]), Ok(Header::Unnamed)),
-        (binary(0x20, 0xff, &[1, 2, 3]), Ok(Header::Unnamed)),
-        (binary(0x21, 0x00, &[]), Ok(Header::Unnamed)),
-        (binary(0x21, 0x31, &[0; 216]), Ok(Header::Unnamed)),
+        (binary(0x20, 0x00, &[]), Ok(Header::NoAddresses)),
+        (binary(0x20, 0x11, &[]), Ok(Header::NoAddresses)),
+        (binary(0x20, 0xff, &[1, 2, 3]), Ok(Header::NoAddresses)),
+        (binary(0x21, 0x00, &[]), Ok(Header::NoAddresses)),
+        (binary(0x21, 0x31, &[0; 216]), Ok(Header::NoAddresses)),
         (binary(0x21, 0x11, &four[..11]), Err("truncated addresses")),
         (binary(0x21, 0x21, &four), Err("truncated addresses")),
         (binary(0x21, 0x12, &four), Err(family)),
@@ -115,16 +115,20 @@ fn version_2_headers_are_parsed() {
         (binary(0x22, 0x11, &four), Err("unknown version or command")),
     ] {
         let expected = expected.map(|header| Some((bytes.len(), header)));
-        assert_eq!(read(&bytes), expected.map_err(Fault::Malformed), "{bytes:?}");
+        assert_eq!(read(&bytes), expected.map_err(ProxyParseError::Malformed), "{bytes:?}");
     }
 }
 
 #[test]
 fn a_block_has_at_most_4_kib() {
     let bytes = binary(0x20, 0, &[0; MAX_BLOCK_BYTES]);
-    assert_eq!(read(&bytes), Ok(Some((bytes.len(), Header::Unnamed))));
+    assert_eq!(read(&bytes), Ok(Some((bytes.len(), Header::NoAddresses))));
     let fixed = &binary(0x20, 0, &[0; MAX_BLOCK_BYTES + 1])[..FIXED_BYTES];
-    assert_eq!(read(fixed), Err(Fault::TooLong), "the length is rejected before the block arrives");
+    assert_eq!(
+        read(fixed),
+        Err(ProxyParseError::TooLong),
+        "the length is rejected before the block arrives"
+    );
 }
 
 fn any_end() -> impl Strategy<Value = (IpAddr, u16)> {
@@ -165,10 +169,10 @@ proptest! {
         let mut reader = Reader::default();
         let mut before = 0;
         let whole = stream.chunks(piece_len).find_map(|piece| match reader.feed(piece).unwrap() {
-            Fed::More => { before += piece.len(); None }
-            Fed::Whole { taken, header } => Some((before + taken, header)),
+            ParseProgress::Incomplete => { before += piece.len(); None }
+            ParseProgress::Complete { taken, header } => Some((before + taken, header)),
         });
-        let header = Header::Named { source: client, destination: server };
+        let header = Header::Proxied { source: client, destination: server };
         prop_assert_eq!(whole, Some((bytes.len(), header)));
     }
 
@@ -179,7 +183,7 @@ proptest! {
         let destination = SocketAddr::new(source.ip(), port);
         let version = if two { ProxyVersion::Two } else { ProxyVersion::One };
         let bytes = header(source, destination, version);
-        let expected = Header::Named { source, destination };
+        let expected = Header::Proxied { source, destination };
         prop_assert_eq!(read(&bytes), Ok(Some((bytes.len(), expected))));
     }
 

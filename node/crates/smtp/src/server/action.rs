@@ -25,7 +25,7 @@ pub enum Action {
     /// Verify these credentials, then call [`super::Server::authenticated`].
     Authenticate(Credentials),
     /// Run the sender checks, then call [`super::Server::checked`].
-    Check(Box<Claim>),
+    Check(Box<SenderClaim>),
     /// Store this message, then call [`super::Server::submitted`].
     Submit(Box<Incoming>),
     /// Store all messages of this merge, then call [`super::Server::submitted`].
@@ -64,7 +64,7 @@ pub enum LogLine {
 
 /// The identity that a client claims at the start of a message, as input to the sender checks.
 #[derive(Clone, Debug)]
-pub struct Claim {
+pub struct SenderClaim {
     /// The source settings that apply to the client.
     pub settings: Arc<SourceSettings>,
     /// The name from `HELO` or `EHLO`.
@@ -89,7 +89,7 @@ pub struct Incoming {
     /// The recipients. There is at least one.
     pub recipients: Vec<RcptTo>,
     /// Options that take precedence over the message's header fields.
-    pub choices: Choices,
+    pub choices: MessageOverrides,
     /// [`super::HEADROOM_BYTES`] of headroom, followed by the message data with CRLF line endings
     /// and without dot-stuffing.
     pub body: BytesMut,
@@ -98,7 +98,7 @@ pub struct Incoming {
 /// Per-message options given outside the message data, mostly through merge variables. They take
 /// precedence over header fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Choices {
+pub struct MessageOverrides {
     /// The name of a virtual MTA or pool.
     pub vmta: Option<String>,
     /// The job id.

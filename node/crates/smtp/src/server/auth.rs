@@ -6,7 +6,7 @@ use zeroize::Zeroizing;
 use super::Server;
 use super::action::{Action, AuthResult, Greeting, Identity};
 use super::data_reader::{Line, first_line};
-use super::state::{Dialogue, Login, State};
+use super::state::{Login, MailState, State};
 use crate::command::MAX_AUTH_LINE_BYTES;
 use crate::reply::Reply;
 use crate::sasl::{self, Credentials};
@@ -52,8 +52,8 @@ impl Server {
     /// not advertised.
     pub(super) fn offered_mechanisms(&self) -> Vec<&'static str> {
         let settings = self.settings();
-        let in_clear = self.session.tls.is_none();
-        if !settings.allow_auth || (in_clear && settings.require_starttls_before_auth) {
+        let is_plaintext = self.session.tls.is_none();
+        if !settings.allow_auth || (is_plaintext && settings.require_starttls_before_auth) {
             return Vec::new();
         }
         Mechanism::ALL.into_iter().filter(|m| self.allows(*m)).map(Mechanism::name).collect()
@@ -81,40 +81,40 @@ impl Server {
         initial: Option<&str>,
     ) {
         if let Some(reply) = self.auth_refusal(mechanism) {
-            self.fault(reply);
-            return self.await_command(now, Dialogue::Idle(greeting));
+            self.send_error(reply);
+            return self.await_command(now, MailState::Idle(greeting));
         }
         let exchange = match Mechanism::ALL.into_iter().find(|m| m.name() == mechanism) {
             Some(Mechanism::CramMd5) if initial.is_some() => {
-                self.fault(Reply::new(501, 7, 0, "CRAM-MD5 takes no initial response"));
-                return self.await_command(now, Dialogue::Idle(greeting));
+                self.send_error(Reply::new(501, 7, 0, "CRAM-MD5 takes no initial response"));
+                return self.await_command(now, MailState::Idle(greeting));
             }
             Some(Mechanism::CramMd5) => Exchange::CramMd5 { challenge: self.challenge() },
             Some(Mechanism::Login) => Exchange::LoginUser,
             Some(Mechanism::Plain) => Exchange::Plain,
             Some(Mechanism::External) => Exchange::External,
             None => {
-                self.fault(Reply::new(504, 5, 4, "mechanism not supported"));
-                return self.await_command(now, Dialogue::Idle(greeting));
+                self.send_error(Reply::new(504, 5, 4, "mechanism not supported"));
+                return self.await_command(now, MailState::Idle(greeting));
             }
         };
         match initial {
-            Some(response) => self.respond(now, greeting, exchange, response),
-            None => self.ask(now, greeting, exchange),
+            Some(response) => self.on_auth_response(now, greeting, exchange, response),
+            None => self.send_challenge(now, greeting, exchange),
         }
     }
 
     /// The rejection reply, if this mechanism cannot be used now.
     fn auth_refusal(&self, mechanism: &str) -> Option<Reply> {
         let settings = self.settings();
-        let in_clear = self.session.tls.is_none();
+        let is_plaintext = self.session.tls.is_none();
         let refusal = if !settings.allow_auth {
             Reply::new(502, 5, 1, "AUTH not available")
         } else if matches!(self.session.login, Login::Auth(_)) {
             Reply::new(503, 5, 1, "already authenticated")
-        } else if in_clear && settings.require_starttls_before_auth {
+        } else if is_plaintext && settings.require_starttls_before_auth {
             Reply::new(530, 7, 0, "must issue STARTTLS first")
-        } else if in_clear
+        } else if is_plaintext
             && matches!(mechanism, "PLAIN" | "LOGIN")
             && !settings.allow_unencrypted_plain_auth
         {
@@ -136,7 +136,7 @@ impl Server {
     }
 
     /// Sends a challenge and waits for the response.
-    fn ask(&mut self, now: Instant, greeting: Greeting, exchange: Exchange) {
+    fn send_challenge(&mut self, now: Instant, greeting: Greeting, exchange: Exchange) {
         let challenge = match &exchange {
             Exchange::Plain | Exchange::External => String::new(),
             Exchange::LoginUser => sasl::encode("Username:"),
@@ -165,14 +165,14 @@ impl Server {
                 input.len()
             }
             Line::Whole(_, octets) if octets < input.len() => {
-                self.close_out_of_turn();
+                self.close_for_bad_pipelining();
                 input.len()
             }
             Line::Whole(line, octets) => {
                 self.log_received(b"(response not shown)");
                 match std::str::from_utf8(line) {
                     Ok("*") => self.refuse_auth(now, greeting, Reply::new(501, 7, 0, "cancelled")),
-                    Ok(response) => self.respond(now, greeting, exchange, response),
+                    Ok(response) => self.on_auth_response(now, greeting, exchange, response),
                     Err(_) => self.refuse_auth(now, greeting, bad_response()),
                 }
                 octets
@@ -181,7 +181,13 @@ impl Server {
     }
 
     /// Processes a client response, which may be the initial response.
-    fn respond(&mut self, now: Instant, greeting: Greeting, exchange: Exchange, response: &str) {
+    fn on_auth_response(
+        &mut self,
+        now: Instant,
+        greeting: Greeting,
+        exchange: Exchange,
+        response: &str,
+    ) {
         let Some(message) = sasl::decode(response) else {
             return self.refuse_auth(now, greeting, bad_response());
         };
@@ -189,7 +195,7 @@ impl Server {
             Exchange::Plain => sasl::read_plain(&message),
             Exchange::LoginUser => match sasl::text(&message) {
                 Some(user) if !user.is_empty() => {
-                    return self.ask(now, greeting, Exchange::LoginPassword { user });
+                    return self.send_challenge(now, greeting, Exchange::LoginPassword { user });
                 }
                 _ => None,
             },
@@ -240,12 +246,12 @@ impl Server {
     fn accept_auth(&mut self, now: Instant, greeting: Greeting, identity: Identity) {
         self.session.login = Login::Auth(identity);
         self.send(&Reply::new(235, 7, 0, "authentication succeeded"));
-        self.await_command(now, Dialogue::Idle(greeting));
+        self.await_command(now, MailState::Idle(greeting));
     }
 
     fn refuse_auth(&mut self, now: Instant, greeting: Greeting, reply: Reply) {
-        self.fault(reply);
-        self.await_command(now, Dialogue::Idle(greeting));
+        self.send_error(reply);
+        self.await_command(now, MailState::Idle(greeting));
     }
 }
 

@@ -19,7 +19,7 @@ const BLOCK_BYTES: usize = 64 * 1024;
 
 /// The full announced size is allocated only once it is at most this multiple of the bytes
 /// received.
-const TRUST: usize = 4;
+const MAX_PREALLOCATION_FACTOR: usize = 4;
 
 /// A buffer holding headroom followed by message data.
 #[derive(Debug)]
@@ -59,7 +59,8 @@ impl Buffer {
     /// appended.
     fn make_room<'a>(&mut self, text: &'a [u8]) -> &'a [u8] {
         let grown = self.len() + text.len();
-        if (grown..=grown.saturating_mul(TRUST)).contains(&self.announced_bytes) {
+        if (grown..=grown.saturating_mul(MAX_PREALLOCATION_FACTOR)).contains(&self.announced_bytes)
+        {
             self.join(self.announced_bytes);
         } else if self.last.capacity() >= BLOCK_BYTES {
             let (fits, rest) = text.split_at(self.last.capacity() - self.last.len());
@@ -97,7 +98,7 @@ mod tests {
 
     const READ: [u8; 16 * 1024] = [b'x'; 16 * 1024];
 
-    fn taken(buffer: &Buffer) -> usize {
+    fn allocated(buffer: &Buffer) -> usize {
         buffer.full.iter().chain([&buffer.last]).map(BytesMut::capacity).sum()
     }
 
@@ -108,7 +109,7 @@ mod tests {
             let mut buffer = Buffer::new(announced);
             for _ in 0..320 {
                 buffer.push(&READ);
-                assert!(taken(&buffer) <= buffer.len() + 2 * BLOCK_BYTES, "{announced}");
+                assert!(allocated(&buffer) <= buffer.len() + 2 * BLOCK_BYTES, "{announced}");
             }
             assert_eq!(buffer.into_whole().capacity(), HEADROOM_BYTES + (5 << 20));
         }

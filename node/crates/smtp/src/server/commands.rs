@@ -4,64 +4,64 @@ use convoy_base::clock::Instant;
 use convoy_message::address::Address;
 
 use super::action::{Action, Greeting};
-use super::data_reader::{Body, ChunkReader, DataReader, Fault};
-use super::state::{ChunkTarget, Dialogue, Login, State, Transaction, Transfer};
-use super::transfer::fault_reply;
-use super::{Guise, Server, limits};
+use super::data_reader::{Body, ChunkReader, DataError, DataReader};
+use super::state::{ChunkTarget, Login, MailState, State, Transaction, Transfer};
+use super::transfer::data_error_reply;
+use super::{Persona, Server, limits};
 use crate::command::{Command, MailFrom, RcptTo};
 use crate::reply::Reply;
 
 impl Server {
     /// Executes a command. `more_follows` is true if the client has already sent further input.
-    pub(super) fn obey(
+    pub(super) fn execute(
         &mut self,
         now: Instant,
-        dialogue: Dialogue,
+        mail_state: MailState,
         command: Command,
         more_follows: bool,
     ) {
         match command {
-            Command::StartTls => self.start_tls(now, dialogue, more_follows),
+            Command::StartTls => self.start_tls(now, mail_state, more_follows),
             // These commands must not be pipelined: the client has to wait for the reply (RFC 2920
             // 3.1, RFC 4954 4).
             Command::Helo(_) | Command::Ehlo(_) | Command::Data | Command::Auth { .. }
                 if more_follows =>
             {
-                self.close_out_of_turn();
+                self.close_for_bad_pipelining();
             }
-            Command::Helo(name) => self.hello(now, dialogue, Greeting { name, esmtp: false }),
-            Command::Ehlo(name) => self.hello(now, dialogue, Greeting { name, esmtp: true }),
-            Command::Mail(mail) => self.mail(now, dialogue, mail),
-            Command::Rcpt(rcpt) => self.rcpt(now, dialogue, rcpt),
-            Command::Data => self.data(now, dialogue),
-            Command::Bdat { size_bytes, last } => self.bdat(now, dialogue, size_bytes, last),
-            Command::Auth { mechanism, initial } => match dialogue {
-                Dialogue::Idle(greeting) if greeting.esmtp => {
+            Command::Helo(name) => self.hello(now, mail_state, Greeting { name, esmtp: false }),
+            Command::Ehlo(name) => self.hello(now, mail_state, Greeting { name, esmtp: true }),
+            Command::Mail(mail) => self.mail(now, mail_state, mail),
+            Command::Rcpt(rcpt) => self.rcpt(now, mail_state, rcpt),
+            Command::Data => self.data(now, mail_state),
+            Command::Bdat { size_bytes, last } => self.bdat(now, mail_state, size_bytes, last),
+            Command::Auth { mechanism, initial } => match mail_state {
+                MailState::Idle(greeting) if greeting.esmtp => {
                     self.auth(now, greeting, &mechanism, initial.as_deref());
                 }
-                Dialogue::Idle(_) | Dialogue::Ungreeted => {
-                    self.out_of_order(now, dialogue, "send EHLO first");
+                MailState::Idle(_) | MailState::Ungreeted => {
+                    self.out_of_order(now, mail_state, "send EHLO first");
                 }
-                Dialogue::Open(_) | Dialogue::Chunked(..) | Dialogue::Merging(_) => {
-                    self.out_of_order(now, dialogue, "mail transaction in progress");
+                MailState::Open(_) | MailState::Chunked(..) | MailState::Merging(_) => {
+                    self.out_of_order(now, mail_state, "mail transaction in progress");
                 }
             },
             Command::Rset => {
                 self.send_idle(Reply::new(250, 0, 0, "reset"));
-                self.await_command(now, dialogue.reset());
+                self.await_command(now, mail_state.reset());
             }
-            Command::Noop => self.stay(now, dialogue, Reply::new(250, 0, 0, "ok")),
+            Command::Noop => self.reply_idle(now, mail_state, Reply::new(250, 0, 0, "ok")),
             Command::Vrfy => {
                 let reply = Reply::new(252, 1, 5, "cannot verify, send some mail and see");
-                self.stay(now, dialogue, reply);
+                self.reply_idle(now, mail_state, reply);
             }
             Command::Help => {
                 let reply = Reply::new(214, 0, 0, "see RFC 5321");
-                self.stay(now, dialogue, reply);
+                self.reply_idle(now, mail_state, reply);
             }
             Command::Expn => {
-                self.fault(Reply::new(502, 5, 1, "command not available"));
-                self.await_command(now, dialogue);
+                self.send_error(Reply::new(502, 5, 1, "command not available"));
+                self.await_command(now, mail_state);
             }
             Command::Quit => {
                 let text = format!("{} says goodbye", self.setup.host_name);
@@ -70,28 +70,28 @@ impl Server {
         }
     }
 
-    fn stay(&mut self, now: Instant, dialogue: Dialogue, reply: Reply) {
+    fn reply_idle(&mut self, now: Instant, mail_state: MailState, reply: Reply) {
         self.send_idle(reply);
-        self.await_command(now, dialogue);
+        self.await_command(now, mail_state);
     }
 
-    pub(super) fn out_of_order(&mut self, now: Instant, dialogue: Dialogue, text: &'static str) {
-        self.fault(Reply::new(503, 5, 1, text));
-        self.await_command(now, dialogue);
+    pub(super) fn out_of_order(&mut self, now: Instant, mail_state: MailState, text: &'static str) {
+        self.send_error(Reply::new(503, 5, 1, text));
+        self.await_command(now, mail_state);
     }
 
     /// Closes the session because the client pipelined input where it had to wait for a reply.
-    pub(super) fn close_out_of_turn(&mut self) {
+    pub(super) fn close_for_bad_pipelining(&mut self) {
         self.close_with(Reply::new(554, 5, 1, "commands sent out of turn"));
     }
 
-    fn hello(&mut self, now: Instant, _discarded: Dialogue, greeting: Greeting) {
+    fn hello(&mut self, now: Instant, _discarded: MailState, greeting: Greeting) {
         if let (Login::Anonymous, Some(identity)) = (&self.session.login, self.certificate_user()) {
             self.session.login = Login::Certificate(identity.clone());
         }
         let reply = if greeting.esmtp { self.extensions() } else { self.hello_reply() };
         self.send_idle(reply);
-        self.await_command(now, Dialogue::Idle(greeting));
+        self.await_command(now, MailState::Idle(greeting));
     }
 
     fn hello_reply(&self) -> Reply {
@@ -101,7 +101,7 @@ impl Server {
     pub(super) fn extensions(&self) -> Reply {
         let settings = self.settings();
         let mut reply = self.hello_reply().line("ENHANCEDSTATUSCODES");
-        if !matches!(self.guise, Guise::Dummy { has_pipelining: false, .. }) {
+        if !matches!(self.persona, Persona::Dummy { has_pipelining: false, .. }) {
             reply = reply.line("PIPELINING");
         }
         if settings.allow_chunking {
@@ -134,9 +134,9 @@ impl Server {
     /// Whether `VERP` is advertised. It turns one message into many, so it needs the same
     /// permission as mail merge.
     fn offers_verp(&self) -> bool {
-        match self.guise {
-            Guise::Server => self.settings().allow_mailmerge,
-            Guise::Dummy { has_verp, .. } => has_verp,
+        match self.persona {
+            Persona::Server => self.settings().allow_mailmerge,
+            Persona::Dummy { has_verp, .. } => has_verp,
         }
     }
 
@@ -149,7 +149,7 @@ impl Server {
         configured.min(self.settings().share_of(self.setup.max_body_bytes))
     }
 
-    fn start_tls(&mut self, now: Instant, dialogue: Dialogue, more_follows: bool) {
+    fn start_tls(&mut self, now: Instant, mail_state: MailState, more_follows: bool) {
         // Plaintext sent after STARTTLS must never be processed as if it had arrived encrypted.
         if more_follows {
             return self.close_with(Reply::new(501, 5, 2, "STARTTLS must be the last command"));
@@ -158,7 +158,7 @@ impl Server {
             Reply::new(503, 5, 1, "already in TLS")
         } else if !self.offers_tls() {
             Reply::new(502, 5, 1, "STARTTLS not available")
-        } else if matches!(dialogue, Dialogue::Ungreeted) {
+        } else if matches!(mail_state, MailState::Ungreeted) {
             Reply::new(503, 5, 1, "send EHLO first")
         } else if self.conditions.handshakes_exhausted {
             Reply::new(454, 7, 0, "TLS not available due to temporary reason")
@@ -168,47 +168,47 @@ impl Server {
             self.state = State::AwaitTls;
             return;
         };
-        self.fault(refusal);
-        self.await_command(now, dialogue);
+        self.send_error(refusal);
+        self.await_command(now, mail_state);
     }
 
-    fn mail(&mut self, now: Instant, dialogue: Dialogue, mail: MailFrom) {
-        let Some(greeting) = self.begin(now, dialogue, &mail) else { return };
+    fn mail(&mut self, now: Instant, mail_state: MailState, mail: MailFrom) {
+        let Some(greeting) = self.begin_transaction(now, mail_state, &mail) else { return };
         let claim = self.claim(&greeting, &mail);
-        let dialogue = Dialogue::Open(Box::new(Transaction::new(greeting, mail)));
-        self.open(now, claim, Reply::new(250, 1, 0, "MAIL ok"), dialogue);
+        let mail_state = MailState::Open(Box::new(Transaction::new(greeting, mail)));
+        self.open_transaction(now, claim, Reply::new(250, 1, 0, "MAIL ok"), mail_state);
     }
 
     /// Checks whether a transaction may begin. If not, sends the rejection and returns `None`.
-    pub(super) fn begin(
+    pub(super) fn begin_transaction(
         &mut self,
         now: Instant,
-        dialogue: Dialogue,
+        mail_state: MailState,
         mail: &MailFrom,
     ) -> Option<Greeting> {
-        let greeting = match dialogue {
-            Dialogue::Idle(greeting) => greeting,
-            Dialogue::Ungreeted => {
-                self.out_of_order(now, Dialogue::Ungreeted, "send HELO or EHLO first");
+        let greeting = match mail_state {
+            MailState::Idle(greeting) => greeting,
+            MailState::Ungreeted => {
+                self.out_of_order(now, MailState::Ungreeted, "send HELO or EHLO first");
                 return None;
             }
-            Dialogue::Open(_) | Dialogue::Chunked(..) | Dialogue::Merging(_) => {
-                self.out_of_order(now, dialogue, "nested MAIL command");
+            MailState::Open(_) | MailState::Chunked(..) | MailState::Merging(_) => {
+                self.out_of_order(now, mail_state, "nested MAIL command");
                 return None;
             }
         };
         if let Some(reply) = self.mail_refusal(mail) {
-            self.fault(reply);
+            self.send_error(reply);
         } else if self.conditions.overloaded {
             let text = "server resources temporarily exhausted";
             self.send(&Reply::new(452, 3, 1, text));
         } else {
             // Drop any rejection withheld by `XACK OFF`, since it belongs to an earlier
             // transaction.
-            let _ = self.session.silence.take_refusal();
+            let _ = self.session.suppression.take_refusal();
             return Some(greeting);
         }
-        self.await_command(now, Dialogue::Idle(greeting));
+        self.await_command(now, MailState::Idle(greeting));
         None
     }
 
@@ -231,21 +231,21 @@ impl Server {
         }
     }
 
-    fn rcpt(&mut self, now: Instant, dialogue: Dialogue, rcpt: RcptTo) {
-        let mut transaction = match dialogue {
-            Dialogue::Open(transaction) => transaction,
-            Dialogue::Merging(merge) => return self.merge_rcpt(now, merge, rcpt),
-            Dialogue::Ungreeted | Dialogue::Idle(_) => {
-                return self.out_of_order(now, dialogue, "send MAIL first");
+    fn rcpt(&mut self, now: Instant, mail_state: MailState, rcpt: RcptTo) {
+        let mut transaction = match mail_state {
+            MailState::Open(transaction) => transaction,
+            MailState::Merging(merge) => return self.merge_rcpt(now, merge, rcpt),
+            MailState::Ungreeted | MailState::Idle(_) => {
+                return self.out_of_order(now, mail_state, "send MAIL first");
             }
-            Dialogue::Chunked(..) => {
-                return self.out_of_order(now, dialogue, "message already begun");
+            MailState::Chunked(..) => {
+                return self.out_of_order(now, mail_state, "message already begun");
             }
         };
         if let Some(reply) = self.rcpt_refusal(&transaction.mail, &rcpt) {
             self.refuse_recipient(reply);
-        } else if transaction.has_no_room {
-            self.send(&fault_reply(Fault::NoRoom));
+        } else if transaction.is_out_of_memory {
+            self.send(&data_error_reply(DataError::OutOfMemory));
         } else if transaction.recipients.len() < self.max_recipients() {
             self.send(&Reply::new(250, 1, 5, format!("<{}> ok", rcpt.address)));
             transaction.add(rcpt);
@@ -255,7 +255,7 @@ impl Server {
         } else {
             self.send(&Reply::new(452, 5, 3, "too many recipients"));
         }
-        self.await_command(now, Dialogue::Open(transaction));
+        self.await_command(now, MailState::Open(transaction));
     }
 
     pub(super) fn rcpt_refusal(&self, mail: &MailFrom, rcpt: &RcptTo) -> Option<Reply> {
@@ -291,25 +291,25 @@ impl Server {
             .map_or(limits::MAX_RECIPIENTS, |n| n.min(limits::MAX_RECIPIENTS))
     }
 
-    fn data(&mut self, now: Instant, dialogue: Dialogue) {
-        let transaction = match dialogue {
-            Dialogue::Open(transaction) => transaction,
-            Dialogue::Ungreeted | Dialogue::Idle(_) => {
-                return self.out_of_order(now, dialogue, "send MAIL first");
+    fn data(&mut self, now: Instant, mail_state: MailState) {
+        let transaction = match mail_state {
+            MailState::Open(transaction) => transaction,
+            MailState::Ungreeted | MailState::Idle(_) => {
+                return self.out_of_order(now, mail_state, "send MAIL first");
             }
-            Dialogue::Chunked(..) => {
-                return self.out_of_order(now, dialogue, "DATA cannot follow BDAT");
+            MailState::Chunked(..) => {
+                return self.out_of_order(now, mail_state, "DATA cannot follow BDAT");
             }
-            Dialogue::Merging(_) => {
-                return self.out_of_order(now, dialogue, "XMRG goes on with XPRT");
+            MailState::Merging(_) => {
+                return self.out_of_order(now, mail_state, "XMRG goes on with XPRT");
             }
         };
-        if let Some(reply) = self.session.silence.take_refusal() {
-            self.fault(reply);
-            return self.await_command(now, Dialogue::Idle(transaction.greeting));
+        if let Some(reply) = self.session.suppression.take_refusal() {
+            self.send_error(reply);
+            return self.await_command(now, MailState::Idle(transaction.greeting));
         }
         if let Some(reply) = transaction.refusal() {
-            self.fault(reply);
+            self.send_error(reply);
             return self.await_command(now, transaction.after_refusal());
         }
         self.send(&Reply::plain(354, "send message"));
@@ -320,13 +320,13 @@ impl Server {
 
     /// Handles BDAT. A rejected chunk is still read and discarded, because the client sends it
     /// without waiting.
-    fn bdat(&mut self, now: Instant, dialogue: Dialogue, size_bytes: u64, last: bool) {
-        let target = match self.session.silence.take_refusal() {
-            Some(reply) => ChunkTarget::Nothing { dialogue: dialogue.reset(), reply },
-            None => self.chunk_target(dialogue, size_bytes, last),
+    fn bdat(&mut self, now: Instant, mail_state: MailState, size_bytes: u64, last: bool) {
+        let target = match self.session.suppression.take_refusal() {
+            Some(reply) => ChunkTarget::Discard { dialogue: mail_state.reset(), reply },
+            None => self.chunk_target(mail_state, size_bytes, last),
         };
         let target = match target {
-            ChunkTarget::Nothing { .. } if size_bytes > limits::MAX_REFUSED_CHUNK_BYTES => {
+            ChunkTarget::Discard { .. } if size_bytes > limits::MAX_REFUSED_CHUNK_BYTES => {
                 return self.close_with(Reply::new(554, 5, 1, "chunk refused"));
             }
             target => target,
@@ -339,31 +339,31 @@ impl Server {
         }
     }
 
-    fn chunk_target(&self, dialogue: Dialogue, size_bytes: u64, last: bool) -> ChunkTarget {
+    fn chunk_target(&self, mail_state: MailState, size_bytes: u64, last: bool) -> ChunkTarget {
         if !self.settings().allow_chunking {
             let reply = Reply::new(502, 5, 1, "CHUNKING not available");
-            return ChunkTarget::Nothing { dialogue, reply };
+            return ChunkTarget::Discard { dialogue: mail_state, reply };
         }
-        match dialogue {
-            Dialogue::Open(transaction) => match transaction.refusal() {
+        match mail_state {
+            MailState::Open(transaction) => match transaction.refusal() {
                 Some(reply) => {
-                    ChunkTarget::Nothing { dialogue: transaction.after_refusal(), reply }
+                    ChunkTarget::Discard { dialogue: transaction.after_refusal(), reply }
                 }
                 None => {
                     let body = Body::new(self.max_message_bytes(), Some(size_bytes));
                     ChunkTarget::Message { transaction, reader: ChunkReader::new(body), last }
                 }
             },
-            Dialogue::Chunked(transaction, reader) => {
+            MailState::Chunked(transaction, reader) => {
                 ChunkTarget::Message { transaction, reader, last }
             }
-            Dialogue::Ungreeted | Dialogue::Idle(_) => {
+            MailState::Ungreeted | MailState::Idle(_) => {
                 let reply = Reply::new(503, 5, 1, "send MAIL first");
-                ChunkTarget::Nothing { dialogue, reply }
+                ChunkTarget::Discard { dialogue: mail_state, reply }
             }
-            Dialogue::Merging(_) => {
+            MailState::Merging(_) => {
                 let reply = Reply::new(503, 5, 1, "XMRG goes on with XPRT");
-                ChunkTarget::Nothing { dialogue, reply }
+                ChunkTarget::Discard { dialogue: mail_state, reply }
             }
         }
     }
@@ -372,8 +372,8 @@ impl Server {
 impl Transaction {
     /// The rejection reply, if this transaction cannot accept message data.
     fn refusal(&self) -> Option<Reply> {
-        if self.has_no_room {
-            Some(fault_reply(Fault::NoRoom))
+        if self.is_out_of_memory {
+            Some(data_error_reply(DataError::OutOfMemory))
         } else if self.overflowed {
             Some(Reply::new(554, 5, 3, "too many recipients"))
         } else if self.recipients.is_empty() {
@@ -385,13 +385,13 @@ impl Transaction {
 
     /// The state after the message was rejected. A transaction with too many recipients or no
     /// memory has failed, whereas one without recipients stays open for more.
-    fn after_refusal(self: Box<Self>) -> Dialogue {
-        let has_failed = self.overflowed || self.has_no_room;
-        if has_failed { Dialogue::Idle(self.greeting) } else { Dialogue::Open(self) }
+    fn after_refusal(self: Box<Self>) -> MailState {
+        let has_failed = self.overflowed || self.is_out_of_memory;
+        if has_failed { MailState::Idle(self.greeting) } else { MailState::Open(self) }
     }
 }
 
-impl Dialogue {
+impl MailState {
     /// The state after `RSET`.
     pub(super) fn reset(self) -> Self {
         match self {

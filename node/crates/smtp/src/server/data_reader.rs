@@ -10,13 +10,13 @@ use super::buffer::{Buffer, HEADROOM_BYTES};
 
 /// Why message data was discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum DataError {
     /// The data has a CR without LF, or an LF without CR.
     BareLineEnd,
     /// The data exceeds the size limit.
     TooLarge,
     /// There is currently no memory for the data.
-    NoRoom,
+    OutOfMemory,
 }
 
 /// The message data received so far.
@@ -25,7 +25,7 @@ pub(super) enum Body {
     /// The buffered data, and the limit on its size.
     Kept { buffer: Buffer, max_bytes: u64 },
     /// The data was discarded. The rest is still read, but not stored.
-    Dropped(Fault),
+    Dropped(DataError),
 }
 
 impl Body {
@@ -41,13 +41,13 @@ impl Body {
     fn push(&mut self, text: &[u8]) {
         let Self::Kept { buffer, max_bytes } = self else { return };
         if (buffer.len() + text.len() - HEADROOM_BYTES) as u64 > *max_bytes {
-            return self.drop_for(Fault::TooLarge);
+            return self.drop_for(DataError::TooLarge);
         }
         buffer.push(text);
     }
 
     /// Discards the data. If it was already discarded, the first reason is kept.
-    pub(super) fn drop_for(&mut self, fault: Fault) {
+    pub(super) fn drop_for(&mut self, fault: DataError) {
         if let Self::Kept { .. } = self {
             *self = Self::Dropped(fault);
         }
@@ -64,7 +64,7 @@ impl Body {
 
 /// The reader's position within a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum At {
+enum LinePosition {
     /// After CRLF, or at the start of the message.
     LineStart,
     /// Within a line.
@@ -80,13 +80,13 @@ enum At {
 /// Reads message data after `DATA`: removes dot-stuffing and finds the end.
 #[derive(Debug)]
 pub(super) struct DataReader {
-    at: At,
+    at: LinePosition,
     pub(super) body: Body,
 }
 
 impl DataReader {
     pub(super) const fn new(body: Body) -> Self {
-        Self { at: At::LineStart, body }
+        Self { at: LinePosition::LineStart, body }
     }
 
     /// Consumes data from the front of `input`. Returns the number of octets consumed and whether
@@ -94,7 +94,9 @@ impl DataReader {
     pub(super) fn read(&mut self, input: &[u8]) -> (usize, bool) {
         let mut taken = 0;
         while taken < input.len() {
-            if self.at == At::Line || (self.at == At::LineStart && input[taken] != b'.') {
+            if self.at == LinePosition::Line
+                || (self.at == LinePosition::LineStart && input[taken] != b'.')
+            {
                 taken += self.take_lines(&input[taken..]);
             }
             let Some(byte) = input.get(taken) else { break };
@@ -120,7 +122,7 @@ impl DataReader {
         };
         if end > 0 {
             self.body.push(&text[..end]);
-            self.at = if end == line { At::LineStart } else { At::Line };
+            self.at = if end == line { LinePosition::LineStart } else { LinePosition::Line };
         }
         end
     }
@@ -128,25 +130,26 @@ impl DataReader {
     /// Processes one byte. Returns true at the end of the message.
     fn step(&mut self, byte: u8) -> bool {
         self.at = match (self.at, byte) {
-            (At::DotCr, b'\n') => return true,
-            (At::LineStart, b'.') => At::Dot,
-            (At::LineStart | At::Line, b'\r') => At::Cr,
-            (At::Dot, b'\r') => At::DotCr,
-            (At::Cr, b'\n') => {
+            (LinePosition::DotCr, b'\n') => return true,
+            (LinePosition::LineStart, b'.') => LinePosition::Dot,
+            (LinePosition::LineStart | LinePosition::Line, b'\r') => LinePosition::Cr,
+            (LinePosition::Dot, b'\r') => LinePosition::DotCr,
+            (LinePosition::Cr, b'\n') => {
                 self.body.push(b"\r\n");
-                At::LineStart
+                LinePosition::LineStart
             }
-            (At::Cr | At::DotCr, b'\r') => {
-                self.body.drop_for(Fault::BareLineEnd);
-                At::Cr
+            (LinePosition::Cr | LinePosition::DotCr, b'\r') => {
+                self.body.drop_for(DataError::BareLineEnd);
+                LinePosition::Cr
             }
-            (At::Cr | At::DotCr, _) | (At::LineStart | At::Line | At::Dot, b'\n') => {
-                self.body.drop_for(Fault::BareLineEnd);
-                At::Line
+            (LinePosition::Cr | LinePosition::DotCr, _)
+            | (LinePosition::LineStart | LinePosition::Line | LinePosition::Dot, b'\n') => {
+                self.body.drop_for(DataError::BareLineEnd);
+                LinePosition::Line
             }
-            (At::LineStart | At::Line | At::Dot, byte) => {
+            (LinePosition::LineStart | LinePosition::Line | LinePosition::Dot, byte) => {
                 self.body.push(&[byte]);
-                At::Line
+                LinePosition::Line
             }
         };
         false
@@ -171,8 +174,8 @@ impl ChunkReader {
         if input.is_empty() {
             return;
         }
-        if !self.lines_sound(input) {
-            self.body.drop_for(Fault::BareLineEnd);
+        if !self.has_valid_line_endings(input) {
+            self.body.drop_for(DataError::BareLineEnd);
         }
         self.body.push(input);
         self.ends_line = input.ends_with(b"\n");
@@ -180,7 +183,7 @@ impl ChunkReader {
     }
 
     /// Whether every CR so far is followed by LF, and every LF is preceded by CR.
-    fn lines_sound(&self, input: &[u8]) -> bool {
+    fn has_valid_line_endings(&self, input: &[u8]) -> bool {
         let mut after_cr = self.after_cr;
         let mut rest = input;
         loop {
@@ -203,7 +206,7 @@ impl ChunkReader {
     /// Completes the message after the last chunk, adding a final CRLF if it is missing.
     pub(super) fn finish(mut self) -> Body {
         if self.after_cr {
-            self.body.drop_for(Fault::BareLineEnd);
+            self.body.drop_for(DataError::BareLineEnd);
         } else if !self.ends_line {
             self.body.push(b"\r\n");
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Maximum client errors (unknown commands, bad syntax, wrong order, failed AUTH) between two
 /// messages.
-const MAX_FAULTS: u32 = 20;
+const MAX_ERRORS: u32 = 20;
 /// Maximum rejected recipients between two messages.
 const MAX_REFUSED_RECIPIENTS: u32 = 100;
 /// Maximum commands between two messages that do not advance a transaction.
@@ -32,27 +32,27 @@ pub(super) const MAX_IDLE_SESSION: Duration = Duration::from_secs(3600);
 
 /// Counts a client's errors and idle commands since its last message.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
-    faults: u32,
+pub(super) struct AbuseCounters {
+    errors: u32,
     refused_recipients: u32,
     idle_commands: u32,
 }
 
-impl Tally {
+impl AbuseCounters {
     /// Counts a client error. Returns true if the limit is reached.
-    pub(super) fn fault(&mut self) -> bool {
-        self.faults += 1;
-        self.faults >= MAX_FAULTS
+    pub(super) fn count_error(&mut self) -> bool {
+        self.errors += 1;
+        self.errors >= MAX_ERRORS
     }
 
     /// Counts a rejected recipient. Returns true if the limit is reached.
-    pub(super) fn refused_recipient(&mut self) -> bool {
+    pub(super) fn count_refused_recipient(&mut self) -> bool {
         self.refused_recipients += 1;
         self.refused_recipients >= MAX_REFUSED_RECIPIENTS
     }
 
     /// Counts an idle command. Returns true if the limit is reached.
-    pub(super) fn idle_command(&mut self) -> bool {
+    pub(super) fn count_idle_command(&mut self) -> bool {
         self.idle_commands += 1;
         self.idle_commands >= MAX_IDLE_COMMANDS
     }

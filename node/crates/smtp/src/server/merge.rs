@@ -8,12 +8,12 @@ use convoy_base::clock::Instant;
 
 use super::action::{Action, Greeting};
 use super::buffer::HEADROOM_BYTES;
-use super::data_reader::{Body, DataReader, Fault};
-use super::state::{Dialogue, State, Transfer};
-use super::transfer::fault_reply;
+use super::data_reader::{Body, DataError, DataReader};
+use super::state::{MailState, State, Transfer};
+use super::transfer::data_error_reply;
 use super::{Server, limits};
 use crate::command::{MailFrom, RcptTo};
-use crate::merge::{Batch, MergeCommand, Personal, Variables};
+use crate::merge::{Batch, MergeCommand, MergeRecipient, Variables};
 use crate::reply::Reply;
 
 /// A merge whose last part has not yet arrived.
@@ -21,13 +21,13 @@ pub(super) struct Merge {
     pub(super) greeting: Greeting,
     mail: MailFrom,
     verp: bool,
-    next: Next,
+    next: NextVariables,
     /// The recipients and parts, or `None` if they were discarded for lack of memory.
     content: Option<Content>,
 }
 
 /// The variables defined for the next recipient.
-enum Next {
+enum NextVariables {
     Defined(Variables),
     /// An `XDFN` was rejected, so the recipient must be rejected too or it would get the wrong
     /// content.
@@ -36,7 +36,7 @@ enum Next {
 
 #[derive(Default)]
 struct Content {
-    recipients: Vec<Personal>,
+    recipients: Vec<MergeRecipient>,
     parts: BTreeMap<u16, Bytes>,
     held_bytes: usize,
 }
@@ -53,43 +53,43 @@ pub(super) struct Part {
 impl Server {
     /// Executes a merge command. `more_follows` is true if the client has already sent further
     /// input.
-    pub(super) fn obey_merge(
+    pub(super) fn execute_merge(
         &mut self,
         now: Instant,
-        dialogue: Dialogue,
+        mail_state: MailState,
         command: MergeCommand,
         more_follows: bool,
     ) {
         match command {
             MergeCommand::Acknowledge(on) => {
-                self.session.silence.set(!on);
+                self.session.suppression.set(!on);
                 self.send_idle(Reply::new(250, 0, 0, "ok"));
-                self.await_command(now, dialogue);
+                self.await_command(now, mail_state);
             }
             MergeCommand::Begin(mail) => {
-                if let Some(greeting) = self.begin(now, dialogue, &mail) {
+                if let Some(greeting) = self.begin_transaction(now, mail_state, &mail) {
                     let claim = self.claim(&greeting, &mail);
                     let verp = mail.verp || self.settings().verp_default;
-                    let dialogue = Dialogue::Merging(Box::new(Merge::new(greeting, mail, verp)));
-                    self.open(now, claim, Reply::new(250, 1, 0, "XMRG ok"), dialogue);
+                    let mail_state = MailState::Merging(Box::new(Merge::new(greeting, mail, verp)));
+                    self.open_transaction(now, claim, Reply::new(250, 1, 0, "XMRG ok"), mail_state);
                 }
             }
-            MergeCommand::Define(variables) => self.define(now, dialogue, variables),
+            MergeCommand::Define(variables) => self.define(now, mail_state, variables),
             // As with DATA, the client must wait for the reply.
-            MergeCommand::Part { .. } if more_follows => self.close_out_of_turn(),
-            MergeCommand::Part { number, last } => self.part(now, dialogue, number, last),
+            MergeCommand::Part { .. } if more_follows => self.close_for_bad_pipelining(),
+            MergeCommand::Part { number, last } => self.part(now, mail_state, number, last),
         }
     }
 
-    fn define(&mut self, now: Instant, dialogue: Dialogue, variables: Variables) {
-        let Dialogue::Merging(mut merge) = dialogue else {
-            return self.out_of_order(now, dialogue, "send XMRG first");
+    fn define(&mut self, now: Instant, mail_state: MailState, variables: Variables) {
+        let MailState::Merging(mut merge) = mail_state else {
+            return self.out_of_order(now, mail_state, "send XMRG first");
         };
         match merge.define(variables) {
             Ok(()) => self.send(&Reply::new(250, 0, 0, "XDFN ok")),
-            Err(reply) => self.fault(reply),
+            Err(reply) => self.send_error(reply),
         }
-        self.await_command(now, Dialogue::Merging(merge));
+        self.await_command(now, MailState::Merging(merge));
     }
 
     pub(super) fn merge_rcpt(&mut self, now: Instant, mut merge: Box<Merge>, rcpt: RcptTo) {
@@ -105,27 +105,27 @@ impl Server {
             Ok(()) => self.send(&Reply::new(250, 1, 5, format!("<{address}> ok"))),
             Err(reply) => self.refuse_recipient(reply),
         }
-        self.await_command(now, Dialogue::Merging(merge));
+        self.await_command(now, MailState::Merging(merge));
     }
 
-    fn part(&mut self, now: Instant, dialogue: Dialogue, number: u16, last: bool) {
-        let Dialogue::Merging(merge) = dialogue else {
-            return self.out_of_order(now, dialogue, "send XMRG first");
+    fn part(&mut self, now: Instant, mail_state: MailState, number: u16, last: bool) {
+        let MailState::Merging(merge) = mail_state else {
+            return self.out_of_order(now, mail_state, "send XMRG first");
         };
-        if let Some(reply) = self.session.silence.take_refusal() {
-            self.fault(reply);
-            return self.await_command(now, Dialogue::Idle(merge.greeting));
+        if let Some(reply) = self.session.suppression.take_refusal() {
+            self.send_error(reply);
+            return self.await_command(now, MailState::Idle(merge.greeting));
         }
         let Some(content) = &merge.content else {
-            self.send(&fault_reply(Fault::NoRoom));
-            return self.await_command(now, Dialogue::Idle(merge.greeting));
+            self.send(&data_error_reply(DataError::OutOfMemory));
+            return self.await_command(now, MailState::Idle(merge.greeting));
         };
         if content.recipients.is_empty() {
-            self.fault(Reply::new(554, 5, 1, "no valid recipients"));
-            return self.await_command(now, Dialogue::Merging(merge));
+            self.send_error(Reply::new(554, 5, 1, "no valid recipients"));
+            return self.await_command(now, MailState::Merging(merge));
         }
         if content.parts.contains_key(&number) {
-            return self.out_of_order(now, Dialogue::Merging(merge), "this part came before");
+            return self.out_of_order(now, MailState::Merging(merge), "this part came before");
         }
         let before: usize = content.parts.values().map(Bytes::len).sum();
         let body = Body::new(self.max_message_bytes().saturating_sub(before as u64), None);
@@ -152,15 +152,15 @@ impl Server {
 
     fn end_part(&mut self, now: Instant, part: Part) {
         let Part { mut merge, number, last, reader, transfer: _ } = part;
-        if let Err(fault) = merge.take_part(number, reader.body) {
-            self.send(&fault_reply(fault));
-            return self.await_command(now, Dialogue::Idle(merge.greeting));
+        if let Err(fault) = merge.add_part(number, reader.body) {
+            self.send(&data_error_reply(fault));
+            return self.await_command(now, MailState::Idle(merge.greeting));
         }
         if last {
             return self.complete_merge(now, *merge);
         }
         self.send(&Reply::new(250, 6, 0, "part ok"));
-        self.await_command(now, Dialogue::Merging(merge));
+        self.await_command(now, MailState::Merging(merge));
     }
 
     /// Submits a completely received merge, or rejects it if a part is missing.
@@ -178,15 +178,15 @@ impl Server {
             has_names: true,
         };
         if let Some(number) = batch.missing_part() {
-            self.fault(Reply::new(554, 5, 1, format!("part {number} is missing")));
-            return self.await_command(now, Dialogue::Idle(greeting));
+            self.send_error(Reply::new(554, 5, 1, format!("part {number} is missing")));
+            return self.await_command(now, MailState::Idle(greeting));
         }
         self.state = State::AwaitSubmit(greeting);
         self.next = Some(Action::SubmitMerge(Box::new(batch)));
     }
 }
 
-impl Default for Next {
+impl Default for NextVariables {
     fn default() -> Self {
         Self::Defined(Variables::default())
     }
@@ -194,36 +194,44 @@ impl Default for Next {
 
 impl Merge {
     fn new(greeting: Greeting, mail: MailFrom, verp: bool) -> Self {
-        Self { greeting, mail, verp, next: Next::default(), content: Some(Content::default()) }
+        Self {
+            greeting,
+            mail,
+            verp,
+            next: NextVariables::default(),
+            content: Some(Content::default()),
+        }
     }
 
     fn define(&mut self, variables: Variables) -> Result<(), Reply> {
         if self.has_parts() {
-            return Err(begun());
+            return Err(parts_begun_reply());
         }
         let defined = match &mut self.next {
-            Next::Defined(known) => known.extend(variables),
-            Next::Refused => return Err(incomplete()),
+            NextVariables::Defined(known) => known.extend(variables),
+            NextVariables::Refused => return Err(variables_refused_reply()),
         };
         if defined {
             return Ok(());
         }
-        self.next = Next::Refused;
+        self.next = NextVariables::Refused;
         Err(Reply::new(552, 3, 4, "too many variables"))
     }
 
-    fn add(&mut self, next: Next, rcpt: RcptTo) -> Result<(), Reply> {
+    fn add(&mut self, next: NextVariables, rcpt: RcptTo) -> Result<(), Reply> {
         if self.has_parts() {
-            return Err(begun());
+            return Err(parts_begun_reply());
         }
-        let Next::Defined(variables) = next else { return Err(incomplete()) };
-        let Some(content) = &mut self.content else { return Err(fault_reply(Fault::NoRoom)) };
+        let NextVariables::Defined(variables) = next else { return Err(variables_refused_reply()) };
+        let Some(content) = &mut self.content else {
+            return Err(data_error_reply(DataError::OutOfMemory));
+        };
         if content.recipients.len() >= limits::MAX_RECIPIENTS
             || content.held_bytes >= limits::MAX_MERGE_BYTES
         {
             return Err(Reply::new(452, 5, 3, "too many recipients"));
         }
-        let personal = Personal::new(&self.mail, self.verp, rcpt, variables)
+        let personal = MergeRecipient::new(&self.mail, self.verp, rcpt, variables)
             .map_err(|error| Reply::new(553, 1, 7, format!("bad return path: {error}")))?;
         if !self.mail.smtputf8 && !personal.sender.is_ascii() {
             return Err(super::commands::needs_smtputf8());
@@ -233,8 +241,8 @@ impl Merge {
         Ok(())
     }
 
-    fn take_part(&mut self, number: u16, body: Body) -> Result<(), Fault> {
-        let Some(content) = &mut self.content else { return Err(Fault::NoRoom) };
+    fn add_part(&mut self, number: u16, body: Body) -> Result<(), DataError> {
+        let Some(content) = &mut self.content else { return Err(DataError::OutOfMemory) };
         match body {
             Body::Kept { buffer, .. } => {
                 let mut bytes = buffer.into_whole();
@@ -252,12 +260,12 @@ impl Merge {
 
     /// Handles a line that could not be parsed. Ensures that variables meant for one recipient are
     /// not applied to the next, and that a recipient with a lost `XDFN` is rejected.
-    pub(super) fn misread(&mut self, line: &[u8]) {
+    pub(super) fn on_parse_error(&mut self, line: &[u8]) {
         let verb = line.get(..4).unwrap_or_default();
         if verb.eq_ignore_ascii_case(b"RCPT") {
-            self.next = Next::default();
+            self.next = NextVariables::default();
         } else if verb.eq_ignore_ascii_case(b"XDFN") {
-            self.next = Next::Refused;
+            self.next = NextVariables::Refused;
         }
     }
 
@@ -278,14 +286,14 @@ impl Part {
 
     pub(super) fn shed(&mut self) {
         self.merge.shed();
-        self.reader.body.drop_for(Fault::NoRoom);
+        self.reader.body.drop_for(DataError::OutOfMemory);
     }
 }
 
-fn begun() -> Reply {
+fn parts_begun_reply() -> Reply {
     Reply::new(503, 5, 1, "parts have begun already")
 }
 
-fn incomplete() -> Reply {
+fn variables_refused_reply() -> Reply {
     Reply::new(503, 5, 1, "variables of this recipient were refused")
 }

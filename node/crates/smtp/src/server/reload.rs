@@ -1,7 +1,7 @@
 //! Configuration reload during an open session.
 
 use super::action::Identity;
-use super::state::{Dialogue, Login, State};
+use super::state::{Login, MailState, State};
 use super::{Server, Setup};
 use crate::reply::Reply;
 
@@ -9,7 +9,7 @@ impl Server {
     /// Whether the session is waiting for a command with no transaction open.
     #[must_use]
     pub const fn is_between_messages(&self) -> bool {
-        matches!(self.state, State::Command(Dialogue::Ungreeted | Dialogue::Idle(_)))
+        matches!(self.state, State::Command(MailState::Ungreeted | MailState::Idle(_)))
     }
 
     /// Applies a new setup. Must be called between messages. `identify` returns a user's new
@@ -19,7 +19,7 @@ impl Server {
     /// reconnects. Otherwise the client might use an extension that is no longer offered, and give
     /// up on its mail.
     pub fn renew(&mut self, setup: Setup, identify: impl Fn(&Identity) -> Option<Identity>) {
-        let told = self.extensions();
+        let advertised = self.extensions();
         self.setup = setup;
         if let Some(tls) = &mut self.session.tls {
             tls.certificate_user = tls.certificate_user.take().and_then(|user| identify(&user));
@@ -33,7 +33,7 @@ impl Server {
             return self.close_with(Reply::new(421, 7, 0, "your login does not hold any more"));
         };
         self.session.login = login;
-        if !self.setup.settings.smtp_service || self.extensions() != told {
+        if !self.setup.settings.smtp_service || self.extensions() != advertised {
             self.close_with(Reply::new(421, 3, 2, "settings have changed, connect again"));
         }
     }

@@ -12,7 +12,7 @@ impl Server {
     /// Sends a reply. With `disconnect-on-transient-error`, a transient error closes the session
     /// instead.
     pub(super) fn send(&mut self, reply: &Reply) {
-        if self.session.silence.keeps(reply) {
+        if self.session.suppression.withholds(reply) {
             return;
         }
         if reply.is_transient() && self.settings().disconnect_on_transient_error {
@@ -22,8 +22,8 @@ impl Server {
     }
 
     /// Replies to a client error and counts it. Too many errors close the session.
-    pub(super) fn fault(&mut self, reply: Reply) {
-        if self.session.tally.fault() {
+    pub(super) fn send_error(&mut self, reply: Reply) {
+        if self.session.abuse_counters.count_error() {
             self.close_with(Reply::new(421, 7, 0, "too many errors"));
         } else {
             self.send(&reply);
@@ -34,7 +34,7 @@ impl Server {
     /// long lists always contain some bad addresses.
     pub(super) fn refuse_recipient(&mut self, reply: Reply) {
         let trusted = self.settings().always_allow_relaying;
-        if !trusted && self.session.tally.refused_recipient() {
+        if !trusted && self.session.abuse_counters.count_refused_recipient() {
             self.close_with(Reply::new(421, 7, 0, "too many refused recipients"));
         } else {
             self.send(&reply);
@@ -44,7 +44,7 @@ impl Server {
     /// Replies to a command that does not advance a mail transaction, and counts it. Too many of
     /// them close the session.
     pub(super) fn send_idle(&mut self, reply: Reply) {
-        if self.session.tally.idle_command() {
+        if self.session.abuse_counters.count_idle_command() {
             self.close_with(Reply::new(421, 7, 0, "too many commands without mail"));
         } else {
             self.send(&reply);
@@ -57,7 +57,7 @@ impl Server {
         self.close();
     }
 
-    pub(super) fn close_stopping(&mut self) {
+    pub(super) fn close_for_shutdown(&mut self) {
         let text = format!("{} is shutting down", self.setup.host_name);
         self.close_with(Reply::new(421, 3, 2, text));
     }
@@ -73,7 +73,7 @@ impl Server {
 
     pub(super) fn log_received(&mut self, line: &[u8]) {
         if self.settings().log_commands {
-            let shown = visible(masked(&String::from_utf8_lossy(line)));
+            let shown = sanitize(masked(&String::from_utf8_lossy(line)));
             self.log.push_back(LogLine::Received(shown));
         }
     }
@@ -84,7 +84,7 @@ impl Server {
         if self.settings().log_commands {
             let text = String::from_utf8_lossy(&self.unsent[start..]);
             let lines: Vec<LogLine> =
-                text.lines().map(|line| LogLine::Sent(visible(line))).collect();
+                text.lines().map(|line| LogLine::Sent(sanitize(line))).collect();
             self.log.extend(lines);
         }
     }
@@ -105,7 +105,7 @@ fn masked(line: &str) -> &str {
 }
 
 /// Truncates a line and replaces control characters, to prevent log injection.
-fn visible(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     text.chars()
         .take(MAX_LOGGED_CHARS)
         .map(|c| if c.is_control() || c == '\u{fffd}' { '?' } else { c })
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn a_logged_line_is_one_line() {
-        assert_eq!(visible("a\r\nb\u{1b}[0m\u{fffd}"), "a??b?[0m?");
-        assert_eq!(visible(&"x".repeat(5000)).len(), MAX_LOGGED_CHARS);
+        assert_eq!(sanitize("a\r\nb\u{1b}[0m\u{fffd}"), "a??b?[0m?");
+        assert_eq!(sanitize(&"x".repeat(5000)).len(), MAX_LOGGED_CHARS);
     }
 }

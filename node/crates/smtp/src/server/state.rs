@@ -6,10 +6,10 @@ use convoy_base::clock::Instant;
 
 use super::action::{Greeting, Identity, Tls};
 use super::auth::Exchange;
-use super::data_reader::{ChunkReader, DataReader, Fault};
-use super::limits::{self, Tally};
+use super::data_reader::{ChunkReader, DataError, DataReader};
+use super::limits::{self, AbuseCounters};
 use super::merge::{Merge, Part};
-use super::xack::Silence;
+use super::xack::ReplySuppression;
 use crate::command::{MailFrom, RcptTo};
 use crate::reply::Reply;
 
@@ -17,8 +17,8 @@ use crate::reply::Reply;
 pub(super) struct Session {
     pub(super) tls: Option<Tls>,
     pub(super) login: Login,
-    pub(super) tally: Tally,
-    pub(super) silence: Silence,
+    pub(super) abuse_counters: AbuseCounters,
+    pub(super) suppression: ReplySuppression,
     /// The number of AUTH exchanges so far, which makes each challenge unique.
     pub(super) exchanges: u32,
     /// When the server last started waiting for a command.
@@ -39,11 +39,11 @@ pub(super) enum Login {
 /// What the state machine is waiting for.
 pub(super) enum State {
     /// The greeting has not been sent yet.
-    Silent,
+    BeforeGreeting,
     /// Waiting for a command.
-    Command(Dialogue),
+    Command(MailState),
     /// Discarding the rest of an overlong line.
-    SkippingLine { dialogue: Dialogue, skipped_bytes: usize },
+    SkippingLine { dialogue: MailState, skipped_bytes: usize },
     /// Waiting for a response in an AUTH exchange.
     Sasl(Greeting, Exchange),
     /// Receiving message data after `DATA`.
@@ -58,7 +58,7 @@ pub(super) enum State {
     AwaitAuth(Greeting),
     /// Waiting for the driver to run the sender checks. Holds the reply and the state to use if
     /// they pass.
-    AwaitCheck(Reply, Dialogue),
+    AwaitCheck(Reply, MailState),
     /// Waiting for the driver to store a message or a merge.
     AwaitSubmit(Greeting),
     /// The session has ended.
@@ -66,7 +66,7 @@ pub(super) enum State {
 }
 
 /// The mail transaction state that is carried from one command to the next.
-pub(super) enum Dialogue {
+pub(super) enum MailState {
     /// The client has not sent `HELO` or `EHLO` yet.
     Ungreeted,
     /// No transaction is open.
@@ -90,14 +90,21 @@ pub(super) struct Transaction {
     pub(super) overflowed: bool,
     /// Whether the recipients were discarded for lack of memory, so that the message must be
     /// deferred.
-    pub(super) has_no_room: bool,
+    pub(super) is_out_of_memory: bool,
 }
 
 impl Transaction {
     pub(super) const fn new(greeting: Greeting, mail: MailFrom) -> Self {
         let recipients = Vec::new();
         let (recipient_bytes, overflowed, has_no_room) = (0, false, false);
-        Self { greeting, mail, recipients, recipient_bytes, overflowed, has_no_room }
+        Self {
+            greeting,
+            mail,
+            recipients,
+            recipient_bytes,
+            overflowed,
+            is_out_of_memory: has_no_room,
+        }
     }
 
     pub(super) fn add(&mut self, rcpt: RcptTo) {
@@ -109,7 +116,7 @@ impl Transaction {
     fn shed(&mut self) {
         self.recipients = Vec::new();
         self.recipient_bytes = 0;
-        self.has_no_room = true;
+        self.is_out_of_memory = true;
     }
 }
 
@@ -118,7 +125,7 @@ pub(super) enum ChunkTarget {
     /// Append it to the message. `last` marks the final chunk.
     Message { transaction: Box<Transaction>, reader: ChunkReader, last: bool },
     /// Discard it, then send this reply.
-    Nothing { dialogue: Dialogue, reply: Reply },
+    Discard { dialogue: MailState, reply: Reply },
 }
 
 /// The progress of a data transfer, used for timeouts.
@@ -154,8 +161,8 @@ impl Session {
         Self {
             tls,
             login: Login::Anonymous,
-            tally: Tally::default(),
-            silence: Silence::default(),
+            abuse_counters: AbuseCounters::default(),
+            suppression: ReplySuppression::default(),
             exchanges: 0,
             waiting_since: now,
             mail_since: now,
@@ -171,7 +178,7 @@ impl Session {
     }
 }
 
-impl Dialogue {
+impl MailState {
     fn held_bytes(&self) -> usize {
         match self {
             Self::Open(transaction) => transaction.recipient_bytes,
@@ -184,9 +191,9 @@ impl Dialogue {
     }
 
     /// Notifies an open merge that a line could not be parsed.
-    pub(super) fn misread(&mut self, line: &[u8]) {
+    pub(super) fn on_parse_error(&mut self, line: &[u8]) {
         if let Self::Merging(merge) = self {
-            merge.misread(line);
+            merge.on_parse_error(line);
         }
     }
 
@@ -195,7 +202,7 @@ impl Dialogue {
             Self::Open(transaction) => transaction.shed(),
             Self::Chunked(transaction, reader) => {
                 transaction.shed();
-                reader.body.drop_for(Fault::NoRoom);
+                reader.body.drop_for(DataError::OutOfMemory);
             }
             Self::Merging(merge) => merge.shed(),
             Self::Ungreeted | Self::Idle(_) => {}
@@ -214,12 +221,12 @@ impl State {
                 transaction.recipient_bytes + reader.body.held_bytes()
             }
             Self::Part(part) => part.held_bytes(),
-            Self::Command(dialogue)
-            | Self::SkippingLine { dialogue, .. }
-            | Self::Chunk { target: ChunkTarget::Nothing { dialogue, .. }, .. } => {
-                dialogue.held_bytes()
+            Self::Command(mail_state)
+            | Self::SkippingLine { dialogue: mail_state, .. }
+            | Self::Chunk { target: ChunkTarget::Discard { dialogue: mail_state, .. }, .. } => {
+                mail_state.held_bytes()
             }
-            Self::Silent
+            Self::BeforeGreeting
             | Self::Sasl(..)
             | Self::AwaitTls
             | Self::AwaitAuth(_)
@@ -234,17 +241,19 @@ impl State {
         match self {
             Self::Data { transaction, reader, .. } => {
                 transaction.shed();
-                reader.body.drop_for(Fault::NoRoom);
+                reader.body.drop_for(DataError::OutOfMemory);
             }
             Self::Chunk { target: ChunkTarget::Message { transaction, reader, .. }, .. } => {
                 transaction.shed();
-                reader.body.drop_for(Fault::NoRoom);
+                reader.body.drop_for(DataError::OutOfMemory);
             }
             Self::Part(part) => part.shed(),
-            Self::Command(dialogue)
-            | Self::SkippingLine { dialogue, .. }
-            | Self::Chunk { target: ChunkTarget::Nothing { dialogue, .. }, .. } => dialogue.shed(),
-            Self::Silent
+            Self::Command(mail_state)
+            | Self::SkippingLine { dialogue: mail_state, .. }
+            | Self::Chunk { target: ChunkTarget::Discard { dialogue: mail_state, .. }, .. } => {
+                mail_state.shed()
+            }
+            Self::BeforeGreeting
             | Self::Sasl(..)
             | Self::AwaitTls
             | Self::AwaitAuth(_)

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use convoy_base::clock::Instant;
 
 use super::Server;
-use super::action::{Action, Choices, Incoming};
-use super::data_reader::{Body, DataReader, Fault};
-use super::state::{ChunkTarget, Dialogue, State, Transaction, Transfer};
+use super::action::{Action, Incoming, MessageOverrides};
+use super::data_reader::{Body, DataError, DataReader};
+use super::state::{ChunkTarget, MailState, State, Transaction, Transfer};
 use crate::reply::Reply;
 
 impl Server {
@@ -58,11 +58,11 @@ impl Server {
             }
             ChunkTarget::Message { transaction, reader, last: false } => {
                 self.send(&Reply::new(250, 0, 0, format!("{octets} octets received")));
-                self.await_command(now, Dialogue::Chunked(transaction, reader));
+                self.await_command(now, MailState::Chunked(transaction, reader));
             }
-            ChunkTarget::Nothing { dialogue, reply } => {
-                self.fault(reply);
-                self.await_command(now, dialogue);
+            ChunkTarget::Discard { dialogue: mail_state, reply } => {
+                self.send_error(reply);
+                self.await_command(now, mail_state);
             }
         }
     }
@@ -72,8 +72,8 @@ impl Server {
         let bytes = match body {
             Body::Kept { buffer, .. } => buffer.into_whole(),
             Body::Dropped(fault) => {
-                self.send(&fault_reply(fault));
-                return self.await_command(now, Dialogue::Idle(transaction.greeting));
+                self.send(&data_error_reply(fault));
+                return self.await_command(now, MailState::Idle(transaction.greeting));
             }
         };
         self.state = State::AwaitSubmit(transaction.greeting.clone());
@@ -84,16 +84,16 @@ impl Server {
             user: self.session.user().map(str::to_owned),
             mail: transaction.mail,
             recipients: transaction.recipients,
-            choices: Choices::default(),
+            choices: MessageOverrides::default(),
             body: bytes,
         })));
     }
 }
 
-pub(super) fn fault_reply(fault: Fault) -> Reply {
+pub(super) fn data_error_reply(fault: DataError) -> Reply {
     match fault {
-        Fault::BareLineEnd => Reply::new(550, 5, 2, "message has bare CR or LF"),
-        Fault::TooLarge => Reply::new(552, 3, 4, "message too big"),
-        Fault::NoRoom => Reply::new(452, 3, 1, "server resources temporarily exhausted"),
+        DataError::BareLineEnd => Reply::new(550, 5, 2, "message has bare CR or LF"),
+        DataError::TooLarge => Reply::new(552, 3, 4, "message too big"),
+        DataError::OutOfMemory => Reply::new(452, 3, 1, "server resources temporarily exhausted"),
     }
 }

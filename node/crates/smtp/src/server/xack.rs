@@ -8,48 +8,50 @@ const MAX_SHOWN_CHARS: usize = 200;
 
 /// The state of reply suppression under `XACK OFF`.
 #[derive(Default)]
-pub(super) struct Silence {
+pub(super) struct ReplySuppression {
     /// Whether `XACK OFF` is in effect.
-    asked: bool,
-    line: Line,
+    is_enabled: bool,
+    line: ReplyMode,
     /// The first rejection that was withheld, including the command that caused it.
     refusal: Option<Reply>,
 }
 
 /// How the reply to the current command is handled.
 #[derive(Default)]
-enum Line {
+enum ReplyMode {
     #[default]
-    Answered,
-    Unanswered,
+    Sent,
+    Withheld,
     Refused(Reply),
 }
 
-impl Silence {
+impl ReplySuppression {
     pub(super) const fn set(&mut self, asked: bool) {
-        self.asked = asked;
+        self.is_enabled = asked;
     }
 
     /// Called before executing a command line that begins with `start`.
     pub(super) fn begin(&mut self, start: &[u8]) {
         let verb = start.get(..4).unwrap_or_default();
         let quiet = verb.eq_ignore_ascii_case(b"RCPT") || verb.eq_ignore_ascii_case(b"XDFN");
-        self.line = if self.asked && quiet { Line::Unanswered } else { Line::Answered };
+        self.line = if self.is_enabled && quiet { ReplyMode::Withheld } else { ReplyMode::Sent };
     }
 
     /// Whether this reply must be withheld.
-    pub(super) fn keeps(&mut self, reply: &Reply) -> bool {
+    pub(super) fn withholds(&mut self, reply: &Reply) -> bool {
         match &self.line {
-            Line::Answered => return false,
-            Line::Unanswered if reply.code() >= 400 => self.line = Line::Refused(reply.clone()),
-            Line::Unanswered | Line::Refused(_) => {}
+            ReplyMode::Sent => return false,
+            ReplyMode::Withheld if reply.code() >= 400 => {
+                self.line = ReplyMode::Refused(reply.clone())
+            }
+            ReplyMode::Withheld | ReplyMode::Refused(_) => {}
         }
         true
     }
 
     /// Called after a command line has been executed.
     pub(super) fn end(&mut self, line: &[u8]) {
-        let Line::Refused(reply) = std::mem::take(&mut self.line) else { return };
+        let ReplyMode::Refused(reply) = std::mem::take(&mut self.line) else { return };
         if self.refusal.is_none() {
             let line = String::from_utf8_lossy(line);
             let shown: String = line.trim_end().chars().take(MAX_SHOWN_CHARS).collect();

@@ -9,7 +9,9 @@ use convoy_message::Record;
 use futures_util::future::BoxFuture;
 
 use crate::meta::model::Cluster;
-use crate::model::{BodyFault, Due, FinalDot, Report, Start, Stored, Switches, Wake, Whole};
+use crate::model::{
+    AttemptReport, BodyFault, Due, DueCursor, FinalDot, LoadedMessage, PauseRules, Stored, Wake,
+};
 
 /// Why an outcome or operation was not recorded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,7 +28,7 @@ pub enum ReportError {
 }
 
 /// The interface through which delivery fetches due recipients and records results.
-pub trait Work: Send + Sync + 'static {
+pub trait DeliverySource: Send + Sync + 'static {
     /// Partitions that this node leads now, with their terms.
     fn led(&self) -> Vec<(GroupId, u64)>;
 
@@ -54,7 +56,7 @@ pub trait Work: Send + Sync + 'static {
         &self,
         group: GroupId,
         queue: QueueName,
-        from: Start,
+        from: DueCursor,
         now: Timestamp,
         limit: usize,
     ) -> BoxFuture<'_, (Vec<Due>, Option<Timestamp>)>;
@@ -70,7 +72,7 @@ pub trait Work: Send + Sync + 'static {
 
     /// Loads a message, including its body if that is cached or no larger than `max_bytes`; `None`
     /// if the message is finished.
-    fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<Whole>>;
+    fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<LoadedMessage>>;
 
     /// Why `body` or `whole` just returned no body for a message that is still queued; `None` if
     /// the body is not known to be damaged.
@@ -100,12 +102,16 @@ pub trait Work: Send + Sync + 'static {
     fn report<'a>(
         &'a self,
         term: u64,
-        report: &'a Report,
+        report: &'a AttemptReport,
     ) -> BoxFuture<'a, Result<(), ReportError>>;
 
     /// Puts the recipients of `report` on hold until an operator releases them. Its results, which
     /// must be deferrals without accounting rows or attached mail, are recorded as the reason.
-    fn hold<'a>(&'a self, term: u64, report: &'a Report) -> BoxFuture<'a, Result<(), ReportError>>;
+    fn hold<'a>(
+        &'a self,
+        term: u64,
+        report: &'a AttemptReport,
+    ) -> BoxFuture<'a, Result<(), ReportError>>;
 
     /// Records accounting rows that belong to no message (type `tq`).
     fn record(
@@ -115,7 +121,7 @@ pub trait Work: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<(), ReportError>>;
 
     /// Watches the pause rules set by operators.
-    fn switches(&self) -> tokio::sync::watch::Receiver<Switches>;
+    fn switches(&self) -> tokio::sync::watch::Receiver<PauseRules>;
 
     /// Watches the cluster metadata, which holds the back-off modes and disabled source addresses.
     /// The default implementation has none.
@@ -126,17 +132,17 @@ pub trait Work: Send + Sync + 'static {
 
 /// A handle for an in-doubt SMTP transaction, returned by `begin` and passed to `end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
+pub struct InDoubtHandle(pub u64);
 
 /// Tracks SMTP transactions between the final dot and the commit of their result, during which
 /// their outcome is in doubt. All methods take microseconds.
-pub trait Doubts: Send + Sync + 'static {
+pub trait TrackInDoubt: Send + Sync + 'static {
     /// Registers a transaction just before its final dot is sent.
-    fn begin(&self, dot: FinalDot) -> Ticket;
+    fn begin(&self, dot: FinalDot) -> InDoubtHandle;
 
     /// Ends tracking, once the result is committed or there is none to record. If `known` is false,
     /// the server may or may not have the message, and the recipients are marked accordingly.
-    fn end(&self, ticket: Ticket, known: bool);
+    fn end(&self, ticket: InDoubtHandle, known: bool);
 
     /// Whether this node, as the leader in `term`, may still be about to mark an earlier attempt
     /// for `message` as unknown.

@@ -8,17 +8,17 @@ use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
 use futures_util::future::BoxFuture;
 
 use super::ReportError;
-use crate::meta::pause::{SwitchChange, Switched};
-use crate::model::{Oldest, Operation, QueueFigures, Stored, Switches};
-use crate::partition::audit::Audited;
+use crate::meta::pause::{PauseChange, PauseOutcome};
+use crate::model::{Oldest, Operation, PauseRules, QueueStats, Stored};
+use crate::partition::audit::PartitionAudit;
 
 /// The interface through which the admin service inspects and changes queues for operators.
 pub trait Inspect: Send + Sync + 'static {
     /// Statistics of every non-empty queue, over all partitions that this node leads.
-    fn queues(&self) -> Vec<(QueueName, QueueFigures)>;
+    fn queues(&self) -> Vec<(QueueName, QueueStats)>;
 
     /// Open recipients per job id.
-    fn jobs(&self) -> Vec<(String, QueueFigures)>;
+    fn jobs(&self) -> Vec<(String, QueueStats)>;
 
     /// The oldest message of a queue that is waiting for an attempt, over all partitions that this
     /// node leads. This reads from the store, and scans only part of a long queue.
@@ -41,11 +41,11 @@ pub trait Inspect: Send + Sync + 'static {
     fn operate(&self, operation: Operation) -> BoxFuture<'_, Result<u64, ReportError>>;
 
     /// The current pause rules.
-    fn switches(&self) -> Switches;
+    fn switches(&self) -> PauseRules;
 
     /// Changes the pause rules. Resolves when the meta group's leader has applied the change; this
     /// node may apply it slightly later.
-    fn switch(&self, change: SwitchChange) -> BoxFuture<'_, Result<Switched, ReportError>>;
+    fn switch(&self, change: PauseChange) -> BoxFuture<'_, Result<PauseOutcome, ReportError>>;
 }
 
 /// A message found by its id.
@@ -90,7 +90,7 @@ pub enum AuditError {
 }
 
 /// The interface for auditing whole partitions on an operator's request.
-pub trait Examine: Send + Sync + 'static {
+pub trait AuditPartitions: Send + Sync + 'static {
     /// Audits a consistent snapshot of a partition.
-    fn audit(&self, point: AuditPoint) -> BoxFuture<'_, Result<Audited, AuditError>>;
+    fn audit(&self, point: AuditPoint) -> BoxFuture<'_, Result<PartitionAudit, AuditError>>;
 }

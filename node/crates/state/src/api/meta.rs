@@ -9,8 +9,8 @@ use futures_util::future::BoxFuture;
 use super::ReportError;
 use crate::meta::model::tls::TlsDay;
 use crate::meta::model::warm_up::WarmUp;
-use crate::meta::model::{Change, Changed, Cluster, Configuration, Placement};
-use crate::model::{GroupFigures, Moved};
+use crate::meta::model::{Change, ChangeOutcome, Cluster, Configuration, Placement};
+use crate::model::{MoveProgress, RaftGroupStatus};
 
 /// The interface for reading and changing the cluster metadata held by the meta group.
 pub trait Meta: Send + Sync + 'static {
@@ -22,7 +22,7 @@ pub trait Meta: Send + Sync + 'static {
 
     /// Proposes a change through the meta group's leader, which may be another node. Resolves when
     /// the leader has applied it; this node may apply it slightly later.
-    fn change(&self, change: Change) -> BoxFuture<'_, Result<Changed, ReportError>>;
+    fn change(&self, change: Change) -> BoxFuture<'_, Result<ChangeOutcome, ReportError>>;
 
     /// Reads a version of the shared configuration, including its files.
     fn configuration(&self, version: u64) -> BoxFuture<'_, Option<Configuration>>;
@@ -50,17 +50,20 @@ pub trait Meta: Send + Sync + 'static {
 }
 
 /// The interface through which the placement controller manages this node's Raft groups.
-pub trait Groups: Send + Sync + 'static {
+pub trait RaftGroups: Send + Sync + 'static {
     /// The status of every group on this node.
-    fn figures(&self) -> Vec<GroupFigures>;
+    fn figures(&self) -> Vec<RaftGroupStatus>;
 
     /// The voters that could take over `group` immediately, if this node leads it: they have
     /// responded recently and their logs are up to date.
     fn successors(&self, group: GroupId) -> Vec<NodeId>;
 
     /// As the leader of `group`, makes one membership change towards `placement`.
-    fn move_to(&self, group: GroupId, placement: Placement)
-    -> BoxFuture<'_, Result<Moved, String>>;
+    fn move_to(
+        &self,
+        group: GroupId,
+        placement: Placement,
+    ) -> BoxFuture<'_, Result<MoveProgress, String>>;
 
     /// Stops taking new work from `group` before a leadership transfer. Returns false if no work
     /// had been taken: this node is not the leader, or was only just elected.

@@ -37,9 +37,9 @@ pub trait Peers: Send + Sync + 'static {
 
 /// The `Peers` implementation of a standalone node, which has no peers.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Alone;
+pub struct NoPeers;
 
-impl Peers for Alone {
+impl Peers for NoPeers {
     fn channel(&self, node: NodeId) -> Result<Channel, String> {
         Err(format!("{node} is not known"))
     }

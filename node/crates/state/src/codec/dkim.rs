@@ -1,9 +1,9 @@
 //! Protobuf encoding of per-message DKIM options.
 
-use convoy_message::{DkimWishes, KeyText};
+use convoy_message::{KeyText, MessageDkimOptions};
 use convoy_proto::storage as proto;
 
-pub(super) fn wishes(wishes: &DkimWishes) -> proto::DkimWishes {
+pub(super) fn options(wishes: &MessageDkimOptions) -> proto::DkimWishes {
     proto::DkimWishes {
         selector: wishes.selector.clone(),
         domain: wishes.domain.clone(),
@@ -14,8 +14,8 @@ pub(super) fn wishes(wishes: &DkimWishes) -> proto::DkimWishes {
     }
 }
 
-pub(super) fn read_wishes(wishes: proto::DkimWishes) -> DkimWishes {
-    DkimWishes {
+pub(super) fn read_options(wishes: proto::DkimWishes) -> MessageDkimOptions {
+    MessageDkimOptions {
         selector: wishes.selector,
         domain: wishes.domain,
         identity: wishes.identity,
@@ -32,7 +32,7 @@ mod tests {
     #[test]
     fn dkim_options_round_trip() {
         let some = |text: &str| Some(text.to_owned());
-        let full = DkimWishes {
+        let full = MessageDkimOptions {
             selector: some("s"),
             domain: some("d"),
             identity: some("i"),
@@ -40,8 +40,8 @@ mod tests {
             key_list: some("l"),
             key: some("k").map(KeyText),
         };
-        for one in [full, DkimWishes::default()] {
-            assert_eq!(read_wishes(wishes(&one)), one);
+        for one in [full, MessageDkimOptions::default()] {
+            assert_eq!(read_options(options(&one)), one);
         }
     }
 }

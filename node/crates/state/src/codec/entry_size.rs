@@ -8,7 +8,7 @@ use convoy_message::{Outcome, Record};
 
 use super as codec;
 use crate::api::MESSAGE_BYTES;
-use crate::model::{RecipientResult, Report};
+use crate::model::{AttemptReport, RecipientResult};
 
 /// The maximum size of a log entry. A message between nodes has room for one such entry plus the
 /// earlier entries of a replication batch.
@@ -54,13 +54,13 @@ pub fn result_bytes(result: &RecipientResult) -> usize {
 /// Splits delivery results by size. Results that come with a DSN or a copy of the message are not
 /// split, because that mail must be in the same entry as the results; delivery keeps those within
 /// the limit.
-pub fn split_report(report: Report) -> Vec<Report> {
+pub fn split_report(report: AttemptReport) -> Vec<AttemptReport> {
     if report.with_results().is_some() {
         return vec![report];
     }
-    let Report { locator, results, .. } = report;
+    let AttemptReport { locator, results, .. } = report;
     let parts = runs(results, usize::MAX, result_bytes);
-    parts.into_iter().map(|part| Report::of(locator, part)).collect()
+    parts.into_iter().map(|part| AttemptReport::of(locator, part)).collect()
 }
 
 #[cfg(test)]
@@ -90,7 +90,7 @@ mod tests {
             result
         };
         let at = Locator { group: GroupId::partition(0), index: u64::MAX, slot: 63 };
-        let parts = split_report(Report::of(at, (0..10_000).map(long).collect()));
+        let parts = split_report(AttemptReport::of(at, (0..10_000).map(long).collect()));
         assert_eq!(parts.len(), 11);
         assert!(parts.iter().all(|part| Draft::report(part, None).size_bytes <= SPLIT_BYTES));
         let numbers = parts.iter().flat_map(|part| &part.results).map(|result| result.recipient);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
-use convoy_message::{Record, RecordType, ReportFacts};
+use convoy_message::{Record, RecordType, ReportFields};
 use convoy_proto::storage as proto;
 use prost::Message as _;
 
@@ -153,7 +153,7 @@ pub fn read_record(bytes: &[u8]) -> Result<Record> {
         possible_duplicate: r.possible_duplicate,
         headers: read_headers(r.headers),
         report: r.report.map(|facts| {
-            Box::new(ReportFacts {
+            Box::new(ReportFields {
                 format: facts.format,
                 reporting_mta: facts.reporting_mta,
                 feedback_type: facts.feedback_type,
@@ -180,10 +180,10 @@ mod tests {
             r.rcv_tls_protocol = "TLSv1.3".to_owned();
             r.rcv_tls_cipher = "C".to_owned();
             r.headers = vec![("X-A".to_owned(), "1".to_owned())];
-            r.report = Some(Box::new(ReportFacts {
+            r.report = Some(Box::new(ReportFields {
                 format: "arf".to_owned(),
                 fields: vec![("Source-IP".to_owned(), "192.0.2.1".to_owned())],
-                ..ReportFacts::default()
+                ..ReportFields::default()
             }));
             assert_eq!(read_record(&record(&r)), Ok(r));
         }

@@ -17,15 +17,16 @@ use convoy_proto::storage as proto;
 use prost::Message;
 use tokio::sync::watch;
 
-use self::members::Roster;
+use self::members::ClusterState;
 use super::model::Cluster;
-use super::pause::{SwitchChange, Switched};
+use super::pause::{PauseChange, PauseOutcome};
 use crate::codec;
 use crate::format::{FORMATS, Formats};
 use crate::machine::{
-    Answer, Changes, Committed, LiveBodies, Machine, MachineError, Table, View, no_bodies,
+    Changes, CommandResult, CommittedEntry, LiveBodies, MachineError, StateMachine, Table, View,
+    no_bodies,
 };
-use crate::model::Switches;
+use crate::model::PauseRules;
 
 const SWITCHES: &[u8] = b"switches";
 
@@ -33,53 +34,53 @@ const SWITCHES: &[u8] = b"switches";
 /// they are applied.
 pub struct MetaMachine {
     formats: Formats,
-    switches: Switches,
-    roster: Roster,
-    show_switches: watch::Sender<Switches>,
-    show_cluster: watch::Sender<Arc<Cluster>>,
+    switches: PauseRules,
+    roster: ClusterState,
+    switches_tx: watch::Sender<PauseRules>,
+    cluster_tx: watch::Sender<Arc<Cluster>>,
 }
 
 /// Watch channels for the state that the meta state machine publishes.
 #[derive(Clone)]
 pub struct MetaView {
-    pub switches: watch::Receiver<Switches>,
+    pub switches: watch::Receiver<PauseRules>,
     pub cluster: watch::Receiver<Arc<Cluster>>,
 }
 
 impl MetaMachine {
     /// Creates the state machine and the channels on which it publishes.
     pub fn new() -> (Self, MetaView) {
-        Self::reading(FORMATS)
+        Self::with_formats(FORMATS)
     }
 
     /// Creates a state machine that behaves like a version that reads `formats`.
-    fn reading(formats: Formats) -> (Self, MetaView) {
-        let (show_switches, switches) = watch::channel(Switches::default());
+    fn with_formats(formats: Formats) -> (Self, MetaView) {
+        let (show_switches, switches) = watch::channel(PauseRules::default());
         let (show_cluster, cluster) = watch::channel(Arc::default());
         let machine = Self {
             formats,
-            switches: Switches::default(),
-            roster: Roster::new(formats),
-            show_switches,
-            show_cluster,
+            switches: PauseRules::default(),
+            roster: ClusterState::new(formats),
+            switches_tx: show_switches,
+            cluster_tx: show_cluster,
         };
         (machine, MetaView { switches, cluster })
     }
 
-    fn switch(&mut self, change: &SwitchChange, changes: &mut dyn Changes) -> Answer {
+    fn switch(&mut self, change: &PauseChange, changes: &mut dyn Changes) -> CommandResult {
         match change.apply(&mut self.switches) {
-            Switched::Changed => {
+            PauseOutcome::Changed => {
                 let row = codec::switches(&self.switches).encode_to_vec();
                 changes.put(Table::State, SWITCHES, &row);
-                Answer::Changed(1)
+                CommandResult::Changed(1)
             }
-            Switched::Unchanged => Answer::Changed(0),
-            Switched::TooMany => Answer::Refused,
+            PauseOutcome::Unchanged => CommandResult::Changed(0),
+            PauseOutcome::TooMany => CommandResult::Refused,
         }
     }
 
     fn publish(&mut self) {
-        self.show_switches.send_if_modified(|shown| {
+        self.switches_tx.send_if_modified(|shown| {
             let changed = *shown != self.switches;
             if changed {
                 shown.clone_from(&self.switches);
@@ -87,27 +88,27 @@ impl MetaMachine {
             changed
         });
         if let Some(cluster) = self.roster.take_changed() {
-            self.show_cluster.send_replace(Arc::new(cluster));
+            self.cluster_tx.send_replace(Arc::new(cluster));
         }
     }
 }
 
-impl Machine for MetaMachine {
+impl StateMachine for MetaMachine {
     fn opened(&mut self, view: &dyn View) -> Result<(), MachineError> {
         self.switches = match view.get(Table::State, SWITCHES)? {
             Some(row) => codec::read_switches(decode(&row)?),
-            None => Switches::default(),
+            None => PauseRules::default(),
         };
-        self.roster = Roster::open(view, self.formats)?;
+        self.roster = ClusterState::open(view, self.formats)?;
         self.publish();
         Ok(())
     }
 
     fn apply(
         &mut self,
-        entry: &Committed,
+        entry: &CommittedEntry,
         changes: &mut dyn Changes,
-    ) -> Result<Vec<Answer>, MachineError> {
+    ) -> Result<Vec<CommandResult>, MachineError> {
         use proto::command::Kind;
         let read: proto::Entry = decode(&entry.payload)?;
         let mut answers = Vec::with_capacity(read.commands.len());
@@ -120,7 +121,8 @@ impl Machine for MetaMachine {
                     answers.push(self.switch(&change, changes));
                 }
                 Some(Kind::Cluster(change)) => {
-                    let at = members::At { index: entry.index, proposed_at: read.proposed_at };
+                    let at =
+                        members::EntryInfo { index: entry.index, proposed_at: read.proposed_at };
                     answers.push(self.roster.apply(at, change, changes)?);
                 }
                 Some(_) | None => {

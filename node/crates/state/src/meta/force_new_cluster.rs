@@ -2,7 +2,7 @@
 
 use convoy_base::id::{GroupId, NodeId};
 
-use super::model::{Change, Cluster, Placement, Standing};
+use super::model::{Change, Cluster, MemberLifecycle, Placement};
 
 /// The changes that place every group on this node, make it active, and remove the other members.
 /// The order matters: a node that was being removed can become active only once it holds all
@@ -13,8 +13,8 @@ pub fn without_others(me: NodeId, cluster: &Cluster) -> Vec<Change> {
     let placed = |group: &GroupId| [Change::place(*group, &here), Change::reached(*group, &here)];
     let placed = cluster.placement.keys().flat_map(placed);
     placed
-        .chain([Change::set_standing(me, Standing::Active)])
-        .chain(others().map(|node| Change::set_standing(node, Standing::Removing)))
+        .chain([Change::set_standing(me, MemberLifecycle::Active)])
+        .chain(others().map(|node| Change::set_standing(node, MemberLifecycle::Removing)))
         .chain(others().map(Change::forget))
         .collect()
 }

@@ -22,17 +22,17 @@ use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change::Kind;
 
-pub use self::ca_rotation::{OtherAuthority, trust_mark};
+pub use self::ca_rotation::{InactiveCa, trust_fingerprint};
 pub(crate) use self::codec::{BadRow, octets_of, standing};
-pub use self::operator_certs::{NoSerial, OperatorPass, Serial};
-pub use self::throttle::Said;
+pub use self::operator_certs::{InvalidSerial, OperatorCertRecord, Serial};
+pub use self::throttle::ThrottleProposal;
 pub(crate) use self::throttle::{read as read_word, restrain, row as word_row};
 use self::tls::{ReportState, StsPolicy};
 pub use self::topology::{ReplicationFactor, TOPOLOGY_LEVEL};
-use super::throttle::Restraints;
+use super::throttle::Throttles;
 
 /// The default replication factor. [`Cluster::replication_factor`] is the one in effect.
-pub const REPLICAS: usize = 3;
+pub const DEFAULT_REPLICAS: usize = 3;
 
 /// The cluster metadata as applied on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub struct Cluster {
     /// The node id of the next member. Smaller ids have been assigned and are never reused.
     pub next_node: u64,
     /// Unused join tokens, by their SHA-256 hash.
-    pub tokens: BTreeMap<[u8; 32], Token>,
+    pub tokens: BTreeMap<[u8; 32], JoinTokenInfo>,
     /// The target placement of each group. Groups without an entry are not moved.
     pub placement: BTreeMap<GroupId, Placement>,
     /// How many voters each group should have.
@@ -53,19 +53,19 @@ pub struct Cluster {
     pub configuration: Option<Configuration>,
     /// The versions of the shared configuration, oldest first and without their files; the last one
     /// is active.
-    pub history: Vec<VersionNote>,
+    pub history: Vec<ConfigVersionInfo>,
     /// Secrets for TLS session tickets, newest last.
     pub ticket_secrets: Vec<TicketSecret>,
     /// Hosts whose TLS is broken, by address and by whether certificates had to verify.
     pub broken_tls: BTreeMap<(SocketAddr, bool), BrokenHost>,
     /// Unexpired operator certificates, by serial number.
-    pub passes: BTreeMap<Serial, OperatorPass>,
+    pub passes: BTreeMap<Serial, OperatorCertRecord>,
     /// MTA-STS policies by domain.
     pub sts_policies: Arc<BTreeMap<String, StsPolicy>>,
     /// The state of each TLS report, by day (since 1970) and domain.
     pub tls_days: Arc<BTreeMap<(u32, String), ReportState>>,
     /// Back-off mode of queues, and source addresses that they must not use.
-    pub restraints: Arc<Restraints>,
+    pub restraints: Arc<Throttles>,
     /// The cluster format version: the newest format that may be proposed. Every member can read
     /// it.
     pub level: u32,
@@ -85,7 +85,7 @@ pub struct Identity {
     /// When the cluster was bootstrapped.
     pub founded_at: Timestamp,
     /// The next or previous CA, during a CA rotation.
-    pub other: Option<OtherAuthority>,
+    pub other: Option<InactiveCa>,
 }
 
 /// Never prints the key.
@@ -97,7 +97,7 @@ impl fmt::Debug for Identity {
 
 /// The lifecycle state of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Standing {
+pub enum MemberLifecycle {
     /// The member accepts mail, leads groups and delivers.
     #[default]
     Active,
@@ -115,7 +115,7 @@ pub struct Member {
     /// The member's host name.
     pub name: String,
     /// The member's lifecycle state.
-    pub standing: Standing,
+    pub standing: MemberLifecycle,
     /// The newest format version that the member can read.
     pub level: u32,
     /// The member's software version.
@@ -145,7 +145,7 @@ pub struct Member {
 
 /// A join token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Token {
+pub struct JoinTokenInfo {
     /// When the token expires.
     pub expires_at: Timestamp,
     /// The member that the joining node replaces.
@@ -180,7 +180,7 @@ pub struct Configuration {
 
 /// The metadata of a configuration version, without its files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VersionNote {
+pub struct ConfigVersionInfo {
     /// The version number, starting at 1.
     pub version: u64,
     /// When this version was pushed.
@@ -248,7 +248,7 @@ impl Cluster {
     #[must_use]
     pub fn may_forget(&self, node: NodeId) -> bool {
         let gone = |placement: &Placement| placement.reached && !placement.names(node);
-        self.members.get(&node).is_some_and(|member| member.standing == Standing::Removing)
+        self.members.get(&node).is_some_and(|member| member.standing == MemberLifecycle::Removing)
             && self.placement.values().all(gone)
     }
 
@@ -265,16 +265,19 @@ impl Cluster {
     /// member has not begun yet.
     pub fn replaced(&self) -> impl Iterator<Item = (NodeId, NodeId)> + '_ {
         let stays = |node: &NodeId| {
-            self.members.get(node).is_some_and(|member| member.standing != Standing::Removing)
+            self.members
+                .get(node)
+                .is_some_and(|member| member.standing != MemberLifecycle::Removing)
         };
-        let new = self.members.iter().filter(|(_, m)| m.standing != Standing::Removing);
+        let new = self.members.iter().filter(|(_, m)| m.standing != MemberLifecycle::Removing);
         new.filter_map(move |(id, member)| Some((member.replaces.filter(stays)?, *id)))
     }
 
     /// The members that have this source address, except those that are being removed.
     pub fn owners(&self, address: IpAddr) -> impl Iterator<Item = NodeId> + '_ {
         let owns = move |(_, member): &(&NodeId, &Member)| {
-            member.egress_addresses.contains(&address) && member.standing != Standing::Removing
+            member.egress_addresses.contains(&address)
+                && member.standing != MemberLifecycle::Removing
         };
         self.members.iter().filter(owns).map(|(id, _)| *id)
     }
@@ -286,7 +289,7 @@ pub struct Change(pub proto::ClusterChange);
 
 /// The outcome of a proposed change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Changed {
+pub enum ChangeOutcome {
     /// The change was applied.
     Done,
     /// The change was applied and produced a number, such as a new node id or configuration
@@ -298,7 +301,7 @@ pub enum Changed {
 
 /// The properties that a node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Description {
+pub struct NodeDescription {
     /// `HOST:PORT` of the node's cluster listener.
     pub address: String,
     /// The node's host name.
@@ -330,7 +333,7 @@ fn change(kind: Kind) -> Change {
 impl Change {
     /// Bootstraps the cluster with its first member. Refused if a cluster already exists.
     #[must_use]
-    pub fn found(identity: &Identity, node: NodeId, first: &Description) -> Self {
+    pub fn found(identity: &Identity, node: NodeId, first: &NodeDescription) -> Self {
         let member = Member {
             address: first.address.clone(),
             name: first.name.clone(),
@@ -382,7 +385,7 @@ impl Change {
     /// Updates the properties that a member reports about itself. Refused if the node is not a
     /// member or the address is empty.
     #[must_use]
-    pub fn describe(node: NodeId, description: &Description) -> Self {
+    pub fn describe(node: NodeId, description: &NodeDescription) -> Self {
         change(Kind::Describe(proto::cluster_change::Describe {
             node_id: node.0,
             address: description.address.clone(),
@@ -401,7 +404,7 @@ impl Change {
 
     /// Drains a member, makes it active again, or begins its removal.
     #[must_use]
-    pub fn set_standing(node: NodeId, standing: Standing) -> Self {
+    pub fn set_standing(node: NodeId, standing: MemberLifecycle) -> Self {
         let standing = i32::from(proto::Standing::from(standing));
         change(Kind::SetStanding(proto::cluster_change::SetStanding { node_id: node.0, standing }))
     }

@@ -4,7 +4,7 @@
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
 pub use convoy_proto::wildcard::matches;
 
-use crate::model::Switches;
+use crate::model::PauseRules;
 
 /// A pattern for queues, `domain/vmta`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub struct QueuePattern {
 pub struct InvalidPattern(pub String);
 
 /// The maximum length of a pattern in bytes. No mail domain or virtual MTA name is longer.
-const LONGEST: usize = 512;
+const MAX_PATTERN_BYTES: usize = 512;
 
 impl QueuePattern {
     /// Parses a pattern. The virtual MTA defaults to `{default}`.
@@ -31,7 +31,11 @@ impl QueuePattern {
     pub fn parse(text: &str) -> Result<Self, InvalidPattern> {
         let (domain, vmta) = text.split_once('/').unwrap_or((text, DEFAULT_VMTA));
         let strange = |c: char| c.is_whitespace() || c.is_control();
-        if domain.is_empty() || vmta.is_empty() || text.len() > LONGEST || text.contains(strange) {
+        if domain.is_empty()
+            || vmta.is_empty()
+            || text.len() > MAX_PATTERN_BYTES
+            || text.contains(strange)
+        {
             return Err(InvalidPattern(
                 text.chars().take(80).filter(|c| !c.is_control()).collect(),
             ));
@@ -103,15 +107,15 @@ fn overlap(a: &[u8], b: &[u8]) -> bool {
 
 /// The pause rules in parsed form, for checking many queues.
 #[derive(Debug)]
-pub struct Held {
+pub struct PauseMatcher {
     paused: Vec<QueuePattern>,
     jobs: Vec<String>,
 }
 
-impl Held {
+impl PauseMatcher {
     /// Parses the pause rules. An invalid pattern is ignored, though none is ever stored.
     #[must_use]
-    pub fn new(switches: &Switches) -> Self {
+    pub fn new(switches: &PauseRules) -> Self {
         let read = |list: &[String]| list.iter().flat_map(|p| QueuePattern::parse(p)).collect();
         Self { paused: read(&switches.paused_queues), jobs: switches.paused_jobs.clone() }
     }
@@ -196,7 +200,7 @@ mod tests {
 
     #[test]
     fn paused_queues_are_found_by_pattern() {
-        let held = Held::new(&Switches {
+        let held = PauseMatcher::new(&PauseRules {
             paused_queues: list(&["yahoo.com/*"]),
             paused_jobs: list(&["job1"]),
         });

@@ -14,16 +14,16 @@ use convoy_base::id::QueueName;
 use super::queue_pattern::QueuePattern;
 
 /// The maximum number of settings for individual queues.
-pub const MOST_QUEUES: usize = 20_000;
+pub const MAX_QUEUE_SETTINGS: usize = 20_000;
 /// The maximum number of settings for patterns. It is lower, because they are searched for every
 /// queue.
-pub const MOST_PATTERNS: usize = 1000;
+pub const MAX_PATTERN_SETTINGS: usize = 1000;
 /// How long a setting that lifts a restriction is kept, so that operators can see the reason.
-const REMEMBERED: Duration = Duration::from_secs(3600);
+const LIFTED_RETENTION: Duration = Duration::from_secs(3600);
 
 /// When a restriction expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum ThrottleExpiry {
     /// After the duration configured for the queue.
     Configured,
     /// It does not expire.
@@ -35,14 +35,14 @@ pub enum End {
 /// The target of a throttle setting: the back-off mode of some queues, or their use of one source
 /// address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Subject {
+pub struct ThrottleTarget {
     /// The source address to disable; `None` for back-off mode.
     pub source: Option<IpAddr>,
     /// `domain/vmta` in lower case, with `*` for a pattern.
     pub queues: String,
 }
 
-impl Subject {
+impl ThrottleTarget {
     /// The target for one queue: its back-off mode, or one of its source addresses.
     #[must_use]
     pub fn of(queue: &QueueName, source: Option<IpAddr>) -> Self {
@@ -56,28 +56,28 @@ impl Subject {
 
 /// A throttle setting, which imposes or lifts a restriction on its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Word {
+pub struct ThrottleSetting {
     /// True if the setting imposes the restriction, false if it lifts it.
     pub holds: bool,
     /// When the setting was made.
     pub since: Timestamp,
     /// When the restriction expires, unless a later setting overrides it.
-    pub end: End,
+    pub end: ThrottleExpiry,
     /// A human-readable reason.
     pub reason: String,
     /// The setting's position in the log; later settings have higher indexes.
     pub index: u64,
 }
 
-impl Word {
+impl ThrottleSetting {
     /// When the restriction expires. `configured` is the duration configured for the queue, or
     /// `None` for no expiry.
     #[must_use]
     pub fn ends(&self, configured: Option<Duration>) -> Option<Timestamp> {
         match self.end {
-            End::Configured => configured.map(|time| self.since + time),
-            End::Never => None,
-            End::At(at) => Some(at),
+            ThrottleExpiry::Configured => configured.map(|time| self.since + time),
+            ThrottleExpiry::Never => None,
+            ThrottleExpiry::At(at) => Some(at),
         }
     }
 
@@ -90,7 +90,7 @@ impl Word {
 
 /// Why a throttle setting was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unsaid {
+pub enum ThrottleRejection {
     /// A concurrent change to the same queue was applied first.
     Late,
     /// The limit on the number of settings is reached, or the pattern is invalid.
@@ -99,21 +99,21 @@ pub enum Unsaid {
 
 /// All current throttle settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Restraints {
-    queues: BTreeMap<Subject, Word>,
-    patterns: BTreeMap<Subject, (QueuePattern, Word)>,
+pub struct Throttles {
+    queues: BTreeMap<ThrottleTarget, ThrottleSetting>,
+    patterns: BTreeMap<ThrottleTarget, (QueuePattern, ThrottleSetting)>,
 }
 
-impl Restraints {
+impl Throttles {
     /// The latest setting that matches a queue, for its back-off mode or for one of its source
     /// addresses.
     #[must_use]
-    pub fn last_word(&self, queue: &QueueName, source: Option<IpAddr>) -> Option<&Word> {
+    pub fn last_word(&self, queue: &QueueName, source: Option<IpAddr>) -> Option<&ThrottleSetting> {
         if self.queues.is_empty() && self.patterns.is_empty() {
             return None;
         }
-        let of_patterns = self.about(source).filter(|(pattern, _)| pattern.matches(queue));
-        let own = self.queues.get(&Subject::of(queue, source));
+        let of_patterns = self.patterns_for(source).filter(|(pattern, _)| pattern.matches(queue));
+        let own = self.queues.get(&ThrottleTarget::of(queue, source));
         own.into_iter().chain(of_patterns.map(|(_, word)| word)).max_by_key(|word| word.index)
     }
 
@@ -126,25 +126,28 @@ impl Restraints {
     }
 
     /// The pattern settings for this source address, or for back-off mode if it is `None`.
-    fn about(&self, source: Option<IpAddr>) -> impl Iterator<Item = &(QueuePattern, Word)> {
-        let from = Subject { source, queues: String::new() };
-        let same = move |(subject, _): &(&Subject, _)| subject.source == source;
+    fn patterns_for(
+        &self,
+        source: Option<IpAddr>,
+    ) -> impl Iterator<Item = &(QueuePattern, ThrottleSetting)> {
+        let from = ThrottleTarget { source, queues: String::new() };
+        let same = move |(subject, _): &(&ThrottleTarget, _)| subject.source == source;
         self.patterns.range(from..).take_while(same).map(|(_, word)| word)
     }
 
     /// All settings, starting with those for individual queues.
-    pub fn all(&self) -> impl Iterator<Item = (&Subject, &Word)> {
+    pub fn all(&self) -> impl Iterator<Item = (&ThrottleTarget, &ThrottleSetting)> {
         self.queues.iter().chain(self.patterns.iter().map(|(subject, (_, word))| (subject, word)))
     }
 
     /// The setting for exactly this target, without pattern matching.
     #[must_use]
-    pub fn get(&self, subject: &Subject) -> Option<&Word> {
+    pub fn get(&self, subject: &ThrottleTarget) -> Option<&ThrottleSetting> {
         self.queues.get(subject).or_else(|| self.patterns.get(subject).map(|(_, word)| word))
     }
 
     /// Inserts a setting without checking limits or conflicts, as when it is loaded from a row.
-    pub(crate) fn insert(&mut self, subject: Subject, word: Word) {
+    pub(crate) fn insert(&mut self, subject: ThrottleTarget, word: ThrottleSetting) {
         match QueuePattern::parse(&subject.queues) {
             Ok(pattern) if subject.is_open() => {
                 self.patterns.insert(subject, (pattern, word));
@@ -161,32 +164,35 @@ impl Restraints {
     /// # Errors
     ///
     /// Fails if the setting is rejected, in which case nothing has changed.
-    pub fn say(
+    pub fn apply(
         &mut self,
-        subject: Subject,
-        word: Word,
+        subject: ThrottleTarget,
+        word: ThrottleSetting,
         instead_of: Option<u64>,
-    ) -> Result<Vec<Subject>, Unsaid> {
-        let pattern = QueuePattern::parse(&subject.queues).map_err(|_| Unsaid::NoPlace)?;
+    ) -> Result<Vec<ThrottleTarget>, ThrottleRejection> {
+        let pattern =
+            QueuePattern::parse(&subject.queues).map_err(|_| ThrottleRejection::NoPlace)?;
         let Ok(name) = subject.queues.parse::<QueueName>();
         if let Some(expected) = instead_of {
             let last = self.last_word(&name, subject.source);
             // An identical setting is a retry after a lost reply.
-            let said = |last: &&Word| Word { index: word.index, ..(*last).clone() } == word;
+            let said = |last: &&ThrottleSetting| {
+                ThrottleSetting { index: word.index, ..(*last).clone() } == word
+            };
             if last.filter(said).is_some() {
                 return Ok(Vec::new());
             }
             if last.map_or(0, |last| last.index) != expected {
-                return Err(Unsaid::Late);
+                return Err(ThrottleRejection::Late);
             }
         }
         let full = if subject.is_open() {
-            self.patterns.len() >= MOST_PATTERNS && !self.patterns.contains_key(&subject)
+            self.patterns.len() >= MAX_PATTERN_SETTINGS && !self.patterns.contains_key(&subject)
         } else {
-            self.queues.len() >= MOST_QUEUES && !self.queues.contains_key(&subject)
+            self.queues.len() >= MAX_QUEUE_SETTINGS && !self.queues.contains_key(&subject)
         };
         if full && word.holds {
-            return Err(Unsaid::NoPlace);
+            return Err(ThrottleRejection::NoPlace);
         }
         let mut gone = self.forget(&subject, &pattern);
         gone.extend(self.forget_old(word.since));
@@ -198,11 +204,11 @@ impl Restraints {
     }
 
     /// Removes the settings that a new setting for `pattern` overrides completely.
-    fn forget(&mut self, subject: &Subject, pattern: &QueuePattern) -> Vec<Subject> {
+    fn forget(&mut self, subject: &ThrottleTarget, pattern: &QueuePattern) -> Vec<ThrottleTarget> {
         if !subject.is_open() {
             return Vec::new();
         }
-        let covered = |other: &Subject| {
+        let covered = |other: &ThrottleTarget| {
             other.source == subject.source
                 && QueuePattern::parse(&other.queues).is_ok_and(|other| pattern.covers(&other))
         };
@@ -211,7 +217,7 @@ impl Restraints {
 
     /// Removes old settings that lift a restriction and are not needed as an exception to a
     /// pattern.
-    fn forget_old(&mut self, now: Timestamp) -> Vec<Subject> {
+    fn forget_old(&mut self, now: Timestamp) -> Vec<ThrottleTarget> {
         let held: Vec<(Option<IpAddr>, QueuePattern)> = self
             .patterns
             .iter()
@@ -223,13 +229,16 @@ impl Restraints {
                 held.iter().any(|(source, held)| *source == subject.source && held.touches(pattern))
             };
             !word.holds
-                && word.since + REMEMBERED <= now
+                && word.since + LIFTED_RETENTION <= now
                 && !QueuePattern::parse(&subject.queues).is_ok_and(|pattern| needed(&pattern))
         })
     }
 
-    fn drop_where(&mut self, gone: impl Fn(&Subject, &Word) -> bool) -> Vec<Subject> {
-        let mut dropped: Vec<Subject> = self
+    fn drop_where(
+        &mut self,
+        gone: impl Fn(&ThrottleTarget, &ThrottleSetting) -> bool,
+    ) -> Vec<ThrottleTarget> {
+        let mut dropped: Vec<ThrottleTarget> = self
             .all()
             .filter(|(subject, word)| gone(subject, word))
             .map(|(s, _)| s.clone())

@@ -23,13 +23,13 @@ const PAGE: usize = 512;
 /// The size limit of one page, in bytes.
 const PAGE_BYTES: usize = 4 << 20;
 /// The maximum number of findings that are listed; further ones are only counted.
-const FINDINGS: usize = 200;
+const MAX_FINDINGS: usize = 200;
 
-type Result<T> = std::result::Result<T, Stop>;
+type Result<T> = std::result::Result<T, AuditAbort>;
 
 /// Why an audit ended without a result.
 #[derive(Debug, thiserror::Error)]
-pub enum Stop {
+pub enum AuditAbort {
     /// A row cannot be read.
     #[error(transparent)]
     Machine(#[from] MachineError),
@@ -38,7 +38,7 @@ pub enum Stop {
     Expired,
 }
 
-impl From<codec::Unreadable> for Stop {
+impl From<codec::Unreadable> for AuditAbort {
     fn from(error: codec::Unreadable) -> Self {
         Self::Machine(error.into())
     }
@@ -46,7 +46,7 @@ impl From<codec::Unreadable> for Stop {
 
 /// The totals of a partition, taken either from its counters or from its rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct AuditFigures {
+pub struct AuditTotals {
     /// Recipients accepted.
     pub accepted: u64,
     /// Recipients delivered.
@@ -79,15 +79,15 @@ pub struct AuditFigures {
 
 /// The result of auditing one replica of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Audited {
+pub struct PartitionAudit {
     /// The partition.
     pub group: GroupId,
     /// The index of the last log entry applied to the audited state.
     pub applied: u64,
     /// The totals according to the replicated counters.
-    pub counted: AuditFigures,
+    pub counted: AuditTotals,
     /// The totals obtained by counting rows.
-    pub found: AuditFigures,
+    pub found: AuditTotals,
     /// Descriptions of the inconsistencies found.
     pub findings: Vec<String>,
     /// The number of further findings that are not listed.
@@ -103,7 +103,7 @@ pub(crate) type BodySize<'a> =
     &'a dyn Fn(BodyPart) -> std::result::Result<Option<u64>, MachineError>;
 
 /// The input of an audit.
-pub struct Source<'a> {
+pub struct AuditSource<'a> {
     pub group: GroupId,
     pub applied: u64,
     pub view: &'a dyn View,
@@ -114,8 +114,8 @@ pub struct Source<'a> {
 }
 
 /// Audits the whole state of a partition.
-pub fn audit(source: &Source<'_>) -> Result<Audited> {
-    let mut work = Work { source, found: AuditFigures::default(), findings: vec![], more: 0 };
+pub fn audit(source: &AuditSource<'_>) -> Result<PartitionAudit> {
+    let mut work = AuditRun { source, found: AuditTotals::default(), findings: vec![], more: 0 };
     let mut digest = Sha256::new();
     let counters: proto::Counters = match source.view.get(Table::State, keys::COUNTERS)? {
         Some(row) => decode(&row)?,
@@ -129,9 +129,9 @@ pub fn audit(source: &Source<'_>) -> Result<Audited> {
     for table in [Table::State, Table::Token] {
         work.each(table, &mut digest, |_, _| Ok(()))?;
     }
-    let counted = figures(&counters);
+    let counted = totals_from_counters(&counters);
     work.compare(&counters, &counted);
-    Ok(Audited {
+    Ok(PartitionAudit {
         group: source.group,
         applied: source.applied,
         counted,
@@ -144,11 +144,11 @@ pub fn audit(source: &Source<'_>) -> Result<Audited> {
 }
 
 fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M> {
-    M::decode(bytes).map_err(|e| Stop::Machine(MachineError::Inconsistent(e.to_string())))
+    M::decode(bytes).map_err(|e| AuditAbort::Machine(MachineError::Inconsistent(e.to_string())))
 }
 
-const fn figures(c: &proto::Counters) -> AuditFigures {
-    AuditFigures {
+const fn totals_from_counters(c: &proto::Counters) -> AuditTotals {
+    AuditTotals {
         accepted: c.accepted_recipients,
         delivered: c.delivered,
         bounced: c.bounced,
@@ -173,12 +173,12 @@ fn acknowledged(view: &dyn View) -> Result<OutboxPosition> {
 
 /// An order-independent hash of a set of keys.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Sum {
+struct KeySetDigest {
     count: u64,
     hash: u64,
 }
 
-impl Sum {
+impl KeySetDigest {
     fn add(&mut self, key: &[u8]) {
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);
@@ -187,16 +187,16 @@ impl Sum {
     }
 }
 
-struct Work<'a> {
-    source: &'a Source<'a>,
-    found: AuditFigures,
+struct AuditRun<'a> {
+    source: &'a AuditSource<'a>,
+    found: AuditTotals,
     findings: Vec<String>,
     more: u64,
 }
 
-impl Work<'_> {
+impl AuditRun<'_> {
     fn finding(&mut self, text: String) {
-        if self.findings.len() < FINDINGS {
+        if self.findings.len() < MAX_FINDINGS {
             self.findings.push(text);
         } else {
             self.more += 1;
@@ -214,7 +214,7 @@ impl Work<'_> {
         let (mut from, end) = (Vec::new(), [u8::MAX; 1024]);
         loop {
             if (self.source.expired)() {
-                return Err(Stop::Expired);
+                return Err(AuditAbort::Expired);
             }
             let page = self.source.view.page(table, &from, &end, PAGE, PAGE_BYTES)?;
             for row in &page {
@@ -275,8 +275,8 @@ impl Work<'_> {
     }
 
     /// Counts the open recipients and returns a digest of the keys that the due index must contain.
-    fn recipients(&mut self, digest: &mut Sha256) -> Result<Sum> {
-        let mut expected = Sum::default();
+    fn recipients(&mut self, digest: &mut Sha256) -> Result<KeySetDigest> {
+        let mut expected = KeySetDigest::default();
         let (mut seen, mut exists) = (None, false);
         self.each(Table::Recipient, digest, |work, row| {
             let (at, number) = work.key_of_recipient(row)?;
@@ -303,23 +303,23 @@ impl Work<'_> {
     fn key_of_recipient(&self, row: &Row) -> Result<(Locator, u16)> {
         let key = keys::read_recipient(self.source.group, &row.key);
         key.ok_or_else(|| {
-            Stop::Machine(MachineError::Inconsistent("malformed recipient key".into()))
+            AuditAbort::Machine(MachineError::Inconsistent("malformed recipient key".into()))
         })
     }
 
-    fn due(&mut self, expected: Sum, digest: &mut Sha256) -> Result<()> {
-        let mut waiting = Sum::default();
+    fn due(&mut self, expected: KeySetDigest, digest: &mut Sha256) -> Result<()> {
+        let mut waiting = KeySetDigest::default();
         self.each(Table::Due, digest, |_, row| {
             waiting.add(&row.key);
             Ok(())
         })?;
         self.found.due = waiting.count;
-        if waiting == expected { Ok(()) } else { self.name_wrong_dues() }
+        if waiting == expected { Ok(()) } else { self.report_due_mismatches() }
     }
 
     /// Called when the digests differ: checks each recipient and each due index entry to report the
     /// exact mismatches.
-    fn name_wrong_dues(&mut self) -> Result<()> {
+    fn report_due_mismatches(&mut self) -> Result<()> {
         // These rows are already included in the checksum.
         let mut ignored = Sha256::new();
         self.each(Table::Recipient, &mut ignored, |work, row| {
@@ -362,7 +362,7 @@ impl Work<'_> {
         })
     }
 
-    fn compare(&mut self, counters: &proto::Counters, counted: &AuditFigures) {
+    fn compare(&mut self, counters: &proto::Counters, counted: &AuditTotals) {
         let c = counted;
         let ended = c.delivered + c.bounced + c.deleted;
         if c.accepted != ended + c.queued_recipients {

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use crate::codec;
 use crate::command::ENTRY_COMMANDS;
 use crate::machine::{MachineError, Table, View};
-use crate::model::{Arrivals, Due, QueueFigures, Wake};
+use crate::model::{Arrivals, Due, QueueStats, Wake};
 
 /// The number of recipient rows read per page when the index is rebuilt.
 const PAGE: usize = 4096;
@@ -42,19 +42,19 @@ pub(crate) enum Effect {
 
 /// The statistics of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Figures {
-    pub queues: HashMap<QueueName, QueueFigures>,
-    pub jobs: HashMap<String, QueueFigures>,
+pub(crate) struct GroupStats {
+    pub queues: HashMap<QueueName, QueueStats>,
+    pub jobs: HashMap<String, QueueStats>,
 }
 
 /// A pending wake-up for a queue.
-struct Reason {
+struct PendingWake {
     due: Timestamp,
     is_new: bool,
     arrivals: Option<Arrivals>,
 }
 
-impl Reason {
+impl PendingWake {
     /// Creates an empty wake-up for this term.
     const fn new(term: u64) -> Self {
         let arrivals = Some(Arrivals { term, rows: Vec::new() });
@@ -75,11 +75,11 @@ impl Reason {
 
 #[derive(Default)]
 struct Inner {
-    groups: BTreeMap<GroupId, Figures>,
+    groups: BTreeMap<GroupId, GroupStats>,
     led: BTreeMap<GroupId, u64>,
     /// Groups that this node leads but is about to transfer. No new work is taken from them.
     retired: BTreeMap<GroupId, u64>,
-    wakes: HashMap<(GroupId, QueueName), Reason>,
+    wakes: HashMap<(GroupId, QueueName), PendingWake>,
 }
 
 /// The statistics and leadership state of all groups on this node.
@@ -95,7 +95,7 @@ pub struct Index {
 impl Index {
     /// Rebuilds a group's statistics from its rows.
     pub(crate) fn rebuild(&self, group: GroupId, view: &dyn View) -> Result<(), MachineError> {
-        let mut count = Count::default();
+        let mut count = StatsBuilder::default();
         let mut from = Vec::new();
         // Recipient keys are twelve bytes long, so this sorts after all of them.
         let end = [u8::MAX; 13];
@@ -141,7 +141,7 @@ impl Index {
                 {
                     woken = true;
                     let reason = wakes.entry((group, queue));
-                    reason.or_insert_with(|| Reason::new(term)).add(due, arrival);
+                    reason.or_insert_with(|| PendingWake::new(term)).add(due, arrival);
                 }
             }
         }
@@ -218,7 +218,7 @@ impl Index {
             let wakes = std::mem::take(&mut self.inner.lock().wakes);
             if !wakes.is_empty() {
                 let wake = |((group, queue), reason)| {
-                    let Reason { due, is_new, arrivals } = reason;
+                    let PendingWake { due, is_new, arrivals } = reason;
                     Wake { group, queue, due, is_new, arrivals }
                 };
                 return wakes.into_iter().map(wake).collect();
@@ -240,24 +240,24 @@ impl Index {
     }
 
     /// Statistics per queue, summed over the groups that this node leads and sorted by name.
-    pub fn queues(&self) -> Vec<(QueueName, QueueFigures)> {
+    pub fn queues(&self) -> Vec<(QueueName, QueueStats)> {
         self.sum(|figures| &figures.queues)
     }
 
     /// Statistics per job, summed over the groups that this node leads and sorted by name.
-    pub fn jobs(&self) -> Vec<(String, QueueFigures)> {
+    pub fn jobs(&self) -> Vec<(String, QueueStats)> {
         self.sum(|figures| &figures.jobs)
     }
 
     fn sum<K: Ord + Clone>(
         &self,
-        of: impl Fn(&Figures) -> &HashMap<K, QueueFigures>,
-    ) -> Vec<(K, QueueFigures)> {
-        let copy = |figures: &Figures| {
+        of: impl Fn(&GroupStats) -> &HashMap<K, QueueStats>,
+    ) -> Vec<(K, QueueStats)> {
+        let copy = |figures: &GroupStats| {
             let parts = of(figures).iter();
             parts.map(|(key, part)| (key.clone(), *part)).collect::<Vec<_>>()
         };
-        let mut sums: BTreeMap<K, QueueFigures> = BTreeMap::new();
+        let mut sums: BTreeMap<K, QueueStats> = BTreeMap::new();
         for (group, _) in self.led() {
             // The lock blocks the recording of applied entries, so hold it for one group at a time.
             let parts = self.inner.lock().groups.get(&group).map(copy).unwrap_or_default();
@@ -281,7 +281,7 @@ impl Index {
     }
 
     #[cfg(test)]
-    pub(crate) fn figures(&self, group: GroupId) -> Figures {
+    pub(crate) fn figures(&self, group: GroupId) -> GroupStats {
         self.inner.lock().groups.get(&group).cloned().unwrap_or_default()
     }
 }
@@ -294,7 +294,7 @@ impl Inner {
             let due = figures.next_due.unwrap_or_default();
             let reason = self.wakes.entry((group, queue.clone()));
             // No individual recipients are listed, so the term does not matter.
-            reason.or_insert_with(|| Reason::new(0)).add(due, None);
+            reason.or_insert_with(|| PendingWake::new(0)).add(due, None);
         }
     }
 }
@@ -309,12 +309,12 @@ fn earlier(a: Option<Timestamp>, b: Option<Timestamp>) -> Option<Timestamp> {
 
 /// Accumulates statistics during a rebuild. Names stay encoded, so that each is decoded only once.
 #[derive(Default)]
-struct Count {
-    queues: HashMap<Bytes, QueueFigures>,
-    jobs: HashMap<Bytes, QueueFigures>,
+struct StatsBuilder {
+    queues: HashMap<Bytes, QueueStats>,
+    jobs: HashMap<Bytes, QueueStats>,
 }
 
-impl Count {
+impl StatsBuilder {
     fn add(&mut self, row: &[u8]) -> Result<(), MachineError> {
         let row = proto::RecipientFigures::decode(row).map_err(unreadable)?;
         let due = (!row.held).then_some(Timestamp(row.due));
@@ -325,7 +325,7 @@ impl Count {
         Ok(())
     }
 
-    fn figures(self) -> Result<Figures, MachineError> {
+    fn figures(self) -> Result<GroupStats, MachineError> {
         let queue = |(name, figures): (Bytes, _)| {
             let name = proto::QueueName::decode(name).map_err(unreadable)?;
             Ok((codec::read_queue_name(Some(name))?, figures))
@@ -334,7 +334,7 @@ impl Count {
             let name = std::str::from_utf8(&name).map_err(unreadable)?;
             Ok((name.to_owned(), figures))
         };
-        Ok(Figures {
+        Ok(GroupStats {
             queues: self.queues.into_iter().map(queue).collect::<Result<_, MachineError>>()?,
             jobs: self.jobs.into_iter().map(job).collect::<Result<_, MachineError>>()?,
         })
@@ -345,7 +345,7 @@ fn unreadable(error: impl std::fmt::Display) -> MachineError {
     MachineError::Inconsistent(format!("malformed recipient row: {error}"))
 }
 
-impl Figures {
+impl GroupStats {
     /// Applies one effect; returns the queue and due time if it creates new work.
     fn add(&mut self, effect: Effect) -> Result<Option<(QueueName, Timestamp)>, MachineError> {
         match effect {
@@ -376,7 +376,7 @@ impl Figures {
 }
 
 fn open<K: std::hash::Hash + Eq>(
-    all: &mut HashMap<K, QueueFigures>,
+    all: &mut HashMap<K, QueueStats>,
     key: K,
     bytes: u64,
     due: Option<Timestamp>,
@@ -388,11 +388,11 @@ fn open<K: std::hash::Hash + Eq>(
 }
 
 fn close<K: std::hash::Hash + Eq + std::fmt::Debug>(
-    all: &mut HashMap<K, QueueFigures>,
+    all: &mut HashMap<K, QueueStats>,
     key: K,
     bytes: u64,
 ) -> Result<(), MachineError> {
-    let counted = |figures: &QueueFigures| figures.recipients > 0 && figures.bytes >= bytes;
+    let counted = |figures: &QueueStats| figures.recipients > 0 && figures.bytes >= bytes;
     let Some(figures) = all.get_mut(&key).filter(|figures| counted(figures)) else {
         return Err(MachineError::Inconsistent(format!(
             "the statistics of {key:?} would become negative"

@@ -21,7 +21,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 
 use crate::machine::BodyPart;
-use crate::model::{Due, OutboxPosition, Start};
+use crate::model::{Due, DueCursor, OutboxPosition};
 
 pub const COUNTERS: &[u8] = b"c";
 pub const ACKNOWLEDGED: &[u8] = b"a";
@@ -34,10 +34,10 @@ const TOKEN_BY_TIME: u8 = b't';
 const OPEN_BY_ID: u8 = b'm';
 
 /// The size of a message's position (log index and slot) in a key.
-const PLACE: usize = 10;
+const POSITION_BYTES: usize = 10;
 
-fn place(index: u64, slot: u16) -> [u8; PLACE] {
-    let mut key = [0; PLACE];
+fn place(index: u64, slot: u16) -> [u8; POSITION_BYTES] {
+    let mut key = [0; POSITION_BYTES];
     key[..8].copy_from_slice(&index.to_be_bytes());
     key[8..].copy_from_slice(&slot.to_be_bytes());
     key
@@ -45,7 +45,7 @@ fn place(index: u64, slot: u16) -> [u8; PLACE] {
 
 fn read_place(key: &[u8]) -> Option<(u64, u16)> {
     let index = key.get(..8)?.try_into().ok()?;
-    let slot = key.get(8..PLACE)?.try_into().ok()?;
+    let slot = key.get(8..POSITION_BYTES)?.try_into().ok()?;
     Some((u64::from_be_bytes(index), u16::from_be_bytes(slot)))
 }
 
@@ -72,7 +72,7 @@ pub fn message_after(at: Locator) -> Vec<u8> {
 /// Decodes a key of the Message table; `None` if it is the key of a count.
 pub fn read_message(group: GroupId, key: &[u8]) -> Option<Locator> {
     let (index, slot) = read_place(key)?;
-    (key.get(PLACE) == Some(&0)).then_some(Locator { group, index, slot })
+    (key.get(POSITION_BYTES) == Some(&0)).then_some(Locator { group, index, slot })
 }
 
 /// The key of an open recipient.
@@ -100,7 +100,7 @@ pub fn recipients(at: Locator) -> (Vec<u8>, Vec<u8>) {
 /// Decodes a recipient key into the message and the recipient number.
 pub fn read_recipient(group: GroupId, key: &[u8]) -> Option<(Locator, u16)> {
     let (index, slot) = read_place(key)?;
-    let number = u16::from_be_bytes(key.get(PLACE..PLACE + 2)?.try_into().ok()?);
+    let number = u16::from_be_bytes(key.get(POSITION_BYTES..POSITION_BYTES + 2)?.try_into().ok()?);
     Some((Locator { group, index, slot }, number))
 }
 
@@ -132,7 +132,7 @@ pub fn due_from(queue: &QueueName, at: Timestamp) -> Vec<u8> {
 }
 
 /// The first due index key to read for a queue, optionally starting at a given message.
-pub fn due_start(queue: &QueueName, from: Start) -> Vec<u8> {
+pub fn due_start(queue: &QueueName, from: DueCursor) -> Vec<u8> {
     let mut key = due_from(queue, from.at);
     if let Some(first) = from.message {
         key.extend_from_slice(&place(first.index, first.slot));
@@ -143,14 +143,14 @@ pub fn due_start(queue: &QueueName, from: Start) -> Vec<u8> {
 /// The first key after all recipients of a queue.
 pub fn due_end(queue: &QueueName) -> Vec<u8> {
     let mut key = due_from(queue, Timestamp(u64::MAX));
-    key.extend_from_slice(&[u8::MAX; PLACE + 2]);
+    key.extend_from_slice(&[u8::MAX; POSITION_BYTES + 2]);
     key.push(0);
     key
 }
 
 /// Decodes a key of the due index.
 pub fn read_due(group: GroupId, key: &[u8]) -> Option<Due> {
-    let tail = key.len().checked_sub(8 + PLACE + 2)?;
+    let tail = key.len().checked_sub(8 + POSITION_BYTES + 2)?;
     let at = u64::from_be_bytes(key.get(tail..tail + 8)?.try_into().ok()?);
     let (locator, recipient) = read_recipient(group, key.get(tail + 8..)?)?;
     Some(Due { at: Timestamp(at), locator, recipient })
@@ -270,7 +270,7 @@ mod tests {
             Due { at: Timestamp(u64::MAX), locator: at(u64::MAX, u16::MAX), recipient: u16::MAX };
         assert!(due(&queue, &last) < due_end(&queue));
         let row = |slot, recipient| Due { at: Timestamp(7), locator: at(1, slot), recipient };
-        let from = due_start(&queue, Start::from(&row(2, 9)));
+        let from = due_start(&queue, DueCursor::from(&row(2, 9)));
         assert!(due(&queue, &row(1, u16::MAX)) < from && from < due(&queue, &row(2, 0)));
     }
 }

@@ -15,7 +15,7 @@ use convoy_proto::storage as proto;
 use parking_lot::Mutex;
 
 use crate::codec::{self, Unreadable};
-use crate::model::{Stored, Waiting};
+use crate::model::{OpenRecipient, Stored};
 
 /// The capacity of the cache in bytes, as counted by `size`.
 const BYTES_MAX: usize = 32 << 20;
@@ -25,7 +25,7 @@ const AGE_MAX: Duration = Duration::from_secs(10);
 
 /// A cached message, none of whose recipients has been attempted yet.
 #[derive(Debug)]
-pub(crate) struct Message {
+pub(crate) struct CachedMessage {
     /// The encoded envelope, as in the store.
     pub(crate) envelope: Bytes,
     /// The due time of all recipients.
@@ -33,7 +33,7 @@ pub(crate) struct Message {
     pub(crate) body: Bytes,
 }
 
-impl Message {
+impl CachedMessage {
     /// The approximate memory used by the message.
     fn size(&self) -> usize {
         const OVERHEAD: usize = 512;
@@ -43,7 +43,7 @@ impl Message {
     /// Decodes the message into the form in which delivery would load it from the store.
     fn read(self, locator: Locator) -> Result<(Stored, Bytes), Unreadable> {
         let envelope = codec::read_envelope(&self.envelope)?;
-        let waiting = |(recipient, _)| Waiting {
+        let waiting = |(recipient, _)| OpenRecipient {
             recipient,
             due: self.due,
             attempts: 0,
@@ -59,52 +59,52 @@ impl Message {
 
 /// The effect of an applied entry on the cache.
 #[derive(Debug)]
-pub(crate) enum News {
+pub(crate) enum CacheUpdate {
     /// A message was stored.
-    Stored(Locator, Message),
+    Stored(Locator, CachedMessage),
     /// A recipient of this message changed.
     Changed(Locator),
 }
 
 /// The message cache for all partitions that this node leads.
 #[derive(Debug, Default)]
-pub struct Fresh {
-    kept: Mutex<Kept>,
+pub struct RecentCache {
+    kept: Mutex<CacheEntries>,
     /// Large bodies whose chunks are stored and whose messages are about to be stored.
-    lent: Mutex<HashMap<Piece, Bytes>>,
+    lent: Mutex<HashMap<ChunkKey, Bytes>>,
 }
 
 /// Identifies the first chunk of a large body: group, log index and part number.
-type Piece = (GroupId, u64, u32);
+type ChunkKey = (GroupId, u64, u32);
 
 /// A guard that keeps a large body available to the cache until it is dropped.
 #[derive(Debug)]
-pub struct Lent<'a> {
-    fresh: &'a Fresh,
-    first: Piece,
+pub struct LentBody<'a> {
+    fresh: &'a RecentCache,
+    first: ChunkKey,
 }
 
-impl Drop for Lent<'_> {
+impl Drop for LentBody<'_> {
     fn drop(&mut self) {
         self.fresh.lent.lock().remove(&self.first);
     }
 }
 
 #[derive(Debug, Default)]
-struct Kept {
-    messages: HashMap<Locator, Message>,
+struct CacheEntries {
+    messages: HashMap<Locator, CachedMessage>,
     /// The messages in insertion order, including some that have since been removed.
     order: VecDeque<(Instant, Locator)>,
     bytes: usize,
 }
 
-impl Fresh {
+impl RecentCache {
     /// Makes a body whose chunks are stored available to the cache, so that it need not be
     /// reassembled from the store.
-    pub fn lend(&self, group: GroupId, first: &proto::BodyRef, body: Bytes) -> Lent<'_> {
+    pub fn lend(&self, group: GroupId, first: &proto::BodyRef, body: Bytes) -> LentBody<'_> {
         let first = (group, first.index, first.part);
         self.lent.lock().insert(first, body);
-        Lent { fresh: self, first }
+        LentBody { fresh: self, first }
     }
 
     /// Returns the body that starts with this chunk, if it is currently lent to the cache.
@@ -114,14 +114,14 @@ impl Fresh {
 
     /// Applies cache updates in order. New messages are cached only if this node leads the group
     /// (`led`).
-    pub(crate) fn record(&self, led: bool, news: impl Iterator<Item = News>) {
+    pub(crate) fn record(&self, led: bool, news: impl Iterator<Item = CacheUpdate>) {
         let now = monotonic();
         let mut kept = self.kept.lock();
         for one in news {
             match one {
-                News::Stored(locator, message) if led => kept.insert(now, locator, message),
-                News::Stored(..) => {}
-                News::Changed(locator) => _ = kept.remove(locator),
+                CacheUpdate::Stored(locator, message) if led => kept.insert(now, locator, message),
+                CacheUpdate::Stored(..) => {}
+                CacheUpdate::Changed(locator) => _ = kept.remove(locator),
             }
         }
     }
@@ -143,10 +143,10 @@ impl Fresh {
     }
 }
 
-impl Kept {
+impl CacheEntries {
     /// Caches a message if there is room. Older messages are sent first, so they are not evicted in
     /// favour of new ones.
-    fn insert(&mut self, now: Instant, locator: Locator, message: Message) {
+    fn insert(&mut self, now: Instant, locator: Locator, message: CachedMessage) {
         while let Some((came, first)) = self.order.front().copied() {
             if self.messages.contains_key(&first) && now < came + AGE_MAX {
                 break;
@@ -163,7 +163,7 @@ impl Kept {
         self.messages.insert(locator, message);
     }
 
-    fn remove(&mut self, locator: Locator) -> Option<Message> {
+    fn remove(&mut self, locator: Locator) -> Option<CachedMessage> {
         let message = self.messages.remove(&locator)?;
         self.bytes -= message.size();
         Some(message)
@@ -183,16 +183,16 @@ mod tests {
         Locator { group: GROUP, index, slot: 0 }
     }
 
-    fn stored(index: u64, bytes: usize) -> News {
+    fn stored(index: u64, bytes: usize) -> CacheUpdate {
         let envelope = testing::envelope(index.into(), &["a@x.example", "b@y.example"]);
         let envelope = codec::envelope(&envelope).encode_to_vec().into();
         let body = Bytes::from(vec![b'x'; bytes]);
-        News::Stored(at(index), Message { envelope, due: Timestamp(7), body })
+        CacheUpdate::Stored(at(index), CachedMessage { envelope, due: Timestamp(7), body })
     }
 
     #[test]
     fn a_message_is_returned_once_in_its_stored_form() {
-        let fresh = Fresh::default();
+        let fresh = RecentCache::default();
         fresh.record(true, [stored(1, 3)].into_iter());
         let (message, body) = fresh.take(at(1)).unwrap().unwrap();
         assert_eq!(message.envelope, testing::envelope(1, &["a@x.example", "b@y.example"]));
@@ -204,8 +204,8 @@ mod tests {
 
     #[test]
     fn changed_messages_and_those_of_groups_led_elsewhere_are_not_cached() {
-        let fresh = Fresh::default();
-        fresh.record(true, [stored(1, 3), stored(2, 3), News::Changed(at(1))].into_iter());
+        let fresh = RecentCache::default();
+        fresh.record(true, [stored(1, 3), stored(2, 3), CacheUpdate::Changed(at(1))].into_iter());
         fresh.record(false, [stored(3, 3)].into_iter());
         assert!(fresh.take(at(1)).is_none() && fresh.take(at(3)).is_none());
         fresh.forget(GROUP);
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn under_a_backlog_the_oldest_messages_stay_and_memory_is_bounded() {
-        let fresh = Fresh::default();
+        let fresh = RecentCache::default();
         fresh.record(true, (1..100).map(|index| stored(index, 1 << 20)));
         assert!(fresh.kept.lock().bytes <= BYTES_MAX);
         assert!(fresh.take(at(1)).is_some() && fresh.take(at(99)).is_none());

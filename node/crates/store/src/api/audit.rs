@@ -5,29 +5,29 @@ use std::time::Duration;
 
 use convoy_base::clock::{self, Timestamp};
 use convoy_base::id::GroupId;
-use convoy_state::api::{AuditError, AuditPoint, Examine};
+use convoy_state::api::{AuditError, AuditPartitions, AuditPoint};
 use convoy_state::command::Draft;
-use convoy_state::partition::audit::{Audited, Source, Stop, audit};
+use convoy_state::partition::audit::{AuditAbort, AuditSource, PartitionAudit, audit};
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
-use crate::db::database::{Database, Frozen};
-use crate::db::overlay::FrozenView;
+use crate::db::database::{Database, DbSnapshot};
+use crate::db::overlay::SnapshotView;
 use crate::db::snapshot::{read_applied, read_epoch};
 use crate::db::{StoreError, keys};
-use crate::proposer::When;
+use crate::proposer::AckWhen;
 use crate::queue::Queue;
 
 /// How long the leader waits before advancing the log to the audit point, so that the other
 /// replicas can register for it.
-const OTHERS: Duration = Duration::from_millis(300);
+const REPLICA_REGISTER_DELAY: Duration = Duration::from_millis(300);
 /// How long a replica waits to reach the audit point.
-const REACH: Duration = Duration::from_secs(10);
+const REACH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of no-op entries that an audit appends to reach its audit point.
-const NUDGES: usize = 5000;
+const MAX_NOOP_ENTRIES: usize = 5000;
 
-impl Examine for Queue {
-    fn audit(&self, point: AuditPoint) -> BoxFuture<'_, Result<Audited, AuditError>> {
+impl AuditPartitions for Queue {
+    fn audit(&self, point: AuditPoint) -> BoxFuture<'_, Result<PartitionAudit, AuditError>> {
         Box::pin(async move {
             if !self.members.contains_key(&point.group) || !point.group.is_partition() {
                 return Err(AuditError::Failed(format!("there is no partition {}", point.group)));
@@ -37,7 +37,7 @@ impl Examine for Queue {
             let start = self.reader.read(move |database: &Arc<Database>| {
                 let database = Arc::clone(database);
                 let look = move || {
-                    let audited = look(&database, &point, waiting_tx, &|| tx.is_closed());
+                    let audited = run_audit(&database, &point, waiting_tx, &|| tx.is_closed());
                     let _gone = tx.send(audited);
                 };
                 let thread = std::thread::Builder::new().name(format!("audit-{}", point.group));
@@ -47,7 +47,7 @@ impl Examine for Queue {
             let stopped = |_| AuditError::Failed("the node is stopping".to_owned());
             let reaching = async {
                 if let (Some(index), Ok(())) = (point.index, waiting.await) {
-                    tokio::time::sleep(OTHERS).await;
+                    tokio::time::sleep(REPLICA_REGISTER_DELAY).await;
                     self.reach(point.group, index).await;
                 }
                 std::future::pending::<()>().await;
@@ -64,13 +64,13 @@ impl Queue {
     /// If this node is the leader, advances the log to `index` with no-op commands; on an idle
     /// cluster it would never get there otherwise.
     async fn reach(&self, group: GroupId, index: u64) {
-        for _ in 0..NUDGES {
+        for _ in 0..MAX_NOOP_ENTRIES {
             if !self.index.led().iter().any(|(led, _)| *led == group) {
                 return;
             }
             let nothing = Draft::expire(Timestamp(0));
-            match self.propose(group, nothing, When::Applied).await {
-                Ok(told) if told.at.index < index => {}
+            match self.propose(group, nothing, AckWhen::Applied).await {
+                Ok(receipt) if receipt.at.index < index => {}
                 Ok(_) | Err(_) => return,
             }
         }
@@ -78,33 +78,33 @@ impl Queue {
 }
 
 /// Takes a snapshot at the audit point and audits it. This function blocks.
-fn look(
+fn run_audit(
     database: &Database,
     point: &AuditPoint,
     waiting: oneshot::Sender<()>,
-    nobody_waits: &dyn Fn() -> bool,
-) -> Result<Audited, AuditError> {
-    let _one_of_few = database.captures.looks.try_acquire().map_err(|_| {
+    is_cancelled: &dyn Fn() -> bool,
+) -> Result<PartitionAudit, AuditError> {
+    let _permit = database.captures.audit_permits.try_acquire().map_err(|_| {
         AuditError::Failed("other audits are running: try again when they have finished".to_owned())
     })?;
     let until = clock::monotonic() + point.most;
-    let expired = || clock::monotonic() >= until || nobody_waits();
+    let expired = || clock::monotonic() >= until || is_cancelled();
     let store = |error: StoreError| AuditError::Failed(error.to_string());
     let frozen = match point.index {
         None => {
             database.write_out(point.group).map_err(store)?;
             database.snapshot()
         }
-        Some(index) => frozen_at(database, point.group, index, waiting)?,
+        Some(index) => snapshot_at(database, point.group, index, waiting)?,
     };
     let applied = applied_index(&frozen, point.group).map_err(store)?;
     let epoch = read_epoch(&frozen, point.group).map_err(store)?;
-    let view = FrozenView { frozen: &frozen, prefix: keys::state(point.group, epoch) };
+    let view = SnapshotView { frozen: &frozen, prefix: keys::state(point.group, epoch) };
     let body = |part| {
         let bytes = frozen.body(point.group, part)?;
         Ok(bytes.map(|bytes| bytes.len() as u64))
     };
-    let source = Source {
+    let source = AuditSource {
         group: point.group,
         applied,
         view: &view,
@@ -112,18 +112,18 @@ fn look(
         expired: &expired,
     };
     audit(&source).map_err(|stop| match stop {
-        Stop::Machine(error) => AuditError::Failed(error.to_string()),
-        Stop::Expired => AuditError::Expired,
+        AuditAbort::Machine(error) => AuditError::Failed(error.to_string()),
+        AuditAbort::Expired => AuditError::Expired,
     })
 }
 
 /// Takes a database snapshot at the moment when exactly entry `index` of the group is applied.
-fn frozen_at<'a>(
+fn snapshot_at<'a>(
     database: &'a Database,
     group: GroupId,
     index: u64,
     waiting: oneshot::Sender<()>,
-) -> Result<Frozen<'a>, AuditError> {
+) -> Result<DbSnapshot<'a>, AuditError> {
     let capture = database.captures.register(group, index);
     let _gone = waiting.send(());
     let store = |error: StoreError| AuditError::Failed(error.to_string());
@@ -134,7 +134,7 @@ fn frozen_at<'a>(
         return if applied == index { Ok(now) } else { Err(AuditError::TooLate) };
     }
     drop(now);
-    if !capture.wait(REACH) {
+    if !capture.wait(REACH_TIMEOUT) {
         return Err(AuditError::NotReached);
     }
     let frozen = database.snapshot();
@@ -145,7 +145,7 @@ fn frozen_at<'a>(
     }
 }
 
-fn applied_index(frozen: &Frozen<'_>, group: GroupId) -> Result<u64, StoreError> {
+fn applied_index(frozen: &DbSnapshot<'_>, group: GroupId) -> Result<u64, StoreError> {
     let applied = read_applied(frozen, group)?;
     Ok(applied.and_then(|applied| applied.log_id).map_or(0, |id| id.index))
 }

@@ -8,31 +8,33 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_message::Record;
-use convoy_state::api::{Outbox, Propose, ReportError, Work};
+use convoy_state::api::{DeliverySource, Outbox, Propose, ReportError};
 use convoy_state::codec::entry_size::{self, MAX_ENTRY_BYTES};
 use convoy_state::command::{Draft, ENTRY_ROWS, Proposal};
 use convoy_state::machine::MachineError;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::{
-    BodyFault, Due, Operation, OutboxPosition, OutboxRow, Report, Start, Stored, Submission,
-    Switches, Target, Wake, Whole,
+    AttemptReport, BodyFault, Due, DueCursor, LoadedMessage, Operation, OutboxPosition, OutboxRow,
+    PauseRules, Stored, Submission, Target, Wake,
 };
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::reads::State;
-use crate::proposer::{Failure, When};
+use super::reads::StateReader;
+use crate::proposer::{AckWhen, ProposalFailure};
 use crate::queue::Queue;
 use crate::raft::group::ProposeError;
 
 /// Maps a proposal failure to the error for callers: another node is now responsible, this node is
 /// stopping, or the command is too large. An unknown outcome counts as lost leadership, and the
 /// next leader resolves it.
-pub(crate) const fn report_error(failure: Failure) -> ReportError {
+pub(crate) const fn report_error(failure: ProposalFailure) -> ReportError {
     match failure {
-        Failure::NotLeader | Failure::Unknown | Failure::Busy => ReportError::LostLeadership,
-        Failure::Stopping => ReportError::Stopping,
-        Failure::TooLarge => ReportError::TooLarge,
+        ProposalFailure::NotLeader | ProposalFailure::Unknown | ProposalFailure::Busy => {
+            ReportError::LostLeadership
+        }
+        ProposalFailure::Stopping => ReportError::Stopping,
+        ProposalFailure::TooLarge => ReportError::TooLarge,
     }
 }
 
@@ -42,17 +44,17 @@ impl Queue {
     pub(crate) async fn read<T: Default + Send + 'static>(
         &self,
         group: GroupId,
-        read: impl FnOnce(&State<'_>) -> Result<T, MachineError> + Send + 'static,
+        read: impl FnOnce(&StateReader<'_>) -> Result<T, MachineError> + Send + 'static,
     ) -> T {
         let Some(member) = self.members.get(&group) else { return T::default() };
         let epoch = member.epoch.load(Ordering::Acquire);
-        let read = self.reader.read(move |db| read(&State::new(db, group, epoch)));
+        let read = self.reader.read(move |db| read(&StateReader::new(db, group, epoch)));
         read.await.unwrap_or_else(|error| self.read_failed(&error))
     }
 
     /// If a queue was read from its start, updates its next due time from the first row.
-    fn saw(&self, group: GroupId, queue: &QueueName, from: Start, due: &[Due]) {
-        if from == Start::default()
+    fn update_next_due(&self, group: GroupId, queue: &QueueName, from: DueCursor, due: &[Due]) {
+        if from == DueCursor::default()
             && let Some(first) = due.first()
         {
             self.index.saw_due(group, queue, first.at);
@@ -60,7 +62,7 @@ impl Queue {
     }
 }
 
-impl Work for Queue {
+impl DeliverySource for Queue {
     fn led(&self) -> Vec<(GroupId, u64)> {
         let mut led = self.index.led();
         led.retain(|(group, _)| group.is_partition());
@@ -80,9 +82,9 @@ impl Work for Queue {
         limit: usize,
     ) -> BoxFuture<'_, Vec<Due>> {
         Box::pin(async move {
-            let (of, from) = (queue.clone(), Start::from(from));
+            let (of, from) = (queue.clone(), DueCursor::from(from));
             let due = self.read(group, move |state| state.due(&of, from, now, limit)).await;
-            self.saw(group, &queue, from, &due);
+            self.update_next_due(group, &queue, from, &due);
             due
         })
     }
@@ -91,7 +93,7 @@ impl Work for Queue {
         &self,
         group: GroupId,
         queue: QueueName,
-        from: Start,
+        from: DueCursor,
         now: Timestamp,
         limit: usize,
     ) -> BoxFuture<'_, (Vec<Due>, Option<Timestamp>)> {
@@ -107,7 +109,7 @@ impl Work for Queue {
                 Ok((due, later.first().map(|due| due.at)))
             });
             let (due, later) = read.await;
-            self.saw(group, &queue, from, &due);
+            self.update_next_due(group, &queue, from, &due);
             (due, later)
         })
     }
@@ -128,10 +130,13 @@ impl Work for Queue {
         self.faults.of(locator)
     }
 
-    fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<Whole>> {
+    fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<LoadedMessage>> {
         match self.fresh.take(locator) {
             Some(Ok((stored, body))) => {
-                return Box::pin(std::future::ready(Some(Whole { stored, body: Some(body) })));
+                return Box::pin(std::future::ready(Some(LoadedMessage {
+                    stored,
+                    body: Some(body),
+                })));
             }
             Some(Err(error)) => {
                 return Box::pin(std::future::ready(self.read_failed(&error.into())));
@@ -164,7 +169,7 @@ impl Work for Queue {
     fn report<'a>(
         &'a self,
         term: u64,
-        report: &'a Report,
+        report: &'a AttemptReport,
     ) -> BoxFuture<'a, Result<(), ReportError>> {
         Box::pin(async move {
             let group = report.locator.group;
@@ -175,8 +180,8 @@ impl Work for Queue {
             };
             if let Some(notice) = report.before_results() {
                 let draft = Draft::submit(notice, pieces(notice).await?).in_term(term);
-                let told = self.propose(group, draft, When::Applied).await;
-                told.map_err(report_error)?;
+                let result = self.propose(group, draft, AckWhen::Applied).await;
+                result.map_err(report_error)?;
             }
             let pieces = match report.with_results() {
                 Some(mail) => pieces(mail).await?,
@@ -184,12 +189,16 @@ impl Work for Queue {
             };
             let draft = Draft::report(report, pieces).in_term(term);
             // Wait until it is applied, so that a later read cannot find the recipient due again.
-            let told = self.propose(group, draft, When::Applied).await;
-            told.map(drop).map_err(report_error)
+            let result = self.propose(group, draft, AckWhen::Applied).await;
+            result.map(drop).map_err(report_error)
         })
     }
 
-    fn hold<'a>(&'a self, term: u64, report: &'a Report) -> BoxFuture<'a, Result<(), ReportError>> {
+    fn hold<'a>(
+        &'a self,
+        term: u64,
+        report: &'a AttemptReport,
+    ) -> BoxFuture<'a, Result<(), ReportError>> {
         Box::pin(async move {
             let locator = report.locator;
             let target = |recipient| Target { locator, recipient, record: None };
@@ -197,7 +206,7 @@ impl Work for Queue {
             // The hold comes first: if only that is committed, the message is not sent again.
             let hold = Draft::operation(&Operation::Hold { targets, held: true });
             for draft in [hold, Draft::report(report, None)] {
-                let told = self.propose(locator.group, draft.in_term(term), When::Applied).await;
+                let told = self.propose(locator.group, draft.in_term(term), AckWhen::Applied).await;
                 told.map_err(report_error)?;
             }
             Ok(())
@@ -211,14 +220,14 @@ impl Work for Queue {
     ) -> BoxFuture<'_, Result<(), ReportError>> {
         Box::pin(async move {
             for part in entry_size::runs(records, ENTRY_ROWS, entry_size::record_bytes) {
-                let told = self.propose(group, Draft::records(&part), When::Committed).await;
-                told.map_err(report_error)?;
+                let result = self.propose(group, Draft::records(&part), AckWhen::Committed).await;
+                result.map_err(report_error)?;
             }
             Ok(())
         })
     }
 
-    fn switches(&self) -> watch::Receiver<Switches> {
+    fn switches(&self) -> watch::Receiver<PauseRules> {
         self.meta.switches.clone()
     }
 
@@ -229,7 +238,7 @@ impl Work for Queue {
 
 impl Outbox for Queue {
     fn led(&self) -> Vec<GroupId> {
-        Work::led(self).into_iter().map(|(group, _)| group).collect()
+        DeliverySource::led(self).into_iter().map(|(group, _)| group).collect()
     }
 
     fn changed(&self) -> BoxFuture<'_, ()> {
@@ -251,8 +260,8 @@ impl Outbox for Queue {
         upto: OutboxPosition,
     ) -> BoxFuture<'_, Result<(), ReportError>> {
         Box::pin(async move {
-            let told = self.propose(group, Draft::acknowledge(upto), When::Committed).await;
-            told.map(drop).map_err(report_error)
+            let result = self.propose(group, Draft::acknowledge(upto), AckWhen::Committed).await;
+            result.map(drop).map_err(report_error)
         })
     }
 }

@@ -11,7 +11,7 @@ use convoy_state::meta::model::Change;
 use futures_util::future::BoxFuture;
 
 use super::dequeue::report_error;
-use crate::proposer::When;
+use crate::proposer::AckWhen;
 use crate::queue::Queue;
 
 impl Export for Queue {
@@ -19,7 +19,7 @@ impl Export for Queue {
         Box::pin(async {
             // An empty change is one that every released version can read.
             let draft = Draft::cluster(&Change::restrain(&[]));
-            let proposed = self.propose(GroupId::META, draft, When::Applied).await;
+            let proposed = self.propose(GroupId::META, draft, AckWhen::Applied).await;
             let index = proposed.map_err(report_error)?.at.index;
             let mut cluster = self.meta.cluster.clone();
             let applied = cluster.wait_for(|cluster| cluster.index >= index).await;

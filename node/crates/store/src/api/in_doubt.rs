@@ -8,16 +8,16 @@ use convoy_base::id::{GroupId, NodeId};
 use convoy_state::api::{MarkUnknown, ReportError};
 use convoy_state::codec::DUPLICATES_FORMAT;
 use convoy_state::command::Draft;
-use convoy_state::machine::Answer;
+use convoy_state::machine::CommandResult;
 use convoy_state::model::FinalDot;
 use futures_util::future::BoxFuture;
 
 use super::dequeue::report_error;
-use crate::proposer::When;
+use crate::proposer::AckWhen;
 use crate::queue::Queue;
 
 /// The maximum number of recipients that one command marks.
-const TARGETS: usize = 500;
+const MAX_TARGETS: usize = 500;
 
 impl MarkUnknown for Queue {
     fn mark_unknown(
@@ -30,8 +30,9 @@ impl MarkUnknown for Queue {
             let mut changed = 0;
             for (term, dots) in pieces(group, dots) {
                 let draft = Draft::mark_unknown(node, term, &dots);
-                let told = self.propose(group, draft, When::Applied).await.map_err(report_error)?;
-                if let Some(Answer::Changed(count)) = told.answer {
+                let receipt =
+                    self.propose(group, draft, AckWhen::Applied).await.map_err(report_error)?;
+                if let Some(CommandResult::Changed(count)) = receipt.answer {
                     changed += count;
                     self.index.unknown.fetch_add(count, Ordering::Relaxed);
                 }
@@ -55,13 +56,13 @@ fn pieces(group: GroupId, dots: Vec<FinalDot>) -> Vec<(u64, Vec<FinalDot>)> {
         let all = terms.entry(dot.term).or_default();
         let part =
             |recipients: &[(u16, u32)]| FinalDot { recipients: recipients.to_vec(), ..dot.clone() };
-        all.extend(dot.recipients.chunks(TARGETS).map(part));
+        all.extend(dot.recipients.chunks(MAX_TARGETS).map(part));
     }
     let mut pieces = Vec::new();
     for (term, dots) in terms {
         let (mut piece, mut count) = (Vec::new(), 0);
         for dot in dots {
-            if count + dot.recipients.len() > TARGETS {
+            if count + dot.recipients.len() > MAX_TARGETS {
                 pieces.push((term, std::mem::take(&mut piece)));
                 count = 0;
             }

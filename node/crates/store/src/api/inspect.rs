@@ -6,36 +6,37 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
-use convoy_state::api::{Inspect, Located, ReportError, Work};
+use convoy_state::api::{DeliverySource, Inspect, Located, ReportError};
 use convoy_state::codec::entry_size::{ITEM_OVERHEAD_BYTES, record_bytes, runs};
 use convoy_state::command::Draft;
-use convoy_state::machine::Answer;
-use convoy_state::meta::pause::{SwitchChange, Switched};
-use convoy_state::model::{Oldest, Operation, QueueFigures, Stored, Switches, Target};
+use convoy_state::machine::CommandResult;
+use convoy_state::meta::pause::{PauseChange, PauseOutcome};
+use convoy_state::model::{Oldest, Operation, PauseRules, QueueStats, Stored, Target};
 use futures_util::future::BoxFuture;
 
 use super::dequeue::report_error;
-use crate::proposer::When;
+use crate::proposer::AckWhen;
 use crate::queue::Queue;
 
 /// The maximum number of recipients that one command changes.
-const TARGETS: usize = 500;
+const MAX_TARGETS: usize = 500;
 
 impl Inspect for Queue {
-    fn queues(&self) -> Vec<(QueueName, QueueFigures)> {
+    fn queues(&self) -> Vec<(QueueName, QueueStats)> {
         self.index.queues()
     }
 
-    fn jobs(&self) -> Vec<(String, QueueFigures)> {
+    fn jobs(&self) -> Vec<(String, QueueStats)> {
         self.index.jobs()
     }
 
     fn oldest(&self, queue: QueueName) -> BoxFuture<'_, Option<Oldest>> {
         Box::pin(async move {
             let mut oldest: Option<Oldest> = None;
-            for (group, _) in Work::led(self) {
+            for (group, _) in DeliverySource::led(self) {
                 let queue = queue.clone();
-                let found = self.read(group, move |state| state.oldest(&queue, LOOKED_AT)).await;
+                let found =
+                    self.read(group, move |state| state.oldest(&queue, OLDEST_SCAN_LIMIT)).await;
                 oldest = match (oldest, found) {
                     (Some(one), Some(other)) => Some(Oldest {
                         received_at: one.received_at.min(other.received_at),
@@ -51,7 +52,7 @@ impl Inspect for Queue {
     fn oldest_of_all(&self) -> BoxFuture<'_, Option<Timestamp>> {
         Box::pin(async move {
             let mut oldest: Option<Timestamp> = None;
-            for (group, _) in Work::led(self) {
+            for (group, _) in DeliverySource::led(self) {
                 let first = self.first(group).await;
                 oldest = oldest.into_iter().chain(first).min();
             }
@@ -62,7 +63,7 @@ impl Inspect for Queue {
     fn page(&self, after: Option<Locator>, limit: usize) -> BoxFuture<'_, Vec<Stored>> {
         Box::pin(async move {
             let mut page: Vec<Stored> = Vec::new();
-            for (group, _) in Work::led(self) {
+            for (group, _) in DeliverySource::led(self) {
                 let left = limit - page.len();
                 if left == 0 {
                     break;
@@ -79,7 +80,7 @@ impl Inspect for Queue {
     }
 
     fn text(&self, locator: Locator) -> BoxFuture<'_, Option<Bytes>> {
-        Work::body(self, locator)
+        DeliverySource::body(self, locator)
     }
 
     fn find(&self, id: MessageId) -> BoxFuture<'_, Option<Located>> {
@@ -106,8 +107,9 @@ impl Inspect for Queue {
             let mut changed = 0;
             for (group, part) in split(operation) {
                 let draft = Draft::operation(&part);
-                let told = self.propose(group, draft, When::Applied).await.map_err(report_error)?;
-                if let Some(Answer::Changed(count)) = told.answer {
+                let receipt =
+                    self.propose(group, draft, AckWhen::Applied).await.map_err(report_error)?;
+                if let Some(CommandResult::Changed(count)) = receipt.answer {
                     changed += count;
                 }
             }
@@ -115,26 +117,26 @@ impl Inspect for Queue {
         })
     }
 
-    fn switches(&self) -> Switches {
+    fn switches(&self) -> PauseRules {
         self.meta.switches.borrow().clone()
     }
 
-    fn switch(&self, change: SwitchChange) -> BoxFuture<'_, Result<Switched, ReportError>> {
+    fn switch(&self, change: PauseChange) -> BoxFuture<'_, Result<PauseOutcome, ReportError>> {
         Box::pin(async move {
             let draft = Draft::switch(&change);
-            let told = self.propose(GroupId::META, draft, When::Applied).await;
-            Ok(match told.map_err(report_error)?.answer {
-                Some(Answer::Changed(0)) => Switched::Unchanged,
-                Some(Answer::Refused) => Switched::TooMany,
+            let receipt = self.propose(GroupId::META, draft, AckWhen::Applied).await;
+            Ok(match receipt.map_err(report_error)?.answer {
+                Some(CommandResult::Changed(0)) => PauseOutcome::Unchanged,
+                Some(CommandResult::Refused) => PauseOutcome::TooMany,
                 Some(
-                    Answer::Changed(_)
-                    | Answer::Done
-                    | Answer::Stored(_)
-                    | Answer::Repeated(_)
-                    | Answer::Piece(_)
-                    | Answer::Number(_),
+                    CommandResult::Changed(_)
+                    | CommandResult::Done
+                    | CommandResult::Stored(_)
+                    | CommandResult::Repeated(_)
+                    | CommandResult::Piece(_)
+                    | CommandResult::Number(_),
                 )
-                | None => Switched::Changed,
+                | None => PauseOutcome::Changed,
             })
         })
     }
@@ -143,7 +145,7 @@ impl Inspect for Queue {
 /// The number of messages read per page when searching without an id index.
 const PAGE: usize = 64;
 /// How many recipients per queue and partition are scanned to find the oldest message.
-const LOOKED_AT: usize = 1000;
+const OLDEST_SCAN_LIMIT: usize = 1000;
 
 impl Queue {
     /// When the oldest message of a partition was received. Skipping deleted rows is slow after a
@@ -198,7 +200,7 @@ fn split(operation: Operation) -> Vec<(GroupId, Operation)> {
     for (group, targets) in groups {
         let size =
             |target: &Target| target.record.as_ref().map_or(ITEM_OVERHEAD_BYTES, record_bytes);
-        parts.extend(runs(targets, TARGETS, size).into_iter().map(|part| (group, make(part))));
+        parts.extend(runs(targets, MAX_TARGETS, size).into_iter().map(|part| (group, make(part))));
     }
     parts
 }

@@ -7,21 +7,21 @@ use std::sync::Arc;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::storage as proto;
-use convoy_state::api::{Groups, Meta, Peers, ReportError};
+use convoy_state::api::{Meta, Peers, RaftGroups, ReportError};
 use convoy_state::command::Draft;
-use convoy_state::machine::{Answer, MachineError, Row, Table};
+use convoy_state::machine::{CommandResult, MachineError, Row, Table};
 use convoy_state::meta::apply::keys;
 use convoy_state::meta::model::tls::TlsDay;
 use convoy_state::meta::model::warm_up::WarmUp;
-use convoy_state::meta::model::{Change, Changed, Cluster, Configuration, Placement};
-use convoy_state::model::{GroupFigures, Moved};
+use convoy_state::meta::model::{Change, ChangeOutcome, Cluster, Configuration, Placement};
+use convoy_state::model::{MoveProgress, RaftGroupStatus};
 use futures_util::future::BoxFuture;
 use prost::Message as _;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::dequeue::report_error;
-use crate::proposer::When;
+use crate::proposer::AckWhen;
 use crate::queue::Queue;
 use crate::raft::membership;
 
@@ -61,19 +61,22 @@ impl Meta for Queue {
         self.meta.cluster.clone()
     }
 
-    fn change(&self, change: Change) -> BoxFuture<'_, Result<Changed, ReportError>> {
+    fn change(&self, change: Change) -> BoxFuture<'_, Result<ChangeOutcome, ReportError>> {
         Box::pin(async move {
             let draft = Draft::cluster(&change);
-            let told = self.propose(GroupId::META, draft, When::Applied).await;
-            match told.map_err(report_error)?.answer {
-                Some(Answer::Done) => Ok(Changed::Done),
-                Some(Answer::Number(number) | Answer::Changed(number)) => {
-                    Ok(Changed::Number(number))
+            let receipt = self.propose(GroupId::META, draft, AckWhen::Applied).await;
+            match receipt.map_err(report_error)?.answer {
+                Some(CommandResult::Done) => Ok(ChangeOutcome::Done),
+                Some(CommandResult::Number(number) | CommandResult::Changed(number)) => {
+                    Ok(ChangeOutcome::Number(number))
                 }
                 Some(
-                    Answer::Refused | Answer::Stored(_) | Answer::Repeated(_) | Answer::Piece(_),
+                    CommandResult::Refused
+                    | CommandResult::Stored(_)
+                    | CommandResult::Repeated(_)
+                    | CommandResult::Piece(_),
                 )
-                | None => Ok(Changed::Refused),
+                | None => Ok(ChangeOutcome::Refused),
             }
         })
     }
@@ -121,8 +124,8 @@ impl Meta for Queue {
     }
 }
 
-impl Groups for Queue {
-    fn figures(&self) -> Vec<GroupFigures> {
+impl RaftGroups for Queue {
+    fn figures(&self) -> Vec<RaftGroupStatus> {
         self.groups.values().map(|group| self.tracked_figures(group)).collect()
     }
 
@@ -135,7 +138,7 @@ impl Groups for Queue {
         &self,
         group: GroupId,
         placement: Placement,
-    ) -> BoxFuture<'_, Result<Moved, String>> {
+    ) -> BoxFuture<'_, Result<MoveProgress, String>> {
         Box::pin(async move {
             let group = self.groups.get(&group).ok_or_else(|| format!("no group {group} here"))?;
             group.move_to(&placement, &self.tracked_figures(group)).await

@@ -9,7 +9,8 @@ use convoy_state::codec;
 use convoy_state::codec::entry_size::OUTBOX_PAGE_BYTES;
 use convoy_state::machine::{BodyPart, MachineError, Row, Table, View};
 use convoy_state::model::{
-    BodyFault, Due, Oldest, OutboxPosition, OutboxRow, Start, Stored, Waiting, Whole,
+    BodyFault, Due, DueCursor, LoadedMessage, Oldest, OpenRecipient, OutboxPosition, OutboxRow,
+    Stored,
 };
 use convoy_state::partition::keys;
 use prost::Message;
@@ -27,7 +28,7 @@ type Body = std::result::Result<Bytes, BodyFault>;
 const SCRUB_ROWS: usize = 256;
 
 /// Read access to the state of a partition.
-pub(crate) struct State<'a> {
+pub(crate) struct StateReader<'a> {
     database: &'a Database,
     group: GroupId,
     view: Overlay<'a>,
@@ -37,11 +38,11 @@ fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M> {
     M::decode(bytes).map_err(|e| MachineError::Inconsistent(e.to_string()))
 }
 
-fn broken(what: &str) -> MachineError {
+fn malformed_key(what: &str) -> MachineError {
     MachineError::Inconsistent(format!("malformed key of {what}"))
 }
 
-impl<'a> State<'a> {
+impl<'a> StateReader<'a> {
     /// The state of `group` in `epoch`.
     pub(crate) fn new(database: &'a Database, group: GroupId, epoch: u16) -> Self {
         let view = Overlay::new(database, group, epoch);
@@ -68,7 +69,7 @@ impl<'a> State<'a> {
     pub(crate) fn due(
         &self,
         queue: &QueueName,
-        from: impl Into<Start>,
+        from: impl Into<DueCursor>,
         to: Timestamp,
         limit: usize,
     ) -> Result<Vec<Due>> {
@@ -78,7 +79,8 @@ impl<'a> State<'a> {
         };
         let found =
             self.view.scan(Table::Due, &keys::due_start(queue, from.into()), &end, limit)?;
-        let read = |key: &[u8]| keys::read_due(self.group, key).ok_or_else(|| broken("a due time"));
+        let read =
+            |key: &[u8]| keys::read_due(self.group, key).ok_or_else(|| malformed_key("a due time"));
         found.iter().map(|row| read(&row.key)).collect()
     }
 
@@ -104,7 +106,7 @@ impl<'a> State<'a> {
     pub(crate) fn token_times(&self, before: Timestamp, limit: usize) -> Result<Vec<Timestamp>> {
         let (from, to) = keys::tokens_before(before.0);
         let time = |row: &Row| {
-            keys::read_token_time(&row.key).ok_or_else(|| broken("a deduplication record"))
+            keys::read_token_time(&row.key).ok_or_else(|| malformed_key("a deduplication record"))
         };
         self.view.scan(Table::Token, &from, &to, limit)?.iter().map(time).collect()
     }
@@ -126,7 +128,7 @@ impl<'a> State<'a> {
 
     /// Reads the open recipients, and updates `envelope` with the current queue of any that were
     /// moved.
-    fn waiting(&self, at: Locator, envelope: &mut Envelope) -> Result<Vec<Waiting>> {
+    fn waiting(&self, at: Locator, envelope: &mut Envelope) -> Result<Vec<OpenRecipient>> {
         let found = if envelope.recipients.len() == 1 {
             // A scan opens every SST file, whereas Bloom filters let a point lookup skip most of
             // them.
@@ -138,11 +140,11 @@ impl<'a> State<'a> {
         };
         let mut waiting = Vec::with_capacity(found.len());
         for row in &found {
-            let (_, number) =
-                keys::read_recipient(self.group, &row.key).ok_or_else(|| broken("a recipient"))?;
+            let (_, number) = keys::read_recipient(self.group, &row.key)
+                .ok_or_else(|| malformed_key("a recipient"))?;
             let row: proto::RecipientRow = decode(&row.value)?;
             let named = envelope.recipients.get_mut(usize::from(number));
-            let named = named.ok_or_else(|| broken("the number of a recipient"))?;
+            let named = named.ok_or_else(|| malformed_key("the number of a recipient"))?;
             named.queue = codec::read_queue_name(row.queue.clone())?;
             waiting.push(codec::read_waiting(number, row)?);
         }
@@ -151,15 +153,15 @@ impl<'a> State<'a> {
 
     /// Reads a message with its open recipients, and its body unless that exceeds `max_bytes` or is
     /// damaged.
-    pub(crate) fn whole(&self, at: Locator, max_bytes: u64) -> Result<Option<Whole>> {
+    pub(crate) fn whole(&self, at: Locator, max_bytes: u64) -> Result<Option<LoadedMessage>> {
         let Some(row) = self.view.get(Table::Message, &keys::message(at))? else {
             return Ok(None);
         };
         let stored = self.stored(at, &row)?;
         if stored.envelope.size_bytes > max_bytes {
-            return Ok(Some(Whole { stored, body: None }));
+            return Ok(Some(LoadedMessage { stored, body: None }));
         }
-        Ok(self.body_of(at, &row)?.map(|body| Whole { stored, body: body.ok() }))
+        Ok(self.body_of(at, &row)?.map(|body| LoadedMessage { stored, body: body.ok() }))
     }
 
     /// Reads the body of a message, or the reason why it cannot be read.
@@ -183,7 +185,7 @@ impl<'a> State<'a> {
     }
 
     fn piece(&self, piece: &proto::BodyRef) -> Result<Body> {
-        let part = u16::try_from(piece.part).map_err(|_| broken("a part of a body"))?;
+        let part = u16::try_from(piece.part).map_err(|_| malformed_key("a part of a body"))?;
         let part = BodyPart { index: piece.index, part };
         Ok(match self.database.body(self.group, part)? {
             Some(bytes) if bytes.len() as u64 == piece.size_bytes => Ok(bytes.into()),
@@ -265,7 +267,7 @@ impl<'a> State<'a> {
             self.view.page(Table::Outbox, &from, &keys::outbox_end(), limit, OUTBOX_PAGE_BYTES)?;
         let mut out = Vec::with_capacity(found.len());
         for row in found {
-            let at = keys::read_outbox(&row.key).ok_or_else(|| broken("the outbox"))?;
+            let at = keys::read_outbox(&row.key).ok_or_else(|| malformed_key("the outbox"))?;
             out.push(OutboxRow { index: at.index, n: at.n, record: row.value.into() });
         }
         Ok(out)

@@ -27,7 +27,7 @@ impl Queue {
 
 /// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Space {
+pub struct DiskSpace {
     /// The bytes available for writing.
     pub free_bytes: u64,
     /// The total size in bytes.
@@ -36,6 +36,6 @@ pub struct Space {
 
 /// The size and free space of the file system that holds `directory`; `None` if the query fails.
 #[must_use]
-pub fn space(directory: &Path) -> Option<Space> {
+pub fn space(directory: &Path) -> Option<DiskSpace> {
     housekeeping::space(directory).ok()
 }

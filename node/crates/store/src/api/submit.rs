@@ -12,34 +12,34 @@ use convoy_base::id::{GroupId, MessageId};
 use convoy_proto::storage as proto;
 use convoy_state::api::Inbox;
 use convoy_state::command::{CHUNK_BYTES, Draft};
-use convoy_state::machine::Answer;
+use convoy_state::machine::CommandResult;
 use convoy_state::model::{Accepted, Pressure, Submission, SubmitError};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 
-use crate::proposer::{Failure, Told, When};
+use crate::proposer::{AckWhen, ProposalFailure, ProposalReceipt};
 use crate::queue::Queue;
 
 /// The maximum number of recipients of one message.
 const MAX_RECIPIENTS: usize = 50_000;
 /// The maximum number of chunks of one body in flight.
-const PIECES_IN_FLIGHT: usize = 4;
+const CHUNKS_IN_FLIGHT: usize = 4;
 /// How long a submission waits for a leader before the client gets a temporary error. An election
 /// takes a second or two.
-const QUORUM_PATIENCE: Duration = Duration::from_secs(5);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between attempts to store a message.
-const AGAIN_AFTER: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How long one partition receives new messages before the round-robin moves to the next.
-const TURN_MS: u64 = 500;
+const ROTATION_MS: u64 = 500;
 /// The maximum number of in-doubt message ids that are remembered.
-const UNCERTAIN: usize = 65_536;
+const MAX_IN_DOUBT_IDS: usize = 65_536;
 
 /// The ids of messages that may have been stored without an acknowledgement, with their groups. A
 /// retry with such an id goes to the same group, and is acknowledged only after the state machine
 /// has checked for a duplicate.
 #[derive(Default)]
-pub(crate) struct Uncertain(Mutex<Ids>);
+pub(crate) struct InDoubtIds(Mutex<Ids>);
 
 #[derive(Default)]
 struct Ids {
@@ -47,7 +47,7 @@ struct Ids {
     order: VecDeque<MessageId>,
 }
 
-impl Uncertain {
+impl InDoubtIds {
     fn group_of(&self, id: MessageId) -> Option<GroupId> {
         self.0.lock().known.get(&id).copied()
     }
@@ -58,7 +58,7 @@ impl Uncertain {
             return;
         }
         ids.order.push_back(id);
-        if ids.order.len() > UNCERTAIN
+        if ids.order.len() > MAX_IN_DOUBT_IDS
             && let Some(oldest) = ids.order.pop_front()
         {
             ids.known.remove(&oldest);
@@ -68,14 +68,14 @@ impl Uncertain {
 
 /// Records the id as in doubt on drop, unless the outcome has become known. This also covers a
 /// cancelled future.
-struct Guard {
-    uncertain: Arc<Uncertain>,
+struct InDoubtGuard {
+    uncertain: Arc<InDoubtIds>,
     id: MessageId,
     /// The group in which the message is being stored.
     group: Option<GroupId>,
 }
 
-impl Drop for Guard {
+impl Drop for InDoubtGuard {
     fn drop(&mut self) {
         if let Some(group) = self.group {
             self.uncertain.insert(self.id, group);
@@ -116,10 +116,10 @@ impl Queue {
         let id = submission.envelope.id;
         let logged = submission.records.iter().flat_map(|record| &record.headers);
         let logged_bytes: usize = logged.map(|(_, value)| value.len()).sum();
-        let room = self.room.take(submission.body.len() + logged_bytes);
+        let room = self.room.reserve(submission.body.len() + logged_bytes);
         let in_doubt = || self.uncertain.group_of(id).is_some();
-        let _room = room.ok_or_else(|| not_now(SubmitError::Busy, in_doubt()))?;
-        let mut guard = Guard { uncertain: self.uncertain.clone(), id, group: None };
+        let _room = room.ok_or_else(|| final_error(SubmitError::Busy, in_doubt()))?;
+        let mut guard = InDoubtGuard { uncertain: self.uncertain.clone(), id, group: None };
         let stored = self.store_somewhere(&submission, &mut guard, maybe_at);
         let result = match tokio::time::timeout(self.commit_timeout, stored).await {
             Ok(result) => result,
@@ -134,7 +134,7 @@ impl Queue {
     /// The partition that an id maps to, which is the same on every node and after every restart.
     fn home_of(&self, id: MessageId) -> Option<GroupId> {
         let partitions = || self.groups.keys().filter(|group| group.is_partition());
-        let turn = id.time().as_millis() / TURN_MS;
+        let turn = id.time().as_millis() / ROTATION_MS;
         let number = turn.checked_rem(partitions().count() as u64)?;
         partitions().nth(usize::try_from(number).ok()?).copied()
     }
@@ -150,19 +150,24 @@ impl Queue {
         };
         // An entry costs about the same for one message as for many, so concurrent messages go to
         // the fewest partitions that keep the CPUs busy.
-        let turn = id.time().as_millis() / TURN_MS + rand::random_range(0..self.abreast) + tries;
-        if let Some((group, _)) = from_turn(&led, turn, works) {
+        let turn = id.time().as_millis() / ROTATION_MS
+            + rand::random_range(0..self.concurrent_partitions)
+            + tries;
+        if let Some((group, _)) = find_round_robin(&led, turn, works) {
             return Some(*group);
         }
         let partitions = self.groups.keys().copied().filter(|group| group.is_partition());
         let partitions: Vec<GroupId> = partitions.collect();
-        let elsewhere = from_turn(&partitions, turn, |group| self.is_served_elsewhere(*group));
+        let elsewhere =
+            find_round_robin(&partitions, turn, |group| self.is_served_elsewhere(*group));
         // As a last resort, use a partition whose quorum may only be slow. If the quorum is known
         // to be gone, wait without appending to its log.
         let may_answer = |(group, _): &(GroupId, u64)| {
-            self.members.get(group).is_some_and(|member| !member.group.leads_in_vain())
+            self.members.get(group).is_some_and(|member| !member.group.leads_without_quorum())
         };
-        elsewhere.copied().or_else(|| from_turn(&led, turn, may_answer).map(|(group, _)| *group))
+        elsewhere
+            .copied()
+            .or_else(|| find_round_robin(&led, turn, may_answer).map(|(group, _)| *group))
     }
 
     /// Stores a message in some partition. If the outcome of an attempt is unknown, the retry goes
@@ -170,42 +175,48 @@ impl Queue {
     async fn store_somewhere(
         &self,
         submission: &Submission,
-        guard: &mut Guard,
+        guard: &mut InDoubtGuard,
         mut maybe_at: Option<GroupId>,
     ) -> Result<Accepted, SubmitError> {
         let id = submission.envelope.id;
         // Having a fixed partition (`maybe_at`) does not by itself put the message in doubt: such a
         // message is always retried under the same id.
         let mut in_doubt = self.uncertain.group_of(id).is_some();
-        let until = clock::monotonic() + QUORUM_PATIENCE;
+        let until = clock::monotonic() + QUORUM_TIMEOUT;
         let mut tries = 0;
         loop {
             if self.stopping.load(Ordering::Acquire) {
-                return Err(not_now(SubmitError::Stopping, in_doubt));
+                return Err(final_error(SubmitError::Stopping, in_doubt));
             }
             let stored = match maybe_at.or_else(|| self.partition_for(id, tries)) {
                 Some(group) => {
                     guard.group = Some(group);
                     let stored = self.store(group, submission, maybe_at.is_some()).await;
-                    if matches!(stored, Err(Failure::Unknown)) {
+                    if matches!(stored, Err(ProposalFailure::Unknown)) {
                         (maybe_at, in_doubt) = (Some(group), true);
                     }
                     stored
                 }
-                None => Err(Failure::NotLeader),
+                None => Err(ProposalFailure::NotLeader),
             };
             match stored {
-                Ok(told) => return accepted(told),
-                Err(Failure::Busy) => return Err(not_now(SubmitError::Busy, in_doubt)),
-                Err(Failure::Stopping) => return Err(not_now(SubmitError::Stopping, in_doubt)),
-                Err(Failure::TooLarge) => return Err(not_now(SubmitError::TooLarge, in_doubt)),
-                Err(Failure::Unknown) => {}
-                Err(Failure::NotLeader) if clock::monotonic() < until => {}
-                Err(Failure::NotLeader) if maybe_at.is_some() => return Err(SubmitError::Unknown),
-                Err(Failure::NotLeader) => return Err(SubmitError::NoQuorum),
+                Ok(receipt) => return accepted(receipt),
+                Err(ProposalFailure::Busy) => return Err(final_error(SubmitError::Busy, in_doubt)),
+                Err(ProposalFailure::Stopping) => {
+                    return Err(final_error(SubmitError::Stopping, in_doubt));
+                }
+                Err(ProposalFailure::TooLarge) => {
+                    return Err(final_error(SubmitError::TooLarge, in_doubt));
+                }
+                Err(ProposalFailure::Unknown) => {}
+                Err(ProposalFailure::NotLeader) if clock::monotonic() < until => {}
+                Err(ProposalFailure::NotLeader) if maybe_at.is_some() => {
+                    return Err(SubmitError::Unknown);
+                }
+                Err(ProposalFailure::NotLeader) => return Err(SubmitError::NoQuorum),
             }
             tries += 1;
-            tokio::time::sleep(AGAIN_AFTER).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -214,21 +225,23 @@ impl Queue {
         group: GroupId,
         submission: &Submission,
         repeated: bool,
-    ) -> Result<Told, Failure> {
+    ) -> Result<ProposalReceipt, ProposalFailure> {
         let id = submission.envelope.id;
         let pieces = self.store_pieces(group, id, &submission.body, None).await;
         let pieces = pieces.map_err(|failure| match failure {
             // Even if some chunks were stored, the message itself was not.
-            Failure::Unknown | Failure::NotLeader => Failure::NotLeader,
-            Failure::Busy | Failure::Stopping | Failure::TooLarge => failure,
+            ProposalFailure::Unknown | ProposalFailure::NotLeader => ProposalFailure::NotLeader,
+            ProposalFailure::Busy | ProposalFailure::Stopping | ProposalFailure::TooLarge => {
+                failure
+            }
         })?;
         let has_pieces = pieces.is_some();
         let first = pieces.as_ref().and_then(|pieces| pieces.first());
         let _lent = first.map(|first| self.fresh.lend(group, first, submission.body.clone()));
         let exact = has_pieces || repeated;
-        let when = if exact { When::Applied } else { When::Committed };
+        let when = if exact { AckWhen::Applied } else { AckWhen::Committed };
         let draft = Draft::submit(submission, pieces);
-        let member = self.members.get(&group).ok_or(Failure::NotLeader)?;
+        let member = self.members.get(&group).ok_or(ProposalFailure::NotLeader)?;
         match self.leader_of(group) {
             Some(node) if node != self.node => self.propose_at(node, group, &draft, when).await,
             // The chunks are already stored, so wait for room: refusing now would make the client
@@ -236,7 +249,7 @@ impl Queue {
             Some(_) | None if has_pieces => member.proposer.propose(draft, when).await,
             Some(_) | None => {
                 let answer = member.proposer.offer(draft, when)?;
-                answer.await.unwrap_or(Err(Failure::Unknown))
+                answer.await.unwrap_or(Err(ProposalFailure::Unknown))
             }
         }
     }
@@ -248,12 +261,12 @@ impl Queue {
         id: MessageId,
         body: &Bytes,
         term: Option<u64>,
-    ) -> Result<Option<Vec<proto::BodyRef>>, Failure> {
+    ) -> Result<Option<Vec<proto::BodyRef>>, ProposalFailure> {
         if body.len() <= CHUNK_BYTES {
             return Ok(None);
         }
-        let member = self.members.get(&group).ok_or(Failure::NotLeader)?;
-        let _place = member.long_bodies.acquire().await.map_err(|_| Failure::Stopping)?;
+        let member = self.members.get(&group).ok_or(ProposalFailure::NotLeader)?;
+        let _permit = member.long_bodies.acquire().await.map_err(|_| ProposalFailure::Stopping)?;
         let starts = (0..body.len()).step_by(CHUNK_BYTES);
         let pieces = starts.map(|start| {
             let piece = body.slice(start..body.len().min(start + CHUNK_BYTES));
@@ -263,21 +276,21 @@ impl Queue {
                 draft.term = term;
                 // Wait until it is applied, because the result gives the chunk's part number within
                 // the entry.
-                let told = self.propose(group, draft, When::Applied).await?;
-                match told.answer {
-                    Some(Answer::Piece(part)) => {
+                let receipt = self.propose(group, draft, AckWhen::Applied).await?;
+                match receipt.answer {
+                    Some(CommandResult::Piece(part)) => {
                         Ok(proto::BodyRef { index: part.index, part: part.part.into(), size_bytes })
                     }
-                    _ => Err(Failure::Unknown),
+                    _ => Err(ProposalFailure::Unknown),
                 }
             }
         });
-        stream::iter(pieces).buffered(PIECES_IN_FLIGHT).try_collect().await.map(Some)
+        stream::iter(pieces).buffered(CHUNKS_IN_FLIGHT).try_collect().await.map(Some)
     }
 }
 
 /// Returns the first item that satisfies `is_fit`, searching cyclically from position `turn`.
-fn from_turn<T>(all: &[T], turn: u64, is_fit: impl Fn(&T) -> bool) -> Option<&T> {
+fn find_round_robin<T>(all: &[T], turn: u64, is_fit: impl Fn(&T) -> bool) -> Option<&T> {
     let first = usize::try_from(turn.checked_rem(all.len() as u64)?).ok()?;
     let (before, after) = all.split_at(first);
     after.iter().chain(before).find(|one| is_fit(one))
@@ -285,19 +298,22 @@ fn from_turn<T>(all: &[T], turn: u64, is_fit: impl Fn(&T) -> bool) -> Option<&T>
 
 /// The error to return when giving up. If an earlier attempt may have stored the message, it is not
 /// reported as refused: the client would resend it under another id, creating a duplicate.
-fn not_now(why: SubmitError, in_doubt: bool) -> SubmitError {
+fn final_error(why: SubmitError, in_doubt: bool) -> SubmitError {
     if in_doubt { SubmitError::Unknown } else { why }
 }
 
-fn accepted(told: Told) -> Result<Accepted, SubmitError> {
-    match told.answer {
-        None => Ok(Accepted { locator: told.at, repeated: false }),
-        Some(Answer::Stored(locator)) => Ok(Accepted { locator, repeated: false }),
-        Some(Answer::Repeated(locator)) => Ok(Accepted { locator, repeated: true }),
+fn accepted(receipt: ProposalReceipt) -> Result<Accepted, SubmitError> {
+    match receipt.answer {
+        None => Ok(Accepted { locator: receipt.at, repeated: false }),
+        Some(CommandResult::Stored(locator)) => Ok(Accepted { locator, repeated: false }),
+        Some(CommandResult::Repeated(locator)) => Ok(Accepted { locator, repeated: true }),
         // The message's chunks have expired.
-        Some(Answer::Refused) => Err(SubmitError::NoQuorum),
-        Some(Answer::Done | Answer::Changed(_) | Answer::Number(_) | Answer::Piece(_)) => {
-            Err(SubmitError::Failed("unexpected result for a submission".into()))
-        }
+        Some(CommandResult::Refused) => Err(SubmitError::NoQuorum),
+        Some(
+            CommandResult::Done
+            | CommandResult::Changed(_)
+            | CommandResult::Number(_)
+            | CommandResult::Piece(_),
+        ) => Err(SubmitError::Failed("unexpected result for a submission".into())),
     }
 }

@@ -16,7 +16,7 @@ use convoy_base::id::GroupId;
 use convoy_proto::storage as proto;
 use convoy_state::format::FORMATS;
 use convoy_state::machine::{
-    Answer, BodyPart, Committed, Files, LiveBodies, Machine, MachineError,
+    BodyPart, CommandResult, CommittedEntry, Files, LiveBodies, MachineError, StateMachine,
 };
 use parking_lot::Mutex;
 use prost::Message;
@@ -29,7 +29,7 @@ use super::overlay::Overlay;
 use super::reader::Reader;
 use super::snapshot::SnapshotSource;
 use super::staging::{Staged, StagingLock, remove_unfinished};
-use super::write_back::Recent;
+use super::write_back::WriteBackCache;
 use super::{FatalHook, PanicGuard, StoreError, keys};
 use crate::compression;
 
@@ -37,7 +37,7 @@ use crate::compression;
 const SWEEP_STEP: u64 = 4096;
 
 /// Called on the applier's thread when an entry's changes can be read.
-pub(crate) type Respond = Box<dyn FnOnce(Vec<Answer>) + Send>;
+pub(crate) type Respond = Box<dyn FnOnce(Vec<CommandResult>) + Send>;
 
 /// An entry to apply.
 pub(crate) struct ApplyEntry {
@@ -84,10 +84,10 @@ pub(crate) struct ApplierThread {
 struct Worker {
     group: GroupId,
     database: Arc<Database>,
-    machine: Box<dyn Machine>,
+    machine: Box<dyn StateMachine>,
     log: Arc<GroupLog>,
     shared: Arc<Shared>,
-    recent: Arc<Recent>,
+    recent: Arc<WriteBackCache>,
     may_wait: bool,
     epoch: u16,
     swept: u64,
@@ -100,7 +100,7 @@ impl Applier {
     pub(crate) fn start(
         group: GroupId,
         database: Arc<Database>,
-        mut machine: Box<dyn Machine>,
+        mut machine: Box<dyn StateMachine>,
         log: Arc<GroupLog>,
         fatal: FatalHook,
     ) -> Result<(ApplierThread, Self), MachineError> {
@@ -381,9 +381,9 @@ impl Worker {
                     let what = || format!("entry {} of {}", entry.id.index, self.group);
                     FORMATS.check(proposal.format, what)?;
                     applied.format = applied.format.max(proposal.format);
-                    let payload = compression::unpack(&proposal.payload)
+                    let payload = compression::decompress_payload(&proposal.payload)
                         .map_err(|damaged| MachineError::Inconsistent(damaged.to_string()))?;
-                    let committed = Committed {
+                    let committed = CommittedEntry {
                         group: self.group,
                         index: entry.id.index,
                         term: entry.id.term,

@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 /// The maximum number of concurrent audits.
-const LOOKS: usize = 2;
+const MAX_AUDITS: usize = 2;
 /// How long the applier pauses for a requester to take its snapshot.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The registry of pending capture points.
 pub(crate) struct Captures {
@@ -25,7 +25,7 @@ pub(crate) struct Captures {
     count: AtomicUsize,
     waiting: Mutex<HashMap<GroupId, Vec<Waiting>>>,
     /// Limits the number of concurrent audits; a permit is held while a whole state is read.
-    pub(crate) looks: Semaphore,
+    pub(crate) audit_permits: Semaphore,
 }
 
 struct Waiting {
@@ -42,8 +42,8 @@ pub(crate) struct Capture {
 
 impl Default for Captures {
     fn default() -> Self {
-        let looks = Semaphore::new(LOOKS);
-        Self { count: AtomicUsize::new(0), waiting: Mutex::default(), looks }
+        let looks = Semaphore::new(MAX_AUDITS);
+        Self { count: AtomicUsize::new(0), waiting: Mutex::default(), audit_permits: looks }
     }
 }
 
@@ -92,7 +92,7 @@ impl Captures {
             if one.reached.try_send(()).is_ok() {
                 // Nothing is ever sent on this channel; this waits for the requester to drop its
                 // end.
-                let _ = one.taken.recv_timeout(PATIENCE);
+                let _ = one.taken.recv_timeout(PAUSE_TIMEOUT);
             }
         }
     }

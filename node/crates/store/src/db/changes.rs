@@ -16,7 +16,7 @@ const ROW_BYTES: usize = 96;
 
 /// The pending state of one key.
 #[derive(Debug)]
-enum Now {
+enum KeyChange {
     /// A row that no lower layer has.
     New(Vec<u8>),
     /// A row that may replace one in a lower layer.
@@ -25,7 +25,7 @@ enum Now {
     Gone,
 }
 
-impl Now {
+impl KeyChange {
     fn value(&self) -> Option<&[u8]> {
         match self {
             Self::New(value) | Self::Set(value) => Some(value),
@@ -45,7 +45,7 @@ pub(super) type Visit<'v> = dyn FnMut(&[u8], &[u8]) -> bool + 'v;
 #[derive(Debug, Default)]
 pub(super) struct TableChanges {
     /// Changes to single keys, which take precedence over `ranges`.
-    points: BTreeMap<Vec<u8>, Now>,
+    points: BTreeMap<Vec<u8>, KeyChange>,
     /// Deleted ranges, which hide the rows of lower layers.
     ranges: Vec<(Vec<u8>, Vec<u8>)>,
     size_bytes: usize,
@@ -67,15 +67,15 @@ impl TableChanges {
 
     /// Adds a row whose key does not exist yet.
     pub(super) fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) {
-        self.set(key, value, Now::New);
+        self.set(key, value, KeyChange::New);
     }
 
     /// Sets a row.
     pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
-        self.set(key, value, Now::Set);
+        self.set(key, value, KeyChange::Set);
     }
 
-    fn set(&mut self, key: Vec<u8>, value: Vec<u8>, unseen: fn(Vec<u8>) -> Now) {
+    fn set(&mut self, key: Vec<u8>, value: Vec<u8>, unseen: fn(Vec<u8>) -> KeyChange) {
         self.size_bytes += value.len();
         match self.points.entry(key) {
             Entry::Vacant(entry) => {
@@ -85,8 +85,8 @@ impl TableChanges {
             Entry::Occupied(mut entry) => {
                 self.size_bytes -= entry.get().size_bytes();
                 let now = match entry.get() {
-                    Now::New(_) => Now::New(value),
-                    Now::Set(_) | Now::Gone => Now::Set(value),
+                    KeyChange::New(_) => KeyChange::New(value),
+                    KeyChange::Set(_) | KeyChange::Gone => KeyChange::Set(value),
                 };
                 entry.insert(now);
             }
@@ -98,15 +98,15 @@ impl TableChanges {
         match self.points.entry(key) {
             Entry::Vacant(entry) => {
                 self.size_bytes += entry.key().len() + ROW_BYTES;
-                entry.insert(Now::Gone);
+                entry.insert(KeyChange::Gone);
             }
             Entry::Occupied(mut entry) => {
                 self.size_bytes -= entry.get().size_bytes();
-                if matches!(entry.get(), Now::New(_)) {
+                if matches!(entry.get(), KeyChange::New(_)) {
                     let (key, _) = entry.remove_entry();
                     self.size_bytes -= key.len() + ROW_BYTES;
                 } else {
-                    entry.insert(Now::Gone);
+                    entry.insert(KeyChange::Gone);
                 }
             }
         }
@@ -144,9 +144,9 @@ impl TableChanges {
         }
         for (key, now) in newer.points {
             match now {
-                Now::New(value) => self.insert(key, value),
-                Now::Set(value) => self.put(key, value),
-                Now::Gone => self.delete(key),
+                KeyChange::New(value) => self.insert(key, value),
+                KeyChange::Set(value) => self.put(key, value),
+                KeyChange::Gone => self.delete(key),
             }
         }
     }

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::Notify;
 
-use self::sync_linger::Regulars;
+use self::sync_linger::SyncLinger;
 use super::database::{Batch, Database, Family};
 use super::entry::{LogEntry, LogId};
 use super::{FatalHook, PanicGuard, StoreError, keys};
@@ -74,7 +74,7 @@ struct Op {
     done: Done,
 }
 
-enum Order {
+enum CommitterMessage {
     Op(Op),
     Stop,
 }
@@ -83,15 +83,15 @@ enum Order {
 /// groups have in flight.
 #[derive(Clone)]
 pub struct Committer {
-    tx: Sender<Order>,
+    tx: Sender<CommitterMessage>,
 }
 
 impl Committer {
     /// Queues a write.
     pub(crate) fn send(&self, group: GroupId, write: Write, done: Done) {
         let op = Op { group, write, done };
-        if let Err(unsent) = self.tx.send(Order::Op(op))
-            && let Order::Op(op) = unsent.0
+        if let Err(unsent) = self.tx.send(CommitterMessage::Op(op))
+            && let CommitterMessage::Op(op) = unsent.0
         {
             (op.done)(Err(StoreError::Closed));
         }
@@ -111,7 +111,7 @@ impl Committer {
 
 /// The owner of the committer thread, used to stop it.
 pub(crate) struct CommitterThread {
-    tx: Sender<Order>,
+    tx: Sender<CommitterMessage>,
     thread: Mutex<Option<JoinHandle<()>>>,
     grown: Arc<Notify>,
 }
@@ -124,14 +124,14 @@ impl CommitterThread {
     ) -> std::io::Result<(Self, Committer)> {
         let (tx, rx) = channel();
         let grown = Arc::new(Notify::new());
-        let rings = Arc::clone(&grown);
+        let notify = Arc::clone(&grown);
         let thread = std::thread::Builder::new().name("committer".to_owned()).spawn(move || {
             let mut unseen_bytes = 0;
             run(&database, &rx, &fatal, |batch| {
                 unseen_bytes += batch.size_bytes();
                 if unseen_bytes >= GROWN_BYTES {
                     unseen_bytes = 0;
-                    rings.notify_one();
+                    notify.notify_one();
                 }
                 database.write(batch, true)
             });
@@ -148,7 +148,7 @@ impl CommitterThread {
     /// Stops the thread after its queued writes, and blocks until it has exited.
     pub(crate) fn stop(&self) {
         // The send fails only if the thread has already exited.
-        let _ = self.tx.send(Order::Stop);
+        let _ = self.tx.send(CommitterMessage::Stop);
         if let Some(thread) = self.thread.lock().take()
             && thread.join().is_err()
         {
@@ -159,24 +159,24 @@ impl CommitterThread {
 
 fn run<'a>(
     database: &'a Database,
-    rx: &Receiver<Order>,
+    rx: &Receiver<CommitterMessage>,
     fatal: &FatalHook,
     mut write: impl FnMut(Batch<'a>) -> Result<(), StoreError>,
 ) {
     let _guard = PanicGuard { what: "the committer thread", fatal: fatal.clone() };
     let mut failed = false;
     let mut stopping = false;
-    let mut regulars = Regulars::default();
+    let mut regulars = SyncLinger::default();
     while !stopping {
         let Ok(first) = rx.recv() else { return };
         let (mut ops, mut size) = (Vec::new(), 0);
         let mut next = Some(first);
         while let Some(message) = next.take() {
             match message {
-                Order::Stop => stopping = true,
-                Order::Op(op) => {
+                CommitterMessage::Stop => stopping = true,
+                CommitterMessage::Op(op) => {
                     size += op.write.size_bytes();
-                    regulars.came(op.group);
+                    regulars.record_write(op.group);
                     ops.push(op);
                     if ops.len() < BATCH_WRITES && size < BATCH_BYTES {
                         let soon = || rx.recv_timeout(regulars.wait(monotonic())?).ok();
@@ -290,10 +290,10 @@ mod tests {
             let done_tx = done_tx.clone();
             let done: Done = Box::new(move |result| done_tx.send((index, result)).unwrap());
             let write = Write::Append(vec![entry(1, index, "", &[])]);
-            tx.send(Order::Op(Op { group: GROUP, write, done })).unwrap();
+            tx.send(CommitterMessage::Op(Op { group: GROUP, write, done })).unwrap();
         };
-        let (told_tx, told_rx) = channel();
-        let fatal = FatalHook::new(move |reason| told_tx.send(reason).unwrap());
+        let (fatal_tx, fatal_rx) = channel();
+        let fatal = FatalHook::new(move |reason| fatal_tx.send(reason).unwrap());
         let mut writes = 0;
         send(1);
         run(&database, &rx, &fatal, |batch| {
@@ -306,7 +306,7 @@ mod tests {
                 }
                 2 => {
                     send(3);
-                    tx.send(Order::Stop).unwrap();
+                    tx.send(CommitterMessage::Stop).unwrap();
                     Err(StoreError::Damaged("no space".to_owned()))
                 }
                 _ => panic!("written after a failure"),
@@ -314,7 +314,7 @@ mod tests {
         });
         let results: Vec<_> = done_rx.try_iter().map(|(i, r)| (i, r.is_ok())).collect();
         assert_eq!(results, [(1, true), (2, false), (3, false)]);
-        assert_eq!(told_rx.try_iter().count(), 1);
+        assert_eq!(fatal_rx.try_iter().count(), 1);
         let key = |index| keys::log(GROUP, index);
         assert!(database.get(Family::Log, &key(1)).unwrap().is_some());
         assert!(database.get(Family::Log, &key(3)).unwrap().is_none());

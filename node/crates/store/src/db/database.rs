@@ -26,7 +26,7 @@ pub(crate) use self::open::lock;
 use super::captures::Captures;
 use super::integrity::watermark::Watermark;
 use super::suspects::Suspects;
-use super::write_back::Recents;
+use super::write_back::WriteBackCaches;
 use super::{StoreError, keys};
 
 /// A column family.
@@ -107,18 +107,18 @@ impl Default for Sizes {
 pub struct Database {
     db: DB,
     /// Reused for point lookups, because creating the options takes longer than many lookups do.
-    reading: ReadOptions,
+    read_options: ReadOptions,
     /// The body write buffer is flushed at the next log purge once it reaches this size. With a
     /// lower threshold, more of its bodies would still be live; with a higher one, this buffer and
     /// the next would take most of a node's memory.
-    turn_bytes: u64,
+    body_flush_bytes: u64,
     /// Whether blob garbage collection is enabled, so that compactions move bodies out of old
     /// files.
-    collects: Mutex<bool>,
+    gc_enabled: Mutex<bool>,
     /// Pending requests to snapshot a state at a given log entry.
     pub(crate) captures: Captures,
     /// The write-back caches, which hold the groups' applied but unwritten changes.
-    pub(crate) recents: Recents,
+    pub(crate) recents: WriteBackCaches,
     /// Bodies that could not be read.
     pub(crate) suspects: Arc<Suspects>,
     /// Where damage is reported.
@@ -147,7 +147,7 @@ impl Database {
 
     /// Reads one row.
     pub(crate) fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let found = self.db.get_cf_opt(self.family(family), key, &self.reading);
+        let found = self.db.get_cf_opt(self.family(family), key, &self.read_options);
         found.map_err(self.failed("reading"))
     }
 
@@ -280,8 +280,8 @@ impl Database {
     }
 
     /// A consistent view of all families.
-    pub(crate) fn snapshot(&self) -> Frozen<'_> {
-        Frozen { database: self, snapshot: self.db.snapshot() }
+    pub(crate) fn snapshot(&self) -> DbSnapshot<'_> {
+        DbSnapshot { database: self, snapshot: self.db.snapshot() }
     }
 
     /// The size of the memtables that are not yet flushed to table files. Flushing needs that much
@@ -295,13 +295,13 @@ impl Database {
     }
 
     /// Whether the body write buffer is large enough to be flushed.
-    pub(crate) fn wants_turn(&self) -> Result<bool, StoreError> {
-        Ok(self.of_bodies("rocksdb.cur-size-active-mem-table")? >= self.turn_bytes)
+    pub(crate) fn should_flush_bodies(&self) -> Result<bool, StoreError> {
+        Ok(self.body_property("rocksdb.cur-size-active-mem-table")? >= self.body_flush_bytes)
     }
 
     /// Switches to a new body write buffer; the live bodies in the old one are flushed in the
     /// background.
-    pub(crate) fn turn(&self) -> Result<(), StoreError> {
+    pub(crate) fn flush_bodies(&self) -> Result<(), StoreError> {
         let mut options = FlushOptions::default();
         options.set_wait(false);
         let begun = self.db.flush_cf_opt(self.family(Family::Body), &options);
@@ -393,12 +393,12 @@ impl Batch<'_> {
 }
 
 /// A consistent point-in-time view of the database (a RocksDB snapshot).
-pub(crate) struct Frozen<'a> {
+pub(crate) struct DbSnapshot<'a> {
     database: &'a Database,
     snapshot: rocksdb::Snapshot<'a>,
 }
 
-impl Frozen<'_> {
+impl DbSnapshot<'_> {
     pub(crate) fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.snapshot
             .get_cf(self.database.family(family), key)

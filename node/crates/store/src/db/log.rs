@@ -22,7 +22,7 @@ use self::disk::{index_of, read};
 use super::committer::{Committer, Done, Write};
 use super::database::{Database, Family, decode};
 use super::entry::{LogEntry, LogId};
-use super::log_size::Weight;
+use super::log_size::LogSize;
 use super::reader::Reader;
 use super::{StoreError, keys};
 
@@ -31,7 +31,7 @@ use super::{StoreError, keys};
 const SHARES_MAX: usize = 4;
 /// The log size at which entries that all members have are purged. Purging early pays off, because
 /// recent entries are still only in write buffers and need not be written a second time.
-const WORTH_BYTES: u64 = 1 << 20;
+const MIN_PURGE_BYTES: u64 = 1 << 20;
 /// A log may use this multiple of its disk share while a responsive member is catching up.
 const CATCH_UP_SHARES: u64 = 8;
 /// The maximum number of attempts to get a consistent read of memory and database while the log is
@@ -84,7 +84,7 @@ struct Tail {
     everywhere: u64,
     /// On the leader: the first index that any responsive member lacks.
     lacking: Option<u64>,
-    weight: Weight,
+    size: LogSize,
     /// The last entry that an earlier replica on this node may have acknowledged.
     left: Option<LogId>,
     /// The earlier replica was lost, and its vote and last entry are not known yet.
@@ -130,7 +130,7 @@ impl GroupLog {
             vote,
             limit_bytes,
             durable: last.map_or(0, |l| l.index),
-            weight: Weight::estimate(group, database, first..last.map_or(0, |l| l.index + 1))?,
+            size: LogSize::estimate(group, database, first..last.map_or(0, |l| l.index + 1))?,
             left: left.map(LogId::from),
             highest: last.map_or(0, |l| l.index),
             ..Tail::default()
@@ -215,9 +215,9 @@ impl GroupLog {
     /// beyond the end of the log.
     pub(crate) async fn stored(&self, index: u64) -> Result<(), StoreError> {
         loop {
-            let mut rings = pin!(self.synced.notified());
+            let mut sync_done = pin!(self.synced.notified());
             // Register before checking, so that no notification after the check is missed.
-            rings.as_mut().enable();
+            sync_done.as_mut().enable();
             {
                 let tail = self.tail.lock();
                 let last = tail.extent.last.map_or(0, |last| last.index);
@@ -228,7 +228,7 @@ impl GroupLog {
                     return Err(StoreError::Failed);
                 }
             }
-            rings.await;
+            sync_done.await;
         }
     }
 
@@ -261,17 +261,17 @@ impl GroupLog {
     /// The index up to which the log can be purged: all members have those entries, or the rest
     /// already takes `limit_bytes`. `None` if a purge is not worthwhile, or none of those entries
     /// is applied.
-    pub(crate) fn dispensable(&self, limit_bytes: u64) -> Option<u64> {
-        self.tail.lock().dispensable(limit_bytes)
+    pub(crate) fn purgeable(&self, limit_bytes: u64) -> Option<u64> {
+        self.tail.lock().purgeable(limit_bytes)
     }
 
     /// The index up to which all members have the log, as far as this node knows.
-    pub(crate) fn everywhere(&self) -> u64 {
+    pub(crate) fn replicated_to_all(&self) -> u64 {
         self.tail.lock().everywhere
     }
 
     /// Records that all members have the entries up to `index`.
-    pub(crate) fn set_everywhere(&self, index: u64) {
+    pub(crate) fn set_replicated_to_all(&self, index: u64) {
         let mut tail = self.tail.lock();
         tail.everywhere = tail.everywhere.max(index);
     }
@@ -364,7 +364,7 @@ impl Tail {
             self.highest = self.highest.max(entry.id.index);
             self.changes += 1;
             self.bytes += entry.size_bytes();
-            self.weight.add(entry.id.index, entry.size_bytes() as u64);
+            self.size.add(entry.id.index, entry.size_bytes() as u64);
             self.entries.push_back(entry.clone());
         }
         Ok(entries.last().map(|e| e.id.index))
@@ -412,15 +412,15 @@ impl Tail {
         }
         self.extent.purged = self.extent.purged.max(Some(upto));
         self.first = self.first.max(upto.index + 1);
-        self.weight.purge(upto.index);
+        self.size.purge(upto.index);
         if self.extent.last.is_none_or(|l| l.index < upto.index) {
             self.extent.last = Some(upto);
             self.durable = self.durable.max(upto.index);
         }
     }
 
-    fn dispensable(&self, limit_bytes: u64) -> Option<u64> {
-        let known = (self.weight.total() >= WORTH_BYTES).then_some(self.everywhere);
+    fn purgeable(&self, limit_bytes: u64) -> Option<u64> {
+        let known = (self.size.total() >= MIN_PURGE_BYTES).then_some(self.everywhere);
         let upto = known.max(self.beyond(limit_bytes))?.min(self.applied);
         (upto >= self.first).then_some(upto)
     }
@@ -429,9 +429,9 @@ impl Tail {
     /// are kept longer: the log keeps growing while a snapshot is sent, and without those entries
     /// the member would need one snapshot after another.
     fn beyond(&self, limit_bytes: u64) -> Option<u64> {
-        let upto = self.weight.beyond(limit_bytes)?;
+        let upto = self.size.beyond(limit_bytes)?;
         let Some(lacking) = self.lacking else { return Some(upto) };
-        let most = self.weight.beyond(limit_bytes.saturating_mul(CATCH_UP_SHARES));
+        let most = self.size.beyond(limit_bytes.saturating_mul(CATCH_UP_SHARES));
         lacking.checked_sub(1).map(|last| last.min(upto)).max(most)
     }
 
@@ -501,7 +501,7 @@ mod tests {
             (0, Some(0), Some(1584)),
         ] {
             tail.lacking = lacking;
-            assert_eq!(tail.dispensable(limit * one), expected, "{limit} {lacking:?}");
+            assert_eq!(tail.purgeable(limit * one), expected, "{limit} {lacking:?}");
         }
     }
 }

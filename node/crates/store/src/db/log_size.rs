@@ -16,7 +16,7 @@ const SAMPLES: u64 = 64;
 
 /// The size of a log, stored as a running total at every few entries to keep it small.
 #[derive(Default)]
-pub(super) struct Weight {
+pub(super) struct LogSize {
     /// Each mark holds the total size of the entries before its `index`, counted from an arbitrary
     /// origin.
     marks: VecDeque<Mark>,
@@ -28,7 +28,7 @@ struct Mark {
     bytes: u64,
 }
 
-impl Weight {
+impl LogSize {
     /// Estimates the size of the entries of `range` by sampling. This function blocks.
     pub(super) fn estimate(
         group: GroupId,
@@ -103,11 +103,11 @@ mod tests {
 
     #[test]
     fn the_oldest_entries_are_beyond_the_limit() {
-        let mut weight = Weight::default();
+        let mut weight = LogSize::default();
         for index in 1..=10 * STEP {
             weight.add(index, 10);
         }
-        let check = |weight: &Weight, limit, expected| {
+        let check = |weight: &LogSize, limit, expected| {
             assert_eq!(weight.beyond(limit), expected, "{limit}");
         };
         check(&weight, 10 * 10 * STEP, None);

@@ -8,8 +8,8 @@ use convoy_base::id::GroupId;
 use convoy_state::machine::{BodyPart, Changes, MachineError, Row, Table, View};
 
 use super::changes::{StateChanges, Visit};
-use super::database::{Database, Family, Frozen};
-use super::write_back::Recent;
+use super::database::{Database, DbSnapshot, Family};
+use super::write_back::WriteBackCache;
 use super::{StoreError, keys};
 
 impl From<StoreError> for MachineError {
@@ -29,7 +29,7 @@ impl From<StoreError> for MachineError {
 pub(crate) struct Overlay<'a> {
     database: &'a Database,
     /// The write-back cache of the same epoch; `None` if the group is not open.
-    recent: Option<Arc<Recent>>,
+    recent: Option<Arc<WriteBackCache>>,
     prefix: [u8; 6],
     changes: StateChanges,
 }
@@ -147,14 +147,14 @@ impl Changes for Overlay<'_> {
 }
 
 /// A read-only view of a group's state in a database snapshot.
-pub(crate) struct FrozenView<'a> {
+pub(crate) struct SnapshotView<'a> {
     /// The database snapshot.
-    pub frozen: &'a Frozen<'a>,
+    pub frozen: &'a DbSnapshot<'a>,
     /// The key prefix: group id and epoch.
     pub prefix: [u8; 6],
 }
 
-impl View for FrozenView<'_> {
+impl View for SnapshotView<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, MachineError> {
         let key = [self.prefix.as_slice(), key].concat();
         Ok(self.frozen.get(Family::Table(table), &key)?)

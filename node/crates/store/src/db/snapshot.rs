@@ -17,8 +17,8 @@ use convoy_state::machine::{
     BodyPart, FilePart, Files, HeldFiles, LiveBodies, MachineError, Row, Table,
 };
 
-use super::database::{Database, Family, Frozen, decode};
-use super::overlay::FrozenView;
+use super::database::{Database, DbSnapshot, Family, decode};
+use super::overlay::SnapshotView;
 use super::{StoreError, keys};
 
 /// The size limit of a chunk; a single row may exceed it.
@@ -118,14 +118,14 @@ impl From<StoreError> for Stop {
 }
 
 /// The applied position of a snapshot, and the files that belong to it.
-type Moment = (Option<proto::Applied>, Option<Box<dyn HeldFiles>>);
+type SnapshotPoint = (Option<proto::Applied>, Option<Box<dyn HeldFiles>>);
 
 /// Reads the applied position, and then captures the state machine's files.
 fn hold(
-    frozen: &Frozen<'_>,
+    frozen: &DbSnapshot<'_>,
     group: GroupId,
     files: Option<&dyn Files>,
-) -> Result<Moment, StoreError> {
+) -> Result<SnapshotPoint, StoreError> {
     let applied = read_applied(frozen, group)?;
     let held = files.map(Files::hold).transpose().map_err(of_files)?;
     Ok((applied, held))
@@ -136,7 +136,7 @@ pub(super) fn of_files(error: MachineError) -> StoreError {
     StoreError::Files(error.to_string())
 }
 
-pub(crate) fn read_epoch(frozen: &Frozen<'_>, group: GroupId) -> Result<u16, StoreError> {
+pub(crate) fn read_epoch(frozen: &DbSnapshot<'_>, group: GroupId) -> Result<u16, StoreError> {
     let Some(value) = frozen.get(Family::Meta, &keys::meta(group, keys::Meta::Epoch))? else {
         return Ok(0);
     };
@@ -148,7 +148,7 @@ pub(crate) fn read_epoch(frozen: &Frozen<'_>, group: GroupId) -> Result<u16, Sto
 }
 
 pub(crate) fn read_applied(
-    frozen: &Frozen<'_>,
+    frozen: &DbSnapshot<'_>,
     group: GroupId,
 ) -> Result<Option<proto::Applied>, StoreError> {
     let epoch = read_epoch(frozen, group)?;
@@ -157,7 +157,7 @@ pub(crate) fn read_applied(
 }
 
 fn send_chunks(
-    frozen: &Frozen<'_>,
+    frozen: &DbSnapshot<'_>,
     group: GroupId,
     live: LiveBodies,
     held: Option<Box<dyn HeldFiles>>,
@@ -169,7 +169,7 @@ fn send_chunks(
         send_table(frozen, table, &prefix, chunks)?;
     }
     let last = read_applied(frozen, group)?.and_then(|a| a.log_id).map_or(0, |id| id.index);
-    let view = FrozenView { frozen, prefix };
+    let view = SnapshotView { frozen, prefix };
     let mut after = 0;
     while after < last {
         let upto = last.min(after + BODY_STEP);
@@ -189,7 +189,7 @@ fn send_files(mut held: Box<dyn HeldFiles>, chunks: &SyncSender<ChunkResult>) ->
 }
 
 fn send_table(
-    frozen: &Frozen<'_>,
+    frozen: &DbSnapshot<'_>,
     table: Table,
     prefix: &[u8],
     chunks: &SyncSender<ChunkResult>,
@@ -209,7 +209,7 @@ fn send_table(
 }
 
 fn send_bodies(
-    frozen: &Frozen<'_>,
+    frozen: &DbSnapshot<'_>,
     group: GroupId,
     parts: &[BodyPart],
     chunks: &SyncSender<ChunkResult>,

@@ -17,7 +17,7 @@ use tokio::sync::{Notify, watch};
 const MAX_SUSPECTS: usize = 65_536;
 
 /// A part of a body in a group.
-pub(crate) type Place = (GroupId, BodyPart);
+pub(crate) type BodyLocation = (GroupId, BodyPart);
 
 /// What is known about a suspect body part.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +31,7 @@ pub(crate) struct Suspect {
 /// The suspect bodies and damaged blob files of a store.
 #[derive(Default)]
 pub(crate) struct Suspects {
-    parts: Mutex<BTreeMap<Place, Suspect>>,
+    parts: Mutex<BTreeMap<BodyLocation, Suspect>>,
     files: Mutex<BTreeSet<PathBuf>>,
     /// Held while the headers and footers of blob files are restored.
     pub(super) restoring: Mutex<()>,
@@ -44,7 +44,7 @@ pub(crate) struct Suspects {
 }
 
 impl Suspects {
-    pub(crate) fn add(&self, place: Place, size_bytes: Option<u64>) {
+    pub(crate) fn add(&self, place: BodyLocation, size_bytes: Option<u64>) {
         let mut parts = self.parts.lock();
         if parts.len() < MAX_SUSPECTS && !parts.contains_key(&place) {
             parts.insert(place, Suspect { size_bytes, file: None });
@@ -52,7 +52,7 @@ impl Suspects {
         }
     }
 
-    pub(crate) fn all(&self) -> BTreeMap<Place, Suspect> {
+    pub(crate) fn all(&self) -> BTreeMap<BodyLocation, Suspect> {
         self.parts.lock().clone()
     }
 
@@ -60,11 +60,11 @@ impl Suspects {
         self.parts.lock().len()
     }
 
-    pub(crate) fn set_file(&self, place: Place, file: PathBuf) {
+    pub(crate) fn set_file(&self, place: BodyLocation, file: PathBuf) {
         self.parts.lock().entry(place).and_modify(|suspect| suspect.file = Some(file));
     }
 
-    pub(crate) fn remove(&self, place: Place) {
+    pub(crate) fn remove(&self, place: BodyLocation) {
         self.parts.lock().remove(&place);
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use convoy_base::id::GroupId;
 use convoy_state::command::Proposal;
 use convoy_state::format::FORMAT;
-use convoy_state::machine::{Machine, MachineError};
+use convoy_state::machine::{MachineError, StateMachine};
 
 use super::applier::{Applier, ApplierThread, ApplyEntry};
 use super::committer::{Committer, CommitterThread};
@@ -40,7 +40,7 @@ pub struct TestStore {
 
 impl TestStore {
     /// Opens the group in `dir` with `tail_bytes` of its log in memory.
-    pub fn open(dir: &Path, machine: Box<dyn Machine>, tail_bytes: usize) -> Self {
+    pub fn open(dir: &Path, machine: Box<dyn StateMachine>, tail_bytes: usize) -> Self {
         let fatal = FatalHook::new(|reason| panic!("the store failed: {reason}"));
         Self::open_reporting(dir, machine, tail_bytes, fatal).unwrap()
     }
@@ -48,7 +48,7 @@ impl TestStore {
     /// Like `open`, for tests in which the store is expected to fail.
     pub fn open_reporting(
         dir: &Path,
-        machine: Box<dyn Machine>,
+        machine: Box<dyn StateMachine>,
         tail_bytes: usize,
         fatal: FatalHook,
     ) -> Result<Self, MachineError> {

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use convoy_proto::storage as proto;
 use convoy_state::machine::Memory;
 use convoy_state::machine::{
-    Answer, BodyPart, Changes, Committed, LiveBodies, Machine, MachineError, Row, Table, View,
+    BodyPart, Changes, CommandResult, CommittedEntry, LiveBodies, MachineError, Row, StateMachine,
+    Table, View,
 };
 use futures_util::FutureExt as _;
 use proptest::prelude::*;
@@ -30,16 +31,16 @@ fn key(part: BodyPart) -> Vec<u8> {
     [part.index.to_be_bytes().as_slice(), &part.part.to_be_bytes()].concat()
 }
 
-impl Machine for Keeper {
+impl StateMachine for Keeper {
     fn opened(&mut self, _view: &dyn View) -> Result<(), MachineError> {
         Ok(())
     }
 
     fn apply(
         &mut self,
-        entry: &Committed,
+        entry: &CommittedEntry,
         changes: &mut dyn Changes,
-    ) -> Result<Vec<Answer>, MachineError> {
+    ) -> Result<Vec<CommandResult>, MachineError> {
         for part in 0..entry.bodies.len() {
             let part = BodyPart { index: entry.index, part: u16::try_from(part).unwrap() };
             changes.insert(Table::Message, key(part), Vec::new());

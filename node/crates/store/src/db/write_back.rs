@@ -25,15 +25,15 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 const BYTES_MAX: usize = 2 << 20;
 
 /// The write-back cache of one group's state in one epoch.
-pub(crate) struct Recent {
+pub(crate) struct WriteBackCache {
     group: GroupId,
     epoch: u16,
-    held: RwLock<Held>,
+    held: RwLock<CachedChanges>,
     fatal: FatalHook,
 }
 
 #[derive(Default)]
-struct Held {
+struct CachedChanges {
     changes: StateChanges,
     /// The applied position of the cached changes; `None` if everything is written.
     applied: Option<proto::Applied>,
@@ -43,7 +43,7 @@ struct Held {
     swept: u64,
 }
 
-impl Recent {
+impl WriteBackCache {
     /// Adds changes to the cache. Only one thread may call this.
     pub(super) fn add(&self, changes: StateChanges, applied: proto::Applied) {
         let mut held = self.held.write();
@@ -92,21 +92,21 @@ impl Recent {
         database.write(batch, false).inspect_err(|error| {
             self.fatal.report(&format!("{}: {error}", self.group));
         })?;
-        *held = Held { swept: held.swept, ..Held::default() };
+        *held = CachedChanges { swept: held.swept, ..CachedChanges::default() };
         Ok(())
     }
 
     /// Discards the cached changes, because the state is being removed.
     pub(super) fn forget(&self) {
-        *self.held.write() = Held::default();
+        *self.held.write() = CachedChanges::default();
     }
 }
 
 /// The write-back caches of all groups.
 #[derive(Default)]
-pub(crate) struct Recents(RwLock<HashMap<GroupId, Arc<Recent>>>);
+pub(crate) struct WriteBackCaches(RwLock<HashMap<GroupId, Arc<WriteBackCache>>>);
 
-impl Recents {
+impl WriteBackCaches {
     /// Creates an empty cache for a fully written state. The group's previous cache is discarded
     /// without being written.
     pub(super) fn begin(
@@ -115,9 +115,9 @@ impl Recents {
         epoch: u16,
         swept: u64,
         fatal: FatalHook,
-    ) -> Arc<Recent> {
-        let held = RwLock::new(Held { swept, ..Held::default() });
-        let recent = Arc::new(Recent { group, epoch, held, fatal });
+    ) -> Arc<WriteBackCache> {
+        let held = RwLock::new(CachedChanges { swept, ..CachedChanges::default() });
+        let recent = Arc::new(WriteBackCache { group, epoch, held, fatal });
         let earlier = self.0.write().insert(group, Arc::clone(&recent));
         if let Some(earlier) = earlier {
             earlier.forget();
@@ -126,7 +126,7 @@ impl Recents {
     }
 
     /// The cache of a group, if the group is open.
-    pub(super) fn of(&self, group: GroupId) -> Option<Arc<Recent>> {
+    pub(super) fn of(&self, group: GroupId) -> Option<Arc<WriteBackCache>> {
         self.0.read().get(&group).cloned()
     }
 }

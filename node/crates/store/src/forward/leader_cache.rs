@@ -15,27 +15,27 @@ use convoy_proto::peer;
 use convoy_proto::peer::peer_client::PeerClient;
 use convoy_state::api::Peers;
 use convoy_state::meta::model::Cluster;
-use convoy_state::model::GroupFigures;
+use convoy_state::model::RaftGroupStatus;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
-use crate::queue::{Member, Queue};
+use crate::queue::{LocalReplica, Queue};
 
 /// The interval between leader queries.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of a leader query.
-const PATIENCE: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a cached leader stays valid without being confirmed.
-const BELIEVED: Duration = Duration::from_secs(5);
+const CACHE_TTL: Duration = Duration::from_secs(5);
 /// The number of consecutive refusals after which this node concludes that it was removed from the
 /// cluster. A node that wrongly forced a new cluster refuses it too, but then the others soon elect
 /// a leader, and that node is no longer asked.
-const REFUSALS: u32 = 20;
+const REFUSALS_UNTIL_REMOVED: u32 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Heard {
+struct CachedLeader {
     term: u64,
     leader: NodeId,
     at: Instant,
@@ -43,24 +43,24 @@ struct Heard {
 
 /// The leaders reported by other nodes.
 #[derive(Debug, Default)]
-pub(crate) struct Leaders {
-    heard: Mutex<BTreeMap<GroupId, Heard>>,
+pub(crate) struct LeaderCache {
+    heard: Mutex<BTreeMap<GroupId, CachedLeader>>,
 }
 
-impl Leaders {
+impl LeaderCache {
     /// The cached leader of a group, unless the record has expired.
     pub(crate) fn of(&self, group: GroupId, now: Instant) -> Option<NodeId> {
         let heard = self.heard.lock().get(&group).copied();
-        heard.filter(|heard| heard.at + BELIEVED > now).map(|heard| heard.leader)
+        heard.filter(|heard| heard.at + CACHE_TTL > now).map(|heard| heard.leader)
     }
 
     /// Records a reported leader. The later term wins, since an earlier one comes from a lagging
     /// node.
     fn take(&self, group: GroupId, leader: NodeId, term: u64, now: Instant) {
         let mut all = self.heard.lock();
-        let known = all.get(&group).filter(|known| known.at + BELIEVED > now);
+        let known = all.get(&group).filter(|known| known.at + CACHE_TTL > now);
         if known.is_none_or(|known| known.term <= term) {
-            all.insert(group, Heard { term, leader, at: now });
+            all.insert(group, CachedLeader { term, leader, at: now });
         }
     }
 }
@@ -85,7 +85,7 @@ impl Queue {
         if belongs(&self.meta.cluster.borrow(), group, self.node) {
             here.or(heard)
         } else {
-            heard.or_else(|| here.filter(|leader| replica.figures().hears(*leader, BELIEVED)))
+            heard.or_else(|| here.filter(|leader| replica.figures().hears(*leader, CACHE_TTL)))
         }
     }
 
@@ -94,7 +94,7 @@ impl Queue {
         let leader = self.leader_of(group).filter(|leader| *leader != self.node);
         let now = monotonic();
         let heard = self.groups.get(&group).and_then(|replica| replica.heard());
-        let is_heard = heard.is_some_and(|at| at + GroupFigures::SILENCE > now);
+        let is_heard = heard.is_some_and(|at| at + RaftGroupStatus::SILENCE > now);
         // Other nodes report a leader only while they hear from it.
         leader.is_some() && (is_heard || self.leaders.of(group, now) == leader)
     }
@@ -123,7 +123,7 @@ impl Queue {
 }
 
 /// Spawns the task that polls for leaders until the queue is dropped.
-pub(crate) fn follow(queue: &Arc<Queue>) -> JoinHandle<()> {
+pub(crate) fn spawn(queue: &Arc<Queue>) -> JoinHandle<()> {
     tokio::spawn(run(Arc::downgrade(queue)))
 }
 
@@ -133,36 +133,36 @@ async fn run(queue: Weak<Queue>) {
         let Some(strong) = queue.upgrade() else { return };
         let (asks, peers) = (strong.leaders_to_ask(), strong.peers());
         drop(strong);
-        let asked = asks.into_iter().map(|(node, groups)| ask(&*peers, node, groups));
+        let asked = asks.into_iter().map(|(node, groups)| query_leaders(&*peers, node, groups));
         let answers = join_all(asked).await;
         let refusal = answers.iter().find_map(|answer| answer.as_ref().err().and_then(removal));
         refusals = if refusal.is_some() { refusals + 1 } else { 0 };
-        if let Some(refusal) = refusal.filter(|_| refusals == REFUSALS) {
+        if let Some(refusal) = refusal.filter(|_| refusals == REFUSALS_UNTIL_REMOVED) {
             tracing::error!("{refusal}");
         }
-        let replies: Vec<Said> = answers.into_iter().flatten().flatten().collect();
+        let replies: Vec<ReportedLeader> = answers.into_iter().flatten().flatten().collect();
         let Some(strong) = queue.upgrade() else { return };
         let now = monotonic();
         for (group, leader, term) in replies {
             strong.leaders.take(group, leader, term, now);
         }
         drop(strong);
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// A reported leader: the group, its leader and the term.
-type Said = (GroupId, NodeId, u64);
+type ReportedLeader = (GroupId, NodeId, u64);
 
 /// Asks `node` for the leaders of `groups`.
-async fn ask(
+async fn query_leaders(
     peers: &dyn Peers,
     node: NodeId,
     groups: BTreeSet<GroupId>,
-) -> Result<Vec<Said>, Status> {
+) -> Result<Vec<ReportedLeader>, Status> {
     let mut client = PeerClient::new(peers.channel(node).map_err(Status::unavailable)?);
     let request = peer::LeadersRequest { groups: groups.iter().map(|group| group.0).collect() };
-    let reply = tokio::time::timeout(PATIENCE, client.leaders(request)).await;
+    let reply = tokio::time::timeout(QUERY_TIMEOUT, client.leaders(request)).await;
     let reply = reply.map_err(|_| Status::deadline_exceeded("no answer"))??;
     let leaders = reply.into_inner().leaders.into_iter();
     let read = leaders.map(|said| (GroupId(said.group), NodeId(said.node_id), said.term));
@@ -177,7 +177,7 @@ fn removal(refused: &Status) -> Option<&str> {
 
 /// Answers a leader query for those of the requested groups that have a replica on this node.
 pub(crate) fn answer(
-    members: &BTreeMap<GroupId, Member>,
+    members: &BTreeMap<GroupId, LocalReplica>,
     request: &peer::LeadersRequest,
 ) -> peer::LeadersReply {
     let wanted: BTreeSet<GroupId> = request.groups.iter().map(|group| GroupId(*group)).collect();
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn the_latest_term_wins_until_its_record_expires() {
-        let (leaders, start) = (Leaders::default(), monotonic());
+        let (leaders, start) = (LeaderCache::default(), monotonic());
         let (group, after) = (GroupId(3), |ms| start + Duration::from_millis(ms));
         assert_eq!(leaders.of(group, start), None);
         leaders.take(group, NodeId(1), 4, start);

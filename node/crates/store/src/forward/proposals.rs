@@ -14,22 +14,22 @@ use convoy_proto::{peer, storage as proto};
 use convoy_state::api::MESSAGE_BYTES;
 use convoy_state::command::Draft;
 use convoy_state::format::{FORMAT, FORMATS};
-use convoy_state::machine::{Answer, BodyPart};
+use convoy_state::machine::{BodyPart, CommandResult};
 use futures_util::{Stream, stream};
 use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::leader_cache;
-use crate::proposer::{Failure, Told, When, check_size};
-use crate::queue::{Member, Queue};
-use crate::raft::{RaftService, is_unheard};
+use crate::proposer::{AckWhen, ProposalFailure, ProposalReceipt, check_size};
+use crate::queue::{LocalReplica, Queue};
+use crate::raft::{RaftService, is_connect_error};
 
 /// The maximum number of body bytes in one gRPC message.
-const RUN_BYTES: usize = 1 << 20;
+const PIECE_BYTES: usize = 1 << 20;
 /// The maximum total size of the bodies of one forwarded command.
-const BODIES_BYTES: u64 = 16 << 20;
+const MAX_BODIES_BYTES: u64 = 16 << 20;
 /// The timeout for a forwarded command to be committed.
-const PATIENCE: Duration = Duration::from_secs(10);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Queue {
     /// Asks `node` to propose a command to a group that it leads.
@@ -38,20 +38,24 @@ impl Queue {
         node: NodeId,
         group: GroupId,
         draft: &Draft,
-        when: When,
-    ) -> Result<Told, Failure> {
+        when: AckWhen,
+    ) -> Result<ProposalReceipt, ProposalFailure> {
         check_size(draft)?;
         // No request was sent, so nothing is stored.
-        let channel = self.peers.channel(node).map_err(|_| Failure::NotLeader)?;
+        let channel = self.peers.channel(node).map_err(|_| ProposalFailure::NotLeader)?;
         let mut client = PeerClient::new(channel).max_encoding_message_size(MESSAGE_BYTES);
         let asked = client.propose(stream::iter(requests(group, self.format(), draft, when)));
-        match tokio::time::timeout(PATIENCE, asked).await {
+        match tokio::time::timeout(FORWARD_TIMEOUT, asked).await {
             Ok(Ok(reply)) => read_reply(group, &reply.into_inner()),
             Ok(Err(status)) => {
                 tracing::debug!("cannot forward a command for {group} to {node}: {status}");
-                Err(if is_unheard(&status) { Failure::NotLeader } else { Failure::Unknown })
+                Err(if is_connect_error(&status) {
+                    ProposalFailure::NotLeader
+                } else {
+                    ProposalFailure::Unknown
+                })
             }
-            Err(_) => Err(Failure::Unknown),
+            Err(_) => Err(ProposalFailure::Unknown),
         }
     }
 
@@ -74,7 +78,7 @@ fn requests(
     group: GroupId,
     format: u32,
     draft: &Draft,
-    when: When,
+    when: AckWhen,
 ) -> impl Iterator<Item = peer::ProposeRequest> + Send + 'static {
     use peer::propose_request::{Head, Part};
     let (command, bodies) = draft.parts();
@@ -82,75 +86,82 @@ fn requests(
         group: group.0,
         command: command.encode_to_vec().into(),
         body_sizes: bodies.iter().map(|body| body.len() as u64).collect(),
-        applied: when == When::Applied,
+        applied: when == AckWhen::Applied,
         term: draft.term.unwrap_or(0),
         rows: draft.rows as u64,
         format,
     };
     let bodies = bodies.to_vec();
     let runs = bodies.into_iter().flat_map(|body| {
-        let starts = (0..body.len()).step_by(RUN_BYTES);
-        starts.map(move |start| body.slice(start..body.len().min(start + RUN_BYTES)))
+        let starts = (0..body.len()).step_by(PIECE_BYTES);
+        starts.map(move |start| body.slice(start..body.len().min(start + PIECE_BYTES)))
     });
     let parts = std::iter::once(Part::Head(head)).chain(runs.map(Part::Bytes));
     parts.map(|part| peer::ProposeRequest { part: Some(part) })
 }
 
-fn read_reply(group: GroupId, reply: &peer::ProposeReply) -> Result<Told, Failure> {
+fn read_reply(
+    group: GroupId,
+    reply: &peer::ProposeReply,
+) -> Result<ProposalReceipt, ProposalFailure> {
     use peer::propose_reply::Result as Kind;
     match &reply.result {
         Some(Kind::Told(told)) => {
-            let slot = u16::try_from(told.slot).map_err(|_| Failure::Unknown)?;
+            let slot = u16::try_from(told.slot).map_err(|_| ProposalFailure::Unknown)?;
             let at = Locator { group, index: told.index, slot };
             let answer = told.answer.as_ref().map(|answer| read_answer(group, answer));
-            Ok(Told { at, answer: answer.transpose()? })
+            Ok(ProposalReceipt { at, answer: answer.transpose()? })
         }
         Some(Kind::Failure(number)) => Err(match peer::Failure::try_from(*number) {
-            Ok(peer::Failure::Busy) => Failure::Busy,
+            Ok(peer::Failure::Busy) => ProposalFailure::Busy,
             // If the other node is stopping, a new leader will be elected.
-            Ok(peer::Failure::NotLeader | peer::Failure::Stopping) => Failure::NotLeader,
-            Ok(peer::Failure::Unknown | peer::Failure::Unspecified) | Err(_) => Failure::Unknown,
+            Ok(peer::Failure::NotLeader | peer::Failure::Stopping) => ProposalFailure::NotLeader,
+            Ok(peer::Failure::Unknown | peer::Failure::Unspecified) | Err(_) => {
+                ProposalFailure::Unknown
+            }
         }),
-        None => Err(Failure::Unknown),
+        None => Err(ProposalFailure::Unknown),
     }
 }
 
-fn read_answer(group: GroupId, answer: &peer::Answer) -> Result<Answer, Failure> {
+fn read_answer(group: GroupId, answer: &peer::Answer) -> Result<CommandResult, ProposalFailure> {
     use peer::answer::Answer as Kind;
     let locator = |at: &proto::Position| {
-        let slot = u16::try_from(at.slot).map_err(|_| Failure::Unknown)?;
+        let slot = u16::try_from(at.slot).map_err(|_| ProposalFailure::Unknown)?;
         Ok(Locator { group, index: at.index, slot })
     };
-    Ok(match answer.answer.as_ref().ok_or(Failure::Unknown)? {
-        Kind::Done(_) => Answer::Done,
-        Kind::Stored(at) => Answer::Stored(locator(at)?),
-        Kind::RepeatedMessage(at) => Answer::Repeated(locator(at)?),
-        Kind::Changed(count) => Answer::Changed(*count),
+    Ok(match answer.answer.as_ref().ok_or(ProposalFailure::Unknown)? {
+        Kind::Done(_) => CommandResult::Done,
+        Kind::Stored(at) => CommandResult::Stored(locator(at)?),
+        Kind::RepeatedMessage(at) => CommandResult::Repeated(locator(at)?),
+        Kind::Changed(count) => CommandResult::Changed(*count),
         Kind::Piece(piece) => {
-            let part = u16::try_from(piece.part).map_err(|_| Failure::Unknown)?;
-            Answer::Piece(BodyPart { index: piece.index, part })
+            let part = u16::try_from(piece.part).map_err(|_| ProposalFailure::Unknown)?;
+            CommandResult::Piece(BodyPart { index: piece.index, part })
         }
-        Kind::Refused(_) => Answer::Refused,
-        Kind::Number(number) => Answer::Number(*number),
+        Kind::Refused(_) => CommandResult::Refused,
+        Kind::Number(number) => CommandResult::Number(*number),
     })
 }
 
-fn answer(answer: Answer) -> peer::Answer {
+fn answer(answer: CommandResult) -> peer::Answer {
     use peer::answer::{Answer as Kind, Nothing, Piece};
     let position = |at: Locator| proto::Position { index: at.index, slot: at.slot.into() };
     let answer = match answer {
-        Answer::Done => Kind::Done(Nothing {}),
-        Answer::Stored(at) => Kind::Stored(position(at)),
-        Answer::Repeated(at) => Kind::RepeatedMessage(position(at)),
-        Answer::Changed(count) => Kind::Changed(count),
-        Answer::Piece(part) => Kind::Piece(Piece { index: part.index, part: part.part.into() }),
-        Answer::Refused => Kind::Refused(Nothing {}),
-        Answer::Number(number) => Kind::Number(number),
+        CommandResult::Done => Kind::Done(Nothing {}),
+        CommandResult::Stored(at) => Kind::Stored(position(at)),
+        CommandResult::Repeated(at) => Kind::RepeatedMessage(position(at)),
+        CommandResult::Changed(count) => Kind::Changed(count),
+        CommandResult::Piece(part) => {
+            Kind::Piece(Piece { index: part.index, part: part.part.into() })
+        }
+        CommandResult::Refused => Kind::Refused(Nothing {}),
+        CommandResult::Number(number) => Kind::Number(number),
     };
     peer::Answer { answer: Some(answer) }
 }
 
-fn reply(told: Result<Told, Failure>) -> peer::ProposeReply {
+fn reply(told: Result<ProposalReceipt, ProposalFailure>) -> peer::ProposeReply {
     use peer::propose_reply::{Result as Kind, Told as WireTold};
     let result = match told {
         Ok(told) => Kind::Told(WireTold {
@@ -162,10 +173,10 @@ fn reply(told: Result<Told, Failure>) -> peer::ProposeReply {
             match failure {
                 // Only older versions forward an oversized command, and they do not know a
                 // `TooLarge` failure.
-                Failure::Busy | Failure::TooLarge => peer::Failure::Busy,
-                Failure::NotLeader => peer::Failure::NotLeader,
-                Failure::Unknown => peer::Failure::Unknown,
-                Failure::Stopping => peer::Failure::Stopping,
+                ProposalFailure::Busy | ProposalFailure::TooLarge => peer::Failure::Busy,
+                ProposalFailure::NotLeader => peer::Failure::NotLeader,
+                ProposalFailure::Unknown => peer::Failure::Unknown,
+                ProposalFailure::Stopping => peer::Failure::Stopping,
             }
             .into(),
         ),
@@ -177,7 +188,7 @@ fn reply(told: Result<Told, Failure>) -> peer::ProposeReply {
 #[derive(Clone)]
 pub struct PeerService {
     raft: RaftService,
-    members: Arc<BTreeMap<GroupId, Member>>,
+    members: Arc<BTreeMap<GroupId, LocalReplica>>,
     node: NodeId,
 }
 
@@ -275,13 +286,13 @@ impl Peer for PeerService {
         let (group, draft, when) = read_command(request.into_inner()).await?;
         let member = self.members.get(&group);
         let member = member.ok_or_else(|| Status::not_found(format!("no group {group} here")))?;
-        if member.group.leads_in_vain() {
+        if member.group.leads_without_quorum() {
             // Without a quorum the command would wait here, whereas another group may store it
             // immediately.
-            return Ok(Response::new(reply(Err(Failure::NotLeader))));
+            return Ok(Response::new(reply(Err(ProposalFailure::NotLeader))));
         }
         let told = match member.proposer.offer(draft, when) {
-            Ok(answer) => answer.await.unwrap_or(Err(Failure::Unknown)),
+            Ok(answer) => answer.await.unwrap_or(Err(ProposalFailure::Unknown)),
             Err(failure) => Err(failure),
         };
         Ok(Response::new(reply(told)))
@@ -291,13 +302,13 @@ impl Peer for PeerService {
 /// Reads a command and the bodies that come with it.
 async fn read_command(
     mut requests: Streaming<peer::ProposeRequest>,
-) -> Result<(GroupId, Draft, When), Status> {
+) -> Result<(GroupId, Draft, AckWhen), Status> {
     use peer::propose_request::Part;
     let wrong = |what: &str| Status::invalid_argument(format!("a command {what}"));
     let first = requests.message().await?.and_then(|request| request.part);
     let Some(Part::Head(head)) = first else { return Err(wrong("without a header")) };
     let total = head.body_sizes.iter().fold(0, |sum: u64, size| sum.saturating_add(*size));
-    if total > BODIES_BYTES {
+    if total > MAX_BODIES_BYTES {
         return Err(wrong("with bodies that are too long"));
     }
     let total = usize::try_from(total).map_err(|_| wrong("that is too long"))?;
@@ -326,7 +337,7 @@ async fn read_command(
     }
     let rows = usize::try_from(head.rows).map_err(|_| wrong("with too many rows"))?;
     let term = (head.term != 0).then_some(head.term);
-    let when = if head.applied { When::Applied } else { When::Committed };
+    let when = if head.applied { AckWhen::Applied } else { AckWhen::Committed };
     let draft = Draft::from_parts(command, bodies, rows, term, head.format);
     Ok((GroupId(head.group), draft, when))
 }

@@ -24,7 +24,7 @@ const ENVELOPE_BYTES: u64 = 4096;
 const COPIES: u64 = 2;
 
 /// The disk space budget for new messages until the next measurement.
-pub(crate) struct Room {
+pub(crate) struct DiskBudget {
     min_free_bytes: u64,
     max_recipients: Option<u64>,
     left: AtomicI64,
@@ -33,12 +33,12 @@ pub(crate) struct Room {
 }
 
 /// The space reserved for a message while it is being stored.
-pub(crate) struct Taken<'a> {
-    room: &'a Room,
+pub(crate) struct Reservation<'a> {
+    room: &'a DiskBudget,
     bytes: i64,
 }
 
-impl Room {
+impl DiskBudget {
     /// Creates a budget that is unlimited until the first measurement. `min_free_bytes` is never
     /// available for mail.
     pub(crate) const fn new(min_free_bytes: u64, max_recipients: Option<u64>) -> Self {
@@ -48,9 +48,9 @@ impl Room {
 
     /// Returns the number of queued recipients if it has reached the limit. `count` is called only
     /// if there is a limit.
-    pub(crate) fn crowd(&self, count: impl FnOnce() -> u64) -> Option<u64> {
-        let most = self.max_recipients?;
-        Some(count()).filter(|recipients| *recipients >= most)
+    pub(crate) fn recipients_at_limit(&self, count: impl FnOnce() -> u64) -> Option<u64> {
+        let limit = self.max_recipients?;
+        Some(count()).filter(|recipients| *recipients >= limit)
     }
 
     /// Updates the budget from the free space and the store's pending writes. Returns false if no
@@ -64,16 +64,16 @@ impl Room {
     }
 
     /// Reserves space for a message; `None` if the disk would be full.
-    pub(crate) fn take(&self, size_bytes: usize) -> Option<Taken<'_>> {
+    pub(crate) fn reserve(&self, size_bytes: usize) -> Option<Reservation<'_>> {
         let bytes = signed((size_bytes as u64).saturating_add(ENVELOPE_BYTES) * COPIES);
         let enough = |left: i64| (left >= bytes).then(|| left - bytes);
         self.left.fetch_update(Ordering::AcqRel, Ordering::Acquire, enough).ok()?;
         self.pending.fetch_add(bytes, Ordering::AcqRel);
-        Some(Taken { room: self, bytes })
+        Some(Reservation { room: self, bytes })
     }
 }
 
-impl Drop for Taken<'_> {
+impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         self.room.pending.fetch_sub(self.bytes, Ordering::AcqRel);
     }
@@ -82,7 +82,7 @@ impl Drop for Taken<'_> {
 /// Returns the nodes with full disks, if their failure would cost any group its quorum. A node that
 /// cannot write stops, and with it all its replicas. `is_lost` identifies nodes that are already
 /// down. `me` is known to have space, even if its own last report says otherwise.
-pub(crate) fn endangering(
+pub(crate) fn quorum_at_risk(
     cluster: &Cluster,
     me: NodeId,
     is_lost: impl Fn(NodeId) -> bool,
@@ -139,7 +139,7 @@ mod tests {
             let mut cluster = Cluster { members, ..Cluster::default() };
             for group in [GroupId::META, GroupId::ACCOUNTING, GroupId::partition(0)] {
                 cluster.placement = [(group, placement.clone())].into();
-                let found = endangering(&cluster, NodeId(3), |node| lost.contains(&node.0));
+                let found = quorum_at_risk(&cluster, NodeId(3), |node| lost.contains(&node.0));
                 let expected = expected.iter().copied().map(NodeId).collect();
                 assert_eq!(
                     found.unwrap_or_default(),
@@ -152,14 +152,14 @@ mod tests {
 
     #[test]
     fn the_message_names_the_nodes_with_full_disks() {
-        let told = FullNodes([NodeId(2), NodeId(3)].into()).to_string();
-        assert_eq!(told, "the disk is full on n2, n3, so that a majority could be lost");
+        let text = FullNodes([NodeId(2), NodeId(3)].into()).to_string();
+        assert_eq!(text, "the disk is full on n2, n3, so that a majority could be lost");
     }
 
     #[test]
     fn space_is_reserved_for_pending_writes() {
         let check = |min_free: u64, free: u64, unwritten: u64, expected: bool| {
-            let room = Room::new(min_free * MIB, None);
+            let room = DiskBudget::new(min_free * MIB, None);
             let enough = room.measured(free * MIB, unwritten * MIB);
             assert_eq!(enough, expected, "{min_free} {free} {unwritten}");
         };
@@ -174,18 +174,24 @@ mod tests {
 
     #[test]
     fn recipients_are_counted_only_if_there_is_a_limit() {
-        assert_eq!(Room::new(0, None).crowd(|| panic!("counted without a limit")), None);
-        let room = Room::new(0, Some(10));
-        assert_eq!((room.crowd(|| 9), room.crowd(|| 10)), (None, Some(10)));
+        assert_eq!(
+            DiskBudget::new(0, None).recipients_at_limit(|| panic!("counted without a limit")),
+            None
+        );
+        let room = DiskBudget::new(0, Some(10));
+        assert_eq!(
+            (room.recipients_at_limit(|| 9), room.recipients_at_limit(|| 10)),
+            (None, Some(10))
+        );
     }
 
     #[test]
     fn messages_between_two_measurements_are_deducted() {
-        let room = Room::new(0, None);
-        assert!(room.take(1 << 30).is_some(), "no limit before the first measurement");
+        let room = DiskBudget::new(0, None);
+        assert!(room.reserve(1 << 30).is_some(), "no limit before the first measurement");
         room.measured(20 * MIB, 0);
-        let first = room.take(1 << 20).unwrap();
-        assert!(room.take(1 << 20).is_none(), "4 MiB hold one message and its copy, not two");
+        let first = room.reserve(1 << 20).unwrap();
+        assert!(room.reserve(1 << 20).is_none(), "4 MiB hold one message and its copy, not two");
         assert!(!room.measured(18 * MIB, 0), "the first message may not be on the disk yet");
         drop(first);
         assert!(room.measured(18 * MIB, 0));

@@ -31,11 +31,11 @@ use crate::open::open_store;
 use crate::queue::{QueueError, QueueOptions};
 
 /// A node that is alive accepts a connection within this time.
-const ANSWER: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of blank entries appended first. The other nodes may have had this many entries
 /// beyond the end of the local log, and accounting, which accepts the rows of each index only once,
 /// may have seen them.
-const SKIPPED: usize = 10_000;
+const SKIPPED_ENTRIES: usize = 10_000;
 
 type Groups = [(GroupId, Arc<GroupLog>, Applier)];
 
@@ -45,7 +45,7 @@ type Groups = [(GroupId, Arc<GroupLog>, Applier)];
 ///
 /// Fails if another member answers at its address, if this node has no replica of some group, or if
 /// the store fails. In the first two cases nothing has changed; in the last, call it again.
-pub async fn survive(options: QueueOptions) -> Result<(), QueueError> {
+pub async fn force_new_cluster(options: QueueOptions) -> Result<(), QueueError> {
     let me = options.node;
     let opened = tokio::task::spawn_blocking(move || open_store(options, &DamageLog::default()))
         .await
@@ -57,19 +57,19 @@ pub async fn survive(options: QueueOptions) -> Result<(), QueueError> {
 }
 
 async fn alone(me: NodeId, cluster: &Cluster, groups: &Groups) -> Result<(), QueueError> {
-    if let Some(reason) = hindrance(me, cluster, groups).await {
+    if let Some(reason) = blocker(me, cluster, groups).await {
         return Err(QueueError::Group(reason));
     }
     for (group, log, applier) in groups {
         let then = (*group == GroupId::META)
             .then(|| in_one_entry(&without_others(me, cluster), cluster.level));
-        take(me, log, applier, then).await?;
+        force_single_member(me, log, applier, then).await?;
     }
     Ok(())
 }
 
 /// Returns the reason why this node cannot or must not continue alone, if any.
-async fn hindrance(me: NodeId, cluster: &Cluster, groups: &Groups) -> Option<String> {
+async fn blocker(me: NodeId, cluster: &Cluster, groups: &Groups) -> Option<String> {
     if let Some((group, ..)) = groups.iter().find(|(_, log, _)| log.is_rejoining()) {
         return Some(format!("{group} is not rebuilt yet: add --salvage to use the damaged store"));
     }
@@ -77,8 +77,8 @@ async fn hindrance(me: NodeId, cluster: &Cluster, groups: &Groups) -> Option<Str
         return Some(format!("{me} has not received the membership of its cluster yet"));
     }
     for (node, address) in addresses(cluster) {
-        let answers =
-            node != me && matches!(timeout(ANSWER, TcpStream::connect(&address)).await, Ok(Ok(_)));
+        let answers = node != me
+            && matches!(timeout(PROBE_TIMEOUT, TcpStream::connect(&address)).await, Ok(Ok(_)));
         if answers {
             return Some(format!(
                 "{node} is not lost: something answers at {address}. Two nodes that continue \
@@ -104,7 +104,7 @@ fn in_one_entry(changes: &[Change], level: u32) -> Proposal {
 }
 
 /// Makes `me` the only member of a group, and appends `then` for its state machine.
-async fn take(
+async fn force_single_member(
     me: NodeId,
     log: &GroupLog,
     applier: &Applier,
@@ -125,7 +125,7 @@ async fn take(
         configs: vec![proto::VoterSet { node_ids: vec![me.0] }],
         nodes: vec![proto::Node { node_id: me.0, address: String::new() }],
     };
-    let payloads = repeat_n(Payload::Blank, SKIPPED)
+    let payloads = repeat_n(Payload::Blank, SKIPPED_ENTRIES)
         .chain([Payload::Membership(Arc::new(members))])
         .chain(then.map(|proposal| Payload::Normal(Arc::new(proposal))));
     let entry = |(index, payload)| LogEntry { id: LogId { term, index }, payload };

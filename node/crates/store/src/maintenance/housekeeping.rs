@@ -8,21 +8,21 @@ use std::time::Duration;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::GroupId;
 use convoy_state::command::Draft;
-use convoy_state::machine::Answer;
-use convoy_state::model::{Pressure, REMEMBERED};
+use convoy_state::machine::CommandResult;
+use convoy_state::model::{DEDUP_WINDOW, Pressure};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
-use super::disk_space::endangering;
-use crate::api::status::Space;
+use super::disk_space::quorum_at_risk;
+use crate::api::status::DiskSpace;
 use crate::db::StoreError;
 use crate::db::database::Database;
 use crate::db::reader::Reader;
-use crate::proposer::{Told, When};
+use crate::proposer::{AckWhen, ProposalReceipt};
 use crate::queue::Queue;
 
 /// The interval between checks of free space and write stalls.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const PRESSURE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between expiry runs for deduplication keys.
 const EXPIRE_EVERY: Duration = Duration::from_secs(60);
 /// The approximate number of keys expired per command. New messages for the partition wait while it
@@ -44,15 +44,15 @@ pub(crate) fn watch_pressure(
     let (reader, index, room) = (queue.reader.clone(), queue.index.clone(), queue.room.clone());
     let (me, cluster, peers) = (queue.node, queue.meta.cluster.clone(), queue.peers.clone());
     tokio::spawn(async move {
-        let mut every = tokio::time::interval(LOOK_EVERY);
+        let mut every = tokio::time::interval(PRESSURE_CHECK_INTERVAL);
         loop {
             every.tick().await;
             let dir = dir.clone();
             let measured = room.clone();
-            let look = move |database: &Arc<Database>| {
-                let Space { free_bytes, .. } = space(&dir)?;
+            let check = move |database: &Arc<Database>| {
+                let DiskSpace { free_bytes, .. } = space(&dir)?;
                 let enough = measured.measured(free_bytes, database.unwritten_bytes());
-                if let Err(error) = database.look_at_garbage(free_bytes) {
+                if let Err(error) = database.update_blob_gc(free_bytes) {
                     tracing::warn!(
                         "cannot check for garbage in the store, finished messages may keep using \
                          disk space: {error}"
@@ -60,12 +60,12 @@ pub(crate) fn watch_pressure(
                 }
                 Ok::<_, StoreError>((free_bytes, enough, database.stalled()))
             };
-            let now = match reader.read(look).await {
+            let now = match reader.read(check).await {
                 Ok((free_bytes, false, _)) => Pressure::DiskFull { free_bytes },
                 Ok((_, true, true)) => Pressure::Stalled,
-                Ok((_, true, false)) => match room.crowd(|| index.recipients()) {
+                Ok((_, true, false)) => match room.recipients_at_limit(|| index.recipients()) {
                     Some(recipients) => Pressure::Crowded { recipients },
-                    None => endangering(&cluster.borrow(), me, |node| peers.is_lost(node))
+                    None => quorum_at_risk(&cluster.borrow(), me, |node| peers.is_lost(node))
                         .map_or(Pressure::Normal, Pressure::OthersFull),
                 },
                 Err(StoreError::Closed) => return,
@@ -77,7 +77,7 @@ pub(crate) fn watch_pressure(
             pressure.send_if_modified(|shown| {
                 let changed = *shown != now;
                 if std::mem::discriminant(shown) != std::mem::discriminant(&now) {
-                    announce(&now);
+                    log_pressure(&now);
                 }
                 *shown = now;
                 changed
@@ -86,7 +86,7 @@ pub(crate) fn watch_pressure(
     })
 }
 
-fn announce(pressure: &Pressure) {
+fn log_pressure(pressure: &Pressure) {
     match pressure {
         Pressure::Normal => tracing::info!("the queue accepts messages again"),
         Pressure::DiskFull { free_bytes } => {
@@ -114,13 +114,13 @@ fn announce(pressure: &Pressure) {
     }
 }
 
-pub(crate) fn space(dir: &std::path::Path) -> Result<Space, StoreError> {
+pub(crate) fn space(dir: &std::path::Path) -> Result<DiskSpace, StoreError> {
     let stat = rustix::fs::statvfs(dir).map_err(|e| StoreError::Database {
         context: "querying the free space",
         message: e.to_string(),
     })?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-    Ok(Space { free_bytes: bytes(stat.f_bavail), size_bytes: bytes(stat.f_blocks) })
+    Ok(DiskSpace { free_bytes: bytes(stat.f_bavail), size_bytes: bytes(stat.f_blocks) })
 }
 
 /// Spawns the task that expires old deduplication keys and unclaimed chunks in the partitions that
@@ -134,10 +134,10 @@ pub(crate) fn expire(queue: Weak<Queue>) -> JoinHandle<()> {
         loop {
             every.tick().await;
             let Some(queue) = queue.upgrade() else { return };
-            let before = Timestamp::now() - REMEMBERED;
+            let before = Timestamp::now() - DEDUP_WINDOW;
             for (group, _) in queue.index.led() {
                 if group.is_partition() {
-                    forget(&queue, group, before).await;
+                    expire_partition(&queue, group, before).await;
                 }
             }
         }
@@ -145,13 +145,16 @@ pub(crate) fn expire(queue: Weak<Queue>) -> JoinHandle<()> {
 }
 
 /// Expires everything older than `before` in a partition, in small batches.
-pub(crate) async fn forget(queue: &Queue, group: GroupId, before: Timestamp) {
+pub(crate) async fn expire_partition(queue: &Queue, group: GroupId, before: Timestamp) {
     loop {
         let times = queue.read(group, move |state| state.token_times(before, EXPIRE_STEP)).await;
         let began = monotonic();
         // If this fails, the next run on the then leader continues the work.
-        let told = queue.propose(group, Draft::expire(step(&times, before)), When::Applied).await;
-        if !matches!(told, Ok(Told { answer: Some(Answer::Changed(1..)), .. })) {
+        let result = queue
+            .propose(group, Draft::expire(next_cutoff(&times, before)), AckWhen::Applied)
+            .await;
+        if !matches!(result, Ok(ProposalReceipt { answer: Some(CommandResult::Changed(1..)), .. }))
+        {
             return;
         }
         // Sleep for as long as the batch took, which leaves half of the time to new messages.
@@ -161,7 +164,7 @@ pub(crate) async fn forget(queue: &Queue, group: GroupId, before: Timestamp) {
 
 /// Returns the cut-off time of the next expiry command, given the `times` of the oldest keys. If
 /// small batches have fallen behind, the command expires as many keys as it is allowed to.
-fn step(times: &[Timestamp], before: Timestamp) -> Timestamp {
+fn next_cutoff(times: &[Timestamp], before: Timestamp) -> Timestamp {
     match times.get(EXPIRE_STEP - 1) {
         Some(last) if times[0] + 3 * EXPIRE_EVERY > before => Timestamp(last.0 + 1),
         Some(_) | None => before,
@@ -212,8 +215,8 @@ mod tests {
     fn keys_expire_in_small_batches_unless_they_are_few_or_long_overdue() {
         let times: Vec<_> = (1000..).map(Timestamp).take(EXPIRE_STEP).collect();
         let (soon, late) = (times[0] + EXPIRE_EVERY, times[0] + 10 * EXPIRE_EVERY);
-        assert_eq!(step(&times, soon), Timestamp(1000 + EXPIRE_STEP as u64));
-        assert_eq!([step(&times[1..], soon), step(&[], soon)], [soon; 2]);
-        assert_eq!(step(&times, late), late);
+        assert_eq!(next_cutoff(&times, soon), Timestamp(1000 + EXPIRE_STEP as u64));
+        assert_eq!([next_cutoff(&times[1..], soon), next_cutoff(&[], soon)], [soon; 2]);
+        assert_eq!(next_cutoff(&times, late), late);
     }
 }

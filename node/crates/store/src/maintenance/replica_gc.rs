@@ -14,18 +14,18 @@ use tokio::task::JoinHandle;
 use crate::queue::Queue;
 
 /// The interval between checks for moved replicas.
-const EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout of a release request to the leader.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Spawns the task that checks for moved replicas until the queue is dropped.
-pub(crate) fn follow(queue: &Arc<Queue>) -> JoinHandle<()> {
+pub(crate) fn spawn(queue: &Arc<Queue>) -> JoinHandle<()> {
     tokio::spawn(run(Arc::downgrade(queue)))
 }
 
 async fn run(queue: Weak<Queue>) {
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(queue) = queue.upgrade() else { return };
         for group in queue.moved_away() {
             // Ask once before stopping the replica, because the leader has usually not released it
@@ -57,7 +57,7 @@ impl Queue {
         let Some(channel) = channel else { return false };
         let request = peer::ReleaseRequest { group: group.0, node_id: self.node.0 };
         let mut client = PeerClient::new(channel);
-        let asked = tokio::time::timeout(PATIENCE, client.release(request)).await;
+        let asked = tokio::time::timeout(RELEASE_TIMEOUT, client.release(request)).await;
         // An older version does not implement this request, which counts as not released.
         matches!(asked, Ok(Ok(reply)) if reply.get_ref().released)
     }

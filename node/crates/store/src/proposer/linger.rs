@@ -17,23 +17,23 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
-use super::linger_backoff::Distrust;
+use super::linger_backoff::LingerBackoff;
 
 /// There is no delay if commits are faster than this. The CPUs have enough work for the duration of
 /// such a commit, so a delay would only leave them idle.
-const WORTH: Duration = Duration::from_micros(1500);
+const MIN_COMMIT_TIME: Duration = Duration::from_micros(1500);
 /// Clients are awaited for the duration of one commit plus this margin, which busy CPUs need to
 /// serve them all.
-const WAY_BACK: Duration = Duration::from_millis(3);
+const RETURN_MARGIN: Duration = Duration::from_millis(3);
 /// The margin does not extend the delay beyond this. A longer delay would also gather sessions that
 /// have idle time; with no late arrivals left, they would be mistaken for saturated sessions.
-const ENOUGH: Duration = Duration::from_millis(6);
+const MARGIN_CAP: Duration = Duration::from_millis(6);
 /// The maximum delay.
-const LONGEST: Duration = Duration::from_millis(20);
+const MAX_DELAY: Duration = Duration::from_millis(20);
 /// One in this many clients is not awaited, because some are always busy with something else.
-const STRAGGLERS: usize = 8;
+const STRAGGLER_RATIO: usize = 8;
 /// A delay counts as a miss if more than one in this many messages arrived too late for the entry.
-const LATE: usize = 4;
+const LATE_RATIO: usize = 4;
 
 /// The group commit delay of one proposer.
 #[derive(Default)]
@@ -51,8 +51,8 @@ impl Linger {
     }
 
     /// Records that a client has submitted a message.
-    pub(super) fn came(&self) {
-        if self.clients.lock().came() {
+    pub(super) fn record_arrival(&self) {
+        if self.clients.lock().record_arrival() {
             self.back.notify_waiters();
         }
     }
@@ -85,29 +85,29 @@ struct Clients {
     state: State,
     /// How long the last commit took.
     took: Duration,
-    distrust: Distrust,
+    backoff: LingerBackoff,
 }
 
 impl Clients {
     fn answered(&mut self, now: Instant, clients: usize, took: Duration) {
         match self.state {
-            State::Gathered { late } if late * LATE > clients => self.distrust.in_vain(),
-            State::Gathered { .. } => self.distrust.paid(),
+            State::Gathered { late } if late * LATE_RATIO > clients => self.backoff.record_miss(),
+            State::Gathered { .. } => self.backoff.record_hit(),
             State::Idle | State::Away { .. } => {}
         }
         // Use the faster of the last two commits, because a single slow commit does not predict the
         // next.
         let usual = took.min(std::mem::replace(&mut self.took, took));
-        self.state = if usual < WORTH {
+        self.state = if usual < MIN_COMMIT_TIME {
             State::Idle
         } else {
-            let until = now + (usual + WAY_BACK).min(ENOUGH).max(usual).min(LONGEST);
-            State::Away { clients: clients - clients / STRAGGLERS, until }
+            let until = now + (usual + RETURN_MARGIN).min(MARGIN_CAP).max(usual).min(MAX_DELAY);
+            State::Away { clients: clients - clients / STRAGGLER_RATIO, until }
         };
     }
 
     /// Records an arrival and returns true if it was the last one expected.
-    const fn came(&mut self) -> bool {
+    const fn record_arrival(&mut self) -> bool {
         match &mut self.state {
             State::Idle | State::Away { clients: 0, .. } => false,
             State::Away { clients, .. } => {
@@ -125,7 +125,7 @@ impl Clients {
     fn wait(&mut self, now: Instant, room: usize) -> Option<Instant> {
         let State::Away { clients, until } = std::mem::take(&mut self.state) else { return None };
         // Do not wait if the entry will be full, because some clients would miss it anyway.
-        if clients == 0 || clients > room || until <= now || !self.distrust.allows() {
+        if clients == 0 || clients > room || until <= now || !self.backoff.allows() {
             return None;
         }
         self.state = State::Away { clients, until };
@@ -135,7 +135,7 @@ impl Clients {
     fn waited(&mut self) {
         match std::mem::take(&mut self.state) {
             State::Away { clients: 0, .. } => self.state = State::Gathered { late: 0 },
-            State::Away { .. } => self.distrust.in_vain(),
+            State::Away { .. } => self.backoff.record_miss(),
             State::Idle | State::Gathered { .. } => {}
         }
     }

@@ -8,14 +8,14 @@ const PAUSE_MAX: u32 = 256;
 
 /// The back-off state, derived from the results of recent delays.
 #[derive(Debug, Default)]
-pub(crate) struct Distrust {
+pub(crate) struct LingerBackoff {
     /// The number of opportunities that remain to be skipped.
     pause: u32,
     /// The number of opportunities to skip after the next useless delay.
     next_pause: u32,
 }
 
-impl Distrust {
+impl LingerBackoff {
     /// Consumes one opportunity to delay and returns whether to use it.
     pub(crate) const fn allows(&mut self) -> bool {
         let allows = self.pause == 0;
@@ -24,12 +24,12 @@ impl Distrust {
     }
 
     /// Records that a delay gathered further writes.
-    pub(crate) const fn paid(&mut self) {
+    pub(crate) const fn record_hit(&mut self) {
         self.next_pause /= 2;
     }
 
     /// Records that a delay gathered nothing.
-    pub(crate) fn in_vain(&mut self) {
+    pub(crate) fn record_miss(&mut self) {
         self.pause = self.next_pause;
         self.next_pause = (self.next_pause.max(1) * GROWTH).min(PAUSE_MAX);
     }

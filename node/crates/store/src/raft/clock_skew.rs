@@ -14,31 +14,31 @@ use convoy_base::id::NodeId;
 use parking_lot::Mutex;
 
 /// The largest clock skew that is tolerated.
-const APART: Duration = Duration::from_secs(300);
+const MAX_SKEW: Duration = Duration::from_secs(300);
 /// A peer's clock reading older than this is ignored.
-const RECENT: Duration = Duration::from_secs(60);
+const MAX_READING_AGE: Duration = Duration::from_secs(60);
 
 /// The latest clock reading of each other node, and when it was received.
 #[derive(Debug, Default)]
-pub(crate) struct Clocks {
-    told: Mutex<BTreeMap<NodeId, (Timestamp, Instant)>>,
+pub(crate) struct PeerClocks {
+    readings: Mutex<BTreeMap<NodeId, (Timestamp, Instant)>>,
     /// Whether this node's clock is currently considered wrong, so that only changes are logged.
     is_wrong: AtomicBool,
 }
 
-impl Clocks {
+impl PeerClocks {
     /// Records the time reported by a node. Older versions report none (zero).
-    pub(crate) fn hear(&self, node: NodeId, time: Timestamp) {
+    pub(crate) fn record(&self, node: NodeId, time: Timestamp) {
         if time != Timestamp::default() {
-            self.told.lock().insert(node, (time, monotonic()));
+            self.readings.lock().insert(node, (time, monotonic()));
         }
     }
 
     /// The current time by this node's clock, or by the majority's if the local clock is far off.
     pub(crate) fn now(&self) -> Timestamp {
         let own = Timestamp::now();
-        let most = self.most(own, monotonic());
-        let is_wrong = most.since(own).max(own.since(most)) > APART;
+        let most = self.median(own, monotonic());
+        let is_wrong = most.since(own).max(own.since(most)) > MAX_SKEW;
         if self.is_wrong.swap(is_wrong, Ordering::Relaxed) != is_wrong {
             if is_wrong {
                 tracing::warn!(
@@ -53,10 +53,10 @@ impl Clocks {
 
     /// The median of all clocks, including the local one. With an even split, the value closest to
     /// the local clock wins.
-    fn most(&self, own: Timestamp, now: Instant) -> Timestamp {
-        let told = self.told.lock();
+    fn median(&self, own: Timestamp, now: Instant) -> Timestamp {
+        let told = self.readings.lock();
         let ago = told.values().map(|(time, at)| (*time, now.saturating_duration_since(*at)));
-        let others = ago.filter(|(_, ago)| *ago < RECENT).map(|(time, ago)| time + ago);
+        let others = ago.filter(|(_, ago)| *ago < MAX_READING_AGE).map(|(time, ago)| time + ago);
         let mut all: Vec<Timestamp> = others.chain([own]).collect();
         all.sort_unstable();
         own.clamp(all[(all.len() - 1) / 2], all[all.len() / 2])
@@ -80,12 +80,12 @@ mod tests {
             (900, &[10, 11, 12], 12),
             (1, &[10, 11, 12], 10),
         ] {
-            let clocks = Clocks::default();
+            let clocks = PeerClocks::default();
             for (node, time) in (2..).zip(others) {
-                clocks.told.lock().insert(NodeId(node), (Timestamp(*time), now));
+                clocks.readings.lock().insert(NodeId(node), (Timestamp(*time), now));
             }
-            assert_eq!(clocks.most(Timestamp(own), now), Timestamp(expected), "{own} {others:?}");
-            let later = clocks.most(Timestamp(own), now + RECENT);
+            assert_eq!(clocks.median(Timestamp(own), now), Timestamp(expected), "{own} {others:?}");
+            let later = clocks.median(Timestamp(own), now + MAX_READING_AGE);
             assert_eq!(later, Timestamp(own), "all readings are stale");
         }
     }

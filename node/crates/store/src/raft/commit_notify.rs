@@ -15,51 +15,53 @@ use super::TypeConfig;
 use super::convert::RaftLogId;
 
 /// The minimum interval between two updates of the commit index.
-const APART: Duration = Duration::from_millis(50);
+const MIN_INTERVAL: Duration = Duration::from_millis(50);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
 /// The rate limiter for the requests to one follower.
-struct Telling<S> {
+struct CommitThrottle<S> {
     input: S,
-    told: Option<RaftLogId>,
+    sent_commit: Option<RaftLogId>,
     /// The earliest time for the next update of the commit index.
     next: Instant,
     /// An empty request with the latest commit index, sent if no entries arrive to carry it.
-    notice: Option<Request>,
+    pending: Option<Request>,
 }
 
 /// Wraps a stream of append requests so that the commit index is updated less often.
-pub(super) fn seldom<S>(input: S) -> impl Stream<Item = Request> + Send + 'static
+pub(super) fn throttle_commits<S>(input: S) -> impl Stream<Item = Request> + Send + 'static
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
     // The input may end while an update is held back, and is then polled again after that update
     // was sent.
     let input = input.fuse();
-    let telling = Telling { input, told: None, next: Instant::now(), notice: None };
-    stream::unfold(telling, |mut telling| async move {
-        let request = telling.request().await?;
-        Some((request, telling))
+    let throttle = CommitThrottle { input, sent_commit: None, next: Instant::now(), pending: None };
+    stream::unfold(throttle, |mut throttle| async move {
+        let request = throttle.request().await?;
+        Some((request, throttle))
     })
 }
 
-impl<S: Stream<Item = Request> + Unpin> Telling<S> {
+impl<S: Stream<Item = Request> + Unpin> CommitThrottle<S> {
     async fn request(&mut self) -> Option<Request> {
         loop {
-            let request = match &self.notice {
+            let request = match &self.pending {
                 None => self.input.next().await?,
                 Some(_) => match timeout_at(self.next, self.input.next()).await {
                     Ok(Some(request)) => request,
                     // The interval has passed or the input has ended: send the pending update.
-                    Ok(None) | Err(_) => return self.notice.take().map(|notice| self.tell(notice)),
+                    Ok(None) | Err(_) => {
+                        return self.pending.take().map(|notice| self.announce(notice));
+                    }
                 },
             };
-            if request.leader_commit == self.told {
+            if request.leader_commit == self.sent_commit {
                 return Some(request);
             }
             if Instant::now() >= self.next {
-                return Some(self.tell(request));
+                return Some(self.announce(request));
             }
             if let Some(request) = self.hold_back(request) {
                 return Some(request);
@@ -67,23 +69,23 @@ impl<S: Stream<Item = Request> + Unpin> Telling<S> {
         }
     }
 
-    fn tell(&mut self, request: Request) -> Request {
-        self.notice = None;
-        self.told = request.leader_commit;
-        self.next = Instant::now() + APART;
+    fn announce(&mut self, request: Request) -> Request {
+        self.pending = None;
+        self.sent_commit = request.leader_commit;
+        self.next = Instant::now() + MIN_INTERVAL;
         request
     }
 
     /// Holds back the request's commit index for later, and returns the request if it has entries.
     fn hold_back(&mut self, mut request: Request) -> Option<Request> {
         let last = request.entries.last().map(|entry| entry.log_id);
-        self.notice = Some(Request {
+        self.pending = Some(Request {
             vote: request.vote,
             prev_log_id: last.or(request.prev_log_id),
             entries: Vec::new(),
             leader_commit: request.leader_commit,
         });
-        request.leader_commit = self.told;
+        request.leader_commit = self.sent_commit;
         (!request.entries.is_empty()).then_some(request)
     }
 }
@@ -114,7 +116,7 @@ mod tests {
         // This stream panics if it is polled after its end, as openraft's does.
         let input =
             stream::unfold(1, |n| async move { (n < 3).then(|| (request(None, n), n + 1)) });
-        let sent: Vec<_> = seldom(Box::pin(input)).collect().await;
+        let sent: Vec<_> = throttle_commits(Box::pin(input)).collect().await;
         assert_eq!(sent.len(), 2, "{sent:?}");
     }
 
@@ -123,10 +125,10 @@ mod tests {
         let at_once =
             [request(Some(2), 1), request(None, 2), request(Some(3), 2), request(None, 3)];
         let later = stream::once(Box::pin(async move {
-            tokio::time::sleep(APART * 4).await;
+            tokio::time::sleep(MIN_INTERVAL * 4).await;
             request(None, 4)
         }));
-        let sent = seldom(stream::iter(at_once).chain(later));
+        let sent = throttle_commits(stream::iter(at_once).chain(later));
         let commit = |request: &Request| request.leader_commit.map(|id| id.index());
         let sent: Vec<_> = sent.map(|r| (r.entries.len(), commit(&r))).collect().await;
         assert_eq!(sent, [(1, Some(1)), (1, Some(1)), (0, Some(3)), (0, Some(4))]);

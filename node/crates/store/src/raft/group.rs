@@ -10,7 +10,7 @@ use convoy_proto::storage as proto;
 use convoy_state::api::Peers;
 use convoy_state::command::Proposal;
 use convoy_state::format::FORMATS;
-use convoy_state::machine::Answer;
+use convoy_state::machine::CommandResult;
 use convoy_state::partition::index::Index;
 use openraft::alias::{OneshotReceiverOf, WatchReceiverOf};
 use openraft::async_runtime::WatchReceiver as _;
@@ -21,9 +21,9 @@ use openraft::type_config::TypeConfigExt;
 use openraft::{Config, Instant, Raft, RaftMetrics, SnapshotPolicy, WatchChangeHandle};
 use parking_lot::{Mutex, RwLock};
 
-use super::clock_skew::Clocks;
+use super::clock_skew::PeerClocks;
 use super::convert::{self, RaftLogId, log_id};
-use super::heartbeat::Beats;
+use super::heartbeat::HeartbeatBatcher;
 use super::log::LogAdapter;
 use super::network::Factory;
 use super::state_machine::StateAdapter;
@@ -43,10 +43,10 @@ const LEASE_MARGIN: Duration = Duration::from_millis(200);
 
 /// How long to wait for a snapshot to be built. A snapshot is only a view of the database and
 /// copies nothing.
-const COVERED: Duration = Duration::from_secs(1);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long to wait for a purge to complete.
-const GONE: Duration = Duration::from_millis(100);
+const PURGE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Raft's heartbeat and election timing, in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +77,7 @@ pub(crate) enum ProposeError {
 }
 
 /// The dependencies of a group, kept so that its Raft core can be restarted after a failure.
-pub(crate) struct Parts {
+pub(crate) struct GroupDeps {
     pub group: GroupId,
     pub node: NodeId,
     pub timing: Timing,
@@ -87,7 +87,7 @@ pub(crate) struct Parts {
     pub database: Arc<Database>,
     pub peers: Arc<dyn Peers>,
     /// The heartbeat batcher, shared by all groups.
-    pub beats: Arc<Beats>,
+    pub beats: Arc<HeartbeatBatcher>,
     /// Notified when this node gains or loses leadership of the group.
     pub index: Arc<Index>,
     pub fatal: FatalHook,
@@ -97,7 +97,7 @@ pub(super) type GroupRaft = Raft<TypeConfig, StateAdapter>;
 
 /// A running Raft group.
 pub(crate) struct Group {
-    pub(super) parts: Parts,
+    pub(super) parts: GroupDeps,
     lease: Duration,
     core: RwLock<Core>,
     /// When the leader was last heard from.
@@ -134,7 +134,7 @@ impl Proposed {
     }
 
     /// Waits until this node has applied the entry.
-    pub(crate) async fn applied(self) -> Result<Vec<Answer>, ProposeError> {
+    pub(crate) async fn applied(self) -> Result<Vec<CommandResult>, ProposeError> {
         match self.complete.await {
             Ok(Ok(response)) => Ok(response.data.0),
             Ok(Err(error)) => Err(refused(&error)),
@@ -145,7 +145,7 @@ impl Proposed {
 
 impl Group {
     /// Starts the group.
-    pub(crate) async fn start(parts: Parts) -> Result<Arc<Self>, String> {
+    pub(crate) async fn start(parts: GroupDeps) -> Result<Arc<Self>, String> {
         let lease = Duration::from_millis(parts.timing.election_max_ms);
         let core = Core::start(&parts).await?;
         let group = Arc::new(Self {
@@ -160,7 +160,7 @@ impl Group {
     }
 
     /// Records that the leader was just heard from.
-    pub(super) fn hear(&self) {
+    pub(super) fn record_leader_contact(&self) {
         *self.heard.lock() = Some(monotonic());
     }
 
@@ -225,7 +225,7 @@ impl Group {
     }
 
     /// The clocks of other nodes.
-    pub(crate) fn clocks(&self) -> &Clocks {
+    pub(crate) fn clocks(&self) -> &PeerClocks {
         &self.parts.beats.clocks
     }
 
@@ -301,7 +301,8 @@ impl Group {
         term: Option<u64>,
         proposal: Proposal,
     ) -> Result<Proposed, ProposeError> {
-        let proposal = Proposal { payload: compression::pack(proposal.payload), ..proposal };
+        let proposal =
+            Proposal { payload: compression::compress_payload(proposal.payload), ..proposal };
         let (responder, commit, complete) = ProgressResponder::new();
         let raft = self.raft();
         let mut request = raft
@@ -320,13 +321,13 @@ impl Group {
         let raft = self.raft();
         // Refresh the replicas' progress, which may have advanced a lot since the last tick.
         self.note_progress(&raft.metrics().borrow_watched());
-        let upto = self.parts.log.dispensable(limit_bytes)?;
+        let upto = self.parts.log.purgeable(limit_bytes)?;
         let trigger = raft.trigger();
         // Raft purges only entries that a snapshot covers. Errors are ignored: a stopped group
         // needs no purge, and entries not covered in time are purged next time.
         let _ = trigger.snapshot().await;
         let covered = |index: Option<u64>| index >= Some(upto);
-        let wait = raft.wait(Some(COVERED));
+        let wait = raft.wait(Some(SNAPSHOT_TIMEOUT));
         let snapshot = wait.metrics(|m| covered(m.snapshot.map(|id| id.index())), "a snapshot");
         let _ = snapshot.await;
         // Raft would keep entries that are in flight to a replica indefinitely, so release them
@@ -336,7 +337,7 @@ impl Group {
     }
 
     /// Waits briefly until the entries up to `upto` and their bodies are deleted.
-    pub(crate) async fn bounded(&self, upto: u64) {
+    pub(crate) async fn wait_for_purge(&self, upto: u64) {
         let gone = async {
             let is_purged = |index: Option<u64>| index >= Some(upto);
             let wait = self.raft().wait(None);
@@ -344,7 +345,7 @@ impl Group {
             self.parts.applier.caught_up().await.ok()
         };
         // Bodies that remain after the timeout are flushed to a file and deleted later.
-        let _ = tokio::time::timeout(GONE, gone).await;
+        let _ = tokio::time::timeout(PURGE_TIMEOUT, gone).await;
     }
 
     /// Stops the group without transferring leadership.
@@ -363,7 +364,7 @@ impl Group {
 
 impl Core {
     /// Starts openraft on the stored log and state.
-    pub(super) async fn start(parts: &Parts) -> Result<Self, String> {
+    pub(super) async fn start(parts: &GroupDeps) -> Result<Self, String> {
         let id = parts.group;
         let text = |e: &dyn std::fmt::Display| format!("group {id}: {e}");
         let config = Config { enable_elect: parts.log.is_whole(), ..config(id, parts.timing) };

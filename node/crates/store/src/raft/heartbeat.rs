@@ -18,30 +18,30 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tonic::{Code, Status};
 
-use super::clock_skew::Clocks;
+use super::clock_skew::PeerClocks;
 
 /// How long the first heartbeat waits for those of other groups.
-const GATHER: Duration = Duration::from_millis(3);
+const BATCH_DELAY: Duration = Duration::from_millis(3);
 /// The timeout of the combined call; Raft's own timeout is much shorter.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Collects outgoing heartbeats, at most one per group and node at a time.
-pub(crate) struct Beats {
+pub(crate) struct HeartbeatBatcher {
     /// The clocks of other nodes. Both sides include their time in heartbeat messages.
-    pub(super) clocks: Clocks,
+    pub(super) clocks: PeerClocks,
     peers: Arc<dyn Peers>,
-    waiting: Mutex<BTreeMap<NodeId, Vec<Beat>>>,
+    waiting: Mutex<BTreeMap<NodeId, Vec<PendingHeartbeat>>>,
 }
 
-struct Beat {
+struct PendingHeartbeat {
     request: peer::AppendRequest,
     answer: oneshot::Sender<Result<peer::AppendReply, Status>>,
 }
 
-impl Beats {
+impl HeartbeatBatcher {
     /// Creates a batcher with no pending heartbeats.
     pub(crate) fn new(peers: Arc<dyn Peers>) -> Arc<Self> {
-        Arc::new(Self { clocks: Clocks::default(), peers, waiting: Mutex::default() })
+        Arc::new(Self { clocks: PeerClocks::default(), peers, waiting: Mutex::default() })
     }
 
     /// Sends a heartbeat together with those of other groups.
@@ -54,15 +54,15 @@ impl Beats {
         let is_first = {
             let mut waiting = self.waiting.lock();
             let beats = waiting.entry(node).or_default();
-            beats.push(Beat { request, answer });
+            beats.push(PendingHeartbeat { request, answer });
             beats.len() == 1
         };
         if is_first {
             let beats = Arc::clone(self);
             tokio::spawn(async move {
-                tokio::time::sleep(GATHER).await;
+                tokio::time::sleep(BATCH_DELAY).await;
                 let gathered = beats.waiting.lock().remove(&node).unwrap_or_default();
-                let _late = tokio::time::timeout(PATIENCE, beats.call(node, gathered)).await;
+                let _late = tokio::time::timeout(CALL_TIMEOUT, beats.call(node, gathered)).await;
             });
         }
         answered.await.unwrap_or_else(|_| Err(Status::unavailable("no answer")))
@@ -70,12 +70,12 @@ impl Beats {
 
     /// Sends a batch in one RPC. For a heartbeat that gets no reply, the channel is dropped, which
     /// its sender sees as an error.
-    async fn call(&self, node: NodeId, beats: Vec<Beat>) {
+    async fn call(&self, node: NodeId, beats: Vec<PendingHeartbeat>) {
         let (requests, mut answers): (Vec<_>, Vec<_>) =
             beats.into_iter().map(|beat| (beat.request, Some(beat.answer))).unzip();
         let channel = match self.peers.channel(node) {
             Ok(channel) => channel,
-            Err(reason) => return tell_all(&mut answers, &Status::unavailable(reason)),
+            Err(reason) => return fail_all(&mut answers, &Status::unavailable(reason)),
         };
         let mut client = PeerClient::new(channel);
         let request = peer::BeatRequest { beats: requests.clone(), time_ms: Timestamp::now().0 };
@@ -85,27 +85,27 @@ impl Beats {
             Err(status) if status.code() == Code::Unimplemented => {
                 return one_by_one(&client, requests, answers).await;
             }
-            Err(status) => return tell_all(&mut answers, &status),
+            Err(status) => return fail_all(&mut answers, &status),
         };
         loop {
             match replies.message().await {
                 Ok(Some(peer::BeatReply { index, reply: Some(reply), time_ms })) => {
-                    self.clocks.hear(node, Timestamp(time_ms));
+                    self.clocks.record(node, Timestamp(time_ms));
                     let answer = answers.get_mut(index as usize).and_then(Option::take);
                     // The send fails if the caller has already timed out.
                     let _ = answer.map(|answer| answer.send(Ok(reply)));
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => return,
-                Err(status) => return tell_all(&mut answers, &status),
+                Err(status) => return fail_all(&mut answers, &status),
             }
         }
     }
 }
 
-type Answers = Vec<Option<oneshot::Sender<Result<peer::AppendReply, Status>>>>;
+type ReplySenders = Vec<Option<oneshot::Sender<Result<peer::AppendReply, Status>>>>;
 
-fn tell_all(answers: &mut Answers, status: &Status) {
+fn fail_all(answers: &mut ReplySenders, status: &Status) {
     for answer in answers.iter_mut().filter_map(Option::take) {
         let _ = answer.send(Err(status.clone()));
     }
@@ -114,7 +114,7 @@ fn tell_all(answers: &mut Answers, status: &Status) {
 async fn one_by_one(
     client: &PeerClient<tonic::transport::Channel>,
     requests: Vec<peer::AppendRequest>,
-    answers: Answers,
+    answers: ReplySenders,
 ) {
     let calls = requests.into_iter().zip(answers).map(|(request, answer)| {
         let mut client = client.clone();

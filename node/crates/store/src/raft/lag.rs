@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Tracks how far a replica's log lags behind the entries released for purging.
-pub(super) struct Behind {
+pub(super) struct FollowerLag {
     /// The index up to which the replica has the log.
     upto: u64,
     /// The index up to which the log is no longer retained for any replica.
@@ -25,7 +25,7 @@ pub(super) struct Behind {
     lacks: Option<(u64, Instant)>,
 }
 
-impl Behind {
+impl FollowerLag {
     /// Starts tracking a replica that has the log up to `upto`.
     pub(super) const fn new(upto: u64, given_up: watch::Receiver<u64>) -> Self {
         Self { upto, given_up, lacks: None }
@@ -61,7 +61,7 @@ mod tests {
     #[tokio::test]
     async fn a_replica_has_a_grace_period_to_receive_released_entries() {
         let log = watch::Sender::new(5);
-        let mut behind = Behind::new(5, log.subscribe());
+        let mut behind = FollowerLag::new(5, log.subscribe());
         assert!(behind.too_far().now_or_never().is_none() && behind.lacks.is_none());
         log.send_replace(9);
         assert!(behind.too_far().now_or_never().is_none());

@@ -11,7 +11,7 @@ use std::time::Duration;
 use convoy_base::clock::monotonic;
 use convoy_base::id::NodeId;
 use convoy_state::meta::model::Placement;
-use convoy_state::model::{GroupFigures, Moved};
+use convoy_state::model::{MoveProgress, RaftGroupStatus};
 use openraft::alias::StoredMembershipOf;
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::BasicNode;
@@ -24,14 +24,14 @@ use super::group::Group;
 
 /// A replica that lacks more entries than this is not promoted to voter or chosen as the next
 /// leader.
-const LAG: u64 = 200;
+const MAX_LAG_ENTRIES: u64 = 200;
 /// A replica that has been silent for longer than this is not promoted to voter or chosen as the
 /// next leader.
-const SILENCE: Duration = Duration::from_secs(1);
+const MAX_SILENCE: Duration = Duration::from_secs(1);
 /// The log is not retained for a replica that has been silent for longer than this, since it is
 /// down rather than catching up. The limit is generous because a replica on a busy disk replies
 /// only after its pending writes.
-const AWAY: Duration = Duration::from_secs(60);
+const DOWN_AFTER: Duration = Duration::from_secs(60);
 
 type Membership = Arc<StoredMembershipOf<TypeConfig>>;
 
@@ -52,14 +52,14 @@ fn names(nodes: &BTreeSet<u64>) -> String {
 }
 
 /// Whether a replica is responsive and its log is up to date.
-fn keeps_up(figures: &GroupFigures, node: NodeId) -> bool {
+fn keeps_up(figures: &RaftGroupStatus, node: NodeId) -> bool {
     let matched = figures.matched.get(&node).copied().unwrap_or(0);
-    let heard = figures.heard.get(&node).is_some_and(|since| *since < SILENCE);
-    heard && matched + LAG >= figures.last && figures.is_in_sync(node)
+    let heard = figures.heard.get(&node).is_some_and(|since| *since < MAX_SILENCE);
+    heard && matched + MAX_LAG_ENTRIES >= figures.last && figures.is_in_sync(node)
 }
 
 /// The voters that could take over from `me` immediately: responsive and up to date.
-pub(crate) fn successors(me: NodeId, figures: &GroupFigures) -> Vec<NodeId> {
+pub(crate) fn successors(me: NodeId, figures: &RaftGroupStatus) -> Vec<NodeId> {
     let fit = |node: &&NodeId| **node != me && keeps_up(figures, **node);
     figures.voters.iter().filter(fit).copied().collect()
 }
@@ -67,7 +67,7 @@ pub(crate) fn successors(me: NodeId, figures: &GroupFigures) -> Vec<NodeId> {
 /// The replicas that must catch up before `wanted` may become the voters. Every new voter must
 /// have the log, and so must a majority of `wanted`: the change could never commit without one, and
 /// would block a group that works.
-fn awaited(me: NodeId, figures: &GroupFigures, wanted: &BTreeSet<u64>) -> BTreeSet<u64> {
+fn awaited(me: NodeId, figures: &RaftGroupStatus, wanted: &BTreeSet<u64>) -> BTreeSet<u64> {
     let behind = |id: &u64| *id != me.0 && !keeps_up(figures, NodeId(*id));
     let mut late: BTreeSet<u64> = wanted.iter().copied().filter(behind).collect();
     let has_majority = 2 * late.len() < wanted.len();
@@ -84,7 +84,7 @@ pub(super) fn first_lacking(metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
     let now = TypeConfig::now();
     let answers = |node: &u64| {
         let at = heard.get(node).and_then(Option::as_ref);
-        at.is_some_and(|at| now.saturating_duration_since(**at) < AWAY)
+        at.is_some_and(|at| now.saturating_duration_since(**at) < DOWN_AFTER)
     };
     let matched = matched.iter().filter(|(node, _)| answers(node));
     matched.map(|(_, last)| last.map_or(0, |last| last.index() + 1)).min()
@@ -116,7 +116,7 @@ impl Group {
 
     /// Whether this node is the leader but has no quorum, so that new entries may never be
     /// committed.
-    pub(crate) fn leads_in_vain(&self) -> bool {
+    pub(crate) fn leads_without_quorum(&self) -> bool {
         let (figures, me) = (self.figures(), self.parts.node);
         figures.leader == Some(me) && !figures.is_led(me)
     }
@@ -128,7 +128,7 @@ impl Group {
 
     /// The current local status of the group. Progress tracking fills in `in_sync` and `stalled`
     /// afterwards.
-    pub(crate) fn figures(&self) -> GroupFigures {
+    pub(crate) fn figures(&self) -> RaftGroupStatus {
         let metrics = self.snapshot_of_metrics();
         let membership = &metrics.membership_config;
         let index = |id: &Option<super::convert::RaftLogId>| id.as_ref().map_or(0, |id| id.index());
@@ -145,7 +145,7 @@ impl Group {
         });
         let sets = membership.get_joint_config();
         let joint = sets.iter().filter(|_| sets.len() > 1);
-        GroupFigures {
+        RaftGroupStatus {
             group: self.id(),
             leader: metrics.current_leader.map(NodeId),
             term: metrics.current_term,
@@ -176,13 +176,13 @@ impl Group {
     pub(crate) async fn move_to(
         &self,
         placement: &Placement,
-        figures: &GroupFigures,
-    ) -> Result<Moved, String> {
+        figures: &RaftGroupStatus,
+    ) -> Result<MoveProgress, String> {
         let metrics = self.snapshot_of_metrics();
         let now = metrics.membership_config.clone();
         let committed = metrics.committed_membership_config.log_id() == now.log_id();
         if !committed {
-            return Ok(Moved::Waiting("a membership change is in progress".to_owned()));
+            return Ok(MoveProgress::Waiting("a membership change is in progress".to_owned()));
         }
         let (mut wanted, learners) = (numbers(&placement.voters), numbers(&placement.learners));
         let every: BTreeSet<u64> = wanted.union(&learners).copied().collect();
@@ -193,27 +193,27 @@ impl Group {
         let heir =
             successors(self.parts.node, figures).into_iter().find(|node| wanted.contains(&node.0));
         if let Some(heir) = heir.filter(|_| leaves) {
-            return Ok(Moved::Waiting(format!("waiting for {heir} to take over as leader")));
+            return Ok(MoveProgress::Waiting(format!("waiting for {heir} to take over as leader")));
         }
         wanted.insert(self.parts.node.0);
         let missing: BTreeSet<u64> = every.difference(&all(&now)).copied().collect();
         if !missing.is_empty() {
             let nodes = missing.iter().map(|id| (*id, BasicNode::default())).collect();
             self.change(&now, ChangeMembers::AddNodes(nodes), true).await?;
-            return Ok(Moved::Step(format!("new replicas on {}", names(&missing))));
+            return Ok(MoveProgress::Step(format!("new replicas on {}", names(&missing))));
         }
         if now.get_joint_config().len() > 1 || voters(&now) != wanted {
             let late = awaited(self.parts.node, figures, &wanted);
             if !late.is_empty() {
                 let text = format!("waiting for the replicas on {} to catch up", names(&late));
-                return Ok(Moved::Waiting(text));
+                return Ok(MoveProgress::Waiting(text));
             }
             let text = format!("the voters are now {}", names(&wanted));
             self.change(&now, ChangeMembers::ReplaceAllVoters(wanted), false).await?;
-            return Ok(Moved::Step(text));
+            return Ok(MoveProgress::Step(text));
         }
         if leaves {
-            return Ok(Moved::Waiting(
+            return Ok(MoveProgress::Waiting(
                 "none of the remaining nodes can take over as leader yet".to_owned(),
             ));
         }
@@ -221,9 +221,9 @@ impl Group {
         if !extra.is_empty() {
             let text = format!("removed the replicas on {}", names(&extra));
             self.change(&now, ChangeMembers::RemoveNodes(extra), false).await?;
-            return Ok(Moved::Step(text));
+            return Ok(MoveProgress::Step(text));
         }
-        Ok(Moved::There)
+        Ok(MoveProgress::There)
     }
 
     /// Changes the membership, unless it has changed since `now` was read.
@@ -257,10 +257,10 @@ mod tests {
             (3, &[2], &[1, 2], &[2]),
         ] {
             let up = (1..=5).filter(|id| !down.contains(id));
-            let figures = GroupFigures {
+            let figures = RaftGroupStatus {
                 voters: (1..=voters).map(NodeId).collect(),
                 heard: up.map(|id| (NodeId(id), Duration::ZERO)).collect(),
-                ..GroupFigures::default()
+                ..RaftGroupStatus::default()
             };
             let late = awaited(NodeId(1), &figures, &wanted.iter().copied().collect());
             assert_eq!(Vec::from_iter(late), expected, "{voters} to {wanted:?} without {down:?}");

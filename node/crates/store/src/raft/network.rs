@@ -32,10 +32,10 @@ use tonic::transport::Channel;
 use tonic::{ConnectError, Status};
 
 use super::convert::{self, RaftVote, raft_log_id};
-use super::heartbeat::Beats;
-use super::lag::Behind;
+use super::heartbeat::HeartbeatBatcher;
+use super::lag::FollowerLag;
 use super::state_machine::SnapshotData;
-use super::stream_guard::tied;
+use super::stream_guard::guarded;
 use super::{TypeConfig, commit_notify, snapshot_send, wire};
 use crate::db::log::GroupLog;
 
@@ -45,7 +45,7 @@ const RENEW_AFTER: u32 = 8;
 const TOO_FAR_BEHIND: &str = "the replica lacks entries that the log no longer retains";
 const UNDER_REPAIR: &str = "a body of the next entry is under repair on this node";
 /// The initial and maximum back-off between attempts to reach a node.
-const BACKOFF_FIRST: Duration = Duration::from_millis(50);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// Makes clients for the peers of one group.
@@ -53,7 +53,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 pub(super) struct Factory {
     pub(super) group: GroupId,
     pub(super) peers: Arc<dyn Peers>,
-    pub(super) beats: Arc<Beats>,
+    pub(super) beats: Arc<HeartbeatBatcher>,
     pub(super) log: Arc<GroupLog>,
 }
 
@@ -73,7 +73,7 @@ enum Purpose {
 }
 
 /// Whether a call failed while connecting, so that the peer cannot have received it.
-pub fn is_unheard(status: &Status) -> bool {
+pub fn is_connect_error(status: &Status) -> bool {
     let mut cause = std::error::Error::source(status);
     while let Some(inner) = cause {
         if inner.is::<ConnectError>() {
@@ -166,8 +166,8 @@ impl Client {
             return Err(unreachable(group, "nothing to append").into());
         };
         let has = first.prev_log_id.as_ref().map_or(0, |id| id.index());
-        let mut behind = Behind::new(has, self.factory.log.given_up());
-        let (input, tie) = tied(input);
+        let mut behind = FollowerLag::new(has, self.factory.log.given_up());
+        let (input, tie) = guarded(input);
         let is_cut = Arc::new(AtomicBool::new(false));
         let cut = Arc::clone(&is_cut);
         let input =
@@ -175,7 +175,7 @@ impl Client {
                 cut.store(!is_complete(request), Ordering::Release);
                 std::future::ready(is_complete(request))
             });
-        let input = commit_notify::seldom(input);
+        let input = commit_notify::throttle_commits(input);
         let mut peer = self.peer()?;
         let requests = input.map(move |request| wire::append_request(group, &request));
         let called = tokio::select! {
@@ -246,7 +246,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         }
         let mut request = wire::append_request(group, &request);
         let reply = if self.purpose == Purpose::Heartbeat {
-            request.everywhere = self.factory.log.everywhere();
+            request.everywhere = self.factory.log.replicated_to_all();
             let beats = Arc::clone(&self.factory.beats);
             let beat = beats.send(self.target, request).map_ok(tonic::Response::new);
             self.call(&option, beat).await?
@@ -339,7 +339,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
 
     fn backoff(&self) -> Option<Backoff> {
         let pauses =
-            std::iter::successors(Some(BACKOFF_FIRST), |pause| Some((*pause * 2).min(BACKOFF_MAX)));
+            std::iter::successors(Some(BACKOFF_MIN), |pause| Some((*pause * 2).min(BACKOFF_MAX)));
         Some(Backoff::new(pauses))
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
-use convoy_state::model::{GroupFigures, InSync};
+use convoy_state::model::{InSync, RaftGroupStatus};
 use parking_lot::Mutex;
 
 use super::group::Group;
@@ -44,7 +44,7 @@ struct History {
 
 impl History {
     /// Records `figures`, and fills in the fields that depend on earlier samples.
-    fn annotate(&mut self, me: NodeId, figures: &mut GroupFigures, now: Instant) {
+    fn annotate(&mut self, me: NodeId, figures: &mut RaftGroupStatus, now: Instant) {
         figures.stalled = self.is_stalled(me, figures, now);
         if figures.leader == Some(me) {
             let index = self.required_index(figures, now);
@@ -53,7 +53,7 @@ impl History {
     }
 
     /// Where the log ended [`MAX_LAG`] ago, or when this term was first sampled if that is later.
-    fn required_index(&mut self, figures: &GroupFigures, now: Instant) -> u64 {
+    fn required_index(&mut self, figures: &RaftGroupStatus, now: Instant) -> u64 {
         if self.term != figures.term {
             self.term = figures.term;
             self.log_ends.clear();
@@ -69,7 +69,7 @@ impl History {
         then.max(figures.last.saturating_sub(MAX_LAG_ENTRIES))
     }
 
-    fn is_stalled(&mut self, me: NodeId, figures: &GroupFigures, now: Instant) -> bool {
+    fn is_stalled(&mut self, me: NodeId, figures: &RaftGroupStatus, now: Instant) -> bool {
         if !is_blocked(me, figures) {
             self.blocked = None;
             return false;
@@ -82,15 +82,15 @@ impl History {
 
 /// The replicas that have the log up to `index`. A leader's record of a silent node proves nothing:
 /// the node may have lost its store since it last answered.
-fn in_sync(me: NodeId, figures: &GroupFigures, index: u64) -> BTreeSet<NodeId> {
-    let answers = |node: NodeId| node == me || figures.hears(node, GroupFigures::SILENCE);
+fn in_sync(me: NodeId, figures: &RaftGroupStatus, index: u64) -> BTreeSet<NodeId> {
+    let answers = |node: NodeId| node == me || figures.hears(node, RaftGroupStatus::SILENCE);
     let matched = figures.matched.iter();
     let current = matched.filter(|(node, matched)| **matched >= index && answers(**node));
     current.map(|(node, _)| *node).collect()
 }
 
 /// Whether entries wait for a commit, or a new entry could not be committed.
-fn is_blocked(me: NodeId, figures: &GroupFigures) -> bool {
+fn is_blocked(me: NodeId, figures: &RaftGroupStatus) -> bool {
     if !figures.voters.contains(&me) {
         return false;
     }
@@ -103,7 +103,7 @@ fn is_blocked(me: NodeId, figures: &GroupFigures) -> bool {
 
 impl Queue {
     /// The status of a group, including the fields that depend on its history.
-    pub(crate) fn tracked_figures(&self, group: &Group) -> GroupFigures {
+    pub(crate) fn tracked_figures(&self, group: &Group) -> RaftGroupStatus {
         // Read under the lock, so that samples are recorded in order.
         let mut histories = self.progress.0.lock();
         let mut figures = group.figures();

@@ -16,7 +16,7 @@ use super::group::{Core, Group};
 use crate::db::StoreError;
 
 /// The maximum number of restarts within [`PERIOD`] before the node stops.
-const TRIES: usize = 3;
+const MAX_RESTARTS: usize = 3;
 /// The window in which failures are counted.
 const PERIOD: Duration = Duration::from_secs(600);
 
@@ -34,7 +34,7 @@ async fn run(group: Weak<Group>) {
         let now = monotonic();
         failures.retain(|at| *at + PERIOD > now);
         failures.push(now);
-        if matches!(error, Fatal::StorageError(_)) || failures.len() > TRIES {
+        if matches!(error, Fatal::StorageError(_)) || failures.len() > MAX_RESTARTS {
             return group.parts.fatal.report(&what);
         }
         tracing::error!("{what}; restarting the group from the store");
@@ -49,11 +49,11 @@ async fn ended(group: &Weak<Group>) -> Option<Fatal<TypeConfig>> {
     let raft = group.upgrade()?.raft();
     // Watch the server metrics, which change only with elections and membership; the full metrics
     // change with every entry.
-    let (mut seldom, figures) = (raft.server_metrics(), raft.metrics());
+    let (mut server_watch, all_metrics) = (raft.server_metrics(), raft.metrics());
     drop(raft);
     // The channel closes when the core has terminated.
-    while seldom.changed().await.is_ok() {}
-    let state = figures.borrow_watched().running_state.clone();
+    while server_watch.changed().await.is_ok() {}
+    let state = all_metrics.borrow_watched().running_state.clone();
     match state {
         Err(Fatal::Stopped) => None,
         Err(error) => Some(error),

@@ -30,9 +30,9 @@ type AppendReplies = Pin<Box<dyn Stream<Item = Result<peer::AppendReply, Status>
 type BeatReplies = Pin<Box<dyn Stream<Item = Result<peer::BeatReply, Status>> + Send>>;
 
 /// Records contact with the leader, unless its request was rejected for a stale term.
-fn hear(group: &Group, result: &StreamAppendResult<TypeConfig>) {
+fn record_leader_contact(group: &Group, result: &StreamAppendResult<TypeConfig>) {
     match result {
-        Ok(_) | Err(StreamAppendError::Conflict(_)) => group.hear(),
+        Ok(_) | Err(StreamAppendError::Conflict(_)) => group.record_leader_contact(),
         Err(StreamAppendError::HigherVote(_)) => {}
     }
 }
@@ -106,7 +106,7 @@ impl RaftService {
         });
         let replies = raft.stream_append(readable).map(move |result| {
             let result = result.map_err(stopped)?;
-            hear(&of, &result);
+            record_leader_contact(&of, &result);
             Ok(wire::append_reply(&result))
         });
         Ok(Response::new(Box::pin(replies)))
@@ -124,13 +124,13 @@ impl RaftService {
         let mut replies = Box::pin(group.raft().stream_append(one));
         let result = replies.next().await.ok_or_else(|| stopped("the group has stopped"))?;
         let result = result.map_err(stopped)?;
-        hear(group, &result);
+        record_leader_contact(group, &result);
         // A heartbeat names the last entry that this node has acknowledged to its leader.
         if let (Err(StreamAppendError::Conflict(_)), Some(acknowledged)) = (&result, acknowledged) {
             group.note_lost_entries(acknowledged).await.map_err(stopped)?;
         }
         if result.is_ok() {
-            group.parts.log.set_everywhere(everywhere);
+            group.parts.log.set_replicated_to_all(everywhere);
         }
         Ok(wire::append_reply(&result))
     }
@@ -144,7 +144,7 @@ impl RaftService {
         let vote = request.beats.first().and_then(|beat| beat.vote.as_ref());
         if let Some((vote, group)) = vote.zip(self.groups.values().next()) {
             // The sender is a leader, so its vote carries its own node id.
-            group.clocks().hear(NodeId(vote.node_id), Timestamp(request.time_ms));
+            group.clocks().record(NodeId(vote.node_id), Timestamp(request.time_ms));
         }
         let answers = (0..).zip(request.beats).map(|(index, beat)| {
             let service = self.clone();

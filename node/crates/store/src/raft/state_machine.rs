@@ -11,7 +11,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, S
 use super::convert::{
     RaftLogId, RaftSnapshotMeta, RaftStoredMembership, applied, entry, io_error, raft_applied,
 };
-use super::{Answers, TypeConfig};
+use super::{EntryResults, TypeConfig};
 use crate::db::applier::{Applier, ApplyEntry, Respond};
 use crate::db::log::GroupLog;
 use crate::db::reader::Reader;
@@ -88,7 +88,7 @@ impl RaftStateMachine<TypeConfig> for StateAdapter {
             let entry = entry(&raft_entry);
             size += entry.size_bytes();
             let respond = responder.map(|responder| -> Respond {
-                Box::new(move |answers| responder.send(Answers(answers)))
+                Box::new(move |answers| responder.send(EntryResults(answers)))
             });
             batch.push(ApplyEntry { entry, respond });
             if batch.len() >= APPLY_ENTRIES || size >= APPLY_BYTES {

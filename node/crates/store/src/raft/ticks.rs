@@ -28,12 +28,12 @@ use super::group::{Group, Timing};
 use super::membership::first_lacking;
 
 /// The number of ticks between heartbeats; a tick lasts [`Timing::heartbeat_ms`].
-const BEAT_EVERY: u32 = 2;
+const TICKS_PER_HEARTBEAT: u32 = 2;
 
 /// A guard that re-enables openraft's own timers when it is dropped.
-struct Groups(Arc<BTreeMap<GroupId, Arc<Group>>>);
+struct TimerGuard(Arc<BTreeMap<GroupId, Arc<Group>>>);
 
-impl Drop for Groups {
+impl Drop for TimerGuard {
     fn drop(&mut self) {
         for group in self.0.values() {
             group.raft().runtime_config().tick(true);
@@ -42,13 +42,13 @@ impl Drop for Groups {
 }
 
 /// Spawns the task that ticks all groups until it is aborted.
-pub(crate) fn keep(groups: Arc<BTreeMap<GroupId, Arc<Group>>>, timing: Timing) -> JoinHandle<()> {
-    let groups = Groups(groups);
+pub(crate) fn spawn(groups: Arc<BTreeMap<GroupId, Arc<Group>>>, timing: Timing) -> JoinHandle<()> {
+    let groups = TimerGuard(groups);
     tokio::spawn(async move {
-        let mut look = interval(Duration::from_millis(timing.heartbeat_ms));
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for count in (0..BEAT_EVERY).cycle() {
-            look.tick().await;
+        let mut ticker = interval(Duration::from_millis(timing.heartbeat_ms));
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        for count in (0..TICKS_PER_HEARTBEAT).cycle() {
+            ticker.tick().await;
             for group in groups.0.values() {
                 group.pace(count == 0, timing);
             }
@@ -60,15 +60,16 @@ pub(crate) fn keep(groups: Arc<BTreeMap<GroupId, Arc<Group>>>, timing: Timing) -
 fn is_late(heard: Option<Instant>, now: Instant, timing: Timing) -> bool {
     // Slightly more than one heartbeat interval, so that a lost heartbeat starts the timer but no
     // election yet.
-    let patience = Duration::from_millis(timing.heartbeat_ms * u64::from(BEAT_EVERY) * 5 / 4);
-    heard.is_none_or(|heard| now.saturating_duration_since(heard) >= patience)
+    let threshold =
+        Duration::from_millis(timing.heartbeat_ms * u64::from(TICKS_PER_HEARTBEAT) * 5 / 4);
+    heard.is_none_or(|heard| now.saturating_duration_since(heard) >= threshold)
 }
 
 /// When the follower with rank `place` campaigns, after the leader has died.
-fn turn(heard: Instant, place: u32, timing: Timing) -> Instant {
+fn campaign_at(heard: Instant, place: u32, timing: Timing) -> Instant {
     let lease = Duration::from_millis(timing.election_max_ms);
     // An election takes less time than the gap between two candidates.
-    heard + lease + Duration::from_millis(timing.heartbeat_ms) * BEAT_EVERY * place
+    heard + lease + Duration::from_millis(timing.heartbeat_ms) * TICKS_PER_HEARTBEAT * place
 }
 
 impl Group {
@@ -106,7 +107,7 @@ impl Group {
     pub(super) fn note_progress(&self, metrics: &RaftMetrics<TypeConfig>) {
         if let Some(progress) = &metrics.replication {
             let matched = progress.values().map(|last| last.map_or(0, |last| last.index()));
-            self.parts.log.set_everywhere(matched.min().unwrap_or(0));
+            self.parts.log.set_replicated_to_all(matched.min().unwrap_or(0));
         }
         self.parts.log.set_lacking(first_lacking(metrics));
     }
@@ -114,13 +115,13 @@ impl Group {
     /// Whether the leader has died and this node's time to campaign has come.
     fn is_next(&self, timing: Timing) -> bool {
         let Some(heard) = self.heard() else { return false };
-        let heir = self.place_after_lost_leader();
-        heir.is_some_and(|place| turn(heard, place, timing) < monotonic())
+        let rank = self.candidate_rank();
+        rank.is_some_and(|place| campaign_at(heard, place, timing) < monotonic())
     }
 
     /// This node's rank among the remaining voters, if the leader's connections have closed. The
     /// order differs between groups, so that one node does not win them all.
-    fn place_after_lost_leader(&self) -> Option<u32> {
+    fn candidate_rank(&self) -> Option<u32> {
         let raft = self.raft();
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -129,12 +130,12 @@ impl Group {
             return None;
         }
         let voters = metrics.membership_config.voter_ids();
-        let mut heirs: Vec<u64> = voters.filter(|id| *id != leader).collect();
-        heirs.sort_unstable();
-        heirs.dedup();
-        let first = self.id().0 as usize % heirs.len().max(1);
-        heirs.rotate_left(first);
-        let place = heirs.iter().position(|id| *id == metrics.id)?;
+        let mut candidates: Vec<u64> = voters.filter(|id| *id != leader).collect();
+        candidates.sort_unstable();
+        candidates.dedup();
+        let first = self.id().0 as usize % candidates.len().max(1);
+        candidates.rotate_left(first);
+        let place = candidates.iter().position(|id| *id == metrics.id)?;
         u32::try_from(place).ok()
     }
 }
@@ -149,7 +150,7 @@ mod tests {
         let now = monotonic() + Duration::from_secs(10);
         let heard = |ms| Some(now - Duration::from_millis(ms));
         assert!(is_late(None, now, timing));
-        let between = timing.heartbeat_ms * u64::from(BEAT_EVERY);
+        let between = timing.heartbeat_ms * u64::from(TICKS_PER_HEARTBEAT);
         assert!(!is_late(heard(between), now, timing), "heartbeats are regular");
         // The check runs once per tick, so it must report lateness one tick before the election is
         // due.
@@ -161,9 +162,9 @@ mod tests {
         let timing = Timing::default();
         let heard = monotonic();
         let lease = Duration::from_millis(timing.election_max_ms);
-        assert_eq!(turn(heard, 0, timing), heard + lease);
+        assert_eq!(campaign_at(heard, 0, timing), heard + lease);
         let clock = lease + Duration::from_millis(timing.election_min_ms);
-        assert!(turn(heard, 1, timing) < heard + clock, "the second of two");
-        assert!(turn(heard, 1, timing) > turn(heard, 0, timing));
+        assert!(campaign_at(heard, 1, timing) < heard + clock, "the second of two");
+        assert!(campaign_at(heard, 1, timing) > campaign_at(heard, 0, timing));
     }
 }

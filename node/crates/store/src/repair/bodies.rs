@@ -27,7 +27,7 @@ use crate::db::database::{Database, Family};
 use crate::db::entry::body_part;
 use crate::db::log::expected_part;
 use crate::db::overlay::Overlay;
-use crate::db::suspects::{Place, Suspect, Suspects};
+use crate::db::suspects::{BodyLocation, Suspect, Suspects};
 use crate::db::{StoreError, keys};
 use crate::queue::Queue;
 use crate::raft::group::Group;
@@ -105,7 +105,7 @@ async fn run(queue: Weak<Queue>, suspects: Arc<Suspects>) {
 /// Checks whether a suspect body is really damaged and still needed. This function blocks.
 fn confirm(
     database: &Database,
-    place: Place,
+    place: BodyLocation,
     suspect: &Suspect,
 ) -> Result<Option<Needed>, MachineError> {
     let (group, part) = place;
@@ -127,7 +127,7 @@ fn confirm(
 
 /// Drops the suspect bodies that need no repair, and reports the blob files of the others. This
 /// function blocks.
-fn triage(database: &Database) -> Result<BTreeMap<Place, Needed>, MachineError> {
+fn triage(database: &Database) -> Result<BTreeMap<BodyLocation, Needed>, MachineError> {
     database.restore_blob_frames()?;
     let (mut needed, mut unnamed) = (BTreeMap::new(), BTreeMap::new());
     for (place, suspect) in database.suspects.all() {
@@ -187,7 +187,7 @@ impl Queue {
 
     async fn repair_body(
         &self,
-        place: Place,
+        place: BodyLocation,
         need: Needed,
         suspect: Suspect,
     ) -> Result<(), MachineError> {

@@ -12,7 +12,7 @@ use convoy_state::machine::MachineError;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::api::reads::State;
+use crate::api::reads::StateReader;
 use crate::db::StoreError;
 use crate::db::database::Database;
 use crate::db::database::verify::STEP_BYTES;
@@ -144,7 +144,7 @@ impl Queue {
     async fn scrub_bodies(&self, group: GroupId) -> Result<(), MachineError> {
         self.in_steps(0, move |database, from| Ok(verify_entries(database, group, from)?)).await?;
         self.in_steps(None, move |database, after| {
-            let state = State::new(database, group, database.epoch(group)?);
+            let state = StateReader::new(database, group, database.epoch(group)?);
             let (bytes, last) = state.verify_bodies(after)?;
             Ok((bytes, last.map(Some)))
         })

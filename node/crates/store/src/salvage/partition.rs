@@ -11,14 +11,16 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::Locator;
 use convoy_proto::storage as proto;
 use convoy_state::codec;
-use convoy_state::machine::{BodyPart, Changes, Machine as _, MachineError, Row, Table, View as _};
+use convoy_state::machine::{
+    BodyPart, Changes, MachineError, Row, StateMachine as _, Table, View as _,
+};
 use convoy_state::model::{Due, OutboxPosition};
 use convoy_state::partition::apply::partition::PartitionMachine;
 use convoy_state::partition::keys as partition_keys;
 use prost::Message;
 
 use super::{Replica, SKIPPED_ENTRIES, SalvageReport};
-use crate::db::database::salvage::Wreck;
+use crate::db::database::salvage::DamagedDatabase;
 use crate::db::database::{Family, decode};
 use crate::db::keys;
 use crate::db::overlay::Overlay;
@@ -50,7 +52,7 @@ struct Census {
 
 pub(super) fn salvage(
     replica: &Replica<'_>,
-    wreck: &Wreck,
+    wreck: &DamagedDatabase,
     report: &mut SalvageReport,
 ) -> Result<()> {
     let counted = counters(replica)?;
@@ -156,7 +158,7 @@ fn each_row(
 }
 
 /// Rebuilds all rows that are derived from the messages and their recipients.
-fn reconcile(replica: &Replica<'_>, wreck: &Wreck) -> Result<Census> {
+fn reconcile(replica: &Replica<'_>, wreck: &DamagedDatabase) -> Result<Census> {
     let group = replica.group;
     let mut queued = HashSet::new();
     each_row(replica, Table::Due, |row, _| {
@@ -193,7 +195,7 @@ fn reconcile(replica: &Replica<'_>, wreck: &Wreck) -> Result<Census> {
 
 struct Reconciling<'a> {
     replica: &'a Replica<'a>,
-    wreck: &'a Wreck,
+    wreck: &'a DamagedDatabase,
     /// The recipients that the due index listed.
     queued: HashSet<(Locator, u16)>,
     census: Census,

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use convoy_base::id::{GroupId, Locator};
 use convoy_message::{Class, Record, RecordType};
-use convoy_state::api::{Inbox, Inspect, Outbox, Work};
+use convoy_state::api::{DeliverySource, Inbox, Inspect, Outbox};
 use convoy_state::model::OutboxPosition;
 use convoy_state::{codec, testing};
 use tempfile::TempDir;
@@ -56,7 +56,8 @@ async fn submit_and_deliver(queue: &Queue, id: u128) {
     if !id.is_multiple_of(3) {
         return;
     }
-    let term = Work::led(queue).into_iter().find(|(group, _)| *group == at.group).unwrap().1;
+    let term =
+        DeliverySource::led(queue).into_iter().find(|(group, _)| *group == at.group).unwrap().1;
     let mut result = testing::result(0, Class::Delivered);
     let row =
         Record { message: Some(message.envelope.id), ..testing::record(RecordType::Delivery) };
@@ -85,7 +86,7 @@ fn start(dir: &Path, first: u128) -> Child {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Said {
+enum Reported {
     Stored,
     Trying,
     Delivered,
@@ -93,7 +94,7 @@ enum Said {
 
 /// Runs a child process, kills it after `lines` progress lines, and records the last reported state
 /// of each message.
-fn run(dir: &Path, first: u128, lines: usize, said: &mut BTreeMap<u128, (Locator, Said)>) {
+fn run(dir: &Path, first: u128, lines: usize, reported: &mut BTreeMap<u128, (Locator, Reported)>) {
     let mut child = start(dir, first);
     let output = BufReader::new(child.stdout.take().unwrap());
     let mut seen = 0;
@@ -108,10 +109,12 @@ fn run(dir: &Path, first: u128, lines: usize, said: &mut BTreeMap<u128, (Locator
                     index: index.parse().unwrap(),
                     slot: slot.parse().unwrap(),
                 };
-                said.insert(id.parse().unwrap(), (at, Said::Stored));
+                reported.insert(id.parse().unwrap(), (at, Reported::Stored));
             }
-            ["trying", id] => said.get_mut(&id.parse().unwrap()).unwrap().1 = Said::Trying,
-            ["delivered", id] => said.get_mut(&id.parse().unwrap()).unwrap().1 = Said::Delivered,
+            ["trying", id] => reported.get_mut(&id.parse().unwrap()).unwrap().1 = Reported::Trying,
+            ["delivered", id] => {
+                reported.get_mut(&id.parse().unwrap()).unwrap().1 = Reported::Delivered
+            }
             _ => continue,
         }
         seen += 1;
@@ -146,18 +149,18 @@ async fn rows(queue: &Queue) -> BTreeMap<u128, (u32, u32)> {
     rows
 }
 
-async fn check(dir: &Path, said: &BTreeMap<u128, (Locator, Said)>) {
+async fn check(dir: &Path, reported: &BTreeMap<u128, (Locator, Reported)>) {
     let queue = Queue::open(options(dir, 2)).await.unwrap();
     let rows = rows(&queue).await;
-    for (id, (at, last)) in said {
+    for (id, (at, last)) in reported {
         let stored = queue.load(*at).await;
         let (receipts, deliveries) = rows[id];
         assert_eq!(receipts, 1, "message {id}");
         assert_eq!(deliveries, u32::from(stored.is_none()), "message {id}");
         match last {
-            Said::Stored => assert!(stored.is_some(), "message {id} is lost"),
-            Said::Delivered => assert!(stored.is_none(), "message {id} would be sent again"),
-            Said::Trying => {}
+            Reported::Stored => assert!(stored.is_some(), "message {id} is lost"),
+            Reported::Delivered => assert!(stored.is_none(), "message {id} would be sent again"),
+            Reported::Trying => {}
         }
         if let Some(stored) = stored {
             assert_eq!(stored.envelope.id.0, *id);
@@ -175,10 +178,10 @@ async fn check(dir: &Path, said: &BTreeMap<u128, (Locator, Said)>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_writes_survive_kills() {
     let dir = TempDir::new().unwrap();
-    let mut said = BTreeMap::new();
+    let mut reported = BTreeMap::new();
     for round in 0..ROUNDS {
         let lines = 30 + 97 * usize::try_from(round).unwrap();
-        tokio::task::block_in_place(|| run(dir.path(), round * PER_ROUND, lines, &mut said));
-        check(dir.path(), &said).await;
+        tokio::task::block_in_place(|| run(dir.path(), round * PER_ROUND, lines, &mut reported));
+        check(dir.path(), &reported).await;
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use convoy_base::id::{Locator, NodeId};
 use convoy_message::outcome::Class;
-use convoy_state::api::{Inbox as _, Work};
+use convoy_state::api::{DeliverySource, Inbox as _};
 use convoy_state::damage::{DamageLog, FileKind, Repair};
 use convoy_state::model::BodyFault;
 use convoy_state::testing;
@@ -136,7 +136,7 @@ impl Spool {
                 (None, fault) => assert_eq!(fault, None),
             }
             let report = testing::report(*at, vec![testing::result(0, Class::Delivered)]);
-            queue.report(Work::led(queue)[0].1, &report).await.unwrap();
+            queue.report(DeliverySource::led(queue)[0].1, &report).await.unwrap();
         }
         (intact, lost)
     }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use convoy_base::id::{GroupId, Locator};
 use convoy_message::{Class, Record, RecordType};
-use convoy_state::api::{Inbox as _, Inspect as _, Outbox as _, Propose, ReportError, Work};
+use convoy_state::api::{
+    DeliverySource, Inbox as _, Inspect as _, Outbox as _, Propose, ReportError,
+};
 use convoy_state::codec::entry_size::MAX_ENTRY_BYTES;
 use convoy_state::model::{Operation, OutboxPosition, SubmitError, Target};
 use convoy_state::{codec, testing};

@@ -28,9 +28,9 @@ pub fn kind(error: &io::Error) -> &'static str {
 
 /// Describes a handshake error in more detail, as a phrase without a full stop.
 #[must_use]
-pub fn why(error: &io::Error) -> String {
+pub fn describe(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
-    inner.map_or_else(|| error.to_string(), error_text::words)
+    inner.map_or_else(|| error.to_string(), error_text::describe)
 }
 
 fn incompatible(why: &PeerIncompatible) -> &'static str {

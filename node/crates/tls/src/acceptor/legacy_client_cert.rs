@@ -10,19 +10,19 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use x509_parser::public_key::PublicKey;
 use x509_parser::x509::X509Version;
 
-use crate::cert::chain::{begins, is_signed_by};
+use crate::cert::chain::{contains_near_start, is_signed_by};
 use crate::cert::summary::{self, parse};
 
 /// Minimum size of an RSA key whose signatures are checked.
 const RSA_BITS_MIN: usize = 2048;
 
 /// Whether the certificate is X.509 version 1.
-pub(super) fn is_first_version(der: &CertificateDer<'_>) -> bool {
+pub(super) fn is_x509_v1(der: &CertificateDer<'_>) -> bool {
     parse(der).is_some_and(|certificate| certificate.version() == X509Version::V1)
 }
 
 /// Whether the key's type and size allow checking that the client holds the private key.
-pub(super) fn is_provable(
+pub(super) fn has_supported_key(
     der: &CertificateDer<'_>,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> bool {
@@ -33,7 +33,7 @@ pub(super) fn is_provable(
         Ok(_) => true,
         Err(_) => false,
     };
-    let known = |id: &[u8]| begins(key.raw, id, 8);
+    let known = |id: &[u8]| contains_near_start(key.raw, id, 8);
     strong && algorithms.all.iter().any(|one| known(one.public_key_alg_id().as_ref()))
 }
 
@@ -47,9 +47,9 @@ pub(super) fn has_signed(
     let Some(certificate) = parse(der) else { return false };
     let key = certificate.public_key();
     let public = &key.subject_public_key.data;
-    let fitting = algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-    fitting.flat_map(|(_, all)| all.iter()).any(|one| {
-        begins(key.raw, one.public_key_alg_id().as_ref(), 8)
+    let matching = algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+    matching.flat_map(|(_, all)| all.iter()).any(|one| {
+        contains_near_start(key.raw, one.public_key_alg_id().as_ref(), 8)
             && one.verify_signature(public, message, signed.signature()).is_ok()
     })
 }
@@ -58,13 +58,13 @@ pub(super) fn has_signed(
 /// validity period.
 pub(super) fn verify<'a>(
     der: &CertificateDer<'_>,
-    authorities: impl Iterator<Item = &'a CertificateDer<'static>>,
+    cas: impl Iterator<Item = &'a CertificateDer<'static>>,
     now: UnixTime,
 ) -> Result<(), CertificateError> {
     let certificate = parse(der).ok_or(CertificateError::BadEncoding)?;
-    let issued = authorities.filter_map(parse).any(|authority| {
-        authority.subject().as_raw() == certificate.issuer().as_raw()
-            && is_signed_by(&certificate, &authority) == Some(true)
+    let issued = cas.filter_map(parse).any(|ca| {
+        ca.subject().as_raw() == certificate.issuer().as_raw()
+            && is_signed_by(&certificate, &ca) == Some(true)
     });
     let (from, until) = summary::dates(der).ok_or(CertificateError::BadEncoding)?;
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);

@@ -14,20 +14,20 @@ use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::{CipherSuite, SignatureAlgorithm, SignatureScheme};
 use rustls_pki_types::CertificateDer;
 
-use crate::cert::inventory::Facts;
+use crate::cert::inventory::CertInfo;
 use crate::cert::{chain, key, summary};
 use crate::suite::openssl_names;
-use crate::{Flaw, TlsError, Use};
+use crate::{CertPurpose, ChainProblem, TlsError};
 
 /// One certificate of a set.
 #[derive(Debug)]
-pub(crate) struct Member {
+pub(crate) struct CertificateEntry {
     pub(crate) path: PathBuf,
     pub(crate) certified: Arc<CertifiedKey>,
     pub(crate) warnings: Vec<String>,
 }
 
-impl Member {
+impl CertificateEntry {
     pub(crate) fn leaf(&self) -> Option<&CertificateDer<'static>> {
         self.certified.cert.first()
     }
@@ -36,7 +36,7 @@ impl Member {
 /// The certificates of a listener; at least one.
 #[derive(Debug)]
 pub(crate) struct Certificates {
-    members: Vec<Member>,
+    members: Vec<CertificateEntry>,
 }
 
 impl Certificates {
@@ -50,30 +50,45 @@ impl Certificates {
         let member = |file| {
             let loaded = key::load_with(file, &tls.key_files)?;
             let (certified, warnings) = (loaded.certified, loaded.warnings);
-            let flaws = chain::flaws(&certified.cert, Use::Server, Timestamp::now(), |_| true);
-            if let Some(flaw) = flaws.into_iter().find(Flaw::is_fatal) {
+            let flaws = chain::chain_problems(
+                &certified.cert,
+                CertPurpose::Server,
+                Timestamp::now(),
+                |_| true,
+            );
+            if let Some(flaw) = flaws.into_iter().find(ChainProblem::is_fatal) {
                 return Err(TlsError::Chain { path: file.path.clone(), flaw });
             }
-            Ok(Member { path: file.path.clone(), certified, warnings })
+            Ok(CertificateEntry { path: file.path.clone(), certified, warnings })
         };
         Ok(Self { members: files.map(member).collect::<Result<_, TlsError>>()? })
     }
 
     /// Describes each certificate, with its warnings.
-    pub(crate) fn facts(&self, now: Timestamp) -> Vec<Facts> {
-        let facts = |member: &Member| {
-            Facts::of(&member.path, &member.certified.cert, Use::Server, &member.warnings, now)
+    pub(crate) fn facts(&self, now: Timestamp) -> Vec<CertInfo> {
+        let facts = |member: &CertificateEntry| {
+            CertInfo::of(
+                &member.path,
+                &member.certified.cert,
+                CertPurpose::Server,
+                &member.warnings,
+                now,
+            )
         };
         self.members.iter().filter_map(facts).collect()
     }
 
     /// Chooses the first certificate that covers `name` and that the client supports. Failing that,
     /// it chooses the first one whose key type the client supports.
-    fn choose(&self, name: Option<&str>, client: &Abilities<'_>) -> Option<&Arc<CertifiedKey>> {
-        let named = |member: &&Member| {
+    fn choose(
+        &self,
+        name: Option<&str>,
+        client: &ClientCapabilities<'_>,
+    ) -> Option<&Arc<CertifiedKey>> {
+        let named = |member: &&CertificateEntry| {
             name.zip(member.leaf()).is_some_and(|(name, leaf)| summary::covers(leaf, name))
         };
-        let usable = |member: &&Member| client.can_use(member.certified.key.as_ref());
+        let usable = |member: &&CertificateEntry| client.can_use(member.certified.key.as_ref());
         let mut covering = self.members.iter().filter(named).peekable();
         let first = covering.peek().copied().or_else(|| self.members.first())?;
         let chosen = covering.find(usable).or_else(|| self.members.iter().find(usable));
@@ -83,19 +98,21 @@ impl Certificates {
 
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let client =
-            Abilities { schemes: hello.signature_schemes(), suites: hello.cipher_suites() };
+        let client = ClientCapabilities {
+            schemes: hello.signature_schemes(),
+            suites: hello.cipher_suites(),
+        };
         self.choose(hello.server_name(), &client).cloned()
     }
 }
 
 /// The signature schemes and cipher suites that a client offers.
-struct Abilities<'a> {
+struct ClientCapabilities<'a> {
     schemes: &'a [SignatureScheme],
     suites: &'a [CipherSuite],
 }
 
-impl Abilities<'_> {
+impl ClientCapabilities<'_> {
     fn can_use(&self, key: &dyn SigningKey) -> bool {
         let offers = |rows: &'static [openssl_names::SuiteName], word: &str| {
             rows.iter().any(|row| row.name.contains(word) && self.suites.contains(&row.suite))

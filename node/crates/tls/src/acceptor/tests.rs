@@ -6,7 +6,7 @@ use tokio_rustls::TlsConnector;
 
 use super::legacy_client_cert;
 use super::*;
-use crate::connector::verify::Check;
+use crate::connector::verify::VerifyMode;
 use crate::connector::{Connector, HandshakeError};
 use crate::testing::{
     Authority, BOTH, Files, ONLY_1_2, ONLY_1_3, accept, client, named, self_signed,
@@ -18,16 +18,17 @@ async fn client_verdict(
     tls: &ServerTls,
     ask: bool,
     certificate: Option<&str>,
-) -> (Verdict, Option<Fault>) {
+) -> (Verdict, Option<CertError>) {
     let mut settings = client();
     settings.certificate = certificate.map(|pem| files.certificate("client.pem", pem));
     let (pipe, accepting) = accept(tls, ask);
     let connector = Connector::new(&settings, None).expect("client settings");
-    let _stream = connector.connect(pipe, "mx.example", &Check::Record).await.expect("handshake");
+    let _stream =
+        connector.connect(pipe, "mx.example", &VerifyMode::Record).await.expect("handshake");
     let stream = accepting.await.unwrap().expect("handshake");
-    let authorities = ClientAuthorities::load(tls).expect("authorities");
-    let judged = authorities.judge(stream.get_ref().1.peer_certificates(), UnixTime::now());
-    (judged.verdict, judged.fault)
+    let authorities = ClientCas::load(tls).expect("authorities");
+    let result = authorities.judge(stream.get_ref().1.peer_certificates(), UnixTime::now());
+    (result.verdict, result.fault)
 }
 
 #[tokio::test]
@@ -38,7 +39,7 @@ async fn optional_client_certificates_are_verified_without_failing_the_handshake
     expired.not_after = rcgen::date_time_ymd(2020, 1, 1);
     let mut asking = files.server(&ours.issue(&named("mx", &["mx.example"])));
     asking.ca_file = Some(files.write("ca.pem", &ours.pem));
-    let check = async |certificate: Option<&str>, expected: Verdict, fault: Option<Fault>| {
+    let check = async |certificate: Option<&str>, expected: Verdict, fault: Option<CertError>| {
         for versions in [BOTH, ONLY_1_2] {
             let tls = ServerTls { versions, ..asking.clone() };
             let found = client_verdict(&files, &tls, false, certificate).await;
@@ -49,10 +50,10 @@ async fn optional_client_certificates_are_verified_without_failing_the_handshake
     check(None, Verdict::Anonymous, None).await;
     check(Some(&ours.issue(&client)), Verdict::Trusted, None).await;
     let issuer = "/CN=theirs".to_owned();
-    let unknown = Fault::UnknownIssuer { issuer };
+    let unknown = CertError::UnknownIssuer { issuer };
     check(Some(&theirs.issue(&client)), Verdict::Untrusted, Some(unknown)).await;
-    check(Some(&self_signed(&client)), Verdict::Untrusted, Some(Fault::SelfSigned)).await;
-    check(Some(&ours.issue(&expired)), Verdict::Untrusted, Some(Fault::Expired)).await;
+    check(Some(&self_signed(&client)), Verdict::Untrusted, Some(CertError::SelfSigned)).await;
+    check(Some(&ours.issue(&expired)), Verdict::Untrusted, Some(CertError::Expired)).await;
 }
 
 fn openssl(files: &Files, arguments: &str) {
@@ -62,14 +63,14 @@ fn openssl(files: &Files, arguments: &str) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-fn authority_by_hand(files: &Files, name: &str) {
+fn openssl_ca(files: &Files, name: &str) {
     let out = format!("-keyout {name}.key -out {name}.pem");
     openssl(files, &format!("req -x509 -newkey rsa:2048 -nodes -days 9 -subj /CN={name} {out}"));
 }
 
 /// Issues a certificate as people often do manually: `openssl x509 -req` without extensions writes
 /// X.509 version 1.
-fn by_hand(files: &Files, name: &str, key: &str, authority: &str) -> String {
+fn openssl_v1_certificate(files: &Files, name: &str, key: &str, authority: &str) -> String {
     let out = format!("-keyout {name}.key -out {name}.csr");
     openssl(files, &format!("req -newkey {key} -nodes -subj /CN={name} {out}"));
     let signing = format!("-CA {authority}.pem -CAkey {authority}.key -CAcreateserial -days 9");
@@ -83,19 +84,19 @@ fn by_hand(files: &Files, name: &str, key: &str, authority: &str) -> String {
 #[tokio::test]
 async fn x509_v1_client_certificates_are_verified_like_others() {
     let (files, ours) = (Files::new(), Authority::new("ours"));
-    authority_by_hand(&files, "one");
-    authority_by_hand(&files, "two");
+    openssl_ca(&files, "one");
+    openssl_ca(&files, "two");
     let mut asking = files.server(&ours.issue(&named("mx", &["mx.example"])));
     asking.ca_file = Some(files.path("one.pem"));
-    let unknown = Fault::UnknownIssuer { issuer: "/CN=two".to_owned() };
+    let unknown = CertError::UnknownIssuer { issuer: "/CN=two".to_owned() };
     for (key, authority, required, expected) in [
         ("rsa:2048", "one", true, (Verdict::Trusted, None)),
         ("ec -pkeyopt ec_paramgen_curve:P-256", "one", true, (Verdict::Trusted, None)),
         ("rsa:2048", "two", false, (Verdict::Untrusted, Some(unknown))),
     ] {
-        let certificate = by_hand(&files, "client", key, authority);
+        let certificate = openssl_v1_certificate(&files, "client", key, authority);
         let der = crate::cert::roots::certificates(&files.path("client.crt")).unwrap().remove(0);
-        assert!(legacy_client_cert::is_first_version(&der));
+        assert!(legacy_client_cert::is_x509_v1(&der));
         for versions in [ONLY_1_2, ONLY_1_3] {
             let tls =
                 ServerTls { versions, require_client_certificate: required, ..asking.clone() };
@@ -109,9 +110,9 @@ async fn x509_v1_client_certificates_are_verified_like_others() {
 async fn a_client_must_hold_the_key_of_its_certificate() {
     let (files, ours) = (Files::new(), Authority::new("ours"));
     let server = files.server(&ours.issue(&named("mx", &["mx.example"])));
-    authority_by_hand(&files, "one");
-    by_hand(&files, "client", "rsa:2048", "one");
-    by_hand(&files, "thief", "rsa:2048", "one");
+    openssl_ca(&files, "one");
+    openssl_v1_certificate(&files, "client", "rsa:2048", "one");
+    openssl_v1_certificate(&files, "thief", "rsa:2048", "one");
     let provider = Arc::new(aws_lc_rs::default_provider());
     let chain = crate::cert::roots::certificates(&files.path("client.crt")).unwrap();
     for (holder, accepted) in [("client", true), ("thief", false)] {
@@ -161,7 +162,7 @@ async fn versions_and_ciphers_follow_the_settings() {
         let (pipe, _accepting) = accept(&tls, false);
         let connector = Connector::new(&client(), None).unwrap();
         let (_, established) =
-            connector.connect(pipe, "mx.example", &Check::Record).await.expect("handshake");
+            connector.connect(pipe, "mx.example", &VerifyMode::Record).await.expect("handshake");
         assert_eq!(established.summary, expected);
     };
     check(BOTH, "AES256", None, "TLSv1.3 connected with 128-bit TLS_AES_128_GCM_SHA256").await;
@@ -187,7 +188,8 @@ async fn the_handshake_fails_without_a_common_version_or_cipher() {
         settings.versions = ONLY_1_2;
         settings.ciphers = "AES256".to_owned();
         let connector = Connector::new(&settings, None).unwrap();
-        let error = connector.connect(pipe, "mx.example", &Check::Record).await.expect_err("fails");
+        let error =
+            connector.connect(pipe, "mx.example", &VerifyMode::Record).await.expect_err("fails");
         assert!(matches!(error, HandshakeError::Alert(_)), "{error:?}");
         assert_eq!(error.to_string(), expected);
         assert!(accepting.await.unwrap().is_err());
@@ -239,8 +241,8 @@ fn unusable_settings_are_rejected() {
     check(ServerTls { ca_file: missing, ..good.clone() }, "missing.pem: No such file");
     let empty = Some(files.write("empty.pem", "nothing"));
     check(ServerTls { ca_file: empty, ..good.clone() }, "empty.pem: no certificate");
-    let lonely = ServerTls { require_client_certificate: true, ..good.clone() };
-    check(lonely, "requiring client certificates needs a CA file");
+    let without_ca = ServerTls { require_client_certificate: true, ..good.clone() };
+    check(without_ca, "requiring client certificates needs a CA file");
     let listed = ServerTls { crl_file: Some(files.path("none.crl")), ..good.clone() };
     check(listed.clone(), "a CRL file for client certificates needs a CA file");
     let ca_file = Some(files.write("ca.pem", &ours.pem));
@@ -276,7 +278,7 @@ async fn handshake(files: &Files, tls: &ServerTls, certificate: Option<&str>) ->
     let (pipe, accepting) = accept(tls, false);
     let connector = Connector::new(&settings, None).expect("client settings");
     // In TLS 1.3, the client finishes its handshake before the server checks its certificate.
-    let _client = connector.connect(pipe, "mx.example", &Check::Record).await;
+    let _client = connector.connect(pipe, "mx.example", &VerifyMode::Record).await;
     accepting.await.unwrap().is_ok()
 }
 
@@ -311,7 +313,7 @@ async fn a_required_client_certificate_must_be_valid() {
     for name in ["pinned.pem", "pinned.key"] {
         files.write(name, &pinned);
     }
-    let old = by_hand(&files, "old", "rsa:2048", "pinned");
+    let old = openssl_v1_certificate(&files, "old", "rsa:2048", "pinned");
     assert!(!handshake(&files, &requiring, Some(&old)).await);
 }
 
@@ -337,12 +339,12 @@ async fn a_revoked_certificate_does_not_verify() {
         settings.certificate = Some(files.certificate("client.pem", certificate));
         let connector = Connector::new(&settings, None).expect("client settings");
         let _stream =
-            connector.connect(pipe, "mx.example", &Check::Record).await.expect("handshake");
+            connector.connect(pipe, "mx.example", &VerifyMode::Record).await.expect("handshake");
         let stream = accepting.await.unwrap().expect("handshake");
-        let authorities = ClientAuthorities::load(&tls).expect("authorities");
-        let judged = authorities.judge(stream.get_ref().1.peer_certificates(), UnixTime::now());
-        assert_eq!(judged.words, Some(expected));
-        assert_eq!(judged.in_force, expected == "verified");
+        let authorities = ClientCas::load(&tls).expect("authorities");
+        let result = authorities.judge(stream.get_ref().1.peer_certificates(), UnixTime::now());
+        assert_eq!(result.words, Some(expected));
+        assert_eq!(result.in_force, expected == "verified");
         let required = ServerTls { require_client_certificate: true, ..tls };
         let let_in = handshake(&files, &required, Some(certificate)).await;
         assert_eq!(let_in, expected == "verified", "{expected}");
@@ -364,11 +366,11 @@ fn verification_results_have_fixed_wording() {
     let judge = |tls: &ServerTls, pem: &str| {
         let path = files.write("client.pem", pem);
         let chain = crate::cert::roots::certificates(&path).unwrap();
-        let authorities = ClientAuthorities::load(tls).unwrap();
-        let judged = authorities.judge(Some(&chain), UnixTime::now());
+        let authorities = ClientCas::load(tls).unwrap();
+        let result = authorities.judge(Some(&chain), UnixTime::now());
         let outdated = ["not verified, expired", "not verified, not valid yet"];
-        assert_eq!(judged.in_force, !judged.words.is_some_and(|words| outdated.contains(&words)));
-        judged.words
+        assert_eq!(result.in_force, !result.words.is_some_and(|words| outdated.contains(&words)));
+        result.words
     };
     let client = named("client", &[]);
     assert_eq!(judge(&tls, &ours.issue(&client)), Some("not verified, no authorities"));
@@ -388,8 +390,8 @@ fn verification_results_have_fixed_wording() {
     ] {
         assert_eq!(judge(&tls, &pem), Some(expected));
     }
-    let nobody = ClientAuthorities::load(&tls).unwrap().judge(None, UnixTime::now());
-    assert_eq!((nobody.verdict, nobody.words), (Verdict::Anonymous, None));
+    let anonymous = ClientCas::load(&tls).unwrap().judge(None, UnixTime::now());
+    assert_eq!((anonymous.verdict, anonymous.words), (Verdict::Anonymous, None));
 }
 
 #[tokio::test]

@@ -68,7 +68,7 @@ impl TicketSecrets {
 
     /// Derives the key of an epoch from the newest secret that was in use when the epoch began.
     /// Nodes that have not received a newer secret yet therefore still agree on the earlier epochs.
-    fn key(&self, epoch: u64, binding: &Binding) -> Option<Key> {
+    fn key(&self, epoch: u64, binding: &TicketBinding) -> Option<Key> {
         let known = self.known.load();
         let began = Timestamp(epoch.saturating_mul(EPOCH_MS));
         let in_use = known.iter().rfind(|secret| secret.from <= began);
@@ -80,9 +80,9 @@ impl TicketSecrets {
 /// A hash of a listener's client certificate configuration. A ticket is valid only under the same
 /// binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Binding([u8; 32]);
+pub struct TicketBinding([u8; 32]);
 
-impl Binding {
+impl TicketBinding {
     /// Hashes all inputs that affect client certificate verification, in a fixed order: whether a
     /// certificate is requested or required, and the contents of the CA and CRL files.
     #[must_use]
@@ -113,7 +113,7 @@ impl hkdf::KeyType for Length {
 }
 
 impl Key {
-    fn derive(secret: &[u8; 32], epoch: u64, binding: &Binding) -> Option<Self> {
+    fn derive(secret: &[u8; 32], epoch: u64, binding: &TicketBinding) -> Option<Self> {
         let pseudorandom = hkdf::Salt::new(hkdf::HKDF_SHA256, SALT).extract(secret);
         let epoch = epoch.to_be_bytes();
         let info: [&[u8]; 2] = [&epoch, &binding.0];
@@ -128,15 +128,15 @@ impl Key {
 
 /// Encrypts and decrypts the session tickets of one listener.
 #[derive(Debug)]
-pub struct Tickets {
+pub struct Ticketer {
     secrets: Arc<TicketSecrets>,
-    binding: Binding,
+    binding: TicketBinding,
 }
 
-impl Tickets {
+impl Ticketer {
     /// Creates a ticketer whose tickets only listeners with the same `binding` can decrypt.
     #[must_use]
-    pub const fn new(secrets: Arc<TicketSecrets>, binding: Binding) -> Self {
+    pub const fn new(secrets: Arc<TicketSecrets>, binding: TicketBinding) -> Self {
         Self { secrets, binding }
     }
 
@@ -172,7 +172,7 @@ impl Tickets {
     }
 }
 
-impl ProducesTickets for Tickets {
+impl ProducesTickets for Ticketer {
     fn enabled(&self) -> bool {
         self.secrets.any()
     }

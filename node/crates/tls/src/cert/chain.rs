@@ -18,12 +18,12 @@ use crate::suite::error_text;
 /// OID of the TLS Feature (must-staple) extension, which requires OCSP stapling (RFC 7633).
 const TLS_FEATURE: &str = "1.3.6.1.5.5.7.1.24";
 /// A certificate that expires within this many seconds causes a warning.
-const SHORT_LIFE_S: i64 = 14 * 24 * 3600;
+const EXPIRY_WARNING_S: i64 = 14 * 24 * 3600;
 
 /// A problem in a chain that may make peers reject it. The messages name no file, and call the leaf
 /// "the certificate".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Flaw {
+pub enum ChainProblem {
     /// A certificate was not signed by the key of the next one in the chain.
     #[error(
         "the signature on {subject} was not made by the key of {issuer}, which follows it in the \
@@ -85,7 +85,7 @@ pub enum Flaw {
         day: String,
     },
     /// The certificate does not cover this host's name.
-    #[error("the certificate is not for {host}, but for {}", summary::some(names))]
+    #[error("the certificate is not for {host}, but for {}", summary::abbreviate_names(names))]
     WrongName {
         /// The host name that the certificate should cover.
         host: String,
@@ -101,11 +101,11 @@ pub enum Flaw {
     /// The certificate's extended key usage excludes its configured purpose.
     #[error(
         "the certificate is not for {}: its extended key usage lacks {}, so peers that verify it \
-         will reject it", use_.whom(), use_.purpose()
+         will reject it", use_.role_name(), use_.purpose()
     )]
     WrongUse {
         /// The configured purpose.
-        use_: Use,
+        use_: CertPurpose,
     },
     /// The certificate has a feature that some clients do not support.
     #[error("some clients cannot use the certificate: {why}")]
@@ -123,7 +123,7 @@ pub enum Flaw {
 
 /// The purpose for which a certificate is configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Use {
+pub enum CertPurpose {
     /// A listener presents it to clients.
     Server,
     /// Outbound connections present it to other servers.
@@ -133,8 +133,8 @@ pub enum Use {
     User,
 }
 
-impl Use {
-    const fn whom(self) -> &'static str {
+impl CertPurpose {
+    const fn role_name(self) -> &'static str {
         match self {
             Self::Server => "servers",
             Self::Client | Self::User => "clients",
@@ -149,7 +149,7 @@ impl Use {
     }
 }
 
-impl Flaw {
+impl ChainProblem {
     /// Whether no client can verify the chain, at any time.
     #[must_use]
     pub const fn is_fatal(&self) -> bool {
@@ -165,41 +165,41 @@ impl Flaw {
 
 /// Checks a chain in the order in which it is sent. `is_root` returns whether clients already trust
 /// a CA with the given DER-encoded name.
-pub(crate) fn flaws(
+pub(crate) fn chain_problems(
     chain: &[CertificateDer<'_>],
-    used: Use,
+    purpose: CertPurpose,
     now: Timestamp,
     is_root: impl Fn(&[u8]) -> bool,
-) -> Vec<Flaw> {
+) -> Vec<ChainProblem> {
     let parsed: Vec<_> = chain.iter().map_while(parse).collect();
     let mut flaws = Vec::new();
     let linked = links(&parsed, &mut flaws);
     if let [only] = &parsed[..linked]
-        && used != Use::User
+        && purpose != CertPurpose::User
         && !is_self_issued(only)
         && !is_root(only.issuer().as_raw())
     {
-        flaws.push(Flaw::NoIssuer { issuer: one_line(only.issuer()) });
+        flaws.push(ChainProblem::NoIssuer { issuer: one_line(only.issuer()) });
     }
     if let (Some(der), Some(leaf)) = (chain.first(), parsed.first())
-        && used != Use::User
+        && purpose != CertPurpose::User
     {
-        flaws.extend(unusable(der).map(|why| Flaw::Unusable { why }));
-        flaws.extend(wrong_use(leaf, used));
+        flaws.extend(unusable(der).map(|why| ChainProblem::Unusable { why }));
+        flaws.extend(wrong_use(leaf, purpose));
     }
     for (n, certificate) in parsed[..linked].iter().enumerate() {
         let validity = certificate.validity();
         let (from, until) = (validity.not_before.timestamp(), validity.not_after.timestamp());
-        flaws.extend(date(n, || one_line(certificate.subject()), (from, until), now));
+        flaws.extend(validity_problem(n, || one_line(certificate.subject()), (from, until), now));
     }
     let stray = parsed[linked..].iter().filter(|one| !parsed.iter().any(|of| is_issuer(one, of)));
-    flaws.extend(stray.map(|one| Flaw::Stray { subject: one_line(one.subject()) }));
+    flaws.extend(stray.map(|one| ChainProblem::Stray { subject: one_line(one.subject()) }));
     flaws
 }
 
 /// Checks each link of the chain. Returns the length of the linked prefix, in which every
 /// certificate is followed by its issuer's.
-fn links(chain: &[X509Certificate<'_>], flaws: &mut Vec<Flaw>) -> usize {
+fn links(chain: &[X509Certificate<'_>], flaws: &mut Vec<ChainProblem>) -> usize {
     for (n, pair) in chain.windows(2).enumerate() {
         let [subject, issuer] = pair else { continue };
         if is_self_issued(subject) || subject.issuer().as_raw() != issuer.subject().as_raw() {
@@ -208,16 +208,17 @@ fn links(chain: &[X509Certificate<'_>], flaws: &mut Vec<Flaw>) -> usize {
         let name = || one_line(subject.subject());
         match is_signed_by(subject, issuer) {
             Some(true) => {}
-            Some(false) => {
-                flaws.push(Flaw::Signature { subject: name(), issuer: one_line(issuer.subject()) })
-            }
+            Some(false) => flaws.push(ChainProblem::Signature {
+                subject: name(),
+                issuer: one_line(issuer.subject()),
+            }),
             None => {
                 let kind = subject.signature_algorithm.algorithm.to_id_string();
-                flaws.push(Flaw::OtherSignature { subject: name(), kind });
+                flaws.push(ChainProblem::OtherSignature { subject: name(), kind });
             }
         }
         if !issuer.is_ca() {
-            flaws.push(Flaw::NotAnAuthority { issuer: one_line(issuer.subject()) });
+            flaws.push(ChainProblem::NotAnAuthority { issuer: one_line(issuer.subject()) });
         }
     }
     chain.len()
@@ -240,22 +241,26 @@ fn is_issuer(one: &X509Certificate<'_>, of: &X509Certificate<'_>) -> bool {
 fn unusable(der: &CertificateDer<'_>) -> Option<String> {
     let is_old = parse(der).is_some_and(|parsed| parsed.version() == X509Version::V1);
     let error = ParsedCertificate::try_from(der).err().filter(|_| !is_old)?;
-    Some(error_text::words(&error))
+    Some(error_text::describe(&error))
 }
 
 /// Problems with the leaf's extensions for the configured purpose.
-fn wrong_use(leaf: &X509Certificate<'_>, used: Use) -> Vec<Flaw> {
+fn wrong_use(leaf: &X509Certificate<'_>, purpose: CertPurpose) -> Vec<ChainProblem> {
     let mut flaws = Vec::new();
     if let Ok(Some(purposes)) = leaf.extended_key_usage() {
         let purposes = purposes.value;
-        let named = if used == Use::Server { purposes.server_auth } else { purposes.client_auth };
+        let named = if purpose == CertPurpose::Server {
+            purposes.server_auth
+        } else {
+            purposes.client_auth
+        };
         if !named && !purposes.any {
-            flaws.push(Flaw::WrongUse { use_: used });
+            flaws.push(ChainProblem::WrongUse { use_: purpose });
         }
     }
     let staples = leaf.extensions().iter().any(|known| known.oid.to_id_string() == TLS_FEATURE);
-    if staples && used == Use::Server {
-        flaws.push(Flaw::Staple);
+    if staples && purpose == CertPurpose::Server {
+        flaws.push(ChainProblem::Staple);
     }
     flaws
 }
@@ -271,43 +276,43 @@ pub(crate) fn is_signed_by(
     let all = aws_lc_rs::default_provider().signature_verification_algorithms.all;
     // The algorithm identifier, including its parameters, comes after the version and the serial
     // number.
-    let mut fitting = all
+    let mut matching = all
         .iter()
-        .filter(|known| begins(message, known.signature_alg_id().as_ref(), 40))
+        .filter(|known| contains_near_start(message, known.signature_alg_id().as_ref(), 40))
         .peekable();
-    fitting.peek()?;
-    Some(fitting.any(|known| {
-        begins(key.raw, known.public_key_alg_id().as_ref(), 8)
+    matching.peek()?;
+    Some(matching.any(|known| {
+        contains_near_start(key.raw, known.public_key_alg_id().as_ref(), 8)
             && known.verify_signature(public, message, signature).is_ok()
     }))
 }
 
 /// Whether `part` occurs in `der` after at most `max_offset` bytes of leading data.
-pub(crate) fn begins(der: &[u8], part: &[u8], most: usize) -> bool {
-    (2..=most).any(|at| der.get(at..).is_some_and(|rest| rest.starts_with(part)))
+pub(crate) fn contains_near_start(der: &[u8], part: &[u8], max_offset: usize) -> bool {
+    (2..=max_offset).any(|at| der.get(at..).is_some_and(|rest| rest.starts_with(part)))
 }
 
 /// Checks the validity period, in seconds since the epoch, of the certificate at index `n` of a
 /// chain.
-pub(crate) fn date(
+pub(crate) fn validity_problem(
     n: usize,
     subject: impl FnOnce() -> String,
     (from, until): (i64, i64),
     now: Timestamp,
-) -> Option<Flaw> {
+) -> Option<ChainProblem> {
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     let whose = || match n {
         0 => "the certificate".to_owned(),
         _ => format!("the certificate of {}", subject()),
     };
     if now > until {
-        Some(Flaw::Expired { whose: whose() })
+        Some(ChainProblem::Expired { whose: whose() })
     } else if now < from {
-        Some(Flaw::NotYetValid { whose: whose() })
-    } else if until - now < SHORT_LIFE_S {
+        Some(ChainProblem::NotYetValid { whose: whose() })
+    } else if until - now < EXPIRY_WARNING_S {
         let end = Timestamp(u64::try_from(until).unwrap_or_default().saturating_mul(1000));
         let day = end.local().strftime("%Y-%m-%d").to_string();
-        Some(Flaw::ExpiresSoon { whose: whose(), day })
+        Some(ChainProblem::ExpiresSoon { whose: whose(), day })
     } else {
         None
     }
@@ -317,7 +322,7 @@ pub(crate) fn date(
 pub(crate) fn wrong_name<'a>(
     leaves: impl IntoIterator<Item = &'a CertificateDer<'a>>,
     host: &str,
-) -> Option<Flaw> {
+) -> Option<ChainProblem> {
     let mut names = Vec::new();
     for leaf in leaves {
         // A certificate that cannot be parsed is reported separately, so do not also report its
@@ -328,7 +333,11 @@ pub(crate) fn wrong_name<'a>(
         names.extend(parse(leaf).iter().flat_map(summary::names));
     }
     let host = host.to_owned();
-    Some(if names.is_empty() { Flaw::NoName } else { Flaw::WrongName { host, names } })
+    Some(if names.is_empty() {
+        ChainProblem::NoName
+    } else {
+        ChainProblem::WrongName { host, names }
+    })
 }
 
 #[cfg(test)]

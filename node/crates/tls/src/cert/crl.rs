@@ -13,7 +13,7 @@ use crate::{TlsError, read};
 
 /// An error in a CRL file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CrlFault {
+pub enum CrlError {
     /// There is no `BEGIN X509 CRL`.
     #[error("no revocation list in this file")]
     Empty,
@@ -38,21 +38,21 @@ pub(crate) fn load(path: &Path) -> Result<Vec<CertificateRevocationListDer<'stat
     let failed = |fault| TlsError::Revocations { path: path.to_owned(), fault };
     let lists = CertificateRevocationListDer::pem_slice_iter(&read(path)?)
         .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| failed(CrlFault::Damaged(format!(": {error}"))))?;
+        .map_err(|error| failed(CrlError::Damaged(format!(": {error}"))))?;
     if lists.is_empty() {
-        return Err(failed(CrlFault::Empty));
+        return Err(failed(CrlError::Empty));
     }
-    match lists.iter().find_map(flaw) {
+    match lists.iter().find_map(crl_problem) {
         None => Ok(lists),
         Some(fault) => Err(failed(fault)),
     }
 }
 
-fn flaw(list: &CertificateRevocationListDer<'_>) -> Option<CrlFault> {
+fn crl_problem(list: &CertificateRevocationListDer<'_>) -> Option<CrlError> {
     match parse(list) {
-        None => Some(CrlFault::Damaged(String::new())),
+        None => Some(CrlError::Damaged(String::new())),
         Some(parsed) if parsed.version().is_none() => {
-            Some(CrlFault::FirstVersion(one_line(parsed.issuer())))
+            Some(CrlError::FirstVersion(one_line(parsed.issuer())))
         }
         Some(_) => None,
     }
@@ -88,7 +88,10 @@ pub(crate) fn check(
 }
 
 /// The issuers whose CRLs have expired. Certificates from those issuers fail verification.
-pub(crate) fn overdue(lists: &[CertificateRevocationListDer<'_>], now: Timestamp) -> Vec<String> {
+pub(crate) fn expired_issuers(
+    lists: &[CertificateRevocationListDer<'_>],
+    now: Timestamp,
+) -> Vec<String> {
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     let late = |list: &CertificateRevocationList<'_>| {
         list.next_update().is_some_and(|until| until.timestamp() < now)

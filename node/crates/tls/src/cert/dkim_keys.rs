@@ -10,10 +10,10 @@ use convoy_config::{Config, Diagnostic, Severity};
 use convoy_mailauth::dkim::Algorithm;
 
 use super::key;
-use crate::{KeyFault, TlsError};
+use crate::{KeyError, TlsError};
 
 /// RSA keys with fewer bits cause a warning (RFC 8301 3.2).
-const ENOUGH_BITS: usize = 2048;
+const RECOMMENDED_RSA_BITS: usize = 2048;
 /// Maximum number of errors, so that a problem is not repeated for thousands of keys.
 const ERRORS_MAX: usize = 100;
 
@@ -27,38 +27,44 @@ pub fn load(config: &Config) -> (SigningKeys, Vec<Diagnostic>) {
     lines.retain(|line| seen.insert(&line.file.path));
     let mut keys = HashMap::with_capacity(lines.len());
     let mut errors = Vec::new();
-    let (mut open, mut short) = (Several::default(), Several::default());
+    let (mut world_readable, mut short) = (GroupedWarning::default(), GroupedWarning::default());
     for line in lines {
-        match key::mail_key(&line.file) {
+        match key::load_dkim_key(&line.file) {
             Ok((key, warning)) => {
-                let is_short = key.algorithm() == Algorithm::RsaSha256 && key.bits() < ENOUGH_BITS;
+                let is_short =
+                    key.algorithm() == Algorithm::RsaSha256 && key.bits() < RECOMMENDED_RSA_BITS;
                 short.note(line, is_short.then(|| format!("the RSA key has {} bits", key.bits())));
-                open.note(line, warning);
+                world_readable.note(line, warning);
                 keys.insert(line.file.path.clone(), Arc::new(key));
             }
-            Err(error) => errors.push(refused(line, &error)),
+            Err(error) => errors.push(load_error(line, &error)),
         }
         if errors.len() >= ERRORS_MAX {
             break;
         }
     }
-    errors.extend(open.warning("likewise the files of", None));
+    errors.extend(world_readable.warning("likewise the files of", None));
     let advice = "receivers may start to reject such signatures: 2048 bits are recommended";
     errors.extend(short.warning("likewise", Some(advice)));
     (keys, errors)
 }
 
-fn refused(line: &DomainKey, error: &TlsError) -> Diagnostic {
+fn load_error(line: &DomainKey, error: &TlsError) -> Diagnostic {
     let help = match error {
-        TlsError::Key { fault: KeyFault::PasswordNeeded, .. } => {
+        TlsError::Key { fault: KeyError::PasswordNeeded, .. } => {
             Some("give it with domain-key-password".to_owned())
         }
         _ => None,
     };
-    said(Severity::Error, line, error.to_string(), help)
+    diagnostic(Severity::Error, line, error.to_string(), help)
 }
 
-fn said(severity: Severity, line: &DomainKey, message: String, help: Option<String>) -> Diagnostic {
+fn diagnostic(
+    severity: Severity,
+    line: &DomainKey,
+    message: String,
+    help: Option<String>,
+) -> Diagnostic {
     let width = line.file.path.display().to_string().chars().count().max(1);
     Diagnostic { severity, message, position: Some(line.position.clone()), width, help }
 }
@@ -66,12 +72,12 @@ fn said(severity: Severity, line: &DomainKey, message: String, help: Option<Stri
 /// Collects a warning that applies to several keys, so that it is reported once, at the first of
 /// them.
 #[derive(Default)]
-struct Several<'a> {
+struct GroupedWarning<'a> {
     first: Option<(&'a DomainKey, String)>,
     others: usize,
 }
 
-impl<'a> Several<'a> {
+impl<'a> GroupedWarning<'a> {
     fn note(&mut self, line: &'a DomainKey, remark: Option<String>) {
         match (&self.first, remark) {
             (_, None) => {}
@@ -88,7 +94,7 @@ impl<'a> Several<'a> {
             n => format!(" ({what} {n} other keys)"),
         };
         let message = format!("{}: {remark}{others}", line.file.path.display());
-        Some(said(Severity::Warning, line, message, help.map(str::to_owned)))
+        Some(diagnostic(Severity::Warning, line, message, help.map(str::to_owned)))
     }
 }
 

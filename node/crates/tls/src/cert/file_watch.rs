@@ -11,13 +11,13 @@ use convoy_config::Config;
 use convoy_config::settings::UserMethod;
 
 /// A file's inode, size, mtime and ctime, or `None` if it does not exist.
-type Stamp = Option<(u64, u64, i64, i64)>;
+type FileMetadata = Option<(u64, u64, i64, i64)>;
 
 /// A snapshot of the metadata of a set of files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stamps(Vec<(PathBuf, Stamp)>);
+pub struct FileSnapshot(Vec<(PathBuf, FileMetadata)>);
 
-impl Stamps {
+impl FileSnapshot {
     /// Takes a snapshot of the TLS files that a configuration names. This visits every queue with
     /// its own settings, so call it only once per configuration.
     #[must_use]
@@ -42,7 +42,7 @@ impl Stamps {
     }
 }
 
-fn stamp(path: &Path) -> Stamp {
+fn stamp(path: &Path) -> FileMetadata {
     let known = std::fs::metadata(path).ok()?;
     let modified = known.mtime().saturating_mul(1_000_000_000).saturating_add(known.mtime_nsec());
     Some((known.ino(), known.size(), modified, known.ctime()))
@@ -73,14 +73,14 @@ fn files(config: &Config) -> BTreeSet<PathBuf> {
 
 /// A debouncer that decides when changed files should be reloaded.
 #[derive(Debug, Default)]
-pub struct Settling<T> {
+pub struct Debouncer<T> {
     /// The snapshot from the last reload.
     read: T,
     /// The snapshot from the last poll.
     seen: T,
 }
 
-impl<T: PartialEq + Clone> Settling<T> {
+impl<T: PartialEq + Clone> Debouncer<T> {
     /// Creates a debouncer for files that have just been loaded.
     pub fn new(read: T) -> Self {
         Self { seen: read.clone(), read }
@@ -109,10 +109,10 @@ mod tests {
 
     #[test]
     fn a_change_triggers_one_reload_after_it_has_settled() {
-        let mut files = Settling::new(1);
-        let looks: Vec<bool> =
+        let mut files = Debouncer::new(1);
+        let polls: Vec<bool> =
             [1, 2, 3, 3, 3, 3, 4, 4, 3, 1, 1].into_iter().map(|now| files.look(now)).collect();
-        let read: Vec<usize> = (0..looks.len()).filter(|n| looks[*n]).collect();
+        let read: Vec<usize> = (0..polls.len()).filter(|n| polls[*n]).collect();
         // A rejected state is not retried until it changes again. Reverting to an earlier state
         // counts as a change.
         assert_eq!(read, [3, 7, 10]);
@@ -131,7 +131,7 @@ mod tests {
             directory.path().display()
         );
         let config = Config::from_text(&text).unwrap();
-        let mut known = Stamps::named_by(&config);
+        let mut known = FileSnapshot::named_by(&config);
         assert_eq!(known, known.again());
         let mut changed = || {
             let now = known.again();

@@ -10,21 +10,21 @@ use x509_parser::public_key::PublicKey;
 
 use super::summary::{self, one_line};
 use super::{chain, roots};
-use crate::Use;
+use crate::CertPurpose;
 
 /// A description of a certificate chain, with warnings about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct CertInfo {
     /// The file that holds the certificate. Empty if it does not come from a configured file.
     pub path: PathBuf,
     /// The leaf certificate.
-    pub leaf: Link,
+    pub leaf: ChainEntry,
     /// The host names and addresses that the certificate covers.
     pub names: Vec<String>,
     /// The key type, such as `ECDSA P-256`, `RSA 2048` or `Ed25519`.
     pub key: String,
     /// The issuer certificates, in the order in which they are sent.
-    pub issuers: Vec<Link>,
+    pub issuers: Vec<ChainEntry>,
     /// Warnings that do not depend on the current time. They do not name the file.
     warnings: Vec<String>,
     der: CertificateDer<'static>,
@@ -32,7 +32,7 @@ pub struct Facts {
 
 /// One certificate of a chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Link {
+pub struct ChainEntry {
     /// The subject, formatted like `openssl x509 -nameopt compat`.
     pub subject: String,
     /// The issuer, in the same format as the subject.
@@ -47,37 +47,38 @@ pub struct Link {
     pub until: Timestamp,
 }
 
-impl Facts {
+impl CertInfo {
     /// Describes a chain in the order in which it is sent. Returns `None` if it is empty or its
     /// leaf is malformed.
     #[must_use]
     pub fn of(
         path: &Path,
         sent: &[CertificateDer<'_>],
-        used: Use,
+        used: CertPurpose,
         warnings: &[String],
         now: Timestamp,
     ) -> Option<Self> {
         let (leaf, issuers) = sent.split_first()?;
         let parsed = summary::parse(leaf)?;
-        let flaws = chain::flaws(sent, used, now, roots::is_known_here);
-        let lasting = flaws.iter().filter(|flaw| !flaw.is_of_time()).map(ToString::to_string);
+        let flaws = chain::chain_problems(sent, used, now, roots::is_in_system_bundle);
+        let permanent =
+            flaws.iter().filter(|problem| !problem.is_of_time()).map(ToString::to_string);
         Some(Self {
             path: path.to_owned(),
             leaf: link(leaf)?,
             names: summary::names(&parsed),
             key: kind(&parsed),
             issuers: issuers.iter().filter_map(link).collect(),
-            warnings: warnings.iter().cloned().chain(lasting).collect(),
+            warnings: warnings.iter().cloned().chain(permanent).collect(),
             der: leaf.clone().into_owned(),
         })
     }
 
     /// Given all certificates of one listener, adds a warning to the first if none covers `host`.
     pub fn compare(set: &mut [Self], host: &str) {
-        let flaw = chain::wrong_name(set.iter().map(|facts| &facts.der), host);
-        if let (Some(flaw), Some(first)) = (flaw, set.first_mut()) {
-            first.warnings.push(flaw.to_string());
+        let problem = chain::wrong_name(set.iter().map(|facts| &facts.der), host);
+        if let (Some(problem), Some(first)) = (problem, set.first_mut()) {
+            first.warnings.push(problem.to_string());
         }
     }
 
@@ -93,8 +94,8 @@ impl Facts {
         links.filter_map(move |(n, link)| {
             let seconds = |at: Timestamp| i64::try_from(at.as_secs()).unwrap_or(i64::MAX);
             let dates = (seconds(link.from), seconds(link.until));
-            let flaw = chain::date(n, || link.subject.clone(), dates, now)?;
-            Some(flaw.to_string())
+            let problem = chain::validity_problem(n, || link.subject.clone(), dates, now)?;
+            Some(problem.to_string())
         })
     }
 
@@ -106,11 +107,11 @@ impl Facts {
     }
 }
 
-fn link(der: &CertificateDer<'_>) -> Option<Link> {
+fn link(der: &CertificateDer<'_>) -> Option<ChainEntry> {
     let parsed = summary::parse(der)?;
     let at = |seconds: i64| Timestamp(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000));
     let validity = parsed.validity();
-    Some(Link {
+    Some(ChainEntry {
         subject: one_line(parsed.subject()),
         issuer: one_line(parsed.issuer()),
         serial: parsed.raw_serial_as_string(),

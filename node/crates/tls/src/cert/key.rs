@@ -25,14 +25,14 @@ use rustls_pki_types::{
 };
 use zeroize::Zeroizing;
 
-pub use self::dkim::{mail_key, mail_key_in};
+pub use self::dkim::{load_dkim_key, parse_dkim_key};
 use self::encoding::parse;
 use super::summary;
 use crate::{TlsError, read};
 
 /// An error in a certificate or key file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum KeyFault {
+pub enum KeyError {
     /// The PEM framing is malformed.
     #[error("not a PEM file: {0}")]
     NotPem(&'static str),
@@ -100,7 +100,7 @@ pub enum KeyFault {
 
 /// A loaded certificate chain with its key.
 #[derive(Debug)]
-pub struct Loaded {
+pub struct LoadedCertificate {
     /// The chain, leaf first, and the signing key.
     pub certified: Arc<CertifiedKey>,
     /// Warnings for the operator. They do not name the certificate file.
@@ -112,7 +112,7 @@ pub struct Loaded {
 /// # Errors
 ///
 /// Fails if the file is unusable. The error names the file and the cause.
-pub fn load(file: &CertificateFile) -> Result<Loaded, TlsError> {
+pub fn load(file: &CertificateFile) -> Result<LoadedCertificate, TlsError> {
     load_with(file, &[])
 }
 
@@ -124,21 +124,21 @@ pub fn load(file: &CertificateFile) -> Result<Loaded, TlsError> {
 pub fn load_with(
     file: &CertificateFile,
     key_files: &[CertificateFile],
-) -> Result<Loaded, TlsError> {
+) -> Result<LoadedCertificate, TlsError> {
     let failed = |fault| TlsError::Key { path: file.path.clone(), fault };
     let content = parse(&read(&file.path)?).map_err(failed)?;
     if content.chain.is_empty() {
-        let fault = if content.keys.is_empty() { KeyFault::NoKey } else { KeyFault::NoCertificate };
+        let fault = if content.keys.is_empty() { KeyError::NoKey } else { KeyError::NoCertificate };
         return Err(failed(fault));
     }
     let (key, warning) = if content.keys.is_empty() && !key_files.is_empty() {
-        let (key, path) = key_elsewhere(&content.chain, key_files)?
-            .ok_or_else(|| failed(diagnose::mismatch(&content.chain, KeyFault::KeyNotFound)))?;
+        let (key, path) = find_in_key_files(&content.chain, key_files)?
+            .ok_or_else(|| failed(diagnose::mismatch(&content.chain, KeyError::KeyNotFound)))?;
         let warning = mode_warning(path).map(|text| format!("{}: {text}", path.display()));
         (key, warning)
     } else {
         let key = key_of(&content.chain, content.keys, file).map_err(failed)?;
-        let mismatch = || failed(diagnose::mismatch(&content.chain, KeyFault::Mismatch));
+        let mismatch = || failed(diagnose::mismatch(&content.chain, KeyError::Mismatch));
         (key.ok_or_else(mismatch)?, mode_warning(&file.path))
     };
     let mut loaded = certify(content.chain, key).map_err(failed)?;
@@ -147,13 +147,13 @@ pub fn load_with(
 }
 
 /// A key, and the file that it was found in.
-type Found<'a> = (Arc<dyn SigningKey>, &'a Path);
+type FoundKey<'a> = (Arc<dyn SigningKey>, &'a Path);
 
 /// Searches the key files for the key of a certificate in `chain`.
-fn key_elsewhere<'a>(
+fn find_in_key_files<'a>(
     chain: &[CertificateDer<'_>],
     key_files: &'a [CertificateFile],
-) -> Result<Option<Found<'a>>, TlsError> {
+) -> Result<Option<FoundKey<'a>>, TlsError> {
     for file in key_files {
         let failed = |fault| TlsError::Key { path: file.path.clone(), fault };
         let keys = parse(&read(&file.path)?).map_err(failed)?.keys;
@@ -178,8 +178,8 @@ fn key_of(
     chain: &[CertificateDer<'_>],
     keys: Vec<Pem>,
     file: &CertificateFile,
-) -> Result<Option<Arc<dyn SigningKey>>, KeyFault> {
-    let mut unusable = keys.is_empty().then_some(KeyFault::NoKey);
+) -> Result<Option<Arc<dyn SigningKey>>, KeyError> {
+    let mut unusable = keys.is_empty().then_some(KeyError::NoKey);
     for key in keys {
         match unlock(key, file) {
             Ok(key) if certificate_of(chain, key.as_ref())?.is_some() => return Ok(Some(key)),
@@ -190,12 +190,12 @@ fn key_of(
     unusable.map_or(Ok(None), Err)
 }
 
-fn only_key(keys: &mut Vec<Pem>) -> Result<Pem, KeyFault> {
-    let key = keys.pop().ok_or(KeyFault::NoKey)?;
-    if keys.is_empty() { Ok(key) } else { Err(KeyFault::SeveralKeys) }
+fn only_key(keys: &mut Vec<Pem>) -> Result<Pem, KeyError> {
+    let key = keys.pop().ok_or(KeyError::NoKey)?;
+    if keys.is_empty() { Ok(key) } else { Err(KeyError::SeveralKeys) }
 }
 
-fn unlock(key: Pem, file: &CertificateFile) -> Result<Arc<dyn SigningKey>, KeyFault> {
+fn unlock(key: Pem, file: &CertificateFile) -> Result<Arc<dyn SigningKey>, KeyError> {
     signing_key(private_key(key, file.password.as_deref())?)
 }
 
@@ -204,11 +204,11 @@ fn unlock(key: Pem, file: &CertificateFile) -> Result<Arc<dyn SigningKey>, KeyFa
 fn certificate_of(
     chain: &[CertificateDer<'_>],
     key: &dyn SigningKey,
-) -> Result<Option<usize>, KeyFault> {
+) -> Result<Option<usize>, KeyError> {
     let public = key.public_key();
     let mut found = None;
     for (index, der) in chain.iter().enumerate() {
-        let parsed = summary::parse(der).ok_or(KeyFault::DamagedCertificate)?;
+        let parsed = summary::parse(der).ok_or(KeyError::DamagedCertificate)?;
         if public.as_ref().is_none_or(|public| parsed.public_key().raw == public.as_ref()) {
             found = found.or(Some(index));
         }
@@ -220,31 +220,31 @@ fn certificate_of(
 fn certify(
     mut chain: Vec<CertificateDer<'static>>,
     key: Arc<dyn SigningKey>,
-) -> Result<Loaded, KeyFault> {
+) -> Result<LoadedCertificate, KeyError> {
     // Remove duplicates, which are harmless in the file but useless to clients.
     let mut seen = HashSet::new();
     chain.retain(|der| seen.insert(der.clone()));
     let before = chain.clone();
-    let leaf = certificate_of(&chain, key.as_ref())?.ok_or(KeyFault::Mismatch)?;
+    let leaf = certificate_of(&chain, key.as_ref())?.ok_or(KeyError::Mismatch)?;
     let leaf = chain.remove(leaf);
     chain.insert(0, leaf);
-    let chain = summary::in_order(chain);
+    let chain = summary::sort_chain(chain);
     let mut warnings = Vec::new();
     if chain != before {
         warnings.push(
             "the certificates are not in order; they are sent in the correct order".to_owned(),
         );
     }
-    Ok(Loaded { certified: Arc::new(CertifiedKey::new(chain, key)), warnings })
+    Ok(LoadedCertificate { certified: Arc::new(CertifiedKey::new(chain, key)), warnings })
 }
 
 /// Extracts the key from a PEM block, decrypting it if necessary.
-fn private_key(block: Pem, password: Option<&str>) -> Result<PrivateKeyDer<'static>, KeyFault> {
+fn private_key(block: Pem, password: Option<&str>) -> Result<PrivateKeyDer<'static>, KeyError> {
     let tag = block.tag().to_owned();
     let der = match block.headers().get("Proc-Type") {
         Some(kind) if kind.contains("ENCRYPTED") => {
-            let info = block.headers().get("DEK-Info").ok_or(KeyFault::DamagedKey)?.to_owned();
-            let password = password.ok_or(KeyFault::PasswordNeeded)?;
+            let info = block.headers().get("DEK-Info").ok_or(KeyError::DamagedKey)?.to_owned();
+            let password = password.ok_or(KeyError::PasswordNeeded)?;
             legacy::decrypt(&info, &Zeroizing::new(block.into_contents()), password.as_bytes())?
         }
         Some(_) | None => Zeroizing::new(block.into_contents()),
@@ -255,30 +255,30 @@ fn private_key(block: Pem, password: Option<&str>) -> Result<PrivateKeyDer<'stat
         "EC PRIVATE KEY" => Ok(PrivateSec1KeyDer::from(plain()).into()),
         "PRIVATE KEY" => Ok(PrivatePkcs8KeyDer::from(plain()).into()),
         "ENCRYPTED PRIVATE KEY" => {
-            let password = password.ok_or(KeyFault::PasswordNeeded)?;
+            let password = password.ok_or(KeyError::PasswordNeeded)?;
             Ok(PrivatePkcs8KeyDer::from(decrypt_pkcs8(&der, password)?).into())
         }
-        other => Err(KeyFault::UnsupportedKind(other.trim_end_matches(" PRIVATE KEY").to_owned())),
+        other => Err(KeyError::UnsupportedKind(other.trim_end_matches(" PRIVATE KEY").to_owned())),
     }
 }
 
-fn decrypt_pkcs8(der: &[u8], password: &str) -> Result<Vec<u8>, KeyFault> {
+fn decrypt_pkcs8(der: &[u8], password: &str) -> Result<Vec<u8>, KeyError> {
     let info = EncryptedPrivateKeyInfoRef::try_from(der)
         .map_err(|_| diagnose::unsupported_encryption(der))?;
     let plain = info.decrypt(password).map_err(|error| match error {
         pkcs8::Error::EncryptedPrivateKey(pkcs8::pkcs5::Error::DecryptFailed)
-        | pkcs8::Error::Asn1(_) => KeyFault::WrongPassword,
+        | pkcs8::Error::Asn1(_) => KeyError::WrongPassword,
         _ => diagnose::unsupported_encryption(der),
     })?;
     // A wrong password gives valid padding once in 256 tries, so also check that the result is a
     // key.
-    PrivateKeyInfoRef::try_from(plain.as_bytes()).map_err(|_| KeyFault::WrongPassword)?;
+    PrivateKeyInfoRef::try_from(plain.as_bytes()).map_err(|_| KeyError::WrongPassword)?;
     Ok(plain.as_bytes().to_vec())
 }
 
 /// Converts the key for rustls and wipes its bytes. rustls does not say why it rejects a key, so
 /// the cause is diagnosed here.
-fn signing_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, KeyFault> {
+fn signing_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, KeyError> {
     let key = Zeroizing::new(key);
     aws_lc_rs::sign::any_supported_type(&key).map_err(|_| diagnose::of(&key))
 }

@@ -14,7 +14,7 @@ use crate::{TlsError, read};
 
 /// An error in a CA or certificate file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RootsFault {
+pub enum CaFileError {
     /// There is no `BEGIN CERTIFICATE`.
     #[error("no certificate in this file")]
     Empty,
@@ -44,7 +44,7 @@ impl Roots {
         let mut store = RootCertStore::empty();
         let (added, skipped) = store.add_parsable_certificates(issuers);
         if added == 0 && others.is_empty() {
-            let fault = RootsFault::Damaged("no certificate in this file can be read".to_owned());
+            let fault = CaFileError::Damaged("no certificate in this file can be read".to_owned());
             return Err(TlsError::Roots { path: path.to_owned(), fault });
         }
         Ok(Self { store: Arc::new(store), certificates, skipped })
@@ -119,7 +119,7 @@ const SYSTEM_BUNDLES: [&str; 3] =
 
 /// Whether the system's CA bundle has a CA with this DER-encoded name. If so, remote clients most
 /// likely trust it too. This reads a file.
-pub(crate) fn is_known_here(name: &[u8]) -> bool {
+pub(crate) fn is_in_system_bundle(name: &[u8]) -> bool {
     let named = |der: &CertificateDer<'_>| {
         summary::parse(der).is_some_and(|known| known.subject().as_raw() == name)
     };
@@ -137,6 +137,6 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErro
     let failed = |fault| TlsError::Roots { path: path.to_owned(), fault };
     let found = CertificateDer::pem_slice_iter(&content)
         .collect::<Result<Vec<_>, _>>()
-        .map_err(|error| failed(RootsFault::Damaged(error.to_string())))?;
-    if found.is_empty() { Err(failed(RootsFault::Empty)) } else { Ok(found) }
+        .map_err(|error| failed(CaFileError::Damaged(error.to_string())))?;
+    if found.is_empty() { Err(failed(CaFileError::Empty)) } else { Ok(found) }
 }

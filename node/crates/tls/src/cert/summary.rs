@@ -22,7 +22,7 @@ pub(crate) fn is_public_key(der: &[u8]) -> bool {
 }
 
 /// The contents of a DER SEQUENCE, without tag and length.
-pub(crate) fn content(der: &[u8]) -> Option<&[u8]> {
+pub(crate) fn sequence_contents(der: &[u8]) -> Option<&[u8]> {
     let (&tag, rest) = der.split_first()?;
     let (&length, rest) = rest.split_first()?;
     let (length, rest) = match length {
@@ -91,7 +91,7 @@ pub(crate) fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
 const NAMES_SHOWN: usize = 4;
 
 /// Lists the first few names, followed by the number of remaining ones.
-pub(crate) fn some(names: &[String]) -> String {
+pub(crate) fn abbreviate_names(names: &[String]) -> String {
     let shown = names[..names.len().min(NAMES_SHOWN)].join(", ");
     match names.len().saturating_sub(NAMES_SHOWN) {
         0 => shown,
@@ -146,7 +146,7 @@ pub(crate) fn covers(der: &CertificateDer<'_>, host: &str) -> bool {
 
 /// Sorts a chain as RFC 5246 7.4.2 requires, with each certificate followed by its issuer's. The
 /// first certificate is taken as the leaf, and unrelated certificates go last.
-pub(crate) fn in_order(chain: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>> {
+pub(crate) fn sort_chain(chain: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>> {
     let mut rest = chain;
     let mut ordered = Vec::with_capacity(rest.len());
     let mut next = (!rest.is_empty()).then_some(0);

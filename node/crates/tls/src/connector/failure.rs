@@ -4,7 +4,7 @@ use std::io;
 
 use rustls::Error;
 
-use super::verify::{Fault, Finding};
+use super::verify::{CertError, VerifyResult};
 use crate::policy::Event;
 use crate::suite::error_text;
 
@@ -19,7 +19,7 @@ pub enum HandshakeError {
     Alert(String),
     /// The server's certificate failed mandatory verification.
     #[error("{0}")]
-    Certificate(Fault),
+    Certificate(CertError),
     /// The server's TLS is incompatible, or its response is not TLS.
     #[error("{0}")]
     Protocol(String),
@@ -50,18 +50,18 @@ impl HandshakeError {
     }
 
     /// Classifies an error from rustls, preferring the verifier's own, more precise result.
-    pub(super) fn of(error: io::Error, finding: Finding) -> Self {
+    pub(super) fn of(error: io::Error, finding: VerifyResult) -> Self {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
         match (inner, finding.fault) {
             (Some(Error::InvalidCertificate(_)), Some(fault)) => Self::Certificate(fault),
             (Some(Error::InvalidCertificate(other)), None) => {
-                Self::Certificate(Fault::Other(error_text::certificate(other)))
+                Self::Certificate(CertError::Other(error_text::certificate(other)))
             }
-            (Some(alert @ Error::AlertReceived(_)), _) => Self::Alert(error_text::words(alert)),
+            (Some(alert @ Error::AlertReceived(_)), _) => Self::Alert(error_text::describe(alert)),
             (Some(Error::InvalidMessage(_)), _) => {
                 Self::Protocol("the server's answer is not TLS".to_owned())
             }
-            (Some(other), _) => Self::Protocol(error_text::words(other)),
+            (Some(other), _) => Self::Protocol(error_text::describe(other)),
             (None, _) if error.kind() == io::ErrorKind::UnexpectedEof => Self::Closed,
             (None, _) => Self::Io(error),
         }

@@ -10,8 +10,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::session_cache::Keeper;
-use super::verify::{Finding, Verdict, Verifier};
+use super::session_cache::ConnectionSessionStore;
+use super::verify::{Verdict, Verifier, VerifyResult};
 use super::{Established, HandshakeError};
 use crate::cert::summary;
 use crate::suite::openssl_names::Negotiated;
@@ -21,20 +21,20 @@ pub struct Handshake {
     config: ClientConfig,
     name: ServerName<'static>,
     verifier: Arc<Verifier>,
-    keeper: Option<Arc<Keeper>>,
+    keeper: Option<Arc<ConnectionSessionStore>>,
     /// The time at which the certificate of the offered session was verified.
     verified_at: Option<Instant>,
 }
 
 /// A handle to the cached session that a handshake offers to the server.
 #[derive(Debug)]
-pub struct Offered(Arc<Keeper>);
+pub struct OfferedSession(Arc<ConnectionSessionStore>);
 
-impl Offered {
+impl OfferedSession {
     /// Reports that the connection failed, possibly because of the offered session. Resumption with
     /// this server is suspended for a while, so that the next connection performs a full handshake.
     pub fn failed(&self) {
-        self.0.refuse();
+        self.0.suspend_resumption();
     }
 }
 
@@ -50,10 +50,10 @@ impl Handshake {
 
     /// Creates a handshake whose session is cached. It offers the session in `keeper`, if there is
     /// one.
-    pub(super) fn keeping(
+    pub(super) fn with_cache(
         mut config: ClientConfig,
         name: ServerName<'static>,
-        keeper: Keeper,
+        keeper: ConnectionSessionStore,
         verified_at: Option<Instant>,
     ) -> Self {
         let keeper = Arc::new(keeper);
@@ -66,8 +66,8 @@ impl Handshake {
     /// The offered session, if any. A failure of a connection that offered one does not prove that
     /// the server's TLS is broken.
     #[must_use]
-    pub fn offered(&self) -> Option<Offered> {
-        self.verified_at.and(self.keeper.clone()).map(Offered)
+    pub fn offered(&self) -> Option<OfferedSession> {
+        self.verified_at.and(self.keeper.clone()).map(OfferedSession)
     }
 
     /// Performs the handshake. The caller must enforce a timeout.
@@ -87,13 +87,16 @@ impl Handshake {
         let established = established(&stream, finding)?;
         if let Some(keeper) = keeper {
             let full_at = verified_at.filter(|_| established.resumed);
-            keeper.settle(full_at.unwrap_or_else(monotonic));
+            keeper.handshake_finished(full_at.unwrap_or_else(monotonic));
         }
         Ok((stream, established))
     }
 }
 
-fn established<S>(stream: &TlsStream<S>, finding: Finding) -> Result<Established, HandshakeError> {
+fn established<S>(
+    stream: &TlsStream<S>,
+    finding: VerifyResult,
+) -> Result<Established, HandshakeError> {
     let connection = stream.get_ref().1;
     let negotiated = Negotiated::of(connection)
         .ok_or_else(|| HandshakeError::Protocol("nothing was negotiated".to_owned()))?;

@@ -28,7 +28,7 @@ const AGE_MAX: Duration = Duration::from_secs(3600);
 
 /// The cache key: the connector (and therefore its settings), the verification mode and the server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Key {
+pub(super) struct SessionKey {
     pub(super) connector: u64,
     /// Whether chain and name verification was mandatory.
     pub(super) pkix: bool,
@@ -43,7 +43,7 @@ enum Session {
 }
 
 /// A cached session with the verifier of its full handshake.
-pub(super) struct Stored {
+pub(super) struct CachedSession {
     session: Session,
     /// The server's preferred key exchange group, which avoids a `HelloRetryRequest`.
     group: Option<NamedGroup>,
@@ -55,16 +55,16 @@ pub(super) struct Stored {
 /// The cache entry of one server.
 enum Server {
     /// The cached sessions, newest last.
-    Sessions(Vec<Stored>),
+    Sessions(Vec<CachedSession>),
     /// A resumption attempt failed at this time, so resumption is suspended for a while.
-    Refuses(Instant),
+    Suspended(Instant),
 }
 
 impl Server {
     /// Removes expired sessions. Returns whether the entry is still needed.
     fn expire(&mut self, now: Instant) -> bool {
         match self {
-            Self::Refuses(at) => now < *at + AGE_MAX,
+            Self::Suspended(at) => now < *at + AGE_MAX,
             Self::Sessions(sessions) => {
                 sessions.retain(|stored| now < stored.full_at + AGE_MAX);
                 !sessions.is_empty()
@@ -75,19 +75,19 @@ impl Server {
 
 /// The node's cache of outbound TLS sessions.
 #[derive(Default)]
-pub(super) struct Sessions {
-    servers: Mutex<HashMap<Key, Server>>,
+pub(super) struct SessionCache {
+    servers: Mutex<HashMap<SessionKey, Server>>,
 }
 
-impl fmt::Debug for Sessions {
+impl fmt::Debug for SessionCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sessions").field("servers", &self.servers.lock().len()).finish()
     }
 }
 
-impl Sessions {
+impl SessionCache {
     /// Removes and returns a session to resume. Each session is used only once.
-    pub(super) fn take(&self, key: &Key) -> Option<Stored> {
+    pub(super) fn take(&self, key: &SessionKey) -> Option<CachedSession> {
         let mut servers = self.servers.lock();
         let server = servers.get_mut(key)?;
         if !server.expire(monotonic()) {
@@ -95,12 +95,12 @@ impl Sessions {
             return None;
         }
         match server {
-            Server::Refuses(_) => None,
+            Server::Suspended(_) => None,
             Server::Sessions(sessions) => sessions.pop(),
         }
     }
 
-    fn put(&self, key: &Key, stored: Stored) {
+    fn put(&self, key: &SessionKey, stored: CachedSession) {
         let mut servers = self.servers.lock();
         if servers.len() >= SERVERS_MAX && !servers.contains_key(key) {
             let now = monotonic();
@@ -119,10 +119,10 @@ impl Sessions {
     }
 
     /// Suspends resumption with a server after a connection that offered a session has failed.
-    fn refuse(&self, key: &Key) {
+    fn suspend(&self, key: &SessionKey) {
         let mut servers = self.servers.lock();
         if servers.len() < SERVERS_MAX || servers.contains_key(key) {
-            servers.insert(key.clone(), Server::Refuses(monotonic()));
+            servers.insert(key.clone(), Server::Suspended(monotonic()));
         }
     }
 
@@ -133,9 +133,9 @@ impl Sessions {
 
 /// The rustls session store of a single connection. It supplies the offered session and moves the
 /// new one into the shared cache.
-pub(super) struct Keeper {
-    sessions: Arc<Sessions>,
-    key: Key,
+pub(super) struct ConnectionSessionStore {
+    sessions: Arc<SessionCache>,
+    key: SessionKey,
     verifier: Arc<Verifier>,
     state: Mutex<State>,
 }
@@ -152,22 +152,30 @@ struct State {
     stored: bool,
 }
 
-impl fmt::Debug for Keeper {
+impl fmt::Debug for ConnectionSessionStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Keeper").field("key", &self.key).finish_non_exhaustive()
     }
 }
 
-impl Keeper {
+impl ConnectionSessionStore {
     /// Creates the store for a connection that has no session to offer.
-    pub(super) fn new(sessions: Arc<Sessions>, key: Key, verifier: Arc<Verifier>) -> Self {
+    pub(super) fn new(
+        sessions: Arc<SessionCache>,
+        key: SessionKey,
+        verifier: Arc<Verifier>,
+    ) -> Self {
         let state = Mutex::new(State::default());
         Self { sessions, key, verifier, state }
     }
 
     /// Creates the store for a connection that offers a cached session.
-    pub(super) fn offering(sessions: Arc<Sessions>, key: Key, taken: Stored) -> Self {
-        let Stored { session, group, verifier, .. } = taken;
+    pub(super) fn offering(
+        sessions: Arc<SessionCache>,
+        key: SessionKey,
+        taken: CachedSession,
+    ) -> Self {
+        let CachedSession { session, group, verifier, .. } = taken;
         let state = State { offered: Some(session), group, ..State::default() };
         Self { sessions, key, verifier, state: Mutex::new(state) }
     }
@@ -179,7 +187,7 @@ impl Keeper {
 
     /// Marks the handshake as finished and its result as read. From now on, other connections may
     /// take the session.
-    pub(super) fn settle(&self, full_at: Instant) {
+    pub(super) fn handshake_finished(&self, full_at: Instant) {
         let mut state = self.state.lock();
         state.full_at = Some(full_at);
         if let Some(session) = state.waiting.take() {
@@ -188,8 +196,8 @@ impl Keeper {
     }
 
     /// Reports that the connection failed, possibly because of the offered session.
-    pub(super) fn refuse(&self) {
-        self.sessions.refuse(&self.key);
+    pub(super) fn suspend_resumption(&self) {
+        self.sessions.suspend(&self.key);
     }
 
     fn keep(&self, session: Session) {
@@ -205,11 +213,11 @@ impl Keeper {
         let Some(full_at) = state.full_at.filter(|_| !state.stored) else { return };
         state.stored = true;
         let (group, verifier) = (state.group, Arc::clone(&self.verifier));
-        self.sessions.put(&self.key, Stored { session, group, verifier, full_at });
+        self.sessions.put(&self.key, CachedSession { session, group, verifier, full_at });
     }
 }
 
-impl ClientSessionStore for Keeper {
+impl ClientSessionStore for ConnectionSessionStore {
     fn set_kx_hint(&self, _: ServerName<'static>, group: NamedGroup) {
         self.state.lock().group = Some(group);
     }

@@ -4,7 +4,7 @@ use super::*;
 use crate::testing::{Authority, Files, ONLY_1_2, accept, client, named, self_signed};
 
 /// Performs one handshake with a server that presents `certificate`, trusting `ca`.
-async fn shake(
+async fn handshake(
     certificate: &str,
     ca: Option<&str>,
     strict: bool,
@@ -16,15 +16,16 @@ async fn shake(
     settings.ca_file = ca.map(|pem| files.write("ca.pem", pem));
     let (pipe, _accepting) = accept(&server, false);
     let connector = Connector::new(&settings, None).expect("settings");
-    let check = if strict { Check::Pkix } else { Check::Record };
+    let check = if strict { VerifyMode::Pkix } else { VerifyMode::Record };
     connector.connect(pipe, host, &check).await.map(|(_, established)| established)
 }
 
 /// Checks that the verification result is the same whether or not it is enforced.
-async fn check_verdict(certificate: &str, ca: &str, expected: Verdict, fault: Option<Fault>) {
-    let tolerant = shake(certificate, Some(ca), false, "mx.host.example").await.expect("tolerated");
+async fn check_verdict(certificate: &str, ca: &str, expected: Verdict, fault: Option<CertError>) {
+    let tolerant =
+        handshake(certificate, Some(ca), false, "mx.host.example").await.expect("tolerated");
     assert_eq!((tolerant.verdict, &tolerant.fault), (expected, &fault));
-    match (shake(certificate, Some(ca), true, "mx.host.example").await, fault) {
+    match (handshake(certificate, Some(ca), true, "mx.host.example").await, fault) {
         (Ok(established), None) => assert_eq!(established.verdict, Verdict::Verified),
         (Err(HandshakeError::Certificate(found)), Some(fault)) => assert_eq!(found, fault),
         other => panic!("{other:?}"),
@@ -46,17 +47,17 @@ async fn certificates_are_verified_by_chain_date_and_name() {
     check(&ours.issue(&good), Verdict::Verified, None).await;
     check(&ours.issue(&named("mx", &["*.host.example"])), Verdict::Verified, None).await;
     let issuer = "/CN=theirs".to_owned();
-    let fault = Fault::UnknownIssuer { issuer };
+    let fault = CertError::UnknownIssuer { issuer };
     check(&theirs.issue(&good), Verdict::Untrusted, Some(fault)).await;
-    check(&self_signed(&good), Verdict::Untrusted, Some(Fault::SelfSigned)).await;
-    check(&ours.issue(&expired), Verdict::Untrusted, Some(Fault::Expired)).await;
-    check(&ours.issue(&early), Verdict::Untrusted, Some(Fault::NotYetValid)).await;
+    check(&self_signed(&good), Verdict::Untrusted, Some(CertError::SelfSigned)).await;
+    check(&ours.issue(&expired), Verdict::Untrusted, Some(CertError::Expired)).await;
+    check(&ours.issue(&early), Verdict::Untrusted, Some(CertError::NotYetValid)).await;
     let presented = vec!["other.example".to_owned(), "192.0.2.1".to_owned()];
-    let fault = Fault::WrongName { expected: expected(), presented };
+    let fault = CertError::WrongName { expected: expected(), presented };
     let other = ours.issue(&named("mx.host.example", &["other.example", "192.0.2.1"]));
     check(&other, Verdict::Trusted, Some(fault)).await;
     let common_name = Some("mx.host.example".to_owned());
-    let fault = Fault::NoName { expected: expected(), common_name };
+    let fault = CertError::NoName { expected: expected(), common_name };
     check(&ours.issue(&named("mx.host.example", &[])), Verdict::Trusted, Some(fault)).await;
 }
 
@@ -68,7 +69,7 @@ async fn a_pinned_self_signed_certificate_is_trusted() {
     let certificate = self_signed(&own);
     check_verdict(&certificate, &certificate, Verdict::Verified, None).await;
     let other = self_signed(&own);
-    check_verdict(&certificate, &other, Verdict::Untrusted, Some(Fault::SelfSigned)).await;
+    check_verdict(&certificate, &other, Verdict::Untrusted, Some(CertError::SelfSigned)).await;
 }
 
 #[tokio::test]
@@ -77,18 +78,24 @@ async fn a_pinned_server_certificate_does_not_act_as_a_ca() {
     let other = public.with(named("other", &["other.example"]));
     let forged = other.issue(&named("mx", &["mx.host.example"]));
     let issuer = "/CN=other".to_owned();
-    check_verdict(&forged, &other.pem, Verdict::Untrusted, Some(Fault::UnknownIssuer { issuer }))
-        .await;
+    check_verdict(
+        &forged,
+        &other.pem,
+        Verdict::Untrusted,
+        Some(CertError::UnknownIssuer { issuer }),
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn without_cas_certificates_are_untrusted_but_accepted_unless_verifying() {
     let certificate = self_signed(&named("mx", &[]));
-    let established = shake(&certificate, None, false, "mx.host.example").await.expect("tolerated");
+    let established =
+        handshake(&certificate, None, false, "mx.host.example").await.expect("tolerated");
     assert_eq!((established.verdict, established.fault), (Verdict::Untrusted, None));
     assert_eq!(established.certificate, "Cert: /CN=mx; issuer=/CN=mx; verified=no");
     assert_eq!(established.group, "X25519");
-    let error = shake(&certificate, None, true, "mx.host.example").await.unwrap_err();
+    let error = handshake(&certificate, None, true, "mx.host.example").await.unwrap_err();
     assert!(matches!(error, HandshakeError::NoAuthorities), "{error}");
 }
 
@@ -99,7 +106,7 @@ async fn sni_is_sent_for_names_but_not_for_addresses() {
     let check = async |host: &str, expected: Option<&str>| {
         let (pipe, accepting) = accept(&server, false);
         let connector = Connector::new(&client(), None).unwrap();
-        let _stream = connector.connect(pipe, host, &Check::Record).await.expect(host);
+        let _stream = connector.connect(pipe, host, &VerifyMode::Record).await.expect(host);
         let stream = accepting.await.unwrap().expect(host);
         assert_eq!(stream.get_ref().1.server_name(), expected, "{host}");
     };
@@ -123,8 +130,10 @@ async fn handshake_errors_describe_what_the_server_did() {
             drop(server);
         };
         let connector = Connector::new(&client(), None).unwrap();
-        let (result, ()) =
-            tokio::join!(connector.connect(pipe, "mx.host.example", &Check::Record), answering);
+        let (result, ()) = tokio::join!(
+            connector.connect(pipe, "mx.host.example", &VerifyMode::Record),
+            answering
+        );
         let error = result.expect_err("fails");
         assert_eq!(error.event(), crate::policy::Event::HandshakeFailed);
         assert_eq!(error.to_string(), expected);
@@ -132,7 +141,7 @@ async fn handshake_errors_describe_what_the_server_did() {
     check(b"", "the server closed the connection during the TLS handshake").await;
     check(b"454 4.7.0 TLS not available\r\n", "the server's answer is not TLS").await;
     check(&[21, 3, 3, 0, 2, 2, 40], "the server ended the TLS handshake: handshake failure").await;
-    let error = shake(&self_signed(&named("mx", &[])), None, false, "a b").await.unwrap_err();
+    let error = handshake(&self_signed(&named("mx", &[])), None, false, "a b").await.unwrap_err();
     assert_eq!(error.to_string(), "a b is not a name that TLS can ask for");
 }
 
@@ -168,7 +177,7 @@ async fn each_connection_has_its_own_verification_result() {
     ] {
         let (pipe, _accepting) = accept(&good, false);
         let (_, established) =
-            connector.connect(pipe, host, &Check::Record).await.expect("tolerated");
+            connector.connect(pipe, host, &VerifyMode::Record).await.expect("tolerated");
         assert_eq!(established.verdict, expected);
     }
 }

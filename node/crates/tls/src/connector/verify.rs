@@ -23,7 +23,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use crate::cert::roots::Roots;
 use crate::cert::summary;
 use crate::dane;
-use crate::policy::{Cause, Seen};
+use crate::policy::{HandshakeResult, VerifyFailure};
 
 /// The trust level of a peer's certificate, named as in Postfix's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -60,7 +60,7 @@ impl fmt::Display for Verdict {
 
 /// The reason why a certificate failed verification.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum CertError {
     /// The issuer is not a trusted CA.
     #[error("the certificate's issuer {issuer} is not trusted")]
     UnknownIssuer {
@@ -77,7 +77,10 @@ pub enum Fault {
     #[error("the certificate is not valid yet")]
     NotYetValid,
     /// The certificate does not cover the host name.
-    #[error("the certificate is not for {expected} but for {}", summary::some(presented))]
+    #[error(
+        "the certificate is not for {expected} but for {}",
+        summary::abbreviate_names(presented)
+    )]
     WrongName {
         /// The expected host name.
         expected: String,
@@ -108,16 +111,16 @@ fn cn(common_name: Option<&str>) -> String {
     common_name.map(text).unwrap_or_default()
 }
 
-impl Fault {
+impl CertError {
     /// Classifies the failure for the policy decision and TLS reports.
     #[must_use]
-    pub const fn cause(&self) -> Cause {
+    pub const fn cause(&self) -> VerifyFailure {
         match self {
-            Self::UnknownIssuer { .. } | Self::SelfSigned => Cause::Untrusted,
-            Self::Expired | Self::NotYetValid => Cause::Expired,
-            Self::WrongName { .. } | Self::NoName { .. } => Cause::WrongName,
-            Self::NoTlsaRecord => Cause::Tlsa,
-            Self::Signature | Self::Other(_) => Cause::Other,
+            Self::UnknownIssuer { .. } | Self::SelfSigned => VerifyFailure::Untrusted,
+            Self::Expired | Self::NotYetValid => VerifyFailure::Expired,
+            Self::WrongName { .. } | Self::NoName { .. } => VerifyFailure::WrongName,
+            Self::NoTlsaRecord => VerifyFailure::Tlsa,
+            Self::Signature | Self::Other(_) => VerifyFailure::Other,
         }
     }
 
@@ -167,29 +170,31 @@ impl Fault {
 
 /// The verification result of one handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Finding {
+pub struct VerifyResult {
     /// The combined result of the chain, name and signature checks.
     pub verdict: Verdict,
     /// The reason why verification failed. `None` if it succeeded or there are no CAs to verify
     /// against.
-    pub fault: Option<Fault>,
+    pub fault: Option<CertError>,
     /// The TLSA record that the certificate matched, in zone file format.
     pub record: Option<String>,
 }
 
-impl Finding {
+impl VerifyResult {
     fn untrusted() -> Self {
         Self { verdict: Verdict::Untrusted, ..Self::default() }
     }
 
     /// The result as input for the TLS policy decision.
     #[must_use]
-    pub fn seen(&self) -> Seen {
+    pub fn seen(&self) -> HandshakeResult {
         match (&self.record, self.verdict) {
-            (Some(_), Verdict::Verified) => Seen::Matched,
-            (None, Verdict::Verified) => Seen::Verified,
+            (Some(_), Verdict::Verified) => HandshakeResult::Matched,
+            (None, Verdict::Verified) => HandshakeResult::Verified,
             (_, Verdict::Anonymous | Verdict::Untrusted | Verdict::Trusted) => {
-                Seen::Unverified(self.fault.as_ref().map_or(Cause::Untrusted, Fault::cause))
+                HandshakeResult::Unverified(
+                    self.fault.as_ref().map_or(VerifyFailure::Untrusted, CertError::cause),
+                )
             }
         }
     }
@@ -197,7 +202,7 @@ impl Finding {
 
 /// The verification that a server's certificate must pass.
 #[derive(Clone, Debug)]
-pub enum Check {
+pub enum VerifyMode {
     /// None. The result is only recorded.
     Record,
     /// The chain and host name must be valid.
@@ -206,7 +211,7 @@ pub enum Check {
     Tlsa(Arc<dane::Check>),
 }
 
-impl Check {
+impl VerifyMode {
     /// Whether a verification failure aborts the handshake.
     pub(crate) const fn is_strict(&self) -> bool {
         match self {
@@ -222,9 +227,9 @@ impl Check {
 pub(crate) struct Verifier {
     pub(crate) roots: Option<Arc<Roots>>,
     /// The verification that must succeed for the handshake to continue.
-    pub(crate) check: Check,
+    pub(crate) check: VerifyMode,
     pub(crate) algorithms: WebPkiSupportedAlgorithms,
-    pub(crate) finding: Arc<Mutex<Finding>>,
+    pub(crate) finding: Arc<Mutex<VerifyResult>>,
 }
 
 impl Verifier {
@@ -252,7 +257,7 @@ impl Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         result.or_else(|error| {
             *self.finding.lock() =
-                Finding { fault: Some(Fault::Signature), ..Finding::untrusted() };
+                VerifyResult { fault: Some(CertError::Signature), ..VerifyResult::untrusted() };
             if self.check.is_strict() {
                 Err(error)
             } else {
@@ -269,7 +274,7 @@ fn no_record() -> Error {
 }
 
 impl Verifier {
-    fn by_record(
+    fn verify_dane(
         &self,
         check: &dane::Check,
         end_entity: &CertificateDer<'_>,
@@ -280,10 +285,10 @@ impl Verifier {
         let (finding, result) = match verified {
             Ok(record) => {
                 let record = Some(record.to_string());
-                (Finding { verdict: Verdict::Verified, fault: None, record }, Ok(()))
+                (VerifyResult { verdict: Verdict::Verified, fault: None, record }, Ok(()))
             }
             Err(fault) => {
-                (Finding { fault: Some(fault), ..Finding::untrusted() }, Err(no_record()))
+                (VerifyResult { fault: Some(fault), ..VerifyResult::untrusted() }, Err(no_record()))
             }
         };
         *self.finding.lock() = finding;
@@ -300,11 +305,11 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if let Check::Tlsa(check) = &self.check {
-            return self.by_record(check, end_entity, intermediates, now);
+        if let VerifyMode::Tlsa(check) = &self.check {
+            return self.verify_dane(check, end_entity, intermediates, now);
         }
         let Some(roots) = &self.roots else {
-            *self.finding.lock() = Finding::untrusted();
+            *self.finding.lock() = VerifyResult::untrusted();
             return Ok(ServerCertVerified::assertion());
         };
         let chain = self.chain(roots, end_entity, intermediates, now);
@@ -315,8 +320,8 @@ impl ServerCertVerifier for Verifier {
             (Ok(()), Err(error)) => (Verdict::Trusted, Some(error)),
             (Ok(()), Ok(())) => (Verdict::Verified, None),
         };
-        let fault = error.as_ref().map(|error| Fault::of(error, end_entity));
-        *self.finding.lock() = Finding { verdict, fault, record: None };
+        let fault = error.as_ref().map(|error| CertError::of(error, end_entity));
+        *self.finding.lock() = VerifyResult { verdict, fault, record: None };
         match error {
             Some(error) if self.check.is_strict() => Err(error),
             Some(_) | None => Ok(ServerCertVerified::assertion()),

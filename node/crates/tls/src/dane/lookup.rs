@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use convoy_dns::dnssec::{Canonical, Security, Signed, SignedHost, Unanswered, Validate};
+use convoy_dns::dnssec::{Canonical, DnssecError, Security, Signed, SignedHost, Validate};
 use convoy_dns::tlsa::Tlsa;
 
 use super::Check;
@@ -11,7 +11,7 @@ use crate::policy::Dane;
 
 /// The result of the DANE lookup for one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct DaneLookup {
     /// The DANE state, as input for the TLS policy decision.
     pub state: Dane,
     /// Whether the host name cannot have been forged: the MX record is signed, or no MX record is
@@ -42,23 +42,23 @@ pub struct Target<'a> {
 
 /// Performs the lookup. It never fails: an unanswered query gives [`Dane::Bogus`], so that an
 /// attacker cannot force a downgrade by suppressing an answer.
-pub async fn find(resolver: &dyn Validate, target: Target<'_>) -> Found {
-    let mut search = Search { resolver, target, found: Found::none(target.host) };
+pub async fn find(resolver: &dyn Validate, target: Target<'_>) -> DaneLookup {
+    let mut search = Search { resolver, target, found: DaneLookup::none(target.host) };
     if target.host.parse::<IpAddr>().is_ok() {
-        search.say("an address has no TLSA records".to_owned());
+        search.trace("an address has no TLSA records".to_owned());
         return search.found;
     }
     match search.run().await {
         Ok(state) => search.found.state = state,
-        Err(stopped) => {
-            search.say(stopped);
+        Err(failure) => {
+            search.trace(failure);
             search.found.state = Dane::Bogus;
         }
     }
     search.found
 }
 
-impl Found {
+impl DaneLookup {
     fn none(host: &str) -> Self {
         Self {
             state: Dane::NotAsked,
@@ -74,43 +74,43 @@ impl Found {
 struct Search<'a> {
     resolver: &'a dyn Validate,
     target: Target<'a>,
-    found: Found,
+    found: DaneLookup,
 }
 
 impl Search<'_> {
-    fn say(&mut self, step: String) {
+    fn trace(&mut self, step: String) {
         self.found.steps.push(step);
     }
 
     /// Returns the DANE state, or a description of the step that failed.
     async fn run(&mut self) -> Result<Dane, String> {
-        if !self.exchanger_is_signed().await? {
+        if !self.mx_is_signed().await? {
             return Ok(Dane::Absent);
         }
         let bases = self.bases().await?;
         for base in bases {
             let owner = format!("_{}._tcp.{base}", self.target.port);
             let answer = self.resolver.signed_tlsa(owner.clone()).await;
-            let Signed { records, security } = answer.map_err(missing(&owner, "TLSA"))?;
-            self.say(format!("{owner} TLSA: {} ({security})", count(records.len())));
+            let Signed { records, security } = answer.map_err(query_failed(&owner, "TLSA"))?;
+            self.trace(format!("{owner} TLSA: {} ({security})", count(records.len())));
             if !records.is_empty() && security == Security::Secure {
                 self.found.base = base;
-                return Ok(self.take(records));
+                return Ok(self.use_records(records));
             }
         }
         Ok(Dane::Absent)
     }
 
     /// Whether the MX record is signed. An unsigned one could point to an attacker's host.
-    async fn exchanger_is_signed(&mut self) -> Result<bool, String> {
+    async fn mx_is_signed(&mut self) -> Result<bool, String> {
         let Some(domain) = self.target.domain else {
             self.found.sound_route = true;
-            self.say(format!("{} is named by the configuration", self.target.host));
+            self.trace(format!("{} is named by the configuration", self.target.host));
             return Ok(true);
         };
         let answer = self.resolver.signed_mx(domain.to_owned()).await;
-        let Signed { records, security } = answer.map_err(missing(domain, "MX"))?;
-        self.say(format!("{domain} MX: {} ({security})", count(records.len())));
+        let Signed { records, security } = answer.map_err(query_failed(domain, "MX"))?;
+        self.trace(format!("{domain} MX: {} ({security})", count(records.len())));
         let host = self.target.host;
         let named = records.iter().any(|mx| mx.host == host)
             || (records.is_empty() && domain.eq_ignore_ascii_case(host));
@@ -129,9 +129,9 @@ impl Search<'_> {
         let ipv6 = self.target.address.is_ipv6();
         let kind = if ipv6 { "AAAA" } else { "A" };
         let answer = self.resolver.signed_host(host.clone(), ipv6).await;
-        let SignedHost { addresses, canonical } = answer.map_err(missing(&host, kind))?;
+        let SignedHost { addresses, canonical } = answer.map_err(query_failed(&host, kind))?;
         let Signed { records, security } = addresses;
-        self.say(format!("{host} {kind}: {} ({security})", count(records.len())));
+        self.trace(format!("{host} {kind}: {} ({security})", count(records.len())));
         // An empty answer is also an error, since an attacker could forge one to prevent the TLSA
         // query.
         let must_be_there = security == Security::Secure || records.is_empty();
@@ -139,7 +139,7 @@ impl Search<'_> {
             return Err(format!("{} is not among the addresses of {host}", self.target.address));
         }
         if let Some(Canonical { name, first }) = &canonical {
-            self.say(format!("{host} is an alias of {name} ({first})"));
+            self.trace(format!("{host} is an alias of {name} ({first})"));
         }
         Ok(match (security, canonical) {
             (Security::Secure, None) => vec![host],
@@ -149,7 +149,7 @@ impl Search<'_> {
         })
     }
 
-    fn take(&mut self, records: Vec<Tlsa>) -> Dane {
+    fn use_records(&mut self, records: Vec<Tlsa>) -> Dane {
         let mut names = vec![self.found.base.clone()];
         let others = [Some(self.target.host), self.target.domain];
         for name in others.into_iter().flatten().map(str::to_owned) {
@@ -171,7 +171,7 @@ fn count(records: usize) -> String {
     if records == 0 { "none".to_owned() } else { records.to_string() }
 }
 
-fn missing(name: &str, kind: &str) -> impl FnOnce(Unanswered) -> String {
+fn query_failed(name: &str, kind: &str) -> impl FnOnce(DnssecError) -> String {
     move |why| format!("{name} {kind}: {why}")
 }
 

@@ -51,7 +51,7 @@ impl Chain {
     }
 
     /// Verifies the first `sent` certificates of the chain against the records.
-    fn passes(&self, records: &[Tlsa], sent: usize) -> Result<(), Fault> {
+    fn passes(&self, records: &[Tlsa], sent: usize) -> Result<(), CertError> {
         let names = vec!["mx.host.example".to_owned(), "host.example".to_owned()];
         let check = Check::new(records, names).expect("usable records");
         check.verify(&self.all[0], &self.all[1..sent], now(), algorithms()).map(drop)
@@ -69,7 +69,7 @@ fn dane_ee_matches_with_every_selector_and_digest() {
         for matching in 0..SHA.len() as u8 {
             let record = |chain: &Chain| chain.record(3, selector, matching, 0);
             assert_eq!(ours.passes(&[record(&ours)], 3), Ok(()), "{selector} {matching}");
-            assert_eq!(ours.passes(&[record(&theirs)], 3), Err(Fault::NoTlsaRecord));
+            assert_eq!(ours.passes(&[record(&theirs)], 3), Err(CertError::NoTlsaRecord));
             assert_eq!(ours.passes(&[record(&theirs), record(&ours)], 1), Ok(()));
         }
     }
@@ -81,7 +81,7 @@ fn dane_ee_ignores_names_and_dates() {
     expired.not_after = rcgen::date_time_ymd(2020, 1, 1);
     let chain = Chain::new(&expired);
     assert_eq!(chain.passes(&[chain.record(3, 1, 1, 0)], 3), Ok(()));
-    assert_eq!(chain.passes(&[chain.record(2, 1, 1, 1)], 3), Err(Fault::Expired));
+    assert_eq!(chain.passes(&[chain.record(2, 1, 1, 1)], 3), Err(CertError::Expired));
 }
 
 #[test]
@@ -99,11 +99,11 @@ fn dane_ta_verifies_the_chain_below_the_anchor() {
     // The server's own certificate cannot be its trust anchor.
     for (selector, matching) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
         let own = chain.record(2, selector, matching, 0);
-        assert_eq!(chain.passes(&[own], 3), Err(Fault::NoTlsaRecord));
+        assert_eq!(chain.passes(&[own], 3), Err(CertError::NoTlsaRecord));
     }
     // A digest cannot match a certificate that the server omits, but a full certificate or key can
     // serve as the anchor.
-    assert_eq!(chain.passes(&[chain.record(2, 0, 1, 2)], 2), Err(Fault::NoTlsaRecord));
+    assert_eq!(chain.passes(&[chain.record(2, 0, 1, 2)], 2), Err(CertError::NoTlsaRecord));
     assert_eq!(chain.passes(&[chain.record(2, 0, 0, 2)], 2), Ok(()));
     assert_eq!(chain.passes(&[chain.record(2, 1, 0, 2)], 2), Ok(()));
     assert_eq!(chain.passes(&[chain.record(2, 1, 0, 1)], 1), Ok(()));
@@ -120,13 +120,13 @@ fn dane_ta_accepts_the_host_name_or_the_domain() {
         let chain = Chain::new(&named("mx", &[name]));
         let result = chain.passes(&[chain.record(2, 1, 1, 1)], 3);
         assert_eq!(result.is_ok(), taken, "{name}: {result:?}");
-        let wrong = matches!(result, Err(Fault::WrongName { .. }));
+        let wrong = matches!(result, Err(CertError::WrongName { .. }));
         assert_eq!(wrong, !taken);
     }
     // The common name is ignored.
     let chain = Chain::new(&named("mx.host.example", &[]));
     let result = chain.passes(&[chain.record(2, 1, 1, 1)], 3);
-    assert!(matches!(result, Err(Fault::NoName { .. })), "{result:?}");
+    assert!(matches!(result, Err(CertError::NoName { .. })), "{result:?}");
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn only_the_strongest_digest_per_usage_and_selector_is_used() {
     let weak = ours.record(3, 1, 1, 0);
     let strong_of_another = theirs.record(3, 1, 2, 0);
     let records = [weak.clone(), strong_of_another.clone()];
-    assert_eq!(ours.passes(&records, 3), Err(Fault::NoTlsaRecord));
+    assert_eq!(ours.passes(&records, 3), Err(CertError::NoTlsaRecord));
     assert_eq!(select(&records), std::slice::from_ref(&strong_of_another));
     // Records with another selector or usage, and full-match records, do not compete with a digest.
     let other_selector = theirs.record(3, 0, 2, 0);

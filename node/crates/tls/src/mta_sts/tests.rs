@@ -21,7 +21,7 @@ fn a_formatted_policy_parses_back() {
 
 #[test]
 fn valid_and_invalid_policies() {
-    let check = |text: &str, expected: Result<(Mode, u64, usize), PolicyFault>| {
+    let check = |text: &str, expected: Result<(Mode, u64, usize), PolicyError>| {
         let found = Policy::parse(text).map(|p| (p.mode, p.max_age.as_secs(), p.mx.len()));
         assert_eq!(found, expected, "{text:?}");
     };
@@ -36,22 +36,22 @@ fn valid_and_invalid_policies() {
         "version: STSv1\nmode: testing\nmx: a.b\nmax_age: 9999999999",
         Ok((Mode::Testing, 31_557_600, 1)),
     );
-    check("", Err(PolicyFault::Version));
-    check("version: STSv2\nmode: none\nmax_age: 60", Err(PolicyFault::Version));
-    check("Version: STSv1\nmode: none\nmax_age: 60", Err(PolicyFault::Version));
-    check("version: STSv1\nmode: Enforce\nmax_age: 60", Err(PolicyFault::Mode));
-    check("version: STSv1\nmax_age: 60", Err(PolicyFault::Mode));
-    check("version: STSv1\nmode: none", Err(PolicyFault::MaxAge));
-    check("version: STSv1\nmode: none\nmax_age: -1", Err(PolicyFault::MaxAge));
-    check("version: STSv1\nmode: none\nmax_age: 12345678901", Err(PolicyFault::MaxAge));
-    check("version: STSv1\nmode: enforce\nmax_age: 60", Err(PolicyFault::Count(0)));
-    check(&with("mx: *"), Err(PolicyFault::Mx("*".to_owned())));
-    check(&with("mx: a.*.b"), Err(PolicyFault::Mx("a.*.b".to_owned())));
-    check(&with("mx: "), Err(PolicyFault::Mx(String::new())));
-    check(&with("no colon"), Err(PolicyFault::Line(5)));
-    check(&with("<html>: x"), Err(PolicyFault::Line(5)));
-    check(&with(&"mx: a.b\n".repeat(256)), Err(PolicyFault::Count(257)));
-    check(&"x".repeat(POLICY_MAX_BYTES + 1), Err(PolicyFault::TooLong));
+    check("", Err(PolicyError::Version));
+    check("version: STSv2\nmode: none\nmax_age: 60", Err(PolicyError::Version));
+    check("Version: STSv1\nmode: none\nmax_age: 60", Err(PolicyError::Version));
+    check("version: STSv1\nmode: Enforce\nmax_age: 60", Err(PolicyError::Mode));
+    check("version: STSv1\nmax_age: 60", Err(PolicyError::Mode));
+    check("version: STSv1\nmode: none", Err(PolicyError::MaxAge));
+    check("version: STSv1\nmode: none\nmax_age: -1", Err(PolicyError::MaxAge));
+    check("version: STSv1\nmode: none\nmax_age: 12345678901", Err(PolicyError::MaxAge));
+    check("version: STSv1\nmode: enforce\nmax_age: 60", Err(PolicyError::Count(0)));
+    check(&with("mx: *"), Err(PolicyError::Mx("*".to_owned())));
+    check(&with("mx: a.*.b"), Err(PolicyError::Mx("a.*.b".to_owned())));
+    check(&with("mx: "), Err(PolicyError::Mx(String::new())));
+    check(&with("no colon"), Err(PolicyError::Line(5)));
+    check(&with("<html>: x"), Err(PolicyError::Line(5)));
+    check(&with(&"mx: a.b\n".repeat(256)), Err(PolicyError::Count(257)));
+    check(&"x".repeat(POLICY_MAX_BYTES + 1), Err(PolicyError::TooLong));
 }
 
 #[test]

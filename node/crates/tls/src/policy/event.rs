@@ -2,11 +2,11 @@
 
 use convoy_message::Status;
 
-use super::{Clear, ResultType};
+use super::{PlaintextReason, ResultType};
 
 /// The reason why a certificate failed verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Cause {
+pub enum VerifyFailure {
     /// The chain does not lead to a trusted CA.
     Untrusted,
     /// The certificate has expired or is not valid yet.
@@ -19,7 +19,7 @@ pub enum Cause {
     Other,
 }
 
-impl Cause {
+impl VerifyFailure {
     pub(super) const fn result(self) -> ResultType {
         match self {
             Self::Untrusted => ResultType::CertificateNotTrusted,
@@ -33,13 +33,13 @@ impl Cause {
 
 /// The verification result of a completed handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Seen {
+pub enum HandshakeResult {
     /// A TLSA record matches.
     Matched,
     /// The chain and host name are valid.
     Verified,
     /// Verification failed, but the connection is encrypted.
-    Unverified(Cause),
+    Unverified(VerifyFailure),
 }
 
 /// An event during TLS negotiation that requires a decision.
@@ -55,9 +55,9 @@ pub enum Event {
     /// STARTTLS was malformed.
     HandshakeFailed,
     /// The handshake was aborted because the certificate failed verification.
-    Unverified(Cause),
+    Unverified(VerifyFailure),
     /// The handshake completed.
-    Secured(Seen),
+    Secured(HandshakeResult),
 }
 
 /// The action that the session takes next.
@@ -66,18 +66,18 @@ pub enum Step {
     /// Send STARTTLS.
     StartTls,
     /// Continue in plaintext on this connection.
-    ClearHere(Clear),
+    ClearHere(PlaintextReason),
     /// Reconnect and continue in plaintext. The host is recorded as having broken TLS.
-    ClearOnNewConnection(Clear),
+    ClearOnNewConnection(PlaintextReason),
     /// Continue over TLS.
     GoOn,
     /// Skip this host and try the next one.
-    Leave(Leave),
+    Leave(SkipHost),
 }
 
 /// The reason for skipping a host, and its effect on the message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Leave {
+pub struct SkipHost {
     /// Whether the message bounces, rather than being deferred, if no other host is left.
     pub bounces: bool,
     /// The enhanced status code.
@@ -88,7 +88,7 @@ pub struct Leave {
     pub held: &'static str,
 }
 
-impl Leave {
+impl SkipHost {
     /// The full explanation for logs and delivery status, without a full stop.
     #[must_use]
     pub fn text(&self) -> String {
@@ -102,7 +102,7 @@ impl Leave {
 
 /// The result to count in the domain's TLS report (RFC 8460).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Told {
+pub enum TlsRptResult {
     /// Nothing is counted: the result is not known yet, or the domain's policy does not apply.
     Nothing,
     /// The session was encrypted as the policy requires.
@@ -117,12 +117,12 @@ pub struct Decision {
     /// The next action.
     pub step: Step,
     /// The result to count for this connection in TLS reports.
-    pub told: Told,
+    pub told: TlsRptResult,
 }
 
 /// The certificate verification that a policy requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Demand {
+pub enum RequiredVerification {
     /// None. The verification result is only recorded.
     Nothing,
     /// The chain and host name must be valid.
@@ -131,17 +131,17 @@ pub enum Demand {
     Tlsa,
 }
 
-pub(super) const fn leave(leave: Leave, result: ResultType) -> Decision {
-    Decision { step: Step::Leave(leave), told: Told::Failure(result) }
+pub(super) const fn leave(leave: SkipHost, result: ResultType) -> Decision {
+    Decision { step: Step::Leave(leave), told: TlsRptResult::Failure(result) }
 }
 
 /// Defers with status `4.7.detail`: 4 is "security features not supported", and 5 is "cryptographic
 /// failure" (RFC 3463 3.8).
-pub(super) const fn wait(detail: u16, reason: &'static str) -> Leave {
-    Leave { bounces: false, status: Status(4, 7, detail), reason, held: "" }
+pub(super) const fn defer(detail: u16, reason: &'static str) -> SkipHost {
+    SkipHost { bounces: false, status: Status(4, 7, detail), reason, held: "" }
 }
 
 /// Bounces with status `5.7.10`, "encryption needed" (RFC 8689 4.2.1).
-pub(super) const fn bounce(reason: &'static str) -> Leave {
-    Leave { bounces: true, status: Status(5, 7, 10), reason, held: "" }
+pub(super) const fn bounce(reason: &'static str) -> SkipHost {
+    SkipHost { bounces: true, status: Status(5, 7, 10), reason, held: "" }
 }

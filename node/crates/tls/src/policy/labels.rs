@@ -7,7 +7,7 @@ use super::Level;
 
 /// The policy that determined a connection's TLS requirements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Applied {
+pub enum AppliedPolicy {
     /// `use-starttls no`.
     #[default]
     None,
@@ -34,7 +34,7 @@ pub enum Applied {
     SetAside,
 }
 
-impl Applied {
+impl AppliedPolicy {
     /// All variants.
     pub const ALL: [Self; 11] = [
         Self::None,
@@ -79,7 +79,7 @@ impl Applied {
     }
 }
 
-impl fmt::Display for Applied {
+impl fmt::Display for AppliedPolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.word())
     }
@@ -87,7 +87,7 @@ impl fmt::Display for Applied {
 
 /// The reason why a connection is in plaintext.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Clear {
+pub enum PlaintextReason {
     /// `use-starttls no`.
     Off,
     /// The server does not offer STARTTLS.
@@ -102,7 +102,7 @@ pub enum Clear {
     Remembered,
 }
 
-impl Clear {
+impl PlaintextReason {
     /// The reason as a short phrase, such as `not offered`.
     #[must_use]
     pub const fn reason(self) -> &'static str {
@@ -130,7 +130,7 @@ impl Clear {
     }
 }
 
-impl fmt::Display for Clear {
+impl fmt::Display for PlaintextReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.words())
     }

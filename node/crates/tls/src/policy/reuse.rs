@@ -5,11 +5,11 @@
 
 use convoy_message::RequireTls;
 
-use super::{Applied, Demand, Situation};
+use super::{AppliedPolicy, PolicyInput, RequiredVerification};
 
 /// The security properties of an open connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Protection {
+pub struct ConnectionSecurity {
     /// Whether the server was authenticated, by DANE or by its certificate's chain and name.
     pub authenticated: bool,
     /// Whether the host name cannot have been forged: it is configured, is the domain itself, or
@@ -21,26 +21,26 @@ pub struct Protection {
 
 /// The reason why a connection cannot carry a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Unfit {
+pub enum ReuseError {
     /// The server or its host name is not authenticated.
     Unproved,
     /// The server does not advertise REQUIRETLS.
     NotOffered,
 }
 
-impl Protection {
+impl ConnectionSecurity {
     /// Checks whether the connection may carry a message with this TLS requirement.
     ///
     /// # Errors
     ///
     /// Returns the property that the connection lacks.
-    pub const fn carries(self, require: RequireTls) -> Result<(), Unfit> {
+    pub const fn carries(self, require: RequireTls) -> Result<(), ReuseError> {
         match require {
             RequireTls::Unasked | RequireTls::NotRequired => Ok(()),
             RequireTls::Required if !(self.authenticated && self.sound_route) => {
-                Err(Unfit::Unproved)
+                Err(ReuseError::Unproved)
             }
-            RequireTls::Required if !self.offers => Err(Unfit::NotOffered),
+            RequireTls::Required if !self.offers => Err(ReuseError::NotOffered),
             RequireTls::Required => Ok(()),
         }
     }
@@ -48,7 +48,7 @@ impl Protection {
 
 /// How the server of an open connection was authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Proof {
+pub enum ServerAuthentication {
     /// The connection is in plaintext.
     Clear,
     /// The connection is encrypted, but the server was not authenticated beyond what the policy
@@ -60,27 +60,30 @@ pub enum Proof {
     Tlsa,
 }
 
-impl Situation {
+impl PolicyInput {
     /// Whether a connection that was opened for another domain, with the same host and settings,
     /// satisfies these inputs.
     #[must_use]
-    pub const fn accepts(&self, proof: Proof) -> bool {
+    pub const fn accepts(&self, proof: ServerAuthentication) -> bool {
         let Ok(rule) = self.admits() else { return false };
         match rule.applied {
-            Applied::Dane => matches!(proof, Proof::Tlsa),
-            Applied::Sts | Applied::RequireTls => matches!(proof, Proof::Chain),
-            Applied::DaneUnusable if matches!(proof, Proof::Clear) => false,
+            AppliedPolicy::Dane => matches!(proof, ServerAuthentication::Tlsa),
+            AppliedPolicy::Sts | AppliedPolicy::RequireTls => {
+                matches!(proof, ServerAuthentication::Chain)
+            }
+            AppliedPolicy::DaneUnusable if matches!(proof, ServerAuthentication::Clear) => false,
             // The configured level was already enforced when the connection was opened, unless DANE
             // replaced PKIX verification.
-            Applied::None
-            | Applied::May
-            | Applied::MayVerify
-            | Applied::Encrypt
-            | Applied::Verify
-            | Applied::DaneUnusable
-            | Applied::StsTesting
-            | Applied::SetAside => {
-                !(matches!(rule.demand, Demand::Pkix) && matches!(proof, Proof::Tlsa))
+            AppliedPolicy::None
+            | AppliedPolicy::May
+            | AppliedPolicy::MayVerify
+            | AppliedPolicy::Encrypt
+            | AppliedPolicy::Verify
+            | AppliedPolicy::DaneUnusable
+            | AppliedPolicy::StsTesting
+            | AppliedPolicy::SetAside => {
+                !(matches!(rule.demand, RequiredVerification::Pkix)
+                    && matches!(proof, ServerAuthentication::Tlsa))
             }
         }
     }
@@ -95,8 +98,8 @@ mod tests {
 
     #[test]
     fn a_connection_is_reused_only_if_its_authentication_meets_the_policy() {
-        use Proof::{Chain, Clear, Encrypted, Tlsa};
-        let plain = Situation {
+        use ServerAuthentication::{Chain, Clear, Encrypted, Tlsa};
+        let plain = PolicyInput {
             level: Level::May,
             guards_credentials: false,
             dane: Dane::Absent,
@@ -107,8 +110,8 @@ mod tests {
             waited: false,
             broken: false,
         };
-        let dane = |dane| Situation { dane, ..plain };
-        let sts = |sts| Situation { sts, ..plain };
+        let dane = |dane| PolicyInput { dane, ..plain };
+        let sts = |sts| PolicyInput { sts, ..plain };
         for (situation, accepted) in [
             (plain, &[Clear, Encrypted, Chain, Tlsa][..]),
             (dane(Dane::Usable), &[Tlsa]),
@@ -117,8 +120,8 @@ mod tests {
             (sts(Sts::Enforce { names: true }), &[Chain]),
             (sts(Sts::Enforce { names: false }), &[]),
             (sts(Sts::Testing { names: false }), &[Clear, Encrypted, Chain, Tlsa]),
-            (Situation { level: Level::Verify, ..plain }, &[Clear, Encrypted, Chain]),
-            (Situation { require: RequireTls::Required, ..plain }, &[Chain]),
+            (PolicyInput { level: Level::Verify, ..plain }, &[Clear, Encrypted, Chain]),
+            (PolicyInput { require: RequireTls::Required, ..plain }, &[Chain]),
         ] {
             let found = [Clear, Encrypted, Chain, Tlsa].map(|proof| situation.accepts(proof));
             let expected = [Clear, Encrypted, Chain, Tlsa].map(|proof| accepted.contains(&proof));
@@ -129,7 +132,7 @@ mod tests {
     #[test]
     fn only_requiretls_restricts_connection_reuse() {
         for bits in 0..8 {
-            let protection = Protection {
+            let protection = ConnectionSecurity {
                 authenticated: bits & 1 != 0,
                 sound_route: bits & 2 != 0,
                 offers: bits & 4 != 0,
@@ -138,8 +141,8 @@ mod tests {
             assert_eq!(protection.carries(RequireTls::NotRequired), Ok(()));
             let expected = match bits {
                 7 => Ok(()),
-                3 => Err(Unfit::NotOffered),
-                _ => Err(Unfit::Unproved),
+                3 => Err(ReuseError::NotOffered),
+                _ => Err(ReuseError::Unproved),
             };
             assert_eq!(protection.carries(RequireTls::Required), expected, "{protection:?}");
         }

@@ -21,7 +21,7 @@ pub struct Selection {
     /// The selected suites in order of preference; never empty.
     pub suites: Vec<Suite>,
     /// Warnings, in the order of the string.
-    pub notes: Vec<Note>,
+    pub notes: Vec<CipherWarning>,
 }
 
 impl Selection {
@@ -34,7 +34,7 @@ impl Selection {
 
 /// A warning about a part of the string that has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Note {
+pub enum CipherWarning {
     /// OpenSSL knows the keyword, but it matches no suite that this server supports.
     #[error("{word} cannot be honoured: this server has no such cipher; ignored")]
     Unavailable {
@@ -51,7 +51,7 @@ pub enum Note {
     },
 }
 
-impl Note {
+impl CipherWarning {
     /// The part of the string, as written.
     #[must_use]
     pub fn word(&self) -> &str {
@@ -137,11 +137,13 @@ pub fn select_tls13(text: Option<&str>) -> Result<Selection, CipherError> {
                 suites.push(row);
             }
         } else if atom::TLS13_UNAVAILABLE.contains(&word) {
-            notes.push(Note::Unavailable { word: word.to_owned() });
+            notes.push(CipherWarning::Unavailable { word: word.to_owned() });
         } else {
             let known = openssl_names::TLS13.iter().map(|row| row.name);
-            notes
-                .push(Note::Unknown { word: word.to_owned(), nearest: atom::nearest(word, known) });
+            notes.push(CipherWarning::Unknown {
+                word: word.to_owned(),
+                nearest: atom::nearest(word, known),
+            });
         }
     }
     if suites.is_empty() {

@@ -3,11 +3,11 @@
 use rustls::{CertificateError, Error, PeerIncompatible};
 
 /// Describes why a handshake failed, as a phrase without a full stop.
-pub fn words(error: &Error) -> String {
+pub fn describe(error: &Error) -> String {
     match error {
         Error::PeerIncompatible(why) => incompatible(why),
-        Error::PeerMisbehaved(why) => spaced(&format!("{why:?}")),
-        Error::AlertReceived(alert) => spaced(&format!("{alert:?}")),
+        Error::PeerMisbehaved(why) => camel_case_to_words(&format!("{why:?}")),
+        Error::AlertReceived(alert) => camel_case_to_words(&format!("{alert:?}")),
         Error::InvalidCertificate(why) => certificate(why),
         Error::InvalidMessage(_) => "what came is not TLS".to_owned(),
         other => other.to_string(),
@@ -16,10 +16,10 @@ pub fn words(error: &Error) -> String {
 
 /// Describes an error that ended an established TLS session.
 #[must_use]
-pub fn phrase(error: &Error) -> String {
+pub fn describe_session_error(error: &Error) -> String {
     match error {
-        Error::AlertReceived(_) => format!("the server ended TLS: {}", words(error)),
-        other => format!("TLS: {}", words(other)),
+        Error::AlertReceived(_) => format!("the server ended TLS: {}", describe(error)),
+        other => format!("TLS: {}", describe(other)),
     }
 }
 
@@ -33,7 +33,7 @@ fn incompatible(why: &PeerIncompatible) -> String {
         | PeerIncompatible::SignatureAlgorithmsExtensionRequired
         | PeerIncompatible::Tls12NotOffered
         | PeerIncompatible::Tls12NotOfferedOrEnabled => "no version of TLS in common".to_owned(),
-        other => spaced(&format!("{other:?}")),
+        other => camel_case_to_words(&format!("{other:?}")),
     }
 }
 
@@ -52,16 +52,16 @@ pub fn certificate(why: &CertificateError) -> String {
         }
         CertificateError::UnknownIssuer => "its issuer is not trusted".to_owned(),
         CertificateError::Revoked => "it is revoked".to_owned(),
-        CertificateError::Other(other) => spaced(&other.to_string()),
+        CertificateError::Other(other) => camel_case_to_words(&other.to_string()),
         other => {
             let text = other.to_string();
-            if text.contains(' ') { text } else { spaced(&text) }
+            if text.contains(' ') { text } else { camel_case_to_words(&text) }
         }
     }
 }
 
 /// Converts a CamelCase name to words: `HandshakeFailure` becomes `handshake failure`.
-pub(crate) fn spaced(name: &str) -> String {
+pub(crate) fn camel_case_to_words(name: &str) -> String {
     let mut text = String::with_capacity(name.len() + 4);
     let mut previous_upper = true;
     for c in name.chars() {
@@ -98,7 +98,7 @@ mod tests {
             (CertificateError::BadEncoding.into(), "bad encoding"),
             (Error::NoCertificatesPresented, "peer sent no certificates"),
         ] {
-            assert_eq!(words(&error), expected);
+            assert_eq!(describe(&error), expected);
         }
     }
 }

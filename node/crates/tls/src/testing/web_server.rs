@@ -20,19 +20,19 @@ use super::{Authority, Files, named};
 
 /// A fake resolver. Host names resolve to localhost, and TXT records are set by the test.
 #[derive(Default)]
-pub struct Names {
+pub struct LocalhostResolver {
     texts: Mutex<HashMap<String, Result<Vec<String>, DnsError>>>,
     pub asked: Mutex<Vec<String>>,
 }
 
-impl Names {
+impl LocalhostResolver {
     pub fn set(&self, name: &str, texts: Result<&[&str], DnsError>) {
         let texts = texts.map(|texts| texts.iter().map(|text| (*text).to_owned()).collect());
         self.texts.lock().insert(name.to_owned(), texts);
     }
 }
 
-impl Resolve for Names {
+impl Resolve for LocalhostResolver {
     fn mx(&self, _: String) -> BoxFuture<'_, Result<Vec<Mx>, DnsError>> {
         std::future::ready(Err(DnsError::NoRecords)).boxed()
     }
@@ -88,16 +88,16 @@ impl WebServer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let (answer, requests) = (Arc::<Mutex<Vec<u8>>>::default(), Arc::default());
-        let (what, heard) = (Arc::clone(&answer), Arc::clone(&requests));
+        let (response, received) = (Arc::clone(&answer), Arc::clone(&requests));
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, what) = (acceptor.clone(), Arc::clone(&what));
-                let heard: Arc<Mutex<Vec<Vec<u8>>>> = Arc::clone(&heard);
+                let (acceptor, response) = (acceptor.clone(), Arc::clone(&response));
+                let received: Arc<Mutex<Vec<Vec<u8>>>> = Arc::clone(&received);
                 tokio::spawn(async move {
                     let Ok(mut stream) = acceptor.accept(stream).await else { return };
                     let request = request(&mut stream).await;
-                    heard.lock().push(request);
-                    let answer = what.lock().clone();
+                    received.lock().push(request);
+                    let answer = response.lock().clone();
                     let _gone = stream.write_all(&answer).await;
                     let _gone = stream.shutdown().await;
                 });

@@ -11,29 +11,29 @@ use sha2::{Digest as _, Sha256, Sha512};
 
 use super::interop::Server;
 use crate::connector::Connector;
-use crate::connector::verify::Check;
+use crate::connector::verify::VerifyMode;
 use crate::dane;
-use crate::policy::Seen;
+use crate::policy::HandshakeResult;
 use crate::testing::{Files, client, named};
 
 const HOST: &str = "mx.host.example";
 
 /// A certificate as DER and PEM.
 #[derive(Clone)]
-struct Made {
+struct Generated {
     der: CertificateDer<'static>,
     pem: String,
 }
 
-fn made(certificate: &rcgen::Certificate) -> Made {
-    Made { der: certificate.der().clone(), pem: certificate.pem() }
+fn generated(certificate: &rcgen::Certificate) -> Generated {
+    Generated { der: certificate.der().clone(), pem: certificate.pem() }
 }
 
 /// A server's certificate chain and private key.
 struct Chain {
     what: &'static str,
     /// The server, intermediate and root certificates, or only the server's if it is self-signed.
-    all: Vec<Made>,
+    all: Vec<Generated>,
     key_pem: String,
     /// The number of certificates that the server sends.
     sent: usize,
@@ -58,11 +58,11 @@ impl Plan {
 
     fn chain(self, what: &'static str, sent: usize) -> Chain {
         let [root_key, middle_key, key] = [(); 3].map(|()| KeyPair::generate().unwrap());
-        let root = made(&self.root.self_signed(&root_key).unwrap());
+        let root = generated(&self.root.self_signed(&root_key).unwrap());
         let issuer = Issuer::new(self.root, root_key);
-        let middle = made(&self.middle.signed_by(&middle_key, &issuer).unwrap());
+        let middle = generated(&self.middle.signed_by(&middle_key, &issuer).unwrap());
         let issuer = Issuer::new(self.middle, middle_key);
-        let server = made(&self.server.signed_by(&key, &issuer).unwrap());
+        let server = generated(&self.server.signed_by(&key, &issuer).unwrap());
         Chain { what, all: vec![server, middle, root], key_pem: key.serialize_pem(), sent }
     }
 }
@@ -80,7 +80,7 @@ fn chains() -> Vec<Chain> {
     };
     let alone = {
         let key = KeyPair::generate().unwrap();
-        let server = made(&named("mx", &[HOST]).self_signed(&key).unwrap());
+        let server = generated(&named("mx", &[HOST]).self_signed(&key).unwrap());
         let all = vec![server];
         Chain { what: "self-signed", all, key_pem: key.serialize_pem(), sent: 1 }
     };
@@ -100,7 +100,7 @@ fn chains() -> Vec<Chain> {
     ]
 }
 
-fn record(usage: u8, selector: u8, matching: u8, of: &Made) -> Tlsa {
+fn record(usage: u8, selector: u8, matching: u8, of: &Generated) -> Tlsa {
     let key = {
         let parsed = crate::cert::summary::parse(&of.der).unwrap();
         parsed.tbs_certificate.subject_pki.raw.to_vec()
@@ -116,7 +116,7 @@ fn record(usage: u8, selector: u8, matching: u8, of: &Made) -> Tlsa {
 
 /// Record sets to test for a chain: every record type for every certificate, and sets with
 /// competing digests.
-fn sets(chain: &Chain, other: &Made) -> Vec<Vec<Tlsa>> {
+fn sets(chain: &Chain, other: &Generated) -> Vec<Vec<Tlsa>> {
     let mut sets = Vec::new();
     for usage in [2, 3] {
         for of in chain.all.iter().chain([other]) {
@@ -139,7 +139,7 @@ fn sets(chain: &Chain, other: &Made) -> Vec<Vec<Tlsa>> {
 }
 
 /// Whether `openssl s_client` accepts the server.
-fn openssl_takes(server: &Server, records: &[Tlsa]) -> bool {
+fn openssl_accepts(server: &Server, records: &[Tlsa]) -> bool {
     let mut command = Command::new("openssl");
     command.args(["s_client", "-brief", "-verify_return_error", "-connect"]);
     command.arg(server.address.to_string()).args(["-dane_tlsa_domain", HOST]);
@@ -149,17 +149,17 @@ fn openssl_takes(server: &Server, records: &[Tlsa]) -> bool {
         command.args(["-dane_tlsa_rrdata", &record.to_string()]);
     }
     let output = command.stdin(Stdio::null()).output().expect("this test needs openssl");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned()
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned()
         + &String::from_utf8_lossy(&output.stdout);
-    said.contains("Verification: OK")
+    printed.contains("Verification: OK")
 }
 
-async fn we_take(server: &Server, records: &[Tlsa]) -> bool {
+async fn convoy_accepts(server: &Server, records: &[Tlsa]) -> bool {
     let check = dane::Check::new(records, vec![HOST.to_owned()]).expect("usable records");
     let stream = tokio::net::TcpStream::connect(server.address).await.expect("connects");
     let connector = Connector::new(&client(), None).expect("settings");
-    let result = connector.connect(stream, HOST, &Check::Tlsa(Arc::new(check))).await;
-    result.is_ok_and(|(_, established)| established.seen == Seen::Matched)
+    let result = connector.connect(stream, HOST, &VerifyMode::Tlsa(Arc::new(check))).await;
+    result.is_ok_and(|(_, established)| established.seen == HandshakeResult::Matched)
 }
 
 /// Whether this is a case in which Convoy deliberately differs from OpenSSL.
@@ -190,7 +190,7 @@ async fn dane_verification_agrees_with_openssl() {
         let server = Server::start(&files, &options);
         for records in sets(&chain, &other) {
             let (theirs, ours) =
-                (openssl_takes(&server, &records), we_take(&server, &records).await);
+                (openssl_accepts(&server, &records), convoy_accepts(&server, &records).await);
             pairs += 1;
             taken += usize::from(ours);
             if theirs != ours {

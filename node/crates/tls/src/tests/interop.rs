@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use convoy_config::settings::ClientTls;
 
-use crate::connector::verify::{Check, Fault, Verdict};
+use crate::connector::verify::{CertError, Verdict, VerifyMode};
 use crate::connector::{Connector, Established, HandshakeError};
 use crate::testing::{Files, client};
 
@@ -65,7 +65,7 @@ fn certificate(files: &Files, key: &str, options: &str) {
     openssl(files, &format!("{request}{options}"));
 }
 
-async fn shake(
+async fn try_handshake(
     files: &Files,
     server: &str,
     settings: &ClientTls,
@@ -74,7 +74,7 @@ async fn shake(
     let server = Server::start(files, server);
     let stream = tokio::net::TcpStream::connect(server.address).await.expect("connects");
     let connector = Connector::new(settings, None).expect("settings");
-    let check = if strict { Check::Pkix } else { Check::Record };
+    let check = if strict { VerifyMode::Pkix } else { VerifyMode::Record };
     connector.connect(stream, "mx.host.example", &check).await.map(|(_, established)| established)
 }
 
@@ -95,7 +95,7 @@ async fn suite_names_match_openssl() {
     {
         certificate(&files, if row.name.contains("ECDSA") { EC } else { RSA }, "");
         let options = format!("{option} {}", row.name);
-        let established = shake(&files, &options, &client(), false).await.expect(row.name);
+        let established = try_handshake(&files, &options, &client(), false).await.expect(row.name);
         let expected = format!("{protocol} connected with {}-bit {}", row.bits, row.name);
         assert_eq!(established.summary, expected);
     }
@@ -107,7 +107,7 @@ async fn key_exchange_groups_are_named() {
     certificate(&files, EC, "");
     for (option, expected) in [("X25519", "X25519"), ("P-256", "P-256"), ("P-384", "P-384")] {
         let options = format!("-groups {option}");
-        let established = shake(&files, &options, &client(), false).await.expect(option);
+        let established = try_handshake(&files, &options, &client(), false).await.expect(option);
         assert_eq!(established.group, expected);
     }
 }
@@ -118,12 +118,12 @@ async fn check_unverifiable(files: &Files, server: &str) {
     settings.ca_file = Some(files.path("crt.pem"));
     // Such a certificate may not even load as a trust anchor.
     let tolerant = match Connector::new(&settings, None) {
-        Ok(_) => shake(files, server, &settings, false).await,
-        Err(_) => shake(files, server, &client(), false).await,
+        Ok(_) => try_handshake(files, server, &settings, false).await,
+        Err(_) => try_handshake(files, server, &client(), false).await,
     };
     assert_eq!(tolerant.expect(server).verdict, Verdict::Untrusted, "{server}");
     if Connector::new(&settings, None).is_ok() {
-        let error = shake(files, server, &settings, true).await.expect_err(server);
+        let error = try_handshake(files, server, &settings, true).await.expect_err(server);
         assert!(matches!(error, HandshakeError::Certificate(_) | HandshakeError::Alert(_)));
     }
 }
@@ -149,9 +149,9 @@ async fn an_x509_v1_certificate_is_tolerated_only_without_verification() {
     check_unverifiable(&files, "").await;
     let mut settings = client();
     settings.ca_file = Some(files.write("ca.pem", &crate::testing::Authority::new("other").pem));
-    let error = shake(&files, "", &settings, true).await.expect_err("refused");
+    let error = try_handshake(&files, "", &settings, true).await.expect_err("refused");
     let HandshakeError::Certificate(fault) = error else { panic!("{error:?}") };
-    assert!(matches!(fault, Fault::Other(_) | Fault::SelfSigned), "{fault:?}");
+    assert!(matches!(fault, CertError::Other(_) | CertError::SelfSigned), "{fault:?}");
 }
 
 #[tokio::test]
@@ -159,20 +159,26 @@ async fn obsolete_versions_and_ciphers_fail_with_an_alert() {
     let files = Files::new();
     certificate(&files, RSA, "");
     for server in ["-tls1_1 -cipher ALL:@SECLEVEL=0", "-tls1_2 -cipher AES256-SHA"] {
-        let error = shake(&files, server, &client(), false).await.expect_err(server);
+        let error = try_handshake(&files, server, &client(), false).await.expect_err(server);
         assert!(matches!(error, HandshakeError::Alert(_)), "{server}: {error:?}");
     }
 }
 
 /// The address in the session cache key. It need not be the server's real address.
-const KEPT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 25);
+const CACHE_ADDRESS: SocketAddr =
+    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 25);
 
 /// Connects with session caching and reads a response, since TLS 1.3 tickets arrive with
 /// application data.
-async fn visit(server: &Server, connector: &Connector, check: &Check) -> Established {
+async fn connect_and_read(
+    server: &Server,
+    connector: &Connector,
+    check: &VerifyMode,
+) -> Established {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let stream = tokio::net::TcpStream::connect(server.address).await.expect("connects");
-    let handshake = connector.handshake("mx.host.example", Some(KEPT), check).expect("a name");
+    let handshake =
+        connector.handshake("mx.host.example", Some(CACHE_ADDRESS), check).expect("a name");
     let offers = handshake.offered().is_some();
     let (mut stream, established) = handshake.run(stream).await.expect("handshake");
     assert!(offers || !established.resumed);
@@ -190,20 +196,20 @@ async fn a_resumed_session_reports_the_result_of_its_full_handshake() {
     trusting.ca_file = Some(files.path("crt.pem"));
     for version in ["-tls1_2", "-tls1_3"] {
         for (settings, check, verdict) in [
-            (&client(), Check::Record, Verdict::Untrusted),
-            (&trusting, Check::Record, Verdict::Verified),
-            (&trusting, Check::Pkix, Verdict::Verified),
+            (&client(), VerifyMode::Record, Verdict::Untrusted),
+            (&trusting, VerifyMode::Record, Verdict::Verified),
+            (&trusting, VerifyMode::Pkix, Verdict::Verified),
         ] {
             let server = Server::start(&files, &format!("{version} -www -naccept 4"));
             let connector = Connector::new(settings, None).expect("settings");
             for resumed in [false, true, true] {
-                let established = visit(&server, &connector, &check).await;
+                let established = connect_and_read(&server, &connector, &check).await;
                 assert_eq!((established.resumed, established.verdict), (resumed, verdict));
                 assert!(!established.certificate.is_empty(), "{version}");
             }
             // A different connector does not share the session.
             let other = Connector::new(settings, None).expect("settings");
-            assert!(!visit(&server, &other, &check).await.resumed, "{version}");
+            assert!(!connect_and_read(&server, &other, &check).await.resumed, "{version}");
         }
     }
 }
@@ -218,14 +224,17 @@ async fn a_server_that_declines_resumption_is_verified_again() {
         std::fs::copy(files.path("crt.pem"), files.path("first.pem")).expect("copied");
         let connector = Connector::new(&settings, None).expect("settings");
         let first = Server::start(&files, &format!("{version} -www"));
-        assert_eq!(visit(&first, &connector, &Check::Record).await.verdict, Verdict::Verified);
+        assert_eq!(
+            connect_and_read(&first, &connector, &VerifyMode::Record).await.verdict,
+            Verdict::Verified
+        );
         // Replace the server with one that has a different certificate and ticket keys.
         certificate(&files, EC, " -addext subjectAltName=DNS:mx.host.example");
         let second = Server::start(&files, &format!("{version} -www -naccept 2"));
         for resumed in [false, true] {
-            let established = visit(&second, &connector, &Check::Record).await;
+            let established = connect_and_read(&second, &connector, &VerifyMode::Record).await;
             assert_eq!((established.resumed, established.verdict), (resumed, Verdict::Untrusted));
-            assert_eq!(established.fault, Some(Fault::SelfSigned), "{version}");
+            assert_eq!(established.fault, Some(CertError::SelfSigned), "{version}");
         }
     }
 }
@@ -236,15 +245,16 @@ async fn resumption_is_suspended_after_a_failed_attempt() {
     certificate(&files, EC, "");
     let server = Server::start(&files, "-www -naccept 3");
     let connector = Connector::new(&client(), None).expect("settings");
-    assert!(!visit(&server, &connector, &Check::Record).await.resumed);
+    assert!(!connect_and_read(&server, &connector, &VerifyMode::Record).await.resumed);
     let (pipe, other_end) = tokio::io::duplex(1 << 16);
     drop(other_end);
-    let handshake = connector.handshake("mx.host.example", Some(KEPT), &Check::Record);
+    let handshake =
+        connector.handshake("mx.host.example", Some(CACHE_ADDRESS), &VerifyMode::Record);
     let handshake = handshake.expect("a name");
     let offered = handshake.offered().expect("a session");
     assert!(handshake.run(pipe).await.is_err());
     offered.failed();
     for _ in 0..2 {
-        assert!(!visit(&server, &connector, &Check::Record).await.resumed);
+        assert!(!connect_and_read(&server, &connector, &VerifyMode::Record).await.resumed);
     }
 }

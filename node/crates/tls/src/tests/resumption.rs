@@ -81,11 +81,11 @@ impl World {
 async fn a_session_is_resumed_by_every_node_with_the_same_secret() {
     for versions in [ONLY_1_2, ONLY_1_3] {
         let world = World::new(versions, false);
-        let (one, other, stranger) = (secret(1), secret(1), secret(2));
+        let (one, other, other_cluster) = (secret(1), secret(1), secret(2));
         assert_eq!(world.session(false, &one).await, (HandshakeKind::Full, 0));
         assert_eq!(world.session(false, &other).await, (HandshakeKind::Resumed, 0));
         assert_eq!(world.session(false, &one).await, (HandshakeKind::Resumed, 0));
-        assert_eq!(world.session(false, &stranger).await, (HandshakeKind::Full, 0));
+        assert_eq!(world.session(false, &other_cluster).await, (HandshakeKind::Full, 0));
         // A node that has no secret yet neither issues nor accepts tickets.
         let new = Arc::default();
         assert_eq!(world.session(false, &new).await, (HandshakeKind::Full, 0));

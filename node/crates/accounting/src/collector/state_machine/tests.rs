@@ -9,7 +9,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 use crate::files::memory_disk::MemoryDisk;
-use crate::files::writer::Patience;
+use crate::files::writer::IoRetryPolicy;
 
 const SEEDS: u64 = 2000;
 const PARTITIONS: u32 = 3;
@@ -17,9 +17,9 @@ const STEPS: usize = 40;
 const DAY_MS: u64 = 86_400_000;
 
 /// A retry policy that never retries, because a simulated power failure lasts until the restart.
-struct GiveUp;
+struct NeverRetry;
 
-impl Patience for GiveUp {
+impl IoRetryPolicy for NeverRetry {
     fn failed(&mut self, _: &str) -> bool {
         false
     }
@@ -30,7 +30,7 @@ impl Patience for GiveUp {
 /// A replica of the accounting group, with both its durable and its volatile state.
 struct Replica {
     disk: MemoryDisk,
-    machine: Collecting<MemoryDisk>,
+    machine: CollectorCore<MemoryDisk>,
     state: Memory,
     applied: usize,
     /// The states that a crash may roll back to, each with its number of applied entries.
@@ -54,13 +54,13 @@ impl Replica {
     }
 
     fn marks(&self) -> Marks {
-        self.machine.board.standing().marks
+        self.machine.shared.applied_state().marks
     }
 
     /// Applies the rest of the log. Returns false if the power failed.
     fn catch_up(&mut self, log: &[wire::Entry]) -> bool {
         while self.applied < log.len() {
-            let committed = Committed {
+            let committed = CommittedEntry {
                 group: GroupId::ACCOUNTING,
                 index: 10 + self.applied as u64,
                 term: 1,
@@ -75,7 +75,7 @@ impl Replica {
             self.applied += 1;
             // The store writes its state only occasionally.
             if self.random.random_bool(0.3) {
-                if self.machine.settle().is_err() {
+                if self.machine.sync().is_err() {
                     return false;
                 }
                 self.past.push((self.state.clone(), self.applied));
@@ -114,11 +114,11 @@ impl Replica {
     }
 }
 
-fn machine(disk: &MemoryDisk) -> Collecting<MemoryDisk> {
-    let place = Place { base: "/base".into(), ledger: "/state".into() };
-    Collecting::new(
-        Archive::new(disk.clone(), place, Box::new(GiveUp)),
-        Board::new(7, Default::default()),
+fn machine(disk: &MemoryDisk) -> CollectorCore<MemoryDisk> {
+    let place = AccountingDirs { base: "/base".into(), ledger: "/state".into() };
+    CollectorCore::new(
+        FileWriter::new(disk.clone(), place, Box::new(NeverRetry)),
+        SharedState::new(7, Default::default()),
     )
 }
 
@@ -218,7 +218,7 @@ fn found(files: &BTreeMap<PathBuf, Vec<u8>>, stem: &str) -> HashMap<String, Vec<
     rows
 }
 
-struct World {
+struct Simulation {
     random: Xoshiro256PlusPlus,
     log: Vec<wire::Entry>,
     now_ms: u64,
@@ -227,7 +227,7 @@ struct World {
     crashes: u64,
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
         let source = |n| Source {
             group: GroupId::partition(n),
@@ -261,13 +261,13 @@ impl World {
             let changes = self.random.random_range(0..12);
             self.replica.disk.fail_after(changes);
         }
-        self.settle();
+        self.apply_with_restarts();
     }
 
-    fn settle(&mut self) {
+    fn apply_with_restarts(&mut self) {
         // A failed operation that can be retried later returns no error, so also ask the disk
         // whether the power failed.
-        while !self.replica.catch_up(&self.log) || self.replica.disk.is_dark() {
+        while !self.replica.catch_up(&self.log) || self.replica.disk.is_powered_off() {
             self.crashes += 1;
             self.replica.restart(&mut self.random);
         }
@@ -276,7 +276,7 @@ impl World {
             // Simulate a process kill between two entries.
             self.crashes += 1;
             self.replica.restart(&mut self.random);
-            self.settle();
+            self.apply_with_restarts();
         }
     }
 
@@ -326,7 +326,7 @@ impl World {
 fn every_row_is_written_once_through_crashes_at_every_step() {
     let mut crashes = 0;
     for seed in 0..SEEDS {
-        let mut world = World::new(seed);
+        let mut world = Simulation::new(seed);
         let layout = Some(random_layout(&mut world.random));
         world.propose(wire::Entry { layout, ..wire::Entry::default() });
         for _ in 0..STEPS {
@@ -397,7 +397,7 @@ fn only_the_proposing_process_feeds_its_pipes() {
             batches: vec![row(1)],
             ..wire::Entry::default()
         };
-        let committed = Committed {
+        let committed = CommittedEntry {
             group: GroupId::ACCOUNTING,
             index: 1,
             term: 1,

@@ -6,28 +6,28 @@ use std::time::Duration;
 use convoy_base::clock::Instant;
 
 /// The backoff after the first failure. It doubles with each further failure.
-const FIRST_PAUSE: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
 /// Upper limit for a delay that the web server requests with `Retry-After`.
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
 /// The outcome of a post, derived from the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum PostOutcome {
     /// The server accepted the batch.
-    Taken,
+    Accepted,
     /// The server rejected this particular batch; later batches may overtake it.
-    Refused,
+    Rejected,
     /// The server cannot accept any batch at the moment.
-    Unable,
+    Unavailable,
 }
 
-impl Verdict {
+impl PostOutcome {
     pub(super) const fn of(status: u16) -> Self {
         match status {
-            200..=299 => Self::Taken,
+            200..=299 => Self::Accepted,
             // Bad request, content too large, unprocessable content.
-            400 | 413 | 422 => Self::Refused,
-            _ => Self::Unable,
+            400 | 413 | 422 => Self::Rejected,
+            _ => Self::Unavailable,
         }
     }
 }
@@ -35,8 +35,8 @@ impl Verdict {
 /// The backoff after `failures` consecutive failures: at most `longest`, unless the server asked
 /// for more.
 pub(super) fn pause(failures: u32, longest: Duration, asked: Option<Duration>) -> Duration {
-    let doubled = FIRST_PAUSE.saturating_mul(1 << failures.saturating_sub(1).min(16));
-    doubled.min(longest).max(asked.unwrap_or_default().min(PAUSE_MAX))
+    let doubled = INITIAL_BACKOFF.saturating_mul(1 << failures.saturating_sub(1).min(16));
+    doubled.min(longest).max(asked.unwrap_or_default().min(MAX_RETRY_AFTER))
 }
 
 /// The pending batches, oldest first.
@@ -47,24 +47,24 @@ pub(super) struct Backlog(Vec<Waiting>);
 struct Waiting {
     name: String,
     /// How often the batch was rejected, and when it may be retried.
-    refused: Option<(u32, Instant)>,
+    rejected: Option<(u32, Instant)>,
 }
 
 impl Backlog {
     /// Replaces the list of batches, keeping the retry state of those that remain.
     pub(super) fn replace(&mut self, names: Vec<String>) {
         let mut known = std::mem::take(&mut self.0);
-        known.retain(|batch| batch.refused.is_some());
+        known.retain(|batch| batch.rejected.is_some());
         let waiting = |name: String| {
             let before = known.iter().find(|batch| batch.name == name);
-            before.cloned().unwrap_or(Waiting { name, refused: None })
+            before.cloned().unwrap_or(Waiting { name, rejected: None })
         };
         self.0 = names.into_iter().map(waiting).collect();
     }
 
     /// The oldest batch that may be posted now.
     pub(super) fn next(&self, now: Instant) -> Option<&str> {
-        let ready = |batch: &&Waiting| batch.refused.is_none_or(|(_, until)| until <= now);
+        let ready = |batch: &&Waiting| batch.rejected.is_none_or(|(_, until)| until <= now);
         self.0.iter().find(ready).map(|batch| batch.name.as_str())
     }
 
@@ -73,19 +73,19 @@ impl Backlog {
     }
 
     /// Defers a rejected batch, so that others can overtake it. Returns the delay.
-    pub(super) fn refuse(&mut self, name: &str, now: Instant, longest: Duration) -> Duration {
+    pub(super) fn defer(&mut self, name: &str, now: Instant, longest: Duration) -> Duration {
         let Some(batch) = self.0.iter_mut().find(|batch| batch.name == name) else {
             return Duration::ZERO;
         };
-        let times = batch.refused.map_or(0, |(times, _)| times) + 1;
+        let times = batch.rejected.map_or(0, |(times, _)| times) + 1;
         let pause = pause(times, longest, None);
-        batch.refused = Some((times, now + pause));
+        batch.rejected = Some((times, now + pause));
         pause
     }
 
     /// Whether any pending batch has been rejected.
-    pub(super) fn has_refused(&self) -> bool {
-        self.0.iter().any(|batch| batch.refused.is_some())
+    pub(super) fn has_rejected(&self) -> bool {
+        self.0.iter().any(|batch| batch.rejected.is_some())
     }
 
     pub(super) fn len(&self) -> u64 {
@@ -108,20 +108,20 @@ mod tests {
     #[test]
     fn http_status_determines_the_outcome() {
         for (status, verdict) in [
-            (200, Verdict::Taken),
-            (202, Verdict::Taken),
-            (204, Verdict::Taken),
-            (301, Verdict::Unable),
-            (400, Verdict::Refused),
-            (401, Verdict::Unable),
-            (404, Verdict::Unable),
-            (413, Verdict::Refused),
-            (422, Verdict::Refused),
-            (429, Verdict::Unable),
-            (500, Verdict::Unable),
-            (503, Verdict::Unable),
+            (200, PostOutcome::Accepted),
+            (202, PostOutcome::Accepted),
+            (204, PostOutcome::Accepted),
+            (301, PostOutcome::Unavailable),
+            (400, PostOutcome::Rejected),
+            (401, PostOutcome::Unavailable),
+            (404, PostOutcome::Unavailable),
+            (413, PostOutcome::Rejected),
+            (422, PostOutcome::Rejected),
+            (429, PostOutcome::Unavailable),
+            (500, PostOutcome::Unavailable),
+            (503, PostOutcome::Unavailable),
         ] {
-            assert_eq!(Verdict::of(status), verdict, "{status}");
+            assert_eq!(PostOutcome::of(status), verdict, "{status}");
         }
     }
 
@@ -142,14 +142,14 @@ mod tests {
         assert_eq!(backlog.next(now), None);
         backlog.replace(names(&["a", "b"]));
         assert_eq!(backlog.next(now), Some("a"));
-        assert_eq!(backlog.refuse("a", now, LONGEST), seconds(5));
+        assert_eq!(backlog.defer("a", now, LONGEST), seconds(5));
         assert_eq!(backlog.next(now), Some("b"));
         backlog.remove("b");
         assert_eq!(backlog.next(now), None);
         backlog.replace(names(&["a", "c"]));
         assert_eq!((backlog.next(now), backlog.len()), (Some("c"), 2));
         assert_eq!(backlog.next(now + seconds(5)), Some("a"));
-        assert_eq!(backlog.refuse("a", now, LONGEST), seconds(10));
+        assert_eq!(backlog.defer("a", now, LONGEST), seconds(10));
         backlog.replace(names(&["c"]));
         backlog.replace(names(&["a", "c"]));
         assert_eq!(

@@ -12,26 +12,26 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{error, info};
 
-use super::backlog::{Backlog, Verdict, pause};
-use super::{Answer, Batch, PostFigures, WebServers};
-use crate::collector::status::Board;
-use crate::collector::task::Ask;
-use crate::export::webhook_batches::Staged;
+use super::backlog::{Backlog, PostOutcome, pause};
+use super::{Batch, WebhookClient, WebhookResponse, WebhookStats};
+use crate::collector::status::SharedState;
+use crate::collector::task::CollectorRequest;
+use crate::export::webhook_batches::PendingBatches;
 use crate::files::disk::SystemDisk;
 use crate::files::integrity::{self, MISMATCH};
 use crate::wire;
 
 /// How often to poll for new batches.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Poster {
     /// The configured path of the file.
     pub path: String,
     pub longest_pause: Duration,
-    pub board: Arc<Board>,
-    pub asks: mpsc::Sender<Ask>,
-    pub web: Arc<dyn WebServers>,
-    pub figures: Arc<Mutex<PostFigures>>,
+    pub board: Arc<SharedState>,
+    pub asks: mpsc::Sender<CollectorRequest>,
+    pub web: Arc<dyn WebhookClient>,
+    pub figures: Arc<Mutex<WebhookStats>>,
 }
 
 impl Poster {
@@ -41,16 +41,16 @@ impl Poster {
         let mut listed = None;
         let mut failures = 0;
         loop {
-            self.look(&mut listed, &mut backlog).await;
+            self.refresh_backlog(&mut listed, &mut backlog).await;
             let next = backlog.next(monotonic()).map(str::to_owned);
-            let (Some(name), Some(staged)) = (next, &listed) else {
-                sleep(LOOK_EVERY).await;
+            let (Some(name), Some(pending)) = (next, &listed) else {
+                sleep(POLL_INTERVAL).await;
                 continue;
             };
-            let unanswered = |text| Answer { text, ..Answer::default() };
-            let answer = match self.read(staged, &name).await {
-                Ok(Some(body)) if self.awaits_repair(staged, &name, &body) => {
-                    let pause = backlog.refuse(&name, monotonic(), self.longest_pause);
+            let unanswered = |text| WebhookResponse { text, ..WebhookResponse::default() };
+            let answer = match self.read(pending, &name).await {
+                Ok(Some(body)) if self.awaits_repair(pending, &name, &body) => {
+                    let pause = backlog.defer(&name, monotonic(), self.longest_pause);
                     self.failed(
                         &format!("{name} is damaged"),
                         "the batch is waiting for repair",
@@ -66,15 +66,15 @@ impl Poster {
                 Err(why) => Err(why),
             };
             let answer = answer.unwrap_or_else(unanswered);
-            let verdict = Verdict::of(answer.status);
-            failures = if verdict == Verdict::Unable { failures + 1 } else { 0 };
-            match verdict {
-                Verdict::Taken => self.taken(&name, &mut backlog).await,
-                Verdict::Refused => {
-                    let pause = backlog.refuse(&name, monotonic(), self.longest_pause);
+            let outcome = PostOutcome::of(answer.status);
+            failures = if outcome == PostOutcome::Unavailable { failures + 1 } else { 0 };
+            match outcome {
+                PostOutcome::Accepted => self.on_accepted(&name, &mut backlog).await,
+                PostOutcome::Rejected => {
+                    let pause = backlog.defer(&name, monotonic(), self.longest_pause);
                     self.failed(&answer.text, &format!("{name} is deferred"), pause);
                 }
-                Verdict::Unable => {
+                PostOutcome::Unavailable => {
                     let pause = pause(failures, self.longest_pause, answer.retry_after);
                     self.failed(&answer.text, &waiting(&backlog), pause);
                     sleep(pause).await;
@@ -84,27 +84,30 @@ impl Poster {
     }
 
     /// Lists the batches again if their range has changed.
-    async fn look(&self, listed: &mut Option<Staged>, backlog: &mut Backlog) {
-        let staged = self.staged();
-        if staged != *listed {
-            match list(staged.clone()).await {
+    async fn refresh_backlog(&self, listed: &mut Option<PendingBatches>, backlog: &mut Backlog) {
+        let pending = self.pending_batches();
+        if pending != *listed {
+            match list(pending.clone()).await {
                 Ok(names) => backlog.replace(names),
                 Err(e) => return error!("cannot list the webhook batches of {}: {e}", self.path),
             }
-            *listed = staged;
+            *listed = pending;
         }
         self.figures.lock().waiting = backlog.len();
     }
 
     /// The range of pending batches according to the group's log.
-    fn staged(&self) -> Option<Staged> {
-        let files = self.board.standing().files;
-        files.into_iter().find(|file| file.target == self.path).and_then(|file| file.staged)
+    fn pending_batches(&self) -> Option<PendingBatches> {
+        let files = self.board.applied_state().files;
+        files
+            .into_iter()
+            .find(|file| file.target == self.path)
+            .and_then(|file| file.pending_batches)
     }
 
     /// Reads a batch. Returns `None` if `delete-after` or the operator has already removed it.
-    async fn read(&self, staged: &Staged, name: &str) -> Result<Option<Bytes>, String> {
-        let path = staged.directory().join(name);
+    async fn read(&self, pending: &PendingBatches, name: &str) -> Result<Option<Bytes>, String> {
+        let path = pending.directory().join(name);
         let read = spawn_blocking(move || std::fs::read(path)).await;
         match read.unwrap_or_else(|e| Err(io::Error::other(e))) {
             Ok(body) => Ok(Some(body.into())),
@@ -116,9 +119,9 @@ impl Poster {
     /// Verifies a batch, reports it if it is damaged, and returns whether it is waiting for repair.
     /// If no good copy is available, the batch is posted as it is, so that its intact records are
     /// not lost.
-    fn awaits_repair(&self, staged: &Staged, name: &str, body: &[u8]) -> bool {
+    fn awaits_repair(&self, pending: &PendingBatches, name: &str, body: &[u8]) -> bool {
         let integrity = &self.board.integrity;
-        let Some(file) = integrity.file(&staged.directory().join(name)) else {
+        let Some(file) = integrity.file(&pending.directory().join(name)) else {
             return false;
         };
         let rows = usize::try_from(file.length_bytes).ok().and_then(|length| body.get(..length));
@@ -129,8 +132,8 @@ impl Poster {
         integrity.is_being_repaired(&file.path)
     }
 
-    async fn post(&self, name: &str, body: Bytes) -> Result<Answer, String> {
-        let founding = self.board.standing().founding.unwrap_or_default();
+    async fn post(&self, name: &str, body: Bytes) -> Result<WebhookResponse, String> {
+        let founding = self.board.applied_state().founding.unwrap_or_default();
         let series = crc32fast::hash(self.path.as_bytes());
         let batch = Batch {
             key: format!("{founding:016x}-{series:08x}-{name}"),
@@ -141,11 +144,11 @@ impl Poster {
         self.web.post(&self.path, batch).await
     }
 
-    async fn taken(&self, name: &str, backlog: &mut Backlog) {
+    async fn on_accepted(&self, name: &str, backlog: &mut Backlog) {
         self.remove(name, backlog).await;
-        let mut figures = self.figures.lock();
-        figures.posted += 1;
-        figures.posted_at = Some(Timestamp::now());
+        let mut stats = self.figures.lock();
+        stats.posted += 1;
+        stats.posted_at = Some(Timestamp::now());
     }
 
     /// Removes a batch on all replicas through a log entry. It is not posted again while this node
@@ -156,15 +159,15 @@ impl Poster {
             let (answer, answered) = oneshot::channel();
             // Either step fails only if this node has stopped being the collector, which also
             // aborts this task.
-            if self.asks.send(Ask::Posted(posted, answer)).await.is_ok()
+            if self.asks.send(CollectorRequest::Posted(posted, answer)).await.is_ok()
                 && matches!(answered.await, Ok(Ok(())))
             {
                 break;
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         backlog.remove(name);
-        if !backlog.has_refused() && self.figures.lock().failing.take().is_some() {
+        if !backlog.has_rejected() && self.figures.lock().failing.take().is_some() {
             info!("the webhook of {} is accepting all batches again", self.path);
         }
     }
@@ -172,15 +175,15 @@ impl Poster {
     fn failed(&self, why: &str, waits: &str, pause: Duration) {
         let seconds = pause.as_secs();
         error!("cannot post accounting records: {why}; {waits}, retrying in {seconds} s");
-        let mut figures = self.figures.lock();
-        let since = figures.failing.as_ref().map_or_else(Timestamp::now, |(since, _)| *since);
-        figures.failing = Some((since, why.to_owned()));
+        let mut stats = self.figures.lock();
+        let since = stats.failing.as_ref().map_or_else(Timestamp::now, |(since, _)| *since);
+        stats.failing = Some((since, why.to_owned()));
     }
 }
 
-async fn list(staged: Option<Staged>) -> io::Result<Vec<String>> {
-    let Some(staged) = staged else { return Ok(Vec::new()) };
-    let listing = spawn_blocking(move || staged.list(&SystemDisk)).await;
+async fn list(pending: Option<PendingBatches>) -> io::Result<Vec<String>> {
+    let Some(pending) = pending else { return Ok(Vec::new()) };
+    let listing = spawn_blocking(move || pending.list(&SystemDisk)).await;
     listing.unwrap_or_else(|e| Err(io::Error::other(e)))
 }
 

@@ -7,23 +7,23 @@ use convoy_message::{Record, RecordType};
 use convoy_state::codec;
 use convoy_state::command::Proposal;
 use convoy_state::format::FORMAT;
-use convoy_state::machine::Committed;
+use convoy_state::machine::CommittedEntry;
 use convoy_state::machine::Memory;
 use convoy_store::db::entry::{LogEntry, LogId, Payload};
 use convoy_store::db::testing::TestStore;
 use prost::Message as _;
 
 use super::*;
-use crate::Foundation;
-use crate::collector::state_machine::Collecting;
-use crate::collector::status::Board;
+use crate::AccountingSetup;
+use crate::collector::state_machine::CollectorCore;
+use crate::collector::status::SharedState;
 use crate::files::checkpoint;
 use crate::files::disk::SystemDisk;
 use crate::files::memory_disk::MemoryDisk;
-use crate::files::writer::{Archive, Patience};
+use crate::files::writer::{FileWriter, IoRetryPolicy};
 
 /// Chunk size in bytes. It is small so that a transfer takes many steps.
-const RUN: usize = 40;
+const CHUNK_BYTES: usize = 40;
 /// Number of entries that the receiver (`OLD`) and the sender (`NEW`) have applied when the
 /// snapshot is taken.
 const OLD: usize = 5;
@@ -31,9 +31,9 @@ const NEW: usize = 14;
 const ALL: usize = 20;
 
 /// A retry policy that never retries, because a simulated power failure lasts until the restart.
-struct GiveUp;
+struct NeverRetry;
 
-impl Patience for GiveUp {
+impl IoRetryPolicy for NeverRetry {
     fn failed(&mut self, _: &str) -> bool {
         false
     }
@@ -41,8 +41,8 @@ impl Patience for GiveUp {
     fn recovered(&mut self) {}
 }
 
-fn place() -> Place {
-    Place { base: "/base".into(), ledger: "/state".into() }
+fn place() -> AccountingDirs {
+    AccountingDirs { base: "/base".into(), ledger: "/state".into() }
 }
 
 fn file(path: &str, kinds: &str, max_size_bytes: u64, move_to: &str) -> wire::AcctFile {
@@ -100,15 +100,15 @@ fn posted(number: u64) -> wire::Posted {
 
 struct Replica {
     disk: MemoryDisk,
-    machine: Collecting<MemoryDisk>,
+    machine: CollectorCore<MemoryDisk>,
     state: Memory,
     applied: usize,
 }
 
-fn machine(disk: &MemoryDisk) -> Collecting<MemoryDisk> {
-    Collecting::new(
-        Archive::new(disk.clone(), place(), Box::new(GiveUp)),
-        Board::new(7, Default::default()),
+fn machine(disk: &MemoryDisk) -> CollectorCore<MemoryDisk> {
+    CollectorCore::new(
+        FileWriter::new(disk.clone(), place(), Box::new(NeverRetry)),
+        SharedState::new(7, Default::default()),
     )
 }
 
@@ -127,7 +127,7 @@ impl Replica {
 
     fn catch_up(&mut self, log: &[wire::Entry]) {
         while self.applied < log.len() {
-            let committed = Committed {
+            let committed = CommittedEntry {
                 group: GroupId::ACCOUNTING,
                 index: 10 + self.applied as u64,
                 term: 1,
@@ -140,14 +140,14 @@ impl Replica {
             self.applied += 1;
         }
         // The test keeps the state across crashes, so the files must be synced as well.
-        self.machine.settle().unwrap();
+        self.machine.sync().unwrap();
     }
 
     /// Receives and installs a snapshot from `sender`.
     fn receive(&mut self, sender: &Self) -> Result<(), MachineError> {
         let mut held = sender.machine.files().hold()?;
         let mut received = self.machine.files().receive()?;
-        while let Some(part) = held.next_part(RUN)? {
+        while let Some(part) = held.next_part(CHUNK_BYTES)? {
             received.write(&part)?;
         }
         received.complete()?;
@@ -159,7 +159,7 @@ impl Replica {
     }
 
     fn ledger(&self) -> wire::Ledger {
-        let slots = checkpoint::LedgerSlots::load(&self.disk, "/state".into());
+        let slots = checkpoint::CheckpointSlots::load(&self.disk, "/state".into());
         slots.unwrap().1
     }
 
@@ -174,8 +174,10 @@ impl Replica {
     /// file in `other`.
     fn agrees_with(&self, other: &BTreeMap<PathBuf, Vec<u8>>, context: &str) {
         let files = self.files();
-        let posted = |item: &Item| item.may_be_gone && !other.contains_key(&item.path);
-        for item in items(&self.ledger(), Path::new("/base")).into_iter().filter(|i| !posted(i)) {
+        let posted = |item: &ListedFile| item.may_be_gone && !other.contains_key(&item.path);
+        for item in
+            listed_files(&self.ledger(), Path::new("/base")).into_iter().filter(|i| !posted(i))
+        {
             // A finished file may already have been moved.
             let moved = Path::new("/base/done").join(&item.name);
             let of = |files: &BTreeMap<PathBuf, Vec<u8>>| {
@@ -265,7 +267,7 @@ fn snapshot_contains_all_batches_except_those_posted_meanwhile() {
     log[NEW].posted = vec![posted(5)];
     sender.catch_up(&log[..=NEW]);
     let mut received = receiver.machine.files().receive().unwrap();
-    while let Some(part) = held.next_part(RUN).unwrap() {
+    while let Some(part) = held.next_part(CHUNK_BYTES).unwrap() {
         received.write(&part).unwrap();
     }
     received.complete().unwrap();
@@ -340,7 +342,7 @@ fn inconsistent_snapshot_chunks_are_rejected() {
     let sender = Replica::applied_to(&log()[..NEW]);
     let parts = || {
         let mut held = sender.machine.files().hold().unwrap();
-        std::iter::from_fn(move || held.next_part(RUN).unwrap()).collect::<Vec<_>>()
+        std::iter::from_fn(move || held.next_part(CHUNK_BYTES).unwrap()).collect::<Vec<_>>()
     };
     let check = |what: &str, change: &dyn Fn(&mut Vec<FilePart>)| {
         let mut receiver = Replica::applied_to(&log()[..OLD]);
@@ -357,25 +359,25 @@ fn inconsistent_snapshot_chunks_are_rejected() {
     };
     check("a chunk is missing", &|parts| drop(parts.remove(parts.len() / 2)));
     check("the end is missing", &|parts| drop(parts.pop()));
-    check("the checkpoint is missing", &|parts| parts.retain(|part| part.name != LEDGER));
+    check("the checkpoint is missing", &|parts| parts.retain(|part| part.name != CHECKPOINT_KEY));
     check("a file that the checkpoint does not list", &|parts| {
         parts.last_mut().unwrap().name = "9/x".into()
     });
     check("a file name with path traversal", &|parts| {
         let mut bytes = Vec::new();
-        for part in parts.iter().filter(|part| part.name == LEDGER) {
+        for part in parts.iter().filter(|part| part.name == CHECKPOINT_KEY) {
             bytes.extend_from_slice(&part.bytes);
         }
         let mut ledger = wire::Ledger::decode(bytes.as_slice()).unwrap();
         let open = ledger.series.iter_mut().find_map(|s| s.open.as_mut());
         open.unwrap().name = "../../etc/passwd".into();
         let bytes = ledger.encode_to_vec().into();
-        *parts = vec![FilePart { name: LEDGER.into(), offset: 0, bytes }];
+        *parts = vec![FilePart { name: CHECKPOINT_KEY.into(), offset: 0, bytes }];
     });
 }
 
-fn store(directory: &Path) -> (TestStore, Foundation) {
-    let foundation = Foundation::new(directory.into(), directory.join("state"));
+fn store(directory: &Path) -> (TestStore, AccountingSetup) {
+    let foundation = AccountingSetup::new(directory.into(), directory.join("state"));
     let machine = Box::new(foundation.machine());
     std::fs::create_dir_all(directory.join("store")).unwrap();
     (TestStore::open(&directory.join("store"), machine, 1 << 20), foundation)
@@ -457,7 +459,7 @@ async fn files_are_synced_before_the_state_is_written() {
     let layout = wire::Layout { files: vec![file("slow.csv", "d", 10_000_000, "")] };
     log[0].layout = Some(layout);
     let settled = || {
-        let slots = checkpoint::LedgerSlots::load(&SystemDisk, directory.path().join("state"));
+        let slots = checkpoint::CheckpointSlots::load(&SystemDisk, directory.path().join("state"));
         slots.unwrap().1.applied
     };
     for n in 0..NEW {
@@ -478,12 +480,12 @@ fn open_file_stays_readable_after_rename_and_removal() {
     let path = directory.path().join("file");
     let mut disk = SystemDisk;
     disk.create(&path, b"0123456789", Mode::Group).unwrap();
-    let held = disk.hold(&path).unwrap().unwrap();
+    let held = disk.open_for_reading(&path).unwrap().unwrap();
     disk.write_at(&path, 10, b"more").unwrap();
     disk.rename(&path, &directory.path().join("other")).unwrap();
     disk.remove(&directory.path().join("other")).unwrap();
     assert_eq!(held.read_at(2, 5).unwrap(), b"23456");
     assert_eq!(held.length().unwrap(), 14);
     assert!(held.read_at(10, 5).is_err());
-    assert!(disk.hold(&path).unwrap().is_none());
+    assert!(disk.open_for_reading(&path).unwrap().is_none());
 }

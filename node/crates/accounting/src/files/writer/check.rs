@@ -6,32 +6,32 @@ use std::path::PathBuf;
 use convoy_state::machine::MachineError;
 use tracing::warn;
 
-use super::{Archive, Marks, finish};
+use super::{FileWriter, Marks, finish};
 use crate::files::disk::Disk;
 use crate::files::integrity::{self, MISSING};
 use crate::files::naming::Naming;
 use crate::files::output;
-use crate::files::snapshot::{self, Item};
+use crate::files::snapshot::{self, ListedFile};
 use crate::wire;
 
 /// Describes the problem if the open file is missing or shorter than expected, which prevents
 /// appending to it.
-pub(super) fn shortfall(length: Option<u64>, file: &Item) -> Option<String> {
+pub(super) fn length_problem(length: Option<u64>, file: &ListedFile) -> Option<String> {
     let Some(length) = length else { return Some(MISSING.to_owned()) };
     (length < file.length_bytes).then(|| integrity::truncated(length, file.length_bytes))
 }
 
-impl<D: Disk> Archive<D> {
+impl<D: Disk> FileWriter<D> {
     /// Reports the open file of a series if it is missing or truncated. If another replica can
     /// supply the lost part, the file is padded to its expected length, so that later rows get the
     /// same offsets as on the other replicas. Returns false if the file cannot be continued.
     pub(super) fn keep_open(&mut self, series: &wire::Series) -> Result<bool, MachineError> {
-        let Some(file) = snapshot::open_item(series, &self.place.base) else { return Ok(true) };
-        let length = self.insist("check an accounting file", |disk| disk.length(&file.path))?;
-        let Some(problem) = shortfall(length, &file) else { return Ok(true) };
+        let Some(file) = snapshot::open_file(series, &self.dirs.base) else { return Ok(true) };
+        let length = self.retry("check an accounting file", |disk| disk.length(&file.path))?;
+        let Some(problem) = length_problem(length, &file) else { return Ok(true) };
         let can_fetch = self.integrity.can_fetch(file.checksum);
         if can_fetch {
-            self.insist("restore an accounting file", |disk| {
+            self.retry("restore an accounting file", |disk| {
                 disk.pad(&file.path, file.length_bytes, file.mode)
             })?;
         }
@@ -41,20 +41,20 @@ impl<D: Disk> Archive<D> {
 
     /// Verifies the files that are about to be moved, and returns the ones that must be repaired
     /// first.
-    pub(super) fn held_back(&self) -> HashSet<PathBuf> {
+    pub(super) fn files_awaiting_repair(&self) -> HashSet<PathBuf> {
         let moving = self.ledger.series.iter().flat_map(|one| &one.finished);
         let names: HashSet<&String> = moving.map(|file| &file.name).collect();
         if names.is_empty() {
             return HashSet::new();
         }
-        let mut files = snapshot::items(&self.ledger, &self.place.base);
+        let mut files = snapshot::listed_files(&self.ledger, &self.dirs.base);
         files.retain(|file| !file.is_open && names.contains(&file.name));
         for file in &files {
             // A failed move is retried at every entry, so leave the verification of that file to
             // the scrub.
-            if !self.complained.contains(&file.name)
+            if !self.failed_moves.contains(&file.name)
                 && !self.integrity.is_damaged(&file.path)
-                && let Ok(Some(problem)) = integrity::problem_of(&self.disk, file, |_| Ok(()))
+                && let Ok(Some(problem)) = integrity::verify_file(&self.disk, file, |_| Ok(()))
             {
                 self.integrity.report(file, &problem);
             }
@@ -68,9 +68,9 @@ impl<D: Disk> Archive<D> {
     pub(super) fn add_checksums(&mut self) -> bool {
         let mut added = false;
         for one in &mut self.ledger.series {
-            let directory = Naming::new(&self.place.base, &one.path).directory;
+            let directory = Naming::new(&self.dirs.base, &one.path).directory;
             if let Some(open) = one.open.as_mut().filter(|open| open.checksum.is_none())
-                && let Ok(Some(file)) = self.disk.hold(&directory.join(&open.name))
+                && let Ok(Some(file)) = self.disk.open_for_reading(&directory.join(&open.name))
             {
                 open.checksum = integrity::checksum_of(&file, open.length_bytes, |_| Ok(())).ok();
                 added |= open.checksum.is_some();
@@ -88,7 +88,7 @@ impl<D: Disk> Archive<D> {
         }
         let problem = "the checkpoint (ledger) is missing or out of date; existing accounting files are \
              kept unverified, and rows go to new files";
-        self.integrity.report_lost(&self.place.ledger, problem);
+        self.integrity.report_lost(&self.dirs.ledger, problem);
         self.ledger.marks = wire::marks(marks);
         for one in &mut self.ledger.series {
             one.begun.clear();
@@ -106,9 +106,10 @@ impl<D: Disk> Archive<D> {
     fn find_batches(&mut self) {
         for file in self.files.iter().filter(|file| file.definition.post_interval_s.is_some()) {
             let listed = self.disk.list(&file.naming.directory).unwrap_or_default();
-            let turns =
+            let numbered =
                 listed.iter().filter_map(|(name, _)| Some((file.naming.parts(name)?, name)));
-            let (Some((_, first)), Some(((date, number), _))) = (turns.clone().min(), turns.max())
+            let (Some((_, first)), Some(((date, number), _))) =
+                (numbered.clone().min(), numbered.max())
             else {
                 continue;
             };

@@ -4,14 +4,14 @@ use std::io;
 
 use tracing::{error, info, warn};
 
-use super::Archive;
+use super::FileWriter;
 use crate::files::disk::Disk;
 use crate::files::naming::Naming;
-use crate::files::output::{self, OutFile, Writer};
+use crate::files::output::{self, OutFile, RowBuffer};
 
-impl<D: Disk> Archive<D> {
+impl<D: Disk> FileWriter<D> {
     /// Deletes the files of the series that are older than `delete-after`, unless `move-to` is set.
-    pub(super) fn delete_old(&mut self, writer: &mut Writer<'_>) {
+    pub(super) fn delete_old(&mut self, writer: &mut RowBuffer<'_>) {
         let OutFile { definition, naming, .. } = writer.file;
         let (Some(after_s), true) = (definition.delete_after_s, definition.move_to.is_empty())
         else {
@@ -39,25 +39,25 @@ impl<D: Disk> Archive<D> {
     /// finished, so a move interrupted by a crash is retried at the next opportunity. A damaged
     /// file is not moved until its repair has ended.
     pub(super) fn move_finished(&mut self) {
-        let held_back = self.held_back();
+        let held_back = self.files_awaiting_repair();
         for one in &mut self.ledger.series {
-            let from = Naming::new(&self.place.base, &one.path).directory;
+            let from = Naming::new(&self.dirs.base, &one.path).directory;
             one.finished.retain(|finished| {
                 if held_back.contains(&from.join(&finished.name)) {
                     return true;
                 }
-                let to = self.place.base.join(&finished.move_to).join(&finished.name);
+                let to = self.dirs.base.join(&finished.move_to).join(&finished.name);
                 match self.disk.rename(&from.join(&finished.name), &to) {
                     Ok(()) => {
                         if !finished.counts.is_empty() {
-                            let counts = output::counted(&finished.counts);
+                            let counts = output::format_counts(&finished.counts);
                             info!("Moved {} to {}: {counts}", finished.name, finished.move_to);
                         }
                         false
                     }
                     Err(e) if e.kind() == io::ErrorKind::NotFound => false,
                     Err(e) => {
-                        if self.complained.insert(finished.name.clone()) {
+                        if self.failed_moves.insert(finished.name.clone()) {
                             error!("cannot move {} to {}: {e}", finished.name, to.display());
                         }
                         true

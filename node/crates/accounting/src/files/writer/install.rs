@@ -16,31 +16,31 @@ use convoy_state::machine::MachineError;
 use tracing::{error, info, warn};
 
 use super::replaced_member::set_aside;
-use super::{Archive, report_interference};
-use crate::files::disk::{Disk, Held};
+use super::{FileWriter, report_interference};
+use crate::files::disk::{Disk, ReadHandle};
 use crate::files::output;
 use crate::files::rotation::forget_old;
-use crate::files::snapshot::{self, Item};
+use crate::files::snapshot::{self, ListedFile};
 use crate::wire;
 
 /// Chunk size for comparing two files.
 const COMPARE_BYTES: usize = 1 << 20;
 
-impl<D: Disk> Archive<D> {
+impl<D: Disk> FileWriter<D> {
     /// Replaces the local files with the received ones. Does nothing if none were received.
     pub(crate) fn install(&mut self) -> Result<(), MachineError> {
         // Sync now, because entries from before the snapshot will not be replayed.
-        self.settle()?;
-        let place = self.place.clone();
+        self.sync()?;
+        let place = self.dirs.clone();
         let received = self
-            .insist("read a received accounting checkpoint", |disk| snapshot::load(disk, &place))?;
+            .retry("read a received accounting checkpoint", |disk| snapshot::load(disk, &place))?;
         let Some(received) = received else { return Ok(()) };
         let same_log = self.ledger.founding == received.founding;
         if !same_log || self.ledger.applied < received.applied {
             self.repair()?;
             self.replace(received, same_log)?;
         }
-        self.insist("remove the temporary files of a snapshot", |disk| {
+        self.retry("remove the temporary files of a snapshot", |disk| {
             snapshot::discard(disk, &place)
         })?;
         info!("installed the accounting files of a snapshot");
@@ -48,16 +48,16 @@ impl<D: Disk> Archive<D> {
     }
 
     fn replace(&mut self, received: wire::Ledger, same_log: bool) -> Result<(), MachineError> {
-        let items = snapshot::items(&received, &self.place.base);
+        let items = snapshot::listed_files(&received, &self.dirs.base);
         let own: HashSet<PathBuf> = if same_log { self.own_paths()? } else { HashSet::new() };
         let mut announced = self.ledger.clone();
         for item in items.iter().filter(|item| !own.contains(&item.path)) {
-            self.insist("check an accounting file", |disk| make_room(disk, item))?;
+            self.retry("check an accounting file", |disk| set_aside_if_foreign(disk, item))?;
             output::series(&mut announced, &item.series).begun.push(item.name.clone());
         }
         self.commit(announced)?;
         for item in &items {
-            self.insist("install an accounting file", |disk| put_in_place(disk, item))?;
+            self.retry("install an accounting file", |disk| put_in_place(disk, item))?;
         }
         let mut next = merged(&self.ledger, received, same_log);
         let gone = self.forget_missing(&items, &mut next, same_log)?;
@@ -68,7 +68,7 @@ impl<D: Disk> Archive<D> {
     /// Removes files that were received before a crash but not installed. The snapshot will be sent
     /// again.
     pub(super) fn discard_received(&mut self) {
-        if let Err(e) = snapshot::discard(&mut self.disk, &self.place) {
+        if let Err(e) = snapshot::discard(&mut self.disk, &self.dirs) {
             error!("cannot remove the accounting files of a received snapshot: {e}");
         }
     }
@@ -77,11 +77,13 @@ impl<D: Disk> Archive<D> {
 /// Handles an existing file that this log's checkpoint does not list. If it starts like the
 /// received file, it is from a previous incarnation of this node and may be overwritten. Otherwise
 /// it is renamed, to preserve its content.
-fn make_room(disk: &mut impl Disk, item: &Item) -> io::Result<()> {
-    let (Some(there), Some(received)) = (disk.hold(&item.path)?, disk.hold(&item.staged)?) else {
+fn set_aside_if_foreign(disk: &mut impl Disk, item: &ListedFile) -> io::Result<()> {
+    let (Some(there), Some(received)) =
+        (disk.open_for_reading(&item.path)?, disk.open_for_reading(&item.staged)?)
+    else {
         return Ok(());
     };
-    if same_beginning(&there, &received)? {
+    if is_prefix_of_other(&there, &received)? {
         return Ok(());
     }
     let other = set_aside(disk, &item.path)?;
@@ -94,7 +96,7 @@ fn make_room(disk: &mut impl Disk, item: &Item) -> io::Result<()> {
 }
 
 /// Whether the shorter file is a prefix of the longer one.
-fn same_beginning(one: &impl Held, other: &impl Held) -> io::Result<bool> {
+fn is_prefix_of_other(one: &impl ReadHandle, other: &impl ReadHandle) -> io::Result<bool> {
     let end = one.length()?.min(other.length()?);
     let mut at = 0;
     while at < end {
@@ -107,7 +109,7 @@ fn same_beginning(one: &impl Held, other: &impl Held) -> io::Result<bool> {
     Ok(true)
 }
 
-fn put_in_place(disk: &mut impl Disk, item: &Item) -> io::Result<()> {
+fn put_in_place(disk: &mut impl Disk, item: &ListedFile) -> io::Result<()> {
     match disk.rename(&item.staged, &item.path) {
         // Either an earlier attempt already renamed the file, or another process removed it.
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
@@ -136,8 +138,8 @@ fn merged(own: &wire::Ledger, received: wire::Ledger, same_log: bool) -> wire::L
         let mut lost = old.abandoned.clone();
         let mut waiting = old.finished.clone();
         if let Some(new) = next.series.iter().find(|new| new.path == old.path) {
-            waiting.retain(|file| !names(new, &file.name));
-            lost.extend(old.open.iter().map(|o| &o.name).filter(|n| !names(new, n)).cloned());
+            waiting.retain(|file| !lists_file(new, &file.name));
+            lost.extend(old.open.iter().map(|o| &o.name).filter(|n| !lists_file(new, n)).cloned());
         } else {
             lost.extend(old.open.iter().map(|open| open.name.clone()));
         }
@@ -150,7 +152,7 @@ fn merged(own: &wire::Ledger, received: wire::Ledger, same_log: bool) -> wire::L
     next
 }
 
-fn names(series: &wire::Series, name: &str) -> bool {
+fn lists_file(series: &wire::Series, name: &str) -> bool {
     let mut finished = series.finished.iter().chain(&series.closed);
     series.open.as_ref().is_some_and(|open| open.name == name)
         || finished.any(|file| file.name == name)

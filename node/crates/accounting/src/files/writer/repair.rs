@@ -9,19 +9,19 @@ use std::sync::Arc;
 use convoy_state::machine::MachineError;
 use tracing::error;
 
-use super::check::shortfall;
-use super::{Archive, finish};
+use super::check::length_problem;
+use super::{FileWriter, finish};
 use crate::files::disk::Disk;
 use crate::files::integrity::Integrity;
 use crate::files::naming::Naming;
 use crate::files::snapshot;
 use crate::wire;
 
-impl<D: Disk> Archive<D> {
+impl<D: Disk> FileWriter<D> {
     /// Attempts crash recovery once. An unusable directory must not block the node's startup; it
     /// only blocks rows once there are any.
-    pub(super) fn repair_if_it_works(&mut self) {
-        let Self { disk, place, ledger, integrity, .. } = self;
+    pub(super) fn try_repair(&mut self) {
+        let Self { disk, dirs: place, ledger, integrity, .. } = self;
         let result = repair(disk, &place.base, ledger, integrity);
         if let Err(e) = &result {
             error!("cannot recover the accounting files at startup: {e}");
@@ -34,9 +34,9 @@ impl<D: Disk> Archive<D> {
         if self.repaired {
             return Ok(());
         }
-        let (base, integrity) = (self.place.base.clone(), Arc::clone(&self.integrity));
+        let (base, integrity) = (self.dirs.base.clone(), Arc::clone(&self.integrity));
         let mut ledger = self.ledger.clone();
-        self.insist("make the accounting files consistent with the checkpoint", |disk| {
+        self.retry("make the accounting files consistent with the checkpoint", |disk| {
             repair(disk, &base, &mut ledger, &integrity)
         })?;
         self.ledger = ledger;
@@ -89,9 +89,9 @@ fn check_open(
     one: &mut wire::Series,
     integrity: &Integrity,
 ) -> io::Result<()> {
-    if let Some(file) = snapshot::open_item(one, base)
+    if let Some(file) = snapshot::open_file(one, base)
         && !integrity.can_fetch(file.checksum)
-        && let Some(problem) = shortfall(disk.length(&file.path)?, &file)
+        && let Some(problem) = length_problem(disk.length(&file.path)?, &file)
     {
         integrity.report(&file, &problem);
         finish(one, "");

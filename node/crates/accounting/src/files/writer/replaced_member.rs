@@ -9,25 +9,25 @@ use std::path::{Path, PathBuf};
 use convoy_state::machine::MachineError;
 use tracing::info;
 
-use super::Archive;
-use crate::files::disk::{Disk, Held as _};
+use super::FileWriter;
+use crate::files::disk::{Disk, ReadHandle as _};
 
-impl<D: Disk> Archive<D> {
+impl<D: Disk> FileWriter<D> {
     /// Takes a shared lock on a directory, which shows other nodes on this machine that this node
     /// writes to it.
-    pub(super) fn claim(&mut self, directory: &Path) {
-        if self.claims.contains_key(directory) {
+    pub(super) fn lock_directory(&mut self, directory: &Path) {
+        if self.directory_locks.contains_key(directory) {
             return;
         }
         // If the lock cannot be taken, existing files are never renamed.
-        if let Ok(Some(claim)) = self.disk.claim(directory) {
-            self.claims.insert(directory.to_owned(), claim);
+        if let Ok(Some(claim)) = self.disk.lock_directory(directory) {
+            self.directory_locks.insert(directory.to_owned(), claim);
         }
     }
 
-    fn is_alone(&self, directory: &Path) -> bool {
-        let claim = self.claims.get(directory);
-        claim.is_some_and(|claim| self.disk.is_alone(claim).unwrap_or(false))
+    fn is_sole_writer(&self, directory: &Path) -> bool {
+        let claim = self.directory_locks.get(directory);
+        claim.is_some_and(|claim| self.disk.is_sole_writer(claim).unwrap_or(false))
     }
 
     /// Whether another file already has this name. A file that begins with `start` (the header and
@@ -39,17 +39,17 @@ impl<D: Disk> Archive<D> {
         header_bytes: usize,
         start: &[u8],
     ) -> Result<bool, MachineError> {
-        let there =
-            self.insist("check for an existing accounting file", |disk| disk.length(path))?;
-        let Some(length) = there else { return Ok(false) };
+        let existing =
+            self.retry("check for an existing accounting file", |disk| disk.length(path))?;
+        let Some(length) = existing else { return Ok(false) };
         let directory = path.parent().unwrap_or(path).to_owned();
         // A file that has only a header, or that cannot be read, cannot be identified as ours.
-        let is_former = !self.others_were_here
+        let is_former = !self.has_foreign_files
             && length > header_bytes as u64
             && begins_with(&self.disk, path, start).unwrap_or(false)
-            && self.is_alone(&directory);
+            && self.is_sole_writer(&directory);
         if is_former {
-            let other = self.insist("rename an accounting file", |disk| set_aside(disk, path))?;
+            let other = self.retry("rename an accounting file", |disk| set_aside(disk, path))?;
             info!(
                 "rewriting {}, the existing file was renamed to {}",
                 path.display(),
@@ -61,9 +61,9 @@ impl<D: Disk> Archive<D> {
 }
 
 fn begins_with(disk: &impl Disk, path: &Path, start: &[u8]) -> io::Result<bool> {
-    let Some(there) = disk.hold(path)? else { return Ok(false) };
-    let length = usize::try_from(there.length()?).unwrap_or(usize::MAX).min(start.len());
-    Ok(there.read_at(0, length)? == start[..length])
+    let Some(existing) = disk.open_for_reading(path)? else { return Ok(false) };
+    let length = usize::try_from(existing.length()?).unwrap_or(usize::MAX).min(start.len());
+    Ok(existing.read_at(0, length)? == start[..length])
 }
 
 /// Renames a file to an unused name that belongs to no series, and returns the new path.

@@ -11,33 +11,33 @@ use std::sync::Arc;
 
 use convoy_state::machine::MachineError;
 
-use super::{Archive, is_interference};
+use super::{FileWriter, is_interference};
 use crate::files::disk::Disk;
 use crate::wire;
 
 /// Maximum size of unsynced rows. One second of rows exceeds it only at very high sending rates.
-const UNSYNCED_BYTES: usize = 4 << 20;
+const MAX_UNSYNCED_BYTES: usize = 4 << 20;
 
 /// The offset and content of the rows at the end of a file that may not be on stable storage yet.
 pub(super) type Unsynced = (u64, Vec<u8>);
 
-impl<D: Disk> Archive<D> {
+impl<D: Disk> FileWriter<D> {
     /// Adopts `next` as the checkpoint after an entry has been written. Syncs immediately if the
     /// set of files has changed or too much data is unsynced.
     pub(super) fn advance(&mut self, next: wire::Ledger) -> Result<(), MachineError> {
         let unsynced: usize = self.unsynced.values().map(|(_, rows)| rows.len()).sum();
-        if unsynced > UNSYNCED_BYTES || !same_files(&self.ledger, &next) {
+        if unsynced > MAX_UNSYNCED_BYTES || !same_files(&self.ledger, &next) {
             return self.commit(next);
         }
         self.ledger = next;
-        self.settled = false;
+        self.synced = false;
         self.publish();
         Ok(())
     }
 
     /// Syncs all entries applied so far to stable storage.
-    pub(crate) fn settle(&mut self) -> Result<(), MachineError> {
-        if self.settled { Ok(()) } else { self.commit(self.ledger.clone()) }
+    pub(crate) fn sync(&mut self) -> Result<(), MachineError> {
+        if self.synced { Ok(()) } else { self.commit(self.ledger.clone()) }
     }
 
     /// Syncs the files, then writes the checkpoint that describes them to stable storage.
@@ -45,8 +45,8 @@ impl<D: Disk> Archive<D> {
         self.sync_files()?;
         let integrity = Arc::clone(&self.integrity);
         // Check first: the write would hide damage that the scrub has not detected yet.
-        integrity.check_ledger(&mut self.disk);
-        self.insist("write the accounting checkpoint", |disk| {
+        integrity.verify_checkpoint(&mut self.disk);
+        self.retry("write the accounting checkpoint", |disk| {
             let mut slots = integrity.slots.lock();
             slots
                 .as_mut()
@@ -54,7 +54,7 @@ impl<D: Disk> Archive<D> {
                 .store(disk, &ledger)
         })?;
         self.ledger = ledger;
-        self.settled = true;
+        self.synced = true;
         self.publish();
         Ok(())
     }
@@ -63,7 +63,7 @@ impl<D: Disk> Archive<D> {
     /// fsync may discard the dirty data, and the next fsync would not report that.
     fn sync_files(&mut self) -> Result<(), MachineError> {
         for (path, (at, rows)) in std::mem::take(&mut self.unsynced) {
-            self.insist("write to an accounting file", |disk| {
+            self.retry("write to an accounting file", |disk| {
                 match disk.write_at(&path, at, &rows) {
                     // Another process removed the file, and the rows went with it.
                     Err(e) if is_interference(&e) => Ok(()),

@@ -9,27 +9,27 @@ use super::*;
 use crate::files::disk::SystemDisk;
 
 /// A retry policy that records each failure and calls `help`, which simulates an operator.
-struct Operator {
-    complaints: Arc<Mutex<Vec<String>>>,
+struct RecordingRetryPolicy {
+    failures: Arc<Mutex<Vec<String>>>,
     help: Box<dyn FnMut() -> bool + Send>,
 }
 
-impl Patience for Operator {
+impl IoRetryPolicy for RecordingRetryPolicy {
     fn failed(&mut self, what: &str) -> bool {
-        self.complaints.lock().push(what.to_owned());
+        self.failures.lock().push(what.to_owned());
         (self.help)()
     }
 
     fn recovered(&mut self) {
-        self.complaints.lock().push("recovered".to_owned());
+        self.failures.lock().push("recovered".to_owned());
     }
 }
 
 /// A file writer in a temporary directory, with one configured file, `acct.csv`.
 struct Fixture {
     directory: tempfile::TempDir,
-    archive: Archive<SystemDisk>,
-    complaints: Arc<Mutex<Vec<String>>>,
+    writer: FileWriter<SystemDisk>,
+    failures: Arc<Mutex<Vec<String>>>,
     index: u64,
     utc_offset_s: i32,
 }
@@ -57,13 +57,16 @@ impl Fixture {
 
     fn with_help(definition: wire::AcctFile, help: Box<dyn FnMut() -> bool + Send>) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let complaints = Arc::new(Mutex::new(Vec::new()));
-        let operator = Operator { complaints: Arc::clone(&complaints), help };
-        let place = Place { base: directory.path().into(), ledger: directory.path().join("state") };
-        let mut archive = Archive::new(SystemDisk, place, Box::new(operator));
+        let failures = Arc::new(Mutex::new(Vec::new()));
+        let operator = RecordingRetryPolicy { failures: Arc::clone(&failures), help };
+        let place = AccountingDirs {
+            base: directory.path().into(),
+            ledger: directory.path().join("state"),
+        };
+        let mut archive = FileWriter::new(SystemDisk, place, Box::new(operator));
         let layout = wire::Layout { files: vec![definition] };
         archive.open(Some(1), &layout, &Marks::new()).unwrap();
-        Self { directory, archive, complaints, index: 0, utc_offset_s: 0 }
+        Self { directory, writer: archive, failures, index: 0, utc_offset_s: 0 }
     }
 
     fn job(
@@ -80,7 +83,7 @@ impl Fixture {
         };
         let rows: Vec<Record> = rows.iter().map(record).collect();
         let rotate = rotate.map(|file| wire::Rotate { file: file.to_owned() });
-        self.archive.apply(&Job {
+        self.writer.apply(&Job {
             index: self.index,
             now: Timestamp(now),
             utc_offset_s: self.utc_offset_s,
@@ -108,24 +111,24 @@ impl Fixture {
             rows: &[],
             marks: &Marks::new(),
         };
-        self.archive.apply(&job).unwrap();
+        self.writer.apply(&job).unwrap();
     }
 
     /// Simulates a process kill and restart: all written data survives, whether synced or not.
     fn restart(&mut self) {
         let directory = self.directory.path();
-        let place = Place { base: directory.into(), ledger: directory.join("state") };
-        let complaints = Arc::clone(&self.complaints);
-        let operator = Operator { complaints, help: Box::new(|| false) };
-        self.archive = Archive::new(SystemDisk, place, Box::new(operator));
+        let place = AccountingDirs { base: directory.into(), ledger: directory.join("state") };
+        let failures = Arc::clone(&self.failures);
+        let operator = RecordingRetryPolicy { failures, help: Box::new(|| false) };
+        self.writer = FileWriter::new(SystemDisk, place, Box::new(operator));
         let layout = wire::Layout { files: vec![definition()] };
-        self.archive.open(Some(1), &layout, &Marks::new()).unwrap();
-        self.index = self.archive.applied();
+        self.writer.open(Some(1), &layout, &Marks::new()).unwrap();
+        self.index = self.writer.applied();
     }
 
     /// The batches of `acct.csv` that have not been posted yet.
-    fn staged(&self) -> Vec<String> {
-        let staged = self.archive.figures().remove(0).staged;
+    fn pending_batches(&self) -> Vec<String> {
+        let staged = self.writer.file_stats().remove(0).pending_batches;
         staged.map(|staged| staged.list(&SystemDisk).unwrap()).unwrap_or_default()
     }
 
@@ -213,9 +216,9 @@ fn idle_file_rotates_when_its_interval_expires() {
     definition.move_to = "done".into();
     definition.move_interval_s = 1800;
     let mut fixture = Fixture::new(definition);
-    assert!(!fixture.archive.rotations().due(Timestamp(NOON), 0), "no file is open");
+    assert!(!fixture.writer.rotations().due(Timestamp(NOON), 0), "no file is open");
     fixture.rows(NOON, &["a"]);
-    let due = |fixture: &Fixture, at| fixture.archive.rotations().due(Timestamp(at), 0);
+    let due = |fixture: &Fixture, at| fixture.writer.rotations().due(Timestamp(at), 0);
     assert!(!due(&fixture, NOON + HOUR / 2 - 1));
     assert!(due(&fixture, NOON + HOUR / 2));
     fixture.rows(NOON + HOUR / 2, &[]);
@@ -342,7 +345,7 @@ fn removed_or_truncated_file_is_followed_by_a_new_file() {
         fixture.rows(NOON, &["a"]);
         interfere(&fixture.directory.path().join("acct-2016-05-29-0000.csv"));
         let layout = wire::Layout { files: vec![definition()] };
-        fixture.archive.open(Some(1), &layout, &Marks::new()).unwrap();
+        fixture.writer.open(Some(1), &layout, &Marks::new()).unwrap();
         fixture.rows(NOON, &["b"]);
         assert_eq!(fixture.files(""), expected, "at start");
     };
@@ -433,9 +436,9 @@ fn write_is_retried_until_the_directory_is_writable() {
     fixture.write_file("logs", "a file, not a directory");
     fixture.rows(NOON, &["a"]);
     assert_eq!(fixture.files("logs"), ["acct-2016-05-29-0000.csv a"]);
-    let complaints = fixture.complaints.lock().clone();
-    assert_eq!(complaints.len(), 2, "{complaints:?}");
-    assert_eq!(complaints[1], "recovered");
+    let failures = fixture.failures.lock().clone();
+    assert_eq!(failures.len(), 2, "{failures:?}");
+    assert_eq!(failures[1], "recovered");
 
     // If the node stops instead of retrying, the entry is not applied.
     let mut fixture = Fixture::new(definition);
@@ -484,34 +487,35 @@ fn rows_are_counted_by_type_until_their_file_is_moved() {
         fixture.rows(NOON, &["a", "b"]);
         fixture.rows(NOON, &["c"]);
         fixture.job(NOON, &[], Some(""), None).unwrap();
-        let finished = &fixture.archive.ledger.series[0].finished;
-        assert_eq!(output::counted(&finished[0].counts), expected);
+        let finished = &fixture.writer.ledger.series[0].finished;
+        assert_eq!(output::format_counts(&finished[0].counts), expected);
     }
 }
 
 #[test]
 fn stats_describe_the_open_file() {
     let mut fixture = Fixture::new(definition());
-    let none = fixture.archive.figures();
+    let none = fixture.writer.file_stats();
     assert_eq!((none[0].target.as_str(), &none[0].current), ("acct.csv", &None));
     fixture.rows(NOON, &["a", "b"]);
     let path = fixture.directory.path().join("acct-2016-05-29-0000.csv");
     assert_eq!(
-        fixture.archive.figures(),
-        [FileFigures {
+        fixture.writer.file_stats(),
+        [AccountingFileStats {
             target: "acct.csv".into(),
             directory: fixture.directory.path().into(),
             current: Some(path),
             rows: 2,
             length_bytes: 21,
             last_row_at: Some(Timestamp(NOON)),
-            staged: None,
+            pending_batches: None,
         }]
     );
-    let told =
-        |file: &str| fixture.archive.rotations().told_by(&wire::Rotate { file: file.to_owned() });
-    assert_eq!(told(""), ["acct-2016-05-29-0000.csv"]);
-    assert!(told("x").is_empty());
+    let rotated = |file: &str| {
+        fixture.writer.rotations().selected_by(&wire::Rotate { file: file.to_owned() })
+    };
+    assert_eq!(rotated(""), ["acct-2016-05-29-0000.csv"]);
+    assert!(rotated("x").is_empty());
 }
 
 fn webhook() -> wire::AcctFile {
@@ -522,14 +526,14 @@ fn webhook() -> wire::AcctFile {
 fn batches_close_after_their_interval_and_are_removed_once_posted() {
     let mut fixture = Fixture::new(webhook());
     fixture.rows(NOON, &["a"]);
-    assert_eq!(fixture.staged(), [""; 0], "the batch is still open");
-    assert!(fixture.archive.rotations().due(Timestamp(NOON + 60_000), 0));
+    assert_eq!(fixture.pending_batches(), [""; 0], "the batch is still open");
+    assert!(fixture.writer.rotations().due(Timestamp(NOON + 60_000), 0));
     fixture.rows(NOON + 60_000, &["b"]);
     let batches = [0, 1, 2].map(|n| format!("acct-2016-05-29-000{n}.csv"));
-    assert_eq!(fixture.staged(), batches[..1]);
+    assert_eq!(fixture.pending_batches(), batches[..1]);
     fixture.rows(NOON + 120_000, &["c"]);
     fixture.posted(&batches[1]);
-    assert_eq!(fixture.staged(), batches[..1]);
+    assert_eq!(fixture.pending_batches(), batches[..1]);
     // Marking the open batch, or a name that is not a batch, as posted has no effect.
     fixture.posted(&batches[2]);
     fixture.posted("../../etc/passwd");
@@ -548,9 +552,9 @@ fn readded_webhook_resumes_and_webhook_changed_to_a_file_posts_nothing() {
     fixture.job(NOON, &[], None, Some(&layout(&[]))).unwrap();
     fixture.rows(NOON + 48 * HOUR, &["nobody's"]);
     fixture.job(NOON + 48 * HOUR, &["b"], None, Some(&layout(&[webhook()]))).unwrap();
-    assert_eq!(fixture.staged(), ["acct-2016-05-29-0001.csv"]);
+    assert_eq!(fixture.pending_batches(), ["acct-2016-05-29-0001.csv"]);
     fixture.job(NOON + 48 * HOUR, &["c"], None, Some(&layout(&[definition()]))).unwrap();
-    assert_eq!(fixture.staged(), [""; 0]);
+    assert_eq!(fixture.pending_batches(), [""; 0]);
     assert_eq!(fixture.files("").len(), 4);
 }
 
@@ -564,14 +568,16 @@ fn member_that_lost_its_disk_rewrites_its_files_under_the_same_names() {
     let base = first.directory.path().to_owned();
     // Replays the same rows on a node that has no checkpoint for the files.
     let again = |ledger: &str| {
-        let complaints = Arc::new(Mutex::new(Vec::new()));
-        let operator = Operator { complaints: Arc::clone(&complaints), help: Box::new(|| false) };
-        let place = Place { base: base.clone(), ledger: base.join(ledger) };
-        let mut archive = Archive::new(SystemDisk, place, Box::new(operator));
+        let failures = Arc::new(Mutex::new(Vec::new()));
+        let operator =
+            RecordingRetryPolicy { failures: Arc::clone(&failures), help: Box::new(|| false) };
+        let place = AccountingDirs { base: base.clone(), ledger: base.join(ledger) };
+        let mut archive = FileWriter::new(SystemDisk, place, Box::new(operator));
         let layout = wire::Layout { files: vec![definition()] };
         archive.open(Some(1), &layout, &Marks::new()).unwrap();
         let directory = tempfile::tempdir().unwrap();
-        let mut second = Fixture { directory, archive, complaints, index: 0, utc_offset_s: 0 };
+        let mut second =
+            Fixture { directory, writer: archive, failures, index: 0, utc_offset_s: 0 };
         second.rows(NOON, &["a", "b"]);
         second.rows(NOON, &["c"]);
     };
@@ -580,7 +586,7 @@ fn member_that_lost_its_disk_rewrites_its_files_under_the_same_names() {
     let expected = ["acct-2016-05-29-0000.csv a b c", "acct-2016-05-29-0001.csv a b c"];
     assert_eq!(first.files(""), expected);
 
-    let Fixture { directory, archive, .. } = first;
+    let Fixture { directory, writer: archive, .. } = first;
     drop(archive);
     fs::remove_file(base.join("acct-2016-05-29-0001.csv")).unwrap();
     again("third");

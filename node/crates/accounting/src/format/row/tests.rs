@@ -4,7 +4,7 @@ use convoy_base::clock::Timestamp;
 use convoy_config::settings::{
     AcctFile, AcctTarget, FieldItem, HeaderMap, Privacy, QueuePattern, RecordColumns,
 };
-use convoy_message::ReportFacts;
+use convoy_message::ReportFields;
 
 use super::*;
 use crate::collector::layout;
@@ -139,11 +139,11 @@ fn each_type_fills_its_own_columns_only() {
 fn remote_bounce_is_written_as_in_the_guide() {
     let format =
         format(acct_file(&[("rb", "*"), ("f", "format,reportingMta,arf_source-ip,arf_X")]));
-    let report = ReportFacts {
+    let report = ReportFields {
         format: "dsn".into(),
         reporting_mta: "my.local.server.com".into(),
         fields: vec![("Source-IP".into(), "169.63.151.30".into())],
-        ..ReportFacts::default()
+        ..ReportFields::default()
     };
     let record = |kind| Record {
         orig: "bounce@bounce.com".into(),

@@ -18,20 +18,20 @@ fn one(node: u64, applied: u64, checksum: &str) -> (NodeId, Result<proto::AuditR
 
 #[test]
 fn replicas_at_the_same_entry_must_have_the_same_state() {
-    let said = vec![one(1, 9, "aa"), one(2, 9, "aa"), one(3, 9, "bb")];
-    let sum = put_together(GROUP, Some(NodeId(2)), said);
+    let results = vec![one(1, 9, "aa"), one(2, 9, "aa"), one(3, 9, "bb")];
+    let sum = merge_results(GROUP, Some(NodeId(2)), results);
     assert_eq!((sum.node, sum.led, sum.agreeing), (2, true, vec![1]));
     assert_eq!(sum.findings.len(), 1);
     assert!(sum.findings[0].starts_with("the state of n3 differs from that of n2 at entry 9"));
     // Replicas at different indexes are not compared.
-    let sum = put_together(GROUP, Some(NodeId(2)), vec![one(1, 8, "aa"), one(2, 9, "bb")]);
+    let sum = merge_results(GROUP, Some(NodeId(2)), vec![one(1, 8, "aa"), one(2, 9, "bb")]);
     assert_eq!((sum.agreeing, sum.findings), (vec![], vec![]));
 }
 
 #[test]
 fn a_replica_that_cannot_be_audited_and_a_missing_leader_are_findings() {
-    let said = vec![one(1, 9, "aa"), (NodeId(2), Err("disk on fire".into()))];
-    let sum = put_together(GROUP, None, said);
+    let results = vec![one(1, 9, "aa"), (NodeId(2), Err("disk on fire".into()))];
+    let sum = merge_results(GROUP, None, results);
     assert_eq!(
         sum.findings,
         [
@@ -40,7 +40,7 @@ fn a_replica_that_cannot_be_audited_and_a_missing_leader_are_findings() {
         ]
         .map(str::to_owned)
     );
-    let sum = put_together(GROUP, None, Vec::new());
+    let sum = merge_results(GROUP, None, Vec::new());
     assert!(sum.unfinished && !sum.findings.is_empty());
 }
 
@@ -60,13 +60,13 @@ fn the_accounting_group_must_have_all_acknowledged_rows() {
 
 #[test]
 fn the_audit_index_is_based_on_the_newest_known_log_index() {
-    let figures = |group, last| GroupFigures { group, last, ..GroupFigures::default() };
-    let told = BTreeMap::from([(NodeId(2), figures(GROUP, 40))]);
+    let figures = |group, last| RaftGroupStatus { group, last, ..RaftGroupStatus::default() };
+    let replicas = BTreeMap::from([(NodeId(2), figures(GROUP, 40))]);
     for (own, expected) in [
         (vec![], 40),
         (vec![figures(GROUP, 900)], 900),
         (vec![figures(GROUP, 39), figures(GroupId(3), 900)], 40),
     ] {
-        assert_eq!(newest(&own, GROUP, &told), expected);
+        assert_eq!(last_index(&own, GROUP, &replicas), expected);
     }
 }

@@ -9,16 +9,16 @@ fn set(nodes: &[u64]) -> BTreeSet<NodeId> {
     nodes.iter().map(|n| NodeId(*n)).collect()
 }
 
-fn figures(group: u32, leads: bool, last: u64, voters: &[u64]) -> GroupFigures {
+fn figures(group: u32, leads: bool, last: u64, voters: &[u64]) -> RaftGroupStatus {
     let leader = leads.then_some(NodeId(1));
-    GroupFigures {
+    RaftGroupStatus {
         group: GroupId(group),
         term: 7,
         leader,
         voters: set(voters),
         last,
         applied: last,
-        ..GroupFigures::default()
+        ..RaftGroupStatus::default()
     }
 }
 
@@ -97,7 +97,7 @@ fn a_lagging_replica_does_not_count_towards_fault_tolerance() {
 #[test]
 fn removal_is_blocked_when_it_risks_mail_or_a_quorum() {
     let check = |views: &Views, nodes: u64, node: u64, expected: &[&str]| {
-        let objections = objections(&cluster(nodes), views, NodeId(node));
+        let objections = removal_blockers(&cluster(nodes), views, NodeId(node));
         let got: Vec<bool> =
             expected.iter().map(|e| objections.iter().any(|o| o.contains(e))).collect();
         assert!(got.iter().all(|found| *found), "{objections:?} for {expected:?}");
@@ -126,7 +126,7 @@ fn views_round_trip_through_protobuf() {
 }
 
 /// The leader's view of p0.
-fn p0(views: &mut Views) -> &mut GroupFigures {
+fn p0(views: &mut Views) -> &mut RaftGroupStatus {
     &mut views.get_mut(&NodeId(1)).unwrap()[1]
 }
 
@@ -143,7 +143,7 @@ fn a_replica_with_a_small_lag_counts_only_while_it_is_in_sync() {
         assert_eq!(reply.groups[1].replicas[2].in_sync, counts);
         assert_eq!(reply.can_lose, if counts { vec![1, 2, 3, 4] } else { vec![3, 4] });
         assert_eq!(reply.warnings == ["n3 is not in sync in p0"], !counts);
-        assert_eq!(objections(&cluster(4), &views, NodeId(2)).is_empty(), counts);
+        assert_eq!(removal_blockers(&cluster(4), &views, NodeId(2)).is_empty(), counts);
     }
 }
 
@@ -165,7 +165,9 @@ fn five_voters_tolerate_two_losses_once_the_change_is_complete() {
     let cluster = Cluster { replication_factor: ReplicationFactor::Five, ..cluster(5) };
     let reply = overview(NodeId(2), &cluster, &views, Vec::new());
     assert_eq!((reply.replication_factor, reply.can_lose_any), (5, 2));
-    assert!(objections(&cluster, &views, NodeId(5))[0].ends_with("4 replica(s) instead of 5"));
+    assert!(
+        removal_blockers(&cluster, &views, NodeId(5))[0].ends_with("4 replica(s) instead of 5")
+    );
     p0(&mut views).joint = vec![set(&[1, 2, 3]), set(&all)];
     let reply = overview(NodeId(2), &cluster, &views, Vec::new());
     assert_eq!((reply.replication_factor, reply.can_lose_any), (3, 1));

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_state::meta::model::{Cluster, Placement, Standing};
-use convoy_state::model::GroupFigures;
+use convoy_state::meta::model::{Cluster, MemberLifecycle, Placement};
+use convoy_state::model::RaftGroupStatus;
 
 use super::{Groups, in_sync, is_behind, leader, names, replicas};
 use crate::cluster::quorum::has_majority;
@@ -62,7 +62,7 @@ fn moving(cluster: &Cluster, groups: &Groups<'_>) -> Vec<String> {
     moving.iter().map(warning).collect()
 }
 
-fn is_placed(view: &GroupFigures, placed: &Placement) -> bool {
+fn is_placed(view: &RaftGroupStatus, placed: &Placement) -> bool {
     let voters: BTreeSet<NodeId> = placed.voters.iter().copied().collect();
     let learners: BTreeSet<NodeId> = placed.learners.iter().copied().collect();
     view.joint.is_empty() && view.voters == voters && view.learners == learners
@@ -94,7 +94,7 @@ fn members(cluster: &Cluster) -> Vec<String> {
             let why = &member.configuration_refused;
             warnings.push(format!("{node} does not run with version {active}: {why}"));
         }
-        if member.standing == Standing::Removing {
+        if member.standing == MemberLifecycle::Removing {
             warnings
                 .push(format!("{node} is being removed: its replicas are moving to other nodes"));
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_proto::admin as proto;
-use convoy_state::model::{GroupFigures, InSync};
+use convoy_state::model::{InSync, RaftGroupStatus};
 
 fn numbers(nodes: &BTreeSet<NodeId>) -> Vec<u64> {
     nodes.iter().map(|node| node.0).collect()
@@ -15,7 +15,7 @@ fn nodes(numbers: Vec<u64>) -> BTreeSet<NodeId> {
     numbers.into_iter().map(NodeId).collect()
 }
 
-pub(super) fn view(figures: &GroupFigures) -> proto::GroupView {
+pub(super) fn view(figures: &RaftGroupStatus) -> proto::GroupView {
     let in_sync = |set: &InSync| proto::InSync { index: set.index, nodes: numbers(&set.nodes) };
     proto::GroupView {
         group: figures.group.0,
@@ -31,8 +31,8 @@ pub(super) fn view(figures: &GroupFigures) -> proto::GroupView {
     }
 }
 
-pub(super) fn read_view(view: proto::GroupView) -> GroupFigures {
-    GroupFigures {
+pub(super) fn read_view(view: proto::GroupView) -> RaftGroupStatus {
+    RaftGroupStatus {
         group: GroupId(view.group),
         term: view.term,
         leader: (view.leader > 0).then_some(NodeId(view.leader)),
@@ -43,6 +43,6 @@ pub(super) fn read_view(view: proto::GroupView) -> GroupFigures {
         joint: view.joint.into_iter().map(|set| nodes(set.nodes)).collect(),
         in_sync: view.in_sync.map(|set| InSync { index: set.index, nodes: nodes(set.nodes) }),
         stalled: view.stalled,
-        ..GroupFigures::default()
+        ..RaftGroupStatus::default()
     }
 }

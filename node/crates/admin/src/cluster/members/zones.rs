@@ -6,11 +6,11 @@ use convoy_base::id::NodeId;
 use convoy_state::meta::model::{Cluster, TOPOLOGY_LEVEL};
 
 use super::names;
-use crate::cluster::quorum::{Electorate, survives};
+use crate::cluster::quorum::{GroupVoters, keeps_quorum};
 
 /// Which zones the cluster can afford to lose.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct ZoneSurvival {
+pub(super) struct ZoneTolerance {
     /// Whether the loss of any one zone is tolerated.
     pub any: bool,
     /// The zones whose loss, one at a time, is tolerated.
@@ -19,17 +19,17 @@ pub(super) struct ZoneSurvival {
 
 /// Computes which of the zones with a reachable member the cluster can afford to lose. A member
 /// without a zone could be anywhere, so it is assumed to be lost with every zone.
-pub(super) fn survival(
+pub(super) fn fault_tolerance(
     cluster: &Cluster,
-    groups: &[Electorate<'_>],
+    groups: &[GroupVoters<'_>],
     reachable: &BTreeSet<NodeId>,
-) -> ZoneSurvival {
+) -> ZoneTolerance {
     let zone_of = |node: &NodeId| cluster.members.get(node)?.zone.as_ref();
     let zones: BTreeSet<&String> = reachable.iter().filter_map(zone_of).collect();
     let may_be_lost =
-        |zone: &&String| survives(groups, |node| zone_of(&node).is_none_or(|own| own == *zone));
+        |zone: &&String| keeps_quorum(groups, |node| zone_of(&node).is_none_or(|own| own == *zone));
     let single: Vec<String> = zones.iter().copied().filter(may_be_lost).cloned().collect();
-    ZoneSurvival { any: !zones.is_empty() && single.len() == zones.len(), single }
+    ZoneTolerance { any: !zones.is_empty() && single.len() == zones.len(), single }
 }
 
 /// Warns if `cluster-zone` has no effect yet or is missing on some members. `configured` has the
@@ -87,8 +87,8 @@ mod tests {
             let sets: Vec<[BTreeSet<NodeId>; 1]> =
                 groups.iter().map(|ids| [ids.iter().copied().map(NodeId).collect()]).collect();
             let electorates: Vec<_> =
-                sets.iter().map(|voters| Electorate { voters, fit: up.clone() }).collect();
-            let found = survival(&cluster, &electorates, &up);
+                sets.iter().map(|voters| GroupVoters { voters, fit: up.clone() }).collect();
+            let found = fault_tolerance(&cluster, &electorates, &up);
             let found = (found.any, found.single.concat());
             assert_eq!(found, (any, single.to_owned()), "{zones} {groups:?} without {down:?}");
         }

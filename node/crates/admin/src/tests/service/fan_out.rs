@@ -2,8 +2,8 @@
 
 use convoy_base::id::{NodeId, QueueName};
 use convoy_message::Outcomes;
-use convoy_state::model::GroupFigures;
-use convoy_state::partition::audit::Audited;
+use convoy_state::model::RaftGroupStatus;
+use convoy_state::partition::audit::PartitionAudit;
 
 use super::*;
 
@@ -223,15 +223,15 @@ async fn partitions_are_audited_on_their_replicas() {
     let (mut one, two) = two(0).await;
     let group = convoy_base::id::GroupId::partition(0);
     let members = [NodeId(1), NodeId(2), NodeId(3)].into();
-    let figures = |leader: u64| GroupFigures {
+    let figures = |leader: u64| RaftGroupStatus {
         group,
         leader: Some(NodeId(leader)),
         term: 3,
         voters: std::collections::BTreeSet::clone(&members),
         last: 9,
-        ..GroupFigures::default()
+        ..RaftGroupStatus::default()
     };
-    let audited = |checksum: u8| Audited {
+    let audited = |checksum: u8| PartitionAudit {
         group,
         applied: 25,
         counted: Default::default(),
@@ -270,12 +270,12 @@ async fn leadership_is_transferred_by_the_current_leader() {
     // Node 1 does not know the leader from a replica of its own.
     for (node, leader) in [(&one, None), (&two, Some(NodeId(2)))] {
         *node.others.cluster.lock() = Arc::clone(&cluster);
-        *node.others.groups.lock() = vec![GroupFigures {
+        *node.others.groups.lock() = vec![RaftGroupStatus {
             group,
             leader,
             term: 3,
             voters: [NodeId(1), NodeId(2)].into(),
-            ..GroupFigures::default()
+            ..RaftGroupStatus::default()
         }];
     }
     let transfer = |group: &str, node| proto::TransferGroupRequest { group: group.into(), node };
@@ -353,17 +353,17 @@ async fn control_commands_run_on_every_node_and_report_failures() {
 
 #[tokio::test]
 async fn tls_statistics_of_all_nodes_are_summed_by_domain() {
-    use convoy_message::TlsTally;
+    use convoy_message::TlsStats;
     let (mut one, two) = two(0).await;
     for (node, encrypted, reason_at) in [(&one, 2, 10), (&two, 3, 20)] {
-        let mut tally = TlsTally { encrypted, clear: 1, ..TlsTally::default() };
+        let mut tally = TlsStats { encrypted, clear: 1, ..TlsStats::default() };
         tally.protocols.add("TLSv1.3", encrypted);
         tally.fail("handshake failed", Timestamp(reason_at), &format!("at {reason_at}"));
         let mut lately = node.delivery.tls.lock();
         lately.domains.insert("a.example".to_owned(), tally.clone());
         lately.others = tally;
     }
-    let quiet = TlsTally { encrypted: 1, ..TlsTally::default() };
+    let quiet = TlsStats { encrypted: 1, ..TlsStats::default() };
     two.delivery.tls.lock().domains.insert("b.example".to_owned(), quiet);
     let reply = one.client.tls(proto::TlsRequest::default()).await.unwrap().into_inner();
     let domains: Vec<_> = reply.domains.iter().map(|row| row.domain.as_str()).collect();

@@ -6,19 +6,19 @@ use convoy_proto::admin::{
 };
 
 use super::*;
-use crate::web::request::Form;
+use crate::web::request::ResponseFormat;
 
 const HOSTILE: &str = "</td><script>alert('x')</script>\"&";
 
-fn ask(topic: Topic) -> Ask {
-    Ask {
+fn ask(topic: Topic) -> PageRequest {
+    PageRequest {
         topic,
-        form: Form::Html,
+        form: ResponseFormat::Html,
         everywhere: false,
         sort: None,
         most: None,
         queue: HOSTILE.to_owned(),
-        only: Only::All,
+        only: QueueStateFilter::All,
     }
 }
 
@@ -31,13 +31,13 @@ fn gone() -> Missing {
     Missing { node: 3, reason: HOSTILE.to_owned() }
 }
 
-fn shown(found: &Found, topic: Topic) -> String {
+fn shown(found: &PageData, topic: Topic) -> String {
     let ask = ask(topic);
     let (host_name, token) = (HOSTILE, Some("secret"));
     page(found, &Frame { ask: &ask, host_name, node: 1, now_ms: 90_000_000, nodes: 3, token })
 }
 
-fn all() -> Vec<(Topic, Found)> {
+fn all() -> Vec<(Topic, PageData)> {
     let text = || HOSTILE.to_owned();
     let queue = || QueueRow {
         name: text(),
@@ -77,24 +77,30 @@ fn all() -> Vec<(Topic, Found)> {
         ..Default::default()
     };
     vec![
-        (Topic::Status, Found::Status(Box::new(status))),
-        (Topic::Queues, Found::Queues(listed(queue()))),
-        (Topic::Queue, Found::Queues(listed(queue()))),
+        (Topic::Status, PageData::Status(Box::new(status))),
+        (Topic::Queues, PageData::Queues(listed(queue()))),
+        (Topic::Queue, PageData::Queues(listed(queue()))),
         (
             Topic::Domains,
-            Found::Domains(listed(proto::DomainRow {
+            PageData::Domains(listed(proto::DomainRow {
                 name: text(),
                 last_error: text(),
                 ..Default::default()
             })),
         ),
-        (Topic::Vmtas, Found::Vmtas(listed(proto::VmtaRow { name: text(), ..Default::default() }))),
-        (Topic::Jobs, Found::Jobs(listed(JobRow { id: text(), ..JobRow::default() }))),
-        (Topic::Cluster, Found::Cluster(Box::new(cluster))),
-        (Topic::Tls, Found::Tls(Box::new(tls))),
+        (
+            Topic::Vmtas,
+            PageData::Vmtas(listed(proto::VmtaRow { name: text(), ..Default::default() })),
+        ),
+        (Topic::Jobs, PageData::Jobs(listed(JobRow { id: text(), ..JobRow::default() }))),
+        (Topic::Cluster, PageData::Cluster(Box::new(cluster))),
+        (Topic::Tls, PageData::Tls(Box::new(tls))),
         (
             Topic::Certificates,
-            Found::Certificates(proto::CertShowReply { nodes: vec![node], missing: vec![gone()] }),
+            PageData::Certificates(proto::CertShowReply {
+                nodes: vec![node],
+                missing: vec![gone()],
+            }),
         ),
     ]
 }
@@ -121,7 +127,7 @@ fn hostile_text_is_escaped_on_every_page() {
 #[test]
 fn links_point_to_the_queues_they_name() {
     let row = QueueRow { name: "a.example/{default}".to_owned(), ..QueueRow::default() };
-    let page = shown(&Found::Queues(listed(row)), Topic::Queues);
+    let page = shown(&PageData::Queues(listed(row)), Topic::Queues);
     let link = "<a href=\"queueDetail?queue=a.example/%7Bdefault%7D\">a.example/{default}</a>";
     assert!(page.contains(link), "{page}");
     assert!(page.contains("1 of 30 queues shown, with 99 recipients in all."), "{page}");
@@ -139,13 +145,13 @@ fn certificates_show_their_days_left() {
 #[test]
 fn an_empty_queue_may_have_mail_on_other_nodes() {
     let none = Listed { rows: Vec::new(), end: ListEnd::default(), recipients: 0 };
-    let found = Found::Queues(none);
+    let found = PageData::Queues(none);
     for (nodes, everywhere, expected) in [
         (1, false, "This queue is empty."),
         (3, false, "Other nodes may have mail in it: switch to all nodes."),
         (3, true, "This queue is empty."),
     ] {
-        let ask = Ask { everywhere, ..ask(Topic::Queue) };
+        let ask = PageRequest { everywhere, ..ask(Topic::Queue) };
         let frame = Frame { ask: &ask, host_name: "mx", node: 1, now_ms: 0, nodes, token: None };
         assert!(page(&found, &frame).contains(expected), "{nodes} {everywhere}");
     }

@@ -19,9 +19,9 @@ pub enum State {
 
 /// The status of one limit on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sight {
+pub struct LimitStatus {
     /// The key that identifies the limit.
-    pub key: Key,
+    pub key: LimitKey,
     /// The limit for the whole cluster.
     pub limit: u64,
     /// The period of a rate limit; zero for a connection limit.
@@ -38,12 +38,12 @@ pub struct Sight {
     pub state: State,
 }
 
-impl Holder {
+impl Lessee {
     /// Forgets limits that are no longer used. Call this periodically.
     pub fn tidy(&mut self, now: Instant) {
-        let keys: Vec<Key> = self.records.keys().cloned().collect();
+        let keys: Vec<LimitKey> = self.records.keys().cloned().collect();
         for key in &keys {
-            self.look(key, now);
+            self.refresh_allowance(key, now);
         }
         let later = |at: Option<Instant>| at.is_some_and(|at| at > now);
         let is_needed = |record: &Record| {
@@ -51,10 +51,10 @@ impl Holder {
                 || record.used > 0
                 || later(record.ready_at())
                 || later(record.busy_until)
-                || record.touched + FORGET_AFTER > now
+                || record.last_used + FORGET_AFTER > now
         };
         for (key, record) in self.records.extract_if(|_, record| !is_needed(record)) {
-            if let Some(keys) = self.of_groups.get_mut(&record.group) {
+            if let Some(keys) = self.keys_by_group.get_mut(&record.group) {
                 keys.remove(&key);
             }
         }
@@ -62,8 +62,8 @@ impl Holder {
 
     /// The status of all limits that are in use or leased on this node, sorted by name.
     #[must_use]
-    pub fn sights(&self, now: Instant) -> Vec<Sight> {
-        let sight = |record: &Record| Sight {
+    pub fn sights(&self, now: Instant) -> Vec<LimitStatus> {
+        let status = |record: &Record| LimitStatus {
             key: record.bound.key.clone(),
             limit: record.bound.units,
             period: record.bound.period,
@@ -80,7 +80,7 @@ impl Holder {
             group: record.group,
             state: self.state(record, now),
         };
-        let mut sights: Vec<Sight> = self.records.values().map(sight).collect();
+        let mut sights: Vec<LimitStatus> = self.records.values().map(status).collect();
         sights.sort_by(|a, b| a.key.cmp(&b.key));
         sights
     }
@@ -88,13 +88,13 @@ impl Holder {
     fn state(&self, record: &Record, now: Instant) -> State {
         let link = self.links.get(&record.group);
         let live = |lease: Lease| now < lease.until.max(lease.next.map_or(now, |next| next.until));
-        let has_right = link.and_then(|link| link.right.as_ref());
-        let has_right = has_right.is_some_and(|r| r.until.is_none_or(|until| until > now));
+        let is_entitled = link.and_then(|link| link.entitlement.as_ref());
+        let is_entitled = is_entitled.is_some_and(|r| r.until.is_none_or(|until| until > now));
         match record.lease {
             _ if self.is_alone() => State::Alone,
             Some(lease) if live(lease) && link.is_some_and(|link| link.learning) => State::Learning,
             Some(lease) if live(lease) => State::Granted,
-            Some(_) | None if has_right => State::SafeShare,
+            Some(_) | None if is_entitled => State::SafeShare,
             Some(_) | None => State::Nothing,
         }
     }

@@ -8,12 +8,12 @@ use std::time::Duration;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::settings::Rate;
-use convoy_delivery::limits::rate_limiter::Pace;
-use convoy_delivery::limits::{Bound, Key, Measure, Usage};
+use convoy_delivery::limits::rate_limiter::RateLimiter;
+use convoy_delivery::limits::{LimitKey, LimitKind, LimitSpec, Usage};
 
 use crate::limits::coordinator::Coordinator;
-use crate::limits::lessee::Holder;
-use crate::limits::protocol::{Answer, Ask, RIGHT_COUNTED};
+use crate::limits::lessee::Lessee;
+use crate::limits::protocol::{ENTITLEMENT_RESERVED, LeaseRequest, LeaseResponse};
 
 const GROUP: GroupId = GroupId::partition(0);
 /// The duration of one simulation step.
@@ -26,9 +26,9 @@ const SEEDS: u64 = 48;
 const TRACED: Option<(u64, usize)> = None;
 
 /// A `splitmix64` random number generator.
-struct Chance(u64);
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -49,27 +49,27 @@ impl Chance {
 
 struct Connection {
     ends_ms: u64,
-    told: bool,
+    closing: bool,
 }
 
 /// One node's use of one limit.
 #[derive(Default)]
-struct Line {
+struct LimitUse {
     demand: u64,
     open: Vec<Connection>,
-    pace: Option<Pace>,
+    pace: Option<RateLimiter>,
 }
 
 struct Node {
     id: NodeId,
     /// The node's clock: its offset, and its rate in thousandths of real time.
     clock: (Duration, u64),
-    holder: Option<Holder>,
+    lessee: Option<Lessee>,
     coordinator: Option<Coordinator>,
     former: Vec<(Vec<NodeId>, Instant)>,
     members: Vec<NodeId>,
     limits: Vec<u32>,
-    lines: Vec<Line>,
+    lines: Vec<LimitUse>,
     paused_until_ms: u64,
     /// Connections that stayed open through a pause are not counted until this time.
     excused_until_ms: u64,
@@ -78,16 +78,16 @@ struct Node {
     asking: Option<(u64, u64)>,
 }
 
-enum Words {
-    Ask(Ask),
-    Answer(Answer, Instant),
+enum Payload {
+    Ask(LeaseRequest),
+    Answer(LeaseResponse, Instant),
 }
 
-struct Letter {
+struct Packet {
     at_ms: u64,
     from: usize,
     to: usize,
-    words: Words,
+    payload: Payload,
 }
 
 /// The kind of a simulated limit.
@@ -97,15 +97,15 @@ enum Kind {
     Rate { period: Duration },
 }
 
-struct World {
-    chance: Chance,
+struct Simulation {
+    rng: Rng,
     now_ms: u64,
     base: Instant,
     nodes: Vec<Node>,
     leader: Option<usize>,
     epoch: u64,
     elect_ms: u64,
-    letters: Vec<Letter>,
+    packets: Vec<Packet>,
     cut: Vec<Vec<bool>>,
     loss: u64,
     kinds: Vec<Kind>,
@@ -118,11 +118,11 @@ struct World {
     seed: u64,
 }
 
-fn bound(kind: Kind, line: usize, limit: u32) -> Bound {
-    let key = Key::from_text(&format!("limit-{line} x.example/v"));
+fn bound(kind: Kind, line: usize, limit: u32) -> LimitSpec {
+    let key = LimitKey::from_text(&format!("limit-{line} x.example/v"));
     match kind {
-        Kind::Places => Bound::places(key, limit),
-        Kind::Rate { period } => Bound::events(key, Rate { events: limit.into(), period }),
+        Kind::Places => LimitSpec::connections(key, limit),
+        Kind::Rate { period } => LimitSpec::events(key, Rate { events: limit.into(), period }),
     }
 }
 
@@ -132,35 +132,35 @@ impl Node {
     }
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64, nodes: u64, kinds: &[(Kind, u32)]) -> Self {
-        let mut chance = Chance(seed);
+        let mut rng = Rng(seed);
         let members: Vec<NodeId> = (1..=nodes).map(NodeId).collect();
         let base = monotonic();
-        let node = |id: &NodeId, chance: &mut Chance| Node {
+        let node = |id: &NodeId, rng: &mut Rng| Node {
             id: *id,
-            clock: (Duration::from_millis(chance.below(100_000)), 999 + chance.below(3)),
-            holder: Some(Holder::new(*id, chance.next(), 1, members.clone())),
+            clock: (Duration::from_millis(rng.below(100_000)), 999 + rng.below(3)),
+            lessee: Some(Lessee::new(*id, rng.next(), 1, members.clone())),
             coordinator: None,
             former: Vec::new(),
             members: members.clone(),
             limits: kinds.iter().map(|(_, limit)| *limit).collect(),
-            lines: kinds.iter().map(|_| Line::default()).collect(),
+            lines: kinds.iter().map(|_| LimitUse::default()).collect(),
             paused_until_ms: 0,
             excused_until_ms: 0,
-            next_ask_ms: chance.below(1000),
+            next_ask_ms: rng.below(1000),
             asking: None,
         };
         let count = members.len();
         Self {
-            nodes: members.iter().map(|id| node(id, &mut chance)).collect(),
-            chance,
+            nodes: members.iter().map(|id| node(id, &mut rng)).collect(),
+            rng,
             now_ms: 0,
             base,
             leader: None,
             epoch: 0,
             elect_ms: 0,
-            letters: Vec::new(),
+            packets: Vec::new(),
             cut: vec![vec![false; count]; count],
             loss: 0,
             kinds: kinds.iter().map(|(kind, _)| *kind).collect(),
@@ -174,18 +174,18 @@ impl World {
     }
 
     fn is_up(&self, node: usize) -> bool {
-        self.nodes[node].holder.is_some() && self.nodes[node].paused_until_ms <= self.now_ms
+        self.nodes[node].lessee.is_some() && self.nodes[node].paused_until_ms <= self.now_ms
     }
 
     fn step(&mut self) {
         self.now_ms += STEP_MS;
-        self.trace(|| (0..self.kinds.len()).map(|line| self.picture(line)).collect());
+        self.trace(|| (0..self.kinds.len()).map(|line| self.describe(line)).collect());
         self.elect();
         self.deliver();
         for node in 0..self.nodes.len() {
             if self.is_up(node) {
                 self.work(node);
-                self.speak(node);
+                self.send_request(node);
             }
         }
         self.check();
@@ -196,56 +196,58 @@ impl World {
         if let Some(leader) = self.leader {
             if !self.is_up(leader) {
                 self.leader = None;
-                self.elect_ms = self.now_ms + 500 + self.chance.below(1500);
+                self.elect_ms = self.now_ms + 500 + self.rng.below(1500);
             }
         } else if self.now_ms >= self.elect_ms {
             let up: Vec<usize> = (0..self.nodes.len())
                 .filter(|n| self.is_up(*n) && self.members.contains(&self.nodes[*n].id))
                 .collect();
-            if let Some(node) = up.get(self.chance.below(up.len() as u64) as usize) {
+            if let Some(node) = up.get(self.rng.below(up.len() as u64) as usize) {
                 self.leader = Some(*node);
                 self.epoch += 1;
             }
         }
     }
 
-    fn post(&mut self, from: usize, to: usize, words: Words) {
-        if from != to && (self.cut[from][to] || self.loss > 0 && self.chance.once_in(self.loss)) {
+    fn post(&mut self, from: usize, to: usize, payload: Payload) {
+        if from != to && (self.cut[from][to] || self.loss > 0 && self.rng.once_in(self.loss)) {
             return;
         }
-        let late = self.loss > 0 && self.chance.once_in(10);
+        let late = self.loss > 0 && self.rng.once_in(10);
         let delay = match (from == to, late) {
             (true, _) => 0,
-            (false, true) => self.chance.below(4000),
-            (false, false) => self.chance.below(100),
+            (false, true) => self.rng.below(4000),
+            (false, false) => self.rng.below(100),
         };
-        self.letters.push(Letter { at_ms: self.now_ms + delay, from, to, words });
+        self.packets.push(Packet { at_ms: self.now_ms + delay, from, to, payload });
     }
 
     fn deliver(&mut self) {
         // Two passes, so that a node's responses to its own requests arrive in the same step.
         for _ in 0..2 {
             let now_ms = self.now_ms;
-            let due = self.letters.extract_if(.., |letter| letter.at_ms <= now_ms);
-            let due: Vec<Letter> = due.collect();
-            for letter in due {
-                if !self.is_up(letter.to) {
+            let due = self.packets.extract_if(.., |packet| packet.at_ms <= now_ms);
+            let due: Vec<Packet> = due.collect();
+            for packet in due {
+                if !self.is_up(packet.to) {
                     // Messages to a paused node are delivered when it resumes.
-                    if self.nodes[letter.to].holder.is_some() {
-                        let at_ms = self.nodes[letter.to].paused_until_ms;
-                        self.letters.push(Letter { at_ms, ..letter });
+                    if self.nodes[packet.to].lessee.is_some() {
+                        let at_ms = self.nodes[packet.to].paused_until_ms;
+                        self.packets.push(Packet { at_ms, ..packet });
                     }
                     continue;
                 }
-                match letter.words {
-                    Words::Ask(ask) => self.answer(letter.from, letter.to, &ask),
-                    Words::Answer(answer, sent) => self.hear(letter.to, &answer, sent),
+                match packet.payload {
+                    Payload::Ask(ask) => self.answer(packet.from, packet.to, &ask),
+                    Payload::Answer(answer, sent) => {
+                        self.receive_response(packet.to, &answer, sent)
+                    }
                 }
             }
         }
     }
 
-    fn answer(&mut self, from: usize, to: usize, ask: &Ask) {
+    fn answer(&mut self, from: usize, to: usize, ask: &LeaseRequest) {
         if self.leader != Some(to) {
             return;
         }
@@ -261,11 +263,11 @@ impl World {
         self.trace(|| format!("{from} {ask:?}\n        {to} {answer:?}"));
         if let Some(answer) = answer {
             let sent = self.nodes[from].time(self.base, self.now_ms);
-            self.post(to, from, Words::Answer(answer, sent));
+            self.post(to, from, Payload::Answer(answer, sent));
         }
     }
 
-    fn hear(&mut self, node: usize, answer: &Answer, _: Instant) {
+    fn receive_response(&mut self, node: usize, answer: &LeaseResponse, _: Instant) {
         let now_ms = self.now_ms;
         let node = &mut self.nodes[node];
         let Some((number, sent_ms)) = node.asking else { return };
@@ -274,40 +276,40 @@ impl World {
         }
         node.asking = None;
         let (now, sent) = (node.time(self.base, now_ms), node.time(self.base, sent_ms));
-        if let Some(holder) = &mut node.holder {
-            holder.answer(GROUP, answer, sent, now);
-            if holder.is_urgent() {
+        if let Some(lessee) = &mut node.lessee {
+            lessee.answer(GROUP, answer, sent, now);
+            if lessee.is_urgent() {
                 node.next_ask_ms = node.next_ask_ms.min(now_ms + 50);
             }
         }
     }
 
-    fn speak(&mut self, at: usize) {
+    fn send_request(&mut self, at: usize) {
         let now_ms = self.now_ms;
         let now = self.nodes[at].time(self.base, now_ms);
         let node = &mut self.nodes[at];
         if node.asking.is_some_and(|(_, sent_ms)| sent_ms + 1000 <= now_ms) {
             node.asking = None;
         }
-        let Some(holder) = &mut node.holder else { return };
-        if holder.is_urgent() {
+        let Some(lessee) = &mut node.lessee else { return };
+        if lessee.is_urgent() {
             node.next_ask_ms = node.next_ask_ms.min(now_ms + 50);
         }
         let Some(leader) = self.leader else { return };
         if node.asking.is_some() || node.next_ask_ms > now_ms {
             return;
         }
-        holder.tidy(now);
-        let ask = holder.ask(GROUP, now);
+        lessee.tidy(now);
+        let ask = lessee.ask(GROUP, now);
         node.next_ask_ms = now_ms
-            + match (holder.is_short(now), holder.next_end(now)) {
+            + match (lessee.is_short(now), lessee.next_end(now)) {
                 (true, _) => 250,
                 (false, Some(_)) => 500,
                 (false, None) => 1000,
             };
         if let Some(ask) = ask {
             node.asking = Some((ask.number, now_ms));
-            self.post(at, leader, Words::Ask(ask));
+            self.post(at, leader, Payload::Ask(ask));
         }
     }
 
@@ -316,13 +318,13 @@ impl World {
         let now_ms = self.now_ms;
         let now = self.nodes[at].time(self.base, now_ms);
         let node = &mut self.nodes[at];
-        let Some(holder) = &mut node.holder else { return };
+        let Some(lessee) = &mut node.lessee else { return };
         for (i, line) in node.lines.iter_mut().enumerate() {
             let bound = bound(self.kinds[i], i, node.limits[i]);
             match self.kinds[i] {
-                Kind::Places => connect(holder, &bound, line, now, now_ms, &mut self.chance),
+                Kind::Places => connect(lessee, &bound, line, now, now_ms, &mut self.rng),
                 Kind::Rate { .. } => {
-                    let sent = send(holder, &bound, line, now);
+                    let sent = send(lessee, &bound, line, now);
                     self.events[i].extend(std::iter::repeat_n(now_ms, sent));
                     if sent > 0 && TRACED.is_some() {
                         println!("{now_ms:>7} {at} sends {sent} of limit-{i}");
@@ -335,7 +337,7 @@ impl World {
     fn check(&mut self) {
         let now_ms = self.now_ms;
         for (i, kind) in self.kinds.iter().enumerate() {
-            for node in self.nodes.iter().filter(|node| node.holder.is_some()) {
+            for node in self.nodes.iter().filter(|node| node.lessee.is_some()) {
                 self.in_force[i].push_back((now_ms, node.limits[i].into()));
             }
             let memory_ms = match kind {
@@ -345,11 +347,11 @@ impl World {
             while self.in_force[i].front().is_some_and(|(at, _)| at + memory_ms < now_ms) {
                 self.in_force[i].pop_front();
             }
-            let most = self.in_force[i].iter().map(|(_, n)| *n).max().unwrap_or(0);
+            let max_limit = self.in_force[i].iter().map(|(_, n)| *n).max().unwrap_or(0);
             let used = match kind {
                 Kind::Places => {
                     let counted = |node: &&Node| {
-                        node.holder.is_some()
+                        node.lessee.is_some()
                             && node.paused_until_ms <= now_ms
                             && node.excused_until_ms <= now_ms
                     };
@@ -366,20 +368,20 @@ impl World {
             };
             self.used[i] = used;
             assert!(
-                used <= most,
-                "seed {}: at {now_ms} ms limit {i}: {used} of {most}\n{}",
+                used <= max_limit,
+                "seed {}: at {now_ms} ms limit {i}: {used} of {max_limit}\n{}",
                 self.seed,
-                self.picture(i)
+                self.describe(i)
             );
         }
     }
 
-    fn picture(&self, line: usize) -> String {
+    fn describe(&self, line: usize) -> String {
         let mut text = format!("leader {:?} epoch {}\n", self.leader, self.epoch);
         for node in &self.nodes {
-            let sights = node.holder.as_ref().map(|holder| {
+            let sights = node.lessee.as_ref().map(|lessee| {
                 let now = node.time(self.base, self.now_ms);
-                let sights = holder.sights(now).into_iter();
+                let sights = lessee.sights(now).into_iter();
                 sights.map(|s| (s.granted, s.used, s.state)).collect::<Vec<_>>()
             });
             let open = node.lines[line].open.len();
@@ -396,14 +398,14 @@ impl World {
     }
 
     /// Injects a random fault or changes a node's demand.
-    fn trouble(&mut self) {
+    fn inject_fault(&mut self) {
         let count = self.nodes.len() as u64;
-        let node = self.chance.below(count) as usize;
-        match self.chance.below(12) {
+        let node = self.rng.below(count) as usize;
+        match self.rng.below(12) {
             0 if self.alive() > 2 => self.kill(node),
             1 | 2 => self.revive(node),
-            3 if self.nodes[node].holder.is_some() => {
-                let pause = 200 + self.chance.below(12_000);
+            3 if self.nodes[node].lessee.is_some() => {
+                let pause = 200 + self.rng.below(12_000);
                 self.trace(|| format!("{node} pauses for {pause}"));
                 self.nodes[node].paused_until_ms = self.now_ms + pause;
                 if pause > 300 {
@@ -411,34 +413,34 @@ impl World {
                 }
             }
             4 => {
-                let other = self.chance.below(count) as usize;
+                let other = self.rng.below(count) as usize;
                 self.cut[node][other] = !self.cut[node][other];
             }
             5 => self.cut.iter_mut().for_each(|row| row.fill(false)),
-            6 => self.loss = [0, 0, 3, 10][self.chance.below(4) as usize],
+            6 => self.loss = [0, 0, 3, 10][self.rng.below(4) as usize],
             7 => {
                 // Change the leader although the old one is alive.
                 self.leader = None;
-                self.elect_ms = self.now_ms + 500 + self.chance.below(2000);
+                self.elect_ms = self.now_ms + 500 + self.rng.below(2000);
             }
-            _ => self.wish(node),
+            _ => self.set_demand(node),
         }
     }
 
-    fn wish(&mut self, node: usize) {
-        let line = self.chance.below(self.kinds.len() as u64) as usize;
-        let wishes = [0, 0, 1, 3, 30, 200];
-        self.nodes[node].lines[line].demand = wishes[self.chance.below(6) as usize];
+    fn set_demand(&mut self, node: usize) {
+        let line = self.rng.below(self.kinds.len() as u64) as usize;
+        let demands = [0, 0, 1, 3, 30, 200];
+        self.nodes[node].lines[line].demand = demands[self.rng.below(6) as usize];
     }
 
     fn alive(&self) -> usize {
-        self.nodes.iter().filter(|node| node.holder.is_some()).count()
+        self.nodes.iter().filter(|node| node.lessee.is_some()).count()
     }
 
     fn kill(&mut self, node: usize) {
         self.trace(|| format!("{node} dies"));
         let node = &mut self.nodes[node];
-        (node.holder, node.coordinator, node.asking) = (None, None, None);
+        (node.lessee, node.coordinator, node.asking) = (None, None, None);
         for line in &mut node.lines {
             line.pace = None;
             line.open.clear();
@@ -449,8 +451,8 @@ impl World {
         self.incarnation += 1;
         let incarnation = self.incarnation;
         let node = &mut self.nodes[node];
-        if node.holder.is_none() {
-            node.holder = Some(Holder::new(node.id, incarnation, 1, node.members.clone()));
+        if node.lessee.is_none() {
+            node.lessee = Some(Lessee::new(node.id, incarnation, 1, node.members.clone()));
             node.next_ask_ms = self.now_ms;
         }
     }
@@ -468,8 +470,8 @@ impl World {
     fn run(&mut self, seconds: u64, trouble_every: u64) {
         for _ in 0..seconds * 1000 / STEP_MS {
             self.step();
-            if trouble_every > 0 && self.chance.once_in(trouble_every) {
-                self.trouble();
+            if trouble_every > 0 && self.rng.once_in(trouble_every) {
+                self.inject_fault();
             }
         }
     }
@@ -493,58 +495,58 @@ impl World {
         let now = self.nodes[at].time(self.base, self.now_ms);
         let node = &mut self.nodes[at];
         let old = std::mem::replace(&mut node.members, members.to_vec());
-        node.former.push((old, now + RIGHT_COUNTED));
-        if let Some(holder) = &mut node.holder {
-            holder.set_members(members.to_vec(), now);
+        node.former.push((old, now + ENTITLEMENT_RESERVED));
+        if let Some(lessee) = &mut node.lessee {
+            lessee.set_members(members.to_vec(), now);
         }
     }
 }
 
 /// Opens as many connections as allowed, and closes those above the allowance.
 fn connect(
-    holder: &mut Holder,
-    bound: &Bound,
-    line: &mut Line,
+    lessee: &mut Lessee,
+    bound: &LimitSpec,
+    line: &mut LimitUse,
     now: Instant,
     now_ms: u64,
-    chance: &mut Chance,
+    rng: &mut Rng,
 ) {
     line.open.retain(|connection| connection.ends_ms > now_ms);
     loop {
         let used = line.open.len() as u64;
         let wanted = line.demand.max(used);
         let usage = Usage { used, wanted, wanted_until: None, busy_until: None };
-        let share = holder.share(bound, usage, now);
+        let share = lessee.share(bound, usage, now);
         let beyond = used.saturating_sub(share.units) as usize;
-        for connection in line.open.iter_mut().rev().take(beyond).filter(|c| !c.told) {
+        for connection in line.open.iter_mut().rev().take(beyond).filter(|c| !c.closing) {
             // The connection closes after its current message.
-            connection.ends_ms = connection.ends_ms.min(now_ms + chance.below(4000));
-            connection.told = true;
+            connection.ends_ms = connection.ends_ms.min(now_ms + rng.below(4000));
+            connection.closing = true;
         }
         let beyond = used.saturating_sub(share.held) as usize;
         for connection in line.open.iter_mut().rev().take(beyond) {
-            connection.ends_ms = connection.ends_ms.min(now_ms + chance.below(END_MS));
+            connection.ends_ms = connection.ends_ms.min(now_ms + rng.below(END_MS));
         }
         if used >= share.units || used >= line.demand {
             return;
         }
-        let ends_ms = now_ms + 100 + chance.below(8000);
-        line.open.push(Connection { ends_ms, told: false });
+        let ends_ms = now_ms + 100 + rng.below(8000);
+        line.open.push(Connection { ends_ms, closing: false });
     }
 }
 
 /// Sends as many messages as the rate allows, as delivery does.
-fn send(holder: &mut Holder, bound: &Bound, line: &mut Line, now: Instant) -> usize {
-    let Measure::Events { step, .. } = bound.measure else { return 0 };
+fn send(lessee: &mut Lessee, bound: &LimitSpec, line: &mut LimitUse, now: Instant) -> usize {
+    let LimitKind::Events { step, .. } = bound.measure else { return 0 };
     let mut sent = 0;
     while line.demand > 0 {
         let wanted = if line.demand >= 30 { bound.units } else { step };
         let wanted_until = Some(now + Duration::from_secs(5));
-        let busy_until = line.pace.as_ref().map(Pace::next);
+        let busy_until = line.pace.as_ref().map(RateLimiter::next);
         let usage = Usage { used: 0, wanted, wanted_until, busy_until };
-        let share = holder.share(bound, usage, now);
-        let Some(rate) = bound.pace(share.units) else { return sent };
-        let pace = line.pace.get_or_insert_with(|| Pace::new(rate, now));
+        let share = lessee.share(bound, usage, now);
+        let Some(rate) = bound.sustained_rate(share.units) else { return sent };
+        let pace = line.pace.get_or_insert_with(|| RateLimiter::new(rate, now));
         pace.set_rate(rate, now);
         if let Some(at) = share.ready_at {
             pace.hold_until(at);
@@ -555,7 +557,7 @@ fn send(holder: &mut Holder, bound: &Bound, line: &mut Line, now: Instant) -> us
         let events = step.min(line.demand);
         pace.charge(u32::try_from(events).unwrap(), now);
         let busy_until = Some(pace.next());
-        holder.share(bound, Usage { used: 0, wanted, wanted_until, busy_until }, now);
+        lessee.share(bound, Usage { used: 0, wanted, wanted_until, busy_until }, now);
         sent += usize::try_from(events).unwrap();
         if line.demand < 30 {
             line.demand = 0;
@@ -585,7 +587,7 @@ fn seeds() -> u64 {
 #[test]
 fn limits_hold_under_random_faults() {
     for seed in 0..seeds() {
-        let mut world = World::new(seed, 2 + seed % 4, &limits());
+        let mut world = Simulation::new(seed, 2 + seed % 4, &limits());
         world.run(100, 12);
     }
 }
@@ -598,15 +600,15 @@ fn limits_hold_while_they_change() {
     // Regression seeds. With 95, a node sent at the rate of a lease from before the limit was
     // lowered. With 151, a node's requests arrived but its responses did not.
     for seed in (0..seeds()).chain([95, 151]) {
-        let mut world = World::new(seed, 3, &limits());
+        let mut world = Simulation::new(seed, 3, &limits());
         let mut due: Vec<(u64, usize, usize, u32)> = Vec::new();
         for second in 0..80 {
             world.run(1, 20);
-            if world.chance.once_in(6) {
-                let line = world.chance.below(limits().len() as u64) as usize;
-                let limit = 1 + world.chance.below(60) as u32;
+            if world.rng.once_in(6) {
+                let line = world.rng.below(limits().len() as u64) as usize;
+                let limit = 1 + world.rng.below(60) as u32;
                 for node in 0..3 {
-                    due.push((second + world.chance.below(4), node, line, limit));
+                    due.push((second + world.rng.below(4), node, line, limit));
                 }
             }
             for (_, node, line, limit) in due.extract_if(.., |(at, ..)| *at <= second) {
@@ -619,18 +621,18 @@ fn limits_hold_while_they_change() {
 #[test]
 fn limits_hold_while_members_come_and_go() {
     for seed in 0..seeds() {
-        let mut world = World::new(seed, 4, &limits());
+        let mut world = Simulation::new(seed, 4, &limits());
         let all = world.members.clone();
         let mut due: Vec<(u64, usize, Vec<NodeId>)> = Vec::new();
         let mut settled = 0;
         for second in 0..150 {
             world.run(1, 25);
-            if second >= settled && world.chance.once_in(8) {
+            if second >= settled && world.rng.once_in(8) {
                 let mut members = all.clone();
-                members.truncate(2 + world.chance.below(3) as usize);
+                members.truncate(2 + world.rng.below(3) as usize);
                 world.members.clone_from(&members);
                 for node in 0..4 {
-                    due.push((second + world.chance.below(5), node, members.clone()));
+                    due.push((second + world.rng.below(5), node, members.clone()));
                 }
                 settled = second + 5;
             }
@@ -642,7 +644,7 @@ fn limits_hold_while_members_come_and_go() {
 }
 
 /// Sets the demand on all nodes, one node or two nodes, depending on the seed.
-fn wish(world: &mut World, seed: u64) {
+fn set_demand(world: &mut Simulation, seed: u64) {
     let nodes = world.nodes.len();
     for (i, node) in world.nodes.iter_mut().enumerate() {
         let wants = match seed % 3 {
@@ -657,27 +659,27 @@ fn wish(world: &mut World, seed: u64) {
 #[test]
 fn limits_are_fully_used_after_a_fault_free_period() {
     for seed in 0..seeds() / 3 {
-        let mut world = World::new(seed, 3, &limits());
+        let mut world = Simulation::new(seed, 3, &limits());
         world.run(40, 12);
         world.heal();
-        wish(&mut world, seed);
+        set_demand(&mut world, seed);
         world.run(100, 0);
         let used = world.average(60);
         // Some time is lost at each handover when units rotate or one node holds the whole rate. Of
         // seven connections, one is reserved for failover.
         let expected = [0.88, 0.78, 0.75, 0.9, 0.85, 0.5, 0.85];
         for (i, (used, expected)) in used.iter().zip(expected).enumerate() {
-            assert!(*used >= expected, "seed {seed}: limit {i}: {used}\n{}", world.picture(i));
+            assert!(*used >= expected, "seed {seed}: limit {i}: {used}\n{}", world.describe(i));
         }
     }
 }
 
 #[test]
 fn single_node_gets_the_whole_limit_immediately() {
-    let mut world = World::new(1, 1, &limits());
-    wish(&mut world, 0);
-    let holder = world.nodes[0].holder.as_mut().unwrap();
-    assert!(holder.is_alone() && holder.ask(GROUP, world.base).is_none());
+    let mut world = Simulation::new(1, 1, &limits());
+    set_demand(&mut world, 0);
+    let lessee = world.nodes[0].lessee.as_mut().unwrap();
+    assert!(lessee.is_alone() && lessee.ask(GROUP, world.base).is_none());
     world.run(1, 0);
     assert_eq!((world.used[0], world.used[1], world.used[2]), (20, 7, 2));
     world.run(60, 0);
@@ -686,7 +688,7 @@ fn single_node_gets_the_whole_limit_immediately() {
 
 #[test]
 fn first_connection_needs_no_coordinator() {
-    let mut world = World::new(2, 3, &limits());
+    let mut world = Simulation::new(2, 3, &limits());
     // Run until every node is entitled to safe shares.
     world.run(10, 0);
     world.leader = None;
@@ -700,7 +702,7 @@ fn first_connection_needs_no_coordinator() {
 
 #[test]
 fn share_of_a_dead_node_is_reclaimed() {
-    let mut world = World::new(3, 3, &limits());
+    let mut world = Simulation::new(3, 3, &limits());
     world.run(10, 0);
     world.kill(2);
     for node in &mut world.nodes {
@@ -712,7 +714,7 @@ fn share_of_a_dead_node_is_reclaimed() {
 
 #[test]
 fn leases_survive_the_failure_of_their_coordinator() {
-    let mut world = World::new(4, 3, &limits());
+    let mut world = Simulation::new(4, 3, &limits());
     world.run(10, 0);
     world.nodes[1].lines[0].demand = 200;
     world.run(15, 0);
@@ -736,7 +738,7 @@ fn successor_of_a_node_that_used_the_whole_limit_starts_immediately() {
     for seed in 0..seeds() {
         let minute = Kind::Rate { period: Duration::from_secs(60) };
         let limits = [(Kind::Places, 12), (minute, 900), (Kind::Places, 5)];
-        let mut world = World::new(seed, 3, &limits);
+        let mut world = Simulation::new(seed, 3, &limits);
         world.run(10, 0);
         let leader = world.leader.unwrap();
         world.nodes[leader].lines.iter_mut().for_each(|line| line.demand = 200);

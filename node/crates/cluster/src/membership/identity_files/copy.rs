@@ -14,7 +14,9 @@ use std::{fs, io};
 use rustix::io::Errno;
 use serde_json::{Value, json};
 
-use super::{AUTHORITY, FilesError, IDENTITY, Kept, OWN, PENDING, card_object, parse};
+use super::{
+    CA_PEM, IDENTITY, IdentityFiles, IdentityFilesError, NODE_PEM, PENDING, identity_json, parse,
+};
 
 /// The file name of the second copy.
 pub(super) const COPY: &str = "identity.copy";
@@ -24,7 +26,7 @@ const MISMATCH: &str = "checksum mismatch";
 
 /// A damaged file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Fault {
+pub(crate) struct FileDamage {
     /// The file's name within the directory.
     pub name: &'static str,
     pub problem: String,
@@ -32,43 +34,43 @@ pub(crate) struct Fault {
 
 /// A usable identity, and the state of its files.
 pub(crate) struct Inspection {
-    pub kept: Kept,
-    pub faults: Vec<Fault>,
+    pub kept: IdentityFiles,
+    pub faults: Vec<FileDamage>,
     /// Whether the files need rewriting, because a write was interrupted or an older release wrote
     /// them.
     pub is_outdated: bool,
 }
 
 /// Validates files that have no checksums.
-pub(crate) type Validate = fn(&Kept) -> Result<(), Fault>;
+pub(crate) type Validate = fn(&IdentityFiles) -> Result<(), FileDamage>;
 
 /// The content of a file, or the damage that prevents reading it.
-type Content = Result<String, Fault>;
+type Content = Result<String, FileDamage>;
 
 struct SecondCopy {
-    kept: Kept,
+    kept: IdentityFiles,
     /// Whether the files were in the middle of being replaced with this content.
     writing: bool,
 }
 
 /// The text of `identity.json`.
-pub(super) fn identity_text(kept: &Kept) -> String {
-    let mut object = card_object(&kept.card);
+pub(super) fn identity_text(kept: &IdentityFiles) -> String {
+    let mut object = identity_json(&kept.card);
     object["checksums"] = json!({
         IDENTITY: checksum(&object.to_string()),
-        OWN: checksum(&kept.own_pem),
-        AUTHORITY: checksum(&kept.authority_pem),
+        NODE_PEM: checksum(&kept.own_pem),
+        CA_PEM: checksum(&kept.authority_pem),
     });
     format!("{object:#}\n")
 }
 
 /// The text of the copy: a line with the checksum of the rest, then a JSON object.
-pub(super) fn copy_text(kept: &Kept, writing: bool) -> String {
+pub(super) fn copy_text(kept: &IdentityFiles, writing: bool) -> String {
     let object = json!({
         "writing": writing,
         IDENTITY: identity_text(kept),
-        OWN: kept.own_pem,
-        AUTHORITY: kept.authority_pem,
+        NODE_PEM: kept.own_pem,
+        CA_PEM: kept.authority_pem,
     });
     let body = format!("{object:#}\n");
     format!("{}\n{body}", checksum(&body))
@@ -78,8 +80,8 @@ fn checksum(text: &str) -> String {
     format!("{:08x}", crc32fast::hash(text.as_bytes()))
 }
 
-fn fault(name: &'static str, problem: impl Into<String>) -> Fault {
-    Fault { name, problem: problem.into() }
+fn file_damage(name: &'static str, problem: impl Into<String>) -> FileDamage {
+    FileDamage { name, problem: problem.into() }
 }
 
 /// Reads and verifies the directory without changing it. Returns `None` if the node belongs to no
@@ -87,10 +89,10 @@ fn fault(name: &'static str, problem: impl Into<String>) -> Fault {
 pub(crate) fn inspect(
     directory: &Path,
     validate: Validate,
-) -> Result<Option<Inspection>, FilesError> {
+) -> Result<Option<Inspection>, IdentityFilesError> {
     let read = |name| content(directory, name);
     let files =
-        Originals { identity: read(IDENTITY)?, own: read(OWN)?, authority: read(AUTHORITY)? };
+        Originals { identity: read(IDENTITY)?, own: read(NODE_PEM)?, authority: read(CA_PEM)? };
     let copy = read(COPY)?;
     let has_no_copy = is_missing(&copy);
     if has_no_copy && is_missing(&files.identity) {
@@ -111,9 +113,9 @@ pub(crate) fn inspect(
 }
 
 /// The error holds the damage of an original file and that of the copy.
-type Decision = Result<Inspection, (Fault, Fault)>;
+type Decision = Result<Inspection, (FileDamage, FileDamage)>;
 
-fn decide(files: &Originals, copy: Result<SecondCopy, Fault>) -> Decision {
+fn decide(files: &Originals, copy: Result<SecondCopy, FileDamage>) -> Decision {
     match copy {
         Ok(SecondCopy { kept, writing: true }) => {
             Ok(Inspection { kept, faults: Vec::new(), is_outdated: true })
@@ -130,7 +132,7 @@ fn decide(files: &Originals, copy: Result<SecondCopy, Fault>) -> Decision {
 
 fn decide_without_checksums(
     files: &Originals,
-    copy: Result<SecondCopy, Fault>,
+    copy: Result<SecondCopy, FileDamage>,
     validate: Validate,
 ) -> Decision {
     match (files.kept().and_then(|kept| validate(&kept).map(|()| kept)), copy) {
@@ -143,7 +145,7 @@ fn decide_without_checksums(
     }
 }
 
-fn beyond_repair(directory: &Path, original: &Fault, copy: &Fault) -> FilesError {
+fn beyond_repair(directory: &Path, original: &FileDamage, copy: &FileDamage) -> IdentityFilesError {
     let what = format!(
         "{}, and {COPY} cannot restore it ({}). Restore {} from a backup of this node, or empty \
          the spool and join as a new node with a token from `mtactl cluster token --replaces \
@@ -152,7 +154,7 @@ fn beyond_repair(directory: &Path, original: &Fault, copy: &Fault) -> FilesError
         copy.problem,
         directory.display()
     );
-    FilesError::Damaged { path: directory.join(original.name), what }
+    IdentityFilesError::Damaged { path: directory.join(original.name), what }
 }
 
 /// The three files as they are on disk.
@@ -168,72 +170,79 @@ impl Originals {
     fn is_of_older_release(&self, has_no_copy: bool) -> bool {
         let Ok(text) = &self.identity else { return false };
         let Ok(card) = parse(text) else { return false };
-        let is_exact = *text == format!("{:#}\n", card_object(&card));
+        let is_exact = *text == format!("{:#}\n", identity_json(&card));
         is_exact || (has_no_copy && !text.contains("\"checksums\""))
     }
 
-    fn kept(&self) -> Result<Kept, Fault> {
-        let card = parse(&self.identity.clone()?).map_err(|what| fault(IDENTITY, what))?;
-        Ok(Kept { card, own_pem: self.own.clone()?, authority_pem: self.authority.clone()? })
+    fn kept(&self) -> Result<IdentityFiles, FileDamage> {
+        let card = parse(&self.identity.clone()?).map_err(|what| file_damage(IDENTITY, what))?;
+        Ok(IdentityFiles {
+            card,
+            own_pem: self.own.clone()?,
+            authority_pem: self.authority.clone()?,
+        })
     }
 
     /// The files, if they match the checksums in `identity.json`.
-    fn verified(&self) -> Result<Kept, Fault> {
+    fn verified(&self) -> Result<IdentityFiles, FileDamage> {
         let (kept, text) = (self.kept()?, self.identity.clone()?);
         if text == identity_text(&kept) {
             return Ok(kept);
         }
         let object: Value = serde_json::from_str(&text).unwrap_or_default();
-        let pems = [(OWN, &kept.own_pem), (AUTHORITY, &kept.authority_pem)];
+        let pems = [(NODE_PEM, &kept.own_pem), (CA_PEM, &kept.authority_pem)];
         let wrong = pems.into_iter().find(|(name, pem)| object["checksums"][name] != checksum(pem));
-        Err(fault(wrong.map_or(IDENTITY, |(name, _)| name), MISMATCH))
+        Err(file_damage(wrong.map_or(IDENTITY, |(name, _)| name), MISMATCH))
     }
 
-    fn differences(&self, kept: &Kept) -> Vec<Fault> {
+    fn differences(&self, kept: &IdentityFiles) -> Vec<FileDamage> {
         let identity = identity_text(kept);
         let files = [
             (IDENTITY, &self.identity, &identity),
-            (OWN, &self.own, &kept.own_pem),
-            (AUTHORITY, &self.authority, &kept.authority_pem),
+            (NODE_PEM, &self.own, &kept.own_pem),
+            (CA_PEM, &self.authority, &kept.authority_pem),
         ];
         let faults = files.into_iter().filter_map(|(name, found, expected)| match found {
-            Ok(text) => (text != expected).then(|| fault(name, MISMATCH)),
+            Ok(text) => (text != expected).then(|| file_damage(name, MISMATCH)),
             Err(fault) => Some(fault.clone()),
         });
         faults.collect()
     }
 }
 
-fn parse_copy(text: &str) -> Result<SecondCopy, Fault> {
+fn parse_copy(text: &str) -> Result<SecondCopy, FileDamage> {
     let verified = text.split_once('\n').filter(|(sum, body)| *sum == checksum(body));
-    let (_, body) = verified.ok_or_else(|| fault(COPY, MISMATCH))?;
+    let (_, body) = verified.ok_or_else(|| file_damage(COPY, MISMATCH))?;
     let object: Value = serde_json::from_str(body).unwrap_or_default();
     let file = |name: &str| {
         object[name]
             .as_str()
-            .ok_or_else(|| fault(COPY, format!("the copy does not contain {name}")))
+            .ok_or_else(|| file_damage(COPY, format!("the copy does not contain {name}")))
     };
-    let kept = Kept {
-        card: parse(file(IDENTITY)?).map_err(|what| fault(COPY, what))?,
-        own_pem: file(OWN)?.to_owned(),
-        authority_pem: file(AUTHORITY)?.to_owned(),
+    let kept = IdentityFiles {
+        card: parse(file(IDENTITY)?).map_err(|what| file_damage(COPY, what))?,
+        own_pem: file(NODE_PEM)?.to_owned(),
+        authority_pem: file(CA_PEM)?.to_owned(),
     };
     Ok(SecondCopy { kept, writing: object["writing"] == true })
 }
 
 /// Reads a file. Errors that do not concern its content, such as wrong permissions, are not treated
 /// as damage.
-fn content(directory: &Path, name: &'static str) -> Result<Content, FilesError> {
+fn content(directory: &Path, name: &'static str) -> Result<Content, IdentityFilesError> {
     let path = directory.join(name);
     match fs::read(&path) {
         Ok(bytes) => {
-            Ok(String::from_utf8(bytes).map_err(|_| fault(name, "the file is not valid UTF-8")))
+            Ok(String::from_utf8(bytes)
+                .map_err(|_| file_damage(name, "the file is not valid UTF-8")))
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Err(fault(name, MISSING))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            Ok(Err(file_damage(name, MISSING)))
+        }
         Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => {
-            Ok(Err(fault(name, error.to_string())))
+            Ok(Err(file_damage(name, error.to_string())))
         }
-        Err(source) => Err(FilesError::Io { path, source }),
+        Err(source) => Err(IdentityFilesError::Io { path, source }),
     }
 }
 

@@ -8,11 +8,11 @@ use convoy_state::damage::{DamageLog, Repair};
 use convoy_state::meta::model::Identity;
 
 use super::copy::{COPY, copy_text};
-use super::{AUTHORITY, Card, IDENTITY, OWN, PENDING, card_object, read};
+use super::{CA_PEM, IDENTITY, NODE_PEM, NodeIdentity, PENDING, identity_json, read};
 use crate::pki::credentials::Credentials;
 use crate::pki::{ca, renewal};
 
-const ALL: [&str; 4] = [IDENTITY, OWN, AUTHORITY, COPY];
+const ALL: [&str; 4] = [IDENTITY, NODE_PEM, CA_PEM, COPY];
 
 /// The spool of a member.
 struct Member {
@@ -22,14 +22,14 @@ struct Member {
 
 impl Member {
     fn new() -> Self {
-        let cluster = ca::found(Timestamp::now()).unwrap();
+        let cluster = ca::create_cluster_ca(Timestamp::now()).unwrap();
         let member = Self { spool: tempfile::tempdir().unwrap(), cluster };
         member.renew();
         member
     }
 
     fn renew(&self) {
-        let card = Card {
+        let card = NodeIdentity {
             cluster: self.cluster.id.clone(),
             node: NodeId(3),
             partitions: 8,
@@ -66,7 +66,7 @@ impl Member {
     /// Rewrites `identity.json` without checksums, as an older release does.
     fn strip_checksums(&self) {
         let card = read(&self.directory()).unwrap().unwrap().card;
-        fs::write(self.path(IDENTITY), format!("{:#}\n", card_object(&card))).unwrap();
+        fs::write(self.path(IDENTITY), format!("{:#}\n", identity_json(&card))).unwrap();
     }
 }
 
@@ -115,7 +115,7 @@ fn flipped_bit_is_never_mistaken_for_an_older_release() {
 
 #[test]
 fn a_node_with_both_copies_damaged_refuses_to_start() {
-    for name in [IDENTITY, OWN, AUTHORITY] {
+    for name in [IDENTITY, NODE_PEM, CA_PEM] {
         for fault in FAULTS {
             let member = Member::new();
             fault(&member.path(name));
@@ -164,7 +164,7 @@ fn an_interrupted_renewal_is_completed_and_is_not_damage() {
     let earlier = member.contents();
     member.renew();
     let (renewed, kept) = (member.contents(), read(&member.directory()).unwrap().unwrap());
-    for replaced in [&[][..], &[OWN], &[OWN, AUTHORITY], &[OWN, AUTHORITY, IDENTITY]] {
+    for replaced in [&[][..], &[NODE_PEM], &[NODE_PEM, CA_PEM], &[NODE_PEM, CA_PEM, IDENTITY]] {
         for (name, bytes) in ALL.iter().zip(&earlier).filter(|(name, _)| !replaced.contains(name)) {
             fs::write(member.path(name), bytes).unwrap();
         }

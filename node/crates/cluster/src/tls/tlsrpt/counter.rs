@@ -13,21 +13,21 @@ use convoy_state::codec::entry_size::SPLIT_BYTES;
 use convoy_state::meta::model::tls::{
     Days, TlsDay, TlsFailure, TlsPolicyCounts, TlsPolicyKind, add, day_of,
 };
-use convoy_state::meta::model::{Change, Changed};
+use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_tls::tlsrpt_event::{Outcome, PolicyUsed, TlsEvent, TlsReports};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::{debug, warn};
 
-use super::TELL_EVERY;
+use super::FLUSH_INTERVAL;
 
 /// Maximum number of domains with unflushed counts. Events for further domains are not counted.
-const DOMAINS: usize = 10_000;
+const MAX_DOMAINS: usize = 10_000;
 /// Maximum number of domains in one batch.
-const BATCH: usize = 64;
+const BATCH_DOMAINS: usize = 64;
 /// Timeout for flushing a batch, which is then retried later.
-const TELL_MAX: Duration = Duration::from_secs(10);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The TLSRPT counters of this node.
 pub struct Counter {
@@ -35,12 +35,12 @@ pub struct Counter {
     config: Arc<ArcSwap<Config>>,
     days: Mutex<Days>,
     lost: AtomicU64,
-    telling: tokio::sync::Mutex<Telling>,
+    flush_state: tokio::sync::Mutex<FlushState>,
 }
 
 /// The state of the flush in progress.
 #[derive(Default)]
-struct Telling {
+struct FlushState {
     /// The sequence number of the last batch.
     sequence: u64,
     /// The batch that is resent until it is acknowledged. It holds the only copy of its counts.
@@ -56,7 +56,7 @@ impl Counter {
             config,
             days: Mutex::default(),
             lost: AtomicU64::new(0),
-            telling: tokio::sync::Mutex::default(),
+            flush_state: tokio::sync::Mutex::default(),
         })
     }
 
@@ -65,7 +65,7 @@ impl Counter {
         let domain = event.domain.clone();
         let mut days = self.days.lock();
         let key = (day, domain.clone());
-        if days.len() >= DOMAINS && !days.contains_key(&key) {
+        if days.len() >= MAX_DOMAINS && !days.contains_key(&key) {
             drop(days);
             self.lost.fetch_add(1, Ordering::Relaxed);
             return;
@@ -76,7 +76,7 @@ impl Counter {
 
     /// Flushes the counts every few seconds. Runs until aborted.
     pub async fn run(self: Arc<Self>) {
-        let mut tick = interval(TELL_EVERY);
+        let mut tick = interval(FLUSH_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tick.tick().await;
@@ -90,25 +90,27 @@ impl Counter {
 
     /// Flushes all counts so far to the meta group, if it is reachable.
     pub async fn tell(&self) {
-        let mut telling = self.telling.lock().await;
+        let mut flush_state = self.flush_state.lock().await;
         loop {
-            if telling.batch.is_empty() {
-                telling.batch = self.take();
-                telling.sequence = Timestamp::now().0.max(telling.sequence + 1);
+            if flush_state.batch.is_empty() {
+                flush_state.batch = self.take_batch();
+                flush_state.sequence = Timestamp::now().0.max(flush_state.sequence + 1);
             }
-            if telling.batch.is_empty() {
+            if flush_state.batch.is_empty() {
                 return;
             }
-            let sequence = telling.sequence;
-            let change = Change::tls_counts(self.meta.me(), sequence, telling.batch.clone());
-            match timeout(TELL_MAX, self.meta.change(change)).await {
-                Ok(Ok(Changed::Done)) => telling.batch.clear(),
+            let sequence = flush_state.sequence;
+            let change = Change::tls_counts(self.meta.me(), sequence, flush_state.batch.clone());
+            match timeout(FLUSH_TIMEOUT, self.meta.change(change)).await {
+                Ok(Ok(ChangeOutcome::Done)) => flush_state.batch.clear(),
                 // The batch was already added by an attempt whose response was lost.
-                Ok(Ok(Changed::Number(last))) if last == sequence => telling.batch.clear(),
+                Ok(Ok(ChangeOutcome::Number(last))) if last == sequence => {
+                    flush_state.batch.clear()
+                }
                 // The clock has gone backwards since an earlier batch, so retry with a higher
                 // number.
-                Ok(Ok(Changed::Number(last))) => telling.sequence = last + 1,
-                Ok(Ok(Changed::Refused) | Err(_)) | Err(_) => {
+                Ok(Ok(ChangeOutcome::Number(last))) => flush_state.sequence = last + 1,
+                Ok(Ok(ChangeOutcome::Refused) | Err(_)) | Err(_) => {
                     debug!(
                         "cannot flush the counts for TLS reports, will retry: the meta group \
                          does not respond"
@@ -119,12 +121,12 @@ impl Counter {
         }
     }
 
-    fn take(&self) -> Vec<TlsDay> {
+    fn take_batch(&self) -> Vec<TlsDay> {
         let mut days = self.days.lock();
         let (mut batch, mut bytes) = (Vec::new(), 0);
         // Limit the bytes as well, because an entry contains the domain's policy texts, which may
         // be long.
-        while batch.len() < BATCH
+        while batch.len() < BATCH_DOMAINS
             && bytes < SPLIT_BYTES
             && let Some((_, day)) = days.pop_first()
         {

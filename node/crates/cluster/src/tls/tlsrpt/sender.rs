@@ -15,36 +15,36 @@ use convoy_base::id::{GroupId, MessageId};
 use convoy_config::Config;
 use convoy_config::settings::TlsReporting;
 use convoy_dns::{DnsError, Resolve};
-use convoy_http::client::Web;
+use convoy_http::client::HttpsClient;
 use convoy_state::api::{Inbox, Inspect, Meta};
 use convoy_state::meta::model::tls::{ReportState, TlsDay, day_of, day_start};
-use convoy_state::meta::model::{Change, Changed};
+use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_tlsrpt::address::{Place, places};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{debug, info};
 
 use super::builder;
-use super::transport::{Parcel, Untaken};
+use super::transport::{PendingReport, PostError};
 
 /// How often to check for due reports.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of reports sent in one pass.
-const REPORTS: usize = 200;
+const MAX_REPORTS_PER_PASS: usize = 200;
 /// Delay after the end of a day, by which all its counts have been flushed.
-const SETTLED: Duration = Duration::from_secs(600);
+const FLUSH_GRACE: Duration = Duration::from_secs(600);
 /// Reports are spread over this many milliseconds, so that receivers do not get them all at
 /// midnight.
 const SPREAD_MS: u64 = 4 * 3_600_000;
 /// How long a claim is valid, which is also the retry interval.
-const CLAIM: Duration = Duration::from_secs(15 * 60);
+const CLAIM_DURATION: Duration = Duration::from_secs(15 * 60);
 /// Maximum number of attempts with an unknown outcome, after which the report is no longer posted
 /// to web servers.
 const SILENCES: u32 = 2;
 /// A report that has not been accepted this long after it was due is abandoned.
-const TRY_FOR: Duration = Duration::from_secs(24 * 3600);
+const RETRY_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// The dependencies of the TLS report sender.
-pub struct Surroundings {
+pub struct ReportSenderDeps {
     /// The meta group, which stores counts and claims.
     pub meta: Arc<dyn Meta>,
     /// The queue to which report messages are submitted.
@@ -54,19 +54,19 @@ pub struct Surroundings {
     /// The DNS resolver.
     pub dns: Arc<dyn Resolve>,
     /// The HTTPS client.
-    pub web: Arc<Web>,
+    pub web: Arc<HttpsClient>,
     /// The running configuration.
     pub config: Arc<ArcSwap<Config>>,
 }
 
 /// Sends TLS reports.
-pub struct Maker {
-    around: Surroundings,
+pub struct ReportSender {
+    deps: ReportSenderDeps,
 }
 
 /// The reason why a report cannot be previewed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoPreview {
+pub enum PreviewError {
     /// TLS reporting is disabled in the configuration.
     #[error("TLS reports are switched off (tls-report)")]
     Off,
@@ -75,34 +75,35 @@ pub enum NoPreview {
     Nothing(String),
 }
 
-impl Maker {
+impl ReportSender {
     /// Creates the sender. It sends nothing until `run` is called.
     #[must_use]
-    pub fn new(around: Surroundings) -> Arc<Self> {
-        Arc::new(Self { around })
+    pub fn new(deps: ReportSenderDeps) -> Arc<Self> {
+        Arc::new(Self { deps })
     }
 
     /// Checks for due reports every minute. Runs until aborted.
     pub async fn run(self: Arc<Self>) {
-        let mut tick = interval(LOOK_EVERY);
+        let mut tick = interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tick.tick().await;
-            self.look(Timestamp::now()).await;
+            self.send_due(Timestamp::now()).await;
         }
     }
 
     /// Sends the reports that are due, if this node leads the meta group.
-    pub(super) async fn look(&self, now: Timestamp) {
-        let config = self.around.config.load_full();
+    pub(super) async fn send_due(&self, now: Timestamp) {
+        let config = self.deps.config.load_full();
         let Some(reporting) = &config.server.tls_report else { return };
-        let (meta, me) = (&self.around.meta, self.around.meta.me());
+        let (meta, me) = (&self.deps.meta, self.deps.meta.me());
         if meta.leader(GroupId::META) != Some(me) {
             return;
         }
         let days = Arc::clone(&meta.cluster().borrow().tls_days);
         let due = days.iter().filter(|(key, state)| is_due(key, state, now));
-        let due: Vec<(u32, String)> = due.map(|(key, _)| key.clone()).take(REPORTS).collect();
+        let due: Vec<(u32, String)> =
+            due.map(|(key, _)| key.clone()).take(MAX_REPORTS_PER_PASS).collect();
         for (day, domain) in due {
             self.send(&config, reporting, (day, &domain), now).await;
         }
@@ -110,7 +111,7 @@ impl Maker {
 
     /// The stored counts for a domain and day.
     pub async fn counted(&self, day: u32, domain: &str) -> Option<TlsDay> {
-        let found = self.around.meta.tls_days((day, domain.to_owned()), 1).await;
+        let found = self.deps.meta.tls_days((day, domain.to_owned()), 1).await;
         found.into_iter().next().filter(|row| row.day == day && row.domain == domain)
     }
 
@@ -119,11 +120,11 @@ impl Maker {
     /// # Errors
     ///
     /// Fails if reporting is disabled or there is nothing to report.
-    pub async fn preview(&self, day: u32, domain: &str) -> Result<String, NoPreview> {
-        let config = self.around.config.load_full();
-        let reporting = config.server.tls_report.as_ref().ok_or(NoPreview::Off)?;
+    pub async fn preview(&self, day: u32, domain: &str) -> Result<String, PreviewError> {
+        let config = self.deps.config.load_full();
+        let reporting = config.server.tls_report.as_ref().ok_or(PreviewError::Off)?;
         let counted = self.counted(day, domain).await;
-        let counted = counted.ok_or_else(|| NoPreview::Nothing(domain.to_owned()))?;
+        let counted = counted.ok_or_else(|| PreviewError::Nothing(domain.to_owned()))?;
         let id = format!("preview@{}", config.server.host_name);
         Ok(builder::report(&counted, reporting, id).to_json().to_string())
     }
@@ -135,8 +136,8 @@ impl Maker {
         (day, domain): (u32, &str),
         now: Timestamp,
     ) {
-        let late = now > due_at(day, domain) + TRY_FOR;
-        let wanted = match self.around.dns.texts(format!("_smtp._tls.{domain}")).await {
+        let late = now > due_at(day, domain) + RETRY_FOR;
+        let wanted = match self.deps.dns.texts(format!("_smtp._tls.{domain}")).await {
             Ok(records) => places(records.iter().map(String::as_str)),
             Err(DnsError::NoSuchDomain | DnsError::NoRecords) => Vec::new(),
             Err(DnsError::Temporary(_)) if late => Vec::new(),
@@ -150,21 +151,22 @@ impl Maker {
         }
         let id = row.message_id.as_ref().try_into().map(u128::from_be_bytes);
         let id = MessageId(id.unwrap_or_default());
-        if self.around.inspect.find(id).await.is_some() {
+        if self.deps.inspect.find(id).await.is_some() {
             return self.end((day, domain), &format!("sent as message {id}")).await;
         }
         let name = format!("{id}@{}", config.server.host_name);
         let report = builder::report(&row, reporting, name);
-        let parcel = Parcel { config, reporting, report: &report, day, domain, id, now };
+        let pending = PendingReport { config, reporting, report: &report, day, domain, id, now };
         let posts = row.silences < SILENCES;
-        let hopeless = !posts && wanted.iter().all(|place| matches!(place, Place::Https { .. }));
-        let sent = self.deliver(&parcel, &wanted, posts).await;
-        self.settle((day, domain), sent, late || hopeless).await;
+        let no_destination_left =
+            !posts && wanted.iter().all(|place| matches!(place, Place::Https { .. }));
+        let sent = self.deliver(&pending, &wanted, posts).await;
+        self.record_outcome((day, domain), sent, late || no_destination_left).await;
     }
 
     /// Records the outcome of a report, or leaves it for a retry.
-    async fn settle(&self, key: (u32, &str), sent: Sent, last: bool) {
-        let Sent { taken, untaken, unheard } = sent;
+    async fn record_outcome(&self, key: (u32, &str), sent: SendOutcome, last: bool) {
+        let SendOutcome { accepted: taken, untaken, outcome_unknown: unheard } = sent;
         let untaken = untaken.join("; ");
         match (taken.is_empty(), untaken.is_empty()) {
             (false, true) => self.end(key, &format!("sent to {}", taken.join(", "))).await,
@@ -175,7 +177,7 @@ impl Maker {
             (true, _) => {
                 info!("TLS report of {} will be retried: {untaken}", key.1);
                 if !unheard {
-                    self.note(Change::untaken_report(key, self.around.meta.me())).await;
+                    self.store_change(Change::untaken_report(key, self.deps.meta.me())).await;
                 }
             }
         }
@@ -184,31 +186,36 @@ impl Maker {
     /// Claims a report and returns its counts.
     async fn claim(&self, (day, domain): (u32, &str), now: Timestamp) -> Option<TlsDay> {
         let id = MessageId::new(now, rand::random());
-        let me = self.around.meta.me();
-        let change = Change::claim_report((day, domain), me, now + CLAIM, id);
-        match self.around.meta.change(change).await {
-            Ok(Changed::Done) => self.counted(day, domain).await,
-            Ok(Changed::Refused | Changed::Number(_)) | Err(_) => None,
+        let me = self.deps.meta.me();
+        let change = Change::claim_report((day, domain), me, now + CLAIM_DURATION, id);
+        match self.deps.meta.change(change).await {
+            Ok(ChangeOutcome::Done) => self.counted(day, domain).await,
+            Ok(ChangeOutcome::Refused | ChangeOutcome::Number(_)) | Err(_) => None,
         }
     }
 
     async fn end(&self, key: (u32, &str), outcome: &str) {
         info!("TLS report of {} on {}: {outcome}", key.1, day_start(key.0));
-        self.note(Change::end_report(key, self.around.meta.me(), outcome)).await;
+        self.store_change(Change::end_report(key, self.deps.meta.me(), outcome)).await;
     }
 
     /// Stores the state of a report in the meta group, for later passes and later leaders.
-    async fn note(&self, change: Change) {
-        if let Err(error) = self.around.meta.change(change).await {
+    async fn store_change(&self, change: Change) {
+        if let Err(error) = self.deps.meta.change(change).await {
             debug!("cannot record the outcome of a TLS report: {error}");
         }
     }
 
     /// Sends the report to all its destinations. HTTPS destinations are skipped unless `posts` is
     /// true.
-    async fn deliver(&self, parcel: &Parcel<'_>, wanted: &[Place], posts: bool) -> Sent {
-        let mut sent = Sent::default();
-        let authorities = &parcel.config.server.https_ca_file;
+    async fn deliver(
+        &self,
+        pending: &PendingReport<'_>,
+        wanted: &[Place],
+        posts: bool,
+    ) -> SendOutcome {
+        let mut sent = SendOutcome::default();
+        let ca_file = &pending.config.server.https_ca_file;
         let mut mail = Vec::new();
         for place in wanted {
             match place {
@@ -218,7 +225,7 @@ impl Maker {
                 }
                 Place::Https { host, port, path } => {
                     let to = (host.as_str(), *port, path.as_str());
-                    let posted = parcel.post(&self.around.web, to, authorities.clone()).await;
+                    let posted = pending.post(&self.deps.web, to, ca_file.clone()).await;
                     sent.posted(place, posted);
                 }
             }
@@ -227,9 +234,9 @@ impl Maker {
             return sent;
         }
         let whole = mail.iter().map(|address| format!("mailto:{address}")).collect::<Vec<_>>();
-        match parcel.mail(&mail) {
-            Some(submission) => match self.around.inbox.submit(submission).await {
-                Ok(_) => sent.taken.extend(whole),
+        match pending.mail(&mail) {
+            Some(submission) => match self.deps.inbox.submit(submission).await {
+                Ok(_) => sent.accepted.extend(whole),
                 Err(error) => sent.untaken.push(format!("{}: {error}", whole.join(", "))),
             },
             None => sent.untaken.push(format!("{}: no address to write to", whole.join(", "))),
@@ -240,23 +247,23 @@ impl Maker {
 
 /// The outcome of a report at its destinations.
 #[derive(Default)]
-struct Sent {
+struct SendOutcome {
     /// The destinations that accepted the report.
-    taken: Vec<String>,
+    accepted: Vec<String>,
     /// The destinations that did not accept it, each with the reason.
     untaken: Vec<String>,
     /// Whether one of the failed destinations may have received the report anyway.
-    unheard: bool,
+    outcome_unknown: bool,
 }
 
-impl Sent {
-    fn posted(&mut self, place: &Place, posted: Result<(), Untaken>) {
+impl SendOutcome {
+    fn posted(&mut self, place: &Place, posted: Result<(), PostError>) {
         match posted {
-            Ok(()) => self.taken.push(place.to_string()),
-            Err(Untaken::Surely(why)) => self.untaken.push(format!("{place}: {why}")),
-            Err(Untaken::Maybe(why)) => {
+            Ok(()) => self.accepted.push(place.to_string()),
+            Err(PostError::NotReceived(why)) => self.untaken.push(format!("{place}: {why}")),
+            Err(PostError::Unknown(why)) => {
                 self.untaken.push(format!("{place}: {why}"));
-                self.unheard = true;
+                self.outcome_unknown = true;
             }
         }
     }
@@ -266,7 +273,7 @@ impl Sent {
 /// reports out.
 fn due_at(day: u32, domain: &str) -> Timestamp {
     let hash = u64::from(crc32fast::hash(format!("{day}/{domain}").as_bytes()));
-    day_start(day.saturating_add(1)) + SETTLED + Duration::from_millis(hash % SPREAD_MS)
+    day_start(day.saturating_add(1)) + FLUSH_GRACE + Duration::from_millis(hash % SPREAD_MS)
 }
 
 fn is_due((day, domain): &(u32, String), state: &ReportState, now: Timestamp) -> bool {

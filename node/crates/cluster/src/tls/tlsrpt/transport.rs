@@ -7,7 +7,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{DEFAULT_VMTA, MessageId, QueueName};
 use convoy_config::Config;
 use convoy_config::settings::TlsReporting;
-use convoy_http::client::{Ask, Web, WebError};
+use convoy_http::client::{HttpsClient, HttpsError, HttpsRequest};
 use convoy_message::address::{Address, ReversePath};
 use convoy_message::{Envelope, Notify, Recipient, RequireTls, received};
 use convoy_state::model::Submission;
@@ -17,19 +17,19 @@ use convoy_tlsrpt::{Report, carry};
 use super::builder::seconds_of;
 
 /// Maximum number of bytes read from a web server's response.
-const ANSWER_MAX: usize = 64 << 10;
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
 /// The reason why a web server did not accept a report.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Untaken {
+pub(super) enum PostError {
     /// The server definitely does not have the report.
-    Surely(String),
+    NotReceived(String),
     /// The report was sent, but the outcome is unknown.
-    Maybe(String),
+    Unknown(String),
 }
 
 /// A report that is ready to be sent.
-pub(super) struct Parcel<'a> {
+pub(super) struct PendingReport<'a> {
     pub(super) config: &'a Config,
     pub(super) reporting: &'a TlsReporting,
     pub(super) report: &'a Report,
@@ -39,7 +39,7 @@ pub(super) struct Parcel<'a> {
     pub(super) now: Timestamp,
 }
 
-impl Parcel<'_> {
+impl PendingReport<'_> {
     /// Builds a message that carries the report to these addresses. Returns `None` if none of them
     /// is usable.
     pub(super) fn mail(&self, to: &[String]) -> Option<Submission> {
@@ -89,24 +89,24 @@ impl Parcel<'_> {
     /// Returns the reason why the report was not accepted.
     pub(super) async fn post(
         &self,
-        web: &Web,
+        web: &HttpsClient,
         (host, port, path): (&str, u16, &str),
-        authorities: Option<PathBuf>,
-    ) -> Result<(), Untaken> {
+        ca_file: Option<PathBuf>,
+    ) -> Result<(), PostError> {
         let body = Some(("application/tlsrpt+gzip", Bytes::from(carry::pack(self.report))));
-        let ask = Ask { host, port, path, body, most: ANSWER_MAX };
-        let answered = web.ask(ask, authorities).await.map_err(|error| match error {
-            WebError::Unanswered(_) | WebError::Timeout | WebError::TooLarge(_) => {
-                Untaken::Maybe(error.to_string())
+        let ask = HttpsRequest { host, port, path, body, most: MAX_RESPONSE_BYTES };
+        let answered = web.ask(ask, ca_file).await.map_err(|error| match error {
+            HttpsError::Unanswered(_) | HttpsError::Timeout | HttpsError::TooLarge(_) => {
+                PostError::Unknown(error.to_string())
             }
-            WebError::Name(..)
-            | WebError::Failed(_)
-            | WebError::Certificate(_)
-            | WebError::Authorities(_) => Untaken::Surely(error.to_string()),
+            HttpsError::Name(..)
+            | HttpsError::Failed(_)
+            | HttpsError::Certificate(_)
+            | HttpsError::Authorities(_) => PostError::NotReceived(error.to_string()),
         })?;
         match answered.status {
             200..=299 => Ok(()),
-            status => Err(Untaken::Surely(format!("the web server answered {status}"))),
+            status => Err(PostError::NotReceived(format!("the web server answered {status}"))),
         }
     }
 }

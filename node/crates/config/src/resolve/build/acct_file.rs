@@ -24,7 +24,7 @@ pub(super) fn acct_files(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<A
         let Some(target) = diagnostics.keep(target(section)) else { continue };
         let own = view(Scope::AcctFile, &settings);
         let webhook = webhook::webhook(&own, &target, diagnostics);
-        without_move(&own, diagnostics);
+        warn_without_move_to(&own, diagnostics);
         let records = columns(&settings, &own, diagnostics);
         files.push(AcctFile {
             target,
@@ -78,7 +78,7 @@ fn target(section: &Checked) -> Result<AcctTarget, Diagnostic> {
 }
 
 /// Warns about directives that have no effect without `move-to`.
-fn without_move(own: &View<'_>, diagnostics: &mut Diagnostics) {
+fn warn_without_move_to(own: &View<'_>, diagnostics: &mut Diagnostics) {
     if own.path("move-to").is_some() {
         return;
     }
@@ -128,7 +128,7 @@ fn columns(
         let fields = field_items(setting, kind, &items, diagnostics);
         match columns.iter_mut().find(|c| c.kind == kind) {
             Some(of_kind) => of_kind.fields = fields,
-            None => diagnostics.warning(setting.at(0), no_rows(kind)),
+            None => diagnostics.warning(setting.at(0), type_not_recorded_message(kind)),
         }
     }
     columns
@@ -164,7 +164,7 @@ fn field_items(
         let at = setting.item(name);
         let known = match record_fields::find(kind, name) {
             FieldName::Known(known) => known,
-            FieldName::Foreign(known) => {
+            FieldName::OfOtherType(known) => {
                 let message = format!("records of type {} have no field {known}", kind.short());
                 diagnostics.warning(&at, message);
                 known.to_owned()
@@ -215,14 +215,14 @@ fn header_maps(
     for setting in settings.all("map-header-to-field") {
         let Some(map) = diagnostics.keep(header_map(setting)) else { continue };
         if !records.iter().any(|columns| columns.kind == map.kind) {
-            diagnostics.warning(setting.at(0), no_rows(map.kind));
+            diagnostics.warning(setting.at(0), type_not_recorded_message(map.kind));
         }
         maps.push(map);
     }
     maps
 }
 
-fn no_rows(kind: RecordType) -> String {
+fn type_not_recorded_message(kind: RecordType) -> String {
     format!("`records` does not include {}: these fields are never written", kind.short())
 }
 
@@ -245,7 +245,7 @@ fn header_map(setting: &Setting) -> Result<HeaderMap, Diagnostic> {
     };
     match record_fields::find(kind, field) {
         FieldName::Known(field) => Ok(HeaderMap { kind, header: header.to_owned(), field }),
-        FieldName::Foreign(_) | FieldName::Unknown => {
+        FieldName::OfOtherType(_) | FieldName::Unknown => {
             let help = did_you_mean(field, record_fields::names(kind));
             let error = Diagnostic::error(&setting.item(field), format!("unknown field `{field}`"));
             Err(error.with_optional_help(help))

@@ -12,10 +12,10 @@ pub(super) fn api(root: &Checked, global: &Settings, diagnostics: &mut Diagnosti
     let all = || sections(root, Scope::TransmissionsApi);
     let settings = Settings::new(all().flat_map(|section| section.settings.iter().cloned()));
     let own = view(Scope::TransmissionsApi, &settings);
-    let within = all().flat_map(|section| sections(section, Scope::TransmissionsApiListener));
-    let beside = sections(root, Scope::TransmissionsApiListener);
+    let nested = all().flat_map(|section| sections(section, Scope::TransmissionsApiListener));
+    let top_level = sections(root, Scope::TransmissionsApiListener);
     let mut listeners: Vec<ApiListener> = Vec::new();
-    for section in within.chain(beside) {
+    for section in nested.chain(top_level) {
         let Some(listener) = diagnostics.keep(listener(section, global)) else { continue };
         let taken = |known: &ApiListener| known.address == listener.address;
         if listener.address.port() != 0 && listeners.iter().any(taken) {

@@ -127,9 +127,9 @@ fn max_rcpt(view: &View<'_>, delivery_type: &DeliveryType) -> u32 {
 }
 
 fn priority(view: &View<'_>) -> Priority {
-    let may_end = view.flag("allow-priority-interruption");
+    let may_interrupt = view.flag("allow-priority-interruption");
     let at_once = view.flag("allow-priority-interruption-during-transfer");
-    let interruption = match (may_end, at_once) {
+    let interruption = match (may_interrupt, at_once) {
         (false, _) => Interruption::Never,
         (true, false) => Interruption::AfterMessage,
         (true, true) => Interruption::AtOnce,
@@ -146,7 +146,7 @@ fn cold_schedule(view: &View<'_>) -> Arc<[u64]> {
 }
 
 /// The back-off mode counterparts of a queue's limit directives.
-const IN_BACKOFF: [&str; 4] = [
+const BACKOFF_LIMITS: [&str; 4] = [
     "backoff-max-smtp-out",
     "backoff-max-msg-rate",
     "backoff-max-connect-rate",
@@ -156,22 +156,22 @@ const IN_BACKOFF: [&str; 4] = [
 /// Given the directive of a normal-mode limit, returns the directive that applies in back-off mode.
 /// Unless the back-off directive is set explicitly, back-off mode never allows more than normal
 /// mode.
-pub(crate) fn limit_in_backoff<'n>(view: &View<'_>, usual: &'n str) -> &'n str {
-    let own = IN_BACKOFF.into_iter().find(|own| own.strip_prefix("backoff-") == Some(usual));
-    let counts = |own: &&str| {
-        let is_less = |most: u32| view.limit(usual).is_none_or(|usual| most < usual);
+pub(crate) fn limit_in_backoff<'n>(view: &View<'_>, normal: &'n str) -> &'n str {
+    let own = BACKOFF_LIMITS.into_iter().find(|own| own.strip_prefix("backoff-") == Some(normal));
+    let applies = |own: &&str| {
+        let is_less = |most: u32| view.limit(normal).is_none_or(|normal| most < normal);
         view.last(own).is_some() || view.limit(own).is_some_and(is_less)
     };
-    own.filter(counts).unwrap_or(usual)
+    own.filter(applies).unwrap_or(normal)
 }
 
 fn backoff(view: &View<'_>) -> Backoff {
-    let in_force = |usual| limit_in_backoff(view, usual);
+    let effective = |normal| limit_in_backoff(view, normal);
     Backoff {
-        max_smtp_out: view.limit(in_force("max-smtp-out")),
-        max_msg_rate: view.rate(in_force("max-msg-rate")),
-        max_connect_rate: view.rate(in_force("max-connect-rate")),
-        max_data_volume_rate: view.data_rate(in_force("max-data-volume-rate")),
+        max_smtp_out: view.limit(effective("max-smtp-out")),
+        max_msg_rate: view.rate(effective("max-msg-rate")),
+        max_connect_rate: view.rate(effective("max-connect-rate")),
+        max_data_volume_rate: view.data_rate(effective("max-data-volume-rate")),
         retry_after: view.times("backoff-retry-after"),
         notify: view.list("backoff-notify"),
         to_normal_after: view.time_or_never("backoff-to-normal-after"),

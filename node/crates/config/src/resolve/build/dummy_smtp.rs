@@ -8,7 +8,7 @@ use crate::settings::{DummySmtp, SmtpListener};
 use crate::syntax::value::Value;
 
 /// The only supported method of choosing which mail to reject.
-const BY_CHANCE: &str = "random";
+const RANDOM_METHOD: &str = "random";
 
 /// Reads the sink's directives. Returns `None` if the sink is disabled or its address conflicts
 /// with a real listener.
@@ -35,7 +35,7 @@ pub(super) fn dummy_smtp(
         return None;
     }
     let method = top.last("dummy-smtp-blacklist-bounce-method");
-    let is_other = |word: &str| !word.eq_ignore_ascii_case(BY_CHANCE);
+    let is_other = |word: &str| !word.eq_ignore_ascii_case(RANDOM_METHOD);
     if let Some(method) = method.filter(|method| method.text(0).is_some_and(is_other)) {
         let message = "mail is rejected at random: `random` is the only supported method";
         diagnostics.warning(method.at(0), message);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::virtual_mta::{addresses, source_hosts};
 use super::{Checked, Diagnostic, Diagnostics, Scope, Setting, Settings, merged, view};
-use crate::settings::{ByProxy, ProxyServer, ProxyVersion, SourceHost};
+use crate::settings::{ProxyRoute, ProxyServer, ProxyVersion, SourceHost};
 use crate::syntax::network::{parse_proxy_client, parse_proxy_server};
 
 /// The source addresses of each `<proxy>`, by proxy name.
@@ -14,18 +14,18 @@ pub(super) type Proxies = HashMap<String, Vec<SourceHost>>;
 
 /// The egress settings of one scope: the top level or a virtual MTA.
 #[derive(Default)]
-pub(super) struct Ways {
+pub(super) struct EgressSources {
     /// `smtp-source-host`.
     nodes: Vec<SourceHost>,
     /// `smtp-proxy-source-host`.
-    lines: Vec<SourceHost>,
+    proxy_hosts: Vec<SourceHost>,
     /// `use-proxy`; `None` if it is not set, and empty for `""`.
     proxies: Option<Vec<SourceHost>>,
     /// `proxy-protocol`.
     version: Option<ProxyVersion>,
 }
 
-impl Ways {
+impl EgressSources {
     pub(super) fn new(
         scope: Scope,
         settings: &Settings,
@@ -46,28 +46,32 @@ impl Ways {
         let names = (!settings.all("use-proxy").is_empty()).then(names);
         Self {
             nodes: source_hosts(settings, "smtp-source-host", diagnostics),
-            lines,
-            proxies: names.map(|names| in_order(&names, known)),
+            proxy_hosts: lines,
+            proxies: names.map(|names| proxy_sources(&names, known)),
             version: settings.all("proxy-protocol").last().map(version),
         }
     }
 
     /// The effective sources of a virtual MTA that has these settings, given the top-level settings
     /// `top`. If a proxy applies, no source bypasses it.
-    pub(super) fn within(&self, top: &Self) -> Vec<SourceHost> {
+    pub(super) fn resolve(&self, top: &Self) -> Vec<SourceHost> {
         let nodes = if self.nodes.is_empty() { &top.nodes } else { &self.nodes };
         match (&self.proxies, &top.proxies) {
-            _ if !self.lines.is_empty() => self.in_version(&self.lines),
-            (Some(own), _) if !own.is_empty() => reached_from(own, nodes),
-            _ if self.nodes.is_empty() && !top.lines.is_empty() => self.in_version(&top.lines),
-            (None, Some(of_all)) if !of_all.is_empty() => reached_from(of_all, nodes),
+            _ if !self.proxy_hosts.is_empty() => self.with_version(&self.proxy_hosts),
+            (Some(own), _) if !own.is_empty() => with_local_addresses(own, nodes),
+            _ if self.nodes.is_empty() && !top.proxy_hosts.is_empty() => {
+                self.with_version(&top.proxy_hosts)
+            }
+            (None, Some(global_proxies)) if !global_proxies.is_empty() => {
+                with_local_addresses(global_proxies, nodes)
+            }
             _ => nodes.clone(),
         }
     }
 
-    fn in_version(&self, lines: &[SourceHost]) -> Vec<SourceHost> {
+    fn with_version(&self, lines: &[SourceHost]) -> Vec<SourceHost> {
         let version = self.version.unwrap_or_default();
-        changed(lines, |way| way.version = version)
+        map_proxy_routes(lines, |way| way.version = version)
     }
 }
 
@@ -76,23 +80,23 @@ fn given<'a>(settings: &'a Settings, name: &str) -> impl Iterator<Item = &'a Set
     settings.all(name).iter().filter(|setting| setting.value(0).is_some())
 }
 
-fn changed(sources: &[SourceHost], change: impl Fn(&mut ByProxy)) -> Vec<SourceHost> {
+fn map_proxy_routes(sources: &[SourceHost], change: impl Fn(&mut ProxyRoute)) -> Vec<SourceHost> {
     let mut sources = sources.to_vec();
     sources.iter_mut().filter_map(|source| source.way.as_mut()).for_each(change);
     sources
 }
 
 /// Returns the proxy sources, set to connect to the proxy from the local addresses in `nodes`.
-fn reached_from(proxies: &[SourceHost], nodes: &[SourceHost]) -> Vec<SourceHost> {
+fn with_local_addresses(proxies: &[SourceHost], nodes: &[SourceHost]) -> Vec<SourceHost> {
     let local: Arc<[IpAddr]> = nodes.iter().map(|node| node.address).collect();
-    changed(proxies, |way| way.local = Arc::clone(&local))
+    map_proxy_routes(proxies, |way| way.local = Arc::clone(&local))
 }
 
 /// The source addresses of the named proxies, in order. Unknown names are reported elsewhere.
-fn in_order(names: &[String], known: &Proxies) -> Vec<SourceHost> {
+fn proxy_sources(names: &[String], known: &Proxies) -> Vec<SourceHost> {
     let of = |(place, name)| {
         let sources: &[SourceHost] = known.get::<String>(name).map_or(&[], Vec::as_slice);
-        changed(sources, |way| way.place = place)
+        map_proxy_routes(sources, |way| way.place = place)
     };
     names.iter().enumerate().flat_map(of).collect()
 }
@@ -102,7 +106,9 @@ pub(super) fn proxies(root: &Checked, diagnostics: &mut Diagnostics) -> Proxies 
     let mut all = Proxies::new();
     for (section, settings) in merged(root, Scope::Proxy) {
         for needed in ["server", "client"] {
-            if given(&settings, needed).next().is_none() && !section.broken.contains(needed) {
+            if given(&settings, needed).next().is_none()
+                && !section.invalid_directives.contains(needed)
+            {
                 let message = format!("this proxy has no {needed}");
                 diagnostics.error(&section.argument, message);
             }
@@ -110,7 +116,7 @@ pub(super) fn proxies(root: &Checked, diagnostics: &mut Diagnostics) -> Proxies 
         let Some(setting) = given(&settings, "server").last() else { continue };
         let Some(server) = diagnostics.keep(server(setting, 0)) else { continue };
         let version = settings.all("protocol-version").last().map(version).unwrap_or_default();
-        let way = |port| ByProxy {
+        let way = |port| ProxyRoute {
             server: server.clone(),
             version,
             port,
@@ -129,7 +135,7 @@ fn one_line(line: &Setting, diagnostics: &mut Diagnostics) -> Option<SourceHost>
     let local: Arc<[IpAddr]> = diagnostics.keep(addresses(line))?.into();
     let server = diagnostics.keep(server(line, 1))?;
     let version = ProxyVersion::default();
-    let way = |port| ByProxy { server, version, port, place: 0, local };
+    let way = |port| ProxyRoute { server, version, port, place: 0, local };
     diagnostics.keep(source(line, 2, way))
 }
 
@@ -142,7 +148,7 @@ fn server(setting: &Setting, index: usize) -> Result<ProxyServer, Diagnostic> {
 fn source(
     setting: &Setting,
     index: usize,
-    way: impl FnOnce(u16) -> ByProxy,
+    way: impl FnOnce(u16) -> ProxyRoute,
 ) -> Result<SourceHost, Diagnostic> {
     let text = setting.text(index).unwrap_or_default();
     let client = parse_proxy_client(text);

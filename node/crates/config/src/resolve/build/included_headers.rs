@@ -20,20 +20,20 @@ pub(super) fn add(
     config: &mut Config,
     diagnostics: &mut Diagnostics,
 ) {
-    let of_all = lines(global, diagnostics);
+    let global_headers = lines(global, diagnostics);
     let mut added: HashMap<String, String> =
-        config.vmtas.keys().map(|name| (name.clone(), of_all.clone())).collect();
+        config.vmtas.keys().map(|name| (name.clone(), global_headers.clone())).collect();
     for (section, settings) in merged(root, Scope::VirtualMta) {
         let own = lines(&settings, diagnostics);
         added.entry(section.name.clone()).or_default().push_str(&own);
     }
     for (_, settings) in merged(root, Scope::VirtualMtaPool) {
-        let of_pool = lines(&settings, diagnostics);
+        let pool_headers = lines(&settings, diagnostics);
         // Listing a member twice doubles its weight, but must not duplicate the headers.
         let members = view(Scope::VirtualMtaPool, &settings).texts("virtual-mta");
         for member in members.into_iter().collect::<BTreeSet<_>>() {
             if let Some(own) = added.get_mut(&member) {
-                own.push_str(&of_pool);
+                own.push_str(&pool_headers);
             }
         }
     }

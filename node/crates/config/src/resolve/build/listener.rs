@@ -12,20 +12,20 @@ use crate::syntax::position::Text;
 use crate::syntax::value::{Value, parse_bool};
 
 /// The legacy directive for the listen address, which predates `smtp-listener`.
-const OLD_ADDRESS: &str = "smtp-ip";
-const OLD_PORT: &str = "smtp-port";
+const LEGACY_ADDRESS: &str = "smtp-ip";
+const LEGACY_PORT: &str = "smtp-port";
 
 /// A directive of a listener section, paired with the top-level directive that it overrides.
-type Names = [&'static str; 2];
-const AUTHORITIES: Names = ["tls-ca-file", "smtp-server-tls-ca-file"];
-const REVOKED: Names = ["tls-crl-file", "smtp-server-tls-crl-file"];
-const REQUIRED: Names =
+type DirectivePair = [&'static str; 2];
+const CA_FILE: DirectivePair = ["tls-ca-file", "smtp-server-tls-ca-file"];
+const CRL_FILE: DirectivePair = ["tls-crl-file", "smtp-server-tls-crl-file"];
+const REQUIRE_CLIENT_CERT: DirectivePair =
     ["tls-require-client-certificate", "smtp-server-tls-require-client-certificate"];
-const VERSION_1_2: Names = ["tls-allow-tlsv1.2", "smtp-server-tls-allow-tlsv1.2"];
-const VERSION_1_3: Names = ["tls-allow-tlsv1.3", "smtp-server-tls-allow-tlsv1.3"];
+const VERSION_1_2: DirectivePair = ["tls-allow-tlsv1.2", "smtp-server-tls-allow-tlsv1.2"];
+const VERSION_1_3: DirectivePair = ["tls-allow-tlsv1.3", "smtp-server-tls-allow-tlsv1.3"];
 
 /// A listener as it is configured.
-struct Given {
+struct ConfiguredListener {
     listener: SmtpListener,
     /// The settings in the listener's own section.
     own: Settings,
@@ -36,7 +36,7 @@ struct Given {
 pub(super) fn listeners(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<SmtpListener> {
     let global = Settings::new(root.settings.iter().cloned());
     let mut kept: Vec<SmtpListener> = Vec::new();
-    for Given { listener, at, .. } in given(root, &global, diagnostics) {
+    for ConfiguredListener { listener, at, .. } in given(root, &global, diagnostics) {
         let taken = |known: &&SmtpListener| known.address == listener.address;
         match kept.iter().find(taken).filter(|_| listener.address.port() != 0) {
             None => {
@@ -51,23 +51,29 @@ pub(super) fn listeners(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<Sm
             }
         }
     }
-    if root.broken.contains("smtp-listener") || listeners_given(root) {
-        for old in [OLD_ADDRESS, OLD_PORT].into_iter().filter_map(|old| global.all(old).last()) {
+    if root.invalid_directives.contains("smtp-listener") || listeners_given(root) {
+        for old in
+            [LEGACY_ADDRESS, LEGACY_PORT].into_iter().filter_map(|old| global.all(old).last())
+        {
             let message = format!("{} has no effect when smtp-listener is used", old.row.name);
             diagnostics.warning(&old.keyword, message);
         }
     } else {
-        kept.push(with_section(unlisted(&global, diagnostics), &Settings::default(), &global));
+        kept.push(with_section(
+            default_listen_address(&global, diagnostics),
+            &Settings::default(),
+            &global,
+        ));
     }
     kept
 }
 
 /// The listen address when no `smtp-listener` is configured. It is loopback unless `smtp-ip` says
 /// otherwise.
-fn unlisted(global: &Settings, diagnostics: &mut Diagnostics) -> SocketAddr {
+fn default_listen_address(global: &Settings, diagnostics: &mut Diagnostics) -> SocketAddr {
     let top = View::new(Scope::Global, vec![global]);
-    let port = u16::try_from(top.number(OLD_PORT)).unwrap_or_default();
-    if let Some(Value::Address(ip)) = top.value(OLD_ADDRESS) {
+    let port = u16::try_from(top.number(LEGACY_PORT)).unwrap_or_default();
+    if let Some(Value::Address(ip)) = top.value(LEGACY_ADDRESS) {
         return SocketAddr::new(*ip, port);
     }
     let address = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port);
@@ -77,12 +83,16 @@ fn unlisted(global: &Settings, diagnostics: &mut Diagnostics) -> SocketAddr {
     address
 }
 
-fn given(root: &Checked, global: &Settings, diagnostics: &mut Diagnostics) -> Vec<Given> {
+fn given(
+    root: &Checked,
+    global: &Settings,
+    diagnostics: &mut Diagnostics,
+) -> Vec<ConfiguredListener> {
     let mut listeners = Vec::new();
     for setting in global.all("smtp-listener") {
         if let Some(listener) = diagnostics.keep(one_line(setting, global)) {
             let (own, at) = (Settings::default(), setting.at(0).clone());
-            listeners.push(Given { listener, own, at });
+            listeners.push(ConfiguredListener { listener, own, at });
         }
     }
     for section in sections(root, Scope::SmtpListener) {
@@ -90,7 +100,7 @@ fn given(root: &Checked, global: &Settings, diagnostics: &mut Diagnostics) -> Ve
             Ok(address) => {
                 let own = Settings::new(section.settings.iter().cloned());
                 let listener = with_section(address, &own, global);
-                listeners.push(Given { listener, own, at: section.argument.clone() });
+                listeners.push(ConfiguredListener { listener, own, at: section.argument.clone() });
             }
             Err(message) => diagnostics.error(&section.argument, message),
         }
@@ -100,48 +110,50 @@ fn given(root: &Checked, global: &Settings, diagnostics: &mut Diagnostics) -> Ve
 
 /// Reports listeners whose TLS settings are incomplete. Call this only on a complete configuration,
 /// because the shared configuration may supply what a node's own file lacks.
-pub(crate) fn tls_faults(root: &Checked) -> Vec<Diagnostic> {
+pub(crate) fn tls_errors(root: &Checked) -> Vec<Diagnostic> {
     let global = Settings::new(root.settings.iter().cloned());
     // Other errors in the listeners have already been reported.
     let given = given(root, &global, &mut Diagnostics::default());
     let unable = given.iter().filter(|g| g.listener.immediate_tls && g.listener.tls.is_none());
-    let without = |given: &Given| {
+    let without = |given: &ConfiguredListener| {
         let error = Diagnostic::error(&given.at, "immediate TLS needs a certificate");
         error.with_help("add smtp-server-tls-certificate FILE")
     };
-    let mut faults: Vec<_> = unable.map(without).collect();
+    let mut errors: Vec<_> = unable.map(without).collect();
     let mut all: Vec<_> = given.into_iter().map(|given| given.own).collect();
     if all.is_empty() {
         all.push(Settings::default());
     }
     // A top-level directive applies to many listeners, so report each position only once.
-    let mut told = BTreeSet::new();
-    let of_all = all.iter().flat_map(|own| faults_of(own, &global));
-    faults.extend(of_all.filter(|fault| told.insert(fault.position.clone())));
-    faults
+    let mut reported = BTreeSet::new();
+    let of_all = all.iter().flat_map(|own| tls_errors_of(own, &global));
+    errors.extend(of_all.filter(|fault| reported.insert(fault.position.clone())));
+    errors
 }
 
-fn faults_of(own: &Settings, global: &Settings) -> Vec<Diagnostic> {
+fn tls_errors_of(own: &Settings, global: &Settings) -> Vec<Diagnostic> {
     let Some(tls) = server_tls(own, global) else { return Vec::new() };
-    let deciding = |[name, of_all]: Names| own.all(name).last().or(global.all(of_all).last());
-    let mut faults = Vec::new();
-    let demands = [(REQUIRED, tls.require_client_certificate), (REVOKED, tls.crl_file.is_some())];
+    let deciding =
+        |[name, of_all]: DirectivePair| own.all(name).last().or(global.all(of_all).last());
+    let mut errors = Vec::new();
+    let demands =
+        [(REQUIRE_CLIENT_CERT, tls.require_client_certificate), (CRL_FILE, tls.crl_file.is_some())];
     let unmet = demands.into_iter().filter(|(_, is_made)| *is_made && tls.ca_file.is_none());
     for setting in unmet.filter_map(|(names, _)| deciding(names)) {
         let name = setting.row.name;
         let message = format!("{name} needs CA certificates to verify client certificates against");
-        let add = AUTHORITIES[usize::from(name.starts_with("smtp-server-"))];
-        let fault = Diagnostic::error(&setting.keyword, message);
-        faults.push(fault.with_help(format!("add {add} FILE")));
+        let add = CA_FILE[usize::from(name.starts_with("smtp-server-"))];
+        let error = Diagnostic::error(&setting.keyword, message);
+        errors.push(error.with_help(format!("add {add} FILE")));
     }
     if !tls.versions.v1_2 && !tls.versions.v1_3 {
         let switches = [VERSION_1_2, VERSION_1_3].into_iter().filter_map(deciding);
         if let Some(last) = switches.max_by_key(|setting| setting.keyword.position()) {
             let message = "no TLS version is enabled: TLS 1.2 and TLS 1.3 are both turned off";
-            faults.push(Diagnostic::error(&last.keyword, message));
+            errors.push(Diagnostic::error(&last.keyword, message));
         }
     }
-    faults
+    errors
 }
 
 /// Checks that a PROXY protocol listener trusts at least one network, and warns if it trusts all
@@ -219,9 +231,12 @@ fn trusted(own: &Settings, global: &Settings) -> TrustedProxies {
 
 /// The default TLS settings, which listeners without their own section use. Returns `None` if no
 /// listener uses them, because their files are then never loaded.
-pub(super) fn usual_tls(listeners: &[SmtpListener], global: &Settings) -> Option<ServerTls> {
-    let usual = server_tls(&Settings::default(), global)?;
-    listeners.iter().any(|listener| listener.tls.as_ref() == Some(&usual)).then_some(usual)
+pub(super) fn default_tls(listeners: &[SmtpListener], global: &Settings) -> Option<ServerTls> {
+    let default_settings = server_tls(&Settings::default(), global)?;
+    listeners
+        .iter()
+        .any(|listener| listener.tls.as_ref() == Some(&default_settings))
+        .then_some(default_settings)
 }
 
 /// The TLS settings of a listener. Its section takes precedence over the top level, and the top
@@ -233,7 +248,7 @@ fn server_tls(own: &Settings, global: &Settings) -> Option<ServerTls> {
         Some(_) => (&section, name),
         None => (&top, global),
     };
-    let flag = |[name, global]: Names| {
+    let flag = |[name, global]: DirectivePair| {
         let (view, name) = pick(name, global);
         view.flag(name)
     };
@@ -241,7 +256,7 @@ fn server_tls(own: &Settings, global: &Settings) -> Option<ServerTls> {
         let (view, name) = pick(name, global);
         view.all(name).iter().filter_map(certificate).collect::<Vec<_>>()
     };
-    let path = |[name, global]: Names| {
+    let path = |[name, global]: DirectivePair| {
         let (view, name) = pick(name, global);
         view.path(name)
     };
@@ -256,9 +271,9 @@ fn server_tls(own: &Settings, global: &Settings) -> Option<ServerTls> {
         certificate,
         further_certificates: certificates.collect(),
         key_files: files("tls-key", "smtp-server-tls-key"),
-        ca_file: path(AUTHORITIES),
-        crl_file: path(REVOKED),
-        require_client_certificate: flag(REQUIRED),
+        ca_file: path(CA_FILE),
+        crl_file: path(CRL_FILE),
+        require_client_certificate: flag(REQUIRE_CLIENT_CERT),
         versions: TlsVersions { v1_2: flag(VERSION_1_2), v1_3: flag(VERSION_1_3) },
         ciphers,
         ciphersuites,

@@ -4,48 +4,48 @@
 use std::collections::HashMap;
 
 use super::{Checked, Diagnostic, Diagnostics, Scope, Setting, Text, sections};
-use crate::model::pattern_list::{Line, Outcome, PatternLists, Subject, circle};
+use crate::model::pattern_list::{Line, MatchTarget, Outcome, PatternLists, find_cycle};
 use crate::syntax::value::parse_integer;
 
 /// One of the comma-separated actions that follow a pattern.
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum PatternAction {
     /// `virtual-mta=NAME`; holds the name.
     Vmta(Text),
     /// `call-to:NAME`; holds the name.
     List(Text),
     /// A nested `<pattern-list>`, which extends to its closing tag.
-    Below(Text),
+    Nested(Text),
     /// `recipient-priority=N`; holds the whole action text.
     Priority(Text),
 }
 
 const NO_PRIORITY: &str =
     "mail in a queue is sent as it becomes due; use queue-priority to order queues";
-const ORDERS: &str = "virtual-mta=NAME, call-to:PATTERN-LIST, recipient-priority=N";
+const VALID_ACTIONS: &str = "virtual-mta=NAME, call-to:PATTERN-LIST, recipient-priority=N";
 
 /// Parses the actions that a pattern list line applies to matching messages.
-pub(crate) fn orders(setting: &Setting) -> Result<Vec<Order>, Diagnostic> {
+pub(crate) fn pattern_actions(setting: &Setting) -> Result<Vec<PatternAction>, Diagnostic> {
     let Some(text) = setting.texts.last() else { return Ok(Vec::new()) };
-    text.split(',').iter().map(order).collect()
+    text.split(',').iter().map(parse_action).collect()
 }
 
-fn order(text: &Text) -> Result<Order, Diagnostic> {
+fn parse_action(text: &Text) -> Result<PatternAction, Diagnostic> {
     let word = text.as_str();
     if word.starts_with('<') {
-        return Ok(Order::Below(text.clone()));
+        return Ok(PatternAction::Nested(text.clone()));
     }
-    let wrong = || Diagnostic::error(text, format!("`{word}` is not one of {ORDERS}"));
+    let wrong = || Diagnostic::error(text, format!("`{word}` is not one of {VALID_ACTIONS}"));
     let sign = word.find(['=', ':']).ok_or_else(wrong)?;
     let value = text.after(sign + 1).trim();
     if value.is_empty() {
         return Err(Diagnostic::error(text, format!("`{word}` needs a value")));
     }
     match word[..sign].trim_end().to_ascii_lowercase().as_str() {
-        "virtual-mta" => Ok(Order::Vmta(value)),
-        "call-to" => Ok(Order::List(value)),
+        "virtual-mta" => Ok(PatternAction::Vmta(value)),
+        "call-to" => Ok(PatternAction::List(value)),
         "recipient-priority" | "priority" => match parse_integer(value.as_str(), 0, 100) {
-            Ok(_) => Ok(Order::Priority(text.clone())),
+            Ok(_) => Ok(PatternAction::Priority(text.clone())),
             Err(message) => Err(Diagnostic::error(&value, message)),
         },
         _ => Err(wrong()),
@@ -68,7 +68,7 @@ pub(super) fn pattern_lists(root: &Checked, diagnostics: &mut Diagnostics) -> Pa
     for section in sections(root, Scope::PatternList) {
         reader.section(section, reader.names[&section.name]);
     }
-    if let Some(call) = circle(&reader.calls) {
+    if let Some(call) = find_cycle(&reader.calls) {
         let message =
             format!("<pattern-list {}> calls itself, directly or indirectly", call.as_str());
         reader.diagnostics.error(call, message);
@@ -94,10 +94,10 @@ impl Reader<'_> {
 
     fn section(&mut self, section: &Checked, number: usize) {
         // Nested lists are in the same order as the lines that open them.
-        let mut below = section.sections.iter();
+        let mut nested = section.sections.iter();
         for setting in &section.settings {
-            let Some(orders) = self.diagnostics.keep(orders(setting)) else { continue };
-            let outcome = self.outcome(orders, number, &mut below);
+            let Some(orders) = self.diagnostics.keep(pattern_actions(setting)) else { continue };
+            let outcome = self.outcome(orders, number, &mut nested);
             let line = self.line(setting, outcome);
             self.lists[number].push(line);
         }
@@ -105,15 +105,17 @@ impl Reader<'_> {
 
     fn outcome(
         &mut self,
-        orders: Vec<Order>,
+        orders: Vec<PatternAction>,
         number: usize,
-        below: &mut std::slice::Iter<'_, Checked>,
+        nested: &mut std::slice::Iter<'_, Checked>,
     ) -> Outcome {
         let mut outcome = Outcome::Nothing;
         for order in orders {
             let (at, new) = match order {
-                Order::Vmta(name) => (name.clone(), Outcome::Vmta(name.as_str().to_owned())),
-                Order::List(name) => match self.list(name.as_str()) {
+                PatternAction::Vmta(name) => {
+                    (name.clone(), Outcome::Vmta(name.as_str().to_owned()))
+                }
+                PatternAction::List(name) => match self.list(name.as_str()) {
                     Some(list) => {
                         self.calls[number].push((list, name.clone()));
                         (name, Outcome::List(list))
@@ -121,17 +123,17 @@ impl Reader<'_> {
                     // The missing list is reported by the reference check.
                     None => continue,
                 },
-                Order::Below(tag) => {
+                PatternAction::Nested(tag) => {
                     let list = self.lists.len();
                     self.lists.push(Vec::new());
                     self.calls.push(Vec::new());
                     self.calls[number].push((list, tag.clone()));
-                    if let Some(section) = below.next() {
+                    if let Some(section) = nested.next() {
                         self.section(section, list);
                     }
                     (tag, Outcome::List(list))
                 }
-                Order::Priority(text) => {
+                PatternAction::Priority(text) => {
                     let (name, _) = text.as_str().split_once(['=', ':']).unwrap_or_default();
                     let message = format!("`{}` has no effect: {NO_PRIORITY}", name.trim());
                     self.diagnostics.warning(&text, message);
@@ -149,8 +151,8 @@ impl Reader<'_> {
     fn line(&mut self, setting: &Setting, outcome: Outcome) -> Line {
         let text = |index| setting.text(index).unwrap_or_default().to_owned();
         let (subject, pattern) = match setting.row.name {
-            "mail-from" => (Subject::Sender, text(0)),
-            "rcpt-to" => (Subject::Recipient, text(0)),
+            "mail-from" => (MatchTarget::Sender, text(0)),
+            "rcpt-to" => (MatchTarget::Recipient, text(0)),
             "header" => {
                 let pattern = text(1);
                 if starts_with_a_word(&pattern) {
@@ -159,9 +161,9 @@ impl Reader<'_> {
                     let help = format!("/^\\s*{}/ skips that space", &pattern[1..]);
                     self.diagnostics.push(warning.with_help(help));
                 }
-                (Subject::Header(text(0).trim_end_matches(':').to_lowercase()), pattern)
+                (MatchTarget::Header(text(0).trim_end_matches(':').to_lowercase()), pattern)
             }
-            _ => (Subject::Anything, String::new()),
+            _ => (MatchTarget::Anything, String::new()),
         };
         Line { subject, pattern, outcome }
     }

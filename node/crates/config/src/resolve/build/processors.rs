@@ -12,9 +12,9 @@ use super::{
     merged, view,
 };
 use crate::diagnostic::Diagnostic;
-use crate::model::address_list::Addresses;
-use crate::model::processors::{Processor, Processors, Reads, ReportPattern};
-use crate::resolve::rules::Levels;
+use crate::model::address_list::AddressSet;
+use crate::model::processors::{Processor, ProcessorKind, Processors, ReportPattern};
+use crate::resolve::rules::DomainLevels;
 use crate::settings::{DeliveryType, DomainSettings};
 use crate::syntax::macros::Macros;
 use crate::syntax::network::DomainPattern;
@@ -22,7 +22,7 @@ use crate::syntax::value;
 
 /// The maximum length of an address in octets (RFC 5321 4.5.3.1.3), excluding the angle brackets
 /// and quotes that it may be sent with.
-const ADDRESS_BYTES: usize = 252;
+const MAX_ADDRESS_BYTES: usize = 252;
 
 /// All processors, in file order.
 pub(super) fn processors(
@@ -31,14 +31,14 @@ pub(super) fn processors(
     diagnostics: &mut Diagnostics,
 ) -> Processors {
     let sections = root.sections.iter().filter_map(|section| match section.scope {
-        Scope::BounceProcessor => Some((Reads::Bounces, section)),
-        Scope::FeedbackLoopProcessor => Some((Reads::Complaints, section)),
+        Scope::BounceProcessor => Some((ProcessorKind::Bounces, section)),
+        Scope::FeedbackLoopProcessor => Some((ProcessorKind::Complaints, section)),
         _ => None,
     });
     let all = sections.map(|(reads, one)| processor(reads, one, macros, diagnostics)).collect();
-    let astray =
+    let is_unnamed_list =
         |section: &&Checked| section.scope == Scope::AddressList && section.name.is_empty();
-    for list in root.sections.iter().filter(astray) {
+    for list in root.sections.iter().filter(is_unnamed_list) {
         let message = "an unnamed <address-list> at the top level is never used";
         let help = "move it into the processor that it is meant for";
         diagnostics.push(Diagnostic::warning(&list.argument, message).with_help(help));
@@ -47,7 +47,7 @@ pub(super) fn processors(
 }
 
 fn processor(
-    reads: Reads,
+    reads: ProcessorKind,
     section: &Checked,
     macros: &Macros,
     diagnostics: &mut Diagnostics,
@@ -55,7 +55,7 @@ fn processor(
     let settings = Settings::new(section.settings.iter().cloned());
     let own = view(section.scope, &settings);
     let forward_unmatched_to = forwards(&settings, "forward-unmatched-to", diagnostics);
-    let is_told = own.last("deliver-unmatched-email").is_some();
+    let is_explicit = own.last("deliver-unmatched-email").is_some();
     let addresses = addresses(section, macros, diagnostics);
     if addresses.is_empty() {
         let message = format!("<{}> processes no mail: it has no addresses", section.scope.tag());
@@ -68,7 +68,7 @@ fn processor(
         reads,
         addresses,
         deliver_matched: own.flag("deliver-matched-email"),
-        deliver_unmatched: match is_told {
+        deliver_unmatched: match is_explicit {
             true => own.flag("deliver-unmatched-email"),
             false => forward_unmatched_to.is_empty(),
         },
@@ -85,7 +85,7 @@ fn processor(
 
 /// Compiles the regular expression in a `body-pattern-file`. The whole file is one expression.
 fn pattern(
-    reads: Reads,
+    reads: ProcessorKind,
     setting: &Setting,
     diagnostics: &mut Diagnostics,
 ) -> Option<ReportPattern> {
@@ -95,7 +95,7 @@ fn pattern(
     let lines: Vec<&str> = setting.lines.iter().map(Text::as_str).collect();
     let regex = value::compile(lines.join("\n").trim_end());
     let regex = diagnostics.keep(regex.map_err(|message| Diagnostic::error(first, message)))?;
-    let names = report::names(reads.about());
+    let names = report::capture_names(reads.about());
     if !regex.capture_names().flatten().any(|name| names.contains(&name)) {
         let message = format!("{file} captures no field of an accounting record");
         let help = format!("name a group (?<{}>...), or one of {}", names[0], names.join(", "));
@@ -106,7 +106,7 @@ fn pattern(
 }
 
 /// The union of all `<address-list>` sections in a processor.
-fn addresses(section: &Checked, macros: &Macros, diagnostics: &mut Diagnostics) -> Addresses {
+fn addresses(section: &Checked, macros: &Macros, diagnostics: &mut Diagnostics) -> AddressSet {
     let lists = section.sections.iter().filter(|inner| inner.scope == Scope::AddressList);
     let lists = Settings::new(lists.flat_map(|list| list.settings.iter().cloned()));
     address_list(&lists, macros, diagnostics)
@@ -117,7 +117,7 @@ pub(super) fn named_lists(
     root: &Checked,
     macros: &Macros,
     diagnostics: &mut Diagnostics,
-) -> HashMap<String, Addresses> {
+) -> HashMap<String, AddressSet> {
     let lists = merged(root, Scope::AddressList).into_iter();
     let named = lists.filter(|(section, _)| !section.name.is_empty());
     named
@@ -125,7 +125,7 @@ pub(super) fn named_lists(
         .collect()
 }
 
-fn address_list(lists: &Settings, macros: &Macros, diagnostics: &mut Diagnostics) -> Addresses {
+fn address_list(lists: &Settings, macros: &Macros, diagnostics: &mut Diagnostics) -> AddressSet {
     let is_pattern = |setting: &&Setting| setting.at(0).as_str().starts_with('/');
     let (patterns, names): (Vec<_>, Vec<_>) = lists.all("address").iter().partition(is_pattern);
     let patterns: Vec<Setting> = patterns.into_iter().cloned().collect();
@@ -143,11 +143,11 @@ fn address_list(lists: &Settings, macros: &Macros, diagnostics: &mut Diagnostics
 }
 
 /// Adds a complete address or a bare local part to the set.
-fn add_name(set: &mut Addresses, text: &str, at: &Text, diagnostics: &mut Diagnostics) {
+fn add_name(set: &mut AddressSet, text: &str, at: &Text, diagnostics: &mut Diagnostics) {
     let name = unquoted(text);
     let is_whole = name.contains('@');
-    let is_fit = if is_whole { is_complete(&name) } else { is_complete(&format!("{name}@x")) };
-    if !is_fit {
+    let is_valid = if is_whole { is_complete(&name) } else { is_complete(&format!("{name}@x")) };
+    if !is_valid {
         let message = format!("`{text}` is neither USER@DOMAIN nor USER");
         return diagnostics.error(at, message);
     }
@@ -172,7 +172,7 @@ fn forwards(settings: &Settings, name: &str, diagnostics: &mut Diagnostics) -> V
 /// Whether the address has both a local part and a domain, and needs neither quotes nor brackets.
 pub(crate) fn is_complete(address: &str) -> bool {
     let label = |text: &str| !text.starts_with(['-', '{', '[']) && !text.ends_with(['-', '}']);
-    address.len() <= ADDRESS_BYTES
+    address.len() <= MAX_ADDRESS_BYTES
         && !address.contains(char::is_whitespace)
         && address
             .rsplit_once('@')
@@ -182,10 +182,12 @@ pub(crate) fn is_complete(address: &str) -> bool {
 /// Adds the processors' addresses to the recipients for which any client may send mail. Regular
 /// expressions (which need not restrict the domain) and `*` are left out, because they would make
 /// the node an open relay.
-pub(super) fn open_to_all(processors: &Processors, relay: &mut Addresses) {
+pub(super) fn allow_processor_recipients(processors: &Processors, relay: &mut AddressSet) {
     for list in processors.0.iter().map(|processor| &processor.addresses) {
         let named = list.domains.iter().filter(|pattern| match pattern {
-            DomainPattern::Exact(_) | DomainPattern::Below(_) | DomainPattern::Within(_) => true,
+            DomainPattern::Exact(_)
+            | DomainPattern::Subdomains(_)
+            | DomainPattern::DomainAndSubdomains(_) => true,
             DomainPattern::Any | DomainPattern::Literal(_) => false,
         });
         relay.domains.extend(named.cloned());
@@ -194,7 +196,7 @@ pub(super) fn open_to_all(processors: &Processors, relay: &mut Addresses) {
 }
 
 /// The settings of pseudo-queues.
-pub(super) fn aside() -> Arc<DomainSettings> {
+pub(super) fn pseudo_queue_settings() -> Arc<DomainSettings> {
     Arc::new(DomainSettings {
         delivery_type: DeliveryType::Aside,
         ..domain_settings(&View::new(Scope::Domain, Vec::new()))
@@ -203,7 +205,10 @@ pub(super) fn aside() -> Arc<DomainSettings> {
 
 /// The settings of the queues that discard mail after a processor has consumed it. Its accounting
 /// records have already been written. Of the `<domain>` settings, only `log-messages` applies.
-pub(super) fn read_here(domains: &Levels, reads: Reads) -> Arc<DomainSettings> {
+pub(super) fn processed_queue_settings(
+    domains: &DomainLevels,
+    reads: ProcessorKind,
+) -> Arc<DomainSettings> {
     let configured = domains.view(reads.queue_domain(), DEFAULT_VMTA);
     Arc::new(DomainSettings {
         log_messages: configured.flag("log-messages"),

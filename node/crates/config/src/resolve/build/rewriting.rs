@@ -20,7 +20,7 @@ pub(super) fn rewrite_lists(
         for setting in settings.all("from-domain") {
             let Some(new) = setting.text(1) else { continue };
             let patterns = diagnostics.keep(macros.patterns(setting.at(0))).unwrap_or_default();
-            list.authors.extend(patterns.into_iter().map(|pattern| (pattern, new.to_owned())));
+            list.from_domains.extend(patterns.into_iter().map(|pattern| (pattern, new.to_owned())));
         }
         lists.insert(section.name.clone(), Arc::new(list));
     }

@@ -1,7 +1,7 @@
 //! Builds the MX rollup rules from `<mx-rollup-list>` sections.
 
 use super::{Checked, Diagnostic, Diagnostics, Macros, Scope, Setting, sections};
-use crate::model::rollups::{ENDING, Line, Rollups, is_rollup};
+use crate::model::rollups::{ENDING, RollupRule, Rollups, is_rollup};
 
 /// Merges all `<mx-rollup-list>` sections into one set of rules.
 pub(super) fn rollups(root: &Checked, macros: &Macros, diagnostics: &mut Diagnostics) -> Rollups {
@@ -10,7 +10,7 @@ pub(super) fn rollups(root: &Checked, macros: &Macros, diagnostics: &mut Diagnos
     Rollups::new(lines.filter_map(|setting| diagnostics.keep(line(setting, macros))))
 }
 
-fn line(setting: &Setting, macros: &Macros) -> Result<Line, Diagnostic> {
+fn line(setting: &Setting, macros: &Macros) -> Result<RollupRule, Diagnostic> {
     let name = setting.text(1).unwrap_or_default().to_owned();
     if !is_rollup(&name) {
         let message = format!("`{name}`: the name of a rollup must end in {ENDING}");
@@ -18,5 +18,5 @@ fn line(setting: &Setting, macros: &Macros) -> Result<Line, Diagnostic> {
         return Err(Diagnostic::error(setting.at(1), message).with_help(help));
     }
     let patterns = macros.patterns(setting.at(0))?;
-    Ok(Line { patterns, name, by_ip: setting.text(2).is_some() })
+    Ok(RollupRule { patterns, name, by_ip: setting.text(2).is_some() })
 }

@@ -7,7 +7,7 @@ use super::{
     Checked, Diagnostic, Diagnostics, Scope, Setting, Settings, View, is_complete, merged, view,
     web,
 };
-use crate::settings::{FailureNotice, Pickup, Server, SourceHost, TlsReporting};
+use crate::settings::{FailureDsnTemplates, Pickup, Server, SourceHost, TlsReporting};
 use crate::syntax::network::domain_to_ascii;
 use crate::syntax::value::Value;
 
@@ -79,7 +79,7 @@ pub(super) fn server(
         source_hosts,
         track_time_first_attempt: top.flag("track-time-first-attempt"),
         dsn_from: top.text("custom-dsn-from-header"),
-        failure_notice: FailureNotice {
+        failure_notice: FailureDsnTemplates {
             from: top.text("dsn-failed-from-template"),
             subject: top.text("dsn-failed-subject-template"),
             body_file: top.path("dsn-failed-body-template-from"),
@@ -127,7 +127,7 @@ fn aliases(
             continue;
         }
         for from in &from {
-            aliases.entry(looked_up(from)).or_default().extend(to.iter().cloned());
+            aliases.entry(alias_key(from)).or_default().extend(to.iter().cloned());
         }
     }
     aliases
@@ -135,7 +135,7 @@ fn aliases(
 
 /// Converts a lower-case address to the key under which recipients are looked up, with its domain
 /// in ASCII (Punycode).
-fn looked_up(address: &str) -> String {
+fn alias_key(address: &str) -> String {
     let (local, domain) = address.rsplit_once('@').unwrap_or((address, ""));
     let domain = domain_to_ascii(domain).unwrap_or_else(|| domain.to_owned());
     format!("{local}@{domain}")
@@ -145,11 +145,11 @@ fn looked_up(address: &str) -> String {
 fn max_recipients(top: &View<'_>, diagnostics: &mut Diagnostics) -> Option<u64> {
     let setting = top.last("spool-max-recipients")?;
     let text = setting.text(0).filter(|text| !text.eq_ignore_ascii_case("auto"))?;
-    let Ok(most) = text.parse::<u64>() else {
+    let Ok(max) = text.parse::<u64>() else {
         diagnostics.error(setting.at(0), format!("`{text}` is neither a whole number nor auto"));
         return None;
     };
-    Some(most).filter(|most| *most > 0)
+    Some(max).filter(|max| *max > 0)
 }
 
 fn pickup(top: &View<'_>) -> Option<Pickup> {
@@ -185,9 +185,9 @@ fn socket(global: &Settings, name: &str) -> Option<SocketAddr> {
 }
 
 /// All values of a directive that takes an address with or without a port.
-fn endpoints(global: &Settings, name: &str, usual_port: u16) -> Vec<SocketAddr> {
+fn endpoints(global: &Settings, name: &str, default_port: u16) -> Vec<SocketAddr> {
     let address = |setting: &Setting| match setting.value(0)? {
-        Value::Address(ip) => Some(SocketAddr::new(*ip, usual_port)),
+        Value::Address(ip) => Some(SocketAddr::new(*ip, default_port)),
         Value::Listen(address) => Some(*address),
         _ => None,
     };

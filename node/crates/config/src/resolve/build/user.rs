@@ -25,7 +25,7 @@ pub(super) fn users(root: &Checked, diagnostics: &mut Diagnostics) -> HashMap<St
                 None => wrong("this user has no password"),
             },
         };
-        if method.is_err() && !section.broken.is_empty() {
+        if method.is_err() && !section.invalid_directives.is_empty() {
             continue;
         }
         if let Some(method) = diagnostics.keep(method) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use convoy_base::id::DEFAULT_VMTA;
 
-use super::egress::{Proxies, Ways};
+use super::egress::{EgressSources, Proxies};
 use super::{Checked, Diagnostic, Diagnostics, Scope, Setting, Settings, merged, view};
 use crate::settings::{SourceHost, VirtualMta, VirtualMtaPool};
 use crate::syntax::value::Value;
@@ -17,7 +17,7 @@ const MAX_SOURCE_HOSTS: usize = 1_024;
 /// All virtual MTAs by name. One without its own source addresses inherits those of the top level.
 pub(super) fn virtual_mtas(
     root: &Checked,
-    top: &Ways,
+    top: &EgressSources,
     proxies: &Proxies,
     diagnostics: &mut Diagnostics,
 ) -> HashMap<String, VirtualMta> {
@@ -27,7 +27,8 @@ pub(super) fn virtual_mtas(
         let own = view(Scope::VirtualMta, &settings);
         let vmta = VirtualMta {
             name: name.clone(),
-            source_hosts: Ways::new(Scope::VirtualMta, &settings, proxies, diagnostics).within(top),
+            source_hosts: EgressSources::new(Scope::VirtualMta, &settings, proxies, diagnostics)
+                .resolve(top),
             host_name: own.text("host-name"),
             max_smtp_out: own.limit("max-smtp-out"),
             max_smtp_msg_rate: own.rate("max-smtp-msg-rate"),
@@ -40,7 +41,7 @@ pub(super) fn virtual_mtas(
     }
     vmtas.entry(DEFAULT_VMTA.to_owned()).or_insert_with(|| VirtualMta {
         name: DEFAULT_VMTA.to_owned(),
-        source_hosts: Ways::default().within(top),
+        source_hosts: EgressSources::default().resolve(top),
         host_name: None,
         max_smtp_out: None,
         max_smtp_msg_rate: None,
@@ -57,14 +58,15 @@ pub(super) fn virtual_mtas(
 /// set their own.
 fn inherit(root: &Checked, vmtas: &mut HashMap<String, VirtualMta>) {
     for (_, settings) in merged(root, Scope::VirtualMtaPool) {
-        let of_pool = view(Scope::VirtualMtaPool, &settings);
-        let (places, rate) = (of_pool.limit("max-smtp-out"), of_pool.rate("max-smtp-msg-rate"));
-        let volume = of_pool.data_rate("max-smtp-data-volume-rate");
-        let rewriting = of_pool.text("rewrite-list");
-        let cold = of_pool.texts("cold-virtual-mta");
-        for member in of_pool.texts("virtual-mta") {
+        let pool_view = view(Scope::VirtualMtaPool, &settings);
+        let (max_connections, rate) =
+            (pool_view.limit("max-smtp-out"), pool_view.rate("max-smtp-msg-rate"));
+        let volume = pool_view.data_rate("max-smtp-data-volume-rate");
+        let rewriting = pool_view.text("rewrite-list");
+        let cold = pool_view.texts("cold-virtual-mta");
+        for member in pool_view.texts("virtual-mta") {
             if let Some(vmta) = vmtas.get_mut(&member) {
-                vmta.max_smtp_out = vmta.max_smtp_out.or(places);
+                vmta.max_smtp_out = vmta.max_smtp_out.or(max_connections);
                 vmta.max_smtp_msg_rate = vmta.max_smtp_msg_rate.or(rate);
                 vmta.max_smtp_data_volume_rate = vmta.max_smtp_data_volume_rate.or(volume);
                 vmta.rewrite_list = vmta.rewrite_list.take().or_else(|| rewriting.clone());

@@ -13,7 +13,7 @@ const INTERVAL_MIN: Duration = Duration::from_secs(60);
 /// The minimum, maximum and default of a webhook's `max-size`, the batch size in bytes.
 const BATCH_MIN: u64 = 50 << 10;
 const BATCH_MAX: u64 = 10 << 20;
-const BATCH_USUAL: u64 = 5 << 20;
+const BATCH_DEFAULT: u64 = 5 << 20;
 
 /// The webhook that records are posted to, if any. Without `http-webhook-url` the other webhook
 /// directives have no effect.
@@ -23,7 +23,7 @@ pub(super) fn webhook(
     diagnostics: &mut Diagnostics,
 ) -> Option<Webhook> {
     let Some(setting) = own.last("http-webhook-url") else {
-        without_url(own, diagnostics);
+        warn_without_url(own, diagnostics);
         return None;
     };
     if matches!(target, AcctTarget::Pipe(_)) {
@@ -65,7 +65,7 @@ fn tls(own: &View<'_>) -> ClientTls {
     }
 }
 
-fn without_url(own: &View<'_>, diagnostics: &mut Diagnostics) {
+fn warn_without_url(own: &View<'_>, diagnostics: &mut Diagnostics) {
     const OTHERS: [&str; 8] = [
         "extra-headers",
         "certificate",
@@ -86,7 +86,7 @@ fn without_url(own: &View<'_>, diagnostics: &mut Diagnostics) {
 
 /// Reads and validates the `max-size` of a webhook, in bytes.
 pub(super) fn batch_size(own: &View<'_>, diagnostics: &mut Diagnostics) -> u64 {
-    let Some(setting) = own.last("max-size") else { return BATCH_USUAL };
+    let Some(setting) = own.last("max-size") else { return BATCH_DEFAULT };
     let size = own.size_bytes("max-size").unwrap_or(u64::MAX);
     if !(BATCH_MIN..=BATCH_MAX).contains(&size) {
         diagnostics.error(setting.at(0), "max-size of a webhook must be between 50K and 10M");

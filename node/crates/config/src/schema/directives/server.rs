@@ -290,7 +290,7 @@ pub(super) const LIMITS: &[Directive] = &[
 ];
 
 /// Directives about PowerMTA's process or licence, which have no effect in Convoy.
-pub(super) const MOOT: &[Directive] = &[
+pub(super) const NO_EFFECT: &[Directive] = &[
     Directive::new("run-as-root", GLOBAL, BOOLEAN)
         .node_local()
         .default("yes")

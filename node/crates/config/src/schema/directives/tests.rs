@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::{SECTIONS, TABLES};
 use crate::Config;
-use crate::schema::directive::{Applies, Directive, Home, Kind, Scope, Support};
+use crate::schema::directive::{Applies, ConfigPlacement, Directive, Kind, Scope, Support};
 
 /// `scope name` of every directive in the reference manual and in Convoy, one per line.
 const KNOWN: &str = include_str!("known.txt");
@@ -213,7 +213,7 @@ fn only_the_expected_directives_need_a_restart() {
 }
 
 /// Top-level directives that name a file or an address but are deliberately shared by all nodes.
-const SHARED_ALTHOUGH: &[&str] = &[
+const SHARED_EXCEPTIONS: &[&str] = &[
     "dsn-failed-body-template-from",
     "http-access",
     "http-mgmt-source",
@@ -235,7 +235,7 @@ fn host_specific_directives_are_node_local_or_overridable() {
     let top = rows().filter(|row| row.scopes.contains(&Scope::Global));
     let undecided: Vec<_> = top
         .filter(on_a_machine)
-        .filter(|row| row.home == Home::Shared && !SHARED_ALTHOUGH.contains(&row.name))
+        .filter(|row| row.home == ConfigPlacement::Shared && !SHARED_EXCEPTIONS.contains(&row.name))
         .map(|row| row.name)
         .collect();
     assert!(
@@ -258,13 +258,17 @@ fn directives_needed_before_the_store_opens_are_node_local() {
         "spool-min-free-space",
     ];
     for name in early {
-        assert_eq!(row(Scope::Global, name).map(|row| row.home), Some(Home::NodeLocal), "{name}");
+        assert_eq!(
+            row(Scope::Global, name).map(|row| row.home),
+            Some(ConfigPlacement::NodeLocal),
+            "{name}"
+        );
     }
-    assert_eq!(Scope::Spool.home(), Home::NodeLocal);
+    assert_eq!(Scope::Spool.home(), ConfigPlacement::NodeLocal);
 }
 
 /// Definitions of the sources, virtual MTAs and lists that the examples refer to.
-const NAMED: &str = "
+const PREAMBLE: &str = "
     host-name mail.example.com
     smtp-server-tls-certificate /etc/convoy/mail.pem
     smtp-server-tls-ca-file /etc/convoy/client-ca.pem
@@ -315,7 +319,7 @@ fn configuration(scope: Scope, line: &str) -> String {
         section.example
     };
     let inner = match scope {
-        Scope::Global => return format!("{NAMED}\n{line}\n"),
+        Scope::Global => return format!("{PREAMBLE}\n{line}\n"),
         // A user needs a password.
         Scope::SmtpUser if !line.starts_with("password") => format!("password s3cret\n{line}"),
         // A pool needs a member.
@@ -325,8 +329,8 @@ fn configuration(scope: Scope, line: &str) -> String {
     let outer = Scope::ALL.into_iter().find(|outer| scope.allowed_in(*outer)).expect("a parent");
     let within = format!("{}\n{inner}\n</{}>", tag(scope), scope.tag());
     match outer {
-        Scope::Global => format!("{NAMED}\n{within}\n"),
-        outer => format!("{NAMED}\n{}\n{within}\n</{}>\n", tag(outer), outer.tag()),
+        Scope::Global => format!("{PREAMBLE}\n{within}\n"),
+        outer => format!("{PREAMBLE}\n{}\n{within}\n</{}>\n", tag(outer), outer.tag()),
     }
 }
 

@@ -2,12 +2,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use convoy_message::Class;
-use convoy_state::model::Switches;
+use convoy_state::model::PauseRules;
 use futures_util::FutureExt as _;
 
 use super::*;
 use crate::testing::{Behaviour, GROUP, Message, Sink};
-use crate::tests::{Site, to};
+use crate::tests::{Harness, to};
 
 const MIB: u64 = 1 << 20;
 
@@ -21,63 +21,64 @@ fn text(mib: u64) -> Option<Bytes> {
 
 #[test]
 fn a_domain_gets_half_of_the_budget_and_holds_it_until_the_last_slice_is_dropped() {
-    let bodies = Bodies::new(4 * MIB);
-    let first = bodies.at_once(at(1), "a", text(2)).unwrap();
-    assert!(bodies.at_once(at(2), "a", text(1)).is_none());
-    let _other = bodies.at_once(at(3), "b", text(2)).unwrap();
+    let bodies = BodyCache::new(4 * MIB);
+    let first = bodies.try_get(at(1), "a", text(2)).unwrap();
+    assert!(bodies.try_get(at(2), "a", text(1)).is_none());
+    let _other = bodies.try_get(at(3), "b", text(2)).unwrap();
     let piece = first.slice(..1);
     drop(first);
-    assert!(bodies.at_once(at(4), "c", text(1)).is_none());
+    assert!(bodies.try_get(at(4), "c", text(1)).is_none());
     drop(piece);
-    assert!(bodies.at_once(at(2), "a", text(1)).is_some());
+    assert!(bodies.try_get(at(2), "a", text(1)).is_some());
 }
 
 #[test]
 fn sessions_share_one_buffer_per_message() {
-    let bodies = Bodies::new(2 * MIB);
-    let first = bodies.at_once(at(1), "a", text(1)).unwrap();
-    let second = bodies.at_once(at(1), "b", None).unwrap();
-    let third = bodies.in_turn(at(1), "a", MIB, async || None).now_or_never().flatten().unwrap();
+    let bodies = BodyCache::new(2 * MIB);
+    let first = bodies.try_get(at(1), "a", text(1)).unwrap();
+    let second = bodies.try_get(at(1), "b", None).unwrap();
+    let third =
+        bodies.get_or_load(at(1), "a", MIB, async || None).now_or_never().flatten().unwrap();
     assert_eq!([second.as_ptr(), third.as_ptr()], [first.as_ptr(); 2]);
     drop((first, second, third));
-    assert!(bodies.at_once(at(1), "b", None).is_none());
+    assert!(bodies.try_get(at(1), "b", None).is_none());
 }
 
 #[test]
 fn memory_is_granted_in_fifo_order_even_to_an_oversized_message() {
-    let bodies = Bodies::new(4 * MIB);
-    let first = bodies.at_once(at(1), "a", text(1)).unwrap();
-    let mut long = pin!(bodies.in_turn(at(2), "a", 9 * MIB, async || text(9)));
+    let bodies = BodyCache::new(4 * MIB);
+    let first = bodies.try_get(at(1), "a", text(1)).unwrap();
+    let mut long = pin!(bodies.get_or_load(at(2), "a", 9 * MIB, async || text(9)));
     assert!(long.as_mut().now_or_never().is_none());
-    assert!(bodies.at_once(at(3), "a", text(1)).is_none());
+    assert!(bodies.try_get(at(3), "a", text(1)).is_none());
     drop(first);
     assert_eq!(long.now_or_never(), Some(text(9)));
 }
 
 #[test]
 fn missing_messages_do_not_leak_cache_entries() {
-    let bodies = Bodies::new(2 * MIB);
+    let bodies = BodyCache::new(2 * MIB);
     for index in 0..1000 {
-        let read = bodies.in_turn(at(index), "a", MIB, async || None);
+        let read = bodies.get_or_load(at(index), "a", MIB, async || None);
         assert_eq!(read.now_or_never(), Some(None));
     }
     assert!(bodies.messages.0.lock().len() < 10);
 }
 
 /// Starts delivery with a memory budget that fits one large message per domain.
-fn site(sink: &Sink, rest: &str) -> Site {
+fn site(sink: &Sink, rest: &str) -> Harness {
     let port = sink.address.port();
     let domain = format!("<domain *>\n smtp-hosts [127.0.0.1]:{port}\n{rest}\n</domain>\n");
-    Site::start(&format!("max-bytes-in-delivery 500k\n{domain}"))
+    Harness::start(&format!("max-bytes-in-delivery 500k\n{domain}"))
 }
 
-async fn until(is_so: impl Fn() -> bool) {
-    let looks = async {
-        while !is_so() {
+async fn until(condition: impl Fn() -> bool) {
+    let polling = async {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), looks)
+    tokio::time::timeout(Duration::from_secs(20), polling)
         .await
         .expect("the condition should hold within the timeout");
 }
@@ -102,7 +103,7 @@ async fn large_messages_for_a_slow_receiver_do_not_block_other_mail() {
     assert_eq!(*site.queue.bodies_read.lock(), 2);
     gate.add_permits(5);
     site.queue.until_empty().await;
-    site.queue.look(|state| assert_eq!(state.count(Class::Delivered), 5));
+    site.queue.inspect(|state| assert_eq!(state.count(Class::Delivered), 5));
     assert_eq!(sink.messages().len(), 5);
 }
 
@@ -120,17 +121,17 @@ async fn a_session_does_not_deadlock_on_memory_that_it_holds() {
 
 #[actix_rt::test]
 async fn a_queue_paused_while_a_message_waits_for_memory_does_not_send_it() {
-    let site = Site::start("max-bytes-in-delivery 2k\n<domain *>\n type discard\n</domain>\n");
-    let all_room = site.delivery.env.bodies.at_once(at(99), "x.example", text(1)).unwrap();
+    let site = Harness::start("max-bytes-in-delivery 2k\n<domain *>\n type discard\n</domain>\n");
+    let all_room = site.delivery.env.bodies.try_get(at(99), "x.example", text(1)).unwrap();
     site.queue.submit(Message { body: &long(), ..to(&["a@x.example"]) });
     until(|| *site.queue.loads.lock() > 0).await;
     let paused_queues = vec!["x.example/*".to_owned()];
-    site.queue.switches.send_replace(Switches { paused_queues, ..Switches::default() });
+    site.queue.switches.send_replace(PauseRules { paused_queues, ..PauseRules::default() });
     drop(all_room);
     // Wait until the message's session has acquired the memory and released it again.
-    let has_room = || site.delivery.env.bodies.at_once(at(99), "x.example", text(1)).is_some();
+    let has_room = || site.delivery.env.bodies.try_get(at(99), "x.example", text(1)).is_some();
     until(has_room).await;
-    site.queue.look(|state| assert_eq!(state.messages.len(), 1));
-    site.queue.switches.send_replace(Switches::default());
+    site.queue.inspect(|state| assert_eq!(state.messages.len(), 1));
+    site.queue.switches.send_replace(PauseRules::default());
     site.queue.until_empty().await;
 }

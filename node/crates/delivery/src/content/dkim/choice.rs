@@ -3,19 +3,19 @@
 
 use std::sync::Arc;
 
-use convoy_config::model::domain_keys::Fit;
+use convoy_config::model::domain_keys::KeyMatch;
 use convoy_config::settings::{Identity, SignatureSettings};
 use convoy_mailauth::dkim::{self, Key};
 use convoy_message::address::Address;
 use convoy_message::headers::Headers;
-use convoy_message::{DkimWishes, KeyText};
-use convoy_tls::cert::key::mail_key_in;
+use convoy_message::{KeyText, MessageDkimOptions};
+use convoy_tls::cert::key::parse_dkim_key;
 
-use super::{Letter, Unsigned};
+use super::{SigningFailure, SigningInput};
 
 /// The key, selector and identity chosen for one signature.
 #[derive(Debug)]
-pub(super) struct Choice {
+pub(super) struct SelectedKey {
     pub(super) key: Arc<Key>,
     pub(super) selector: String,
     pub(super) domain: String,
@@ -26,7 +26,7 @@ pub(super) struct Choice {
 /// The identity on whose behalf a message is signed: a local part, which may be empty, and a
 /// domain.
 #[derive(Clone, Debug)]
-struct Who {
+struct SigningIdentity {
     local: String,
     domain: String,
     /// If true, the key of a parent domain may not be used.
@@ -34,17 +34,22 @@ struct Who {
 }
 
 /// Selects the keys for the signatures of one message.
-pub(super) struct Chooser<'a> {
-    letter: &'a Letter<'a>,
+pub(super) struct KeySelector<'a> {
+    input: &'a SigningInput<'a>,
     headers: &'a Headers<'a>,
     author: Option<Address>,
     /// The key used for the previous signature.
-    taken: Option<Arc<Key>>,
+    previous_key: Option<Arc<Key>>,
 }
 
-impl<'a> Chooser<'a> {
-    pub(super) fn new(letter: &'a Letter<'a>, headers: &'a Headers<'a>) -> Self {
-        Self { letter, headers, author: dkim::author(headers), taken: None }
+impl<'a> KeySelector<'a> {
+    pub(super) fn new(letter: &'a SigningInput<'a>, headers: &'a Headers<'a>) -> Self {
+        Self {
+            input: letter,
+            headers,
+            author: dkim::responsible_address(headers),
+            previous_key: None,
+        }
     }
 
     /// Selects the key for one signature. Per-message DKIM options apply only to the first
@@ -53,55 +58,61 @@ impl<'a> Chooser<'a> {
         &mut self,
         settings: &SignatureSettings,
         is_first: bool,
-    ) -> Result<Choice, Unsigned> {
-        let wishes = self.letter.stored.envelope.dkim.as_deref().filter(|_| is_first);
-        let wishes = wishes.cloned().unwrap_or_default();
-        let who = match &wishes.identity {
-            Some(identity) => Some(Who::parse(identity)),
-            None => self.who(&settings.identity),
+    ) -> Result<SelectedKey, SigningFailure> {
+        let options = self.input.stored.envelope.dkim.as_deref().filter(|_| is_first);
+        let options = options.cloned().unwrap_or_default();
+        let who = match &options.identity {
+            Some(identity) => Some(SigningIdentity::parse(identity)),
+            None => self.resolve_identity(&settings.identity),
         };
-        let mut choice = match &wishes.key {
-            Some(key) => own_key(key, &wishes, who.as_ref()),
-            None => self.fitting(&wishes, who.as_ref()),
+        let mut choice = match &options.key {
+            Some(key) => message_key(key, &options, who.as_ref()),
+            None => self.matching_key(&options, who.as_ref()),
         };
         if let (Err(_), Some(fallback)) = (&choice, &settings.identity_fallback)
-            && let Some(who) = self.who(fallback)
+            && let Some(who) = self.resolve_identity(fallback)
         {
-            choice = self.fitting(&DkimWishes::default(), Some(&who));
+            choice = self.matching_key(&MessageDkimOptions::default(), Some(&who));
         }
         let mut choice = choice?;
-        choice.query_method = wishes.query_method.or_else(|| settings.query_method.clone());
-        self.taken = Some(Arc::clone(&choice.key));
+        choice.query_method = options.query_method.or_else(|| settings.query_method.clone());
+        self.previous_key = Some(Arc::clone(&choice.key));
         Ok(choice)
     }
 
-    fn who(&self, identity: &Identity) -> Option<Who> {
+    fn resolve_identity(&self, identity: &Identity) -> Option<SigningIdentity> {
         match identity {
-            Identity::Fixed { local, domain } => {
-                Some(Who { local: local.clone(), domain: domain.clone(), is_strict: false })
-            }
-            Identity::Author => self.author.as_ref().map(Who::of),
+            Identity::Fixed { local, domain } => Some(SigningIdentity {
+                local: local.clone(),
+                domain: domain.clone(),
+                is_strict: false,
+            }),
+            Identity::Author => self.author.as_ref().map(SigningIdentity::of),
             Identity::StrictFrom => {
-                let from = dkim::writer(self.headers)?;
-                Some(Who { is_strict: true, ..Who::of(&from) })
+                let from = dkim::first_from_address(self.headers)?;
+                Some(SigningIdentity { is_strict: true, ..SigningIdentity::of(&from) })
             }
         }
     }
 
     /// The first matching key. If the previous signature already used it, a matching key with
     /// another algorithm is preferred.
-    fn fitting(&self, wishes: &DkimWishes, who: Option<&Who>) -> Result<Choice, Unsigned> {
-        let domain = wishes.domain.as_ref().map(|domain| domain.to_ascii_lowercase());
+    fn matching_key(
+        &self,
+        options: &MessageDkimOptions,
+        who: Option<&SigningIdentity>,
+    ) -> Result<SelectedKey, SigningFailure> {
+        let domain = options.domain.as_ref().map(|domain| domain.to_ascii_lowercase());
         let domain = domain.or_else(|| who.map(|who| who.domain.clone()));
-        let domain = domain.filter(|domain| is_name(domain)).ok_or(Unsigned::NoAuthor)?;
-        let config = self.letter.config;
-        let fits = match &wishes.key_list {
+        let domain = domain.filter(|domain| is_name(domain)).ok_or(SigningFailure::NoAuthor)?;
+        let config = self.input.config;
+        let fits = match &options.key_list {
             Some(list) => config.domain_keys.fitting_in(list, &domain),
-            None => config.domain_keys.fitting(self.letter.vmta, &domain),
+            None => config.domain_keys.fitting(self.input.vmta, &domain),
         };
         let is_strict = who.is_some_and(|who| who.is_strict);
-        let wanted = |fit: &Fit<'_>| {
-            let selector = wishes.selector.as_ref();
+        let wanted = |fit: &KeyMatch<'_>| {
+            let selector = options.selector.as_ref();
             selector.is_none_or(|selector| selector.eq_ignore_ascii_case(&fit.key.selector))
                 && (!is_strict || fit.domain == domain)
         };
@@ -109,8 +120,8 @@ impl<'a> Chooser<'a> {
             let key = config.signing_keys.get(&fit.key.file.path)?;
             Some((fit, key))
         });
-        let first = fits.next().ok_or_else(|| Unsigned::NoKey(domain.clone()))?;
-        let again = self.taken.as_ref().filter(|taken| Arc::ptr_eq(taken, first.1));
+        let first = fits.next().ok_or_else(|| SigningFailure::NoKey(domain.clone()))?;
+        let again = self.previous_key.as_ref().filter(|taken| Arc::ptr_eq(taken, first.1));
         let other = again.and_then(|taken| fits.find(|f| f.1.algorithm() != taken.algorithm()));
         let (fit, key) = other.unwrap_or(first);
         Ok(choice(Arc::clone(key), fit.key.selector.clone(), fit.domain, who))
@@ -118,14 +129,19 @@ impl<'a> Chooser<'a> {
 }
 
 /// Uses the private key supplied with the message.
-fn own_key(key: &KeyText, wishes: &DkimWishes, who: Option<&Who>) -> Result<Choice, Unsigned> {
+fn message_key(
+    key: &KeyText,
+    options: &MessageDkimOptions,
+    who: Option<&SigningIdentity>,
+) -> Result<SelectedKey, SigningFailure> {
     let KeyText(text) = key;
-    let key = mail_key_in(text.as_bytes(), None);
-    let key = key.map_err(|fault| Unsigned::BadKey(fault.to_string()))?;
-    let selector = wishes.selector.clone().filter(|selector| is_name(selector));
-    let selector = selector.ok_or_else(|| Unsigned::BadKey("no selector is given".to_owned()))?;
-    let domain = wishes.domain.clone().or_else(|| who.map(|who| who.domain.clone()));
-    let domain = domain.filter(|domain| is_name(domain)).ok_or(Unsigned::NoAuthor)?;
+    let key = parse_dkim_key(text.as_bytes(), None);
+    let key = key.map_err(|fault| SigningFailure::BadKey(fault.to_string()))?;
+    let selector = options.selector.clone().filter(|selector| is_name(selector));
+    let selector =
+        selector.ok_or_else(|| SigningFailure::BadKey("no selector is given".to_owned()))?;
+    let domain = options.domain.clone().or_else(|| who.map(|who| who.domain.clone()));
+    let domain = domain.filter(|domain| is_name(domain)).ok_or(SigningFailure::NoAuthor)?;
     Ok(choice(Arc::new(key), selector, domain, who))
 }
 
@@ -138,16 +154,21 @@ fn is_name(text: &str) -> bool {
 
 /// Builds the selection, omitting the identity unless it is within the signing domain (RFC 6376
 /// 3.5).
-fn choice(key: Arc<Key>, selector: String, domain: String, who: Option<&Who>) -> Choice {
-    let belongs = |who: &&Who| {
+fn choice(
+    key: Arc<Key>,
+    selector: String,
+    domain: String,
+    who: Option<&SigningIdentity>,
+) -> SelectedKey {
+    let belongs = |who: &&SigningIdentity| {
         let above = who.domain.strip_suffix(domain.as_str());
         above.is_some_and(|above| above.is_empty() || above.ends_with('.'))
     };
     let identity = who.filter(belongs).map(|who| format!("{}@{}", who.local, who.domain));
-    Choice { key, selector, domain, identity, query_method: None }
+    SelectedKey { key, selector, domain, identity, query_method: None }
 }
 
-impl Who {
+impl SigningIdentity {
     fn of(address: &Address) -> Self {
         let (local, domain) = (address.standard_local().into_owned(), address.domain_key());
         Self { local, domain, is_strict: false }

@@ -20,8 +20,8 @@ fn config(directory: &Path, lines: &str) -> Config {
 fn with_key(path: &str, lines: &str) -> Config {
     let text = format!("domain-key s1,mta.example,{path}\n<domain *>\n{lines}</domain>\n");
     let mut config = Config::from_text(&text).unwrap();
-    let (keys, said) = dkim_keys::load(&config);
-    assert!(said.is_empty(), "{said:?}");
+    let (keys, warnings) = dkim_keys::load(&config);
+    assert!(warnings.is_empty(), "{warnings:?}");
     config.signing_keys = keys;
     config
 }
@@ -36,12 +36,12 @@ async fn sign_sent(
     signer: &Signer,
     config: &Config,
     index: u64,
-    (text, section): (&[u8], Option<&Section>),
+    (text, section): (&[u8], Option<&HeaderSection>),
     at: u64,
 ) -> Signatures {
     let locator = Locator { group: GROUP, index, slot: 0 };
     let stored = Message::default().stored(locator, Timestamp(at));
-    let letter = Letter {
+    let input = SigningInput {
         config,
         settings: &config.queue("x.example", "v1"),
         vmta: "v1",
@@ -50,7 +50,7 @@ async fn sign_sent(
         section,
         now: Timestamp(at),
     };
-    signer.sign(&letter).await
+    signer.sign(&input).await
 }
 
 fn tag(fields: &str, name: &str) -> Option<String> {
@@ -87,14 +87,16 @@ async fn the_signature_covers_the_rewritten_headers() {
     let signer = Signer::default();
     let stored = b"X-DKIM-Options: s=s1\r\nFrom: a@b.example\r\nSubject: x\r\n\r\nhello\r\n";
     let sent = b"From: a@mta.example\r\n\r\nhello\r\n";
-    let section =
-        Section { text: Bytes::copy_from_slice(&sent[..sent.len() - 7]), rest: stored.len() - 7 };
+    let section = HeaderSection {
+        text: Bytes::copy_from_slice(&sent[..sent.len() - 7]),
+        rest: stored.len() - 7,
+    };
     let signed = sign_sent(&signer, &asked, 1, (stored, Some(&section)), 0).await.fields;
     assert_eq!(signed, sign(&signer, &always, 2, sent, 0).await.fields);
     assert_eq!(tag(&signed, "d").as_deref(), Some("mta.example"));
 
     let broken = b"From: a@mta.example\r\nno field\r\n";
-    let section = Section { text: Bytes::from_static(b"From: a@mta.example\r\n"), rest: 21 };
+    let section = HeaderSection { text: Bytes::from_static(b"From: a@mta.example\r\n"), rest: 21 };
     let unsigned = sign_sent(&signer, &always, 3, (broken, Some(&section)), 0).await;
     assert_eq!(unsigned.fields, "", "{:?}", unsigned.lines);
 }

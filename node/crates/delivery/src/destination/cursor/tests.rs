@@ -23,22 +23,22 @@ impl Rows {
         self.0.retain(|r| r.locator != claim.locator || !claim.recipients.contains(&r.recipient));
     }
 
-    fn page(&self, request: Request, now: u64) -> Page {
-        let due = |row: &&Due| Start::from(*row) >= request.from && row.at <= Timestamp(now);
+    fn page(&self, request: DuePageRequest, now: u64) -> Page {
+        let due = |row: &&Due| DueCursor::from(*row) >= request.from && row.at <= Timestamp(now);
         let rows: Vec<_> = self.0.iter().filter(due).take(request.limit).cloned().collect();
         let later = self.0.iter().map(|row| row.at).find(|at| *at > Timestamp(now));
         let later = later.filter(|_| rows.len() < request.limit);
         Page { request, term: Some(7), rows, later }
     }
 
-    fn read(&self, feed: &mut Feed, now: u64, in_work: usize) -> Vec<Batch> {
-        let requests = feed.requests(Timestamp(now), in_work);
+    fn read(&self, feed: &mut QueueReader, now: u64, in_flight: usize) -> Vec<Batch> {
+        let requests = feed.requests(Timestamp(now), in_flight);
         requests.into_iter().flat_map(|r| feed.take(&self.page(r, now), 100)).collect()
     }
 }
 
-fn feed() -> Feed {
-    Feed::new(Arc::new(Claims::default()))
+fn feed() -> QueueReader {
+    QueueReader::new(Arc::new(Claims::default()))
 }
 
 fn recipients(batches: &[Batch]) -> usize {
@@ -51,7 +51,7 @@ fn recipients_of_a_message_are_batched_together_and_handed_out_once() {
     rows.add(5, 1, 3);
     rows.add(5, 2, 1);
     rows.add(9, 3, 1);
-    feed.note(GROUP, Timestamp(5));
+    feed.add_work(GROUP, Timestamp(5));
     let first = rows.read(&mut feed, 5, 0);
     assert_eq!(first.iter().map(|b| b.claim.recipients.len()).collect::<Vec<_>>(), [3, 1]);
     assert_eq!(first[0].term, 7);
@@ -65,7 +65,7 @@ fn recipients_of_a_message_are_batched_together_and_handed_out_once() {
 fn batches_are_split_at_the_recipient_limit_of_a_transaction() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 5);
-    feed.note(GROUP, Timestamp(5));
+    feed.add_work(GROUP, Timestamp(5));
     let request = feed.requests(Timestamp(5), 0)[0];
     let batches = feed.take(&rows.page(request, 5), 2);
     assert_eq!(batches.iter().map(|b| b.claim.recipients.len()).collect::<Vec<_>>(), [2, 2, 1]);
@@ -78,11 +78,11 @@ fn a_message_is_not_split_at_a_page_boundary() {
         for (index, recipients) in (0..).zip(messages) {
             rows.add(5, index, *recipients);
         }
-        feed.note(GROUP, Timestamp(5));
+        feed.add_work(GROUP, Timestamp(5));
         let mut held: Vec<Batch> = Vec::new();
         for _ in 0..100 {
-            let in_work = recipients(&held);
-            for request in feed.requests(Timestamp(6), in_work) {
+            let in_flight = recipients(&held);
+            for request in feed.requests(Timestamp(6), in_flight) {
                 held.extend(feed.take(&rows.page(request, 6), batch_max));
             }
         }
@@ -103,7 +103,7 @@ fn a_long_queue_with_a_single_due_time_is_read_to_its_end() {
     for index in 0..1000 {
         rows.add(5, index, 1);
     }
-    feed.note(GROUP, Timestamp(5));
+    feed.add_work(GROUP, Timestamp(5));
     let mut done = 0;
     while feed.next().is_some() {
         let batches = rows.read(&mut feed, 6, 0);
@@ -122,11 +122,11 @@ fn rows_in_flight_do_not_hide_later_rows() {
     for index in 0..500 {
         rows.add(5, index, 1);
     }
-    feed.note(GROUP, Timestamp(5));
+    feed.add_work(GROUP, Timestamp(5));
     let mut held = Vec::new();
     while feed.next().is_some() {
-        let in_work = held.len();
-        held.extend(rows.read(&mut feed, 6, in_work));
+        let in_flight = held.len();
+        held.extend(rows.read(&mut feed, 6, in_flight));
     }
     assert_eq!(held.len(), 500);
 }
@@ -136,13 +136,13 @@ fn paused_recipients_are_read_again_after_a_rewind() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 1);
     rows.add(5, 2, 1);
-    feed.note(GROUP, Timestamp(5));
+    feed.add_work(GROUP, Timestamp(5));
     let batches = rows.read(&mut feed, 6, 0);
     let key = (batches[0].claim.locator, 0);
-    feed.set_aside(GROUP, Timestamp(5), &[key]);
+    feed.skip_paused(GROUP, Timestamp(5), &[key]);
     rows.finish(&batches[1]);
     drop(batches);
-    feed.note(GROUP, Timestamp(5));
+    feed.add_work(GROUP, Timestamp(5));
     assert!(rows.read(&mut feed, 6, 0).is_empty());
     feed.rewind();
     assert_eq!(recipients(&rows.read(&mut feed, 6, 0)), 1);
@@ -156,7 +156,7 @@ fn mail_due_at_the_same_time_as_a_large_paused_job_is_found() {
     for index in 0..=LAST {
         rows.add(5, index, 1);
     }
-    feed.note(GROUP, Timestamp(5));
+    feed.add_work(GROUP, Timestamp(5));
     let (mut looks, mut most, mut sent, mut given_back) = (0, 0, 0, 0);
     while feed.next().is_some() {
         let requests = feed.requests(Timestamp(6), 0);
@@ -167,11 +167,11 @@ fn mail_due_at_the_same_time_as_a_large_paused_job_is_found() {
             looks += 1;
             let message = batch.claim.locator;
             if message.index < PAUSED {
-                feed.set_aside(GROUP, batch.due, &[(message, 0)]);
+                feed.skip_paused(GROUP, batch.due, &[(message, 0)]);
             } else if given_back < 50 && message.index % 2 == 0 {
                 // Simulate a connection that closed before the message was started.
                 given_back += 1;
-                feed.note(GROUP, Start { at: batch.due, message: Some(message) });
+                feed.add_work(GROUP, DueCursor { at: batch.due, message: Some(message) });
             } else {
                 rows.finish(&batch);
                 sent += 1;
@@ -190,15 +190,15 @@ fn the_last_message_before_paused_recipients_is_not_skipped() {
     for index in 0..400 {
         rows.add(5, index, 1);
     }
-    feed.note(GROUP, Timestamp(5));
+    feed.add_work(GROUP, Timestamp(5));
     for batch in rows.read(&mut feed, 6, 0) {
-        feed.set_aside(GROUP, batch.due, &[(batch.claim.locator, 0)]);
+        feed.skip_paused(GROUP, batch.due, &[(batch.claim.locator, 0)]);
     }
     // Make the next page end among the paused recipients.
     for index in 400..555 {
         rows.add(4, index, 1);
     }
-    feed.note(GROUP, Timestamp(4));
+    feed.add_work(GROUP, Timestamp(4));
     assert_eq!(recipients(&rows.read(&mut feed, 6, 0)), 155);
 }
 
@@ -206,10 +206,10 @@ fn the_last_message_before_paused_recipients_is_not_skipped() {
 fn earlier_work_moves_the_cursor_back_and_a_lost_partition_is_dropped() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(50, 1, 1);
-    feed.note(GROUP, Timestamp(50));
+    feed.add_work(GROUP, Timestamp(50));
     let _held = rows.read(&mut feed, 60, 0);
     rows.add(20, 2, 1);
-    feed.note(GROUP, Timestamp(20));
+    feed.add_work(GROUP, Timestamp(20));
     assert_eq!(recipients(&rows.read(&mut feed, 60, 1)), 1);
     feed.rewind();
     let request = feed.requests(Timestamp(60), 0)[0];
@@ -222,11 +222,11 @@ fn earlier_work_moves_the_cursor_back_and_a_lost_partition_is_dropped() {
 fn work_added_during_a_page_read_is_not_lost() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 1);
-    feed.note(GROUP, Timestamp(5));
+    feed.add_work(GROUP, Timestamp(5));
     let request = feed.requests(Timestamp(6), 0)[0];
     let page = rows.page(request, 6);
     rows.add(6, 2, 1);
-    feed.note(GROUP, Timestamp(6));
+    feed.add_work(GROUP, Timestamp(6));
     let first = feed.take(&page, 10);
     assert_eq!(recipients(&first), 1);
     assert_eq!(feed.next(), Some(Timestamp(6)));
@@ -240,12 +240,12 @@ fn a_message_committed_out_of_due_order_is_not_skipped() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 1);
     rows.add(9, 2, 1);
-    feed.note(GROUP, Timestamp(5));
+    feed.add_work(GROUP, Timestamp(5));
     let request = feed.requests(Timestamp(9), 0)[0];
     let page = rows.page(request, 9);
     // This message was received earlier but committed later, for example because it is larger.
     rows.add(7, 3, 1);
-    feed.note(GROUP, Timestamp(7));
+    feed.add_work(GROUP, Timestamp(7));
     let first = feed.take(&page, 10);
     assert_eq!(recipients(&first), 2);
     assert_eq!(recipients(&rows.read(&mut feed, 9, 2)), 1);
@@ -258,11 +258,11 @@ fn a_message_committed_out_of_due_order_is_not_skipped() {
 fn work_added_during_a_read_that_finds_no_leadership_is_read_again() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 1);
-    feed.note(GROUP, Timestamp(5));
+    feed.add_work(GROUP, Timestamp(5));
     let request = feed.requests(Timestamp(5), 0)[0];
     let lost = Page { term: None, rows: Vec::new(), ..rows.page(request, 5) };
     // The node becomes leader again and is notified of all queued work.
-    feed.note(GROUP, Timestamp(5));
+    feed.add_work(GROUP, Timestamp(5));
     assert!(feed.take(&lost, 100).is_empty());
     assert_eq!(recipients(&rows.read(&mut feed, 5, 0)), 1);
 }
@@ -272,14 +272,14 @@ fn new_arrivals_bypass_the_page_read_unless_earlier_rows_are_pending() {
     let (mut rows, mut feed) = (Rows::default(), feed());
     rows.add(5, 1, 2);
     let all = |rows: &Rows| Arrivals { term: 7, rows: rows.0.iter().cloned().collect() };
-    let taken = feed.arrive(GROUP, &all(&rows), Timestamp(9), 100).unwrap();
+    let taken = feed.claim_arrivals(GROUP, &all(&rows), Timestamp(9), 100).unwrap();
     assert_eq!((taken.len(), recipients(&taken), taken[0].term), (1, 2, 7));
     assert_eq!(feed.next(), None, "there is nothing to read");
     drop(taken);
-    let arrive = |feed: &mut Feed, at| {
+    let arrive = |feed: &mut QueueReader, at| {
         let mut new = Rows::default();
         new.add(at, 3, 1);
-        feed.arrive(GROUP, &all(&new), Timestamp(9), 100).map(|taken| recipients(&taken))
+        feed.claim_arrivals(GROUP, &all(&new), Timestamp(9), 100).map(|taken| recipients(&taken))
     };
     assert_eq!(arrive(&mut feed, 5), Some(1), "a different message with the same due time");
     assert_eq!(arrive(&mut feed, 5), None, "the row was just handed out");
@@ -301,9 +301,9 @@ fn new_arrivals_claimed_by_another_owner_are_read_from_the_store() {
     rows.add(5, 1, 2);
     let arrivals = Arrivals { term: 7, rows: rows.0.iter().cloned().collect() };
     let held = feed.claims.take(arrivals.rows[0].locator, [0]);
-    assert!(feed.arrive(GROUP, &arrivals, Timestamp(9), 100).is_none());
+    assert!(feed.claim_arrivals(GROUP, &arrivals, Timestamp(9), 100).is_none());
     drop(held);
-    feed.note(GROUP, Timestamp(5));
+    feed.add_work(GROUP, Timestamp(5));
     assert_eq!(recipients(&rows.read(&mut feed, 9, 0)), 2);
 }
 
@@ -317,15 +317,15 @@ fn rows_claimed_by_another_owner_are_reread_while_the_queue_is_busy() {
     let moved = Locator { group: GROUP, index: 1, slot: 0 };
     // The task that moved the message into this queue still holds its claim.
     let held = feed.claims.take(moved, [0]);
-    feed.note(GROUP, Timestamp(5));
-    let in_work = rows.read(&mut feed, 6, 0);
-    assert_eq!(in_work[0].claim.locator.index, 2);
+    feed.add_work(GROUP, Timestamp(5));
+    let in_flight = rows.read(&mut feed, 6, 0);
+    assert_eq!(in_flight[0].claim.locator.index, 2);
     assert_eq!(feed.next(), None);
     drop(held);
-    assert!(feed.is_held_elsewhere());
-    feed.look_again();
+    assert!(feed.has_foreign_claims());
+    feed.reread_claimed();
     let again = rows.read(&mut feed, 6, 1);
     assert_eq!((again.len(), again[0].claim.locator), (1, moved));
     // The other message is claimed by this queue's own session, which reports when it finishes.
-    assert!(!feed.is_held_elsewhere());
+    assert!(!feed.has_foreign_claims());
 }

@@ -10,14 +10,14 @@ fn priority(level: u8, interruption: Interruption) -> Priority {
     Priority { level, interruption }
 }
 
-fn recall(level: u8) -> Arc<Recall> {
-    Arc::new(Recall::new(priority(level, Interruption::AfterMessage)))
+fn recall(level: u8) -> Arc<Preemption> {
+    Arc::new(Preemption::new(priority(level, Interruption::AfterMessage)))
 }
 
 /// A wait queue in which connections with these priorities hold slots, numbered from 1.
-fn taken(by: &[Priority]) -> (Line, Vec<Arc<Recall>>) {
-    let mut line = Line::default();
-    let recalls: Vec<_> = by.iter().map(|priority| Arc::new(Recall::new(*priority))).collect();
+fn taken(by: &[Priority]) -> (WaitQueue, Vec<Arc<Preemption>>) {
+    let mut line = WaitQueue::default();
+    let recalls: Vec<_> = by.iter().map(|priority| Arc::new(Preemption::new(*priority))).collect();
     for (number, recall) in (1..).zip(&recalls) {
         line.enter(number, recall);
     }
@@ -27,10 +27,10 @@ fn taken(by: &[Priority]) -> (Line, Vec<Arc<Recall>>) {
 #[test]
 fn each_waiter_preempts_one_holder_of_lower_priority() {
     use Interruption::{AfterMessage, AtOnce, Never};
-    use Stage::{Finish, Stay, Stop};
+    use PreemptStage::{Finish, Stay, Stop};
     let low = priority(10, AfterMessage);
     // Each case has the holders, the waiters' priorities, and the holders' expected stages.
-    let cases: &[([Priority; 3], &[u8], [Stage; 3])] = &[
+    let cases: &[([Priority; 3], &[u8], [PreemptStage; 3])] = &[
         ([low; 3], &[], [Stay; 3]),
         ([low; 3], &[10], [Stay; 3]),
         ([low; 3], &[9], [Stay; 3]),
@@ -49,7 +49,7 @@ fn each_waiter_preempts_one_holder_of_lower_priority() {
             (10..).zip(*waiting).map(|(n, level)| line.wait(n, &recall(*level), now)).collect();
         // A second rebalance must not preempt further holders.
         for _ in 0..2 {
-            assert!(!line.settle(UNITS, UNITS, now));
+            assert!(!line.rebalance(UNITS, UNITS, now));
         }
         let stages: Vec<_> = recalls.iter().map(|recall| recall.stage()).collect();
         assert_eq!(stages, expected, "{holders:?} {waiting:?}");
@@ -68,9 +68,9 @@ fn a_free_slot_goes_to_the_highest_priority_then_to_the_oldest_waiter() {
     let mut order = Vec::new();
     for left in 1..=3 {
         line.leave(left, Priority::default());
-        assert!(line.settle(UNITS, UNITS, now));
-        let is_told = |turn: &mut oneshot::Receiver<()>| turn.try_recv().is_ok();
-        order.extend(turns.iter_mut().position(is_told));
+        assert!(line.rebalance(UNITS, UNITS, now));
+        let is_granted = |turn: &mut oneshot::Receiver<()>| turn.try_recv().is_ok();
+        order.extend(turns.iter_mut().position(is_granted));
     }
     assert_eq!(order, [1, 2, 0]);
     assert_eq!((line.taken(), line.waiting()), (3, 0));
@@ -82,8 +82,8 @@ fn more_holders_are_preempted_the_longer_a_waiter_waits() {
     let now = monotonic();
     let _turn = line.wait(10, &recall(90), now);
     for (after_s, asked) in [(0, 1), (1, 2), (60, 3)] {
-        line.settle(UNITS, UNITS, now + Duration::from_secs(after_s));
-        let count = recalls.iter().filter(|recall| recall.stage() == Stage::Finish).count();
+        line.rebalance(UNITS, UNITS, now + Duration::from_secs(after_s));
+        let count = recalls.iter().filter(|recall| recall.stage() == PreemptStage::Finish).count();
         assert_eq!(count, asked, "after {after_s} s");
     }
 }
@@ -93,9 +93,9 @@ fn connections_closed_by_a_smaller_limit_do_not_count_as_preempted_for_a_waiter(
     let (mut line, recalls) = taken(&[priority(10, Interruption::AfterMessage); 3]);
     let now = monotonic();
     let _turn = line.wait(10, &recall(90), now);
-    line.settle(2, UNITS, now);
+    line.rebalance(2, UNITS, now);
     let stages: Vec<_> = recalls.iter().map(|recall| recall.stage()).collect();
-    assert_eq!(stages, [Stage::Stay, Stage::Finish, Stage::Finish]);
-    line.settle(2, 1, now);
-    assert_eq!(recalls[2].stage(), Stage::Stop);
+    assert_eq!(stages, [PreemptStage::Stay, PreemptStage::Finish, PreemptStage::Finish]);
+    line.rebalance(2, 1, now);
+    assert_eq!(recalls[2].stage(), PreemptStage::Stop);
 }

@@ -1,5 +1,5 @@
 use convoy_config::Config;
-use convoy_smtp::client::{AnswerError, Verdict};
+use convoy_smtp::client::{RcptResult, ReplyParseError};
 use convoy_smtp::reply::Enhanced;
 
 use super::*;
@@ -9,13 +9,13 @@ fn settings(text: &str) -> DomainSettings {
     config.queue("x.example", "{default}").as_ref().clone()
 }
 
-fn answer(code: u16, enhanced: Option<(u8, u16, u16)>) -> Answer {
+fn answer(code: u16, enhanced: Option<(u8, u16, u16)>) -> RemoteReply {
     let lines = vec!["text".to_owned()];
-    Answer { code, enhanced: enhanced.map(|(c, s, d)| Enhanced(c, s, d)), lines }
+    RemoteReply { code, enhanced: enhanced.map(|(c, s, d)| Enhanced(c, s, d)), lines }
 }
 
-fn refused(phase: Phase, code: u16, enhanced: Option<(u8, u16, u16)>) -> Verdict {
-    Verdict::Refused { phase, answer: answer(code, enhanced) }
+fn refused(phase: Phase, code: u16, enhanced: Option<(u8, u16, u16)>) -> RcptResult {
+    RcptResult::Refused { phase, answer: answer(code, enhanced) }
 }
 
 fn closed(phase: Phase) -> Failure {
@@ -24,7 +24,7 @@ fn closed(phase: Phase) -> Failure {
 
 #[test]
 fn transaction_results_map_to_outcomes() {
-    fn check(text: &str, verdict: &Verdict, class: Class, status: (u8, u16, u16)) {
+    fn check(text: &str, verdict: &RcptResult, class: Class, status: (u8, u16, u16)) {
         let outcome = recipient(verdict, "mx (192.0.2.1)", &settings(text));
         let expected = (class, Status(status.0, status.1, status.2));
         assert_eq!((outcome.class, outcome.status), expected, "{verdict:?}");
@@ -32,8 +32,8 @@ fn transaction_results_map_to_outcomes() {
         assert!(!outcome.diagnostic().is_empty(), "{verdict:?}");
     }
     let (good, bad, later) = (Class::Delivered, Class::Bounced, Class::Deferred);
-    check("", &Verdict::Accepted(answer(250, None)), good, (2, 0, 0));
-    check("", &Verdict::Accepted(answer(250, Some((2, 6, 0)))), good, (2, 6, 0));
+    check("", &RcptResult::Accepted(answer(250, None)), good, (2, 0, 0));
+    check("", &RcptResult::Accepted(answer(250, Some((2, 6, 0)))), good, (2, 6, 0));
     check("", &refused(Phase::Rcpt, 550, Some((5, 1, 1))), bad, (5, 1, 1));
     check("", &refused(Phase::Rcpt, 550, None), bad, (5, 0, 0));
     check("", &refused(Phase::Rcpt, 450, None), later, (4, 0, 0));
@@ -42,20 +42,20 @@ fn transaction_results_map_to_outcomes() {
     check("", &refused(Phase::Mail, 553, None), bad, (5, 0, 0));
     check("", &refused(Phase::Rcpt, 553, Some((5, 7, 1))), bad, (5, 7, 1));
     check("smtp-553-means-invalid-mailbox no", &refused(Phase::Rcpt, 553, None), bad, (5, 0, 0));
-    check("", &Verdict::Lacks(Lack::SmtpUtf8), bad, (5, 6, 7));
-    check("", &Verdict::Lacks(Lack::Size { limit_bytes: 1 }), bad, (5, 3, 4));
+    check("", &RcptResult::Lacks(MissingCapability::SmtpUtf8), bad, (5, 6, 7));
+    check("", &RcptResult::Lacks(MissingCapability::Size { limit_bytes: 1 }), bad, (5, 3, 4));
     let gone = Failure::ServiceClosed { phase: Phase::Rcpt, answer: answer(421, None) };
-    check("", &Verdict::Broken(gone), later, (4, 3, 2));
-    check("", &Verdict::Broken(closed(Phase::Body)), later, (4, 4, 2));
+    check("", &RcptResult::Broken(gone), later, (4, 3, 2));
+    check("", &RcptResult::Broken(closed(Phase::Body)), later, (4, 4, 2));
     let transfer = "bounce-upon-transfer-failure yes";
-    check(transfer, &Verdict::Broken(closed(Phase::Body)), bad, (5, 4, 2));
-    check(transfer, &Verdict::Broken(closed(Phase::Rcpt)), later, (4, 4, 2));
-    let silent = Verdict::Broken(Failure::TimedOut(Phase::End));
+    check(transfer, &RcptResult::Broken(closed(Phase::Body)), bad, (5, 4, 2));
+    check(transfer, &RcptResult::Broken(closed(Phase::Rcpt)), later, (4, 4, 2));
+    let silent = RcptResult::Broken(Failure::TimedOut(Phase::End));
     check("", &silent, later, (4, 4, 2));
     check("assume-delivery-upon-data-termination-timeout yes", &silent, good, (2, 0, 0));
-    let cause = AnswerError::TooLong;
+    let cause = ReplyParseError::TooLong;
     let garbled = Failure::Garbled { phase: Phase::Rcpt, cause };
-    check("", &Verdict::Broken(garbled), later, (4, 5, 0));
+    check("", &RcptResult::Broken(garbled), later, (4, 5, 0));
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn session_failures_map_to_queue_failures() {
 #[test]
 fn an_early_failure_on_a_reused_connection_is_not_blamed_on_the_message() {
     let unexpected = |phase| Failure::Unexpected { phase, answer: answer(250, None) };
-    let garbled = |phase| Failure::Garbled { phase, cause: AnswerError::TooLong };
+    let garbled = |phase| Failure::Garbled { phase, cause: ReplyParseError::TooLong };
     let gone = |phase| Failure::ServiceClosed { phase, answer: answer(421, None) };
     for (phase, is_gone, is_confused) in [
         (Phase::Idle, true, true),
@@ -160,34 +160,34 @@ fn reply_patterns_override_the_result_of_a_recipient() {
         (refused(Phase::Mail, 550, None), Some("queue bounced by smtp-pattern-list rules")),
         (refused(Phase::Rcpt, 421, None), None),
         (refused(Phase::Rcpt, 500, None), None),
-        (Verdict::Accepted(answer(452, None)), None),
+        (RcptResult::Accepted(answer(452, None)), None),
     ] {
-        let found = match ruling(&verdict, patterns, "mx") {
-            Ruling::Stands => None,
-            Ruling::Open => panic!("{verdict:?}"),
-            Ruling::Bounces(outcome) => {
+        let found = match pattern_effect(&verdict, patterns, "mx") {
+            PatternEffect::Unchanged => None,
+            PatternEffect::TryNextHost => panic!("{verdict:?}"),
+            PatternEffect::Bounces(outcome) => {
                 assert_eq!((outcome.class, outcome.status.0), (Class::Bounced, 5));
                 Some(outcome.reason)
             }
         };
         assert_eq!(found.as_deref(), expected, "{verdict:?}");
     }
-    for open in [refused(Phase::End, 451, None), Verdict::Broken(closed)] {
-        assert_eq!(ruling(&open, patterns, "mx"), Ruling::Open);
+    for open in [refused(Phase::End, 451, None), RcptResult::Broken(closed)] {
+        assert_eq!(pattern_effect(&open, patterns, "mx"), PatternEffect::TryNextHost);
     }
 }
 
 #[test]
 fn pattern_actions_map_to_host_or_queue_failures() {
     let by = "smtp-pattern-list rules";
-    let order = |course| Order { course, answer: answer(450, None), by: by.to_owned() };
+    let order = |course| MatchedAction { course, answer: answer(450, None), by: by.to_owned() };
     for (course, waits, bounces_all, text) in [
-        (Course::SkipMx, true, false, "skip of MX requested"),
-        (Course::DeferQueue, true, false, "queue deferred"),
-        (Course::BounceQueue, false, true, "queue bounced"),
+        (QueueAction::SkipMx, true, false, "skip of MX requested"),
+        (QueueAction::DeferQueue, true, false, "queue deferred"),
+        (QueueAction::BounceQueue, false, true, "queue bounced"),
     ] {
-        let failure = ordered(&order(course), "mx");
-        assert_eq!(failure.is_ordered(), course != Course::SkipMx);
+        let failure = from_pattern(&order(course), "mx");
+        assert_eq!(failure.is_from_pattern(), course != QueueAction::SkipMx);
         assert_eq!(failure.bounces_all(), bounces_all);
         let outcome = failure.outcome();
         assert_eq!(outcome.class == Class::Deferred, waits, "{outcome:?}");

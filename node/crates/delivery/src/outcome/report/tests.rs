@@ -2,10 +2,10 @@ use convoy_base::id::Locator;
 use convoy_config::DomainSettings;
 use convoy_message::{Record, Status};
 use convoy_state::codec;
-use convoy_state::model::{Report, Stored};
+use convoy_state::model::{AttemptReport, Stored};
 
 use super::*;
-use crate::outcome::record::Path;
+use crate::outcome::record::DeliveryPath;
 use crate::testing::{GROUP, Message};
 
 const HOUR_S: u64 = 3600;
@@ -14,7 +14,7 @@ struct Case {
     config: Config,
     settings: DomainSettings,
     stored: Stored,
-    path: Path,
+    path: DeliveryPath,
     now: Timestamp,
 }
 
@@ -26,7 +26,7 @@ impl Case {
         let settings = config.queue("x.example", DEFAULT_VMTA).as_ref().clone();
         let now = Timestamp(1_000_000_000_000);
         let stored = message.stored(Locator { group: GROUP, index: 1, slot: 0 }, now);
-        Self { config, settings, stored, path: Path::default(), now }
+        Self { config, settings, stored, path: DeliveryPath::default(), now }
     }
 
     fn attempt<'a>(&'a self, body: &'a Bytes) -> Attempt<'a> {
@@ -34,11 +34,11 @@ impl Case {
         Attempt { config, settings, stored, body, path, now: *now }
     }
 
-    fn reports(&self, outcomes: &[Outcome]) -> Vec<Report> {
+    fn reports(&self, outcomes: &[Outcome]) -> Vec<AttemptReport> {
         let body = Bytes::from_static(b"Subject: x\r\n\r\nbody\r\n");
         let attempt = self.attempt(&body);
         let tried = outcomes.iter().zip(&self.stored.waiting);
-        let tried = tried.map(|(outcome, waiting)| Tried {
+        let tried = tried.map(|(outcome, waiting)| RecipientOutcome {
             waiting,
             outcome: outcome.clone(),
             counts: true,
@@ -52,13 +52,13 @@ impl Case {
         codec::read_record(reports[0].results[0].record.as_ref().unwrap()).unwrap()
     }
 
-    fn notices(&self, outcomes: &[Outcome]) -> usize {
+    fn dsn_count(&self, outcomes: &[Outcome]) -> usize {
         self.reports(outcomes).iter().filter(|report| report.notice.is_some()).count()
     }
 }
 
 fn outcome(class: Class) -> Outcome {
-    classify::own(class, Status(4, 0, 0), "because")
+    classify::local_outcome(class, Status(4, 0, 0), "because")
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn dsns_follow_the_notify_parameter() {
     let on = |success, failure, delay| Notify::On { success, failure, delay };
     let check = |notify, class, expected| {
         let case = Case::new("", Message { notify, ..Message::default() });
-        assert_eq!(case.notices(&[outcome(class)]), expected, "{notify:?} {class:?}");
+        assert_eq!(case.dsn_count(&[outcome(class)]), expected, "{notify:?} {class:?}");
     };
     check(Notify::Unspecified, Class::Bounced, 1);
     check(Notify::Unspecified, Class::Delivered, 0);
@@ -80,10 +80,10 @@ fn dsns_follow_the_notify_parameter() {
 #[test]
 fn no_dsn_is_sent_for_a_null_sender_or_when_suppressed() {
     let case = Case::new("", Message { from: "", ..Message::default() });
-    assert_eq!(case.notices(&[outcome(Class::Bounced)]), 0);
+    assert_eq!(case.dsn_count(&[outcome(Class::Bounced)]), 0);
     let mut case = Case::new("", Message::default());
     case.stored.envelope.suppress_dsn = true;
-    assert_eq!(case.notices(&[outcome(Class::Bounced)]), 0);
+    assert_eq!(case.dsn_count(&[outcome(Class::Bounced)]), 0);
 }
 
 #[test]
@@ -94,9 +94,9 @@ fn no_dsn_is_sent_if_the_local_bounce_processor_would_consume_it() {
             format!("</domain>\n<bounce-processor>\n{lines}\n{lists}\n</bounce-processor>");
         Case::new(&format!("{section}\n<domain y.example>"), Message::default())
     };
-    assert_eq!(processor("").notices(&[outcome(Class::Bounced)]), 0);
+    assert_eq!(processor("").dsn_count(&[outcome(Class::Bounced)]), 0);
     let delivered = processor("deliver-matched-email yes");
-    assert_eq!(delivered.notices(&[outcome(Class::Bounced)]), 1);
+    assert_eq!(delivered.dsn_count(&[outcome(Class::Bounced)]), 1);
 }
 
 #[test]
@@ -104,34 +104,34 @@ fn no_success_dsn_is_sent_if_the_next_hop_supports_dsn() {
     let notify = Notify::On { success: true, failure: true, delay: false };
     let mut case = Case::new("", Message { notify, ..Message::default() });
     case.path.passes_dsn = true;
-    assert_eq!(case.notices(&[outcome(Class::Delivered)]), 0);
-    assert_eq!(case.notices(&[outcome(Class::Bounced)]), 1);
+    assert_eq!(case.dsn_count(&[outcome(Class::Delivered)]), 0);
+    assert_eq!(case.dsn_count(&[outcome(Class::Bounced)]), 1);
 }
 
 #[test]
 fn a_delay_dsn_is_sent_once_per_interval() {
     let notify = Notify::On { success: false, failure: true, delay: true };
-    let told = |age_s| {
+    let dsns = |age_s| {
         let message = Message { notify, age_s, ..Message::default() };
-        Case::new("retry-after 1h", message).notices(&[outcome(Class::Deferred)])
+        Case::new("retry-after 1h", message).dsn_count(&[outcome(Class::Deferred)])
     };
-    let told: Vec<_> = (0..9).map(|hour| told(hour * HOUR_S)).collect();
-    assert_eq!(told, [0, 0, 0, 1, 0, 0, 0, 1, 0]);
+    let dsns: Vec<_> = (0..9).map(|hour| dsns(hour * HOUR_S)).collect();
+    assert_eq!(dsns, [0, 0, 0, 1, 0, 0, 0, 1, 0]);
 }
 
 #[test]
 fn the_delay_dsn_interval_comes_from_the_domain_settings() {
     let notify = Notify::On { success: false, failure: true, delay: true };
-    let told = |lines: &str, age_s| {
+    let dsns = |lines: &str, age_s| {
         let message = Message { notify, age_s, ..Message::default() };
         let lines = format!("retry-after 1h\nnotify-of-delay-every {lines}");
-        Case::new(&lines, message).notices(&[outcome(Class::Deferred)])
+        Case::new(&lines, message).dsn_count(&[outcome(Class::Deferred)])
     };
     for (lines, expected) in
         [("2h", [0, 1, 0, 1]), ("1m", [1; 4]), ("never", [0; 4]), ("0", [0; 4])]
     {
-        let told: Vec<_> = (0..4).map(|hour| told(lines, hour * HOUR_S)).collect();
-        assert_eq!(told, expected, "{lines}");
+        let dsns: Vec<_> = (0..4).map(|hour| dsns(lines, hour * HOUR_S)).collect();
+        assert_eq!(dsns, expected, "{lines}");
     }
 }
 
@@ -140,20 +140,20 @@ fn a_delay_dsn_for_a_deferred_queue_does_not_reschedule_the_recipient() {
     let notify = Notify::On { success: false, failure: false, delay: true };
     let to = ["a@x.example", "b@x.example"];
     let mut case = Case::new("", Message { notify, to: &to, ..Message::default() });
-    let told = |case: &Case, recipients: &[u16]| {
+    let dsns = |case: &Case, recipients: &[u16]| {
         let body = Bytes::from_static(b"Subject: x\r\n\r\nbody\r\n");
-        delay(&case.attempt(&body), recipients, &outcome(Class::Deferred)).next()
+        delay_dsns(&case.attempt(&body), recipients, &outcome(Class::Deferred)).next()
     };
-    let report = told(&case, &[1]).unwrap();
+    let report = dsns(&case, &[1]).unwrap();
     let [result] = report.results.as_slice() else { panic!("{report:?}") };
     assert_eq!((result.recipient, result.next_due), (1, case.stored.waiting[1].due));
     assert!(!result.counts_as_attempt && result.record.is_none());
     let text = String::from_utf8(report.notice.unwrap().body.to_vec()).unwrap();
     assert!(text.contains("Action: delayed") && !text.contains("a@x.example"), "{text}");
     case.stored.envelope.recipients[1].notify = Notify::Unspecified;
-    assert!(told(&case, &[1]).is_none());
+    assert!(dsns(&case, &[1]).is_none());
     case.stored.envelope.sender = ReversePath::Null;
-    assert!(told(&case, &[0]).is_none());
+    assert!(dsns(&case, &[0]).is_none());
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn bounce_categories_match_the_reply_or_else_the_status() {
         (Status(5, 0, 0), "", "in own words", "my-own"),
         (Status(5, 0, 0), "", "because", "other"),
     ] {
-        let failed = classify::own(Class::Bounced, status, reason);
+        let failed = classify::local_outcome(Class::Bounced, status, reason);
         let row = case.row(Outcome { reply: reply.to_owned(), ..failed });
         assert_eq!(row.bounce_cat, expected, "{status} {reply} {reason}");
     }
@@ -268,7 +268,7 @@ fn domain_settings_control_whether_and_how_dsns_are_sent() {
     let text = |lines: &str| {
         let case =
             Case::new(&format!("</domain>\n{lines}\n<domain y.example>"), Message::default());
-        let failed = classify::own(Class::Bounced, Status(5, 4, 7), "because");
+        let failed = classify::local_outcome(Class::Bounced, Status(5, 4, 7), "because");
         let failed = Outcome { reply: "421 4.3.2 go away".to_owned(), ..failed };
         let notice = case.reports(&[failed]).into_iter().find_map(|report| report.notice);
         notice.map(|notice| String::from_utf8(notice.body.to_vec()).unwrap())
@@ -302,11 +302,11 @@ fn large_results_are_split_by_size_and_each_part_has_the_dsn_of_its_recipients()
     let body = Bytes::from(format!("To: {}\r\n\r\nbody\r\n", "x".repeat(100_000)));
     let tried = case.stored.waiting.iter().map(|waiting| {
         let class = if waiting.recipient % 2 == 0 { Class::Delivered } else { Class::Bounced };
-        Tried { waiting, outcome: outcome(class), counts: true }
+        RecipientOutcome { waiting, outcome: outcome(class), counts: true }
     });
     let results = reports(&case.attempt(&body), tried.collect(), 0.0);
     assert!(results.is_large() && results.remaining().all(|result| result.record.is_none()));
-    let parts: Vec<Report> = results.collect();
+    let parts: Vec<AttemptReport> = results.collect();
     assert_eq!(parts.iter().map(|part| part.results.len()).collect::<Vec<_>>(), [10; 10]);
     assert_eq!(parts.iter().filter(|part| part.copy.is_some()).count(), 1);
     for part in &parts {

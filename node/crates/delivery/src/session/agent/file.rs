@@ -13,31 +13,31 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::macros::Macros;
 use crate::outcome::classify;
-use crate::session::send::prepare::Loaded;
+use crate::session::send::prepare::LoadedBatch;
 
 /// The total number of semaphore permits that concurrent file writers divide between them.
-const PARTS: u32 = 1 << 24;
+const TOTAL_PERMITS: u32 = 1 << 24;
 
 /// Limits concurrent file writers to `total-max-file`, which may change at run time. Each writer
 /// takes the fraction `1 / total-max-file` of a fixed number of permits.
-pub(crate) struct Writers(Semaphore);
+pub(crate) struct FileWriters(Semaphore);
 
-impl Default for Writers {
+impl Default for FileWriters {
     fn default() -> Self {
-        Self(Semaphore::new(PARTS as usize))
+        Self(Semaphore::new(TOTAL_PERMITS as usize))
     }
 }
 
-impl Writers {
+impl FileWriters {
     /// Waits until another file may be written. Returns `None` immediately if there is no limit.
-    pub(crate) async fn place(&self, most: Option<u32>) -> Option<SemaphorePermit<'_>> {
-        self.0.acquire_many((PARTS / most?).max(1)).await.ok()
+    pub(crate) async fn acquire(&self, limit: Option<u32>) -> Option<SemaphorePermit<'_>> {
+        self.0.acquire_many((TOTAL_PERMITS / limit?).max(1)).await.ok()
     }
 }
 
 /// Writes a message to each recipient's file and returns one outcome per recipient.
 pub(crate) async fn deliver(
-    loaded: &Loaded,
+    loaded: &LoadedBatch,
     format: FileFormat,
     destination: &str,
     preserve_case: bool,
@@ -47,16 +47,18 @@ pub(crate) async fn deliver(
         // The program that picks up the file would relay it without knowing about REQUIRETLS (RFC
         // 8689 4.2.1).
         let why = "a file for a pickup directory cannot say that the message needs REQUIRETLS";
-        let outcome = classify::own(Class::Bounced, Status(5, 7, 30), why);
+        let outcome = classify::local_outcome(Class::Bounced, Status(5, 7, 30), why);
         return vec![outcome; loaded.waiting.len()];
     }
     let mut outcomes = Vec::new();
     for i in 0..loaded.waiting.len() {
-        let place = Macros::of(loaded, i, preserve_case).expand(destination, safe);
-        let item = Item::of(loaded, i, format, place.into());
+        let place = Macros::of(loaded, i, preserve_case).expand(destination, sanitize);
+        let item = FileDelivery::of(loaded, i, format, place.into());
         let written = tokio::task::spawn_blocking(move || item.write()).await;
         outcomes.push(match written {
-            Ok(Ok(())) => classify::own(Class::Delivered, Status(2, 0, 0), "written to file"),
+            Ok(Ok(())) => {
+                classify::local_outcome(Class::Delivered, Status(2, 0, 0), "written to file")
+            }
             Ok(Err(error)) => failed(&error.to_string()),
             Err(error) => failed(&error.to_string()),
         });
@@ -65,11 +67,11 @@ pub(crate) async fn deliver(
 }
 
 fn failed(error: &str) -> Outcome {
-    classify::own(Class::Deferred, Status(4, 2, 0), format!("cannot write file: {error}"))
+    classify::local_outcome(Class::Deferred, Status(4, 2, 0), format!("cannot write file: {error}"))
 }
 
 /// The delivery of one message to one recipient's file.
-struct Item {
+struct FileDelivery {
     format: FileFormat,
     destination: PathBuf,
     /// The file name. It is the same for every attempt, so that a repeated delivery replaces the
@@ -82,8 +84,8 @@ struct Item {
     text: (Bytes, Bytes),
 }
 
-impl Item {
-    fn of(loaded: &Loaded, i: usize, format: FileFormat, destination: PathBuf) -> Self {
+impl FileDelivery {
+    fn of(loaded: &LoadedBatch, i: usize, format: FileFormat, destination: PathBuf) -> Self {
         let envelope = &loaded.stored.envelope;
         let number = loaded.waiting[i].recipient;
         let recipient = &envelope.recipients[usize::from(number)];
@@ -169,7 +171,7 @@ fn sync_parent(path: &FilePath) -> io::Result<()> {
 }
 
 /// Sanitises an untrusted value for use in a path, so that it cannot escape its path component.
-fn safe(value: &str) -> String {
+fn sanitize(value: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "@._+=-~#".contains(c);
     let value: String = value.chars().map(|c| if plain(c) { c } else { '_' }).take(200).collect();
     if value.starts_with('.') { format!("_{value}") } else { value }
@@ -184,12 +186,12 @@ mod tests {
 
     #[test]
     fn concurrent_writers_are_limited() {
-        for most in [1, 2, 3, 7, 10, 100, 999] {
-            let writers = Writers::default();
-            let place = || writers.place(Some(most)).now_or_never().flatten();
+        for limit in [1, 2, 3, 7, 10, 100, 999] {
+            let writers = FileWriters::default();
+            let place = || writers.acquire(Some(limit)).now_or_never().flatten();
             let taken: Vec<_> = std::iter::from_fn(place).collect();
-            assert_eq!(taken.len(), most as usize);
-            assert!(writers.place(None).now_or_never().is_some_and(|place| place.is_none()));
+            assert_eq!(taken.len(), limit as usize);
+            assert!(writers.acquire(None).now_or_never().is_some_and(|place| place.is_none()));
         }
     }
 
@@ -204,13 +206,15 @@ mod tests {
             ("\"a..b\"@x.example", "/m/$user", "/m/a..b"),
             ("b@x.example", "/m/$envid", "/m/-rf__"),
         ] {
-            expanded(address, false, |macros| assert_eq!(macros.expand(template, safe), expected));
+            expanded(address, false, |macros| {
+                assert_eq!(macros.expand(template, sanitize), expected)
+            });
         }
-        assert_eq!(safe(".."), "_..");
+        assert_eq!(sanitize(".."), "_..");
     }
 
-    fn item(format: FileFormat, destination: PathBuf, body: &'static str) -> Item {
-        Item {
+    fn item(format: FileFormat, destination: PathBuf, body: &'static str) -> FileDelivery {
+        FileDelivery {
             format,
             destination,
             name: "1-0.eml".to_owned(),

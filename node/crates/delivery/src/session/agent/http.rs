@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use convoy_config::settings::Endpoint;
-use convoy_http::post::{self, Line, Post, Ready, Reply};
+use convoy_http::post::{self, HttpConnection, Post, PreparedPost, Reply};
 use convoy_message::headers::Headers;
 use convoy_message::{Class, Outcome, RequireTls, Status};
 use serde_json::{Value, json};
@@ -17,16 +17,16 @@ use tokio::task::spawn_blocking;
 
 use super::local;
 use crate::destination::cursor::Batch;
-use crate::limits::Stage;
+use crate::limits::PreemptStage;
 use crate::messages::{BatchEnd, SessionEnd, SessionEvent};
-use crate::observe::trace::{About, Dialogue};
+use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::classify::{self, QueueFailure};
-use crate::outcome::in_flight::Transaction as UnderWay;
-use crate::outcome::record::Path;
-use crate::session::Spec;
-use crate::session::result::in_doubt::Doubt;
-use crate::session::send::prefetch::Supply;
-use crate::session::send::prepare::{Loaded, load};
+use crate::outcome::in_flight::InFlightGuard as UnderWay;
+use crate::outcome::record::DeliveryPath;
+use crate::session::SessionContext;
+use crate::session::result::in_doubt::InDoubtTransaction;
+use crate::session::send::prefetch::MessageSource;
+use crate::session::send::prepare::{LoadedBatch, load};
 use crate::session::send::{no_attempt, transfer};
 
 /// The delivery type as written in accounting records.
@@ -37,32 +37,34 @@ const TEXT_MAX: usize = 300;
 const BUSY: Status = Status(4, 3, 2);
 
 /// The result of handling one batch.
-enum Done {
+enum BatchResult {
     /// The session continues.
-    Next(BatchEnd),
+    Continue(BatchEnd),
     /// The session ends. The batch result is `None` if no request was sent.
-    Over(Option<BatchEnd>, SessionEnd),
+    End(Option<BatchEnd>, SessionEnd),
 }
 
 /// Runs an HTTP delivery session. It does not connect until it has its first batch.
 pub(crate) async fn run(
-    spec: &Spec,
+    spec: &SessionContext,
     to: &Endpoint,
     assignments: &mut mpsc::Receiver<Batch>,
 ) -> SessionEnd {
-    spec.tell(SessionEvent::Willing).await;
+    spec.notify(SessionEvent::WantsFirstBatch).await;
     let mut is_reached = false;
     while let Some(batch) = local::next(spec, assignments).await {
         let done = deliver(spec, to, &batch, &mut is_reached).await;
         // Release the batch's claims before the destination re-reads them.
         drop(batch);
         match done {
-            Done::Next(result) => spec.tell(SessionEvent::Ended { result, last: false }).await,
-            Done::Over(result, end) => {
+            BatchResult::Continue(result) => {
+                spec.notify(SessionEvent::Ended { result, last: false }).await
+            }
+            BatchResult::End(result, end) => {
                 // Also release the batches that were assigned in advance.
-                Supply { assignments: Some(assignments), next: None }.close();
+                MessageSource { assignments: Some(assignments), next: None }.close();
                 if let Some(result) = result {
-                    spec.tell(SessionEvent::Ended { result, last: true }).await;
+                    spec.notify(SessionEvent::Ended { result, last: true }).await;
                 }
                 return end;
             }
@@ -71,98 +73,103 @@ pub(crate) async fn run(
     SessionEnd::Finished
 }
 
-async fn deliver(spec: &Spec, to: &Endpoint, batch: &Batch, is_reached: &mut bool) -> Done {
-    if spec.permit.stage() > Stage::Stay || spec.is_restrained() {
-        return Done::Over(Some(BatchEnd::NotTried), SessionEnd::Finished);
+async fn deliver(
+    spec: &SessionContext,
+    to: &Endpoint,
+    batch: &Batch,
+    is_reached: &mut bool,
+) -> BatchResult {
+    if spec.permit.stage() > PreemptStage::Stay || spec.must_wind_down() {
+        return BatchResult::End(Some(BatchEnd::NotTried), SessionEnd::Finished);
     }
     let mut loaded = match load(spec, batch).await {
         Ok(loaded) => loaded,
-        Err(result) => return Done::Next(result),
+        Err(result) => return BatchResult::Continue(result),
     };
-    if let Some(result) = no_attempt::put_off(spec, batch, &loaded).await {
-        return Done::Next(result);
+    if let Some(result) = no_attempt::defer_if_unscheduled(spec, batch, &loaded).await {
+        return BatchResult::Continue(result);
     }
     if !to.url.encrypted && loaded.stored.envelope.require_tls == RequireTls::Required {
-        return Done::Next(keep_private(spec, batch, &loaded).await);
+        return BatchResult::Continue(bounce_requiretls(spec, batch, &loaded).await);
     }
     // Each request has one recipient, but a batch built under older settings may have more.
     let some_left = loaded.waiting.len() > 1;
     loaded.waiting.truncate(1);
     let number = spec.env.connection_number();
-    let dialogue = Dialogue::new(&spec.env.traces, &spec.queue, &spec.settings, number);
-    dialogue.say(About::Connection, &format!("starting {}", spec.queue));
+    let transcript = Transcript::new(&spec.env.traces, &spec.queue, &spec.settings, number);
+    transcript.write(LineKind::Connection, &format!("starting {}", spec.queue));
     let ready = match prepare(to, &loaded).await {
         Ok(ready) => ready,
-        Err(why) => return Done::Over(None, failed(&dialogue, Status(4, 3, 5), why)),
+        Err(why) => return BatchResult::End(None, failed(&transcript, Status(4, 3, 5), why)),
     };
     let opened = tokio::select! {
         opened = spec.env.posting.open(to) => opened,
-        () = spec.env.stopped() => return Done::Over(None, SessionEnd::Finished),
-        () = spec.permit.stopped() => return Done::Over(None, SessionEnd::Finished),
+        () = spec.env.stopped() => return BatchResult::End(None, SessionEnd::Finished),
+        () = spec.permit.aborted() => return BatchResult::End(None, SessionEnd::Finished),
     };
     let line = match opened {
         Ok(line) => line,
-        Err(why) => return Done::Over(None, failed(&dialogue, Status(4, 4, 1), why)),
+        Err(why) => return BatchResult::End(None, failed(&transcript, Status(4, 4, 1), why)),
     };
     let (local, remote) = (line.local, line.remote);
-    dialogue.say(About::Connection, &format!("connected from {local} to {remote}"));
+    transcript.write(LineKind::Connection, &format!("connected from {local} to {remote}"));
     if !std::mem::replace(is_reached, true) {
-        spec.tell(SessionEvent::Ready { unreachable: Vec::new(), source: None }).await;
+        spec.notify(SessionEvent::Ready { unreachable: Vec::new(), source: None }).await;
     }
     spec.env.board.connected(&spec.queue);
-    let (result, end) = send(spec, to, batch, &loaded, &dialogue, (line, ready)).await;
+    let (result, end) = send(spec, to, batch, &loaded, &transcript, (line, ready)).await;
     spec.env.board.disconnected(&spec.queue);
     let is_left = some_left && result != BatchEnd::Lost;
     let result = if is_left { BatchEnd::NotTried } else { result };
     match end {
-        Some(end) => Done::Over(Some(result), end),
-        None => Done::Next(result),
+        Some(end) => BatchResult::End(Some(result), end),
+        None => BatchResult::Continue(result),
     }
 }
 
 /// Bounces a REQUIRETLS message because the endpoint does not use TLS (RFC 8689 4.2.1).
-async fn keep_private(spec: &Spec, batch: &Batch, loaded: &Loaded) -> BatchEnd {
+async fn bounce_requiretls(spec: &SessionContext, batch: &Batch, loaded: &LoadedBatch) -> BatchEnd {
     let why = "TLS is required, and the web server is reached in clear";
-    let outcome = classify::own(Class::Bounced, Status(5, 7, 10), why);
+    let outcome = classify::local_outcome(Class::Bounced, Status(5, 7, 10), why);
     let outcomes = (0..loaded.waiting.len()).map(|n| (n, outcome.clone(), true)).collect();
-    let path = Path { dlv_type: TYPE, ..Path::default() };
+    let path = DeliveryPath { dlv_type: TYPE, ..DeliveryPath::default() };
     transfer::report(spec, batch, loaded, &path, outcomes).await
 }
 
 /// POSTs a message and commits the result. Also returns a session end if the server is not
 /// accepting any messages.
 async fn send(
-    spec: &Spec,
+    spec: &SessionContext,
     to: &Endpoint,
     batch: &Batch,
-    loaded: &Loaded,
-    dialogue: &Dialogue,
-    (line, ready): (Line, Ready),
+    loaded: &LoadedBatch,
+    transcript: &Transcript,
+    (line, ready): (HttpConnection, PreparedPost),
 ) -> (BatchEnd, Option<SessionEnd>) {
     let group = batch.claim.locator.group;
-    let under_way = spec.env.begin(group, batch.term);
+    let in_flight = spec.env.begin(group, batch.term);
     let may_send = spec.env.work.may_send(group, batch.term);
-    if !may_send || !under_way.as_ref().is_some_and(UnderWay::finish) {
+    if !may_send || !in_flight.as_ref().is_some_and(UnderWay::finish) {
         return (BatchEnd::Lost, None);
     }
     // From here on the server may have the message, so the delivery is in doubt until its result is
     // committed.
-    let doubt = Doubt::begin(spec, batch.term, loaded);
+    let doubt = InDoubtTransaction::begin(spec, batch.term, loaded);
     let path = path(&line);
     let mta = format!("{} ({})", to.url.host, line.remote.ip());
-    dialogue.say(About::Command, &format!("<<< POST {}", to.url));
+    transcript.write(LineKind::Command, &format!("<<< POST {}", to.url));
     let (mark, outcome) = match line.send(ready, to.io_timeout).await {
-        Ok(reply) => (">>> ", answered(&reply)),
-        Err(why) => ("", classify::own(Class::Deferred, Status(4, 4, 2), why)),
+        Ok(reply) => (">>> ", response_outcome(&reply)),
+        Err(why) => ("", classify::local_outcome(Class::Deferred, Status(4, 4, 2), why)),
     };
-    dialogue.say(About::Command, &format!("{mark}{}", outcome.reason));
+    transcript.write(LineKind::Command, &format!("{mark}{}", outcome.reason));
     let outcome = Outcome { mta, ..outcome };
     let outcomes = vec![(0, outcome.clone(), true)];
     let result = transfer::report(spec, batch, loaded, &path, outcomes).await;
     if result == BatchEnd::Lost {
         return (result, None);
     }
-    doubt.settled();
+    doubt.resolve();
     let end = (outcome.status == BUSY).then(|| SessionEnd::Failed {
         failure: QueueFailure::Retry(outcome),
         path: Box::new(path),
@@ -172,16 +179,16 @@ async fn send(
 }
 
 /// Ends the session with a failure that affects every message, which defers the queue.
-fn failed(dialogue: &Dialogue, status: Status, why: String) -> SessionEnd {
-    dialogue.say(About::Connection, &why);
-    let failure = QueueFailure::Retry(classify::own(Class::Deferred, status, why));
-    let path = Box::new(Path { dlv_type: TYPE, ..Path::default() });
+fn failed(transcript: &Transcript, status: Status, why: String) -> SessionEnd {
+    transcript.write(LineKind::Connection, &why);
+    let failure = QueueFailure::Retry(classify::local_outcome(Class::Deferred, status, why));
+    let path = Box::new(DeliveryPath { dlv_type: TYPE, ..DeliveryPath::default() });
     SessionEnd::Failed { failure, path, by_domain: false }
 }
 
-fn path(line: &Line) -> Path {
+fn path(line: &HttpConnection) -> DeliveryPath {
     let tls = line.tls.as_ref();
-    Path {
+    DeliveryPath {
         dlv_type: TYPE,
         source_ip: line.local.ip().to_string(),
         destination_ip: line.remote.ip().to_string(),
@@ -189,13 +196,13 @@ fn path(line: &Line) -> Path {
         verdict: tls.map_or("", |tls| tls.verdict.word()),
         group: tls.map_or("", |tls| tls.group),
         is_final: true,
-        ..Path::default()
+        ..DeliveryPath::default()
     }
 }
 
 /// Builds the request for the first pending recipient. Its idempotency key is the same for every
 /// attempt.
-async fn prepare(to: &Endpoint, loaded: &Loaded) -> Result<Ready, String> {
+async fn prepare(to: &Endpoint, loaded: &LoadedBatch) -> Result<PreparedPost, String> {
     let envelope = &loaded.stored.envelope;
     let number = loaded.waiting[0].recipient;
     let recipient = envelope.recipients[usize::from(number)].address.to_string();
@@ -235,18 +242,18 @@ fn header((field, end): (&[u8], usize)) -> Value {
 }
 
 /// The outcome for an HTTP response, quoting the server's text.
-fn answered(reply: &Reply) -> Outcome {
-    let (class, status) = meaning(reply.status);
+fn response_outcome(reply: &Reply) -> Outcome {
+    let (class, status) = classify_status(reply.status);
     let text = reply.text.replace(|c: char| c.is_control(), " ");
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let text: String = text.chars().take(TEXT_MAX).collect();
     let colon = if text.is_empty() { "" } else { ": " };
-    classify::own(class, status, format!("HTTP {}{colon}{text}", reply.phrase))
+    classify::local_outcome(class, status, format!("HTTP {}{colon}{text}", reply.phrase))
 }
 
 /// Maps an HTTP status. Only statuses for which a retry cannot help cause a bounce, since most
 /// errors are the fault of the server or its operator.
-const fn meaning(status: u16) -> (Class, Status) {
+const fn classify_status(status: u16) -> (Class, Status) {
     match status {
         200..=299 => (Class::Delivered, Status(2, 0, 0)),
         // Content Too Large, Unprocessable Content.
@@ -278,7 +285,7 @@ mod tests {
             (503, Class::Deferred, "4.3.2"),
         ] {
             let (phrase, text) = (format!("{status} Word"), "no\r\n  such\u{1b} user".to_owned());
-            let found = answered(&Reply { status, phrase, retry_after: None, text });
+            let found = response_outcome(&Reply { status, phrase, retry_after: None, text });
             assert_eq!((found.class, found.status.to_string().as_str()), (class, expected));
             assert_eq!(found.reason, format!("HTTP {status} Word: no such user"));
         }

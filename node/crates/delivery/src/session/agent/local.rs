@@ -8,41 +8,47 @@ use super::{file, pipe};
 use crate::destination::cursor::Batch;
 use crate::messages::{BatchEnd, SessionEnd, SessionEvent};
 use crate::outcome::classify;
-use crate::outcome::in_flight::Transaction as UnderWay;
-use crate::outcome::record::Path;
-use crate::session::Spec;
-use crate::session::result::in_doubt::Doubt;
+use crate::outcome::in_flight::InFlightGuard as UnderWay;
+use crate::outcome::record::DeliveryPath;
+use crate::session::SessionContext;
+use crate::session::result::in_doubt::InDoubtTransaction;
 use crate::session::send::{no_attempt, prepare, transfer};
 
-pub(crate) async fn run(spec: &Spec, assignments: &mut mpsc::Receiver<Batch>) -> SessionEnd {
-    spec.tell(SessionEvent::Ready { unreachable: Vec::new(), source: None }).await;
+pub(crate) async fn run(
+    spec: &SessionContext,
+    assignments: &mut mpsc::Receiver<Batch>,
+) -> SessionEnd {
+    spec.notify(SessionEvent::Ready { unreachable: Vec::new(), source: None }).await;
     while let Some(batch) = next(spec, assignments).await {
         let result = deliver(spec, &batch).await;
         drop(batch);
-        spec.tell(SessionEvent::Ended { result, last: false }).await;
+        spec.notify(SessionEvent::Ended { result, last: false }).await;
     }
     SessionEnd::Finished
 }
 
 /// Waits for the next batch. Returns `None` when the session must end.
-pub(crate) async fn next(spec: &Spec, assignments: &mut mpsc::Receiver<Batch>) -> Option<Batch> {
+pub(crate) async fn next(
+    spec: &SessionContext,
+    assignments: &mut mpsc::Receiver<Batch>,
+) -> Option<Batch> {
     tokio::select! {
         biased;
         () = spec.env.stopped() => None,
-        () = spec.permit.recalled() => None,
+        () = spec.permit.preempted() => None,
         batch = assignments.recv() => batch,
     }
 }
 
-async fn deliver(spec: &Spec, batch: &Batch) -> BatchEnd {
+async fn deliver(spec: &SessionContext, batch: &Batch) -> BatchEnd {
     let loaded = match prepare::load(spec, batch).await {
         Ok(loaded) => loaded,
         Err(end) => return end,
     };
     if spec.settings.delivery_type == DeliveryType::Aside {
-        return Box::pin(no_attempt::decide(spec, batch, loaded)).await;
+        return Box::pin(no_attempt::process_pseudo_queue(spec, batch, loaded)).await;
     }
-    if let Some(end) = no_attempt::put_off(spec, batch, &loaded).await {
+    if let Some(end) = no_attempt::defer_if_unscheduled(spec, batch, &loaded).await {
         return end;
     }
     // Acquire the writer permit before the transaction begins, so that a leadership transfer does
@@ -50,7 +56,7 @@ async fn deliver(spec: &Spec, batch: &Batch) -> BatchEnd {
     let _place = match &spec.settings.delivery_type {
         DeliveryType::File { .. } => {
             let most = spec.env.config.load().server.total_max_file;
-            spec.env.writers.place(most).await
+            spec.env.writers.acquire(most).await
         }
         DeliveryType::Pipe { .. }
         | DeliveryType::Discard { .. }
@@ -73,7 +79,7 @@ async fn deliver(spec: &Spec, batch: &Batch) -> BatchEnd {
             ("file", file::deliver(&loaded, *format, destination, preserve_case).await)
         }
         DeliveryType::Pipe { command } => {
-            doubt = Some(Doubt::begin(spec, batch.term, &loaded));
+            doubt = Some(InDoubtTransaction::begin(spec, batch.term, &loaded));
             match pipe::deliver(spec, batch, &loaded, command).await {
                 Some(outcomes) => ("pipe", outcomes),
                 None => return BatchEnd::Lost,
@@ -84,17 +90,17 @@ async fn deliver(spec: &Spec, batch: &Batch) -> BatchEnd {
         | DeliveryType::Smtp
         | DeliveryType::Http(_)
         | DeliveryType::Unavailable(_) => {
-            let outcome = classify::own(Class::Delivered, Status(2, 0, 0), "discarded");
+            let outcome = classify::local_outcome(Class::Delivered, Status(2, 0, 0), "discarded");
             ("discard", vec![outcome; count])
         }
     };
-    let path = Path { dlv_type, is_final: true, ..Path::default() };
+    let path = DeliveryPath { dlv_type, is_final: true, ..DeliveryPath::default() };
     let outcomes = outcomes.into_iter().enumerate().map(|(i, outcome)| (i, outcome, true));
     let end = transfer::report(spec, batch, &loaded, &path, outcomes.collect()).await;
     if end != BatchEnd::Lost
         && let Some(doubt) = doubt
     {
-        doubt.settled();
+        doubt.resolve();
     }
     end
 }

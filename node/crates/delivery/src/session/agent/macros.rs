@@ -3,7 +3,7 @@
 use convoy_message::address::unquoted;
 use convoy_message::{BodyType, Envelope, Recipient, received};
 
-use crate::session::send::prepare::Loaded;
+use crate::session::send::prepare::LoadedBatch;
 
 /// The values that macros expand to.
 pub(crate) struct Macros<'a> {
@@ -15,7 +15,7 @@ pub(crate) struct Macros<'a> {
 
 impl<'a> Macros<'a> {
     /// The macros for the recipient at index `i` of the loaded batch.
-    pub(crate) fn of(loaded: &'a Loaded, i: usize, preserve_case: bool) -> Self {
+    pub(crate) fn of(loaded: &'a LoadedBatch, i: usize, preserve_case: bool) -> Self {
         let envelope = &loaded.stored.envelope;
         let recipient = &envelope.recipients[usize::from(loaded.waiting[i].recipient)];
         Self { envelope, recipient, preserve_case }
@@ -73,7 +73,7 @@ impl<'a> Macros<'a> {
 pub(crate) mod tests {
     use convoy_base::clock::Timestamp;
     use convoy_base::id::{MessageId, QueueName};
-    use convoy_config::syntax::command_line::MESSAGE_NAMES;
+    use convoy_config::syntax::command_line::MESSAGE_VARIABLES;
     use convoy_message::Notify;
     use convoy_message::address::{Address, ReversePath};
 
@@ -99,7 +99,7 @@ pub(crate) mod tests {
     #[test]
     fn every_macro_that_the_configuration_accepts_has_a_value() {
         expanded("b@x.example", false, |macros| {
-            for name in MESSAGE_NAMES {
+            for name in MESSAGE_VARIABLES {
                 assert!(macros.value(name).is_some(), "{name}");
             }
         });

@@ -28,28 +28,28 @@ use tokio::time::{sleep, timeout};
 use super::macros::Macros;
 use crate::destination::cursor::Batch;
 use crate::outcome::classify;
-use crate::session::Spec;
-use crate::session::send::prepare::Loaded;
+use crate::session::SessionContext;
+use crate::session::send::prepare::LoadedBatch;
 
 /// Maximum bytes of a command's output that are kept. The rest is read and discarded.
-const HEARD_MAX: usize = 1024;
+const OUTPUT_MAX: usize = 1024;
 /// How long to wait for output after the command has exited, since a child process may keep the
 /// pipe open.
-const HEARD_AFTER: Duration = Duration::from_secs(1);
+const OUTPUT_GRACE: Duration = Duration::from_secs(1);
 /// How often to check that this node is still the leader.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Leadership counts as lost after this many consecutive failed checks. A single check may fail
 /// when the system is slow.
-const LOOKS: u32 = 4;
+const MAX_FAILED_CHECKS: u32 = 4;
 /// How long to wait for a killed command to exit.
-const KILLED: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the command for each recipient and returns one outcome each. Returns `None` if this node
 /// lost the right to send, in which case another node runs the command again.
 pub(crate) async fn deliver(
-    spec: &Spec,
+    spec: &SessionContext,
     batch: &Batch,
-    loaded: &Loaded,
+    loaded: &LoadedBatch,
     command: &[String],
 ) -> Option<Vec<Outcome>> {
     let mut outcomes = Vec::new();
@@ -67,39 +67,48 @@ pub(crate) async fn deliver(
 /// Expands the command line for one recipient. A macro's value always stays within one argument,
 /// whatever it contains.
 fn arguments(command: &[String], macros: &Macros<'_>) -> Result<Vec<String>, Outcome> {
-    let climbs = Cell::new(false);
+    let escapes_directory = Cell::new(false);
     let visible = |value: &str| {
         let value: String = value.chars().filter(|c| !c.is_control()).collect();
-        climbs.set(climbs.get() || value.split('/').any(|part| part == ".."));
+        escapes_directory.set(escapes_directory.get() || value.split('/').any(|part| part == ".."));
         value
     };
     let word = |template: &String| {
         let word = macros.expand(template, visible);
         let reason = if word.starts_with('-') && !template.starts_with('-') {
             "begins with a dash, as an option of the program does"
-        } else if climbs.get() {
+        } else if escapes_directory.get() {
             "leads out of its directory"
         } else {
             return Ok(word);
         };
-        Err(classify::own(Class::Bounced, Status(5, 7, 1), format!("{template} {reason}")))
+        Err(classify::local_outcome(
+            Class::Bounced,
+            Status(5, 7, 1),
+            format!("{template} {reason}"),
+        ))
     };
     command.iter().map(word).collect()
 }
 
 /// How a command's run ended.
-enum Ended {
-    ByItself(io::Result<ExitStatus>),
-    TooLate,
+enum RunEnd {
+    Exited(io::Result<ExitStatus>),
+    TimedOut,
     /// This node lost the right to send.
-    Replaced,
+    LostLeadership,
 }
 
-async fn run(spec: &Spec, batch: &Batch, loaded: &Loaded, words: Vec<String>) -> Option<Outcome> {
+async fn run(
+    spec: &SessionContext,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+    words: Vec<String>,
+) -> Option<Outcome> {
     let _pipes = tokio::select! {
         biased;
         lease = descriptors::lease(Consumer::Pipe) => lease,
-        () = replaced(spec, batch) => return None,
+        () = leadership_lost(spec, batch) => return None,
     };
     let text = loaded.pieces();
     let started = spawn_blocking(move || start(&words, &text)).await;
@@ -107,42 +116,42 @@ async fn run(spec: &Spec, batch: &Batch, loaded: &Loaded, words: Vec<String>) ->
         Ok(child) => child,
         Err(error) => {
             let reason = format!("the program cannot be started: {error}");
-            return Some(classify::own(Class::Deferred, Status(4, 3, 5), reason));
+            return Some(classify::local_outcome(Class::Deferred, Status(4, 3, 5), reason));
         }
     };
-    let mut group = Group(child.id());
+    let mut group = ProcessGroup(child.id());
     let limit = spec.settings.smtp_data_termination_timeout;
     let said = Mutex::new(Vec::new());
     let (out, err) = (child.stdout.take(), child.stderr.take());
-    let both = async { tokio::join!(hear(out, &said), hear(err, &said)) };
-    let mut hearing = pin!(maybe_done(both));
+    let both = async { tokio::join!(drain_output(out, &said), drain_output(err, &said)) };
+    let mut draining = pin!(maybe_done(both));
     let listen = async {
-        hearing.as_mut().await;
+        draining.as_mut().await;
         pending::<Infallible>().await
     };
     let ended = tokio::select! {
         biased;
-        status = child.wait() => Ended::ByItself(status),
-        () = replaced(spec, batch) => Ended::Replaced,
-        () = sleep(limit) => Ended::TooLate,
+        status = child.wait() => RunEnd::Exited(status),
+        () = leadership_lost(spec, batch) => RunEnd::LostLeadership,
+        () = sleep(limit) => RunEnd::TimedOut,
         never = listen => match never {},
     };
     let result = match ended {
-        Ended::ByItself(Ok(status)) => {
+        RunEnd::Exited(Ok(status)) => {
             group.0 = None;
             // Any later output comes from a process that the command left running.
-            let _late = timeout(HEARD_AFTER, hearing).await;
+            let _late = timeout(OUTPUT_GRACE, draining).await;
             Some(outcome(status, &said.lock()))
         }
-        Ended::ByItself(Err(error)) => {
+        RunEnd::Exited(Err(error)) => {
             let reason = format!("the end of the program was not seen: {error}");
-            Some(classify::own(Class::Deferred, Status(4, 3, 0), reason))
+            Some(classify::local_outcome(Class::Deferred, Status(4, 3, 0), reason))
         }
-        Ended::TooLate => {
+        RunEnd::TimedOut => {
             let reason = format!("the program did not end within {} s", limit.as_secs());
-            Some(classify::own(Class::Deferred, Status(4, 3, 0), reason))
+            Some(classify::local_outcome(Class::Deferred, Status(4, 3, 0), reason))
         }
-        Ended::Replaced => None,
+        RunEnd::LostLeadership => None,
     };
     group.end(&mut child).await;
     result
@@ -182,39 +191,40 @@ fn input(pieces: [&[u8]; 2]) -> io::Result<File> {
 }
 
 /// Reads a command's output to its end, so that the command never blocks on a full pipe.
-async fn hear(stream: Option<impl AsyncRead + Unpin>, said: &Mutex<Vec<u8>>) {
+async fn drain_output(stream: Option<impl AsyncRead + Unpin>, said: &Mutex<Vec<u8>>) {
     let Some(mut stream) = stream else { return };
     let mut piece = [0; 512];
     while let Ok(length @ 1..) = stream.read(&mut piece).await {
         let mut said = said.lock();
-        let room = HEARD_MAX.saturating_sub(said.len());
+        let room = OUTPUT_MAX.saturating_sub(said.len());
         said.extend_from_slice(&piece[..length.min(room)]);
     }
 }
 
 /// Resolves when this node may no longer send for the message's partition.
-async fn replaced(spec: &Spec, batch: &Batch) {
-    let mut looks = 0;
-    while looks < LOOKS {
-        sleep(LOOK_EVERY).await;
+async fn leadership_lost(spec: &SessionContext, batch: &Batch) {
+    let mut failed_checks = 0;
+    while failed_checks < MAX_FAILED_CHECKS {
+        sleep(LEADER_CHECK_INTERVAL).await;
         let may_send = spec.env.work.may_send(batch.claim.locator.group, batch.term);
-        looks = if may_send { 0 } else { looks + 1 };
+        failed_checks = if may_send { 0 } else { failed_checks + 1 };
     }
 }
 
 /// The outcome for a command's exit status, with its output as the reason.
 fn outcome(status: ExitStatus, said: &[u8]) -> Outcome {
-    let (class, meaning) = status.code().map_or((Class::Deferred, Status(4, 3, 0)), meaning);
+    let (class, meaning) =
+        status.code().map_or((Class::Deferred, Status(4, 3, 0)), classify_exit_code);
     let said = String::from_utf8_lossy(said);
     let said = said.replace(|c: char| c.is_control(), " ");
     let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
     let reason = if said.is_empty() { status.to_string() } else { format!("{status}: {said}") };
-    classify::own(class, meaning, reason)
+    classify::local_outcome(class, meaning, reason)
 }
 
 /// Maps the exit codes of `sysexits.h`. Other codes, such as those of a broken script, say nothing
 /// about the message, so it is deferred.
-const fn meaning(code: i32) -> (Class, Status) {
+const fn classify_exit_code(code: i32) -> (Class, Status) {
     match code {
         0 => (Class::Delivered, Status(2, 0, 0)),
         // EX_USAGE, EX_DATAERR.
@@ -238,19 +248,19 @@ const fn meaning(code: i32) -> (Class, Status) {
 
 /// The process group of a command, so that its children are killed with it. `None` once the command
 /// has exited by itself: remaining children are meant to keep running, and the id may be reused.
-struct Group(Option<u32>);
+struct ProcessGroup(Option<u32>);
 
-impl Group {
+impl ProcessGroup {
     /// Kills the process group if the command is still running, and waits for the command to exit.
     async fn end(&mut self, child: &mut Child) {
         let Some(id) = self.0 else { return };
         let killed = async {
-            if let Err(error) = Command::from(killer(id)).status().await {
+            if let Err(error) = Command::from(kill_command(id)).status().await {
                 tracing::warn!("cannot kill the child processes of pipe command {id}: {error}");
             }
             child.kill().await
         };
-        if !matches!(timeout(KILLED, killed).await, Ok(Ok(()))) {
+        if !matches!(timeout(KILL_TIMEOUT, killed).await, Ok(Ok(()))) {
             tracing::warn!("pipe command {id} was killed but has not exited");
         }
         self.0 = None;
@@ -258,10 +268,10 @@ impl Group {
 }
 
 /// Kills the process group if the session is dropped, which happens when the node stops.
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         if let Some(id) = self.0
-            && let Err(error) = killer(id).status()
+            && let Err(error) = kill_command(id).status()
         {
             tracing::warn!("cannot kill pipe command {id}: {error}");
         }
@@ -270,7 +280,7 @@ impl Drop for Group {
 
 /// A shell command that kills a process group. Safe Rust cannot signal a process group here, but
 /// every shell can.
-fn killer(group: u32) -> std::process::Command {
+fn kill_command(group: u32) -> std::process::Command {
     let mut killer = std::process::Command::new("/bin/sh");
     killer.args(["-c", "kill -9 \"-$1\"", "sh", &group.to_string()]);
     killer.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());

@@ -5,13 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use tokio::sync::watch;
 
 use super::origin::Origin;
-use crate::route::connection::{self, ConnectError, Wire};
-use crate::route::egress::{NoTunnel, Route, Tunnel};
+use crate::route::connection::{self, ConnectError, RawStream};
+use crate::route::egress::{OpenTunnelError, Tunnel, TunnelRoute};
 use crate::route::proxies;
-use crate::session::Spec;
+use crate::session::SessionContext;
 
 /// Why the connection could not be opened.
-pub(crate) enum NoConnection {
+pub(crate) enum DialError {
     /// The server cannot be reached.
     Server(String),
     /// The source address is unusable, or its node or proxy is down. Another origin may work.
@@ -19,49 +19,51 @@ pub(crate) enum NoConnection {
 }
 
 /// A newly opened connection.
-pub(crate) struct Reached {
-    pub(crate) wire: Wire,
+pub(crate) struct Dialed {
+    pub(crate) wire: RawStream,
     /// The connection's local address, if this node knows it.
     pub(crate) local: Option<SocketAddr>,
     pub(crate) leaving: Option<watch::Receiver<bool>>,
 }
 
 /// Connects to `address`, directly or through the node or proxy that has the source address.
-pub(crate) async fn reach(
-    spec: &Spec,
+pub(crate) async fn dial(
+    spec: &SessionContext,
     origin: Origin<'_>,
     source: Option<IpAddr>,
     address: SocketAddr,
-) -> Result<Reached, NoConnection> {
+) -> Result<Dialed, DialError> {
     let timeout = spec.settings.connect_timeout;
-    if let (Some(source), Some(way)) = (source, origin.way()) {
+    if let (Some(source), Some(way)) = (source, origin.proxy()) {
         let source = SocketAddr::new(source, way.port);
         let connected = proxies::connect(&spec.env, way, source, address, timeout).await;
-        let stream = connected.map_err(NoConnection::Origin)?;
-        return Ok(Reached { wire: Wire::Straight(stream), local: None, leaving: None });
+        let stream = connected.map_err(DialError::Origin)?;
+        return Ok(Dialed { wire: RawStream::Direct(stream), local: None, leaving: None });
     }
     let (Some(source), Some(node)) = (source, origin.node) else {
         return match connection::connect(address, source, timeout).await {
             Ok(stream) => {
                 let local = stream.local_addr().ok();
-                Ok(Reached { wire: Wire::Straight(stream), local, leaving: None })
+                Ok(Dialed { wire: RawStream::Direct(stream), local, leaving: None })
             }
-            Err(ConnectError::Server(reason)) => Err(NoConnection::Server(reason)),
+            Err(ConnectError::Server(reason)) => Err(DialError::Server(reason)),
             Err(ConnectError::Source(reason)) => {
                 let others = source.is_some_and(|source| spec.env.egress.missing(source));
-                let why = if others { NoConnection::Origin } else { NoConnection::Server };
+                let why = if others { DialError::Origin } else { DialError::Server };
                 Err(why(reason))
             }
         };
     };
-    let route = Route { source, destination: address, timeout };
+    let route = TunnelRoute { source, destination: address, timeout };
     match spec.env.egress.connect(node, route).await {
-        Ok(Tunnel { local, stream, leaving }) => {
-            Ok(Reached { wire: Wire::tunnel(stream), local: Some(local), leaving: Some(leaving) })
-        }
-        Err(NoTunnel::Server(reason)) => Err(NoConnection::Server(reason)),
-        Err(NoTunnel::Node(reason)) => {
-            Err(NoConnection::Origin(format!("cannot send from {source} on {node}: {reason}")))
+        Ok(Tunnel { local, stream, leaving }) => Ok(Dialed {
+            wire: RawStream::tunnel(stream),
+            local: Some(local),
+            leaving: Some(leaving),
+        }),
+        Err(OpenTunnelError::Server(reason)) => Err(DialError::Server(reason)),
+        Err(OpenTunnelError::Node(reason)) => {
+            Err(DialError::Origin(format!("cannot send from {source} on {node}: {reason}")))
         }
     }
 }

@@ -6,89 +6,89 @@ use std::sync::Arc;
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_dns::mx_route::Candidate;
 use convoy_message::{Class, Outcome, Status};
-use convoy_smtp::client::{Client, Event, Failure, Phase, Profile};
+use convoy_smtp::client::{Client, Event, Failure, Phase, SmtpClientOptions};
 use convoy_state::activity::EventKind;
-use convoy_tls::connector::Offered;
-use convoy_tls::policy::{self, Proof, Protection, Unfit};
+use convoy_tls::connector::OfferedSession;
+use convoy_tls::policy::{self, ConnectionSecurity, ReuseError, ServerAuthentication};
 use convoy_tls::tlsrpt_event::TlsEvent;
 use tokio::sync::watch;
 
-use super::dial::{NoConnection, Reached, reach};
-use super::hosts::{Failed, Link, deferred, smtp_path};
-use super::source_ip::{Choice, NoSource};
-use crate::backoff::reply_matcher::Ear;
-use crate::observe::trace::{About, Dialogue};
+use super::dial::{DialError, Dialed, dial};
+use super::hosts::{HostFailed, SmtpConnection, deferred, smtp_path};
+use super::source_ip::{NoSource, SourceSelector};
+use crate::backoff::reply_matcher::ReplyMatcher;
+use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::classify::{self, QueueFailure};
-use crate::outcome::record::Path;
+use crate::outcome::record::DeliveryPath;
 use crate::route::connection::Driver;
 use crate::route::plan;
-use crate::session::Spec;
-use crate::session::rollup::Served;
-use crate::tls::policy_lookup::Assessment;
-use crate::tls::stats::Observed;
+use crate::session::SessionContext;
+use crate::session::rollup::ServedDomains;
+use crate::tls::policy_lookup::HostTlsPolicy;
+use crate::tls::stats::TlsObservation;
 
 /// Why one connection attempt failed.
-pub(crate) enum HostFailure {
+pub(crate) enum AttemptError {
     /// TLS failed, and the policy allows another attempt in plaintext.
-    TryInClear(policy::Clear),
+    RetryInPlaintext(policy::PlaintextReason),
     /// TLS session resumption may have caused the failure, so retry with a full handshake.
-    OfferedSession,
+    ResumptionFailed,
     /// The tunnel broke; another origin may work.
-    Cut(String),
+    TunnelBroken(String),
     /// No usable source address is left.
     NoSource(NoSource),
     Failed(QueueFailure),
     /// The recipient domain's TLS policy cannot be satisfied.
-    ByDomain(QueueFailure),
+    DomainPolicy(QueueFailure),
 }
 
 /// Why no session could be opened with a host.
-pub(crate) enum Ended {
+pub(crate) enum HostError {
     NoSource(NoSource),
-    Failed(Failed),
+    Failed(HostFailed),
 }
 
 /// The state of an attempt to open a session with one host.
-pub(crate) struct Host<'a> {
-    pub(crate) spec: &'a Spec,
+pub(crate) struct HostAttempt<'a> {
+    pub(crate) spec: &'a SessionContext,
     pub(crate) candidate: Candidate,
-    pub(crate) choice: Choice<'a>,
-    pub(crate) dialogue: &'a Arc<Dialogue>,
-    pub(crate) path: Path,
-    pub(crate) assessment: Assessment,
+    pub(crate) sources: SourceSelector<'a>,
+    pub(crate) transcript: &'a Arc<Transcript>,
+    pub(crate) path: DeliveryPath,
+    pub(crate) tls_policy: HostTlsPolicy,
     leaving: Option<watch::Receiver<bool>>,
     /// The connection's source address.
     local: Option<IpAddr>,
     /// How far the server was authenticated, whether or not the policy required it.
-    pub(crate) proof: Proof,
-    pub(crate) observed: Observed,
+    pub(crate) proof: ServerAuthentication,
+    pub(crate) observed: TlsObservation,
     /// The earlier TLS session that this connection resumes or tries to resume.
-    pub(crate) offered: Option<Offered>,
+    pub(crate) offered: Option<OfferedSession>,
     /// The TLS-RPT success event, to be reported once the server has replied inside TLS.
     pub(crate) success: Option<TlsEvent>,
     /// How TLS failed. The host is listed as broken once a plaintext connection succeeds.
     pub(crate) broken: Option<String>,
 }
 
-impl<'a> Host<'a> {
+impl<'a> HostAttempt<'a> {
     pub(crate) fn new(
-        spec: &'a Spec,
+        spec: &'a SessionContext,
         candidate: Candidate,
-        choice: Choice<'a>,
-        dialogue: &'a Arc<Dialogue>,
-        assessment: Assessment,
+        choice: SourceSelector<'a>,
+        transcript: &'a Arc<Transcript>,
+        tls_policy: HostTlsPolicy,
     ) -> Self {
         Self {
             spec,
             candidate,
-            choice,
-            dialogue,
+            sources: choice,
+            transcript,
             path: smtp_path(),
-            assessment,
+            tls_policy,
             leaving: None,
             local: None,
-            proof: Proof::Clear,
-            observed: Observed::default(),
+            proof: ServerAuthentication::Clear,
+            observed: TlsObservation::default(),
             offered: None,
             success: None,
             broken: None,
@@ -100,37 +100,37 @@ impl<'a> Host<'a> {
     }
 
     /// Opens the session, reconnecting in plaintext if TLS fails and the policy allows it.
-    pub(crate) async fn open(&mut self) -> Result<Link, Ended> {
+    pub(crate) async fn open(&mut self) -> Result<SmtpConnection, HostError> {
         let mut in_clear = None;
         loop {
             match self.attempt(in_clear).await {
                 Ok(link) => {
                     self.remember_broken();
-                    return self.fit(link).await.map_err(|f| self.ended(f, false));
+                    return self.check_requiretls(link).await.map_err(|f| self.ended(f, false));
                 }
-                Err(HostFailure::Failed(failure)) => {
+                Err(AttemptError::Failed(failure)) => {
                     // If a reply pattern disabled this source address, the host may accept another
                     // one.
-                    let goes_on = matches!(failure, QueueFailure::Retry(_))
+                    let should_retry = matches!(failure, QueueFailure::Retry(_))
                         && self.is_refused_address()
-                        && self.choice.next(String::new(), true).await.is_ok();
-                    if !goes_on {
+                        && self.sources.next(String::new(), true).await.is_ok();
+                    if !should_retry {
                         return Err(self.ended(failure, false));
                     }
-                    self.note(&self.name(failure));
+                    self.record_failure(&self.with_host_name(failure));
                 }
-                Err(HostFailure::ByDomain(failure)) => return Err(self.ended(failure, true)),
-                Err(HostFailure::NoSource(why)) => return Err(Ended::NoSource(why)),
-                Err(HostFailure::Cut(reason)) => {
-                    self.choice.next(reason, true).await.map_err(Ended::NoSource)?;
+                Err(AttemptError::DomainPolicy(failure)) => return Err(self.ended(failure, true)),
+                Err(AttemptError::NoSource(why)) => return Err(HostError::NoSource(why)),
+                Err(AttemptError::TunnelBroken(reason)) => {
+                    self.sources.next(reason, true).await.map_err(HostError::NoSource)?;
                 }
-                Err(HostFailure::TryInClear(_)) if in_clear.is_some() => {
+                Err(AttemptError::RetryInPlaintext(_)) if in_clear.is_some() => {
                     let reason = "TLS failed, and so did going on without";
                     return Err(self.ended(deferred(Status(4, 7, 5), reason), false));
                 }
-                Err(HostFailure::TryInClear(why)) => in_clear = Some(why),
+                Err(AttemptError::RetryInPlaintext(why)) => in_clear = Some(why),
                 // Retry; resumption is no longer attempted with this host.
-                Err(HostFailure::OfferedSession) => {}
+                Err(AttemptError::ResumptionFailed) => {}
             }
         }
     }
@@ -140,44 +140,52 @@ impl<'a> Host<'a> {
         self.local.is_some_and(|local| self.spec.env.modes.is_disabled(&self.spec.queue, local))
     }
 
-    fn ended(&self, failure: QueueFailure, by_domain: bool) -> Ended {
-        let failure = self.name(failure);
-        Ended::Failed(Failed { failure, path: Box::new(self.path.clone()), by_domain })
+    fn ended(&self, failure: QueueFailure, by_domain: bool) -> HostError {
+        let failure = self.with_host_name(failure);
+        HostError::Failed(HostFailed { failure, path: Box::new(self.path.clone()), by_domain })
     }
 
     /// Rejects the connection if it does not meet the message's REQUIRETLS requirement, so that
     /// another host is tried (RFC 8689 4.2.1).
-    async fn fit(&self, mut link: Link) -> Result<Link, QueueFailure> {
-        let require = self.assessment.situation.require;
+    async fn check_requiretls(
+        &self,
+        mut link: SmtpConnection,
+    ) -> Result<SmtpConnection, QueueFailure> {
+        let require = self.tls_policy.situation.require;
         let Err(unfit) = link.protection.carries(require) else { return Ok(link) };
         link.driver.quit().await;
         let (status, reason) = match unfit {
-            Unfit::Unproved => (Status(5, 7, 10), "TLS is required, and the server is not proved"),
-            Unfit::NotOffered => (Status(5, 7, 30), "the server does not offer REQUIRETLS"),
+            ReuseError::Unproved => {
+                (Status(5, 7, 10), "TLS is required, and the server is not proved")
+            }
+            ReuseError::NotOffered => (Status(5, 7, 30), "the server does not offer REQUIRETLS"),
         };
-        let outcome = classify::own(Class::Bounced, status, reason);
+        let outcome = classify::local_outcome(Class::Bounced, status, reason);
         Err(QueueFailure::Bounce { outcome, after: std::time::Duration::ZERO })
     }
 
-    async fn attempt(&mut self, in_clear: Option<policy::Clear>) -> Result<Link, HostFailure> {
+    async fn attempt(
+        &mut self,
+        in_clear: Option<policy::PlaintextReason>,
+    ) -> Result<SmtpConnection, AttemptError> {
         let mut driver = self.connect().await?;
-        self.path.situation = Some(self.assessment.situation);
+        self.path.situation = Some(self.tls_policy.situation);
         if let Some(why) = in_clear {
             self.path.verdict = why.words();
-            self.dialogue.say(About::Tls, &format!("tls:{why}"));
+            self.transcript.write(LineKind::Tls, &format!("tls:{why}"));
         }
         let mut names: Vec<String> = Vec::new();
         loop {
             let event = driver.event().await;
             if !matches!(event, Event::Failed(_)) {
-                self.confirm();
+                self.confirm_tls_success();
             }
-            if let Some(order) = driver.order() {
-                let failure = classify::ordered(order, &self.mta());
+            if let Some(order) = driver.matched_action() {
+                let failure = classify::from_pattern(order, &self.mta());
                 if driver.client.may_quit() {
                     driver.quit().await;
                 }
-                return Err(HostFailure::Failed(failure));
+                return Err(AttemptError::Failed(failure));
             }
             match event {
                 Event::Hello => {
@@ -204,8 +212,8 @@ impl<'a> Host<'a> {
                 }
                 Event::StartTls => self.handshake(&mut driver).await?,
                 Event::Ready => return Ok(self.link(driver, names)),
-                Event::Failed(failure) if driver.is_cut() => {
-                    return Err(HostFailure::Cut(failure.to_string()));
+                Event::Failed(failure) if driver.is_tunnel_broken() => {
+                    return Err(AttemptError::TunnelBroken(failure.to_string()));
                 }
                 Event::Failed(failure) => {
                     if driver.client.may_quit() {
@@ -223,91 +231,94 @@ impl<'a> Host<'a> {
     }
 
     /// Connects from the first usable origin. Origins that fail are not tried again.
-    async fn connect(&mut self) -> Result<Driver, HostFailure> {
+    async fn connect(&mut self) -> Result<Driver, AttemptError> {
         loop {
-            self.choice.ready().await;
+            self.sources.ready().await;
             match self.connect_from().await {
                 Ok(driver) => return Ok(driver),
-                Err(NoConnection::Server(reason)) => {
+                Err(DialError::Server(reason)) => {
                     let reason = format!("{reason} ({})", self.candidate.address);
                     let failure = deferred(Status(4, 4, 1), reason);
-                    return Err(HostFailure::Failed(failure));
+                    return Err(AttemptError::Failed(failure));
                 }
-                Err(NoConnection::Origin(reason)) => {
-                    self.dialogue.say(About::Connection, &reason);
-                    self.choice.next(reason, false).await.map_err(HostFailure::NoSource)?;
+                Err(DialError::Origin(reason)) => {
+                    self.transcript.write(LineKind::Connection, &reason);
+                    self.sources.next(reason, false).await.map_err(AttemptError::NoSource)?;
                 }
             }
         }
     }
 
-    async fn connect_from(&mut self) -> Result<Driver, NoConnection> {
-        let (origin, chosen) = (self.choice.origin(), self.choice.address());
-        let Self { spec, candidate, dialogue, .. } = self;
+    async fn connect_from(&mut self) -> Result<Driver, DialError> {
+        let (origin, chosen) = (self.sources.origin(), self.sources.address());
+        let Self { spec, candidate, transcript, .. } = self;
         let helo = plan::helo(&spec.config, &spec.queue.vmta, origin.source);
         let (host, address) = (&candidate.host, candidate.address);
         let any = if address.is_ipv4() { "0.0.0.0" } else { "::" };
         let from = chosen.map_or_else(|| any.to_owned(), |local| local.to_string());
-        let by = origin.by();
+        let by = origin.via_suffix();
         let text = format!("connecting from {helo} ({from}{by}) to {host} ({})", address.ip());
-        dialogue.say(About::Connection, &text);
+        transcript.write(LineKind::Connection, &text);
         self.path = smtp_path();
         self.local = None;
-        self.proof = Proof::Clear;
+        self.proof = ServerAuthentication::Clear;
         self.success = None;
         self.observed.connecting();
         self.path.destination_ip = address.ip().to_string();
         self.path.source_ip = from;
-        let Reached { wire, local, leaving } = reach(spec, origin, chosen, address).await?;
+        let Dialed { wire, local, leaving } = dial(spec, origin, chosen, address).await?;
         self.leaving = leaving;
         if let Some(local) = local {
             self.path.source_ip = local.ip().to_string();
-            dialogue.say(About::Connection, &format!("connected from {local}{by}"));
+            transcript.write(LineKind::Connection, &format!("connected from {local}{by}"));
         }
-        let mut profile = Profile::of(&spec.settings, helo);
-        profile.keeps_dialogue = dialogue.wants_commands();
+        let mut profile = SmtpClientOptions::of(&spec.settings, helo);
+        profile.keeps_dialogue = transcript.wants_commands();
         self.local = local.map(|local| local.ip()).or(chosen);
-        let ear = self.ear();
+        let ear = self.reply_matcher();
         profile.keeps_replies = ear.is_some();
         let client = Client::new(profile, monotonic());
-        let mut driver = Driver::new(client, wire, Arc::clone(self.dialogue));
-        driver.ear = ear;
+        let mut driver = Driver::new(client, wire, Arc::clone(self.transcript));
+        driver.matcher = ear;
         Ok(driver)
     }
 
     /// Creates the reply matcher, if the queue has reply patterns.
-    fn ear(&self) -> Option<Ear> {
-        let Spec { env, config, settings, queue, .. } = self.spec;
-        Some(Ear {
+    fn reply_matcher(&self) -> Option<ReplyMatcher> {
+        let SessionContext { env, config, settings, queue, .. } = self.spec;
+        Some(ReplyMatcher {
             env: Arc::clone(env),
             settings: Arc::clone(settings),
             queue: queue.clone(),
             patterns: Arc::clone(config.patterns_of(settings)?),
             source: self.local,
             mta: self.mta(),
-            order: None,
+            action: None,
         })
     }
 
-    fn link(&self, driver: Driver, names: Vec<String>) -> Link {
+    fn link(&self, driver: Driver, names: Vec<String>) -> SmtpConnection {
         let mut path = self.path.clone();
         path.esmtp = names.join(",");
         path.passes_dsn = driver.client.extensions().dsn && !self.spec.settings.ignore_dsn;
-        let protection = Protection {
-            authenticated: matches!(self.proof, Proof::Chain | Proof::Tlsa),
-            sound_route: self.assessment.situation.sound_route,
+        let protection = ConnectionSecurity {
+            authenticated: matches!(
+                self.proof,
+                ServerAuthentication::Chain | ServerAuthentication::Tlsa
+            ),
+            sound_route: self.tls_policy.situation.sound_route,
             offers: driver.client.extensions().require_tls && self.path.tls.is_some(),
         };
-        Link {
+        SmtpConnection {
             driver,
             protection,
             mta: self.mta(),
-            exchanger: self.candidate.host.clone(),
+            host_name: self.candidate.host.clone(),
             proof: self.proof,
-            served: Served::default(),
+            served: ServedDomains::default(),
             host: self.candidate.address,
-            source: self.choice.address(),
-            places: self.choice.places().to_vec(),
+            source: self.sources.address(),
+            slot_limits: self.sources.slot_limits().to_vec(),
             local: self.local,
             path: Arc::new(path),
             transfers: 0,
@@ -318,7 +329,7 @@ impl<'a> Host<'a> {
     }
 
     /// Adds the host's name to the outcome of a failure.
-    fn name(&self, failure: QueueFailure) -> QueueFailure {
+    fn with_host_name(&self, failure: QueueFailure) -> QueueFailure {
         match failure {
             // This failure is not specific to any host.
             QueueFailure::NoSource(_) => failure,
@@ -327,17 +338,17 @@ impl<'a> Host<'a> {
     }
 
     /// Records the host's failure, releases its connection slots and returns its address.
-    pub(crate) fn give_up(&mut self, failed: &Failed) -> SocketAddr {
-        self.note(&failed.failure);
-        self.choice.give_back();
+    pub(crate) fn give_up(&mut self, failed: &HostFailed) -> SocketAddr {
+        self.record_failure(&failed.failure);
+        self.sources.release_slots();
         self.candidate.address
     }
 
-    fn note(&self, failure: &QueueFailure) {
+    fn record_failure(&self, failure: &QueueFailure) {
         let Outcome { reply, reason, mta, .. } = failure.outcome();
         let what = if reply.is_empty() { reason } else { reply };
         let text = format!("{what} while connecting to {mta}");
-        self.dialogue.say(About::Connection, &text);
+        self.transcript.write(LineKind::Connection, &text);
         self.spec.env.board.event(&self.spec.queue, EventKind::Queue, Timestamp::now(), &text);
     }
 }

@@ -11,49 +11,49 @@ use convoy_dns::mx_route::{Candidate, RouteError};
 use convoy_message::{Class, Outcome, RequireTls, Status};
 use convoy_smtp::client::Event;
 use convoy_state::activity::EventKind;
-use convoy_tls::policy::{Proof, Protection};
+use convoy_tls::policy::{ConnectionSecurity, ServerAuthentication};
 use tokio::sync::watch;
 
-use super::host::{Ended, Host};
-use super::source_ip::{Choice, NoSource, system_choice};
-use super::tls_skip::{refusal, unanswered};
-use crate::limits::{Bound, OfHost};
+use super::host::{HostAttempt, HostError};
+use super::source_ip::{NoSource, SourceSelector, default_source};
+use super::tls_skip::{check_policy, dnssec_failed};
+use crate::limits::{LimitSpec, RemoteHostLimits};
 use crate::messages::SessionEvent;
-use crate::observe::trace::{About, Dialogue};
+use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::classify::{self, QueueFailure};
-use crate::outcome::record::Path;
+use crate::outcome::record::DeliveryPath;
 use crate::route::connection::Driver;
 use crate::route::plan;
-use crate::session::Spec;
-use crate::session::rollup::{self, Served};
-use crate::tls::policy_lookup::Assessment;
+use crate::session::SessionContext;
+use crate::session::rollup::{self, ServedDomains};
+use crate::tls::policy_lookup::HostTlsPolicy;
 
 /// How long mail for an unknown virtual MTA is kept before it bounces. The node that accepted it
 /// may have received a new configuration first.
-const NEWS_MAX: Duration = Duration::from_secs(600);
+const UNKNOWN_VMTA_GRACE: Duration = Duration::from_secs(600);
 
 /// An open SMTP connection that is ready to send messages.
-pub(crate) struct Link {
+pub(crate) struct SmtpConnection {
     pub(crate) driver: Driver,
     /// `name (address)` of the server.
     pub(crate) mta: String,
     /// The server's host name, in lower case.
-    pub(crate) exchanger: String,
+    pub(crate) host_name: String,
     /// How far the server has been authenticated.
-    pub(crate) proof: Proof,
+    pub(crate) proof: ServerAuthentication,
     /// The rollup domains whose mail this connection is known to be able to carry.
-    pub(crate) served: Served,
+    pub(crate) served: ServedDomains,
     pub(crate) host: SocketAddr,
     /// The source address, if one was chosen explicitly.
     pub(crate) source: Option<IpAddr>,
     /// The per-source and per-host limits under which the connection holds a slot.
-    pub(crate) places: Vec<Bound>,
+    pub(crate) slot_limits: Vec<LimitSpec>,
     /// The actual local address, whether it was chosen explicitly or by the system.
     pub(crate) local: Option<IpAddr>,
     /// The connection details, shared with all results that are still being committed.
-    pub(crate) path: Arc<Path>,
+    pub(crate) path: Arc<DeliveryPath>,
     /// The security properties that decide which messages the connection may carry.
-    pub(crate) protection: Protection,
+    pub(crate) protection: ConnectionSecurity,
     /// The number of transactions that ended with a reply.
     pub(crate) transfers: u32,
     /// The number of transactions started.
@@ -64,14 +64,14 @@ pub(crate) struct Link {
     pub(crate) leaving: Option<watch::Receiver<bool>>,
 }
 
-impl Link {
+impl SmtpConnection {
     /// Whether the node through which the connection is tunnelled is about to stop.
-    pub(crate) fn must_leave(&self) -> bool {
+    pub(crate) fn is_tunnel_stopping(&self) -> bool {
         self.leaving.as_ref().is_some_and(|leaving| *leaving.borrow())
     }
 
     /// Sends QUIT if the protocol state allows it.
-    pub(crate) async fn leave(&mut self) {
+    pub(crate) async fn quit(&mut self) {
         if self.driver.client.may_quit() {
             self.driver.quit().await;
         }
@@ -92,10 +92,10 @@ impl Link {
 
 /// Why no session could be opened.
 #[derive(Debug)]
-pub(crate) enum Unopened {
+pub(crate) enum OpenError {
     Failed {
         failure: QueueFailure,
-        path: Box<Path>,
+        path: Box<DeliveryPath>,
         /// Whether the recipient domain's TLS policy caused the failure. Messages with
         /// `TLS-Required: no` may still be sent.
         by_domain: bool,
@@ -103,30 +103,30 @@ pub(crate) enum Unopened {
         hosts: Vec<SocketAddr>,
     },
     /// The route lookup failed, or the domain has no route.
-    Astray {
+    NoRoute {
         failure: QueueFailure,
-        path: Box<Path>,
+        path: Box<DeliveryPath>,
         /// Whether the lookup may have failed only because the TLS policy requires DNSSEC.
         by_domain: bool,
     },
     /// All source addresses, or a host that could still be tried, are at their limits until this
     /// time.
-    Held { until: Instant },
+    Throttled { until: Instant },
 }
 
-impl Unopened {
+impl OpenError {
     /// Whether the recipient domain's TLS policy is the only obstacle.
-    pub(crate) const fn is_by_domain(&self) -> bool {
+    pub(crate) const fn is_domain_policy(&self) -> bool {
         match self {
-            Self::Failed { by_domain, .. } | Self::Astray { by_domain, .. } => *by_domain,
-            Self::Held { .. } => false,
+            Self::Failed { by_domain, .. } | Self::NoRoute { by_domain, .. } => *by_domain,
+            Self::Throttled { .. } => false,
         }
     }
 }
 
 /// The requirements for a new connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Purpose<'a> {
+pub(crate) struct Requirements<'a> {
     /// The sender's TLS requirement.
     pub(crate) require: RequireTls,
     /// In a rollup queue, the domain whose mail the connection must carry.
@@ -136,7 +136,7 @@ pub(crate) struct Purpose<'a> {
     pub(crate) is_counted: bool,
 }
 
-impl Purpose<'_> {
+impl Requirements<'_> {
     /// A session's first connection, for any message of the queue.
     pub(crate) const QUEUE: Self =
         Self { require: RequireTls::Unasked, domain: None, is_counted: true };
@@ -149,36 +149,41 @@ impl Purpose<'_> {
 
 /// A locally generated temporary failure.
 pub(crate) fn deferred(status: Status, reason: impl Into<String>) -> QueueFailure {
-    QueueFailure::Retry(classify::own(Class::Deferred, status, reason))
+    QueueFailure::Retry(classify::local_outcome(Class::Deferred, status, reason))
 }
 
 /// Tries the queue's hosts in order. Returns the open connection and the hosts that failed before
 /// it.
 pub(crate) async fn open(
-    spec: &Spec,
-    purpose: Purpose<'_>,
-) -> Result<(Link, Vec<SocketAddr>), Unopened> {
+    spec: &SessionContext,
+    purpose: Requirements<'_>,
+) -> Result<(SmtpConnection, Vec<SocketAddr>), OpenError> {
     let number = spec.env.connection_number();
-    let dialogue = Arc::new(Dialogue::new(&spec.env.traces, &spec.queue, &spec.settings, number));
-    dialogue.say(About::Connection, &format!("starting {}", spec.queue));
-    let mut why = match first_open(spec, &dialogue, purpose).await {
+    let transcript =
+        Arc::new(Transcript::new(&spec.env.traces, &spec.queue, &spec.settings, number));
+    transcript.write(LineKind::Connection, &format!("starting {}", spec.queue));
+    let mut why = match try_hosts(spec, &transcript, purpose).await {
         Ok(opened) => return Ok(opened),
         Err(why) => why,
     };
-    if let Unopened::Failed { failure, .. } = &mut why {
+    if let OpenError::Failed { failure, .. } = &mut why {
         limit_without_mx(spec, purpose, failure).await;
     }
-    dialogue.say(About::Connection, &format!("done {}", spec.queue));
+    transcript.write(LineKind::Connection, &format!("done {}", spec.queue));
     Err(why)
 }
 
 /// If the domain has no MX records and its implicit MX is unreachable, limits the wait to the time
 /// given by `bounce-upon-no-mx`.
-async fn limit_without_mx(spec: &Spec, purpose: Purpose<'_>, failure: &mut QueueFailure) {
+async fn limit_without_mx(
+    spec: &SessionContext,
+    purpose: Requirements<'_>,
+    failure: &mut QueueFailure,
+) {
     let BounceUponNoMx::After(after) = spec.settings.bounce_upon_no_mx else { return };
     let QueueFailure::Retry(outcome) = failure else { return };
     let domain = purpose.domain.unwrap_or(&spec.queue.domain).to_owned();
-    let resolver = spec.asker(purpose.require).resolver();
+    let resolver = spec.policy_lookup(purpose.require).resolver();
     if spec.settings.smtp_hosts.is_empty()
         && matches!(resolver.mx(domain).await, Err(DnsError::NoRecords))
     {
@@ -187,62 +192,62 @@ async fn limit_without_mx(spec: &Spec, purpose: Purpose<'_>, failure: &mut Queue
     }
 }
 
-async fn first_open(
-    spec: &Spec,
-    dialogue: &Arc<Dialogue>,
-    purpose: Purpose<'_>,
-) -> Result<(Link, Vec<SocketAddr>), Unopened> {
-    let Purpose { require, mut is_counted, .. } = purpose;
-    let (sources, mut candidates) = plan(spec, dialogue, purpose).await?;
+async fn try_hosts(
+    spec: &SessionContext,
+    transcript: &Arc<Transcript>,
+    purpose: Requirements<'_>,
+) -> Result<(SmtpConnection, Vec<SocketAddr>), OpenError> {
+    let Requirements { require, mut is_counted, .. } = purpose;
+    let (sources, mut candidates) = plan(spec, transcript, purpose).await?;
     if sources.is_empty() {
-        keep_reachable(&mut candidates, |to| system_choice(to).is_some());
+        keep_reachable(&mut candidates, |to| default_source(to).is_some());
     }
     let planned = candidates.len();
-    let mut said = None;
+    let mut earlier_refusal = None;
     candidates.retain(|candidate| {
         let skipped = spec.skipped.iter().find(|(host, _)| *host == candidate.address);
         if let Some((_, Some(refusal))) = skipped {
-            said = Some(refusal.clone());
+            earlier_refusal = Some(refusal.clone());
         }
         skipped.is_none()
     });
     let some_failed = candidates.len() < planned;
-    take_turns(&mut candidates, spec.settings.mx_connection_attempts, spec.failures);
+    select_hosts(&mut candidates, spec.settings.mx_connection_attempts, spec.failures);
     // If all hosts in this attempt refuse all mail, the untried ones are assumed to as well. That
     // does not hold for REQUIRETLS, which untried hosts may support.
     let some_left = require == RequireTls::Required && candidates.len() < planned;
     let some_skipped = some_failed || some_left;
-    let mut tried = Tried { some_skipped, refusal: said, ..Tried::default() };
+    let mut tried = TriedHosts { some_skipped, refusal: earlier_refusal, ..TriedHosts::default() };
     let turn = spec.env.turn(&spec.queue.vmta);
     for candidate in candidates {
         if tried.is_full_before(&candidate) {
             break;
         }
-        let assessment = Assessment::of(spec.asker(require), &candidate).await;
-        if let Some(refusal) = refusal(&assessment, spec, &candidate, dialogue) {
+        let tls_policy = HostTlsPolicy::look_up(spec.policy_lookup(require), &candidate).await;
+        if let Some(refusal) = check_policy(&tls_policy, spec, &candidate, transcript) {
             if tried.failed(candidate.address, refusal) {
                 return Err(tried.end());
             }
             continue;
         }
-        let of_host = OfHost::new(&spec.config, &candidate.host, candidate.address.ip());
+        let of_host = RemoteHostLimits::new(&spec.config, &candidate.host, candidate.address.ip());
         let limited = of_host.any().then_some(candidate.preference);
         let to = (candidate.address, of_host);
-        let choice = match Choice::of(spec, &sources, to, turn, is_counted).await {
+        let choice = match SourceSelector::of(spec, &sources, to, turn, is_counted).await {
             Ok(choice) => choice,
             Err(why) => {
-                tried.unsourced(spec, dialogue, limited, why);
+                tried.no_source_error(spec, transcript, limited, why);
                 continue;
             }
         };
         is_counted = false;
-        let mut host = Host::new(spec, candidate, choice, dialogue, assessment);
+        let mut host = HostAttempt::new(spec, candidate, choice, transcript, tls_policy);
         let opened = host.open().await;
         spec.env.tls_log.opened(&spec.queue.domain, &host.observed, opened.is_ok());
         match opened {
             Ok(link) => return Ok((link, tried.hosts)),
-            Err(Ended::NoSource(why)) => tried.unsourced(spec, dialogue, limited, why),
-            Err(Ended::Failed(failed)) => {
+            Err(HostError::NoSource(why)) => tried.no_source_error(spec, transcript, limited, why),
+            Err(HostError::Failed(failed)) => {
                 let address = host.give_up(&failed);
                 if tried.failed(address, failed) {
                     return Err(tried.end());
@@ -253,24 +258,24 @@ async fn first_open(
     let Some(until) = tried.held_until() else { return Err(tried.end()) };
     if is_counted {
         // No connection was attempted and the session will be retried soon, so refund the charge.
-        spec.env.limits.unspend(&spec.counted, 1);
+        spec.env.limits.refund(&spec.counted, 1);
     }
     // A host at its limit is retried soon, whereas failed hosts are skipped for longer. In a rollup
     // queue they are not skipped, since they may work for other domains.
-    if !spec.is_shared && !tried.hosts.is_empty() {
-        spec.tell(SessionEvent::Unreachable(tried.hosts)).await;
+    if !spec.is_rollup && !tried.hosts.is_empty() {
+        spec.notify(SessionEvent::Unreachable(tried.hosts)).await;
     }
-    Err(Unopened::Held { until })
+    Err(OpenError::Throttled { until })
 }
 
 /// Drops addresses to which the system has no route (often IPv6), provided that others remain.
 /// Otherwise they would keep mail deferred that all reachable hosts reject.
-fn keep_reachable(candidates: &mut Vec<Candidate>, has_way: impl Fn(SocketAddr) -> bool) {
+fn keep_reachable(candidates: &mut Vec<Candidate>, has_route: impl Fn(SocketAddr) -> bool) {
     let has = |is_ipv4| candidates.iter().any(|one| one.address.is_ipv4() == is_ipv4);
     if !has(true) || !has(false) {
         return;
     }
-    let reachable = candidates.iter().filter(|one| has_way(one.address));
+    let reachable = candidates.iter().filter(|one| has_route(one.address));
     let reachable: Vec<_> = reachable.cloned().collect();
     if !reachable.is_empty() {
         *candidates = reachable;
@@ -279,7 +284,7 @@ fn keep_reachable(candidates: &mut Vec<Candidate>, has_way: impl Fn(SocketAddr) 
 
 /// Limits the number of hosts in one attempt. After each failure the next attempt continues with
 /// the hosts that were left out, so that all are eventually tried (RFC 5321 5.1).
-fn take_turns(candidates: &mut Vec<Candidate>, most: Option<u32>, failures: u32) {
+fn select_hosts(candidates: &mut Vec<Candidate>, most: Option<u32>, failures: u32) {
     let most = most.and_then(|most| usize::try_from(most).ok()).unwrap_or(usize::MAX);
     if candidates.len() <= most {
         return;
@@ -291,16 +296,16 @@ fn take_turns(candidates: &mut Vec<Candidate>, most: Option<u32>, failures: u32)
 }
 
 /// The failure of an attempt at one host.
-pub(crate) struct Failed {
+pub(crate) struct HostFailed {
     pub(crate) failure: QueueFailure,
-    pub(crate) path: Box<Path>,
+    pub(crate) path: Box<DeliveryPath>,
     /// Whether the recipient domain's TLS policy caused the failure.
     pub(crate) by_domain: bool,
 }
 
 /// A host that is at its connection limit.
 #[derive(Clone, Copy)]
-struct Full {
+struct HostAtLimit {
     preference: u16,
     /// When to check the host again.
     until: Instant,
@@ -308,24 +313,24 @@ struct Full {
 
 /// The accumulated results of the hosts tried so far.
 #[derive(Default)]
-struct Tried {
+struct TriedHosts {
     /// Whether some hosts were skipped and may work later.
     some_skipped: bool,
     /// The earlier refusal of one of the skipped hosts.
     refusal: Option<Outcome>,
     hosts: Vec<SocketAddr>,
-    last: Option<Unopened>,
+    last: Option<OpenError>,
     by_domain: bool,
-    full: Option<Full>,
+    full: Option<HostAtLimit>,
 }
 
-impl Tried {
+impl TriedHosts {
     /// Records a failed host. Returns true if no further host should be tried.
-    fn failed(&mut self, host: SocketAddr, failed: Failed) -> bool {
-        let Failed { failure, path, by_domain } = failed;
+    fn failed(&mut self, host: SocketAddr, failed: HostFailed) -> bool {
+        let HostFailed { failure, path, by_domain } = failed;
         self.hosts.push(host);
         self.by_domain |= by_domain;
-        let is_ordered = failure.is_ordered();
+        let is_ordered = failure.is_from_pattern();
         let bounces = matches!(failure, QueueFailure::Bounce { .. });
         // A permanent refusal by one host is not final: another may accept the mail, now or later
         // (RFC 5321 5.1, RFC 8689 4.2.1).
@@ -333,7 +338,7 @@ impl Tried {
             let waits = bounces && self.some_skipped;
             let failure =
                 if waits { QueueFailure::Retry(failure.while_waiting()) } else { failure };
-            self.last = Some(failed_at_last(failure, path));
+            self.last = Some(last_host_error(failure, path));
         }
         is_ordered
     }
@@ -341,10 +346,10 @@ impl Tried {
     /// Whether every host tried so far has refused permanently.
     fn all_refuse(&self) -> bool {
         match &self.last {
-            Some(Unopened::Failed { failure, .. }) => {
+            Some(OpenError::Failed { failure, .. }) => {
                 matches!(failure, QueueFailure::Bounce { .. })
             }
-            Some(Unopened::Held { .. } | Unopened::Astray { .. }) => false,
+            Some(OpenError::Throttled { .. } | OpenError::NoRoute { .. }) => false,
             None => true,
         }
     }
@@ -352,8 +357,10 @@ impl Tried {
     /// When to try again, if a host or the source addresses are at their limits.
     fn held_until(&self) -> Option<Instant> {
         match (&self.full, &self.last) {
-            (Some(Full { until, .. }), _) | (None, Some(Unopened::Held { until })) => Some(*until),
-            (None, Some(Unopened::Failed { .. } | Unopened::Astray { .. }) | None) => None,
+            (Some(HostAtLimit { until, .. }), _) | (None, Some(OpenError::Throttled { until })) => {
+                Some(*until)
+            }
+            (None, Some(OpenError::Failed { .. } | OpenError::NoRoute { .. }) | None) => None,
         }
     }
 
@@ -365,109 +372,121 @@ impl Tried {
 
     /// Records that no source address can be used. `limited` is the host's MX preference if the
     /// host has its own limits.
-    fn unsourced(&mut self, spec: &Spec, dialogue: &Dialogue, limited: Option<u16>, why: NoSource) {
-        if let (Some(preference), NoSource::Held(until)) = (limited, &why) {
-            let Full { preference: best, until: first } =
-                self.full.unwrap_or(Full { preference, until: *until });
+    fn no_source_error(
+        &mut self,
+        spec: &SessionContext,
+        transcript: &Transcript,
+        limited: Option<u16>,
+        why: NoSource,
+    ) {
+        if let (Some(preference), NoSource::Throttled(until)) = (limited, &why) {
+            let HostAtLimit { preference: best, until: first } =
+                self.full.unwrap_or(HostAtLimit { preference, until: *until });
             let (preference, until) = (preference.min(best), first.min(*until));
-            self.full = Some(Full { preference, until });
+            self.full = Some(HostAtLimit { preference, until });
             return;
         }
         let is_open = self.hosts.is_empty() || self.all_refuse();
-        if let Some(why) = unsourced(spec, dialogue, why, is_open) {
+        if let Some(why) = no_source_error(spec, transcript, why, is_open) {
             self.last = Some(why);
         }
     }
 
-    fn end(self) -> Unopened {
+    fn end(self) -> OpenError {
         match self.last {
-            Some(Unopened::Failed { failure, path, .. }) => {
+            Some(OpenError::Failed { failure, path, .. }) => {
                 let (by_domain, hosts) = (self.by_domain, self.hosts);
-                Unopened::Failed { failure, path, by_domain, hosts }
+                OpenError::Failed { failure, path, by_domain, hosts }
             }
-            Some(other @ (Unopened::Held { .. } | Unopened::Astray { .. })) => other,
+            Some(other @ (OpenError::Throttled { .. } | OpenError::NoRoute { .. })) => other,
             None => {
                 let failure = match self.refusal {
                     Some(refusal) => QueueFailure::Retry(refusal),
                     None => deferred(Status(4, 4, 1), "all hosts are unavailable for now"),
                 };
-                failed_at_last(failure, Box::new(smtp_path()))
+                last_host_error(failure, Box::new(smtp_path()))
             }
         }
     }
 }
 
 /// Wraps the failure of the last host. The details of the other hosts are filled in at the end.
-const fn failed_at_last(failure: QueueFailure, path: Box<Path>) -> Unopened {
-    Unopened::Failed { failure, path, by_domain: false, hosts: Vec::new() }
+const fn last_host_error(failure: QueueFailure, path: Box<DeliveryPath>) -> OpenError {
+    OpenError::Failed { failure, path, by_domain: false, hosts: Vec::new() }
 }
 
 /// Handles the lack of a usable source address, which defers the queue until one is available. A
 /// limit is ignored (`None`) unless `is_open`, since another host has then given a more informative
 /// failure.
-fn unsourced(spec: &Spec, dialogue: &Dialogue, why: NoSource, is_open: bool) -> Option<Unopened> {
+fn no_source_error(
+    spec: &SessionContext,
+    transcript: &Transcript,
+    why: NoSource,
+    is_open: bool,
+) -> Option<OpenError> {
     let reason = match why {
-        NoSource::Held(until) => {
-            return is_open.then_some(Unopened::Held { until });
+        NoSource::Throttled(until) => {
+            return is_open.then_some(OpenError::Throttled { until });
         }
-        NoSource::Nowhere(reason) => reason,
+        NoSource::Unavailable(reason) => reason,
     };
-    dialogue.say(About::Connection, &reason);
+    transcript.write(LineKind::Connection, &reason);
     spec.env.board.event(&spec.queue, EventKind::Queue, Timestamp::now(), &reason);
-    let outcome = classify::own(Class::Deferred, Status(4, 4, 0), reason);
+    let outcome = classify::local_outcome(Class::Deferred, Status(4, 4, 0), reason);
     spec.env.stranded.put(&spec.queue, &outcome);
-    Some(failed_at_last(QueueFailure::NoSource(outcome), Box::new(smtp_path())))
+    Some(last_host_error(QueueFailure::NoSource(outcome), Box::new(smtp_path())))
 }
 
-pub(crate) fn smtp_path() -> Path {
-    Path { dlv_type: "smtp", ..Path::default() }
+pub(crate) fn smtp_path() -> DeliveryPath {
+    DeliveryPath { dlv_type: "smtp", ..DeliveryPath::default() }
 }
 
 /// Returns the queue's source addresses and candidate hosts.
 async fn plan(
-    spec: &Spec,
-    dialogue: &Dialogue,
-    purpose: Purpose<'_>,
-) -> Result<(Vec<SourceHost>, Vec<Candidate>), Unopened> {
+    spec: &SessionContext,
+    transcript: &Transcript,
+    purpose: Requirements<'_>,
+) -> Result<(Vec<SourceHost>, Vec<Candidate>), OpenError> {
     let Some(sources) = plan::sources(&spec.config, &spec.queue.vmta) else {
-        let outcome = classify::own(Class::Bounced, Status(5, 3, 5), "no such virtual MTA");
-        let failure = QueueFailure::Bounce { outcome, after: NEWS_MAX };
-        return Err(failed_at_last(failure, Box::new(smtp_path())));
+        let outcome =
+            classify::local_outcome(Class::Bounced, Status(5, 3, 5), "no such virtual MTA");
+        let failure = QueueFailure::Bounce { outcome, after: UNKNOWN_VMTA_GRACE };
+        return Err(last_host_error(failure, Box::new(smtp_path())));
     };
     let sources = sources.to_vec();
-    let asker = spec.asker(purpose.require);
+    let asker = spec.policy_lookup(purpose.require);
     let resolver = asker.resolver();
     let domain = purpose.domain.unwrap_or(&spec.queue.domain);
     let plan = plan::plan(resolver, &spec.config, &spec.settings, domain, &sources).await;
     match plan {
         Ok(mut candidates) => {
             if let Some(domain) = purpose.domain {
-                rollup::vouch(spec, domain, &mut candidates).await;
+                rollup::attach_domain_policy(spec, domain, &mut candidates).await;
             }
             for Candidate { host, address, preference, .. } in &candidates {
                 let text = format!("resolved {domain}: {preference} {host} {address}");
-                dialogue.say(About::Resolution, &text);
+                transcript.write(LineKind::Resolution, &text);
             }
             Ok((sources, candidates))
         }
         Err(error) => {
             let text = format!("cannot resolve {domain}: {error}");
-            dialogue.say(About::Resolution, &text);
+            transcript.write(LineKind::Resolution, &text);
             spec.env.board.event(&spec.queue, EventKind::Queue, Timestamp::now(), &text);
             // A temporary DNS error may be a DNSSEC validation failure, which would not affect
             // messages that do not need DNSSEC.
             let unproved = matches!(error, RouteError::Temporary(_));
-            let by_domain = unproved && asker.asks_dnssec();
+            let by_domain = unproved && asker.needs_dnssec();
             let mut path = Box::new(smtp_path());
             path.source_ip = sources
                 .first()
                 .map_or_else(|| "0.0.0.0".to_owned(), |source| source.address.to_string());
             if by_domain {
                 path.situation =
-                    Some(unanswered(spec, domain, asker.situation(), &error.to_string()));
+                    Some(dnssec_failed(spec, domain, asker.situation(), &error.to_string()));
             }
             let failure = classify::route(&error, &spec.settings);
-            Err(Unopened::Astray { failure, path, by_domain })
+            Err(OpenError::NoRoute { failure, path, by_domain })
         }
     }
 }
@@ -521,7 +540,7 @@ mod tests {
             (0, Some(1), 1, &[]),
         ] {
             let mut left = all(count);
-            take_turns(&mut left, most, failures);
+            select_hosts(&mut left, most, failures);
             let left: Vec<u16> = left.iter().map(|candidate| candidate.preference).collect();
             assert_eq!(left, expected, "{most:?} of {count} hosts after {failures} failures");
         }

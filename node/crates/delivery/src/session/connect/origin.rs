@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 
 use convoy_base::id::NodeId;
-use convoy_config::settings::{ByProxy, SourceHost};
+use convoy_config::settings::{ProxyRoute, SourceHost};
 
-use crate::route::egress::{Egress, Nowhere, Places};
+use crate::route::egress::{Egress, SourceLocation, SourceUnavailable};
 use crate::route::plan;
 use crate::route::proxies::Proxies;
 
@@ -28,19 +28,19 @@ impl<'a> Origin<'a> {
     pub(crate) const SYSTEM: Self = Self { source: None, node: None };
 
     /// The proxy that has the address, if any.
-    pub(crate) fn way(&self) -> Option<&'a ByProxy> {
+    pub(crate) fn proxy(&self) -> Option<&'a ProxyRoute> {
         self.source.and_then(|source| source.way.as_ref())
     }
 
     /// The position in `use-proxy`. Later positions are used only when no earlier one is available.
-    pub(crate) fn place(&self) -> usize {
-        self.way().map_or(0, |way| way.place)
+    pub(crate) fn rank(&self) -> usize {
+        self.proxy().map_or(0, |way| way.place)
     }
 
     /// A suffix that names the node or proxy making the connection, such as ` on n3` or ` by proxy
     /// 192.0.2.1:5000`. Empty for this node.
-    pub(crate) fn by(&self) -> String {
-        match (self.way(), self.node) {
+    pub(crate) fn via_suffix(&self) -> String {
+        match (self.proxy(), self.node) {
             (Some(way), _) => format!(" by proxy {}", way.server),
             (None, Some(node)) => format!(" on {node}"),
             (None, None) => String::new(),
@@ -59,44 +59,45 @@ impl<'a> Origin<'a> {
 /// # Errors
 ///
 /// Returns the reason if every address is on a node that is down, or every proxy is down.
-pub(crate) fn of<'a>(
+pub(crate) fn candidates<'a>(
     sources: &'a [SourceHost],
     to: IpAddr,
     egress: &dyn Egress,
     proxies: &Proxies,
     turn: usize,
 ) -> Result<VecDeque<Origin<'a>>, String> {
-    let fitting = plan::of_family(sources, to);
+    let same_family = plan::of_family(sources, to);
     if sources.iter().any(|source| source.way.is_some()) {
-        let usable = proxies.usable(fitting, turn)?.into_iter();
+        let usable = proxies.usable(same_family, turn)?.into_iter();
         return Ok(usable.map(|source| Origin { source: Some(source), node: None }).collect());
     }
-    if fitting.is_empty() {
+    if same_family.is_empty() {
         return Ok(VecDeque::from([Origin::SYSTEM]));
     }
-    let places: Vec<(&SourceHost, Places)> =
-        fitting.into_iter().map(|source| (source, egress.places(source.address))).collect();
-    let (mut living, nowhere): (Vec<_>, Vec<_>) =
+    let places: Vec<(&SourceHost, SourceLocation)> =
+        same_family.into_iter().map(|source| (source, egress.places(source.address))).collect();
+    let (mut available, nowhere): (Vec<_>, Vec<_>) =
         places.into_iter().partition(|(_, places)| places.is_somewhere());
-    if living.is_empty() {
+    if available.is_empty() {
         return Err(reason(&nowhere));
     }
-    let first = turn % living.len();
-    living.rotate_left(first);
-    Ok(living.iter().map(|(source, places)| nearest(source, places, turn)).collect())
+    let first = turn % available.len();
+    available.rotate_left(first);
+    Ok(available.iter().map(|(source, places)| nearest(source, places, turn)).collect())
 }
 
 /// For an address that several nodes have, picks this node if possible, and otherwise the others
 /// round-robin.
-fn nearest<'a>(source: &'a SourceHost, places: &Places, turn: usize) -> Origin<'a> {
+fn nearest<'a>(source: &'a SourceHost, places: &SourceLocation, turn: usize) -> Origin<'a> {
     let node = (!places.here).then(|| places.nodes[turn % places.nodes.len()]);
     Origin { source: Some(source), node }
 }
 
-fn reason(nowhere: &[(&SourceHost, Places)]) -> String {
+fn reason(nowhere: &[(&SourceHost, SourceLocation)]) -> String {
     let named = nowhere.iter().take(NAMED_MAX);
-    let mut texts: Vec<String> =
-        named.map(|(source, places)| Nowhere(source.address, places).to_string()).collect();
+    let mut texts: Vec<String> = named
+        .map(|(source, places)| SourceUnavailable(source.address, places).to_string())
+        .collect();
     if let Some(more) = nowhere.len().checked_sub(NAMED_MAX).filter(|more| *more > 0) {
         texts.push(format!("{more} more exist nowhere either"));
     }
@@ -111,17 +112,21 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::route::egress::{NoTunnel, Route, Tunnel};
+    use crate::route::egress::{OpenTunnelError, Tunnel, TunnelRoute};
 
     /// A fake `Egress` with a fixed location for each address.
-    struct Atlas(HashMap<IpAddr, Places>);
+    struct FakeEgress(HashMap<IpAddr, SourceLocation>);
 
-    impl Egress for Atlas {
-        fn places(&self, source: IpAddr) -> Places {
+    impl Egress for FakeEgress {
+        fn places(&self, source: IpAddr) -> SourceLocation {
             self.0.get(&source).cloned().unwrap_or_default()
         }
 
-        fn connect(&self, _: NodeId, _: Route) -> BoxFuture<'static, Result<Tunnel, NoTunnel>> {
+        fn connect(
+            &self,
+            _: NodeId,
+            _: TunnelRoute,
+        ) -> BoxFuture<'static, Result<Tunnel, OpenTunnelError>> {
             unreachable!("this test opens no connection")
         }
 
@@ -144,17 +149,17 @@ mod tests {
             .collect()
     }
 
-    fn atlas(places: &[(u8, bool, &[u64], Option<u64>)]) -> Atlas {
+    fn fake_egress(places: &[(u8, bool, &[u64], Option<u64>)]) -> FakeEgress {
         let of = |(last, here, nodes, had): &(u8, bool, &[u64], Option<u64>)| {
             let nodes = nodes.iter().map(|n| NodeId(*n)).collect();
-            (address(*last), Places { here: *here, nodes, had: had.map(NodeId) })
+            (address(*last), SourceLocation { here: *here, nodes, had: had.map(NodeId) })
         };
-        Atlas(places.iter().map(of).collect())
+        FakeEgress(places.iter().map(of).collect())
     }
 
     /// The last octet of each origin's address, and its node (0 for this one).
-    fn origins(sources: &[SourceHost], atlas: &Atlas, turn: usize) -> Vec<(u8, u64)> {
-        let found = of(sources, address(200), atlas, &Proxies::default(), turn).unwrap();
+    fn origins(sources: &[SourceHost], atlas: &FakeEgress, turn: usize) -> Vec<(u8, u64)> {
+        let found = candidates(sources, address(200), atlas, &Proxies::default(), turn).unwrap();
         let shown = |origin: &Origin<'_>| match origin.address() {
             Some(IpAddr::V4(address)) => (address.octets()[3], origin.node.map_or(0, |n| n.0)),
             other => panic!("{other:?}"),
@@ -164,7 +169,8 @@ mod tests {
 
     #[test]
     fn local_and_remote_addresses_are_used_evenly() {
-        let atlas = atlas(&[(1, true, &[], None), (2, false, &[3], None), (4, false, &[2], None)]);
+        let atlas =
+            fake_egress(&[(1, true, &[], None), (2, false, &[3], None), (4, false, &[2], None)]);
         let sources = sources(4);
         let mut first = HashMap::new();
         for turn in 0..300 {
@@ -177,7 +183,7 @@ mod tests {
 
     #[test]
     fn an_address_on_several_nodes_is_used_locally_or_else_round_robin() {
-        let atlas = atlas(&[(1, true, &[2, 3], None), (2, false, &[2, 3], None)]);
+        let atlas = fake_egress(&[(1, true, &[2, 3], None), (2, false, &[2, 3], None)]);
         let sources = sources(2);
         assert_eq!(origins(&sources, &atlas, 0), [(1, 0), (2, 2)]);
         assert_eq!(origins(&sources, &atlas, 1), [(2, 3), (1, 0)]);
@@ -188,7 +194,8 @@ mod tests {
         let lost: [(u8, bool, &[u64], Option<u64>); 2] =
             [(1, false, &[], Some(3)), (2, false, &[], None)];
         let reason = |count| {
-            of(&sources(count), address(200), &atlas(&lost), &Proxies::default(), 0).unwrap_err()
+            candidates(&sources(count), address(200), &fake_egress(&lost), &Proxies::default(), 0)
+                .unwrap_err()
         };
         assert_eq!(reason(1), "source address 10.0.0.1 exists on no node that is up; n3 had it");
         assert_eq!(
@@ -201,9 +208,15 @@ mod tests {
 
     #[test]
     fn the_system_chooses_when_no_source_has_the_right_family() {
-        let none = atlas(&[]);
-        assert_eq!(of(&[], address(200), &none, &Proxies::default(), 7).unwrap(), [Origin::SYSTEM]);
+        let none = fake_egress(&[]);
+        assert_eq!(
+            candidates(&[], address(200), &none, &Proxies::default(), 7).unwrap(),
+            [Origin::SYSTEM]
+        );
         let six: IpAddr = "2001:db8::1".parse().unwrap();
-        assert_eq!(of(&sources(2), six, &none, &Proxies::default(), 7).unwrap(), [Origin::SYSTEM]);
+        assert_eq!(
+            candidates(&sources(2), six, &none, &Proxies::default(), 7).unwrap(),
+            [Origin::SYSTEM]
+        );
     }
 }

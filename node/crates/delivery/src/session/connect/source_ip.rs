@@ -8,22 +8,22 @@ use convoy_base::clock::{Instant, monotonic};
 use convoy_config::settings::SourceHost;
 
 use super::origin::{self, Origin};
-use crate::backoff::Occasion;
-use crate::limits::{Bound, OfHost, OfSources};
+use crate::backoff::ModeTrigger;
+use crate::limits::{LimitSpec, RemoteHostLimits, SourceLimits};
 use crate::route::plan;
-use crate::session::Spec;
+use crate::session::SessionContext;
 
 /// Retry delay when all source addresses are at their connection limits.
-const AGAIN_AFTER: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of failed origins to try for one host.
 const ORIGINS_MAX: usize = 4;
 
 /// Why no source address can be used.
 pub(crate) enum NoSource {
     /// No address is on a live node, or none could be used.
-    Nowhere(String),
+    Unavailable(String),
     /// The addresses are at their limits until this time.
-    Held(Instant),
+    Throttled(Instant),
 }
 
 /// Whether the connection has been charged to the connection rate limits.
@@ -41,98 +41,99 @@ enum Counted {
 struct Admitted<'a> {
     origin: Origin<'a>,
     address: Option<IpAddr>,
-    places: Vec<Bound>,
+    slot_limits: Vec<LimitSpec>,
     /// The connection rate limits, including those of the queue.
-    connects: Vec<Bound>,
+    connects: Vec<LimitSpec>,
     /// Whether the next connection has already been charged.
     counted: bool,
 }
 
 /// Selects the source address for connections to one host.
-pub(crate) struct Choice<'a> {
-    spec: &'a Spec,
+pub(crate) struct SourceSelector<'a> {
+    spec: &'a SessionContext,
     sources: &'a [SourceHost],
     to: SocketAddr,
-    of_host: OfHost,
+    of_host: RemoteHostLimits,
     /// The origins that may still be used, including the current one.
-    left: VecDeque<Origin<'a>>,
+    remaining: VecDeque<Origin<'a>>,
     failed: usize,
-    now: Admitted<'a>,
+    current: Admitted<'a>,
 }
 
-impl<'a> Choice<'a> {
+impl<'a> SourceSelector<'a> {
     /// Selects the first available origin, in round-robin order, whose limits allow a connection to
     /// `to`. `counted` says whether the destination has already charged the connection.
     pub(crate) async fn of(
-        spec: &'a Spec,
+        spec: &'a SessionContext,
         sources: &'a [SourceHost],
-        (to, of_host): (SocketAddr, OfHost),
+        (to, of_host): (SocketAddr, RemoteHostLimits),
         turn: usize,
         counted: bool,
     ) -> Result<Self, NoSource> {
         let env = &spec.env;
-        let left = origin::of(sources, to.ip(), env.egress.as_ref(), &env.proxies, turn);
-        let left = enabled(spec, left.map_err(NoSource::Nowhere)?, to)?;
+        let left = origin::candidates(sources, to.ip(), env.egress.as_ref(), &env.proxies, turn);
+        let left = enabled(spec, left.map_err(NoSource::Unavailable)?, to)?;
         let counted = if counted { Counted::ByDestination } else { Counted::No };
         let now = admit_first(spec, &left, (to, &of_host), counted).await;
-        let now = now.map_err(NoSource::Held)?;
-        Ok(Self { spec, sources, to, of_host, left, failed: 0, now })
+        let now = now.map_err(NoSource::Throttled)?;
+        Ok(Self { spec, sources, to, of_host, remaining: left, failed: 0, current: now })
     }
 
     pub(crate) const fn origin(&self) -> Origin<'a> {
-        self.now.origin
+        self.current.origin
     }
 
     /// The selected source address, or `None` to let the system choose.
     pub(crate) const fn address(&self) -> Option<IpAddr> {
-        self.now.address
+        self.current.address
     }
 
     /// The per-source and per-host limits under which the connection holds a slot.
-    pub(crate) fn places(&self) -> &[Bound] {
-        &self.now.places
+    pub(crate) fn slot_limits(&self) -> &[LimitSpec] {
+        &self.current.slot_limits
     }
 
     /// Abandons the current origin and selects the next one. `connected` says whether the current
     /// origin made a connection, in which case the next one is charged separately.
     pub(crate) async fn next(&mut self, reason: String, connected: bool) -> Result<(), NoSource> {
-        self.give_back();
-        let bad = self.now.origin;
+        self.release_slots();
+        let bad = self.current.origin;
         let env = &self.spec.env;
         let is_down =
-            |origin: &Origin<'_>| origin.way().is_some_and(|way| env.proxies.is_down(way));
-        self.left.retain(|origin| *origin != bad && !is_down(origin));
+            |origin: &Origin<'_>| origin.proxy().is_some_and(|way| env.proxies.is_down(way));
+        self.remaining.retain(|origin| *origin != bad && !is_down(origin));
         // Proxy failures do not count against the cap: a failed proxy is marked down for all
         // sessions, and every listed proxy is tried.
-        self.failed += usize::from(bad.way().is_none());
-        if self.left.is_empty() || self.failed >= ORIGINS_MAX {
+        self.failed += usize::from(bad.proxy().is_none());
+        if self.remaining.is_empty() || self.failed >= ORIGINS_MAX {
             // If all origins have become unavailable, report that instead of the last error.
             let egress = env.egress.as_ref();
-            let gone = origin::of(self.sources, self.to.ip(), egress, &env.proxies, 0).err();
-            return Err(NoSource::Nowhere(gone.unwrap_or(reason)));
+            let gone =
+                origin::candidates(self.sources, self.to.ip(), egress, &env.proxies, 0).err();
+            return Err(NoSource::Unavailable(gone.unwrap_or(reason)));
         }
         let counted = if connected { Counted::No } else { Counted::Already };
-        let next = admit_first(self.spec, &self.left, (self.to, &self.of_host), counted).await;
-        self.now = next.map_err(NoSource::Held)?;
+        let next = admit_first(self.spec, &self.remaining, (self.to, &self.of_host), counted).await;
+        self.current = next.map_err(NoSource::Throttled)?;
         Ok(())
     }
 
     /// Waits until the rate limits allow the next connection.
     pub(crate) async fn ready(&mut self) {
-        if !std::mem::take(&mut self.now.counted) {
-            wait(self.spec, &self.now.connects).await;
+        if !std::mem::take(&mut self.current.counted) {
+            wait(self.spec, &self.current.connects).await;
         }
     }
 
     /// Releases the slots of an origin that did not yield a connection.
-    pub(crate) fn give_back(&mut self) {
-        let places = std::mem::take(&mut self.now.places);
-        self.spec.env.limits.give_back(&self.spec.permit, &places);
+    pub(crate) fn release_slots(&mut self) {
+        let places = std::mem::take(&mut self.current.slot_limits);
+        self.spec.env.limits.release_slots(&self.spec.permit, &places);
     }
 }
 
 /// Whether the queue has a source address for connections to `to` that is not disabled.
-pub(crate) fn is_left(spec: &Spec, to: SocketAddr) -> bool {
+pub(crate) fn has_enabled_source(spec: &SessionContext, to: SocketAddr) -> bool {
     let sources = plan::sources(&spec.config, &spec.queue.vmta).unwrap_or_default();
     let is_of_kind = |source: &&SourceHost| source.address.is_ipv4() == to.is_ipv4();
     let mut sources = sources.iter().filter(is_of_kind);
@@ -141,20 +142,20 @@ pub(crate) fn is_left(spec: &Spec, to: SocketAddr) -> bool {
 
 /// Removes the addresses that are disabled for the queue.
 fn enabled<'a>(
-    spec: &Spec,
+    spec: &SessionContext,
     mut origins: VecDeque<Origin<'a>>,
     to: SocketAddr,
 ) -> Result<VecDeque<Origin<'a>>, NoSource> {
     let modes = &spec.env.modes;
-    if !modes.disables() {
+    if !modes.has_disabled_sources() {
         return Ok(origins);
     }
-    let address = |origin: &Origin<'_>| origin.address().or_else(|| system_choice(to));
+    let address = |origin: &Origin<'_>| origin.address().or_else(|| default_source(to));
     origins.retain(|o| address(o).is_none_or(|source| !modes.is_disabled(&spec.queue, source)));
     if origins.is_empty() {
         let reason = format!("All SMTP sources for queue {} are now disabled.", spec.queue);
-        modes.note(&spec.queue, &spec.settings, Occasion::NoSource, &reason);
-        return Err(NoSource::Nowhere(reason));
+        modes.on_trigger(&spec.queue, &spec.settings, ModeTrigger::NoSource, &reason);
+        return Err(NoSource::Unavailable(reason));
     }
     Ok(origins)
 }
@@ -162,16 +163,16 @@ fn enabled<'a>(
 /// The first origin that the limits allow, or else the time to try again. A proxy that is at its
 /// limits is not down, so later proxies in the list do not take over.
 async fn admit_first<'a>(
-    spec: &Spec,
+    spec: &SessionContext,
     origins: &VecDeque<Origin<'a>>,
-    (to, of_host): (SocketAddr, &OfHost),
+    (to, of_host): (SocketAddr, &RemoteHostLimits),
     counted: Counted,
 ) -> Result<Admitted<'a>, Instant> {
-    let limits = OfSources::new(&spec.settings, &spec.queue);
+    let limits = SourceLimits::new(&spec.settings, &spec.queue);
     let unlimited = |origin: Origin<'a>| {
         let (address, connects) = (origin.address(), spec.connects.clone());
         let counted = counted != Counted::No;
-        Admitted { origin, address, places: Vec::new(), connects, counted }
+        Admitted { origin, address, slot_limits: Vec::new(), connects, counted }
     };
     if !limits.any() && !of_host.any() {
         return Ok(unlimited(origins.front().copied().unwrap_or(Origin::SYSTEM)));
@@ -182,9 +183,9 @@ async fn admit_first<'a>(
         Counted::Already => true,
     };
     let mut again = None;
-    let place = origins.front().map_or(0, Origin::place);
-    for origin in origins.iter().copied().take_while(|origin| origin.place() == place) {
-        let Some(address) = origin.address().or_else(|| system_choice(to)) else {
+    let place = origins.front().map_or(0, Origin::rank);
+    for origin in origins.iter().copied().take_while(|origin| origin.rank() == place) {
+        let Some(address) = origin.address().or_else(|| default_source(to)) else {
             // The system has no route to the server; let the connection attempt report that.
             return Ok(unlimited(origin));
         };
@@ -195,37 +196,43 @@ async fn admit_first<'a>(
                 }
                 let connects = spec.connects.iter().cloned().chain(limits.connects(address));
                 let (connects, address) = (connects.collect(), Some(address));
-                return Ok(Admitted { origin, address, places, connects, counted: true });
+                return Ok(Admitted {
+                    origin,
+                    address,
+                    slot_limits: places,
+                    connects,
+                    counted: true,
+                });
             }
             Err(when) => again = Some(again.map_or(when, |again: Instant| again.min(when))),
         }
     }
-    Err(again.unwrap_or_else(|| monotonic() + AGAIN_AFTER))
+    Err(again.unwrap_or_else(|| monotonic() + RETRY_DELAY))
 }
 
 /// Takes the slots and the rate allowance for a connection from `address`. Returns the limits under
 /// which slots were taken.
 fn admit(
-    spec: &Spec,
-    limits: &OfSources<'_>,
-    of_host: &OfHost,
+    spec: &SessionContext,
+    limits: &SourceLimits<'_>,
+    of_host: &RemoteHostLimits,
     address: IpAddr,
-) -> Result<Vec<Bound>, Instant> {
-    let mut places = limits.places(address);
-    places.extend(of_host.places(address));
+) -> Result<Vec<LimitSpec>, Instant> {
+    let mut places = limits.connections(address);
+    places.extend(of_host.connections(address));
     if !spec.env.limits.extend(&spec.permit, &places) {
-        return Err(monotonic() + AGAIN_AFTER);
+        return Err(monotonic() + RETRY_DELAY);
     }
     let spent = spec.env.limits.spend(&limits.connects(address), 1, monotonic());
     if let Err(when) = spent {
-        spec.env.limits.give_back(&spec.permit, &places);
+        spec.env.limits.release_slots(&spec.permit, &places);
         return Err(when);
     }
     Ok(places)
 }
 
 /// Waits until the rates allow another connection.
-async fn wait(spec: &Spec, connects: &[Bound]) {
+async fn wait(spec: &SessionContext, connects: &[LimitSpec]) {
     while let Err(when) = spec.env.limits.spend(connects, 1, monotonic()) {
         tokio::time::sleep_until(when.into()).await;
     }
@@ -233,7 +240,7 @@ async fn wait(spec: &Spec, connects: &[Bound]) {
 
 /// The source address that the system would use for `to`, or `None` if it has no route. No packet
 /// is sent.
-pub(crate) fn system_choice(to: SocketAddr) -> Option<IpAddr> {
+pub(crate) fn default_source(to: SocketAddr) -> Option<IpAddr> {
     let any: SocketAddr =
         if to.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { ([0u16; 8], 0).into() };
     let socket = std::net::UdpSocket::bind(any).ok()?;

@@ -6,71 +6,71 @@ use convoy_base::clock::Timestamp;
 use convoy_dns::mx_route::Candidate;
 use convoy_message::{Class, Outcome};
 use convoy_state::activity::EventKind;
-use convoy_tls::policy::{Dane, Leave, Situation, Step, Sts, Told};
+use convoy_tls::policy::{Dane, PolicyInput, SkipHost, Step, Sts, TlsRptResult};
 use convoy_tls::tlsrpt_event::{self, PolicyUsed, ResultType, TlsEvent};
 
-use super::hosts::{Failed, smtp_path};
-use crate::observe::trace::{About, Dialogue};
+use super::hosts::{HostFailed, smtp_path};
+use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::classify::{self, QueueFailure};
-use crate::session::Spec;
-use crate::tls::policy_lookup::Assessment;
-use crate::tls::stats::Observed;
+use crate::session::SessionContext;
+use crate::tls::policy_lookup::HostTlsPolicy;
+use crate::tls::stats::TlsObservation;
 
 const NOT_VALID: &str = "DNSSEC not valid";
 
 /// The failure to record if the TLS policy forbids connecting to the host, or `None` if it may be
 /// tried.
-pub(crate) fn refusal(
-    assessment: &Assessment,
-    spec: &Spec,
+pub(crate) fn check_policy(
+    tls_policy: &HostTlsPolicy,
+    spec: &SessionContext,
     candidate: &Candidate,
-    dialogue: &Dialogue,
-) -> Option<Failed> {
-    for step in assessment.dane.iter().flat_map(|found| &found.steps) {
-        dialogue.say(About::Tls, &format!("tls:{step}"));
+    transcript: &Transcript,
+) -> Option<HostFailed> {
+    for step in tls_policy.dane.iter().flat_map(|found| &found.steps) {
+        transcript.write(LineKind::Tls, &format!("tls:{step}"));
     }
-    if let Some(line) = assessment.sts_line(&candidate.host) {
-        dialogue.say(About::Tls, &format!("tls:{line}"));
+    if let Some(line) = tls_policy.sts_line(&candidate.host) {
+        transcript.write(LineKind::Tls, &format!("tls:{line}"));
     }
-    let situation = &assessment.situation;
+    let situation = &tls_policy.situation;
     let applied = situation.applied_to(situation.require);
-    dialogue.say(About::Tls, &format!("tls:policy {applied}"));
+    transcript.write(LineKind::Tls, &format!("tls:policy {applied}"));
     let Err(decision) = situation.admits() else { return None };
     let Step::Leave(leave) = decision.step else { return None };
-    let why = assessment.dane.as_ref().and_then(|found| found.steps.last());
+    let why = tls_policy.dane.as_ref().and_then(|found| found.steps.last());
     let detail = match (decision.told, why) {
-        (Told::Failure(ResultType::DnssecInvalid), Some(why)) => why.as_str(),
+        (TlsRptResult::Failure(ResultType::DnssecInvalid), Some(why)) => why.as_str(),
         _ => "",
     };
-    let reason = sentence(&leave.text(), detail);
-    dialogue.say(About::Tls, &format!("tls:{reason}"));
-    let mut observed = Observed::default();
-    observed.failed(kind(assessment, decision.told), &reason);
+    let reason = with_detail(&leave.text(), detail);
+    transcript.write(LineKind::Tls, &format!("tls:{reason}"));
+    let mut observed = TlsObservation::default();
+    observed.failed(kind(tls_policy, decision.told), &reason);
     spec.env.tls_log.opened(&spec.queue.domain, &observed, false);
     let text = format!("{reason} ({})", candidate.host);
     spec.env.board.event(&spec.queue, EventKind::Queue, Timestamp::now(), &text);
-    let event = assessment.event(candidate, &spec.queue.domain, None, decision.told, &reason);
+    let event = tls_policy.event(candidate, &spec.queue.domain, None, decision.told, &reason);
     event.into_iter().for_each(|event| spec.env.reports.note(event));
     let mta = format!("{} ({})", candidate.host, candidate.address.ip());
     let mut path = smtp_path();
-    path.situation = Some(assessment.situation);
+    path.situation = Some(tls_policy.situation);
     path.destination_ip = candidate.address.ip().to_string();
-    Some(Failed {
-        failure: left(leave, reason, mta),
+    Some(HostFailed {
+        failure: to_queue_failure(leave, reason, mta),
         path: Box::new(path),
-        by_domain: assessment.situation.set_aside().admits().is_ok(),
+        by_domain: tls_policy.situation.set_aside().admits().is_ok(),
     })
 }
 
 /// Records that the domain's route lookup failed while DNSSEC was required. Returns the policy
 /// inputs that then apply to its mail.
-pub(crate) fn unanswered(
-    spec: &Spec,
+pub(crate) fn dnssec_failed(
+    spec: &SessionContext,
     domain: &str,
-    situation: Situation,
+    situation: PolicyInput,
     reason: &str,
-) -> Situation {
-    let mut observed = Observed::default();
+) -> PolicyInput {
+    let mut observed = TlsObservation::default();
     observed.failed(NOT_VALID, reason);
     spec.env.tls_log.opened(domain, &observed, false);
     let (result, detail) = (ResultType::DnssecInvalid, reason.to_owned());
@@ -82,22 +82,22 @@ pub(crate) fn unanswered(
         sending_ip: None,
         outcome: tlsrpt_event::Outcome::Failure { result, detail },
     });
-    Situation { dane: Dane::Bogus, ..situation }
+    PolicyInput { dane: Dane::Bogus, ..situation }
 }
 
 /// The label under which the skipped host is counted among the TLS failures.
-const fn kind(assessment: &Assessment, told: Told) -> &'static str {
-    match (told, assessment.situation.sts) {
-        (Told::Failure(ResultType::DnssecInvalid), _) => NOT_VALID,
+const fn kind(tls_policy: &HostTlsPolicy, told: TlsRptResult) -> &'static str {
+    match (told, tls_policy.situation.sts) {
+        (TlsRptResult::Failure(ResultType::DnssecInvalid), _) => NOT_VALID,
         (_, Sts::Enforce { names: false }) => "host not in MTA-STS policy",
         _ => "host not vouched for",
     }
 }
 
 /// The queue failure for a host that the TLS policy rules out.
-pub(crate) fn left(leave: Leave, reason: String, mta: String) -> QueueFailure {
+pub(crate) fn to_queue_failure(leave: SkipHost, reason: String, mta: String) -> QueueFailure {
     let class = if leave.bounces { Class::Bounced } else { Class::Deferred };
-    let outcome = Outcome { mta, ..classify::own(class, leave.status, reason) };
+    let outcome = Outcome { mta, ..classify::local_outcome(class, leave.status, reason) };
     if leave.bounces {
         QueueFailure::Bounce { outcome, after: Duration::ZERO }
     } else {
@@ -106,6 +106,6 @@ pub(crate) fn left(leave: Leave, reason: String, mta: String) -> QueueFailure {
 }
 
 /// Joins a reason and an optional detail.
-pub(crate) fn sentence(reason: &str, detail: &str) -> String {
+pub(crate) fn with_detail(reason: &str, detail: &str) -> String {
     if detail.is_empty() { reason.to_owned() } else { format!("{reason}: {detail}") }
 }

@@ -9,24 +9,24 @@ use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, Locator};
 use convoy_state::api::ReportError;
 use convoy_state::codec::entry_size::split_report;
-use convoy_state::model::Report;
+use convoy_state::model::AttemptReport;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::context::Environment;
 use crate::outcome::hold;
-use crate::outcome::results::Results;
+use crate::outcome::results::AttemptResults;
 
 /// Delay between attempts to commit the same results.
-const AGAIN_AFTER: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How long a result waits for earlier attempts with an unknown result to be marked.
-const MARK_PATIENCE: Duration = Duration::from_secs(5);
+const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often to check whether those attempts have been marked.
 const MARK_POLL: Duration = Duration::from_millis(5);
 /// How many large attempts per partition may build and commit their accounting records
 /// concurrently.
-const LARGE_AT_ONCE: usize = 2;
+const LARGE_CONCURRENCY: usize = 2;
 
 /// Bounds the memory of large reports. Each partition has its own permits, so that one without a
 /// quorum does not block the others.
@@ -35,7 +35,7 @@ pub(crate) struct LargeReports(Mutex<HashMap<GroupId, Arc<Semaphore>>>);
 
 impl LargeReports {
     async fn permit(&self, group: GroupId) -> Option<OwnedSemaphorePermit> {
-        let new = || Arc::new(Semaphore::new(LARGE_AT_ONCE));
+        let new = || Arc::new(Semaphore::new(LARGE_CONCURRENCY));
         let permits = Arc::clone(self.0.lock().entry(group).or_insert_with(new));
         permits.acquire_owned().await.ok()
     }
@@ -44,25 +44,37 @@ impl LargeReports {
 /// Commits `reports`. A sent message whose result is not committed would be sent again, so this
 /// keeps retrying while this node is responsible for the partition. Returns false if it no longer
 /// is, or if recipients had to be put on hold because their result cannot be committed.
-pub(crate) async fn settle(env: &Environment, term: u64, reports: Vec<Report>) -> bool {
-    let parts: Vec<Report> = reports.into_iter().flat_map(split_report).collect();
+pub(crate) async fn commit_reports(
+    env: &Environment,
+    term: u64,
+    reports: Vec<AttemptReport>,
+) -> bool {
+    let parts: Vec<AttemptReport> = reports.into_iter().flat_map(split_report).collect();
     record_all(env, term, parts.into_iter()).await
 }
 
 /// Like `commit_reports`, for the results of an attempt. If they are large, the caller must keep
 /// polling this future, because it holds a permit that other tasks wait for.
-pub(crate) async fn settle_results(env: &Environment, term: u64, results: Results<'_>) -> bool {
+pub(crate) async fn commit_results(
+    env: &Environment,
+    term: u64,
+    results: AttemptResults<'_>,
+) -> bool {
     let group = results.locator().group;
     let _permit = if results.is_large() { env.large_reports.permit(group).await } else { None };
     record_all(env, term, results).await
 }
 
-async fn record_all(env: &Environment, term: u64, reports: impl Iterator<Item = Report>) -> bool {
+async fn record_all(
+    env: &Environment,
+    term: u64,
+    reports: impl Iterator<Item = AttemptReport>,
+) -> bool {
     let mut is_complete = true;
     for report in reports {
         wait_for_marks(env, report.locator, term).await;
         let group = report.locator.group;
-        match until_recorded(env, group, term, || env.work.report(term, &report)).await {
+        match retry_until_committed(env, group, term, || env.work.report(term, &report)).await {
             Ok(()) => env.board.counters.count_failures(&report),
             Err(ReportError::TooLarge) => {
                 is_complete = false;
@@ -77,7 +89,7 @@ async fn record_all(env: &Environment, term: u64, reports: impl Iterator<Item = 
 }
 
 /// Retries `propose` while it fails for lack of a leader and this node is still responsible.
-pub(crate) async fn until_recorded<'a>(
+pub(crate) async fn retry_until_committed<'a>(
     env: &Environment,
     group: GroupId,
     term: u64,
@@ -86,7 +98,7 @@ pub(crate) async fn until_recorded<'a>(
     loop {
         match propose().await {
             Err(ReportError::LostLeadership) if env.work.is_responsible(group, term) => {
-                tokio::time::sleep(AGAIN_AFTER).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             result => return result,
         }
@@ -96,7 +108,7 @@ pub(crate) async fn until_recorded<'a>(
 /// A new leader may deliver a message before the interrupted attempt of its predecessor is marked.
 /// The result waits for that mark, so that its accounting row is flagged as a possible duplicate.
 async fn wait_for_marks(env: &Environment, message: Locator, term: u64) {
-    let until = monotonic() + MARK_PATIENCE;
+    let until = monotonic() + MARK_TIMEOUT;
     while env.doubts.awaits_mark(message, term)
         && env.work.is_responsible(message.group, term)
         && !env.is_stopping()

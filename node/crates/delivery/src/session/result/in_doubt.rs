@@ -5,23 +5,23 @@
 use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
-use convoy_state::api::{Doubts, Ticket};
+use convoy_state::api::{InDoubtHandle, TrackInDoubt};
 use convoy_state::model::FinalDot;
 
-use crate::session::Spec;
-use crate::session::send::prepare::Loaded;
+use crate::session::SessionContext;
+use crate::session::send::prepare::LoadedBatch;
 
 /// Marks a transaction as in doubt. If the guard is dropped without being resolved, the result is
 /// recorded as unknown.
-pub(crate) struct Doubt {
-    doubts: Arc<dyn Doubts>,
-    ticket: Ticket,
+pub(crate) struct InDoubtTransaction {
+    doubts: Arc<dyn TrackInDoubt>,
+    ticket: InDoubtHandle,
     known: bool,
 }
 
-impl Doubt {
+impl InDoubtTransaction {
     /// Marks the transaction as in doubt. Call this just before the final dot is sent.
-    pub(crate) fn begin(spec: &Spec, term: u64, loaded: &Loaded) -> Self {
+    pub(crate) fn begin(spec: &SessionContext, term: u64, loaded: &LoadedBatch) -> Self {
         let recipients = loaded.waiting.iter().map(|w| (w.recipient, w.attempts)).collect();
         let locator = loaded.stored.locator;
         let dot = FinalDot { locator, term, at: Timestamp::now(), recipients };
@@ -31,12 +31,12 @@ impl Doubt {
     }
 
     /// Ends the in-doubt state after the result has been committed.
-    pub(crate) fn settled(mut self) {
+    pub(crate) fn resolve(mut self) {
         self.known = true;
     }
 }
 
-impl Drop for Doubt {
+impl Drop for InDoubtTransaction {
     fn drop(&mut self) {
         self.doubts.end(self.ticket, self.known);
     }

@@ -5,16 +5,20 @@ use convoy_message::{Class, Envelope, Outcome};
 use convoy_state::activity::EventKind;
 
 use crate::observe::status::RECIPIENT_EVENTS_MAX;
-use crate::outcome::results::Results;
-use crate::session::Spec;
-use crate::session::send::prepare::Loaded;
+use crate::outcome::results::AttemptResults;
+use crate::session::SessionContext;
+use crate::session::send::prepare::LoadedBatch;
 
 /// Records undelivered recipients as queue events: one per message, or more with
 /// `track-recipient-events`.
-pub(crate) fn refusals(spec: &Spec, results: &Results<'_>, loaded: &Loaded) {
-    let most = if spec.settings.events.tracks_recipients { RECIPIENT_EVENTS_MAX } else { 1 };
+pub(crate) fn record_failures(
+    spec: &SessionContext,
+    results: &AttemptResults<'_>,
+    loaded: &LoadedBatch,
+) {
+    let max_events = if spec.settings.events.tracks_recipients { RECIPIENT_EVENTS_MAX } else { 1 };
     let refused = results.remaining().filter(|result| result.outcome.class != Class::Delivered);
-    for result in refused.take(most) {
+    for result in refused.take(max_events) {
         let recipient = &loaded.stored.envelope.recipients[usize::from(result.recipient)];
         let Outcome { reply, reason, .. } = &result.outcome;
         let what = if reply.is_empty() { reason } else { reply };
@@ -24,7 +28,11 @@ pub(crate) fn refusals(spec: &Spec, results: &Results<'_>, loaded: &Loaded) {
 }
 
 /// Formats the log line for `log-messages`.
-pub(crate) fn line(spec: &Spec, results: &Results<'_>, loaded: &Loaded) -> String {
+pub(crate) fn log_line(
+    spec: &SessionContext,
+    results: &AttemptResults<'_>,
+    loaded: &LoadedBatch,
+) -> String {
     let Envelope { id, sender, recipients, size_bytes, .. } = &loaded.stored.envelope;
     let first = results.remaining().next().map(|result| usize::from(result.recipient));
     let first = first.and_then(|first| recipients.get(first)).map(|to| to.address.to_string());
@@ -44,12 +52,12 @@ pub(crate) fn line(spec: &Spec, results: &Results<'_>, loaded: &Loaded) -> Strin
 fn summary(classes: impl Iterator<Item = Class>) -> String {
     let mut counts = [(0, "delivered"), (0, "bounced"), (0, "deferred")];
     for class in classes {
-        let place = match class {
+        let index = match class {
             Class::Delivered => 0,
             Class::Bounced => 1,
             Class::Deferred => 2,
         };
-        counts[place].0 += 1;
+        counts[index].0 += 1;
     }
     let some = counts.into_iter().filter(|(count, _)| *count > 0);
     some.map(|(count, what)| format!("{count} {what}")).collect::<Vec<_>>().join(", ")

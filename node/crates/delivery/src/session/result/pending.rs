@@ -13,63 +13,63 @@ use std::task::{Context, Poll};
 use convoy_message::Outcome;
 use futures_util::future::{BoxFuture, MaybeDone, maybe_done};
 
-use super::in_doubt::Doubt;
+use super::in_doubt::InDoubtTransaction;
 use crate::destination::cursor::Batch;
 use crate::messages::BatchEnd;
-use crate::outcome::in_flight::Transaction as UnderWay;
-use crate::outcome::record::Path;
-use crate::session::Spec;
-use crate::session::send::prepare::Loaded;
+use crate::outcome::in_flight::InFlightGuard as UnderWay;
+use crate::outcome::record::DeliveryPath;
+use crate::session::SessionContext;
+use crate::session::send::prepare::LoadedBatch;
 use crate::session::send::transfer::report;
 
 /// Maximum transactions per connection between final dot and commit. With only one, a connection to
 /// a nearby server would mostly wait for this node's disk; with distant servers the commit finishes
 /// before the next message ends.
-pub(crate) const IN_DOUBT: usize = 2;
+pub(crate) const MAX_IN_DOUBT: usize = 2;
 
 /// The result of a transaction, with the claims and guards that must be held until it is committed.
 pub(crate) struct Result {
     pub(crate) batch: Batch,
-    pub(crate) under_way: UnderWay,
-    pub(crate) loaded: Loaded,
-    pub(crate) path: Arc<Path>,
+    pub(crate) in_flight: UnderWay,
+    pub(crate) loaded: LoadedBatch,
+    pub(crate) path: Arc<DeliveryPath>,
     pub(crate) outcomes: Vec<(usize, Outcome, bool)>,
-    pub(crate) doubt: Option<Doubt>,
+    pub(crate) doubt: Option<InDoubtTransaction>,
 }
 
 impl Result {
     /// Commits the result. If the future is dropped early, the result is lost.
-    pub(crate) async fn record(self, spec: &Spec) -> BatchEnd {
-        let Self { batch, under_way, loaded, path, outcomes, doubt } = self;
+    pub(crate) async fn record(self, spec: &SessionContext) -> BatchEnd {
+        let Self { batch, in_flight, loaded, path, outcomes, doubt } = self;
         let end = report(spec, &batch, &loaded, &path, outcomes).await;
         if end != BatchEnd::Lost
             && let Some(doubt) = doubt
         {
-            doubt.settled();
+            doubt.resolve();
         }
-        drop((batch, under_way));
+        drop((batch, in_flight));
         end
     }
 }
 
 /// The results that are being committed, oldest first.
 #[derive(Default)]
-pub(crate) struct Recordings<'a> {
-    under_way: VecDeque<MaybeDone<BoxFuture<'a, BatchEnd>>>,
+pub(crate) struct PendingCommits<'a> {
+    in_flight: VecDeque<MaybeDone<BoxFuture<'a, BatchEnd>>>,
 }
 
-impl<'a> Recordings<'a> {
+impl<'a> PendingCommits<'a> {
     /// Starts committing a result.
-    pub(crate) async fn begin(&mut self, spec: &'a Spec, result: Result) {
+    pub(crate) async fn begin(&mut self, spec: &'a SessionContext, result: Result) {
         let recording: BoxFuture<'a, _> = Box::pin(result.record(spec));
         let mut recording = maybe_done(recording);
         // Poll once to submit the proposal, which then proceeds without further polling.
         poll_fn(|cx| Poll::Ready(Pin::new(&mut recording).poll(cx).is_ready())).await;
-        self.under_way.push_back(recording);
+        self.in_flight.push_back(recording);
     }
 
     /// Drives all pending commits. Never resolves; for use in `select!`.
-    pub(crate) async fn go_on(&mut self) {
+    pub(crate) async fn drive(&mut self) {
         poll_fn(|cx| {
             self.poll_all(cx);
             Poll::Pending
@@ -78,7 +78,10 @@ impl<'a> Recordings<'a> {
     }
 
     /// Awaits `work`, driving the pending commits while it waits.
-    pub(crate) async fn beside<T>(&mut self, mut work: Pin<&mut impl Future<Output = T>>) -> T {
+    pub(crate) async fn drive_during<T>(
+        &mut self,
+        mut work: Pin<&mut impl Future<Output = T>>,
+    ) -> T {
         poll_fn(|cx| {
             let polled = work.as_mut().poll(cx);
             if polled.is_pending() {
@@ -90,14 +93,14 @@ impl<'a> Recordings<'a> {
     }
 
     fn poll_all(&mut self, cx: &mut Context<'_>) {
-        for recording in &mut self.under_way {
+        for recording in &mut self.in_flight {
             let _is_done = Pin::new(recording).poll(cx);
         }
     }
 
     /// Waits until few enough results are uncommitted that another final dot may be sent.
-    pub(crate) async fn room(&mut self) -> BatchEnd {
-        while self.under_way.len() >= IN_DOUBT {
+    pub(crate) async fn wait_for_capacity(&mut self) -> BatchEnd {
+        while self.in_flight.len() >= MAX_IN_DOUBT {
             if self.next().await == BatchEnd::Lost {
                 return BatchEnd::Lost;
             }
@@ -110,20 +113,20 @@ impl<'a> Recordings<'a> {
     pub(crate) async fn next(&mut self) -> BatchEnd {
         let end = poll_fn(|cx| {
             self.poll_all(cx);
-            match self.under_way.front_mut().and_then(|oldest| Pin::new(oldest).take_output()) {
+            match self.in_flight.front_mut().and_then(|oldest| Pin::new(oldest).take_output()) {
                 Some(end) => Poll::Ready(end),
                 None => Poll::Pending,
             }
         });
         let end = end.await;
-        self.under_way.pop_front();
+        self.in_flight.pop_front();
         end
     }
 
     /// Waits for all pending commits. Returns false if any of them failed.
     pub(crate) async fn all(&mut self) -> bool {
         let mut known = true;
-        while !self.under_way.is_empty() {
+        while !self.in_flight.is_empty() {
             known &= self.next().await != BatchEnd::Lost;
         }
         known

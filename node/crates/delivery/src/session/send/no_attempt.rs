@@ -2,39 +2,43 @@
 //! and messages that are outside their schedule.
 
 use convoy_base::clock::Timestamp;
-use convoy_config::model::pseudo_queues::Aside;
-use convoy_message::{Class, Envelope, Outcome, Recipient, Status, Turn};
-use convoy_state::model::{RecipientResult, Report, Waiting};
+use convoy_config::model::pseudo_queues::PseudoQueue;
+use convoy_message::{Class, Envelope, Outcome, Recipient, ScheduleState, Status};
+use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
 
-use super::prepare::Loaded;
+use super::prepare::LoadedBatch;
 use super::transfer;
 use crate::destination::cursor::Batch;
 use crate::messages::BatchEnd;
 use crate::outcome::classify;
-use crate::outcome::record::Path;
-use crate::session::Spec;
-use crate::session::result::commit::settle;
+use crate::outcome::record::DeliveryPath;
+use crate::session::SessionContext;
+use crate::session::result::commit::commit_reports;
 
 /// Processes a batch from a pseudo-queue, whose name determines the action.
-pub(crate) async fn decide(spec: &Spec, batch: &Batch, mut loaded: Loaded) -> BatchEnd {
+pub(crate) async fn process_pseudo_queue(
+    spec: &SessionContext,
+    batch: &Batch,
+    mut loaded: LoadedBatch,
+) -> BatchEnd {
     for waiting in &loaded.waiting {
         let number = usize::from(waiting.recipient);
-        call_home(spec, &mut loaded.stored.envelope.recipients[number]);
+        restore_queue(spec, &mut loaded.stored.envelope.recipients[number]);
     }
-    let outcomes = match Aside::of(&spec.queue.domain) {
-        Some(Aside::Suppressed(list)) => {
+    let outcomes = match PseudoQueue::of(&spec.queue.domain) {
+        Some(PseudoQueue::Suppressed(list)) => {
             let why = format!("recipient is in suppression list \"{list}\"");
             refusals(&loaded, Status(5, 7, 1), &why)
         }
-        Some(Aside::Malformed) => refusals(&loaded, Status(5, 1, 3), "bad recipient address"),
-        Some(Aside::Scheduled) | None => return go_by_schedule(spec, batch, &loaded).await,
+        Some(PseudoQueue::Malformed) => refusals(&loaded, Status(5, 1, 3), "bad recipient address"),
+        Some(PseudoQueue::Scheduled) | None => return apply_schedule(spec, batch, &loaded).await,
     };
     bounce(spec, batch, &loaded, outcomes).await
 }
 
 /// Sets a recipient's queue to the regular one for its domain. Accounting records show that queue,
 /// and scheduled mail moves to it.
-fn call_home(spec: &Spec, Recipient { address, queue, .. }: &mut Recipient) {
+fn restore_queue(spec: &SessionContext, Recipient { address, queue, .. }: &mut Recipient) {
     if !address.is_malformed() {
         let domain = address.domain_key();
         queue.domain = spec.env.exchangers.queue_domain(&spec.config, &domain, &queue.vmta);
@@ -42,67 +46,82 @@ fn call_home(spec: &Spec, Recipient { address, queue, .. }: &mut Recipient) {
 }
 
 /// Builds bounce outcomes that look like a server's 550 reply.
-fn refusals(loaded: &Loaded, status: Status, why: &str) -> Vec<Outcome> {
-    let refusal = |waiting: &Waiting| {
+fn refusals(loaded: &LoadedBatch, status: Status, why: &str) -> Vec<Outcome> {
+    let refusal = |waiting: &OpenRecipient| {
         let recipient = &loaded.stored.envelope.recipients[usize::from(waiting.recipient)];
         let reply = format!("550 {status} {why}: <{}>", recipient.address);
-        Outcome { reply, ..classify::own(Class::Bounced, status, "") }
+        Outcome { reply, ..classify::local_outcome(Class::Bounced, status, "") }
     };
     loaded.waiting.iter().map(refusal).collect()
 }
 
-async fn bounce(spec: &Spec, batch: &Batch, loaded: &Loaded, outcomes: Vec<Outcome>) -> BatchEnd {
+async fn bounce(
+    spec: &SessionContext,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+    outcomes: Vec<Outcome>,
+) -> BatchEnd {
     let all = outcomes.into_iter().enumerate().map(|(i, outcome)| (i, outcome, false)).collect();
-    transfer::report(spec, batch, loaded, &Path::default(), all).await
+    transfer::report(spec, batch, loaded, &DeliveryPath::default(), all).await
 }
 
 /// Whether the message's schedule allows it to be sent now.
-pub(crate) fn has_its_turn(envelope: &Envelope) -> bool {
+pub(crate) fn is_within_schedule(envelope: &Envelope) -> bool {
     let schedule = envelope.schedule.as_ref();
-    schedule.is_none_or(|schedule| schedule.turn(Timestamp::now()) == Turn::Now)
+    schedule.is_none_or(|schedule| schedule.turn(Timestamp::now()) == ScheduleState::Now)
 }
 
 /// Reschedules or bounces a message that is outside its schedule. Returns `None` if the message may
 /// be sent now.
-pub(crate) async fn put_off(spec: &Spec, batch: &Batch, loaded: &Loaded) -> Option<BatchEnd> {
-    if has_its_turn(&loaded.stored.envelope) {
+pub(crate) async fn defer_if_unscheduled(
+    spec: &SessionContext,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+) -> Option<BatchEnd> {
+    if is_within_schedule(&loaded.stored.envelope) {
         return None;
     }
-    Some(Box::pin(go_by_schedule(spec, batch, loaded)).await)
+    Some(Box::pin(apply_schedule(spec, batch, loaded)).await)
 }
 
 /// Defers a message until its schedule allows delivery, or bounces it if the schedule has ended.
-async fn go_by_schedule(spec: &Spec, batch: &Batch, loaded: &Loaded) -> BatchEnd {
+async fn apply_schedule(spec: &SessionContext, batch: &Batch, loaded: &LoadedBatch) -> BatchEnd {
     let now = Timestamp::now();
     let schedule = loaded.stored.envelope.schedule.as_ref();
     let due = match schedule.map(|schedule| schedule.turn(now)) {
-        Some(Turn::Over) => {
-            let outcomes = loaded.waiting.iter().map(too_late).collect();
+        Some(ScheduleState::Over) => {
+            let outcomes = loaded.waiting.iter().map(schedule_expired).collect();
             return bounce(spec, batch, loaded, outcomes).await;
         }
-        Some(Turn::From(at)) => at,
-        Some(Turn::Now) | None => now,
+        Some(ScheduleState::From(at)) => at,
+        Some(ScheduleState::Now) | None => now,
     };
     let results: Vec<_> =
-        loaded.waiting.iter().map(|waiting| waits(spec, loaded, waiting, due)).collect();
+        loaded.waiting.iter().map(|waiting| rescheduled(spec, loaded, waiting, due)).collect();
     let stays = results.iter().any(|result| result.moved_to.is_none());
-    let report = Report::of(loaded.stored.locator, results);
-    if !settle(&spec.env, batch.term, vec![report]).await {
+    let report = AttemptReport::of(loaded.stored.locator, results);
+    if !commit_reports(&spec.env, batch.term, vec![report]).await {
         return BatchEnd::Lost;
     }
     BatchEnd::Reported { later: stays.then_some(due) }
 }
 
-fn too_late(waiting: &Waiting) -> Outcome {
+fn schedule_expired(waiting: &OpenRecipient) -> Outcome {
     match waiting.attempts {
-        0 => classify::own(Class::Bounced, Status(4, 4, 7), "its schedule is over"),
+        0 => classify::local_outcome(Class::Bounced, Status(4, 4, 7), "its schedule is over"),
         _ => classify::expired(waiting.last.as_ref()),
     }
 }
 
-fn waits(spec: &Spec, loaded: &Loaded, waiting: &Waiting, due: Timestamp) -> RecipientResult {
+fn rescheduled(
+    spec: &SessionContext,
+    loaded: &LoadedBatch,
+    waiting: &OpenRecipient,
+    due: Timestamp,
+) -> RecipientResult {
     let queue = &loaded.stored.envelope.recipients[usize::from(waiting.recipient)].queue;
-    let new = || classify::own(Class::Deferred, Status(4, 0, 0), "it waits for its schedule");
+    let new =
+        || classify::local_outcome(Class::Deferred, Status(4, 0, 0), "it waits for its schedule");
     RecipientResult {
         recipient: waiting.recipient,
         // No attempt was made, so keep the last outcome.

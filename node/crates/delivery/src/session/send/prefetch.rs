@@ -3,37 +3,37 @@
 
 use tokio::sync::mpsc;
 
-use super::prepare::Prepared;
+use super::prepare::PreparedMessage;
 use crate::destination::cursor::Batch;
 
 /// The next message to send.
-pub(crate) enum Given {
+pub(crate) enum NextMessage {
     /// A batch that has not been loaded yet.
     Batch(Batch),
-    Prepared(Box<Prepared>),
+    Prepared(Box<PreparedMessage>),
 }
 
 /// The source of a session's messages.
 #[derive(Default)]
-pub(crate) struct Supply<'q> {
+pub(crate) struct MessageSource<'q> {
     /// The channel from the destination, or `None` for a session that sends a single message.
     pub(crate) assignments: Option<&'q mut mpsc::Receiver<Batch>>,
     /// The message that was prefetched while the previous one was finishing.
-    pub(crate) next: Option<Given>,
+    pub(crate) next: Option<NextMessage>,
 }
 
-impl Supply<'_> {
+impl MessageSource<'_> {
     /// Waits for the next message, or returns `None` if there will be no more. This method is
     /// cancel safe.
-    pub(crate) async fn wait(&mut self) -> Option<Given> {
+    pub(crate) async fn wait(&mut self) -> Option<NextMessage> {
         if let Some(next) = self.next.take() {
             return Some(next);
         }
-        self.assignments.as_mut()?.recv().await.map(Given::Batch)
+        self.assignments.as_mut()?.recv().await.map(NextMessage::Batch)
     }
 
     /// Returns a batch that is already waiting, without blocking.
-    pub(crate) fn waiting(&mut self) -> Option<Batch> {
+    pub(crate) fn try_next(&mut self) -> Option<Batch> {
         self.assignments.as_mut()?.try_recv().ok()
     }
 

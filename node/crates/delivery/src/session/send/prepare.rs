@@ -11,51 +11,51 @@ use convoy_config::{Config, DomainSettings};
 use convoy_message::RequireTls;
 use convoy_smtp::client::{Rcpt, Transaction};
 use convoy_state::activity::EventKind;
-use convoy_state::meta::queue_pattern::Held;
-use convoy_state::model::{BodyFault, Stored, Waiting, Whole};
-use convoy_tls::policy::Situation;
+use convoy_state::meta::queue_pattern::PauseMatcher;
+use convoy_state::model::{BodyFault, LoadedMessage, OpenRecipient, Stored};
+use convoy_tls::policy::PolicyInput;
 
-use super::transfer::{After, Transferred, is_disabled};
+use super::transfer::{NextStep, TransferResult, is_disabled};
 use super::{no_attempt, requiretls, spf_check};
-use crate::content::body_cache::SHORT_BYTES;
-use crate::content::dkim::{Letter, Signatures};
-use crate::content::rewrite::{self, Section};
+use crate::content::body_cache::SMALL_BODY_BYTES;
+use crate::content::dkim::{Signatures, SigningInput};
+use crate::content::rewrite::{self, HeaderSection};
 use crate::destination::cursor::Batch;
-use crate::limits::Stage;
+use crate::limits::PreemptStage;
 use crate::messages::BatchEnd;
-use crate::observe::trace::{About, Dialogue};
+use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::hold;
-use crate::outcome::in_flight::Transaction as UnderWay;
-use crate::session::connect::hosts::{Link, Purpose};
+use crate::outcome::in_flight::InFlightGuard as UnderWay;
+use crate::session::connect::hosts::{Requirements, SmtpConnection};
 use crate::session::result::record::report_fault;
-use crate::session::{Spec, rollup};
+use crate::session::{SessionContext, rollup};
 
 /// How long a session waits for memory for a large message. The connection to the server is idle
 /// during that time.
-const ROOM_PATIENCE: Duration = Duration::from_secs(30);
+const MEMORY_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The result for a batch whose message is no longer in the queue.
 const GONE: BatchEnd = BatchEnd::Reported { later: None };
 
 /// The message and the recipients of a batch, loaded from the store.
-pub(crate) struct Loaded {
+pub(crate) struct LoadedBatch {
     pub(crate) stored: Stored,
-    pub(crate) waiting: Vec<Waiting>,
+    pub(crate) waiting: Vec<OpenRecipient>,
     /// Header fields that this attempt prepends to the message: its DKIM signatures.
     pub(crate) head: Bytes,
     /// The message as it is stored.
     pub(crate) body: Bytes,
     /// The rewritten header section, if it differs from the stored one.
-    pub(crate) section: Option<Section>,
+    pub(crate) section: Option<HeaderSection>,
     /// Whether some recipients of the batch were left out because they need a different connection.
-    pub(crate) is_part: bool,
+    pub(crate) is_partial: bool,
     /// The TLS policy inputs of the message's domain, if the connection may have been opened for
     /// another domain.
-    pub(crate) situation: Option<Situation>,
+    pub(crate) situation: Option<PolicyInput>,
 }
 
-impl Loaded {
-    const fn is_long(&self) -> bool {
-        self.stored.envelope.size_bytes > SHORT_BYTES
+impl LoadedBatch {
+    const fn is_large(&self) -> bool {
+        self.stored.envelope.size_bytes > SMALL_BODY_BYTES
     }
 
     fn has_unknown(&self) -> bool {
@@ -66,7 +66,7 @@ impl Loaded {
     /// header section, which consists of whole lines and is usually empty.
     pub(crate) fn pieces(&self) -> (Bytes, Bytes) {
         match &self.section {
-            Some(Section { text, rest }) => (text.clone(), self.body.slice(*rest..)),
+            Some(HeaderSection { text, rest }) => (text.clone(), self.body.slice(*rest..)),
             None => (Bytes::new(), self.body.clone()),
         }
     }
@@ -75,11 +75,11 @@ impl Loaded {
 /// Loads the message and the batch's pending recipients, or returns how the batch ended if there is
 /// nothing to send. The result is `NotTried` if memory for a large message is not available in
 /// time.
-pub(crate) async fn load(spec: &Spec, batch: &Batch) -> Result<Loaded, BatchEnd> {
+pub(crate) async fn load(spec: &SessionContext, batch: &Batch) -> Result<LoadedBatch, BatchEnd> {
     let locator = batch.claim.locator;
-    let Whole { stored, body } = match at_once(spec, locator).await? {
-        Whole { stored, body: None } if stored.envelope.size_bytes > SHORT_BYTES => {
-            Box::pin(in_turn(spec, locator, stored.envelope.size_bytes)).await?
+    let LoadedMessage { stored, body } = match load_without_waiting(spec, locator).await? {
+        LoadedMessage { stored, body: None } if stored.envelope.size_bytes > SMALL_BODY_BYTES => {
+            Box::pin(load_large(spec, locator, stored.envelope.size_bytes)).await?
         }
         whole => whole,
     };
@@ -98,16 +98,23 @@ pub(crate) async fn load(spec: &Spec, batch: &Batch) -> Result<Loaded, BatchEnd>
 
 /// Loads a batch for prefetching. The session still holds another message, so this never waits for
 /// memory or for a commit.
-pub(crate) async fn load_ahead(spec: &Spec, batch: &Batch) -> Result<Loaded, BatchEnd> {
-    let Whole { stored, body } = at_once(spec, batch.claim.locator).await?;
+pub(crate) async fn load_ahead(
+    spec: &SessionContext,
+    batch: &Batch,
+) -> Result<LoadedBatch, BatchEnd> {
+    let LoadedMessage { stored, body } = load_without_waiting(spec, batch.claim.locator).await?;
     let loaded = select(spec, batch, stored, body.ok_or(BatchEnd::NotTried)?)?;
     if loaded.has_unknown() { Err(BatchEnd::NotTried) } else { Ok(loaded) }
 }
 
 /// Puts recipients with too many unknown results on hold and removes them from the batch.
-async fn hold_repeated(spec: &Spec, batch: &Batch, loaded: &mut Loaded) -> Result<(), BatchEnd> {
+async fn hold_repeated(
+    spec: &SessionContext,
+    batch: &Batch,
+    loaded: &mut LoadedBatch,
+) -> Result<(), BatchEnd> {
     let (locator, id) = (loaded.stored.locator, loaded.stored.envelope.id);
-    let repeated: Vec<Waiting>;
+    let repeated: Vec<OpenRecipient>;
     (repeated, loaded.waiting) = std::mem::take(&mut loaded.waiting)
         .into_iter()
         .partition(|waiting| spec.env.unknown_attempts.are_too_many(locator, waiting));
@@ -119,23 +126,30 @@ async fn hold_repeated(spec: &Spec, batch: &Batch, loaded: &mut Loaded) -> Resul
 
 /// Loads a message without waiting for memory. The body is included if it is small, or if it is
 /// cached and fits the budget.
-async fn at_once(spec: &Spec, locator: Locator) -> Result<Whole, BatchEnd> {
-    let mut whole = spec.env.work.whole(locator, SHORT_BYTES).await.ok_or(GONE)?;
-    if whole.stored.envelope.size_bytes > SHORT_BYTES {
-        whole.body = spec.env.bodies.at_once(locator, &spec.queue.domain, whole.body);
+async fn load_without_waiting(
+    spec: &SessionContext,
+    locator: Locator,
+) -> Result<LoadedMessage, BatchEnd> {
+    let mut whole = spec.env.work.whole(locator, SMALL_BODY_BYTES).await.ok_or(GONE)?;
+    if whole.stored.envelope.size_bytes > SMALL_BODY_BYTES {
+        whole.body = spec.env.bodies.try_get(locator, &spec.queue.domain, whole.body);
     }
     Ok(whole)
 }
 
 /// Waits for memory and loads a large message. The body is `None` if it cannot be read.
-async fn in_turn(spec: &Spec, locator: Locator, size_bytes: u64) -> Result<Whole, BatchEnd> {
+async fn load_large(
+    spec: &SessionContext,
+    locator: Locator,
+    size_bytes: u64,
+) -> Result<LoadedMessage, BatchEnd> {
     let read = async || spec.env.work.body(locator).await;
     let body = tokio::select! {
         biased;
-        body = spec.env.bodies.in_turn(locator, &spec.queue.domain, size_bytes, read) => body,
+        body = spec.env.bodies.get_or_load(locator, &spec.queue.domain, size_bytes, read) => body,
         () = spec.env.stopped() => return Err(BatchEnd::NotTried),
-        () = spec.permit.recalled() => return Err(BatchEnd::NotTried),
-        () = tokio::time::sleep(ROOM_PATIENCE) => {
+        () = spec.permit.preempted() => return Err(BatchEnd::NotTried),
+        () = tokio::time::sleep(MEMORY_WAIT_TIMEOUT) => {
             let text = "large messages wait for each other: max-bytes-in-delivery is exhausted";
             spec.env.board.event(&spec.queue, EventKind::Queue, Timestamp::now(), text);
             return Err(BatchEnd::NotTried);
@@ -145,20 +159,25 @@ async fn in_turn(spec: &Spec, locator: Locator, size_bytes: u64) -> Result<Whole
     if spec.is_paused() {
         return Err(BatchEnd::NotTried);
     }
-    Ok(Whole { stored: spec.env.work.load(locator).await.ok_or(GONE)?, body })
+    Ok(LoadedMessage { stored: spec.env.work.load(locator).await.ok_or(GONE)?, body })
 }
 
 /// Selects the recipients that this batch should try now, and rewrites the message for sending.
-fn select(spec: &Spec, batch: &Batch, mut stored: Stored, body: Bytes) -> Result<Loaded, BatchEnd> {
+fn select(
+    spec: &SessionContext,
+    batch: &Batch,
+    mut stored: Stored,
+    body: Bytes,
+) -> Result<LoadedBatch, BatchEnd> {
     let paused = stored
         .envelope
         .job
         .as_ref()
-        .is_some_and(|job| Held::new(&spec.env.switches.borrow()).is_job_paused(job));
+        .is_some_and(|job| PauseMatcher::new(&spec.env.switches.borrow()).is_job_paused(job));
     if paused {
-        return Err(BatchEnd::SetAside);
+        return Err(BatchEnd::JobPaused);
     }
-    let wanted = |waiting: &Waiting| {
+    let wanted = |waiting: &OpenRecipient| {
         let recipient = stored.envelope.recipients.get(usize::from(waiting.recipient));
         !waiting.held
             && batch.claim.recipients.contains(&waiting.recipient)
@@ -174,15 +193,15 @@ fn select(spec: &Spec, batch: &Batch, mut stored: Stored, body: Bytes) -> Result
     stored.waiting.clear();
     let (config, settings) = settings_now(spec);
     let vmta = &spec.queue.vmta;
-    rewrite::readdress(&config, vmta, &mut stored.envelope);
-    let section = rewrite::section(&config, &settings, vmta, &stored.envelope, &body, now);
+    rewrite::rewrite_sender(&config, vmta, &mut stored.envelope);
+    let section = rewrite::rewrite_headers(&config, &settings, vmta, &stored.envelope, &body, now);
     let (head, is_part, situation) = (Bytes::new(), false, None);
-    Ok(Loaded { stored, waiting, head, body, section, is_part, situation })
+    Ok(LoadedBatch { stored, waiting, head, body, section, is_partial: is_part, situation })
 }
 
 /// The current configuration and queue settings. Rewriting and signing use these, even if the
 /// session started under older ones.
-fn settings_now(spec: &Spec) -> (Arc<Config>, Arc<DomainSettings>) {
+fn settings_now(spec: &SessionContext) -> (Arc<Config>, Arc<DomainSettings>) {
     let config = spec.env.config.load_full();
     let settings = if Arc::ptr_eq(&config, &spec.config) {
         Arc::clone(&spec.settings)
@@ -193,18 +212,18 @@ fn settings_now(spec: &Spec) -> (Arc<Config>, Arc<DomainSettings>) {
 }
 
 /// A message that is loaded, signed and ready to send.
-pub(crate) struct Prepared {
+pub(crate) struct PreparedMessage {
     pub(crate) batch: Batch,
-    pub(crate) under_way: UnderWay,
-    pub(crate) loaded: Loaded,
+    pub(crate) in_flight: UnderWay,
+    pub(crate) loaded: LoadedBatch,
     /// Whether its first commands were already pipelined after the previous message's final dot.
     pub(crate) has_begun: bool,
 }
 
 /// Builds the SMTP transaction for the message.
-pub(crate) fn transaction(loaded: &Loaded) -> Transaction {
+pub(crate) fn transaction(loaded: &LoadedBatch) -> Transaction {
     let envelope = &loaded.stored.envelope;
-    let rcpt = |waiting: &Waiting| {
+    let rcpt = |waiting: &OpenRecipient| {
         let recipient = &envelope.recipients[usize::from(waiting.recipient)];
         Rcpt {
             address: recipient.address.clone(),
@@ -231,9 +250,9 @@ pub(crate) fn transaction(loaded: &Loaded) -> Transaction {
 }
 
 /// Computes the message's DKIM signatures.
-async fn sign(spec: &Spec, loaded: &Loaded) -> Signatures {
+async fn sign(spec: &SessionContext, loaded: &LoadedBatch) -> Signatures {
     let (config, settings) = settings_now(spec);
-    let letter = Letter {
+    let input = SigningInput {
         config: &config,
         settings: &settings,
         vmta: &spec.queue.vmta,
@@ -242,64 +261,66 @@ async fn sign(spec: &Spec, loaded: &Loaded) -> Signatures {
         section: loaded.section.as_ref(),
         now: Timestamp::now(),
     };
-    spec.env.signer.sign(&letter).await
+    spec.env.signer.sign(&input).await
 }
 
-fn must_leave(spec: &Spec, link: &Link) -> bool {
-    spec.permit.stage() > Stage::Stay || spec.is_restrained() || is_disabled(spec, link)
+fn must_close(spec: &SessionContext, link: &SmtpConnection) -> bool {
+    spec.permit.stage() > PreemptStage::Stay || spec.must_wind_down() || is_disabled(spec, link)
 }
 
 /// Prepares a message for sending, reconnecting first if the current connection cannot carry it.
 pub(crate) async fn prepare(
-    spec: &Spec,
-    link: &mut Link,
+    spec: &SessionContext,
+    link: &mut SmtpConnection,
     mut batch: Batch,
-) -> Result<Prepared, Transferred> {
-    let ready = |result| Transferred { result, after: After::Ready };
-    let leave = Transferred { result: BatchEnd::NotTried, after: After::Quit };
-    if must_leave(spec, link) {
+) -> Result<PreparedMessage, TransferResult> {
+    let ready = |result| TransferResult { result, after: NextStep::Ready };
+    let leave = TransferResult { result: BatchEnd::NotTried, after: NextStep::Quit };
+    if must_close(spec, link) {
         return Err(leave);
     }
     let mut loaded = match load(spec, &batch).await {
         Err(BatchEnd::NotTried) => return Err(leave),
         // Check again, because loading a large message may have waited for memory.
-        Ok(loaded) if loaded.is_long() && must_leave(spec, link) => return Err(leave),
+        Ok(loaded) if loaded.is_large() && must_close(spec, link) => return Err(leave),
         loaded => loaded.map_err(ready)?,
     };
-    if let Some(end) = no_attempt::put_off(spec, &batch, &loaded).await {
+    if let Some(end) = no_attempt::defer_if_unscheduled(spec, &batch, &loaded).await {
         return Err(ready(end));
     }
     let require = loaded.stored.envelope.require_tls;
     // Reconnect before the transaction begins, so that a leadership transfer does not wait for it.
-    if spec.is_shared {
-        Box::pin(rollup::fit(spec, link, &mut batch, &mut loaded)).await?;
+    if spec.is_rollup {
+        Box::pin(rollup::ensure_connection(spec, link, &mut batch, &mut loaded)).await?;
     } else if link.protection.carries(require).is_err() {
-        requiretls::move_to(spec, link, &batch, &loaded, Purpose::messages(require)).await?;
+        requiretls::reconnect(spec, link, &batch, &loaded, Requirements::messages(require)).await?;
     }
     if spec.settings.check_spf_outbound {
-        let refused = spf_check::refused(spec, &batch, &loaded, link.source, &link.path);
+        let refused = spf_check::reject_unless_pass(spec, &batch, &loaded, link.source, &link.path);
         if let Some(end) = Box::pin(refused).await {
             // Recipients that were left out of the batch are still due.
-            let left = loaded.is_part && end != BatchEnd::Lost;
+            let left = loaded.is_partial && end != BatchEnd::Lost;
             return Err(ready(if left { BatchEnd::NotTried } else { end }));
         }
     }
-    take_up(spec, &link.driver.dialogue, batch, loaded).await.map_err(|_| ready(BatchEnd::Lost))
+    sign_and_begin(spec, &link.driver.transcript, batch, loaded)
+        .await
+        .map_err(|_| ready(BatchEnd::Lost))
 }
 
 /// Signs a message and registers its transaction as in flight. Returns the batch as an error if
 /// this node may not begin it.
-pub(crate) async fn take_up(
-    spec: &Spec,
-    dialogue: &Dialogue,
+pub(crate) async fn sign_and_begin(
+    spec: &SessionContext,
+    transcript: &Transcript,
     batch: Batch,
-    mut loaded: Loaded,
-) -> Result<Prepared, Batch> {
+    mut loaded: LoadedBatch,
+) -> Result<PreparedMessage, Batch> {
     let signatures = sign(spec, &loaded).await;
-    signatures.lines.iter().for_each(|line| dialogue.say(About::Command, line));
+    signatures.lines.iter().for_each(|line| transcript.write(LineKind::Command, line));
     loaded.head = Bytes::from(signatures.fields);
     match spec.env.begin(batch.claim.locator.group, batch.term) {
-        Some(under_way) => Ok(Prepared { batch, under_way, loaded, has_begun: false }),
+        Some(in_flight) => Ok(PreparedMessage { batch, in_flight, loaded, has_begun: false }),
         None => Err(batch),
     }
 }

@@ -4,15 +4,15 @@
 
 use convoy_base::clock::Timestamp;
 
-use super::prepare::Loaded;
-use super::transfer::{After, Transferred, report};
+use super::prepare::LoadedBatch;
+use super::transfer::{NextStep, TransferResult, report};
 use crate::destination::cursor::Batch;
 use crate::messages::BatchEnd;
-use crate::observe::trace::About;
+use crate::observe::trace::LineKind;
 use crate::outcome::classify::QueueFailure;
-use crate::outcome::record::Path;
-use crate::session::connect::hosts::{self, Link, Purpose, Unopened};
-use crate::session::{Spec, rollup};
+use crate::outcome::record::DeliveryPath;
+use crate::session::connect::hosts::{self, OpenError, Requirements, SmtpConnection};
+use crate::session::{SessionContext, rollup};
 
 /// Closes the connection and opens one that can carry the message.
 ///
@@ -20,44 +20,44 @@ use crate::session::{Spec, rollup};
 ///
 /// If no connection can be opened, returns the result of the batch: the message is deferred or
 /// bounced.
-pub(crate) async fn move_to(
-    spec: &Spec,
-    link: &mut Link,
+pub(crate) async fn reconnect(
+    spec: &SessionContext,
+    link: &mut SmtpConnection,
     batch: &Batch,
-    loaded: &Loaded,
-    purpose: Purpose<'_>,
-) -> Result<(), Transferred> {
+    loaded: &LoadedBatch,
+    purpose: Requirements<'_>,
+) -> Result<(), TransferResult> {
     let why = match purpose.domain {
         Some(domain) => format!("the connection cannot carry mail for {domain}"),
         None => "a message requires authenticated TLS".to_owned(),
     };
-    link.driver.dialogue.say(About::Tls, &format!("tls:leaving {}: {why}", link.mta));
+    link.driver.transcript.write(LineKind::Tls, &format!("tls:leaving {}: {why}", link.mta));
     link.driver.quit().await;
-    spec.env.limits.give_back(&spec.permit, &link.places);
+    spec.env.limits.release_slots(&spec.permit, &link.slot_limits);
     let opened = Box::pin(hosts::open(spec, purpose)).await;
     let result = match opened {
         Ok((fit, _)) => {
             *link = fit;
             return Ok(());
         }
-        Err(Unopened::Held { .. }) => BatchEnd::NotTried,
-        Err(Unopened::Astray { failure, path, .. }) => {
-            unreached(spec, batch, loaded, &path, &failure).await
+        Err(OpenError::Throttled { .. }) => BatchEnd::NotTried,
+        Err(OpenError::NoRoute { failure, path, .. }) => {
+            report_unreachable(spec, batch, loaded, &path, &failure).await
         }
-        Err(Unopened::Failed { failure, path, hosts, .. }) => {
+        Err(OpenError::Failed { failure, path, hosts, .. }) => {
             rollup::skip(spec, &failure, hosts).await;
-            unreached(spec, batch, loaded, &path, &failure).await
+            report_unreachable(spec, batch, loaded, &path, &failure).await
         }
     };
-    Err(Transferred { result, after: After::Closed })
+    Err(TransferResult { result, after: NextStep::Closed })
 }
 
 /// Defers or bounces a message for which no connection could be opened.
-pub(crate) async fn unreached(
-    spec: &Spec,
+pub(crate) async fn report_unreachable(
+    spec: &SessionContext,
     batch: &Batch,
-    loaded: &Loaded,
-    path: &Path,
+    loaded: &LoadedBatch,
+    path: &DeliveryPath,
     failure: &QueueFailure,
 ) -> BatchEnd {
     let waited = Timestamp::now().since(loaded.stored.envelope.received_at);

@@ -5,30 +5,30 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use convoy_dns::{Family, Resolve};
-use convoy_mailauth::auth_results::{Judgement, Verdict};
-use convoy_mailauth::spf::{Answer, Ask, Facts, Question, VOIDS_MAX, judge};
+use convoy_mailauth::auth_results::{AuthCheckResult, Verdict};
+use convoy_mailauth::spf::{SpfAnswer, SpfInput, SpfQuery, SpfResolver, VOIDS_MAX, evaluate};
 use convoy_message::{Class, Outcome, Status};
 
-use super::prepare::Loaded;
+use super::prepare::LoadedBatch;
 use super::transfer;
 use crate::destination::cursor::Batch;
 use crate::messages::BatchEnd;
 use crate::outcome::classify;
-use crate::outcome::record::Path;
+use crate::outcome::record::DeliveryPath;
 use crate::route::plan;
-use crate::session::Spec;
+use crate::session::SessionContext;
 
 /// An SPF check that takes longer than this is a `temperror` (RFC 7208 4.6.4).
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Checks SPF for sending from `source`. If the check does not pass, defers or bounces the message;
 /// otherwise returns `None`. Mail with a null sender, mostly this server's DSNs, is not checked.
-pub(crate) async fn refused(
-    spec: &Spec,
+pub(crate) async fn reject_unless_pass(
+    spec: &SessionContext,
     batch: &Batch,
-    loaded: &Loaded,
+    loaded: &LoadedBatch,
     source: Option<IpAddr>,
-    path: &Path,
+    path: &DeliveryPath,
 ) -> Option<BatchEnd> {
     let sender = &loaded.stored.envelope.sender;
     let (source, domain) = (source?, sender.address()?.domain_key());
@@ -36,8 +36,8 @@ pub(crate) async fn refused(
     let host = hosts.iter().find(|host| host.address == source);
     let helo = plan::helo(&spec.config, &spec.queue.vmta, host);
     let mut dns = Dns(&*spec.env.resolver);
-    let checking = judge(Facts::new(source, &helo, sender), VOIDS_MAX, &mut dns);
-    let late = |_| Judgement::new(Verdict::TempError, "the DNS took too long");
+    let checking = evaluate(SpfInput::new(source, &helo, sender), VOIDS_MAX, &mut dns);
+    let late = |_| AuthCheckResult::new(Verdict::TempError, "the DNS took too long");
     let judgement = tokio::time::timeout(CHECK_TIMEOUT, checking).await.unwrap_or_else(late);
     let outcome = outcome(&judgement, &domain, source)?;
     let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), true)).collect();
@@ -47,25 +47,25 @@ pub(crate) async fn refused(
 /// Adapts the resolver for SPF evaluation.
 struct Dns<'a>(&'a dyn Resolve);
 
-impl Ask for Dns<'_> {
-    async fn ask(&mut self, question: Question) -> Answer {
+impl SpfResolver for Dns<'_> {
+    async fn ask(&mut self, question: SpfQuery) -> SpfAnswer {
         let found = match question {
-            Question::Texts(name) => self.0.texts(name).await.map(Answer::Texts),
-            Question::Addresses { host, of_ipv6 } => {
+            SpfQuery::Texts(name) => self.0.texts(name).await.map(SpfAnswer::Texts),
+            SpfQuery::Addresses { host, of_ipv6 } => {
                 let found = self.0.addresses_in(host, Family::of_ipv6(of_ipv6)).await;
-                found.map(Answer::Addresses)
+                found.map(SpfAnswer::Addresses)
             }
-            Question::Exchangers(domain) => self.0.exchangers(domain).await.map(Answer::Texts),
-            Question::Names(address) => self.0.names(address).await.map(Answer::Texts),
+            SpfQuery::Exchangers(domain) => self.0.exchangers(domain).await.map(SpfAnswer::Texts),
+            SpfQuery::Names(address) => self.0.names(address).await.map(SpfAnswer::Texts),
         };
-        found.unwrap_or_else(|error| Answer::without(error.temporary()))
+        found.unwrap_or_else(|error| SpfAnswer::without(error.temporary()))
     }
 }
 
 /// The outcome for an SPF result, or `None` if the message may be sent. The check exists to stop
 /// mail that receivers cannot authenticate, so a domain without a policy does not pass.
-fn outcome(judgement: &Judgement, domain: &str, source: IpAddr) -> Option<Outcome> {
-    let Judgement { verdict, reason } = judgement;
+fn outcome(judgement: &AuthCheckResult, domain: &str, source: IpAddr) -> Option<Outcome> {
+    let AuthCheckResult { verdict, reason } = judgement;
     let (class, status) = match verdict {
         Verdict::Pass => return None,
         Verdict::TempError => (Class::Deferred, Status(4, 4, 3)),
@@ -78,7 +78,7 @@ fn outcome(judgement: &Judgement, domain: &str, source: IpAddr) -> Option<Outcom
     };
     let why = if reason.is_empty() { String::new() } else { format!(": {reason}") };
     let text = format!("SPF of {domain} for {source} is {}{why}", verdict.name());
-    Some(classify::own(class, status, text))
+    Some(classify::local_outcome(class, status, text))
 }
 
 #[cfg(test)]
@@ -90,18 +90,21 @@ mod tests {
         let source = IpAddr::from([192, 0, 2, 1]);
         for (judgement, expected) in [
             (Verdict::Pass.into(), None),
-            (Judgement::new(Verdict::TempError, "no answer"), Some("4.4.3 temperror: no answer")),
+            (
+                AuthCheckResult::new(Verdict::TempError, "no answer"),
+                Some("4.4.3 temperror: no answer"),
+            ),
             (Verdict::Fail.into(), Some("5.7.23 fail")),
             (Verdict::SoftFail.into(), Some("5.7.23 softfail")),
             (Verdict::None.into(), Some("5.7.23 none")),
         ] {
-            let told = outcome(&judgement, "x.example", source).map(|outcome| {
+            let actual = outcome(&judgement, "x.example", source).map(|outcome| {
                 let Outcome { class, status, reason, .. } = outcome;
                 assert_eq!(class == Class::Deferred, status.0 == 4);
                 let said = reason.strip_prefix("SPF of x.example for 192.0.2.1 is ");
                 format!("{status} {}", said.unwrap_or_default())
             });
-            assert_eq!(told.as_deref(), expected);
+            assert_eq!(actual.as_deref(), expected);
         }
     }
 }

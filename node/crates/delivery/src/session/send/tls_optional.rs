@@ -8,34 +8,34 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_message::RequireTls;
 
-use super::prefetch::{Given, Supply};
-use super::transfer::{self, After, Transferred};
+use super::prefetch::{MessageSource, NextMessage};
+use super::transfer::{self, NextStep, TransferResult};
 use crate::destination::claims::Claim;
 use crate::destination::cursor::Batch;
 use crate::messages::BatchEnd;
-use crate::scheduler::tls_blocked::{self, Exempt};
-use crate::session::Spec;
-use crate::session::connect::hosts::{self, Link, Purpose};
-use crate::session::result::pending::Recordings;
+use crate::scheduler::tls_blocked::{self, TlsOptionalMessage};
+use crate::session::SessionContext;
+use crate::session::connect::hosts::{self, Requirements, SmtpConnection};
+use crate::session::result::pending::PendingCommits;
 
 /// Interval between attempts to claim a message. Another task, such as the expiry sweep, may hold
 /// it briefly.
-const TAKEN_FOR: Duration = Duration::from_millis(20);
+const CLAIM_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// After this many failed claim attempts, the message is left to the task that holds it.
-const LOOKS_MAX: usize = 100;
+const CLAIM_ATTEMPTS: usize = 100;
 
 /// The result of trying to send one message.
-enum Sent {
+enum SendResult {
     /// Its results were committed.
     Reported,
     /// The message was not sent and waits for the next attempt.
-    Left,
+    Skipped,
     /// The message was not sent, and no further message can be sent for now.
-    Over,
+    Stop,
 }
 
 /// Sends all of the queue's `TLS-Required: no` messages, including those that arrive meanwhile.
-pub(crate) async fn deliver(spec: &Spec) {
+pub(crate) async fn deliver(spec: &SessionContext) {
     spec.env.held_up.put(&spec.queue);
     let (mut link, mut left) = (None, BTreeMap::new());
     while !spec.env.is_stopping() {
@@ -45,26 +45,26 @@ pub(crate) async fn deliver(spec: &Spec) {
         }
     }
     for (group, due) in left {
-        spec.env.held_up.leave(&spec.queue, group, due);
+        spec.env.held_up.mark_unsent(&spec.queue, group, due);
     }
     if let Some(link) = &mut link {
-        link.leave().await;
+        link.quit().await;
     }
 }
 
 /// Sends the messages in `found`. Returns false if no more can be sent for now. `left` receives the
 /// earliest due time of the unsent messages in each partition.
 async fn send_all(
-    spec: &Spec,
-    link: &mut Option<Link>,
-    found: &[Exempt],
+    spec: &SessionContext,
+    link: &mut Option<SmtpConnection>,
+    found: &[TlsOptionalMessage],
     left: &mut BTreeMap<GroupId, Timestamp>,
 ) -> bool {
     let mut is_over = false;
     for message in found {
-        let sent = if is_over { Sent::Over } else { send(spec, link, message).await };
-        is_over = matches!(sent, Sent::Over);
-        if !matches!(sent, Sent::Reported) {
+        let sent = if is_over { SendResult::Stop } else { send(spec, link, message).await };
+        is_over = matches!(sent, SendResult::Stop);
+        if !matches!(sent, SendResult::Reported) {
             let first = left.entry(message.locator.group).or_insert(message.due);
             *first = message.due.min(*first);
         }
@@ -73,53 +73,57 @@ async fn send_all(
 }
 
 /// Sends one message, reusing the open connection if there is one.
-async fn send(spec: &Spec, kept: &mut Option<Link>, message: &Exempt) -> Sent {
-    let purpose = Purpose::messages(RequireTls::NotRequired);
+async fn send(
+    spec: &SessionContext,
+    kept: &mut Option<SmtpConnection>,
+    message: &TlsOptionalMessage,
+) -> SendResult {
+    let purpose = Requirements::messages(RequireTls::NotRequired);
     loop {
-        let Some(claim) = claim(spec, message).await else { return Sent::Left };
+        let Some(claim) = claim(spec, message).await else { return SendResult::Skipped };
         let was_kept = kept.is_some();
         let mut link = match kept.take() {
             Some(link) => link,
             // A failure needs no report: the destination already knows why the queue is deferred.
             None => match Box::pin(hosts::open(spec, purpose)).await {
                 Ok((link, _)) => link,
-                Err(_) => return Sent::Over,
+                Err(_) => return SendResult::Stop,
             },
         };
         let batch = Batch::new(message.term, message.due, claim);
-        let (mut supply, mut recordings) = (Supply::default(), Recordings::default());
-        let given = Given::Batch(batch);
+        let (mut supply, mut recordings) = (MessageSource::default(), PendingCommits::default());
+        let given = NextMessage::Batch(batch);
         let sending = transfer::transfer(spec, &mut link, given, &mut supply, &mut recordings);
-        let Transferred { result, after } = Box::pin(sending).await;
+        let TransferResult { result, after } = Box::pin(sending).await;
         if !recordings.all().await {
-            return Sent::Over;
+            return SendResult::Stop;
         }
-        let is_ready = matches!(after, After::Ready);
+        let is_ready = matches!(after, NextStep::Ready);
         if is_ready {
             *kept = Some(link);
         } else {
-            link.leave().await;
-            spec.env.limits.give_back(&spec.permit, &link.places);
+            link.quit().await;
+            spec.env.limits.release_slots(&spec.permit, &link.slot_limits);
         }
         match result {
-            BatchEnd::Reported { .. } => return Sent::Reported,
-            BatchEnd::SetAside => return Sent::Left,
+            BatchEnd::Reported { .. } => return SendResult::Reported,
+            BatchEnd::JobPaused => return SendResult::Skipped,
             // Try again if some recipients need another transaction, or if the server closed a
             // reused connection.
-            BatchEnd::NotTried if is_ready || (was_kept && matches!(after, After::Closed)) => {}
-            BatchEnd::NotTried | BatchEnd::Lost => return Sent::Over,
+            BatchEnd::NotTried if is_ready || (was_kept && matches!(after, NextStep::Closed)) => {}
+            BatchEnd::NotTried | BatchEnd::Lost => return SendResult::Stop,
         }
     }
 }
 
 /// Claims a message, retrying briefly. Returns `None` if another task keeps holding it.
-async fn claim(spec: &Spec, message: &Exempt) -> Option<Claim> {
-    for _ in 0..LOOKS_MAX {
+async fn claim(spec: &SessionContext, message: &TlsOptionalMessage) -> Option<Claim> {
+    for _ in 0..CLAIM_ATTEMPTS {
         let recipients = message.recipients.iter().copied();
         if let Some(claim) = spec.env.claims.take(message.locator, recipients) {
             return Some(claim);
         }
-        tokio::time::sleep(TAKEN_FOR).await;
+        tokio::time::sleep(CLAIM_RETRY_INTERVAL).await;
     }
     None
 }

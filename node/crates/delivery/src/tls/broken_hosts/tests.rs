@@ -18,7 +18,7 @@ fn cluster(hosts: &[BrokenHost]) -> Cluster {
 
 #[test]
 fn local_and_cluster_entries_both_apply_immediately() {
-    let mut memory = Memory::default();
+    let mut memory = LocalHosts::default();
     let others = cluster(&[host("192.0.2.2:25", 50, 900)]);
     let now = Timestamp(100);
     assert!(memory.remember(host("192.0.2.1:25", 100, 900), &others, now));
@@ -48,7 +48,7 @@ fn local_and_cluster_entries_both_apply_immediately() {
 
 #[test]
 fn a_verification_failure_applies_only_to_its_host_name() {
-    let mut memory = Memory::default();
+    let mut memory = LocalHosts::default();
     let (none, now) = (Cluster::default(), Timestamp(1));
     let named = |name: &str| BrokenHost {
         verifies: true,
@@ -69,7 +69,7 @@ fn a_verification_failure_applies_only_to_its_host_name() {
 
 #[test]
 fn proposals_are_bounded_and_nothing_is_proposed_twice() {
-    let mut memory = Memory::default();
+    let mut memory = LocalHosts::default();
     let none = Cluster::default();
     for port in 1..=100 {
         let address = format!("192.0.2.1:{port}");
@@ -77,12 +77,12 @@ fn proposals_are_bounded_and_nothing_is_proposed_twice() {
     }
     let first = memory.batch(Timestamp(2));
     assert_eq!(first.len(), BATCH);
-    memory.lost(&first);
+    memory.requeue(&first);
     assert_eq!(memory.batch(Timestamp(2)), first, "a failed batch is proposed again");
     let second = memory.batch(Timestamp(2));
     assert_eq!(second.len(), 100 - BATCH);
     assert!(memory.batch(Timestamp(2)).is_empty());
-    memory.shown(&cluster(&first));
+    memory.drop_replicated(&cluster(&first));
     assert_eq!(memory.own.len(), 100 - BATCH, "entries in the cluster state are dropped locally");
     assert!(memory.batch(Timestamp(900)).is_empty());
     assert!(memory.own.is_empty(), "the entries have expired");
@@ -90,12 +90,12 @@ fn proposals_are_bounded_and_nothing_is_proposed_twice() {
 
 #[test]
 fn the_number_of_local_entries_is_bounded() {
-    let mut memory = Memory::default();
+    let mut memory = LocalHosts::default();
     let none = Cluster::default();
-    for n in 0..=OWN_MAX {
+    for n in 0..=LOCAL_MAX {
         let address = format!("192.0.{}.{}:25", n / 256, n % 256);
         let kept = memory.remember(host(&address, 1, 900), &none, Timestamp(1));
-        assert_eq!(kept, n < OWN_MAX);
+        assert_eq!(kept, n < LOCAL_MAX);
     }
     assert!(memory.remember(host("198.51.100.1:25", 900, 950), &none, Timestamp(900)));
     assert_eq!(memory.own.len(), 1);
@@ -103,28 +103,28 @@ fn the_number_of_local_entries_is_bounded() {
 
 #[test]
 fn a_reload_makes_this_node_ignore_earlier_failures() {
-    let mut memory = Memory::default();
+    let mut memory = LocalHosts::default();
     let others = cluster(&[host("192.0.2.2:25", 50, 900)]);
     memory.ignored_before = Timestamp(60);
     let key = ("192.0.2.2:25".parse().unwrap(), false);
     assert!(memory.known(&others, key, None, Timestamp(100)).is_none());
     // A new failure is recorded and supersedes the entry in the cluster state.
     assert!(memory.remember(host("192.0.2.2:25", 100, 950), &others, Timestamp(100)));
-    memory.shown(&others);
+    memory.drop_replicated(&others);
     assert_eq!(memory.own.len(), 1, "the cluster state has only the older failure");
-    memory.shown(&cluster(&[host("192.0.2.2:25", 100, 950)]));
+    memory.drop_replicated(&cluster(&[host("192.0.2.2:25", 100, 950)]));
     assert!(memory.own.is_empty());
 }
 
 #[test]
 fn tls_is_tried_again_with_a_host_that_refuses_plaintext() {
     let (here, there) = ("192.0.2.1:25", "192.0.2.2:25");
-    let (mut memory, others) = (Memory::default(), cluster(&[host(there, 100, 900)]));
+    let (mut memory, others) = (LocalHosts::default(), cluster(&[host(there, 100, 900)]));
     assert!(memory.remember(host(here, 100, 900), &others, Timestamp(100)));
     for address in [here, there] {
         let key = (address.parse().unwrap(), false);
         assert!(memory.known(&others, key, None, Timestamp(100)).is_some(), "{address}");
-        memory.insists(key.0, Timestamp(100));
+        memory.refuses_plaintext(key.0, Timestamp(100));
         assert!(memory.known(&others, key, None, Timestamp(100)).is_none(), "{address}");
     }
     assert!(memory.batch(Timestamp(100)).is_empty(), "the entry is no longer proposed");
@@ -146,7 +146,7 @@ fn hosts_are_forgotten_by_name_address_or_all() {
         ("*", 0),
         ("example.com", 2),
     ] {
-        let mut memory = Memory::default();
+        let mut memory = LocalHosts::default();
         for address in ["192.0.2.1:25", "[2001:db8::1]:25"] {
             memory.remember(host(address, 1, 900), &Cluster::default(), Timestamp(1));
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
-use convoy_message::{TlsLately, TlsTally};
+use convoy_message::{RecentTlsStats, TlsStats};
 
 /// The length of the window.
 const WINDOW: Duration = Duration::from_secs(3600);
@@ -16,27 +16,27 @@ const DOMAINS_MAX: usize = 512;
 
 struct Slot {
     began: Instant,
-    domains: BTreeMap<String, TlsTally>,
-    others: TlsTally,
+    domains: BTreeMap<String, TlsStats>,
+    others: TlsStats,
 }
 
 /// The slots of the window, plus the totals since startup.
 #[derive(Default)]
 pub(super) struct Window {
     slots: VecDeque<Slot>,
-    since_start: TlsTally,
+    since_start: TlsStats,
 }
 
 impl Window {
-    pub(super) fn add(&mut self, now: Instant, domain: &str, tally: &TlsTally) {
-        if *tally == TlsTally::default() {
+    pub(super) fn add(&mut self, now: Instant, domain: &str, tally: &TlsStats) {
+        if *tally == TlsStats::default() {
             return;
         }
         self.since_start.merge(tally);
         self.expire(now);
         let current = self.slots.back().is_some_and(|slot| now < slot.began + SLOT);
         if !current {
-            let (domains, others) = (BTreeMap::new(), TlsTally::default());
+            let (domains, others) = (BTreeMap::new(), TlsStats::default());
             self.slots.push_back(Slot { began: now, domains, others });
         }
         let Some(slot) = self.slots.back_mut() else { return };
@@ -56,9 +56,9 @@ impl Window {
         }
     }
 
-    pub(super) fn lately(&mut self, now: Instant) -> TlsLately {
+    pub(super) fn last_hour(&mut self, now: Instant) -> RecentTlsStats {
         self.expire(now);
-        let mut lately = TlsLately { window: WINDOW, ..TlsLately::default() };
+        let mut lately = RecentTlsStats { window: WINDOW, ..RecentTlsStats::default() };
         for slot in &self.slots {
             lately.others.merge(&slot.others);
             for (domain, tally) in &slot.domains {
@@ -68,7 +68,7 @@ impl Window {
         lately
     }
 
-    pub(super) const fn since_start(&self) -> &TlsTally {
+    pub(super) const fn since_start(&self) -> &TlsStats {
         &self.since_start
     }
 }
@@ -79,8 +79,8 @@ mod tests {
 
     use super::*;
 
-    fn encrypted() -> TlsTally {
-        TlsTally { encrypted: 1, ..TlsTally::default() }
+    fn encrypted() -> TlsStats {
+        TlsStats { encrypted: 1, ..TlsStats::default() }
     }
 
     #[test]
@@ -91,11 +91,11 @@ mod tests {
             assert!(window.slots.len() <= 12);
         }
         let last = start + Duration::from_secs(60 * 179);
-        let lately = window.lately(last);
+        let lately = window.last_hour(last);
         let sessions = lately.domains["a.example"].encrypted;
         assert!((55..=60).contains(&sessions), "{sessions}");
         assert_eq!(window.since_start().encrypted, 180);
-        let lately = window.lately(last + WINDOW);
+        let lately = window.last_hour(last + WINDOW);
         assert!(lately.domains.is_empty());
     }
 
@@ -106,8 +106,8 @@ mod tests {
             window.add(now, &format!("d{n}.example"), &encrypted());
         }
         window.add(now, "d0.example", &encrypted());
-        window.add(now, "nothing.example", &TlsTally::default());
-        let lately = window.lately(now);
+        window.add(now, "nothing.example", &TlsStats::default());
+        let lately = window.last_hour(now);
         assert_eq!((lately.domains.len(), lately.others.encrypted), (DOMAINS_MAX, 10));
         assert_eq!(lately.domains["d0.example"].encrypted, 2);
     }

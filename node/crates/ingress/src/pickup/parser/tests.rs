@@ -3,20 +3,20 @@ use convoy_config::Config;
 
 use super::*;
 
-fn reading(remove_dot: bool) -> Reading {
+fn reading(remove_dot: bool) -> PickupParser {
     let config = "<source {pickup}>\n max-rcpt-per-message 3\n</source>\n";
-    let settings = crate::pickup::source(&Config::from_text(config).unwrap());
-    Reading { settings, remove_dot, max_bytes: 200, now: monotonic() }
+    let settings = crate::pickup::pickup_source_settings(&Config::from_text(config).unwrap());
+    PickupParser { settings, remove_dot, max_bytes: 200, now: monotonic() }
 }
 
-fn read(file: &str) -> Result<Incoming, Fault> {
-    reading(false).read(file.as_bytes()).map(whole)
+fn read(file: &str) -> Result<Incoming, PickupParseError> {
+    reading(false).parse(file.as_bytes()).map(whole)
 }
 
-fn whole(posting: Posting) -> Incoming {
+fn whole(posting: MessageOrBatch) -> Incoming {
     match posting {
-        Posting::Whole(incoming) => *incoming,
-        Posting::Each(batch) => panic!("unexpected merge: {batch:?}"),
+        MessageOrBatch::Whole(incoming) => *incoming,
+        MessageOrBatch::Each(batch) => panic!("unexpected merge: {batch:?}"),
     }
 }
 
@@ -79,8 +79,8 @@ fn a_merge_yields_one_message_per_recipient() {
     let rest = "XDFN name=Bob\nRCPT TO:<g@h.i>\nXPRT 1 LAST\nSubject: [name]\n\n..hi\n.\nQUIT\n";
     for before in ["", "HELO client\n", "XACK OFF\n"] {
         let file = format!("{before}{begin}{rest}");
-        let posting = reading(false).read(file.as_bytes()).unwrap();
-        let Posting::Each(batch) = posting else { panic!("{posting:?}") };
+        let posting = reading(false).parse(file.as_bytes()).unwrap();
+        let MessageOrBatch::Each(batch) = posting else { panic!("{posting:?}") };
         let recipients = batch.recipients.iter().map(|to| to.rcpt.address.to_string());
         assert_eq!(recipients.collect::<Vec<_>>(), ["d@e.f", "g@h.i"], "{before}");
         assert_eq!(batch.parts[&1], "Subject: [name]\r\n\r\n.hi\r\n");
@@ -124,7 +124,7 @@ fn invalid_files_are_rejected_with_a_reason() {
     }
     let receivers = |n| format!("x-sender: a@b.c\n{}", "x-receiver: d@e.f\n".repeat(n));
     assert!(read(&receivers(3)).is_ok());
-    assert_eq!(read(&receivers(4)).unwrap_err(), Fault::ManyReceivers(3));
+    assert_eq!(read(&receivers(4)).unwrap_err(), PickupParseError::ManyReceivers(3));
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn remove_dot_strips_one_of_two_leading_dots() {
         (false, "\r\n..a\r\n.b\r\n.\r\n...\r\nc..\r\n"),
         (true, "\r\n.a\r\n.b\r\n.\r\n..\r\nc..\r\n"),
     ] {
-        assert_eq!(parts(&whole(reading(remove_dot).read(file).unwrap())).2, text);
+        assert_eq!(parts(&whole(reading(remove_dot).parse(file).unwrap())).2, text);
     }
 }
 
@@ -147,5 +147,8 @@ fn need_for_8bitmime_and_smtputf8_is_detected() {
     assert_eq!((other.body, other.smtputf8), (BodyType::EightBitMime, true));
     let mut strict = reading(false);
     Arc::make_mut(&mut strict.settings).allow_smtputf8 = false;
-    assert_eq!(strict.read(file("dü@e.f", "hi").as_bytes()).unwrap_err(), Fault::NeedsUtf8);
+    assert_eq!(
+        strict.parse(file("dü@e.f", "hi").as_bytes()).unwrap_err(),
+        PickupParseError::NeedsUtf8
+    );
 }

@@ -4,32 +4,32 @@ use std::fmt::Display;
 use std::net::IpAddr;
 
 use convoy_dns::{DnsError, Family, Resolve};
-use convoy_mailauth::spf::{Answer, Ask, Question};
+use convoy_mailauth::spf::{SpfAnswer, SpfQuery, SpfResolver};
 
 /// Maximum number of traced queries. One check may make a hundred.
-const LINES_MAX: usize = 50;
+const MAX_TRACE_LINES: usize = 50;
 /// Maximum characters in a trace line.
-const SHOWN_CHARS: usize = 300;
+const MAX_TRACE_CHARS: usize = 300;
 
 /// The resolver used by one check. It records the queries if tracing is enabled.
-pub(super) struct Look<'a> {
+pub(super) struct TracingResolver<'a> {
     resolver: &'a dyn Resolve,
     lines: Option<Vec<String>>,
 }
 
-impl<'a> Look<'a> {
+impl<'a> TracingResolver<'a> {
     pub(super) fn new(resolver: &'a dyn Resolve, is_traced: bool) -> Self {
         Self { resolver, lines: is_traced.then(Vec::new) }
     }
 
     /// The trace lines, if tracing is enabled.
-    pub(super) fn told(self) -> Option<Vec<String>> {
+    pub(super) fn into_trace(self) -> Option<Vec<String>> {
         self.lines
     }
 
     pub(super) async fn texts(&mut self, name: String) -> Result<Vec<String>, DnsError> {
         let found = self.resolver.texts(name.clone()).await;
-        self.note("TXT", name, &found);
+        self.record("TXT", name, &found);
         found
     }
 
@@ -39,23 +39,23 @@ impl<'a> Look<'a> {
         family: Family,
     ) -> Result<Vec<IpAddr>, DnsError> {
         let found = self.resolver.addresses_in(host.clone(), family).await;
-        self.note(if family == Family::V4 { "A" } else { "AAAA" }, host, &found);
+        self.record(if family == Family::V4 { "A" } else { "AAAA" }, host, &found);
         found
     }
 
     pub(super) async fn names(&mut self, address: IpAddr) -> Result<Vec<String>, DnsError> {
         let found = self.resolver.names(address).await;
-        self.note("PTR", address, &found);
+        self.record("PTR", address, &found);
         found
     }
 
-    fn note<T: Display>(
+    fn record<T: Display>(
         &mut self,
         kind: &str,
         name: impl Display,
         found: &Result<Vec<T>, DnsError>,
     ) {
-        let Some(lines) = self.lines.as_mut().filter(|lines| lines.len() < LINES_MAX) else {
+        let Some(lines) = self.lines.as_mut().filter(|lines| lines.len() < MAX_TRACE_LINES) else {
             return;
         };
         let found = match found {
@@ -66,24 +66,24 @@ impl<'a> Look<'a> {
         // line of printable ASCII.
         let line = format!("{kind} {name}: {found}");
         let plain = |c: char| if c == ' ' || c.is_ascii_graphic() { c } else { '?' };
-        lines.push(line.chars().take(SHOWN_CHARS).map(plain).collect());
+        lines.push(line.chars().take(MAX_TRACE_CHARS).map(plain).collect());
     }
 }
 
-impl Ask for Look<'_> {
-    async fn ask(&mut self, question: Question) -> Answer {
+impl SpfResolver for TracingResolver<'_> {
+    async fn ask(&mut self, question: SpfQuery) -> SpfAnswer {
         let found = match question {
-            Question::Texts(name) => self.texts(name).await.map(Answer::Texts),
-            Question::Addresses { host, of_ipv6 } => {
-                self.addresses(host, Family::of_ipv6(of_ipv6)).await.map(Answer::Addresses)
+            SpfQuery::Texts(name) => self.texts(name).await.map(SpfAnswer::Texts),
+            SpfQuery::Addresses { host, of_ipv6 } => {
+                self.addresses(host, Family::of_ipv6(of_ipv6)).await.map(SpfAnswer::Addresses)
             }
-            Question::Exchangers(domain) => {
+            SpfQuery::Exchangers(domain) => {
                 let found = self.resolver.exchangers(domain.clone()).await;
-                self.note("MX", domain, &found);
-                found.map(Answer::Texts)
+                self.record("MX", domain, &found);
+                found.map(SpfAnswer::Texts)
             }
-            Question::Names(address) => self.names(address).await.map(Answer::Texts),
+            SpfQuery::Names(address) => self.names(address).await.map(SpfAnswer::Texts),
         };
-        found.unwrap_or_else(|error| Answer::without(error.temporary()))
+        found.unwrap_or_else(|error| SpfAnswer::without(error.temporary()))
     }
 }

@@ -57,7 +57,7 @@ impl Resolve for Zone {
     fn clear_cache(&self) {}
 }
 
-fn checks() -> Checks {
+fn checks() -> SenderChecks {
     let zone = Zone {
         texts: HashMap::from([
             ("good.example", "v=spf1 ip4:192.0.2.0/24 -all"),
@@ -71,13 +71,13 @@ fn checks() -> Checks {
         ]),
         addresses: HashMap::from([("host.good.example", "192.0.2.1")]),
     };
-    Checks { patience: Duration::from_millis(50), ..Checks::new(Arc::new(zone)) }
+    SenderChecks { timeout: Duration::from_millis(50), ..SenderChecks::new(Arc::new(zone)) }
 }
 
-fn claim(source: &str, sender: &str) -> Claim {
+fn claim(source: &str, sender: &str) -> SenderClaim {
     let config =
         Config::from_text(&format!("host-name mx.example\n<source 0/0>\n{source}</source>\n"));
-    Claim {
+    SenderClaim {
         settings: config.unwrap().source([192, 0, 2, 1].into(), None, None),
         greeting: "good.example".to_owned(),
         sender: ReversePath::parse(sender).unwrap(),
@@ -85,9 +85,9 @@ fn claim(source: &str, sender: &str) -> Claim {
 }
 
 /// Runs the sender checks and returns the first result and the code of the rejection reply.
-async fn look(source: &str, sender: &str, client: &str) -> (String, Option<u16>) {
+async fn run_checks(source: &str, sender: &str, client: &str) -> (String, Option<u16>) {
     let claim = claim(source, sender);
-    let (findings, refusal) = checks().sender(&claim, client.parse().unwrap()).await;
+    let (findings, refusal) = checks().check_sender(&claim, client.parse().unwrap()).await;
     let first = findings.results.first();
     let first = first.map(|one| format!("{}={}", one.method, one.judgement.verdict.name()));
     (first.unwrap_or_default(), refusal.map(|reply| reply.code()))
@@ -109,12 +109,16 @@ async fn spf_results_reject_mail_as_the_source_configures() {
         ("<a@slow.example>", "192.0.2.1", "spf=temperror", Some(451)),
         ("<a@none.example>", "192.0.2.1", "spf=none", None),
     ] {
-        assert_eq!(look(spf, sender, client).await, (result.to_owned(), code), "{sender}");
+        assert_eq!(run_checks(spf, sender, client).await, (result.to_owned(), code), "{sender}");
         for source in [lenient, mfrom] {
-            assert_eq!(look(source, sender, client).await, (result.to_owned(), None), "{sender}");
+            assert_eq!(
+                run_checks(source, sender, client).await,
+                (result.to_owned(), None),
+                "{sender}"
+            );
         }
     }
-    assert_eq!(look("", "<a@good.example>", "198.51.100.1").await, (String::new(), None));
+    assert_eq!(run_checks("", "<a@good.example>", "198.51.100.1").await, (String::new(), None));
 }
 
 #[tokio::test]
@@ -128,8 +132,8 @@ async fn iprev_requires_forward_confirmed_reverse_dns() {
         ("192.0.2.4", "iprev=temperror", Some(451)),
         ("192.0.2.5", "iprev=temperror", Some(451)),
     ] {
-        assert_eq!(look(strict, "<>", client).await, (result.to_owned(), code), "{client}");
-        let found = look("check-iprev-inbound yes\n", "<>", client).await;
+        assert_eq!(run_checks(strict, "<>", client).await, (result.to_owned(), code), "{client}");
+        let found = run_checks("check-iprev-inbound yes\n", "<>", client).await;
         assert_eq!(found, (result.to_owned(), None), "{client}");
     }
 }
@@ -138,7 +142,7 @@ async fn iprev_requires_forward_confirmed_reverse_dns() {
 async fn traced_dns_queries_appear_in_the_header_and_the_log() {
     let source = "check-spf-inbound yes\ntrace-spf-check yes\ncheck-iprev-inbound yes\n";
     let client = [192, 0, 2, 1].into();
-    let (findings, _) = checks().sender(&claim(source, "<a@good.example>"), client).await;
+    let (findings, _) = checks().check_sender(&claim(source, "<a@good.example>"), client).await;
     assert_eq!(
         findings.fields("mx.example"),
         "Authentication-Results: mx.example;\r\n\tspf=pass smtp.mailfrom=a@good.example;\r\n\
@@ -146,11 +150,11 @@ async fn traced_dns_queries_appear_in_the_header_and_the_log() {
          X-DNS-Trace: spf\r\n\tTXT good.example: v=spf1 ip4:192.0.2.0/24 -all\r\n"
     );
     assert_eq!(
-        findings.lines(),
+        findings.log_lines(),
         ["spf: TXT good.example: v=spf1 ip4:192.0.2.0/24 -all", "spf: pass"]
     );
     let hidden = claim("check-iprev-inbound yes\nhide-message-source yes\n", "<>");
-    let (findings, _) = checks().sender(&hidden, client).await;
+    let (findings, _) = checks().check_sender(&hidden, client).await;
     let fields = findings.fields("mx.example");
     assert_eq!(fields, "Authentication-Results: mx.example;\r\n\tiprev=pass\r\n");
 }
@@ -162,13 +166,13 @@ async fn dkim_verification_leaves_the_message_unchanged() {
         [("", "dkim=none"), ("good.example", "dkim=permerror reason=\"there is no key\"")]
     {
         let field = if domain.is_empty() { "" } else { &signature.replace("DOMAIN", domain) };
-        for size in [10, 2 * QUICK_BYTES] {
+        for size in [10, 2 * MAX_INLINE_HASH_BYTES] {
             let mut message = BytesMut::zeroed(HEADROOM_BYTES);
             message.extend_from_slice(format!("{field}From: a@b.example\r\n\r\n").as_bytes());
             message.extend(std::iter::repeat_n(b'x', size));
             let before = message.clone();
             let findings =
-                checks().signatures(DnsCheck::default(), [192, 0, 2, 1].into(), &mut message).await;
+                checks().check_dkim(DnsCheck::default(), [192, 0, 2, 1].into(), &mut message).await;
             let fields = findings.fields("mx.example");
             assert!(fields.contains(expected), "{fields}");
             assert_eq!(message, before);
@@ -188,7 +192,7 @@ async fn a_dkim_key_lookup_timeout_is_a_temporary_error() {
     let mut message = BytesMut::zeroed(HEADROOM_BYTES);
     message.extend_from_slice(format!("{text}From: a@b.example\r\n\r\n").as_bytes());
     let findings =
-        checks().signatures(DnsCheck::default(), [192, 0, 2, 1].into(), &mut message).await;
+        checks().check_dkim(DnsCheck::default(), [192, 0, 2, 1].into(), &mut message).await;
     let verdicts: Vec<_> = findings.results.iter().map(|one| one.judgement.verdict).collect();
     assert_eq!(verdicts, [Verdict::TempError; 3]);
 }

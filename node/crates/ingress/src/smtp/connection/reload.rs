@@ -27,12 +27,13 @@ pub(super) fn setup(config: &Arc<Config>, listener: &ListenerState, client: IpAd
 impl Connection {
     /// Switches to the current configuration, unless a message is in progress. Otherwise mail could
     /// be accepted for a virtual MTA that no longer exists, and would bounce.
-    pub(super) fn follow(&mut self) {
+    pub(super) fn apply_reload(&mut self) {
         let generation = self.shared.generation();
         if generation == self.generation || !self.server.is_between_messages() {
             return;
         }
-        let (config, listener) = (self.shared.config.load_full(), self.place.load_full());
+        let (config, listener) =
+            (self.shared.config.load_full(), self.current_listener.load_full());
         let identify = |identity: &Identity| {
             let user = config.users.get(&identity.user)?;
             // A password is typically changed because it leaked, so the change invalidates existing

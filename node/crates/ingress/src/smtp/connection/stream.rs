@@ -11,13 +11,13 @@ use tokio_rustls::server::TlsStream;
 use super::Socket;
 
 /// A stream to a client that gives access to its underlying socket.
-pub(super) trait Wire: AsyncRead + AsyncWrite + Unpin {
+pub(super) trait ClientStream: AsyncRead + AsyncWrite + Unpin {
     /// The underlying TCP socket.
     fn socket(&self) -> &TcpStream;
 
     /// Whether unread data or the end of the stream is pending. This peeks at the socket directly,
     /// because the async runtime polls it only when this thread is idle.
-    fn has_news(&self) -> bool {
+    fn has_pending_input(&self) -> bool {
         let seen = SockRef::from(self.socket()).peek(&mut [MaybeUninit::uninit()]);
         !matches!(seen, Err(error) if error.kind() == ErrorKind::WouldBlock)
     }
@@ -25,19 +25,19 @@ pub(super) trait Wire: AsyncRead + AsyncWrite + Unpin {
     /// Sends the TCP ACK for received data immediately. The kernel otherwise delays it by 40 ms to
     /// piggyback it on a reply, and Nagle's algorithm on the client holds back a separately written
     /// end of message for that long.
-    fn acknowledge(&self) {
+    fn quick_ack(&self) {
         // If this fails the socket still works, only more slowly.
         let _ = SockRef::from(self.socket()).set_tcp_quickack(true);
     }
 }
 
-impl Wire for TcpStream {
+impl ClientStream for TcpStream {
     fn socket(&self) -> &Self {
         self
     }
 }
 
-impl Wire for TlsStream<Socket> {
+impl ClientStream for TlsStream<Socket> {
     fn socket(&self) -> &TcpStream {
         self.get_ref().0.get_ref()
     }

@@ -6,111 +6,115 @@ use bytes::BufMut as _;
 use convoy_base::clock::monotonic;
 use convoy_config::settings::InboundChecks;
 use convoy_message::address::ReversePath;
-use convoy_smtp::merge::{Batch, Posting, with_return_paths};
+use convoy_smtp::merge::{Batch, MessageOrBatch, apply_verp};
 use convoy_smtp::reply::Reply;
-use convoy_smtp::server::{Claim, HEADROOM_BYTES, Incoming, SubmitResult};
+use convoy_smtp::server::{HEADROOM_BYTES, Incoming, SenderClaim, SubmitResult};
 use tokio::io::AsyncReadExt as _;
 use tracing::info;
 
-use super::stream::Wire;
+use super::stream::ClientStream;
 use super::{Connection, MAX_BUFFERED_BYTES, READ_BYTES};
 use crate::admission::ByteLease;
 use crate::context::Submitted;
-use crate::policy::sender_checks::Findings;
-use crate::submission::qualify::complete;
-use crate::submission::{Entrance, Passage};
+use crate::policy::sender_checks::CheckResults;
+use crate::submission::qualify::qualify_address;
+use crate::submission::{ConnectionInfo, SubmitChannel};
 
 /// Maximum bytes of a message logged under `log-data`.
 const MAX_LOGGED_BYTES: usize = 64 * 1024;
 /// How long to wait for data that has reached the socket, which may be an incomplete TLS record.
-const LOOK: Duration = Duration::from_millis(1);
+const PEEK_TIMEOUT: Duration = Duration::from_millis(1);
 
 impl Connection {
     /// Runs the sender checks. Returns the rejection reply if the sender is refused.
-    pub(super) async fn check(&mut self, claim: &mut Claim) -> Option<Reply> {
+    pub(super) async fn check(&mut self, claim: &mut SenderClaim) -> Option<Reply> {
         if let ReversePath::Address(sender) = &mut claim.sender {
-            complete(&self.config, &claim.settings, sender);
+            qualify_address(&self.config, &claim.settings, sender);
         }
-        let (findings, refusal) = self.shared.checks.sender(claim, self.client).await;
-        self.log_findings(&findings);
+        let (findings, refusal) = self.shared.checks.check_sender(claim, self.client).await;
+        self.log_check_results(&findings);
         self.findings = findings;
         refusal
     }
 
     /// Takes the check results for the current message. Returns `None` if the source enables no
     /// checks.
-    fn take_findings(&mut self, checks: &InboundChecks) -> Option<Findings> {
+    fn take_check_results(&mut self, checks: &InboundChecks) -> Option<CheckResults> {
         if !checks.any() {
             return None;
         }
         let found = std::mem::take(&mut self.findings);
         // A client that has authenticated since the last check may have started this message
         // unchecked, so stale results are dropped.
-        let mut findings = if checks.of_senders() { found } else { Findings::default() };
-        findings.speakers = self.shared.speakers(&self.config);
+        let mut findings = if checks.of_senders() { found } else { CheckResults::default() };
+        findings.own_names = self.shared.own_names(&self.config);
         Some(findings)
     }
 
-    fn log_findings(&self, findings: &Findings) {
-        findings.lines().iter().for_each(|line| info!("({}) {line}", self.number));
+    fn log_check_results(&self, findings: &CheckResults) {
+        findings.log_lines().iter().for_each(|line| info!("({}) {line}", self.number));
     }
 
     /// Stores a message, or one message per recipient if VERP applies (`VERP`, `verp-default`).
-    pub(super) async fn submit<S: Wire>(&mut self, stream: &mut S, mut incoming: Box<Incoming>) {
+    pub(super) async fn submit<S: ClientStream>(
+        &mut self,
+        stream: &mut S,
+        mut incoming: Box<Incoming>,
+    ) {
         if incoming.settings.log_data {
-            self.log_text(&incoming.body[HEADROOM_BYTES..]);
+            self.log_data(&incoming.body[HEADROOM_BYTES..]);
         }
-        let mut findings = self.take_findings(&incoming.settings.checks);
+        let mut findings = self.take_check_results(&incoming.settings.checks);
         if let (Some(findings), Some(check)) = (&mut findings, incoming.settings.checks.dkim) {
             let signers =
-                self.shared.checks.signatures(check, self.client, &mut incoming.body).await;
-            self.log_findings(&signers);
+                self.shared.checks.check_dkim(check, self.client, &mut incoming.body).await;
+            self.log_check_results(&signers);
             findings.add(signers);
         }
-        let incoming = match with_return_paths(incoming) {
-            Posting::Whole(whole) => *whole,
-            Posting::Each(batch) => return self.submit_each(stream, &batch, findings).await,
+        let incoming = match apply_verp(incoming) {
+            MessageOrBatch::Whole(whole) => *whole,
+            MessageOrBatch::Each(batch) => return self.submit_each(stream, &batch, findings).await,
         };
         let lease = self.take_lease();
-        let (shared, passage, findings) = (&self.shared, self.passage(), findings.as_ref());
+        let (shared, passage, findings) = (&self.shared, self.connection_info(), findings.as_ref());
         let submitted = shared.submit(&self.config, passage, incoming, lease, findings).await;
-        self.answer(stream, submitted).await;
+        self.report_result(stream, submitted).await;
     }
 
     /// Stores the messages of a mail merge.
-    pub(super) async fn submit_merge<S: Wire>(&mut self, stream: &mut S, batch: Batch) {
+    pub(super) async fn submit_merge<S: ClientStream>(&mut self, stream: &mut S, batch: Batch) {
         if batch.settings.log_data {
-            batch.parts.values().for_each(|part| self.log_text(part));
+            batch.parts.values().for_each(|part| self.log_data(part));
         }
-        let findings = self.take_findings(&batch.settings.checks);
+        let findings = self.take_check_results(&batch.settings.checks);
         self.submit_each(stream, &batch, findings).await;
     }
 
-    async fn submit_each<S: Wire>(
+    async fn submit_each<S: ClientStream>(
         &mut self,
         stream: &mut S,
         batch: &Batch,
-        findings: Option<Findings>,
+        findings: Option<CheckResults>,
     ) {
         let text = self.take_lease();
-        let (shared, passage, findings) = (&self.shared, self.passage(), findings.as_ref());
+        let (shared, passage, findings) = (&self.shared, self.connection_info(), findings.as_ref());
         let submitted = shared.submit_merge(&self.config, passage, batch, &text, findings).await;
-        self.answer(stream, submitted).await;
+        self.report_result(stream, submitted).await;
     }
 
-    fn passage(&self) -> Passage {
+    fn connection_info(&self) -> ConnectionInfo {
         let local = self.local.ip().to_canonical();
-        Passage { entrance: Entrance::Smtp, client: self.client, local }
+        ConnectionInfo { channel: SubmitChannel::Smtp, client: self.client, local }
     }
 
     /// Whether the client disconnected while its mail was being stored. The end of the stream comes
     /// after any pipelined input, so that input is read first, as far as the buffer allows.
-    async fn has_hung_up<S: Wire>(&mut self, stream: &mut S) -> bool {
-        while self.input.len() < MAX_BUFFERED_BYTES && stream.has_news() {
+    async fn has_hung_up<S: ClientStream>(&mut self, stream: &mut S) -> bool {
+        while self.input.len() < MAX_BUFFERED_BYTES && stream.has_pending_input() {
             self.input.reserve(READ_BYTES);
             let room = MAX_BUFFERED_BYTES - self.input.len();
             let mut limited = (&mut self.input).limit(room);
-            match tokio::time::timeout(LOOK, stream.read_buf(&mut limited)).await {
+            match tokio::time::timeout(PEEK_TIMEOUT, stream.read_buf(&mut limited)).await {
                 Err(_) => return false,
                 Ok(Ok(n)) if n > 0 => self.received_bytes += n as u64,
                 Ok(_) => return true,
@@ -128,7 +132,7 @@ impl Connection {
 
     /// Passes the result to the state machine, and checks as far as possible whether the reply will
     /// reach the client.
-    async fn answer<S: Wire>(&mut self, stream: &mut S, submitted: Submitted) {
+    async fn report_result<S: ClientStream>(&mut self, stream: &mut S, submitted: Submitted) {
         let result = match submitted {
             Submitted::Stored { id, unconfirmed } => {
                 self.unconfirmed = unconfirmed;
@@ -144,15 +148,15 @@ impl Connection {
             // half-closed can read it.
             self.unconfirmed = None;
             self.shared.remember(known);
-        } else if !known.is_named {
+        } else if !known.has_message_id {
             // Many clients disconnect right after the reply and may deliberately send the same
             // content again. Without a `Message-ID` that cannot be distinguished from a duplicate.
             self.unconfirmed = None;
-            self.shared.confirmed(known);
+            self.shared.confirm(known);
         }
     }
 
-    fn log_text(&self, text: &[u8]) {
+    fn log_data(&self, text: &[u8]) {
         let shown = &text[..text.len().min(MAX_LOGGED_BYTES)];
         for line in String::from_utf8_lossy(shown).lines() {
             let line = line.replace(char::is_control, "?");

@@ -6,12 +6,12 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 use convoy_message::Notify;
 use convoy_smtp::command::Command;
-use convoy_smtp::server::{Choices, Greeting, HEADROOM_BYTES, Incoming};
+use convoy_smtp::server::{Greeting, HEADROOM_BYTES, Incoming, MessageOverrides};
 use convoy_state::model::Submission;
 
 use super::*;
-use crate::submission::Entrance;
-use crate::submission::vmta::Rounds;
+use crate::submission::SubmitChannel;
+use crate::submission::vmta::PoolRoundRobin;
 
 macro_rules! fixture {
     ($name:literal) => {
@@ -54,21 +54,31 @@ fn accept(config: &Config, recipients: &[&str], text: &str) -> Submission {
         user: None,
         mail,
         recipients: recipients.iter().map(rcpt).collect(),
-        choices: Choices::default(),
+        choices: MessageOverrides::default(),
         body,
     };
-    let rounds = Rounds::new(Arc::new(|_| true));
+    let rounds = PoolRoundRobin::new(Arc::new(|_| true));
     let (id, at) = (MessageId(1), Timestamp(1_700_000_000_000));
     let local = IpAddr::from([198, 51, 100, 7]);
-    let (exchangers, entrance, findings) = (None, Entrance::Smtp, None);
+    let (exchangers, entrance, findings) = (None, SubmitChannel::Smtp, None);
     let rounds = &rounds;
-    Reception { config, rounds, exchangers, entrance, client, local, findings, id, at }
-        .compose(incoming)
-        .unwrap()
+    Reception {
+        config,
+        round_robin: rounds,
+        exchangers,
+        channel: entrance,
+        client,
+        local,
+        findings,
+        id,
+        at,
+    }
+    .compose(incoming)
+    .unwrap()
 }
 
 /// The address and queue of each recipient.
-fn goes(submission: &Submission) -> Vec<String> {
+fn destinations(submission: &Submission) -> Vec<String> {
     let shown = |one: &convoy_message::Recipient| format!("{} {}", one.address, one.queue);
     submission.envelope.recipients.iter().map(shown).collect()
 }
@@ -77,7 +87,7 @@ fn goes(submission: &Submission) -> Vec<String> {
 fn a_bounce_is_logged_and_discarded() {
     let to = "news-user=example.org@bounces.sender.example";
     let submission = accept(&config("", ""), &[to], fixture!("postfix"));
-    assert_eq!(goes(&submission), [format!("{to} {{bounceprocessor}}/{{default}}")]);
+    assert_eq!(destinations(&submission), [format!("{to} {{bounceprocessor}}/{{default}}")]);
     assert_eq!(submission.envelope.recipients[0].notify, Notify::Never);
     let stored = String::from_utf8_lossy(&submission.body).into_owned();
     assert!(
@@ -99,10 +109,10 @@ fn a_bounce_is_logged_and_discarded() {
         src_mta: "relay.example.org (192.0.2.25)".to_owned(),
         env_id: "QQ314159".to_owned(),
         headers: vec![("X-Campaign".to_owned(), "4711".to_owned())],
-        report: Some(Box::new(ReportFacts {
+        report: Some(Box::new(ReportFields {
             format: "dsn".to_owned(),
             reporting_mta: "relay.example.org".to_owned(),
-            ..ReportFacts::default()
+            ..ReportFields::default()
         })),
         ..Record::new(RecordType::RemoteBounce, Timestamp(1_700_000_000_000))
     };
@@ -111,15 +121,15 @@ fn a_bounce_is_logged_and_discarded() {
 
 #[test]
 fn a_dsn_that_is_not_a_failure_is_logged_as_remote_status() {
-    let told = |text: &str| {
+    let logged = |text: &str| {
         let records = accept(&config("", ""), &["a@bounces.sender.example"], text).records;
         let row = |one: Record| (one.kind.short(), one.dsn_action, one.bounce_cat);
         records.into_iter().map(row).collect::<Vec<_>>()
     };
     let row = |kind, action: &str, category: &str| (kind, action.to_owned(), category.to_owned());
     let delayed = row("rs", "delayed", "no-answer-from-host");
-    assert_eq!(told(fixture!("postfix-delayed")), [delayed]);
-    let several = told(fixture!("several"));
+    assert_eq!(logged(fixture!("postfix-delayed")), [delayed]);
+    let several = logged(fixture!("several"));
     assert_eq!(several[..2], [row("rs", "delivered", ""), row("rs", "expanded", "")]);
     assert_eq!((several[2].0, several.len()), ("rb", 3));
 }
@@ -127,7 +137,7 @@ fn a_dsn_that_is_not_a_failure_is_logged_as_remote_status() {
 #[test]
 fn a_complaint_has_a_row_for_each_recipient() {
     let submission = accept(&config("", ""), &["abuse@fbl.sender.example"], fixture!("arf"));
-    assert_eq!(goes(&submission), ["abuse@fbl.sender.example {feedbackloop}/{default}"]);
+    assert_eq!(destinations(&submission), ["abuse@fbl.sender.example {feedbackloop}/{default}"]);
     let rcpts: Vec<_> = submission.records.iter().map(|row| row.rcpt.as_str()).collect();
     assert_eq!(rcpts, ["user@example.com", "other@example.com"]);
     let row = &submission.records[1];
@@ -174,7 +184,7 @@ fn mail_is_delivered_forwarded_or_discarded_as_its_processor_specifies() {
         (errors, fixture!("nobody"), &[forwarded], 0),
     ] {
         let submission = accept(&config(lines, ""), &["a@bounces.sender.example"], text);
-        assert_eq!(goes(&submission), expected, "{lines}: {text}");
+        assert_eq!(destinations(&submission), expected, "{lines}: {text}");
         assert_eq!(submission.records.len(), rows, "{lines}: {text}");
         let half = text[text.len() / 2..].replace('\n', "\r\n");
         assert_eq!(
@@ -194,7 +204,7 @@ fn recipients_without_a_processor_are_unaffected() {
     let (first, last) = ("first@y.example y.example/{default}", "z@y.example y.example/{default}");
     let [a, b] = ["a", "b"]
         .map(|one| format!("{one}@bounces.sender.example {{bounceprocessor}}/{{default}}"));
-    assert_eq!(goes(&submission), [first, &a, &b, last]);
+    assert_eq!(destinations(&submission), [first, &a, &b, last]);
     assert!(
         submission.body.ends_with(b"hello\r\n\r\n--7E1D9B0016.1794903164/relay.example.org--\r\n")
     );
@@ -202,7 +212,7 @@ fn recipients_without_a_processor_are_unaffected() {
     assert_eq!(orig, ["a@bounces.sender.example"], "one report must yield one row");
 
     let submission = accept(&config, &to, LETTER);
-    assert_eq!(goes(&submission), [first, last, "boss@x.example x.example/{default}"]);
+    assert_eq!(destinations(&submission), [first, last, "boss@x.example x.example/{default}"]);
 }
 
 #[test]
@@ -237,7 +247,7 @@ fn custom_patterns_parse_non_standard_reports() {
     assert_eq!(row.dlv_source_ip, "1.2.3.4");
     assert_eq!(row.report.as_ref().unwrap().format, "f");
     let on = "a@bounce.example bounce.example/{default}";
-    assert_eq!(goes(&submission), [on, "b@feedback-loop.example {feedbackloop}/{default}"]);
+    assert_eq!(destinations(&submission), [on, "b@feedback-loop.example {feedbackloop}/{default}"]);
     // A standard report is parsed without the custom patterns.
     let usual = accept(&config, &["b@feedback-loop.example"], fixture!("arf"));
     assert_eq!(usual.records[0].report.as_ref().unwrap().format, "arf");

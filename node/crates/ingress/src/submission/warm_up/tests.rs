@@ -5,7 +5,7 @@ use convoy_proto::storage::cluster_change::Kind;
 use convoy_state::api::ReportError;
 use convoy_state::meta::model::{Cluster, Configuration};
 use convoy_state::testing::submission;
-use convoy_tls::testing::web_server::Names;
+use convoy_tls::testing::web_server::LocalhostResolver;
 use tokio::sync::watch;
 
 use super::*;
@@ -19,13 +19,13 @@ const CONFIG: &str = "host-name mta.example\n\
 
 /// A fake meta group that counts the quota it grants and can be set to fail.
 #[derive(Default)]
-struct Counter {
+struct FakeMeta {
     given: Mutex<HashMap<(String, String), u64>>,
     asked: AtomicUsize,
-    is_silent: bool,
+    fails: bool,
 }
 
-impl Meta for Counter {
+impl Meta for FakeMeta {
     fn me(&self) -> NodeId {
         NodeId(1)
     }
@@ -34,20 +34,20 @@ impl Meta for Counter {
         watch::channel(Arc::default()).1
     }
 
-    fn change(&self, change: Change) -> BoxFuture<'_, Result<Changed, ReportError>> {
+    fn change(&self, change: Change) -> BoxFuture<'_, Result<ChangeOutcome, ReportError>> {
         let Some(Kind::ClaimWarmUp(claim)) = change.0.kind else { panic!("{change:?}") };
         async move {
             self.asked.fetch_add(1, Ordering::SeqCst);
             // Yield, so that other messages arrive while the request is in flight.
             tokio::task::yield_now().await;
-            if self.is_silent {
+            if self.fails {
                 return Err(ReportError::LostLeadership);
             }
             let mut given = self.given.lock();
             let given = given.entry((claim.domain, claim.vmta)).or_default();
             let part = claim.wanted.min(claim.schedule[0] - *given);
             *given += part;
-            Ok(Changed::Number(part))
+            Ok(ChangeOutcome::Number(part))
         }
         .boxed()
     }
@@ -63,18 +63,18 @@ impl Meta for Counter {
 
 struct Case {
     config: Config,
-    counter: Arc<Counter>,
+    counter: Arc<FakeMeta>,
     warm_up: WarmUp,
 }
 
 /// Builds a test case in which the virtual MTA or queue named `busy` cannot send.
-fn case(counter: Counter, busy: &'static str) -> Case {
+fn case(counter: FakeMeta, busy: &'static str) -> Case {
     let counter = Arc::new(counter);
     let meta = Arc::clone(&counter) as Arc<dyn Meta>;
-    let is_free: IsFree =
+    let is_free: CanQueueSend =
         Arc::new(move |queue: &QueueName| queue.vmta != busy && queue.to_string() != busy);
-    let (exchangers, _) = Exchangers::new(Arc::<Names>::default());
-    let warm_up = WarmUp::new(WarmingUp { meta, is_free, exchangers });
+    let (exchangers, _) = MxCache::new(Arc::<LocalhostResolver>::default());
+    let warm_up = WarmUp::new(WarmUpDeps { meta, is_free, exchangers });
     Case { config: Config::from_text(CONFIG).unwrap(), counter, warm_up }
 }
 
@@ -85,7 +85,7 @@ impl Case {
         let mut submission = submission(1, to, "x");
         for recipient in &mut submission.envelope.recipients {
             let QueueName { domain, vmta } = &mut recipient.queue;
-            *domain = self.warm_up.around.exchangers.queue_domain(&self.config, domain, vmta);
+            *domain = self.warm_up.deps.exchangers.queue_domain(&self.config, domain, vmta);
         }
         self.warm_up.divert(&self.config, &mut submission).await;
         let queues = submission.envelope.recipients.iter().map(|r| r.queue.clone());
@@ -101,7 +101,7 @@ impl Case {
 
 #[tokio::test]
 async fn cold_vmtas_are_used_round_robin_until_their_quotas_run_out() {
-    let case = case(Counter::default(), "");
+    let case = case(FakeMeta::default(), "");
     for expected in ["c.example/new1", "c.example/new2"].repeat(3) {
         assert_eq!(case.queues(&["a@c.example"]).await, [expected]);
     }
@@ -116,7 +116,7 @@ async fn cold_vmtas_are_used_round_robin_until_their_quotas_run_out() {
 
 #[tokio::test]
 async fn recipients_stay_together_while_the_quota_covers_them() {
-    let case = case(Counter::default(), "");
+    let case = case(FakeMeta::default(), "");
     let to = ["a@d.example", "b@d.example", "c@d.example", "a@e.example", "d@d.example"];
     let queues = case.queues(&to).await;
     // The second cold virtual MTA has a `queue-to` for this domain.
@@ -128,7 +128,7 @@ async fn recipients_stay_together_while_the_quota_covers_them() {
 
 #[tokio::test]
 async fn a_cold_vmta_that_cannot_send_is_skipped() {
-    let case = case(Counter::default(), "new1");
+    let case = case(FakeMeta::default(), "new1");
     for expected in [["c.example/new2"; 3], ["c.example/v1"; 3]].concat() {
         assert_eq!(case.queues(&["a@c.example"]).await, [expected]);
     }
@@ -142,8 +142,8 @@ fn rolled_up(case: Case) -> Case {
 
 #[tokio::test]
 async fn a_cold_rollup_queue_that_cannot_send_is_skipped() {
-    let case = rolled_up(case(Counter::default(), "big.rollup/new1"));
-    case.warm_up.around.exchangers.of("r.example").await.unwrap();
+    let case = rolled_up(case(FakeMeta::default(), "big.rollup/new1"));
+    case.warm_up.deps.exchangers.of("r.example").await.unwrap();
     for expected in [["big.rollup/new2"; 3], ["big.rollup/v1"; 3]].concat() {
         assert_eq!(case.queues(&["a@r.example"]).await, [expected]);
     }
@@ -151,20 +151,20 @@ async fn a_cold_rollup_queue_that_cannot_send_is_skipped() {
 
 #[tokio::test]
 async fn a_domain_is_diverted_only_once_its_rollup_is_known() {
-    let case = rolled_up(case(Counter::default(), ""));
+    let case = rolled_up(case(FakeMeta::default(), ""));
     for (domain, expected) in [("r.example", "big.rollup/new1"), ("c.example", "c.example/new1")] {
         let to = format!("a@{domain}");
         for _ in 0..3 {
             assert_eq!(case.queues(&[&to]).await, [format!("{domain}/v1")]);
         }
-        case.warm_up.around.exchangers.of(domain).await.unwrap();
+        case.warm_up.deps.exchangers.of(domain).await.unwrap();
         assert_eq!(case.queues(&[&to]).await, [expected]);
     }
 }
 
 #[tokio::test]
 async fn concurrent_messages_share_one_quota_request() {
-    let case = case(Counter::default(), "new2");
+    let case = case(FakeMeta::default(), "new2");
     let sent = (0..50).map(|_| case.queues(&["a@c.example"]));
     let queues = join_all(sent).await.concat();
     assert_eq!(queues.iter().filter(|queue| *queue == "c.example/new1").count(), 3);
@@ -174,7 +174,7 @@ async fn concurrent_messages_share_one_quota_request() {
 
 #[tokio::test]
 async fn mail_uses_the_warm_vmta_at_once_after_a_failed_quota_request() {
-    let case = case(Counter { is_silent: true, ..Counter::default() }, "");
+    let case = case(FakeMeta { fails: true, ..FakeMeta::default() }, "");
     for _ in 0..10 {
         assert_eq!(case.queues(&["a@c.example"]).await, ["c.example/v1"]);
     }

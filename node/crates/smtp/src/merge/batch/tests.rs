@@ -27,7 +27,7 @@ fn batch(begin: &str, variables: &str, parts: &[(u16, &str)]) -> Batch {
         "" => Variables::default(),
         text => Variables::parse(text).unwrap(),
     };
-    let ann = Personal::new(&mail, mail.verp, rcpt("ann@c.example"), variables).unwrap();
+    let ann = MergeRecipient::new(&mail, mail.verp, rcpt("ann@c.example"), variables).unwrap();
     let config = Config::from_text("host-name mx.example\n").unwrap();
     let part = |(number, text): &(u16, &str)| (*number, Bytes::copy_from_slice(text.as_bytes()));
     Batch {
@@ -42,8 +42,8 @@ fn batch(begin: &str, variables: &str, parts: &[(u16, &str)]) -> Batch {
     }
 }
 
-fn terms(expands_undefined: bool) -> Terms {
-    Terms { date: "Thu, 1 Jan 1970 00:00:00 +0000".to_owned(), expands_undefined }
+fn terms(expands_undefined: bool) -> ExpandOptions {
+    ExpandOptions { date: "Thu, 1 Jan 1970 00:00:00 +0000".to_owned(), expands_undefined }
 }
 
 const BEGIN: &str = "XMRG FROM:<news@b.example> ENVID=e1";
@@ -100,14 +100,18 @@ fn each_recipient_gets_its_own_envelope() {
         assert_eq!(incoming.recipients, [rcpt("ann@c.example")]);
         incoming.choices
     };
-    assert_eq!(check(BEGIN, "", "news@b.example"), Choices::default());
+    assert_eq!(check(BEGIN, "", "news@b.example"), MessageOverrides::default());
     let verp = "XMRG FROM:<news@b.example> VERP";
     let choices = check(verp, "", "news-ann=c.example@b.example");
     assert_eq!(choices.sender.unwrap().to_string(), "news@b.example");
     check(verp, "*from=own@b.example", "own@b.example");
     check("XMRG FROM:<> VERP", "", "");
     let choices = check(BEGIN, "*vmta=v *jobid=j *envid=", "news@b.example");
-    let expected = Choices { vmta: Some("v".into()), job: Some("j".into()), ..Choices::default() };
+    let expected = MessageOverrides {
+        vmta: Some("v".into()),
+        job: Some("j".into()),
+        ..MessageOverrides::default()
+    };
     assert_eq!(choices, expected);
 }
 
@@ -115,5 +119,5 @@ fn each_recipient_gets_its_own_envelope() {
 fn a_verp_address_that_is_too_long_is_an_error() {
     let mail = mail("XMRG FROM:<news@b.example> VERP");
     let long = rcpt(&format!("{}@c.example", "x".repeat(240)));
-    assert!(Personal::new(&mail, mail.verp, long, Variables::default()).is_err());
+    assert!(MergeRecipient::new(&mail, mail.verp, long, Variables::default()).is_err());
 }

@@ -4,7 +4,7 @@ use super::*;
 
 const NO_LIMIT: u64 = u64::MAX;
 
-fn text(body: Body) -> Result<Vec<u8>, Fault> {
+fn text(body: Body) -> Result<Vec<u8>, DataError> {
     match body {
         Body::Kept { buffer, .. } => Ok(buffer.into_whole()[HEADROOM_BYTES..].to_vec()),
         Body::Dropped(fault) => Err(fault),
@@ -12,7 +12,7 @@ fn text(body: Body) -> Result<Vec<u8>, Fault> {
 }
 
 /// Reads the input both at once and octet by octet, and asserts that the results agree.
-fn read_data(input: &[u8]) -> (usize, bool, Result<Vec<u8>, Fault>) {
+fn read_data(input: &[u8]) -> (usize, bool, Result<Vec<u8>, DataError>) {
     let mut whole = DataReader::new(Body::new(NO_LIMIT, None));
     let (taken, ended) = whole.read(input);
     let mut pieces = DataReader::new(Body::new(NO_LIMIT, None));
@@ -56,7 +56,7 @@ fn other_endings_are_content_and_cause_rejection() {
         let input = [b"a", ending, b"b\r\n.\r\n"].concat();
         let (taken, ended, content) = read_data(&input);
         assert!(ended, "{ending:?}");
-        assert_eq!((taken, content), (input.len(), Err(Fault::BareLineEnd)), "{ending:?}");
+        assert_eq!((taken, content), (input.len(), Err(DataError::BareLineEnd)), "{ending:?}");
     }
 }
 
@@ -74,7 +74,7 @@ fn an_oversized_message_is_discarded_but_read_to_its_end() {
     assert_eq!(reader.read(b"b"), (1, false));
     assert_eq!(reader.body.held_bytes(), 0);
     assert_eq!(reader.read(b"\r\n.\r\n"), (5, true));
-    assert_eq!(text(reader.body), Err(Fault::TooLarge));
+    assert_eq!(text(reader.body), Err(DataError::TooLarge));
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn preallocation_is_capped_by_the_size_limit() {
 
 #[test]
 fn chunks_keep_dots_and_must_have_valid_line_endings() {
-    fn check(chunks: &[&[u8]], expected: Result<&[u8], Fault>) {
+    fn check(chunks: &[&[u8]], expected: Result<&[u8], DataError>) {
         let mut reader = ChunkReader::new(Body::new(NO_LIMIT, None));
         for chunk in chunks {
             reader.read(chunk);
@@ -100,12 +100,12 @@ fn chunks_keep_dots_and_must_have_valid_line_endings() {
     check(&[b"a\r", b"\nb"], Ok(b"a\r\nb\r\n"));
     check(&[b"a\r\n", b"", b"b\r\n"], Ok(b"a\r\nb\r\n"));
     check(&[], Ok(b""));
-    check(&[b"a\r", b"b\r\n"], Err(Fault::BareLineEnd));
-    check(&[b"a\nb\r\n"], Err(Fault::BareLineEnd));
-    check(&[b"a\r\n\n"], Err(Fault::BareLineEnd));
-    check(&[b"\n"], Err(Fault::BareLineEnd));
-    check(&[b"a\r"], Err(Fault::BareLineEnd));
-    check(&[b"a\r\r\n"], Err(Fault::BareLineEnd));
+    check(&[b"a\r", b"b\r\n"], Err(DataError::BareLineEnd));
+    check(&[b"a\nb\r\n"], Err(DataError::BareLineEnd));
+    check(&[b"a\r\n\n"], Err(DataError::BareLineEnd));
+    check(&[b"\n"], Err(DataError::BareLineEnd));
+    check(&[b"a\r"], Err(DataError::BareLineEnd));
+    check(&[b"a\r\r\n"], Err(DataError::BareLineEnd));
 }
 
 #[test]
@@ -134,7 +134,7 @@ proptest! {
             let raw = &framed[..end + 2];
             let sound = raw.replace("\r\n", "").chars().all(|c| !"\r\n".contains(c));
             let plain = raw.replace("\r\n.", "\r\n")[2..].to_owned();
-            let expected = if sound { Ok(plain.into_bytes()) } else { Err(Fault::BareLineEnd) };
+            let expected = if sound { Ok(plain.into_bytes()) } else { Err(DataError::BareLineEnd) };
             prop_assert_eq!(content, expected);
         }
     }

@@ -6,38 +6,41 @@ use convoy_proto::storage as proto;
 use prost::Message;
 
 use super::keys;
-use super::members::{At, Roster};
-use crate::machine::{Answer, Changes, Table};
-use crate::meta::model::{Identity, OtherAuthority};
+use super::members::{ClusterState, EntryInfo};
+use crate::machine::{Changes, CommandResult, Table};
+use crate::meta::model::{Identity, InactiveCa};
 
-impl Roster {
+impl ClusterState {
     pub(super) fn next_authority(
         &mut self,
         next: proto::OtherAuthority,
         changes: &mut dyn Changes,
-    ) -> Answer {
-        let next = OtherAuthority::from(next);
+    ) -> CommandResult {
+        let next = InactiveCa::from(next);
         match self.cluster.identity.clone() {
             Some(identity) if identity.other.is_none() && next.key_pem.is_some() => {
                 self.put_identity(Identity { other: Some(next), ..identity }, changes)
             }
-            Some(_) | None => Answer::Refused,
+            Some(_) | None => CommandResult::Refused,
         }
     }
 
-    pub(super) fn switch_authority(&mut self, at: At, changes: &mut dyn Changes) -> Answer {
+    pub(super) fn switch_authority(
+        &mut self,
+        at: EntryInfo,
+        changes: &mut dyn Changes,
+    ) -> CommandResult {
         let identity = self.cluster.identity.clone();
         let identity = identity.filter(|_| self.cluster.may_switch_authority());
         let Some(Identity { id, authority_certificate_pem, founded_at, other, .. }) = identity
         else {
-            return Answer::Refused;
+            return CommandResult::Refused;
         };
-        let Some(OtherAuthority { certificate_pem, key_pem: Some(key_pem), bridge_pem, .. }) =
-            other
+        let Some(InactiveCa { certificate_pem, key_pem: Some(key_pem), bridge_pem, .. }) = other
         else {
-            return Answer::Refused;
+            return CommandResult::Refused;
         };
-        let former = OtherAuthority {
+        let former = InactiveCa {
             certificate_pem: authority_certificate_pem,
             key_pem: None,
             bridge_pem,
@@ -53,23 +56,23 @@ impl Roster {
         self.put_identity(identity, changes)
     }
 
-    pub(super) fn forget_authority(&mut self, changes: &mut dyn Changes) -> Answer {
+    pub(super) fn forget_authority(&mut self, changes: &mut dyn Changes) -> CommandResult {
         let all_have_new_ones = self.cluster.distrustful().next().is_none();
-        let is_former = |other: &OtherAuthority| other.key_pem.is_none();
+        let is_former = |other: &InactiveCa| other.key_pem.is_none();
         match self.cluster.identity.clone() {
             Some(identity)
                 if all_have_new_ones && identity.other.as_ref().is_some_and(is_former) =>
             {
                 self.put_identity(Identity { other: None, ..identity }, changes)
             }
-            Some(_) | None => Answer::Refused,
+            Some(_) | None => CommandResult::Refused,
         }
     }
 
-    fn put_identity(&mut self, identity: Identity, changes: &mut dyn Changes) -> Answer {
+    fn put_identity(&mut self, identity: Identity, changes: &mut dyn Changes) -> CommandResult {
         let row = proto::ClusterIdentity::from(&identity);
         changes.put(Table::State, keys::IDENTITY, &row.encode_to_vec());
         self.cluster.identity = Some(identity);
-        Answer::Done
+        CommandResult::Done
     }
 }

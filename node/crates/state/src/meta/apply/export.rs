@@ -27,12 +27,12 @@ pub fn export(state: Vec<Row>) -> Result<Backup, MachineError> {
                 backup.replication_factor = u64::from_be_bytes(voters);
             }
             key if key.starts_with(keys::VERSIONS) => backup.configurations.push(decode(value)?),
-            key if key.starts_with(keys::WORDS) => backup.restraints.push(decode(value)?),
+            key if key.starts_with(keys::THROTTLES) => backup.restraints.push(decode(value)?),
             key if key.starts_with(keys::WARM_UPS) => backup.warm_ups.push(decode(value)?),
             key if key.starts_with(keys::STS) => backup.sts_policies.push(decode(value)?),
             key if key.starts_with(keys::BROKEN) => backup.broken_tls.push(decode(value)?),
             key if key.starts_with(keys::TLS_DAYS) => backup.tls_days.push(decode(value)?),
-            key if key.starts_with(keys::PASSES) => backup.operators.push(decode(value)?),
+            key if key.starts_with(keys::OPERATOR_CERTS) => backup.operators.push(decode(value)?),
             _ => {}
         }
     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use convoy_base::id::{GroupId, NodeId};
 
 use crate::meta::model::Serial;
-use crate::meta::throttle::Subject;
+use crate::meta::throttle::ThrottleTarget;
 
 /// The key of the cluster's id and CA.
 pub(super) const IDENTITY: &[u8] = b"cluster/identity";
@@ -22,25 +22,25 @@ pub(super) const MEMBERS: &[u8] = b"cluster/member/";
 /// The key prefix of join tokens.
 pub(super) const TOKENS: &[u8] = b"cluster/token/";
 /// The key prefix of group placements.
-pub(super) const PLACES: &[u8] = b"cluster/place/";
+pub(super) const PLACEMENTS: &[u8] = b"cluster/place/";
 /// The key prefix of configuration versions.
 pub(super) const VERSIONS: &[u8] = b"cluster/version/";
 /// The key prefix of hosts with broken TLS.
 pub(super) const BROKEN: &[u8] = b"cluster/broken/";
 
 /// The key prefix of operator certificates.
-pub(super) const PASSES: &[u8] = b"cluster/pass/";
+pub(super) const OPERATOR_CERTS: &[u8] = b"cluster/pass/";
 
-pub(super) fn pass(serial: &Serial) -> Vec<u8> {
-    [PASSES, &serial.0[..]].concat()
+pub(super) fn operator_cert(serial: &Serial) -> Vec<u8> {
+    [OPERATOR_CERTS, &serial.0[..]].concat()
 }
 
 /// The key prefix of throttle settings (back-off modes and disabled source addresses).
-pub(super) const WORDS: &[u8] = b"cluster/word/";
+pub(super) const THROTTLES: &[u8] = b"cluster/word/";
 
-pub(super) fn word(subject: &Subject) -> Vec<u8> {
+pub(super) fn throttle(subject: &ThrottleTarget) -> Vec<u8> {
     let source = subject.source.map(|address| address.to_string()).unwrap_or_default();
-    [WORDS, source.as_bytes(), b"/", subject.queues.as_bytes()].concat()
+    [THROTTLES, source.as_bytes(), b"/", subject.queues.as_bytes()].concat()
 }
 
 /// The key prefix of MTA-STS policies.
@@ -93,7 +93,7 @@ pub(super) fn token(hash: &[u8]) -> Vec<u8> {
 }
 
 pub(super) fn place(group: GroupId) -> Vec<u8> {
-    [PLACES, &group.0.to_be_bytes()].concat()
+    [PLACEMENTS, &group.0.to_be_bytes()].concat()
 }
 
 /// The key of a configuration version, whose row includes the files.
@@ -111,7 +111,7 @@ pub(super) fn broken(host: SocketAddr, verifies: bool) -> Vec<u8> {
 
 /// Extracts the group from a placement key.
 pub(super) fn group_of(key: &[u8]) -> Option<GroupId> {
-    let number = key.strip_prefix(PLACES)?;
+    let number = key.strip_prefix(PLACEMENTS)?;
     Some(GroupId(u32::from_be_bytes(number.try_into().ok()?)))
 }
 

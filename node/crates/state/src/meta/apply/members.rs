@@ -15,22 +15,22 @@ use prost::Message;
 
 use super::{decode, keys, operator_certs, restore, throttle, tls, topology, warm_up};
 use crate::format::Formats;
-use crate::machine::{Answer, Changes, MachineError, Table, View};
+use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::model::{
-    BadRow, BrokenHost, Cluster, Configuration, Identity, Member, Placement, Standing,
-    TicketSecret, Token, standing,
+    BadRow, BrokenHost, Cluster, Configuration, Identity, JoinTokenInfo, Member, MemberLifecycle,
+    Placement, TicketSecret, standing,
 };
 
 /// The maximum number of configuration versions kept.
-pub const VERSIONS: usize = 50;
+pub const MAX_CONFIG_VERSIONS: usize = 50;
 /// The maximum number of unused join tokens.
-const TOKENS: usize = 256;
+const MAX_JOIN_TOKENS: usize = 256;
 /// The maximum number of hosts recorded as having broken TLS.
-const BROKEN: usize = 4096;
+const MAX_BROKEN_HOSTS: usize = 4096;
 /// The number of ticket secrets kept: the current one, and two for tickets that are still in use.
 const TICKET_SECRETS: usize = 3;
 /// How error messages refer to data in the format of the cluster level.
-const WHAT_IS_WRITTEN: &str = "the cluster's data";
+const CLUSTER_DATA: &str = "the cluster's data";
 
 impl From<BadRow> for MachineError {
     fn from(error: BadRow) -> Self {
@@ -40,20 +40,20 @@ impl From<BadRow> for MachineError {
 
 /// The log index and proposal time of the entry that contains a change.
 #[derive(Clone, Copy)]
-pub(super) struct At {
+pub(super) struct EntryInfo {
     pub index: u64,
     pub proposed_at: u64,
 }
 
 /// The cluster metadata, and whether it has changed since it was last published.
-pub(super) struct Roster {
+pub(super) struct ClusterState {
     formats: Formats,
     pub(super) cluster: Cluster,
     changed: bool,
 }
 
 /// Calls `take` for each row whose key begins with `prefix`.
-pub(super) fn each(
+pub(super) fn for_each_row(
     view: &dyn View,
     prefix: &[u8],
     mut take: impl FnMut(&[u8], &[u8]) -> Result<(), MachineError>,
@@ -76,7 +76,7 @@ pub(super) fn number(view: &dyn View, key: &[u8]) -> Result<Option<u64>, Machine
     Ok(Some(u64::from_be_bytes(bytes)))
 }
 
-impl Roster {
+impl ClusterState {
     /// Creates empty cluster metadata.
     pub(super) fn new(formats: Formats) -> Self {
         Self { formats, cluster: Cluster::default(), changed: false }
@@ -89,43 +89,43 @@ impl Roster {
         // Check the format first, because the other rows may be in that format too.
         let level = number(view, keys::LEVEL)?.unwrap_or(1);
         cluster.level = u32::try_from(level).map_err(|_| BadRow("the level"))?;
-        formats.check(cluster.level, || WHAT_IS_WRITTEN.to_owned())?;
+        formats.check(cluster.level, || CLUSTER_DATA.to_owned())?;
         if let Some(row) = view.get(Table::State, keys::IDENTITY)? {
             cluster.identity = Some(Identity::from(decode::<proto::ClusterIdentity>(&row)?));
         }
-        each(view, keys::MEMBERS, |_, value| {
+        for_each_row(view, keys::MEMBERS, |_, value| {
             let row: proto::Member = decode(value)?;
             cluster.members.insert(NodeId(row.node_id), Member::read(row)?);
             Ok(())
         })?;
-        each(view, keys::TOKENS, |key, value| {
+        for_each_row(view, keys::TOKENS, |key, value| {
             let hash = keys::hash_of(key).ok_or(BadRow("a token"))?;
             let row: proto::JoinToken = decode(value)?;
             cluster.tokens.insert(hash, token(&row));
             Ok(())
         })?;
-        each(view, keys::PLACES, |key, value| {
+        for_each_row(view, keys::PLACEMENTS, |key, value| {
             let group = keys::group_of(key).ok_or(BadRow("a placement"))?;
             let row: proto::Placement = decode(value)?;
             cluster.placement.insert(group, row.into());
             Ok(())
         })?;
-        each(view, keys::VERSIONS, |_, value| {
+        for_each_row(view, keys::VERSIONS, |_, value| {
             let configuration = Configuration::from(decode::<proto::Configuration>(value)?);
             cluster.history.push(configuration.note());
             cluster.configuration = Some(configuration);
             Ok(())
         })?;
-        each(view, keys::TICKETS, |_, value| {
+        for_each_row(view, keys::TICKETS, |_, value| {
             cluster.ticket_secrets.push(TicketSecret::read(&decode(value)?)?);
             Ok(())
         })?;
-        each(view, keys::BROKEN, |_, value| {
+        for_each_row(view, keys::BROKEN, |_, value| {
             let host = BrokenHost::read(decode(value)?)?;
             cluster.broken_tls.insert((host.host, host.verifies), host);
             Ok(())
         })?;
-        each(view, keys::PASSES, |_, value| {
+        for_each_row(view, keys::OPERATOR_CERTS, |_, value| {
             let (serial, pass) = operator_certs::read(decode(value)?)?;
             cluster.passes.insert(serial, pass);
             Ok(())
@@ -145,13 +145,13 @@ impl Roster {
     /// Applies a change, or refuses it if it is invalid in the current state.
     pub(super) fn apply(
         &mut self,
-        at: At,
+        at: EntryInfo,
         change: proto::ClusterChange,
         changes: &mut dyn Changes,
-    ) -> Result<Answer, MachineError> {
-        let Some(kind) = change.kind else { return Ok(Answer::Refused) };
+    ) -> Result<CommandResult, MachineError> {
+        let Some(kind) = change.kind else { return Ok(CommandResult::Refused) };
         let answer = match kind {
-            Kind::Found(found) => self.found(found, changes)?,
+            Kind::Found(found) => self.bootstrap(found, changes)?,
             Kind::AddToken(new) => self.add_token(at, &new, changes),
             Kind::Admit(admit) => self.admit(at, admit, changes),
             Kind::Describe(describe) => self.describe(describe, changes)?,
@@ -201,12 +201,16 @@ impl Roster {
         Ok(answer)
     }
 
-    fn found(&mut self, found: Found, changes: &mut dyn Changes) -> Result<Answer, MachineError> {
+    fn bootstrap(
+        &mut self,
+        found: Found,
+        changes: &mut dyn Changes,
+    ) -> Result<CommandResult, MachineError> {
         let (Some(identity), Some(member)) = (found.identity, found.member) else {
-            return Ok(Answer::Refused);
+            return Ok(CommandResult::Refused);
         };
         if self.cluster.identity.is_some() {
-            return Ok(Answer::Refused);
+            return Ok(CommandResult::Refused);
         }
         changes.put(Table::State, keys::IDENTITY, &identity.encode_to_vec());
         self.cluster.identity = Some(identity.into());
@@ -214,7 +218,7 @@ impl Roster {
         self.set_next_node(node.0 + 1, changes);
         let member = Member::read(member)?;
         self.put_member(node, member, changes);
-        Ok(Answer::Number(node.0))
+        Ok(CommandResult::Number(node.0))
     }
 
     fn set_next_node(&mut self, next: u64, changes: &mut dyn Changes) {
@@ -229,18 +233,20 @@ impl Roster {
 
     fn add_token(
         &mut self,
-        at: At,
+        at: EntryInfo,
         new: &proto::cluster_change::AddToken,
         changes: &mut dyn Changes,
-    ) -> Answer {
-        let Ok(hash) = <[u8; 32]>::try_from(new.hash.as_ref()) else { return Answer::Refused };
+    ) -> CommandResult {
+        let Ok(hash) = <[u8; 32]>::try_from(new.hash.as_ref()) else {
+            return CommandResult::Refused;
+        };
         let now = Timestamp(at.proposed_at);
         self.expire_tokens(now, changes);
         let replaced = NodeId(new.replaces);
         let unknown = new.replaces != 0 && !self.cluster.members.contains_key(&replaced);
-        let full = self.cluster.tokens.len() >= TOKENS;
+        let full = self.cluster.tokens.len() >= MAX_JOIN_TOKENS;
         if self.cluster.identity.is_none() || unknown || full || new.expires_at <= now.0 {
-            return Answer::Refused;
+            return CommandResult::Refused;
         }
         let row = proto::JoinToken {
             hash: new.hash.clone(),
@@ -249,7 +255,7 @@ impl Roster {
         };
         changes.put(Table::State, &keys::token(&hash), &row.encode_to_vec());
         self.cluster.tokens.insert(hash, token(&row));
-        Answer::Done
+        CommandResult::Done
     }
 
     fn expire_tokens(&mut self, now: Timestamp, changes: &mut dyn Changes) {
@@ -262,21 +268,21 @@ impl Roster {
         });
     }
 
-    fn admit(&mut self, at: At, admit: Admit, changes: &mut dyn Changes) -> Answer {
+    fn admit(&mut self, at: EntryInfo, admit: Admit, changes: &mut dyn Changes) -> CommandResult {
         let Ok(hash) = <[u8; 32]>::try_from(admit.token_hash.as_ref()) else {
-            return Answer::Refused;
+            return CommandResult::Refused;
         };
         self.expire_tokens(Timestamp(at.proposed_at), changes);
         let claim = <[u8; 32]>::try_from(admit.claim.as_ref()).ok();
         let mut members = self.cluster.members.iter();
         if let Some((node, _)) = members.find(|(_, m)| claim.is_some() && m.claim == claim) {
-            return Answer::Number(node.0);
+            return CommandResult::Number(node.0);
         }
-        let Some(token) = self.cluster.tokens.remove(&hash) else { return Answer::Refused };
+        let Some(token) = self.cluster.tokens.remove(&hash) else { return CommandResult::Refused };
         changes.delete(Table::State, &keys::token(&hash));
         // A node that cannot read the cluster's current format could not follow the log.
         if admit.level < self.cluster.level {
-            return Answer::Refused;
+            return CommandResult::Refused;
         }
         let node = NodeId(self.cluster.next_node);
         self.set_next_node(node.0 + 1, changes);
@@ -292,22 +298,24 @@ impl Roster {
             ..Member::default()
         };
         self.put_member(node, member, changes);
-        Answer::Number(node.0)
+        CommandResult::Number(node.0)
     }
 
     fn describe(
         &mut self,
         describe: Describe,
         changes: &mut dyn Changes,
-    ) -> Result<Answer, MachineError> {
+    ) -> Result<CommandResult, MachineError> {
         let node = NodeId(describe.node_id);
-        let Some(known) = self.cluster.members.get(&node) else { return Ok(Answer::Refused) };
+        let Some(known) = self.cluster.members.get(&node) else {
+            return Ok(CommandResult::Refused);
+        };
         // Without an address the member would be unreachable, and could not even be notified of
         // that.
         if describe.address.is_empty() {
-            return Ok(Answer::Refused);
+            return Ok(CommandResult::Refused);
         }
-        let told = Member::read(proto::Member {
+        let updated = Member::read(proto::Member {
             address: describe.address,
             name: describe.name,
             level: describe.level,
@@ -321,54 +329,61 @@ impl Roster {
             zone: self.cluster.storable_zone(Some(describe.zone)).unwrap_or_default(),
             ..known.row(node)
         })?;
-        self.put_member(node, told, changes);
-        Ok(Answer::Done)
+        self.put_member(node, updated, changes);
+        Ok(CommandResult::Done)
     }
 
-    fn set_standing(&mut self, set: SetStanding, changes: &mut dyn Changes) -> Answer {
+    fn set_standing(&mut self, set: SetStanding, changes: &mut dyn Changes) -> CommandResult {
         let node = NodeId(set.node_id);
         let (Some(new), Some(known)) = (standing(set.standing), self.cluster.members.get(&node))
         else {
-            return Answer::Refused;
+            return CommandResult::Refused;
         };
         // A removal cannot be undone once replicas are moving away. The exception is a sole
         // surviving node, which holds all replicas.
-        let leaves = known.standing == Standing::Removing && !self.cluster.has_all_alone(node);
-        if leaves && new != Standing::Removing {
-            return Answer::Refused;
+        let leaves =
+            known.standing == MemberLifecycle::Removing && !self.cluster.has_all_alone(node);
+        if leaves && new != MemberLifecycle::Removing {
+            return CommandResult::Refused;
         }
         // At least one member must remain to take over the replicas.
         let others = self.cluster.members.iter();
-        let mut staying = others.filter(|(id, m)| **id != node && m.standing != Standing::Removing);
-        if new == Standing::Removing && staying.next().is_none() {
-            return Answer::Refused;
+        let mut staying =
+            others.filter(|(id, m)| **id != node && m.standing != MemberLifecycle::Removing);
+        if new == MemberLifecycle::Removing && staying.next().is_none() {
+            return CommandResult::Refused;
         }
         let member = Member { standing: new, ..known.clone() };
         self.put_member(node, member, changes);
-        Answer::Done
+        CommandResult::Done
     }
 
-    fn forget(&mut self, node: NodeId, changes: &mut dyn Changes) -> Answer {
+    fn forget(&mut self, node: NodeId, changes: &mut dyn Changes) -> CommandResult {
         if !self.cluster.may_forget(node) {
-            return Answer::Refused;
+            return CommandResult::Refused;
         }
         changes.delete(Table::State, &keys::member(node));
         self.cluster.members.remove(&node);
-        Answer::Done
+        CommandResult::Done
     }
 
-    fn place(&mut self, group: GroupId, placement: Placement, changes: &mut dyn Changes) -> Answer {
+    fn place(
+        &mut self,
+        group: GroupId,
+        placement: Placement,
+        changes: &mut dyn Changes,
+    ) -> CommandResult {
         let known = |node: &NodeId| self.cluster.members.contains_key(node);
         let mut all = placement.voters.iter().chain(&placement.learners);
         if placement.voters.is_empty() || !all.all(known) {
-            return Answer::Refused;
+            return CommandResult::Refused;
         }
         // If only the preferred leader changes, the placement remains reached.
         let set = |p: &Placement| (sorted(&p.voters), sorted(&p.learners));
         let known = self.cluster.placement.get(&group);
         let reached = known.is_some_and(|known| known.reached && set(known) == set(&placement));
         self.put_placement(group, Placement { reached, ..placement }, changes);
-        Answer::Done
+        CommandResult::Done
     }
 
     fn reached(
@@ -376,14 +391,14 @@ impl Roster {
         group: GroupId,
         placement: &Placement,
         changes: &mut dyn Changes,
-    ) -> Answer {
+    ) -> CommandResult {
         match self.cluster.placement.get(&group) {
             Some(known) if known.is_same(placement) => {
                 let reached = Placement { reached: true, ..known.clone() };
                 self.put_placement(group, reached, changes);
-                Answer::Done
+                CommandResult::Done
             }
-            Some(_) | None => Answer::Refused,
+            Some(_) | None => CommandResult::Refused,
         }
     }
 
@@ -393,11 +408,11 @@ impl Roster {
         self.cluster.placement.insert(group, placement);
     }
 
-    fn configure(&mut self, configure: Configure, changes: &mut dyn Changes) -> Answer {
+    fn configure(&mut self, configure: Configure, changes: &mut dyn Changes) -> CommandResult {
         let active = self.cluster.configuration.as_ref().map_or(0, |c| c.version);
-        let Some(row) = configure.configuration else { return Answer::Refused };
+        let Some(row) = configure.configuration else { return CommandResult::Refused };
         if configure.expected_version != active || row.files.is_empty() {
-            return Answer::Refused;
+            return CommandResult::Refused;
         }
         let row = proto::Configuration { version: active + 1, ..row };
         changes.put(Table::State, &keys::version_row(row.version), &row.encode_to_vec());
@@ -405,21 +420,21 @@ impl Roster {
         let configuration = Configuration::from(row);
         self.cluster.history.push(configuration.note());
         self.cluster.configuration = Some(configuration);
-        while self.cluster.history.len() > VERSIONS {
+        while self.cluster.history.len() > MAX_CONFIG_VERSIONS {
             let oldest = self.cluster.history.remove(0);
             changes.delete(Table::State, &keys::version_row(oldest.version));
         }
-        Answer::Number(version)
+        CommandResult::Number(version)
     }
 
     fn add_ticket_secret(
         &mut self,
         row: &proto::TicketSecret,
         changes: &mut dyn Changes,
-    ) -> Result<Answer, MachineError> {
+    ) -> Result<CommandResult, MachineError> {
         let newest = self.cluster.ticket_secrets.last().map(|secret| secret.from.0);
         if row.secret.len() != 32 || newest.is_some_and(|newest| newest >= row.from) {
-            return Ok(Answer::Refused);
+            return Ok(CommandResult::Refused);
         }
         changes.put(Table::State, &keys::ticket(row.from), &row.encode_to_vec());
         self.cluster.ticket_secrets.push(TicketSecret::read(row)?);
@@ -427,15 +442,15 @@ impl Roster {
             let oldest = self.cluster.ticket_secrets.remove(0);
             changes.delete(Table::State, &keys::ticket(oldest.from.0));
         }
-        Ok(Answer::Done)
+        Ok(CommandResult::Done)
     }
 
     fn broken_tls(
         &mut self,
-        at: At,
+        at: EntryInfo,
         broken: BrokenTls,
         changes: &mut dyn Changes,
-    ) -> Result<Answer, MachineError> {
+    ) -> Result<CommandResult, MachineError> {
         let known = &mut self.cluster.broken_tls;
         let before = known.len();
         if !broken.forget.is_empty() {
@@ -446,7 +461,7 @@ impl Roster {
                 }
                 stays
             });
-            return Ok(Answer::Changed((before - known.len()) as u64));
+            return Ok(CommandResult::Changed((before - known.len()) as u64));
         }
         known.retain(|(address, verifies), host| {
             let stays = host.until.0 > at.proposed_at;
@@ -458,12 +473,12 @@ impl Roster {
         for row in broken.hosts {
             let host = BrokenHost::read(row.clone())?;
             let key: (SocketAddr, bool) = (host.host, host.verifies);
-            if known.len() < BROKEN || known.contains_key(&key) {
+            if known.len() < MAX_BROKEN_HOSTS || known.contains_key(&key) {
                 changes.put(Table::State, &keys::broken(key.0, key.1), &row.encode_to_vec());
                 known.insert(key, host);
             }
         }
-        Ok(Answer::Done)
+        Ok(CommandResult::Done)
     }
 
     /// Raises the cluster format version. A member that has meanwhile been downgraded to an older
@@ -472,15 +487,15 @@ impl Roster {
         &mut self,
         level: u32,
         changes: &mut dyn Changes,
-    ) -> Result<Answer, MachineError> {
+    ) -> Result<CommandResult, MachineError> {
         let all_read_it = self.cluster.members.values().all(|member| member.level >= level);
         if level <= self.cluster.level.max(1) || !all_read_it {
-            return Ok(Answer::Refused);
+            return Ok(CommandResult::Refused);
         }
-        self.formats.check(level, || WHAT_IS_WRITTEN.to_owned())?;
+        self.formats.check(level, || CLUSTER_DATA.to_owned())?;
         changes.put(Table::State, keys::LEVEL, &u64::from(level).to_be_bytes());
         self.cluster.level = level;
-        Ok(Answer::Done)
+        Ok(CommandResult::Done)
     }
 }
 
@@ -490,8 +505,8 @@ fn sorted(nodes: &[NodeId]) -> Vec<NodeId> {
     sorted
 }
 
-fn token(row: &proto::JoinToken) -> Token {
-    Token {
+fn token(row: &proto::JoinToken) -> JoinTokenInfo {
+    JoinTokenInfo {
         expires_at: Timestamp(row.expires_at),
         replaces: (row.replaces != 0).then_some(NodeId(row.replaces)),
     }

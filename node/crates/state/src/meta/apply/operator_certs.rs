@@ -5,59 +5,67 @@ use convoy_proto::storage as proto;
 use prost::Message;
 
 use super::keys;
-use super::members::{At, Roster};
-use crate::machine::{Answer, Changes, Table};
-use crate::meta::model::{BadRow, OperatorPass, Serial};
+use super::members::{ClusterState, EntryInfo};
+use crate::machine::{Changes, CommandResult, Table};
+use crate::meta::model::{BadRow, OperatorCertRecord, Serial};
 
 /// The maximum number of unexpired operator certificates.
-const PASSES: usize = 1024;
+const MAX_OPERATOR_CERTS: usize = 1024;
 
-impl Roster {
+impl ClusterState {
     pub(super) fn add_pass(
         &mut self,
-        at: At,
+        at: EntryInfo,
         row: proto::OperatorPass,
         changes: &mut dyn Changes,
-    ) -> Result<Answer, BadRow> {
-        let (serial, pass) = OperatorPass::read(row)?;
+    ) -> Result<CommandResult, BadRow> {
+        let (serial, pass) = OperatorCertRecord::read(row)?;
         let passes = &mut self.cluster.passes;
         passes.retain(|serial, pass| {
             let good = pass.expires_at.0 > at.proposed_at;
             if !good {
-                changes.delete(Table::State, &keys::pass(serial));
+                changes.delete(Table::State, &keys::operator_cert(serial));
             }
             good
         });
         // Refuse a known serial number, so that a revocation can never be overwritten.
-        if passes.contains_key(&serial) || passes.len() >= PASSES {
-            return Ok(Answer::Refused);
+        if passes.contains_key(&serial) || passes.len() >= MAX_OPERATOR_CERTS {
+            return Ok(CommandResult::Refused);
         }
-        changes.put(Table::State, &keys::pass(&serial), &pass.row(&serial).encode_to_vec());
+        changes.put(
+            Table::State,
+            &keys::operator_cert(&serial),
+            &pass.row(&serial).encode_to_vec(),
+        );
         passes.insert(serial, pass);
-        Ok(Answer::Done)
+        Ok(CommandResult::Done)
     }
 
     pub(super) fn revoke_passes(
         &mut self,
-        at: At,
+        at: EntryInfo,
         revoke: &proto::cluster_change::RevokePasses,
         changes: &mut dyn Changes,
-    ) -> Answer {
+    ) -> CommandResult {
         let mut count = 0;
         for (serial, pass) in &mut self.cluster.passes {
             let by_name = !revoke.name.is_empty() && pass.name == revoke.name;
             let meant = by_name || serial.0[..] == revoke.serial[..];
             if meant && pass.revoked_at.is_none() {
                 pass.revoked_at = Some(Timestamp(at.proposed_at));
-                changes.put(Table::State, &keys::pass(serial), &pass.row(serial).encode_to_vec());
+                changes.put(
+                    Table::State,
+                    &keys::operator_cert(serial),
+                    &pass.row(serial).encode_to_vec(),
+                );
                 count += 1;
             }
         }
-        Answer::Changed(count)
+        CommandResult::Changed(count)
     }
 }
 
 /// Decodes an operator certificate from its row.
-pub(super) fn read(row: proto::OperatorPass) -> Result<(Serial, OperatorPass), BadRow> {
-    OperatorPass::read(row)
+pub(super) fn read(row: proto::OperatorPass) -> Result<(Serial, OperatorCertRecord), BadRow> {
+    OperatorCertRecord::read(row)
 }

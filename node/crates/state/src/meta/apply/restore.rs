@@ -5,22 +5,22 @@ use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change::Restore;
 use prost::Message as _;
 
-use super::members::{At, VERSIONS};
+use super::members::{EntryInfo, MAX_CONFIG_VERSIONS};
 use super::{keys, tls, warm_up};
-use crate::machine::{Answer, Changes, MachineError, Table};
+use crate::machine::{Changes, CommandResult, MachineError, Table};
 use crate::meta::model::{Cluster, Configuration};
 
 /// Applies a restore command. It is idempotent.
 pub(super) fn apply(
     cluster: &mut Cluster,
-    at: At,
+    at: EntryInfo,
     restore: Restore,
     changes: &mut dyn Changes,
-) -> Result<Answer, MachineError> {
+) -> Result<CommandResult, MachineError> {
     if let Some(row) = restore.configuration
         && !add_version(cluster, restore.expected_version, row, changes)
     {
-        return Ok(Answer::Refused);
+        return Ok(CommandResult::Refused);
     }
     for row in restore.warm_ups {
         warm_up::restore(row, changes)?;
@@ -28,7 +28,7 @@ pub(super) fn apply(
     for day in &restore.tls_days {
         tls::restore(cluster, at, day, changes);
     }
-    Ok(Answer::Done)
+    Ok(CommandResult::Done)
 }
 
 /// Stores a configuration under its own number. A number above that of the active version makes it
@@ -52,7 +52,7 @@ fn add_version(
     if configuration.version > active {
         cluster.configuration = Some(configuration);
     }
-    while cluster.history.len() > VERSIONS {
+    while cluster.history.len() > MAX_CONFIG_VERSIONS {
         let oldest = cluster.history.remove(0);
         changes.delete(Table::State, &keys::version_row(oldest.version));
     }

@@ -9,31 +9,31 @@ use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change::{ClaimReport, EndReport, StsPolicies, TlsCounts};
 use prost::Message;
 
-use super::members::{At, each};
+use super::members::{EntryInfo, for_each_row};
 use super::{decode, keys};
-use crate::machine::{Answer, Changes, MachineError, Table, View};
+use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::model::tls::{ReportState, StsPolicy, TlsDay, add, day_of};
 use crate::meta::model::{BadRow, Cluster};
 
 /// The maximum number of cached policies; beyond it, those that expire first are evicted.
-const POLICIES: usize = 10_000;
+const MAX_POLICIES: usize = 10_000;
 /// The maximum total size of the cached policies.
-const POLICY_BYTES: usize = 16 << 20;
+const MAX_POLICY_BYTES: usize = 16 << 20;
 /// The maximum number of (day, domain) pairs with counters; further pairs are not counted.
-const DAYS: usize = 20_000;
+const MAX_DOMAIN_DAYS: usize = 20_000;
 /// How many days a day's counters are kept after it ends, whether or not its report was sent.
 const KEEP_DAYS: u32 = 4;
 
 /// Loads the MTA-STS policies and TLS report states from the state.
 pub(super) fn open(view: &dyn View, cluster: &mut Cluster) -> Result<(), MachineError> {
     let policies = Arc::make_mut(&mut cluster.sts_policies);
-    each(view, keys::STS, |_, value| {
+    for_each_row(view, keys::STS, |_, value| {
         let policy = StsPolicy::from(decode::<proto::StsPolicy>(value)?);
         policies.insert(policy.domain.clone(), policy);
         Ok(())
     })?;
     let days = Arc::make_mut(&mut cluster.tls_days);
-    each(view, keys::TLS_DAYS, |_, value| {
+    for_each_row(view, keys::TLS_DAYS, |_, value| {
         let day: TlsDay = decode(value)?;
         days.insert((day.day, day.domain.clone()), ReportState::of(&day));
         Ok(())
@@ -47,25 +47,25 @@ fn is_domain(name: &str) -> bool {
 /// Stores or removes cached MTA-STS policies.
 pub(super) fn policies(
     cluster: &mut Cluster,
-    at: At,
-    told: StsPolicies,
+    at: EntryInfo,
+    command: StsPolicies,
     changes: &mut dyn Changes,
-) -> Result<Answer, MachineError> {
+) -> Result<CommandResult, MachineError> {
     let known = Arc::make_mut(&mut cluster.sts_policies);
     let before = known.len();
-    let all = told.forget == "*";
+    let all = command.forget == "*";
     let now = Timestamp(at.proposed_at);
     known.retain(|domain, policy| {
-        let goes = all || *domain == told.forget || policy.expires_at <= now;
+        let goes = all || *domain == command.forget || policy.expires_at <= now;
         if goes {
             changes.delete(Table::State, &keys::sts(domain));
         }
         !goes
     });
-    if !told.forget.is_empty() {
-        return Ok(Answer::Changed((before - known.len()) as u64));
+    if !command.forget.is_empty() {
+        return Ok(CommandResult::Changed((before - known.len()) as u64));
     }
-    for row in told.policies {
+    for row in command.policies {
         if !is_domain(&row.domain) || row.expires_at <= at.proposed_at {
             continue;
         }
@@ -74,36 +74,36 @@ pub(super) fn policies(
         known.insert(policy.domain.clone(), policy);
     }
     let mut bytes: usize = known.values().map(|policy| policy.text.len()).sum();
-    while known.len() > POLICIES || bytes > POLICY_BYTES {
+    while known.len() > MAX_POLICIES || bytes > MAX_POLICY_BYTES {
         let first = known.values().min_by_key(|policy| (policy.expires_at, &policy.domain));
         let Some(domain) = first.map(|policy| policy.domain.clone()) else { break };
         bytes -= known.remove(&domain).map_or(0, |policy| policy.text.len());
         changes.delete(Table::State, &keys::sts(&domain));
     }
-    Ok(Answer::Done)
+    Ok(CommandResult::Done)
 }
 
 /// Adds a node's batch of counts. Also returns whether the published metadata changed; the counts
 /// themselves are not published.
 pub(super) fn count(
     cluster: &mut Cluster,
-    at: At,
-    told: TlsCounts,
+    at: EntryInfo,
+    command: TlsCounts,
     changes: &mut dyn Changes,
-) -> Result<(Answer, bool), MachineError> {
-    let mark = keys::tls_mark(NodeId(told.node_id));
+) -> Result<(CommandResult, bool), MachineError> {
+    let mark = keys::tls_mark(NodeId(command.node_id));
     if let Some(last) = changes.get(Table::State, &mark)? {
         let last =
             last.as_slice().try_into().map_err(|_| BadRow("the sequence number of TLS counts"))?;
         let last = u64::from_be_bytes(last);
-        if told.sequence <= last {
-            return Ok((Answer::Number(last), false));
+        if command.sequence <= last {
+            return Ok((CommandResult::Number(last), false));
         }
     }
-    changes.put(Table::State, &mark, &told.sequence.to_be_bytes());
+    changes.put(Table::State, &mark, &command.sequence.to_be_bytes());
     let today = day_of(Timestamp(at.proposed_at));
-    let mut shown = expire(cluster, today, changes);
-    for more in told.days {
+    let mut must_publish = expire(cluster, today, changes);
+    for more in command.days {
         if !is_kept(more.day, today) || !is_domain(&more.domain) {
             continue;
         }
@@ -116,7 +116,7 @@ pub(super) fn count(
                 Some(value) => decode(&value)?,
                 None => return Err(BadRow("a day of TLS reports").into()),
             },
-            None if cluster.tls_days.len() >= DAYS => continue,
+            None if cluster.tls_days.len() >= MAX_DOMAIN_DAYS => continue,
             None => TlsDay { day: more.day, domain: more.domain, ..TlsDay::default() },
         };
         add(&mut day, more.policies);
@@ -124,10 +124,10 @@ pub(super) fn count(
         changes.put(Table::State, &row, &day.encode_to_vec());
         if !cluster.tls_days.contains_key(&key) {
             Arc::make_mut(&mut cluster.tls_days).insert(key, ReportState::Counting);
-            shown = true;
+            must_publish = true;
         }
     }
-    Ok((Answer::Done, shown))
+    Ok((CommandResult::Done, must_publish))
 }
 
 /// Whether counts for `day` are still accepted on `today`.
@@ -137,9 +137,14 @@ pub const fn is_kept(day: u32, today: u32) -> bool {
 
 /// Restores a day's counters from a backup, unless the cluster already has counters for that day
 /// and domain.
-pub(super) fn restore(cluster: &mut Cluster, at: At, day: &TlsDay, changes: &mut dyn Changes) {
+pub(super) fn restore(
+    cluster: &mut Cluster,
+    at: EntryInfo,
+    day: &TlsDay,
+    changes: &mut dyn Changes,
+) {
     let is_new = !cluster.tls_days.contains_key(&(day.day, day.domain.clone()));
-    let fits = cluster.tls_days.len() < DAYS && is_domain(&day.domain);
+    let fits = cluster.tls_days.len() < MAX_DOMAIN_DAYS && is_domain(&day.domain);
     if is_new && fits && is_kept(day.day, day_of(Timestamp(at.proposed_at))) {
         put_day(cluster, day, changes);
     }
@@ -185,18 +190,18 @@ fn put_day(cluster: &mut Cluster, day: &TlsDay, changes: &mut dyn Changes) {
 /// Assigns the report of a completed day to a node.
 pub(super) fn claim(
     cluster: &mut Cluster,
-    at: At,
+    at: EntryInfo,
     claim: &ClaimReport,
     changes: &mut dyn Changes,
-) -> Result<Answer, MachineError> {
+) -> Result<CommandResult, MachineError> {
     let over = claim.day < day_of(Timestamp(at.proposed_at));
     let found = open_day(cluster, (claim.day, &claim.domain), changes)?;
     let Some(day) = found.filter(|_| over && claim.node_id != 0) else {
-        return Ok(Answer::Refused);
+        return Ok(CommandResult::Refused);
     };
     let others = day.claimed_by != 0 && day.claimed_by != claim.node_id;
     if others && day.claimed_until > at.proposed_at {
-        return Ok(Answer::Refused);
+        return Ok(CommandResult::Refused);
     }
     let message_id =
         if day.message_id.is_empty() { claim.message_id.clone() } else { day.message_id.clone() };
@@ -210,25 +215,25 @@ pub(super) fn claim(
         ..day
     };
     put_day(cluster, &claimed, changes);
-    Ok(Answer::Done)
+    Ok(CommandResult::Done)
 }
 
 /// Records the outcome of a report.
 pub(super) fn end(
     cluster: &mut Cluster,
-    at: At,
+    at: EntryInfo,
     end: &EndReport,
     changes: &mut dyn Changes,
-) -> Result<Answer, MachineError> {
+) -> Result<CommandResult, MachineError> {
     let found = open_day(cluster, (end.day, &end.domain), changes)?;
     let Some(day) = found.filter(|day| day.claimed_by == end.node_id) else {
-        return Ok(Answer::Refused);
+        return Ok(CommandResult::Refused);
     };
     if end.again {
         put_day(cluster, &TlsDay { untaken: true, ..day }, changes);
-        return Ok(Answer::Done);
+        return Ok(CommandResult::Done);
     }
     let ended_at = at.proposed_at.max(1);
     put_day(cluster, &TlsDay { ended_at, outcome: end.outcome.clone(), ..day }, changes);
-    Ok(Answer::Done)
+    Ok(CommandResult::Done)
 }

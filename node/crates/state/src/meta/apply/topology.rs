@@ -2,7 +2,7 @@
 
 use super::keys;
 use super::members::number;
-use crate::machine::{Answer, Changes, MachineError, Table, View};
+use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::model::{BadRow, Cluster, ReplicationFactor};
 
 /// Reads the replication factor. A cluster that never set it has no row.
@@ -16,10 +16,14 @@ pub(super) fn open(view: &dyn View, cluster: &mut Cluster) -> Result<(), Machine
 
 /// Sets the replication factor. At level 1 this is refused, to match older versions that do not
 /// know the command.
-pub(super) fn set_factor(cluster: &mut Cluster, voters: u64, changes: &mut dyn Changes) -> Answer {
+pub(super) fn set_factor(
+    cluster: &mut Cluster,
+    voters: u64,
+    changes: &mut dyn Changes,
+) -> CommandResult {
     let factor = ReplicationFactor::new(voters).filter(|_| cluster.supports_topology());
-    let Some(factor) = factor else { return Answer::Refused };
+    let Some(factor) = factor else { return CommandResult::Refused };
     changes.put(Table::State, keys::REPLICATION_FACTOR, &voters.to_be_bytes());
     cluster.replication_factor = factor;
-    Answer::Done
+    CommandResult::Done
 }

@@ -6,48 +6,48 @@ use convoy_proto::storage::cluster_change::ClaimWarmUp;
 use convoy_proto::storage::{WarmUp, WarmUpTally};
 use prost::Message;
 
-use super::members::{At, each};
+use super::members::{EntryInfo, for_each_row};
 use super::{decode, keys};
-use crate::machine::{Answer, Changes, MachineError, Table};
+use crate::machine::{Changes, CommandResult, MachineError, Table};
 use crate::meta::model::tls::day_of;
-use crate::meta::model::warm_up::give;
+use crate::meta::model::warm_up::grant;
 
 /// The maximum number of (cold virtual MTA, domain) pairs with counters. Mail to further domains
 /// does not use the cold virtual MTA.
-const PAIRS: u32 = 100_000;
+const MAX_PAIRS: u32 = 100_000;
 /// A pair unused for this many days restarts its warm-up, because receivers will have forgotten the
 /// address.
 const KEEP_DAYS: u32 = 30;
 /// The maximum combined length of the domain and the virtual MTA name.
-const NAMES_BYTES: usize = 1000;
+const MAX_NAMES_BYTES: usize = 1000;
 
 /// Grants a node a share of the day's remaining quota.
 pub(super) fn claim(
-    at: At,
+    at: EntryInfo,
     claim: &ClaimWarmUp,
     changes: &mut dyn Changes,
-) -> Result<Answer, MachineError> {
+) -> Result<CommandResult, MachineError> {
     // The node's time zone may put it a day earlier or later. A larger difference means that its
     // clock is wrong.
     let in_time = claim.day.abs_diff(day_of(Timestamp(at.proposed_at))) <= 1;
     let has_schedule = (1..=DAYS_MAX).contains(&claim.schedule.len());
-    if !in_time || !has_schedule || claim.domain.len() + claim.vmta.len() > NAMES_BYTES {
-        return Ok(Answer::Refused);
+    if !in_time || !has_schedule || claim.domain.len() + claim.vmta.len() > MAX_NAMES_BYTES {
+        return Ok(CommandResult::Refused);
     }
     let tally = up_to_date(claim.day, changes)?;
     let key = keys::warm_up(&claim.domain, &claim.vmta);
     let mut row: WarmUp = match changes.get(Table::State, &key)? {
         Some(row) => decode(&row)?,
-        None if tally.count >= PAIRS => return Ok(Answer::Refused),
+        None if tally.count >= MAX_PAIRS => return Ok(CommandResult::Refused),
         None => {
             put_tally(&WarmUpTally { count: tally.count + 1, ..tally }, changes);
             let (vmta, domain) = (claim.vmta.clone(), claim.domain.clone());
             WarmUp { vmta, domain, first_day: claim.day, ..WarmUp::default() }
         }
     };
-    let part = give(&mut row, claim);
+    let part = grant(&mut row, claim);
     changes.put(Table::State, &key, &row.encode_to_vec());
-    Ok(Answer::Number(part))
+    Ok(CommandResult::Number(part))
 }
 
 /// Whether the pair was used recently enough to be kept on `today`.
@@ -57,7 +57,7 @@ pub const fn is_kept(row: &WarmUp, today: u32) -> bool {
 
 /// Restores a counter from a backup, unless there are too many pairs.
 pub(super) fn restore(saved: WarmUp, changes: &mut dyn Changes) -> Result<(), MachineError> {
-    if saved.domain.len() + saved.vmta.len() > NAMES_BYTES {
+    if saved.domain.len() + saved.vmta.len() > MAX_NAMES_BYTES {
         return Ok(());
     }
     // Passing day 0 reads the summary without expiring any counter.
@@ -65,7 +65,7 @@ pub(super) fn restore(saved: WarmUp, changes: &mut dyn Changes) -> Result<(), Ma
     let key = keys::warm_up(&saved.domain, &saved.vmta);
     let row = match changes.get(Table::State, &key)? {
         Some(known) => merged(&decode(&known)?, &saved),
-        None if tally.count >= PAIRS => return Ok(()),
+        None if tally.count >= MAX_PAIRS => return Ok(()),
         None => {
             put_tally(&WarmUpTally { count: tally.count + 1, ..tally }, changes);
             saved
@@ -91,7 +91,7 @@ fn up_to_date(day: u32, changes: &mut dyn Changes) -> Result<WarmUpTally, Machin
         return Ok(tally);
     }
     let mut old = Vec::new();
-    each(&*changes, keys::WARM_UPS, |key, value| {
+    for_each_row(&*changes, keys::WARM_UPS, |key, value| {
         let row: WarmUp = decode(value)?;
         if !is_kept(&row, day) {
             old.push(key.to_vec());

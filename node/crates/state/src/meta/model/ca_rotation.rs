@@ -12,7 +12,7 @@ use super::*;
 
 /// The inactive CA during a rotation: the next CA before the switch, the previous one after it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct OtherAuthority {
+pub struct InactiveCa {
     /// The CA certificate.
     pub certificate_pem: String,
     /// The private key of the next CA; `None` for the previous CA.
@@ -25,7 +25,7 @@ pub struct OtherAuthority {
 }
 
 /// Never prints the key.
-impl fmt::Debug for OtherAuthority {
+impl fmt::Debug for InactiveCa {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OtherAuthority").field("since", &self.since).finish_non_exhaustive()
     }
@@ -34,7 +34,7 @@ impl fmt::Debug for OtherAuthority {
 /// Returns a short fingerprint of a PEM bundle, by which a node reports the CA certificates that it
 /// trusts.
 #[must_use]
-pub fn trust_mark(pem: &str) -> String {
+pub fn trust_fingerprint(pem: &str) -> String {
     HEXLOWER.encode(&Sha256::digest(pem.as_bytes())[..8])
 }
 
@@ -52,7 +52,8 @@ impl Identity {
 impl Cluster {
     /// The members that have not yet loaded the current set of CA certificates.
     pub fn distrustful(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let mark = self.identity.as_ref().map(|identity| trust_mark(&identity.trusted_pem()));
+        let mark =
+            self.identity.as_ref().map(|identity| trust_fingerprint(&identity.trusted_pem()));
         let behind = move |(_, member): &(&NodeId, &Member)| Some(&member.trust) != mark.as_ref();
         self.members.iter().filter(behind).map(|(node, _)| *node)
     }
@@ -68,7 +69,7 @@ impl Cluster {
 impl Change {
     /// Starts a rotation by announcing the next CA. Refused while another rotation is in progress.
     #[must_use]
-    pub fn next_authority(next: &OtherAuthority) -> Self {
+    pub fn next_authority(next: &InactiveCa) -> Self {
         change(Kind::NextAuthority(next.into()))
     }
 
@@ -85,8 +86,8 @@ impl Change {
     }
 }
 
-impl From<&OtherAuthority> for proto::OtherAuthority {
-    fn from(other: &OtherAuthority) -> Self {
+impl From<&InactiveCa> for proto::OtherAuthority {
+    fn from(other: &InactiveCa) -> Self {
         Self {
             certificate_pem: other.certificate_pem.clone(),
             key_pem: other.key_pem.clone().unwrap_or_default(),
@@ -96,7 +97,7 @@ impl From<&OtherAuthority> for proto::OtherAuthority {
     }
 }
 
-impl From<proto::OtherAuthority> for OtherAuthority {
+impl From<proto::OtherAuthority> for InactiveCa {
     fn from(row: proto::OtherAuthority) -> Self {
         Self {
             certificate_pem: row.certificate_pem,

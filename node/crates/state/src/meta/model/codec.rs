@@ -53,21 +53,21 @@ impl From<proto::ClusterIdentity> for Identity {
     }
 }
 
-impl From<Standing> for proto::Standing {
-    fn from(standing: Standing) -> Self {
+impl From<MemberLifecycle> for proto::Standing {
+    fn from(standing: MemberLifecycle) -> Self {
         match standing {
-            Standing::Active => Self::Active,
-            Standing::Draining => Self::Draining,
-            Standing::Removing => Self::Removing,
+            MemberLifecycle::Active => Self::Active,
+            MemberLifecycle::Draining => Self::Draining,
+            MemberLifecycle::Removing => Self::Removing,
         }
     }
 }
 
-pub(crate) fn standing(number: i32) -> Option<Standing> {
+pub(crate) fn standing(number: i32) -> Option<MemberLifecycle> {
     match proto::Standing::try_from(number).ok()? {
-        proto::Standing::Active => Some(Standing::Active),
-        proto::Standing::Draining => Some(Standing::Draining),
-        proto::Standing::Removing => Some(Standing::Removing),
+        proto::Standing::Active => Some(MemberLifecycle::Active),
+        proto::Standing::Draining => Some(MemberLifecycle::Draining),
+        proto::Standing::Removing => Some(MemberLifecycle::Removing),
         proto::Standing::Unspecified => None,
     }
 }
@@ -89,8 +89,8 @@ impl Placement {
 impl Member {
     /// The properties that the member last reported about itself.
     #[must_use]
-    pub fn description(&self) -> Description {
-        Description {
+    pub fn description(&self) -> NodeDescription {
+        NodeDescription {
             address: self.address.clone(),
             name: self.name.clone(),
             level: self.level,
@@ -108,7 +108,7 @@ impl Member {
     /// Whether the member may lead groups and accept mail.
     #[must_use]
     pub fn is_active(&self) -> bool {
-        self.standing == Standing::Active && !self.leaving
+        self.standing == MemberLifecycle::Active && !self.leaving
     }
 
     pub(crate) fn row(&self, node: NodeId) -> proto::Member {
@@ -203,8 +203,8 @@ impl From<proto::Configuration> for Configuration {
 impl Configuration {
     /// Returns this version's metadata, without its files.
     #[must_use]
-    pub fn note(&self) -> VersionNote {
-        VersionNote {
+    pub fn note(&self) -> ConfigVersionInfo {
+        ConfigVersionInfo {
             version: self.version,
             pushed_at: self.pushed_at,
             author: self.author.clone(),

@@ -18,20 +18,20 @@ impl fmt::Display for Serial {
 /// The text is not a valid serial number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a serial number consists of pairs of hexadecimal digits")]
-pub struct NoSerial;
+pub struct InvalidSerial;
 
 impl std::str::FromStr for Serial {
-    type Err = NoSerial;
+    type Err = InvalidSerial;
 
-    fn from_str(text: &str) -> Result<Self, NoSerial> {
-        let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).map_err(|_| NoSerial)?;
-        if bytes.is_empty() { Err(NoSerial) } else { Ok(Self(bytes)) }
+    fn from_str(text: &str) -> Result<Self, InvalidSerial> {
+        let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).map_err(|_| InvalidSerial)?;
+        if bytes.is_empty() { Err(InvalidSerial) } else { Ok(Self(bytes)) }
     }
 }
 
 /// The record of an operator certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OperatorPass {
+pub struct OperatorCertRecord {
     /// The operator's name.
     pub name: String,
     /// The role that the certificate grants.
@@ -44,7 +44,7 @@ pub struct OperatorPass {
     pub revoked_at: Option<Timestamp>,
 }
 
-impl OperatorPass {
+impl OperatorCertRecord {
     pub(crate) fn row(&self, serial: &Serial) -> proto::OperatorPass {
         proto::OperatorPass {
             serial: serial.0.clone().into(),
@@ -80,7 +80,7 @@ impl Cluster {
 impl Change {
     /// Records a newly issued operator certificate. Refused if there are too many.
     #[must_use]
-    pub fn add_pass(serial: &Serial, pass: &OperatorPass) -> Self {
+    pub fn add_pass(serial: &Serial, pass: &OperatorCertRecord) -> Self {
         change(Kind::AddPass(pass.row(serial)))
     }
 

@@ -3,18 +3,18 @@
 
 use super::codec::{address, octets};
 use super::*;
-use crate::meta::throttle::{End, Restraints, Subject, Word};
+use crate::meta::throttle::{ThrottleExpiry, ThrottleSetting, ThrottleTarget, Throttles};
 
 /// The stored end time of a setting that never expires.
 const NEVER: u64 = u64::MAX;
 
 /// A proposed throttle setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Said {
+pub struct ThrottleProposal {
     /// The queues, and optionally the source address, that the setting applies to.
-    pub subject: Subject,
+    pub subject: ThrottleTarget,
     /// The setting. Its index is assigned when the log entry is applied.
-    pub word: Word,
+    pub word: ThrottleSetting,
     /// Makes the change conditional: it applies only if the queue's latest setting has this index
     /// (0 if there is none). An operator's change has `None` and always applies.
     pub instead_of: Option<u64>,
@@ -24,7 +24,7 @@ impl Change {
     /// Applies throttle settings and yields how many were accepted. The others were stale or
     /// exceeded the limit on the number of settings.
     #[must_use]
-    pub fn restrain(said: &[Said]) -> Self {
+    pub fn restrain(said: &[ThrottleProposal]) -> Self {
         let said = said.iter().map(|one| proto::cluster_change::Said {
             word: Some(row(&one.subject, &one.word)),
             instead_of: one.instead_of,
@@ -34,16 +34,16 @@ impl Change {
 }
 
 /// Encodes a throttle setting as a row.
-pub(crate) fn row(subject: &Subject, word: &Word) -> proto::Restraint {
+pub(crate) fn row(subject: &ThrottleTarget, word: &ThrottleSetting) -> proto::Restraint {
     proto::Restraint {
         source: subject.source.map(octets).unwrap_or_default(),
         queues: subject.queues.clone(),
         holds: word.holds,
         since: word.since.0,
         end: match word.end {
-            End::Configured => 0,
-            End::Never => NEVER,
-            End::At(at) => at.0,
+            ThrottleExpiry::Configured => 0,
+            ThrottleExpiry::Never => NEVER,
+            ThrottleExpiry::At(at) => at.0,
         },
         reason: word.reason.clone(),
         index: word.index,
@@ -51,18 +51,21 @@ pub(crate) fn row(subject: &Subject, word: &Word) -> proto::Restraint {
 }
 
 /// Decodes a throttle setting from its row.
-pub fn read(row: proto::Restraint) -> Result<(Subject, Word), BadRow> {
+pub fn read(row: proto::Restraint) -> Result<(ThrottleTarget, ThrottleSetting), BadRow> {
     let source = match row.source.is_empty() {
         true => None,
         false => Some(address(&row.source).ok_or(BadRow("a source address"))?),
     };
     let end = match row.end {
-        0 => End::Configured,
-        NEVER => End::Never,
-        at => End::At(Timestamp(at)),
+        0 => ThrottleExpiry::Configured,
+        NEVER => ThrottleExpiry::Never,
+        at => ThrottleExpiry::At(Timestamp(at)),
     };
     let (holds, since, reason, index) = (row.holds, Timestamp(row.since), row.reason, row.index);
-    Ok((Subject { source, queues: row.queues }, Word { holds, since, end, reason, index }))
+    Ok((
+        ThrottleTarget { source, queues: row.queues },
+        ThrottleSetting { holds, since, end, reason, index },
+    ))
 }
 
 /// The number of low bits of a setting's index that distinguish the settings of one log entry.
@@ -71,17 +74,17 @@ const IN_ENTRY_BITS: u32 = 16;
 /// Applies the acceptable settings of the log entry with index `entry`, calls `changed` for each
 /// setting added or removed, and returns how many were accepted.
 pub fn restrain(
-    restraints: &mut Restraints,
+    restraints: &mut Throttles,
     entry: u64,
     change: proto::cluster_change::Restrain,
-    mut changed: impl FnMut(&Subject, Option<&Word>),
+    mut changed: impl FnMut(&ThrottleTarget, Option<&ThrottleSetting>),
 ) -> Result<u64, BadRow> {
     let mut taken = 0;
     for (number, said) in (0..1 << IN_ENTRY_BITS).zip(change.said) {
         let Some(row) = said.word else { continue };
         let (subject, word) = read(row)?;
-        let word = Word { index: entry << IN_ENTRY_BITS | number, ..word };
-        let Ok(gone) = restraints.say(subject.clone(), word, said.instead_of) else { continue };
+        let word = ThrottleSetting { index: entry << IN_ENTRY_BITS | number, ..word };
+        let Ok(gone) = restraints.apply(subject.clone(), word, said.instead_of) else { continue };
         taken += 1;
         gone.iter().for_each(|subject| changed(subject, None));
         changed(&subject, restraints.get(&subject));

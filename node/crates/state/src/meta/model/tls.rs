@@ -11,9 +11,9 @@ use proto::cluster_change::Kind;
 use super::{Change, change, proto};
 
 /// The maximum number of distinct policies counted per domain and day.
-const POLICIES: usize = 8;
+const MAX_POLICIES: usize = 8;
 /// The maximum number of distinct failure details counted per domain and day.
-const DETAILS: usize = 32;
+const MAX_DETAILS: usize = 32;
 /// The length, in characters, to which a failure reason is truncated.
 const DETAIL_CHARS: usize = 200;
 /// The length of a day in milliseconds.
@@ -109,7 +109,7 @@ pub fn add(day: &mut TlsDay, more: Vec<TlsPolicyCounts>) {
         let same = |known: &TlsPolicyCounts| {
             known.kind == counts.kind && known.strings == counts.strings && known.mx == counts.mx
         };
-        let room = day.policies.len() < POLICIES;
+        let room = day.policies.len() < MAX_POLICIES;
         let mut details: usize = day.policies.iter().map(|policy| policy.details.len()).sum();
         let at = day.policies.iter().position(same);
         let known = match at {
@@ -150,7 +150,7 @@ fn add_detail(known: &mut Vec<TlsFailure>, mut more: TlsFailure, kinds: &mut usi
         same.count = same.count.saturating_add(more.count);
         return;
     }
-    if *kinds < DETAILS {
+    if *kinds < MAX_DETAILS {
         *kinds += 1;
         known.push(more);
         return;
@@ -280,9 +280,9 @@ mod tests {
             let mx = format!("mx{number}");
             add(&mut day, vec![counts(TlsPolicyKind::Sts, &line, 1, &[(&mx, 1)])]);
         }
-        assert_eq!(day.policies.len(), POLICIES);
+        assert_eq!(day.policies.len(), MAX_POLICIES);
         let details: usize = day.policies.iter().map(|policy| policy.details.len()).sum();
-        assert!(details <= DETAILS + POLICIES, "{details}");
+        assert!(details <= MAX_DETAILS + MAX_POLICIES, "{details}");
         let counted: u64 = day.policies.iter().map(|p| p.successes + p.failures).sum();
         assert_eq!(counted + day.dropped, 400);
         let detailed: u64 =

@@ -2,7 +2,7 @@
 
 use convoy_proto::storage::cluster_change::{Kind, SetReplicationFactor};
 
-use super::{Change, Cluster, REPLICAS, change};
+use super::{Change, Cluster, DEFAULT_REPLICAS, change};
 
 /// The first cluster format version that stores zones and the replication factor.
 pub const TOPOLOGY_LEVEL: u32 = 2;
@@ -28,7 +28,7 @@ impl ReplicationFactor {
     #[must_use]
     pub const fn voters(self) -> usize {
         match self {
-            Self::Three => REPLICAS,
+            Self::Three => DEFAULT_REPLICAS,
             Self::Five => 5,
         }
     }

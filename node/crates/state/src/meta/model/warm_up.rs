@@ -11,7 +11,7 @@ use proto::cluster_change::{ClaimWarmUp, Kind};
 
 /// A grant is at least the daily limit divided by this number, and larger if more recipients are
 /// waiting. A limit below this number is granted message by message.
-const PARTS: u64 = 50;
+const GRANTS_PER_DAY: u64 = 50;
 
 /// How many recipients may get mail on a day. The last value of the schedule repeats.
 #[must_use]
@@ -28,14 +28,14 @@ pub const fn given_on(row: &WarmUp, day: u32) -> u64 {
 
 /// Grants a share of the day's remaining quota. A new day starts for all nodes as soon as it starts
 /// for one, so that nothing is granted twice when their time zones differ.
-pub(crate) fn give(row: &mut WarmUp, claim: &ClaimWarmUp) -> u64 {
+pub(crate) fn grant(row: &mut WarmUp, claim: &ClaimWarmUp) -> u64 {
     if claim.day > row.day {
         (row.day, row.given) = (claim.day, 0);
     }
     row.schedule.clone_from(&claim.schedule);
     let limit = limit_on(row, row.day);
     let left = limit.saturating_sub(row.given);
-    let part = claim.wanted.max(limit / PARTS).min(left);
+    let part = claim.wanted.max(limit / GRANTS_PER_DAY).min(left);
     row.given += part;
     part
 }
@@ -92,7 +92,7 @@ mod tests {
         ] {
             let mut row = WarmUp { first_day: 7, ..WarmUp::default() };
             for (day, wanted, schedule, given) in claims {
-                let part = give(&mut row, &claim(*day, *wanted, schedule));
+                let part = grant(&mut row, &claim(*day, *wanted, schedule));
                 assert_eq!(part, *given, "{claims:?}: {day} {wanted}");
             }
         }

@@ -14,7 +14,7 @@ use convoy_base::id::Locator;
 use convoy_proto::storage as proto;
 use prost::Message as _;
 
-use super::partition::{Run, decode};
+use super::partition::{ApplyContext, decode};
 use crate::codec;
 use crate::machine::{MachineError, Table};
 use crate::partition::keys;
@@ -24,7 +24,7 @@ pub(super) const TOMBSTONES_PER_TERM: u64 = 8192;
 /// The maximum number of tombstones in a partition; beyond that, each new one replaces the oldest.
 pub(super) const TOMBSTONES: u64 = 4 * TOMBSTONES_PER_TERM;
 
-impl Run<'_> {
+impl ApplyContext<'_> {
     const fn tracks_duplicates(&self) -> bool {
         self.format >= codec::DUPLICATES_FORMAT
     }

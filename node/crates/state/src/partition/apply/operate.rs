@@ -4,13 +4,16 @@
 use convoy_base::id::Locator;
 use convoy_proto::storage as proto;
 
-use super::partition::Run;
+use super::partition::ApplyContext;
 use crate::codec;
-use crate::machine::{Answer, MachineError};
+use crate::machine::{CommandResult, MachineError};
 
-impl Run<'_> {
+impl ApplyContext<'_> {
     /// Applies an operator command and returns the number of recipients changed.
-    pub(super) fn operate(&mut self, operation: proto::Operation) -> Result<Answer, MachineError> {
+    pub(super) fn operate(
+        &mut self,
+        operation: proto::Operation,
+    ) -> Result<CommandResult, MachineError> {
         use proto::operation::Kind;
         let kind = operation
             .kind
@@ -31,7 +34,7 @@ impl Run<'_> {
                 run.change(at, number, &row, |new| new.held = hold.held)
             })?,
         };
-        Ok(Answer::Changed(changed))
+        Ok(CommandResult::Changed(changed))
     }
 
     /// Records that the last attempt for these recipients has an unknown result. If a recipient has
@@ -40,7 +43,7 @@ impl Run<'_> {
     pub(super) fn mark_unknown(
         &mut self,
         unknown: &proto::MarkUnknown,
-    ) -> Result<Answer, MachineError> {
+    ) -> Result<CommandResult, MachineError> {
         let mut changed = self.each(&unknown.targets, |run, at, number, row, target| {
             if target.attempts.is_some_and(|seen| seen != row.attempts) {
                 return Ok(false);
@@ -60,7 +63,7 @@ impl Run<'_> {
         for target in &unknown.targets {
             changed += u64::from(self.count_finished(unknown.term, target)?);
         }
-        Ok(Answer::Changed(changed))
+        Ok(CommandResult::Changed(changed))
     }
 
     /// Calls `act` for every target that is still open, and returns how many of them it changed.

@@ -10,12 +10,13 @@ use prost::Message;
 
 use crate::codec::{self, Unreadable};
 use crate::machine::{
-    Answer, BodyPart, Changes, Committed, LiveBodies, Machine, MachineError, Table, View,
+    BodyPart, Changes, CommandResult, CommittedEntry, LiveBodies, MachineError, StateMachine,
+    Table, View,
 };
 use crate::model::OutboxPosition;
 use crate::partition::index::{Effect, Index};
 use crate::partition::keys;
-use crate::partition::recent_cache::{Fresh, News};
+use crate::partition::recent_cache::{CacheUpdate, RecentCache};
 
 impl From<Unreadable> for MachineError {
     fn from(error: Unreadable) -> Self {
@@ -42,35 +43,35 @@ pub(super) fn decode<M: Message + Default>(bytes: impl Buf) -> Result<M, Machine
 pub struct PartitionMachine {
     group: GroupId,
     index: Arc<Index>,
-    fresh: Arc<Fresh>,
+    fresh: Arc<RecentCache>,
     effects: Vec<Effect>,
-    news: Vec<News>,
+    cache_updates: Vec<CacheUpdate>,
 }
 
 impl PartitionMachine {
     /// Creates a state machine that keeps the partition's statistics in `index` and caches messages
     /// that are about to be sent in `fresh`.
-    pub const fn new(group: GroupId, index: Arc<Index>, fresh: Arc<Fresh>) -> Self {
-        Self { group, index, fresh, effects: Vec::new(), news: Vec::new() }
+    pub const fn new(group: GroupId, index: Arc<Index>, fresh: Arc<RecentCache>) -> Self {
+        Self { group, index, fresh, effects: Vec::new(), cache_updates: Vec::new() }
     }
 }
 
-impl Machine for PartitionMachine {
+impl StateMachine for PartitionMachine {
     fn opened(&mut self, view: &dyn View) -> Result<(), MachineError> {
         self.effects.clear();
-        self.news.clear();
+        self.cache_updates.clear();
         self.fresh.forget(self.group);
         self.index.rebuild(self.group, view)
     }
 
     fn apply(
         &mut self,
-        entry: &Committed,
+        entry: &CommittedEntry,
         changes: &mut dyn Changes,
-    ) -> Result<Vec<Answer>, MachineError> {
+    ) -> Result<Vec<CommandResult>, MachineError> {
         // Fields that stay encoded are slices of the payload, not copies.
         let read: proto::Entry = decode(entry.payload.clone())?;
-        let mut run = Run {
+        let mut run = ApplyContext {
             group: self.group,
             index: entry.index,
             format: entry.format,
@@ -80,7 +81,7 @@ impl Machine for PartitionMachine {
             changes: &mut *changes,
             fresh: &self.fresh,
             effects: &mut self.effects,
-            news: &mut self.news,
+            cache_updates: &mut self.cache_updates,
             rows: 0,
         };
         run.begin_counting()?;
@@ -101,7 +102,7 @@ impl Machine for PartitionMachine {
     fn written(&mut self) -> Result<(), MachineError> {
         // Update the cache first, because updating the index wakes tasks that read the cache.
         let led = self.index.term(self.group).is_some();
-        self.fresh.record(led, self.news.drain(..));
+        self.fresh.record(led, self.cache_updates.drain(..));
         self.index.record(self.group, self.effects.drain(..))
     }
 
@@ -155,7 +156,7 @@ pub(super) fn part_of(body: &proto::BodyRef) -> Result<BodyPart, MachineError> {
 }
 
 /// The context in which the commands of one log entry are applied.
-pub(super) struct Run<'a> {
+pub(super) struct ApplyContext<'a> {
     pub(super) group: GroupId,
     /// The log index of the entry.
     pub(super) index: u64,
@@ -167,15 +168,19 @@ pub(super) struct Run<'a> {
     pub(super) bodies: &'a [Bytes],
     pub(super) changes: &'a mut dyn Changes,
     pub(super) counters: proto::Counters,
-    pub(super) fresh: &'a Fresh,
+    pub(super) fresh: &'a RecentCache,
     pub(super) effects: &'a mut Vec<Effect>,
-    pub(super) news: &'a mut Vec<News>,
+    pub(super) cache_updates: &'a mut Vec<CacheUpdate>,
     /// The number of outbox rows that this entry has created so far.
     rows: u16,
 }
 
-impl Run<'_> {
-    fn command(&mut self, slot: u16, command: proto::Command) -> Result<Answer, MachineError> {
+impl ApplyContext<'_> {
+    fn command(
+        &mut self,
+        slot: u16,
+        command: proto::Command,
+    ) -> Result<CommandResult, MachineError> {
         use proto::command::Kind;
         let kind = command
             .kind
@@ -188,7 +193,7 @@ impl Run<'_> {
                 for record in records.records {
                     self.outbox(&record)?;
                 }
-                Ok(Answer::Done)
+                Ok(CommandResult::Done)
             }
             Kind::Operation(operation) => self.operate(operation),
             Kind::OutboxAck(ack) => self.acknowledge(&ack),
@@ -246,7 +251,7 @@ impl Run<'_> {
         }
     }
 
-    fn acknowledge(&mut self, ack: &proto::OutboxAck) -> Result<Answer, MachineError> {
+    fn acknowledge(&mut self, ack: &proto::OutboxAck) -> Result<CommandResult, MachineError> {
         let n = u16::try_from(ack.n).map_err(|_| {
             MachineError::Inconsistent("acknowledged outbox position is out of range".to_owned())
         })?;
@@ -257,7 +262,7 @@ impl Run<'_> {
             self.changes.delete_range(Table::Outbox, &before, &upto);
             self.changes.put(Table::State, keys::ACKNOWLEDGED, &upto);
         }
-        Ok(Answer::Done)
+        Ok(CommandResult::Done)
     }
 
     /// Reads the row of a recipient; `None` if the recipient is not open.

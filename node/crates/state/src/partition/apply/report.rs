@@ -7,22 +7,22 @@ use convoy_message::Class;
 use convoy_proto::storage as proto;
 use prost::Message;
 
-use super::partition::{Run, decode, ensure, part_of};
+use super::partition::{ApplyContext, decode, ensure, part_of};
 use crate::codec;
-use crate::machine::{Answer, MachineError, Table};
+use crate::machine::{CommandResult, MachineError, Table};
 use crate::model::Due;
 use crate::partition::index::Effect;
 use crate::partition::keys;
-use crate::partition::recent_cache::News;
+use crate::partition::recent_cache::CacheUpdate;
 
-impl Run<'_> {
+impl ApplyContext<'_> {
     /// Applies the results of a delivery attempt. Recipients that are already finished are skipped.
     /// The attached DSN is stored unless all recipients were skipped.
     pub(super) fn report(
         &mut self,
         slot: u16,
         report: proto::Report,
-    ) -> Result<Answer, MachineError> {
+    ) -> Result<CommandResult, MachineError> {
         let at = codec::read_position(self.group, report.message)?;
         let mut changed = 0;
         for result in report.results {
@@ -37,7 +37,7 @@ impl Run<'_> {
         {
             self.submit(slot, notice)?;
         }
-        Ok(Answer::Changed(changed))
+        Ok(CommandResult::Changed(changed))
     }
 
     fn result(
@@ -136,7 +136,7 @@ impl Run<'_> {
         number: u16,
         row: &proto::RecipientRow,
     ) -> Result<(), MachineError> {
-        self.news.push(News::Changed(at));
+        self.cache_updates.push(CacheUpdate::Changed(at));
         let (queue, due) = Self::due_key(at, number, row)?;
         let waits = self.changes.get(Table::Due, &due)?.is_some();
         ensure(waits != row.held, || {

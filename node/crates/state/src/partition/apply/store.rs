@@ -7,33 +7,33 @@ use convoy_base::id::Locator;
 use convoy_proto::storage as proto;
 use prost::Message as _;
 
-use super::partition::{Run, decode, ensure, part_of};
+use super::partition::{ApplyContext, decode, ensure, part_of};
 use crate::codec;
-use crate::machine::{Answer, BodyPart, MachineError, Table};
+use crate::machine::{BodyPart, CommandResult, MachineError, Table};
 use crate::model::Due;
 use crate::partition::index::Effect;
 use crate::partition::keys;
-use crate::partition::recent_cache::{Message, News};
+use crate::partition::recent_cache::{CacheUpdate, CachedMessage};
 
 /// The maximum number of deduplication keys, and of chunks, that one `Expire` command removes.
 const EXPIRE_ROWS: usize = 5000;
 
-impl Run<'_> {
+impl ApplyContext<'_> {
     /// Stores a message, unless a message with the same id was accepted recently.
     pub(super) fn submit(
         &mut self,
         slot: u16,
         mut submit: proto::Submit,
-    ) -> Result<Answer, MachineError> {
+    ) -> Result<CommandResult, MachineError> {
         let envelope: proto::EnvelopeOutline = decode(submit.envelope.clone())?;
         let at = Locator { group: self.group, index: self.index, slot };
         let token = keys::token(&envelope.id);
         if let Some(value) = self.changes.get(Table::Token, &token)? {
             let earlier: proto::TokenRow = decode(value.as_slice())?;
-            return Ok(Answer::Repeated(codec::read_position(self.group, earlier.message)?));
+            return Ok(CommandResult::Repeated(codec::read_position(self.group, earlier.message)?));
         }
         if !self.claim(&mut submit.body, &envelope.id)? {
-            return Ok(Answer::Refused);
+            return Ok(CommandResult::Refused);
         }
         let position = codec::position(at);
         let row = proto::TokenRow { message: Some(position) };
@@ -46,15 +46,15 @@ impl Run<'_> {
         self.open_recipients(at, envelope)?;
         let row = proto::MessageRow { envelope: submit.envelope, body: submit.body };
         self.changes.insert(Table::Message, keys::message(at), row.encode_to_vec());
-        if let Some(body) = self.body_at_hand(&row.body) {
+        if let Some(body) = self.body_in_memory(&row.body) {
             // Copy the envelope, so that the cache does not keep the whole entry in memory.
             let envelope = Bytes::copy_from_slice(&row.envelope);
             let due = Timestamp(self.proposed_at);
-            self.news.push(News::Stored(at, Message { envelope, due, body }));
+            self.cache_updates.push(CacheUpdate::Stored(at, CachedMessage { envelope, due, body }));
         }
         self.counters.accepted_messages += 1;
         self.counters.open_messages += 1;
-        Ok(Answer::Stored(at))
+        Ok(CommandResult::Stored(at))
     }
 
     fn open_recipients(
@@ -131,7 +131,7 @@ impl Run<'_> {
 
     /// Returns the message body if it is in memory: it came with this entry, or this node received
     /// it a moment ago.
-    fn body_at_hand(&self, body: &[proto::BodyRef]) -> Option<Bytes> {
+    fn body_in_memory(&self, body: &[proto::BodyRef]) -> Option<Bytes> {
         match body {
             [piece] if piece.index == self.index => {
                 let bytes = self.bodies.get(usize::try_from(piece.part).ok()?)?;
@@ -150,7 +150,7 @@ impl Run<'_> {
     }
 
     /// Stores a chunk of a large body until a submission claims it.
-    pub(super) fn chunk(&mut self, chunk: &proto::Chunk) -> Result<Answer, MachineError> {
+    pub(super) fn chunk(&mut self, chunk: &proto::Chunk) -> Result<CommandResult, MachineError> {
         let mut piece = chunk
             .body
             .ok_or_else(|| MachineError::Inconsistent("a chunk has no body".to_owned()))?;
@@ -161,12 +161,12 @@ impl Run<'_> {
         let part = part_of(&piece)?;
         let key = keys::chunk(keys::UNCLAIMED, part);
         self.changes.put(Table::State, &key, &row.encode_to_vec());
-        Ok(Answer::Piece(part))
+        Ok(CommandResult::Piece(part))
     }
 
     /// Removes a deduplication key. If its message is still open, an id lookup row replaces the
     /// key; that row is deleted together with the message.
-    fn forget_token(&mut self, id: &[u8]) -> Result<(), MachineError> {
+    fn expire_dedup_key(&mut self, id: &[u8]) -> Result<(), MachineError> {
         let token = keys::token(id);
         if let Some(value) = self.changes.get(Table::Token, &token)? {
             let row: proto::TokenRow = decode(value.as_slice())?;
@@ -181,7 +181,7 @@ impl Run<'_> {
 
     /// Removes deduplication keys and unclaimed chunks older than `before`, at most a few thousand
     /// per call, and returns their number.
-    pub(super) fn expire(&mut self, before: u64) -> Result<Answer, MachineError> {
+    pub(super) fn expire(&mut self, before: u64) -> Result<CommandResult, MachineError> {
         let (from, to) = keys::tokens_before(before);
         let old = self.changes.scan(Table::Token, &from, &to, EXPIRE_ROWS)?;
         if let (Some(first), Some(last)) = (old.first(), old.last()) {
@@ -194,7 +194,7 @@ impl Run<'_> {
             let id = keys::read_token_at(&row.key).ok_or_else(|| {
                 MachineError::Inconsistent("malformed deduplication key".to_owned())
             })?;
-            self.forget_token(id)?;
+            self.expire_dedup_key(id)?;
         }
         let mut forgotten = old.len() as u64;
         // Chunks are ordered by log index, and therefore roughly by age.
@@ -208,6 +208,6 @@ impl Run<'_> {
                 forgotten += 1;
             }
         }
-        Ok(Answer::Changed(forgotten))
+        Ok(CommandResult::Changed(forgotten))
     }
 }

@@ -5,7 +5,7 @@ use convoy_message::Class;
 
 use super::*;
 use crate::command::{self, Draft};
-use crate::machine::{Committed, Machine as _, Memory};
+use crate::machine::{CommittedEntry, Memory, StateMachine as _};
 use crate::model::{FinalDot, Operation, Target};
 use crate::partition::apply::partition::PartitionMachine;
 use crate::partition::keys;
@@ -35,7 +35,7 @@ fn state() -> Memory {
     ];
     for (index, draft) in (1..).zip(&mut drafts) {
         let proposal = command::entry(crate::format::FORMAT, Time(1000), std::iter::once(draft));
-        let entry = Committed {
+        let entry = CommittedEntry {
             group: GROUP,
             index,
             term: 1,
@@ -48,10 +48,15 @@ fn state() -> Memory {
     state
 }
 
-fn run(state: &Memory) -> Audited {
+fn run(state: &Memory) -> PartitionAudit {
     let bodies = |part: BodyPart| Ok((part.index <= 2).then_some(3));
-    let source =
-        Source { group: GROUP, applied: 6, view: state, body: Some(&bodies), expired: &|| false };
+    let source = AuditSource {
+        group: GROUP,
+        applied: 6,
+        view: state,
+        body: Some(&bodies),
+        expired: &|| false,
+    };
     audit(&source).unwrap()
 }
 
@@ -116,7 +121,7 @@ fn missing_and_truncated_bodies_are_found() {
     let whole = state();
     for (size, expected) in [(None, "is missing"), (Some(1), "has 1 bytes instead of 3")] {
         let bodies = |_| Ok(size);
-        let source = Source {
+        let source = AuditSource {
             group: GROUP,
             applied: 6,
             view: &whole,
@@ -132,6 +137,7 @@ fn missing_and_truncated_bodies_are_found() {
 #[test]
 fn an_audit_stops_at_its_timeout() {
     let whole = state();
-    let source = Source { group: GROUP, applied: 6, view: &whole, body: None, expired: &|| true };
-    assert!(matches!(audit(&source), Err(Stop::Expired)));
+    let source =
+        AuditSource { group: GROUP, applied: 6, view: &whole, body: None, expired: &|| true };
+    assert!(matches!(audit(&source), Err(AuditAbort::Expired)));
 }

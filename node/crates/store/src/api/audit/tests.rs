@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use convoy_base::id::{Locator, MessageId, NodeId};
 use convoy_message::Class;
-use convoy_state::api::{AuditError, AuditPoint, Examine as _, Inbox, Inspect, MarkUnknown, Work};
+use convoy_state::api::{
+    AuditError, AuditPartitions as _, AuditPoint, DeliverySource, Inbox, Inspect, MarkUnknown,
+};
 use convoy_state::model::FinalDot;
 use convoy_state::testing;
 use tempfile::TempDir;
@@ -33,7 +35,7 @@ async fn the_audit_of_a_healthy_queue_has_no_findings() {
     let queue = open(&dir).await;
     let one = submit(&queue, 1, &["a@x.example", "b@x.example"]).await;
     submit(&queue, 2, &["c@x.example"]).await;
-    let term = Work::led(queue.as_ref())[0].1;
+    let term = DeliverySource::led(queue.as_ref())[0].1;
     let report = testing::report(one, vec![testing::result(0, Class::Delivered)]);
     queue.report(term, &report).await.unwrap();
     let audited = queue.audit(point(None)).await.unwrap();
@@ -79,7 +81,7 @@ async fn marks_skip_recipients_that_have_had_a_result_since() {
     let dir = TempDir::new().unwrap();
     let queue = open(&dir).await;
     let at = submit(&queue, 1, &["a@x.example", "b@x.example"]).await;
-    let term = Work::led(queue.as_ref())[0].1;
+    let term = DeliverySource::led(queue.as_ref())[0].1;
     let dot = |recipients: &[(u16, u32)]| FinalDot {
         locator: at,
         term: 1,
@@ -110,18 +112,18 @@ async fn a_message_is_found_by_its_id_while_it_is_queued() {
     let queue = open(&dir).await;
     let (one, two) =
         (submit(&queue, 1, &["a@x.example"]).await, submit(&queue, 2, &["b@x.example"]).await);
-    let term = Work::led(queue.as_ref())[0].1;
+    let term = DeliverySource::led(queue.as_ref())[0].1;
     let found = |id: u128| {
         let queue = Arc::clone(&queue);
         async move { queue.find(MessageId(id)).await.map(|f| (f.locator, f.stored.is_some())) }
     };
     // A message is accepted at commit, but can be found only once it is applied, a moment later.
     let nothing = Draft::expire(Timestamp(0));
-    queue.propose(GROUP, nothing, When::Applied).await.unwrap();
+    queue.propose(GROUP, nothing, AckWhen::Applied).await.unwrap();
     assert_eq!(found(1).await, Some((one, true)));
     // After its deduplication key has expired, it is found through its id lookup row.
     let expire = Draft::expire(Timestamp(u64::MAX));
-    queue.propose(GROUP, expire, When::Applied).await.unwrap();
+    queue.propose(GROUP, expire, AckWhen::Applied).await.unwrap();
     assert_eq!(found(1).await, Some((one, true)));
     let report = testing::report(one, vec![testing::result(0, Class::Delivered)]);
     queue.report(term, &report).await.unwrap();

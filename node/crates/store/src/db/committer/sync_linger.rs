@@ -14,28 +14,28 @@ use std::time::Duration;
 use convoy_base::clock::Instant;
 use convoy_base::id::GroupId;
 
-use crate::proposer::linger_backoff::Distrust;
+use crate::proposer::linger_backoff::LingerBackoff;
 
 /// There is no delay if syncs are faster than this, because they finish before a group could
 /// return.
-const WORTH: Duration = Duration::from_micros(1500);
+const MIN_SYNC_TIME: Duration = Duration::from_micros(1500);
 /// The maximum delay. Below it, the delay is half the duration of a sync.
-const LONGEST: Duration = Duration::from_micros(1500);
+const MAX_DELAY: Duration = Duration::from_micros(1500);
 
 /// Tracks the groups that are expected to write again soon.
 #[derive(Debug, Default)]
-pub(super) struct Regulars {
+pub(super) struct SyncLinger {
     /// The expected groups that have not written yet.
-    away: Vec<GroupId>,
+    expected: Vec<GroupId>,
     /// The deadline for the expected groups; `None` if there is to be no delay.
     until: Option<Instant>,
     is_waiting: bool,
     /// How long the last sync took.
     took: Duration,
-    distrust: Distrust,
+    backoff: LingerBackoff,
 }
 
-impl Regulars {
+impl SyncLinger {
     /// Records a sync that took `took` and stored mail of these groups.
     pub(super) fn synced(
         &mut self,
@@ -43,28 +43,28 @@ impl Regulars {
         took: Duration,
         groups: impl Iterator<Item = GroupId>,
     ) {
-        match (std::mem::take(&mut self.is_waiting), self.away.is_empty()) {
-            (true, true) => self.distrust.paid(),
-            (true, false) => self.distrust.in_vain(),
+        match (std::mem::take(&mut self.is_waiting), self.expected.is_empty()) {
+            (true, true) => self.backoff.record_hit(),
+            (true, false) => self.backoff.record_miss(),
             (false, _) => {}
         }
         // Use the faster of the last two syncs, because a single slow sync does not predict the
         // next.
         let usual = took.min(std::mem::replace(&mut self.took, took));
-        self.until = (usual >= WORTH).then(|| now + (usual / 2).min(LONGEST));
-        self.away.clear();
-        self.away.extend(groups);
+        self.until = (usual >= MIN_SYNC_TIME).then(|| now + (usual / 2).min(MAX_DELAY));
+        self.expected.clear();
+        self.expected.extend(groups);
     }
 
     /// Records that a group has submitted a write.
-    pub(super) fn came(&mut self, group: GroupId) {
-        self.away.retain(|away| *away != group);
+    pub(super) fn record_write(&mut self, group: GroupId) {
+        self.expected.retain(|away| *away != group);
     }
 
     /// How much longer the batch should wait, once it has collected all pending writes.
     pub(super) fn wait(&mut self, now: Instant) -> Option<Duration> {
-        let until = self.until.filter(|until| now < *until && !self.away.is_empty())?;
-        self.is_waiting = self.is_waiting || self.distrust.allows();
+        let until = self.until.filter(|until| now < *until && !self.expected.is_empty())?;
+        self.is_waiting = self.is_waiting || self.backoff.allows();
         self.is_waiting.then(|| until - now)
     }
 }
@@ -81,28 +81,28 @@ mod tests {
 
     /// How long another group's write is delayed right after a sync that stored mail of the busy
     /// group.
-    fn wait_after(regulars: &mut Regulars, took: Duration) -> Option<Duration> {
+    fn wait_after(regulars: &mut SyncLinger, took: Duration) -> Option<Duration> {
         let now = monotonic();
         regulars.synced(now, took, [BUSY].into_iter());
-        regulars.came(OTHER);
+        regulars.record_write(OTHER);
         regulars.wait(now)
     }
 
     #[test]
     fn other_groups_wait_only_if_syncs_are_slow() {
-        let mut regulars = Regulars::default();
+        let mut regulars = SyncLinger::default();
         for (took, expected) in
-            [(1, None), (900, None), (2, Some(MS)), (9, Some(MS)), (9, Some(LONGEST)), (1, None)]
+            [(1, None), (900, None), (2, Some(MS)), (9, Some(MS)), (9, Some(MAX_DELAY)), (1, None)]
         {
             assert_eq!(wait_after(&mut regulars, took * MS), expected, "{took}");
-            regulars.came(BUSY);
+            regulars.record_write(BUSY);
             assert_eq!(regulars.wait(monotonic()), None, "the busy group has returned");
         }
     }
 
     #[test]
     fn a_group_that_does_not_return_is_rarely_waited_for() {
-        let mut regulars = Regulars::default();
+        let mut regulars = SyncLinger::default();
         let waits = (0..2000).filter_map(|_| wait_after(&mut regulars, 5 * MS)).count();
         assert!((5..20).contains(&waits), "{waits}");
     }

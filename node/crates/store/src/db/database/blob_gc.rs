@@ -17,36 +17,42 @@ use crate::db::StoreError;
 
 /// The minimum amount of garbage worth collecting, and also the free space that must remain after
 /// copying.
-const WORTH_BYTES: u64 = 32 << 20;
+const MIN_GARBAGE_BYTES: u64 = 32 << 20;
 
 /// Whether garbage collection is worthwhile, given the garbage, live data and free space in bytes.
-fn pays(garbage: u64, needed: u64, free: u64) -> bool {
-    let has_room = needed + WORTH_BYTES <= free;
-    has_room && garbage >= WORTH_BYTES && (garbage >= needed || garbage >= free / 4)
+fn is_worth_collecting(garbage: u64, needed: u64, free: u64) -> bool {
+    let has_room = needed + MIN_GARBAGE_BYTES <= free;
+    has_room && garbage >= MIN_GARBAGE_BYTES && (garbage >= needed || garbage >= free / 4)
 }
 
 impl Database {
     /// Enables blob garbage collection if it is worthwhile and the disk has room for the copies;
     /// disables it otherwise.
-    pub(crate) fn look_at_garbage(&self, free_bytes: u64) -> Result<(), StoreError> {
-        let all = self.of_bodies("rocksdb.live-blob-file-size")?;
-        let garbage = self.of_bodies("rocksdb.live-blob-file-garbage-size")?;
+    pub(crate) fn update_blob_gc(&self, free_bytes: u64) -> Result<(), StoreError> {
+        let all = self.body_property("rocksdb.live-blob-file-size")?;
+        let garbage = self.body_property("rocksdb.live-blob-file-garbage-size")?;
         let needed = all.saturating_sub(garbage);
-        let yes = self.suspects.files().is_empty()
-            && pays(garbage, needed, free_bytes.saturating_sub(self.unwritten_bytes()));
+        let enable = self.suspects.files().is_empty()
+            && is_worth_collecting(
+                garbage,
+                needed,
+                free_bytes.saturating_sub(self.unwritten_bytes()),
+            );
         // If a forced compaction holds the lock, leave the setting to the next check.
-        self.collects.try_lock().map_or(Ok(()), |mut collects| self.collect(&mut collects, yes))
+        self.gc_enabled
+            .try_lock()
+            .map_or(Ok(()), |mut collects| self.set_blob_gc(&mut collects, enable))
     }
 
     /// Compacts away the files of finished bodies, if at least half of all bodies are finished.
     /// This takes about a second per million bodies. No body is copied, because a stopping node
     /// would have to wait for that.
     pub(crate) fn drop_finished(&self) -> Result<(), StoreError> {
-        if self.of_bodies("rocksdb.live-blob-file-size")? >= WORTH_BYTES
+        if self.body_property("rocksdb.live-blob-file-size")? >= MIN_GARBAGE_BYTES
             && self.is_half_finished()?
         {
-            let mut collects = self.collects.lock();
-            self.collect(&mut collects, false)?;
+            let mut collects = self.gc_enabled.lock();
+            self.set_blob_gc(&mut collects, false)?;
             self.compact_bodies();
         }
         Ok(())
@@ -55,8 +61,8 @@ impl Database {
     /// Drops the replaced versions of bodies without reading them, so that garbage collection cannot
     /// meet a damaged one later.
     pub(crate) fn drop_replaced(&self) -> Result<(), StoreError> {
-        let mut collects = self.collects.lock();
-        self.collect(&mut collects, false)?;
+        let mut collects = self.gc_enabled.lock();
+        self.set_blob_gc(&mut collects, false)?;
         self.db.flush_cf(self.family(Family::Body)).map_err(self.failed("flushing"))?;
         self.compact_bodies();
         Ok(())
@@ -67,7 +73,7 @@ impl Database {
         files.retain(|file| file.column_family_name == Family::Body.name());
         let rows: u64 = files.iter().map(|file| file.num_entries).sum();
         let removals: u64 = files.iter().map(|file| file.num_deletions).sum();
-        let finished = removals + self.of_bodies("rocksdb.num-deletes-active-mem-table")?;
+        let finished = removals + self.body_property("rocksdb.num-deletes-active-mem-table")?;
         Ok(2 * finished >= rows.saturating_sub(removals))
     }
 
@@ -80,17 +86,18 @@ impl Database {
         self.db.compact_range_cf_opt(family, all, all, &options);
     }
 
-    fn collect(&self, collects: &mut bool, yes: bool) -> Result<(), StoreError> {
-        if *collects != yes {
-            let options = [("enable_blob_garbage_collection", if yes { "true" } else { "false" })];
+    fn set_blob_gc(&self, collects: &mut bool, enable: bool) -> Result<(), StoreError> {
+        if *collects != enable {
+            let options =
+                [("enable_blob_garbage_collection", if enable { "true" } else { "false" })];
             let set = self.db.set_options_cf(self.family(Family::Body), &options);
             set.map_err(StoreError::database("setting options"))?;
-            *collects = yes;
+            *collects = enable;
         }
         Ok(())
     }
 
-    pub(super) fn of_bodies(&self, property: &str) -> Result<u64, StoreError> {
+    pub(super) fn body_property(&self, property: &str) -> Result<u64, StoreError> {
         let value = self.db.property_int_value_cf(self.family(Family::Body), property);
         Ok(value.map_err(StoreError::database("querying sizes"))?.unwrap_or(0))
     }
@@ -106,7 +113,7 @@ mod tests {
 
     /// Runs a garbage check and a compaction, and returns the remaining blob files.
     fn compacted(database: &Database, free_bytes: u64) -> BTreeSet<OsString> {
-        database.look_at_garbage(free_bytes).unwrap();
+        database.update_blob_gc(free_bytes).unwrap();
         database.compact_bodies();
         blob_files(database)
     }
@@ -125,7 +132,7 @@ mod tests {
             (5, 10, 20, true),
             (50, 10, 10, false),
         ] {
-            let found = pays(garbage << 30, needed << 30, free << 30);
+            let found = is_worth_collecting(garbage << 30, needed << 30, free << 30);
             assert_eq!(found, expected, "{garbage} {needed} {free}");
         }
     }
@@ -174,7 +181,7 @@ mod tests {
         assert!(kept.iter().eq(backlog.iter().take(2)), "there is no room for copies: {kept:?}");
 
         compacted(&database, u64::MAX);
-        assert!(database.of_bodies("rocksdb.live-blob-file-size").unwrap() < 22 << 20);
+        assert!(database.body_property("rocksdb.live-blob-file-size").unwrap() < 22 << 20);
         assert!(database.get(Family::Body, &[0, 0]).unwrap() == Some(body));
     }
 }

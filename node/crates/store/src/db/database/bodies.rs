@@ -27,7 +27,7 @@ impl Database {
         part: BodyPart,
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let key = keys::body(group, part);
-        self.unless_damaged(self.db.get_cf_opt(self.family(Family::Body), key, &self.reading))
+        self.unless_damaged(self.db.get_cf_opt(self.family(Family::Body), key, &self.read_options))
     }
 
     pub(super) fn unless_damaged(

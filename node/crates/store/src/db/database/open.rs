@@ -17,7 +17,7 @@ use crate::db::captures::Captures;
 use crate::db::integrity::finding::{DAMAGED, Finding};
 use crate::db::integrity::watermark::{self, Mark, Watermark};
 use crate::db::integrity::{self, Logs};
-use crate::db::write_back::Recents;
+use crate::db::write_back::WriteBackCaches;
 use crate::db::{StoreError, keys};
 
 /// Takes the lock of a store's directory; [`StoreError::Busy`] if another process has it.
@@ -39,7 +39,7 @@ fn families_with(sizes: &Sizes, cache: &Cache) -> [ColumnFamilyDescriptor; 9] {
 }
 
 /// Records damage with which the store cannot run, and returns the error for it.
-pub(super) fn condemn(dir: &Path, damage: &DamageLog, finding: &Finding) -> StoreError {
+pub(super) fn mark_damaged(dir: &Path, damage: &DamageLog, finding: &Finding) -> StoreError {
     damage.found(finding.kind, &finding.path, &finding.problem);
     // Do not overwrite the marker, unless it only records a damaged body, which is less serious.
     let is_first = Finding::read(dir, DAMAGED).is_none_or(|known| known.kind == FileKind::Blob);
@@ -57,7 +57,7 @@ pub(super) fn failure(
     error: rocksdb::Error,
 ) -> StoreError {
     match Finding::of(dir, &error) {
-        Some(finding) => condemn(dir, damage, &finding),
+        Some(finding) => mark_damaged(dir, damage, &finding),
         None => StoreError::database(context)(error),
     }
 }
@@ -81,20 +81,20 @@ fn check(dir: &Path, sizes: &Sizes, damage: &DamageLog) -> Result<(), StoreError
         return Ok(());
     }
     if let Some(finding) = integrity::check_manifest(dir, mark).map_err(StoreError::file(dir))? {
-        return Err(condemn(dir, damage, &finding));
+        return Err(mark_damaged(dir, damage, &finding));
     }
     // Every start makes a new manifest, also the start of a version that keeps no watermark.
     let manifest = integrity::manifest(dir).map_err(StoreError::file(dir))?;
     let is_current = mark.map(|mark| mark.manifest) == manifest.map(|(number, _)| number);
     match integrity::check_logs(dir, mark, is_current).map_err(StoreError::file(dir))? {
         Logs::Complete => Ok(()),
-        Logs::Damaged(finding) => Err(condemn(dir, damage, &finding)),
+        Logs::Damaged(finding) => Err(mark_damaged(dir, damage, &finding)),
         Logs::EndBefore(synced, finding) => {
             let options = database_options(sizes);
             let db = DB::open_cf_descriptors_read_only(&options, dir, families(sizes), false)
                 .map_err(|error| failure(dir, damage, "checking the database", error))?;
             let is_complete = db.latest_sequence_number() >= synced;
-            if is_complete { Ok(()) } else { Err(condemn(dir, damage, &finding)) }
+            if is_complete { Ok(()) } else { Err(mark_damaged(dir, damage, &finding)) }
         }
     }
 }
@@ -120,11 +120,11 @@ impl Database {
         let watermark = Watermark::create(dir, db.latest_sequence_number());
         let database = Self {
             db,
-            reading: ReadOptions::default(),
-            turn_bytes: sizes.body_buffer_bytes as u64 / 16 * 7,
-            collects: Mutex::new(false),
+            read_options: ReadOptions::default(),
+            body_flush_bytes: sizes.body_buffer_bytes as u64 / 16 * 7,
+            gc_enabled: Mutex::new(false),
             captures: Captures::default(),
-            recents: Recents::default(),
+            recents: WriteBackCaches::default(),
             suspects: Arc::default(),
             damage: damage.clone(),
             watermark: watermark.map_err(StoreError::file(dir))?,

@@ -14,7 +14,7 @@ const BODY_TABLES: i32 = 12;
 const TABLE_BYTES: u64 = 16 << 20;
 /// The delay in seconds before a table file is rewritten merely because it is in the bottommost
 /// level. Most files are deleted by then.
-const AT_THE_BOTTOM_S: u32 = 3600;
+const BOTTOMMOST_DELAY_S: u32 = 3600;
 
 pub(super) fn database_options(sizes: &Sizes) -> Options {
     let mut options = Options::default();
@@ -110,7 +110,7 @@ const fn first_level_bytes(family: Family) -> Option<u64> {
 fn compacted_in_place(options: &Options, first_level_bytes: u64) -> Options {
     // The 7-byte prefix is the group, the epoch and, in the token table, the kind of row.
     let cut = "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=7}";
-    let text = format!("{cut};bottommost_file_compaction_delay={AT_THE_BOTTOM_S}");
+    let text = format!("{cut};bottommost_file_compaction_delay={BOTTOMMOST_DELAY_S}");
     let mut options =
         options.clone().get_options_from_string(text).expect("RocksDB has these options");
     options.set_max_bytes_for_level_base(first_level_bytes);

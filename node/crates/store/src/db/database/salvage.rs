@@ -32,7 +32,7 @@ const KEY_BYTES: usize = 640;
 type Span = (Vec<u8>, Option<Vec<u8>>);
 
 /// A damaged database, opened for reading.
-pub(crate) struct Wreck {
+pub(crate) struct DamagedDatabase {
     dir: PathBuf,
     /// The table files as the manifest describes them.
     listed: Option<DB>,
@@ -45,7 +45,7 @@ pub(crate) struct Wreck {
     pub(crate) unreadable: Vec<String>,
 }
 
-impl Wreck {
+impl DamagedDatabase {
     /// Opens the database in `dir`. The two views are hard links in the new directory `scratch`.
     pub(crate) fn open(dir: &Path, scratch: &Path) -> Result<Self, StoreError> {
         Self::try_open(dir, scratch).map_err(StoreError::file(dir))

@@ -9,7 +9,7 @@ use convoy_state::damage::FileKind;
 use rocksdb::ReadOptions;
 use rustix::fs::{Advice, fadvise};
 
-use super::open::condemn;
+use super::open::mark_damaged;
 use super::{Database, Family};
 use crate::db::StoreError;
 use crate::db::integrity::finding::Finding;
@@ -73,7 +73,7 @@ impl Database {
             return Ok(());
         }
         let confirmed = self.wrong_files()?.into_iter().find(|finding| wrong.contains(finding));
-        confirmed.map_or(Ok(()), |finding| Err(condemn(self.dir(), &self.damage, &finding)))
+        confirmed.map_or(Ok(()), |finding| Err(mark_damaged(self.dir(), &self.damage, &finding)))
     }
 
     fn wrong_files(&self) -> Result<Vec<Finding>, StoreError> {
@@ -119,7 +119,7 @@ impl Database {
                 Err(error) => return Err(StoreError::file(path)(error)),
             }
         };
-        Err(condemn(self.dir(), &self.damage, &Finding::new(FileKind::Table, path, &problem)))
+        Err(mark_damaged(self.dir(), &self.damage, &Finding::new(FileKind::Table, path, &problem)))
     }
 
     /// Checks the WAL, and returns its size. Everything in it is also in memory, so a flush repairs

@@ -7,7 +7,7 @@ use convoy_proto::storage as proto;
 use convoy_state::command::Proposal;
 use convoy_state::format::FORMAT;
 use convoy_state::machine::{MachineError, Table};
-use convoy_state::testing::Last;
+use convoy_state::testing::LastPayloadMachine;
 use prost::Message as _;
 use tempfile::TempDir;
 
@@ -21,7 +21,7 @@ use crate::db::{FatalHook, keys};
 fn open(dir: &TempDir) -> (Result<TestStore, MachineError>, Receiver<String>) {
     let (tx, rx) = channel();
     let fatal = FatalHook::new(move |reason| drop(tx.send(reason)));
-    (TestStore::open_reporting(dir.path(), Box::new(Last), 1 << 20, fatal), rx)
+    (TestStore::open_reporting(dir.path(), Box::new(LastPayloadMachine), 1 << 20, fatal), rx)
 }
 
 fn entry(index: u64, format: u32) -> LogEntry {

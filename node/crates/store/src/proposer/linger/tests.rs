@@ -22,7 +22,7 @@ enum Source {
 }
 
 /// Simulates some thousands of messages and returns their acknowledgement latencies, sorted.
-fn answers(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
+fn latencies(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
     const MESSAGES: u32 = 20_000;
     let (mut now, mut clients) = (monotonic(), Clients::default());
     let (count, apart) = match source {
@@ -42,7 +42,7 @@ fn answers(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
             now = loop {
                 let Some(message) = next(&mut coming, until) else { break until };
                 waiting.push(message);
-                if clients.came() {
+                if clients.record_arrival() {
                     break message.0;
                 }
             };
@@ -50,14 +50,14 @@ fn answers(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
         }
         if waiting.is_empty() {
             let message = coming.pop_first().unwrap();
-            clients.came();
+            clients.record_arrival();
             waiting.push(message);
             now = now.max(message.0);
         }
         let entry = std::mem::take(&mut waiting);
         now += commit;
         while let Some(message) = next(&mut coming, now) {
-            clients.came();
+            clients.record_arrival();
             waiting.push(message);
         }
         clients.answered(now, entry.len(), commit);
@@ -80,20 +80,20 @@ fn answers(source: Source, commit: Duration, lingers: bool) -> Vec<Duration> {
 
 #[test]
 fn sessions_on_a_slow_disk_wait_for_one_commit_instead_of_two() {
-    let median = |lingers| answers(Source::Sessions(20, MS), 5 * MS, lingers)[10_000];
+    let median = |lingers| latencies(Source::Sessions(20, MS), 5 * MS, lingers)[10_000];
     assert_eq!((median(false), median(true)), (9 * MS, 5 * MS));
 }
 
 #[test]
 fn there_is_no_delay_when_commits_are_fast() {
-    let all = |lingers| answers(Source::Sessions(20, MS / 10), MS, lingers);
+    let all = |lingers| latencies(Source::Sessions(20, MS / 10), MS, lingers);
     assert!(all(true) == all(false));
 }
 
 #[test]
 fn mail_at_a_fixed_rate_is_rarely_delayed() {
     for apart in [MS / 4, MS, 3 * MS, 7 * MS, 100 * MS] {
-        let times = answers(Source::Paced(apart), 5 * MS, true);
+        let times = latencies(Source::Paced(apart), 5 * MS, true);
         // Without a delay, a message waits for the rest of the current commit plus its own.
         let held = times.iter().filter(|time| **time > 10 * MS).count();
         assert!(held < times.len() / 100, "{held} when {apart:?} apart");
@@ -102,7 +102,7 @@ fn mail_at_a_fixed_rate_is_rarely_delayed() {
 
 #[test]
 fn sessions_with_idle_time_are_rarely_delayed() {
-    let times = answers(Source::Sessions(20, 12 * MS), 5 * MS, true);
+    let times = latencies(Source::Sessions(20, 12 * MS), 5 * MS, true);
     assert!(times[times.len() * 98 / 100] <= 10 * MS);
 }
 
@@ -110,7 +110,7 @@ fn sessions_with_idle_time_are_rarely_delayed() {
 fn sessions_that_share_a_fixed_rate_are_barely_delayed() {
     for micros in [640, 680, 720, 800] {
         let source = Source::PacedSessions(20, Duration::from_micros(micros));
-        let median = |lingers| answers(source, 5 * MS, lingers)[10_000];
+        let median = |lingers| latencies(source, 5 * MS, lingers)[10_000];
         assert!(median(true) < median(false) + MS / 2, "{micros}");
     }
 }
@@ -134,7 +134,7 @@ async fn the_last_client_ends_the_wait() {
     let mut wait = pin!(linger.wait(ROOM));
     for _ in 0..2 {
         assert!(wait.as_mut().now_or_never().is_none());
-        linger.came();
+        linger.record_arrival();
     }
     assert!(wait.now_or_never().is_some());
 }

@@ -15,21 +15,21 @@ impl Sampler {
         Self { history: History::default(), start: monotonic() }
     }
 
-    fn at(&mut self, second: u64, mut figures: GroupFigures) -> GroupFigures {
+    fn at(&mut self, second: u64, mut figures: RaftGroupStatus) -> RaftGroupStatus {
         self.history.annotate(ME, &mut figures, self.start + Duration::from_secs(second));
         figures
     }
 
-    fn in_sync(&mut self, second: u64, figures: GroupFigures) -> Vec<u64> {
+    fn in_sync(&mut self, second: u64, figures: RaftGroupStatus) -> Vec<u64> {
         self.at(second, figures).in_sync.unwrap().nodes.iter().map(|node| node.0).collect()
     }
 }
 
 /// The status of a group that n1 leads, in which all three nodes respond and their logs end at
 /// `ends`.
-fn leading(ends: [u64; 3]) -> GroupFigures {
+fn leading(ends: [u64; 3]) -> RaftGroupStatus {
     let nodes = || (1..=3).map(NodeId);
-    GroupFigures {
+    RaftGroupStatus {
         leader: Some(ME),
         term: 1,
         voters: nodes().collect(),
@@ -37,7 +37,7 @@ fn leading(ends: [u64; 3]) -> GroupFigures {
         committed: ends[1].max(ends[2]),
         matched: nodes().zip(ends).collect(),
         heard: nodes().skip(1).map(|node| (node, Duration::ZERO)).collect(),
-        ..GroupFigures::default()
+        ..RaftGroupStatus::default()
     }
 }
 
@@ -47,8 +47,8 @@ fn a_stuck_replica_drops_out_however_small_its_lag() {
     assert_eq!(sampler.in_sync(0, leading([10, 10, 10])), [1, 2, 3]);
     assert_eq!(sampler.in_sync(1, leading([11, 11, 10])), [1, 2, 3]);
     assert_eq!(sampler.in_sync(3, leading([11, 11, 10])), [1, 2, 3]);
-    assert_eq!(sampler.at(4, leading([11, 11, 10])).spare(ME, GroupFigures::SILENCE), Some(0));
-    assert_eq!(sampler.at(5, leading([11, 11, 11])).spare(ME, GroupFigures::SILENCE), Some(1));
+    assert_eq!(sampler.at(4, leading([11, 11, 10])).spare(ME, RaftGroupStatus::SILENCE), Some(0));
+    assert_eq!(sampler.at(5, leading([11, 11, 11])).spare(ME, RaftGroupStatus::SILENCE), Some(1));
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_replica_that_is_far_behind_does_not_count_while_it_catches_up() {
 fn a_replica_that_lost_its_store_counts_only_after_it_is_refilled() {
     let mut sampler = Sampler::new();
     let mut silent = leading([50; 3]);
-    silent.heard.insert(NodeId(3), GroupFigures::SILENCE);
+    silent.heard.insert(NodeId(3), RaftGroupStatus::SILENCE);
     assert_eq!(sampler.in_sync(0, silent), [1, 2]);
     assert_eq!(sampler.in_sync(1, leading([50, 50, 0])), [1, 2]);
     assert_eq!(sampler.in_sync(2, leading([50, 50, 49])), [1, 2]);
@@ -84,31 +84,31 @@ fn a_replica_that_lost_its_store_counts_only_after_it_is_refilled() {
 fn a_new_leader_does_not_use_samples_of_an_earlier_term() {
     let mut sampler = Sampler::new();
     sampler.at(0, leading([10; 3]));
-    assert_eq!(sampler.in_sync(1, GroupFigures { term: 3, ..leading([12, 12, 10]) }), [1, 2]);
+    assert_eq!(sampler.in_sync(1, RaftGroupStatus { term: 3, ..leading([12, 12, 10]) }), [1, 2]);
 }
 
 #[test]
 fn both_voter_sets_limit_the_spare_nodes_during_a_change() {
     let set = |last| (1..=last).map(NodeId).collect::<BTreeSet<_>>();
     let heard = set(5).into_iter().map(|node| (node, Duration::ZERO)).collect();
-    let five = GroupFigures { voters: set(5), heard, ..GroupFigures::default() };
-    assert_eq!(five.spare(ME, GroupFigures::SILENCE), Some(2));
-    let changing = GroupFigures { joint: vec![set(3), set(5)], ..five };
-    assert_eq!(changing.spare(ME, GroupFigures::SILENCE), Some(1));
+    let five = RaftGroupStatus { voters: set(5), heard, ..RaftGroupStatus::default() };
+    assert_eq!(five.spare(ME, RaftGroupStatus::SILENCE), Some(2));
+    let changing = RaftGroupStatus { joint: vec![set(3), set(5)], ..five };
+    assert_eq!(changing.spare(ME, RaftGroupStatus::SILENCE), Some(1));
 }
 
 #[test]
 fn a_group_is_stalled_when_it_cannot_commit_for_four_seconds() {
     let idle = leading([10; 3]);
-    let cut_off = GroupFigures { heard: BTreeMap::new(), ..idle.clone() };
+    let cut_off = RaftGroupStatus { heard: BTreeMap::new(), ..idle.clone() };
     for (what, figures, expected) in [
         ("idle", idle.clone(), false),
         ("an entry is pending", leading([11, 10, 10]), true),
         ("no majority", cut_off.clone(), true),
-        ("no leader", GroupFigures { leader: None, ..idle.clone() }, true),
-        ("a silent leader", GroupFigures { leader: Some(NodeId(2)), ..cut_off }, true),
-        ("a live leader", GroupFigures { leader: Some(NodeId(2)), ..idle }, false),
-        ("no replica here", GroupFigures::default(), false),
+        ("no leader", RaftGroupStatus { leader: None, ..idle.clone() }, true),
+        ("a silent leader", RaftGroupStatus { leader: Some(NodeId(2)), ..cut_off }, true),
+        ("a live leader", RaftGroupStatus { leader: Some(NodeId(2)), ..idle }, false),
+        ("no replica here", RaftGroupStatus::default(), false),
     ] {
         let mut sampler = Sampler::new();
         let stalled = [0, 3, 4].map(|second| sampler.at(second, figures.clone()).stalled);

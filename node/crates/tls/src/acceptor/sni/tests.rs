@@ -14,7 +14,7 @@ fn set(files: &Files, pems: &[(&str, String)]) -> ServerTls {
 }
 
 /// The name of the file whose certificate is chosen for a client.
-fn chosen(set: &Certificates, name: Option<&str>, client: &Abilities<'_>) -> String {
+fn chosen(set: &Certificates, name: Option<&str>, client: &ClientCapabilities<'_>) -> String {
     let certified = set.choose(name, client).expect("a certificate is always chosen");
     let member = set.members.iter().find(|m| Arc::ptr_eq(&m.certified, certified)).unwrap();
     member.path.file_stem().unwrap().to_string_lossy().into_owned()
@@ -41,7 +41,7 @@ fn sni_selects_the_certificate_and_unknown_names_get_the_first() {
         ],
     );
     let set = Certificates::load(&set).unwrap();
-    let client = Abilities { schemes: ALL, suites: MODERN };
+    let client = ClientCapabilities { schemes: ALL, suites: MODERN };
     for (name, expected) in [
         (None, "first"),
         (Some("mx.example"), "first"),
@@ -74,7 +74,7 @@ fn a_client_gets_a_key_type_that_it_supports() {
     let old_rsa = &[CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256];
     let old_ecdsa = &[CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256];
     let check = |schemes, suites, name, expected: &str| {
-        assert_eq!(chosen(&set, name, &Abilities { schemes, suites }), expected);
+        assert_eq!(chosen(&set, name, &ClientCapabilities { schemes, suites }), expected);
     };
     check(ALL, MODERN, Some("mx.example"), "ecdsa");
     check(rsa_only, MODERN, Some("mx.example"), "rsa");

@@ -10,8 +10,8 @@ fn secrets(known: &[(u64, u8)]) -> Arc<TicketSecrets> {
     secrets
 }
 
-fn node(known: &[(u64, u8)]) -> Tickets {
-    Tickets::new(secrets(known), Binding::of([&b"nobody is asked"[..]]))
+fn node(known: &[(u64, u8)]) -> Ticketer {
+    Ticketer::new(secrets(known), TicketBinding::of([&b"nobody is asked"[..]]))
 }
 
 #[test]
@@ -69,8 +69,9 @@ fn foreign_damaged_and_truncated_tickets_are_rejected() {
 #[test]
 fn tickets_are_bound_to_the_client_certificate_configuration() {
     let secrets = secrets(&[(START, 1)]);
-    let of =
-        |parts: &[&[u8]]| Tickets::new(Arc::clone(&secrets), Binding::of(parts.iter().copied()));
+    let of = |parts: &[&[u8]]| {
+        Ticketer::new(Arc::clone(&secrets), TicketBinding::of(parts.iter().copied()))
+    };
     let asks = of(&[b"asks", b"authority 1"]);
     let ticket = asks.seal(Timestamp(START), b"s").expect("sealed");
     let opens = |parts: &[&[u8]]| of(parts).open(Timestamp(START), &ticket).is_some();

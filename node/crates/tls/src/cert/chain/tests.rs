@@ -9,7 +9,10 @@ fn chain(files: &Files, pems: &[&str]) -> Vec<CertificateDer<'static>> {
 }
 
 fn found(chain: &[CertificateDer<'_>]) -> Vec<String> {
-    flaws(chain, Use::Server, Timestamp::now(), |_| false).iter().map(ToString::to_string).collect()
+    chain_problems(chain, CertPurpose::Server, Timestamp::now(), |_| false)
+        .iter()
+        .map(ToString::to_string)
+        .collect()
 }
 
 #[test]
@@ -51,8 +54,12 @@ fn each_link_of_a_chain_is_checked() {
         &[&simple.issue(&leaf), &simple.pem],
         &["/CN=middle signs the certificate before it, but is not a CA"],
     );
-    let known =
-        flaws(&chain(&files, &[&root.issue(&leaf)]), Use::Server, Timestamp::now(), |_| true);
+    let known = chain_problems(
+        &chain(&files, &[&root.issue(&leaf)]),
+        CertPurpose::Server,
+        Timestamp::now(),
+        |_| true,
+    );
     assert_eq!(known, []);
     assert_eq!(found(&chain(&files, &[&root.pem])), [""; 0], "self-signed");
 }
@@ -64,7 +71,7 @@ fn extensions_must_allow_the_configured_purpose() {
     let root = Authority::new("root");
     let found = |parameters: &rcgen::CertificateParams, used| {
         let chain = chain(&files, &[&root.issue(parameters)]);
-        let flaws = flaws(&chain, used, Timestamp::now(), |_| true);
+        let flaws = chain_problems(&chain, used, Timestamp::now(), |_| true);
         flaws.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
     };
     for (purposes, refused) in [
@@ -77,28 +84,29 @@ fn extensions_must_allow_the_configured_purpose() {
     ] {
         let mut parameters = named("mx", &["mx.example"]);
         parameters.extended_key_usages = purposes.clone();
-        for (used, word, refused) in
-            [(Use::Server, "serverAuth", refused[0]), (Use::Client, "clientAuth", refused[1])]
-        {
+        for (used, word, refused) in [
+            (CertPurpose::Server, "serverAuth", refused[0]),
+            (CertPurpose::Client, "clientAuth", refused[1]),
+        ] {
             let found = found(&parameters, used);
             assert_eq!(found.contains(word), refused, "{purposes:?} {used:?}: {found}");
             assert_eq!(found.is_empty(), !refused, "{purposes:?} {used:?}: {found}");
         }
         // A user certificate is only compared with the configured copy.
-        assert_eq!(found(&parameters, Use::User), "");
+        assert_eq!(found(&parameters, CertPurpose::User), "");
     }
     let mut parameters = named("mx", &["mx.example"]);
     let mut unknown = rcgen::CustomExtension::from_oid_content(&[1, 2, 3, 4], vec![5, 0]);
     unknown.set_criticality(true);
     parameters.custom_extensions = vec![unknown];
-    assert!(found(&parameters, Use::Server).starts_with("some clients cannot use"));
+    assert!(found(&parameters, CertPurpose::Server).starts_with("some clients cannot use"));
     let staple = rcgen::CustomExtension::from_oid_content(
         &[1, 3, 6, 1, 5, 5, 7, 1, 24],
         vec![0x30, 3, 2, 1, 5],
     );
     parameters.custom_extensions = vec![staple];
-    assert!(found(&parameters, Use::Server).contains("must-staple"));
-    assert_eq!(found(&parameters, Use::Client), "");
+    assert!(found(&parameters, CertPurpose::Server).contains("must-staple"));
+    assert_eq!(found(&parameters, CertPurpose::Client), "");
 }
 
 #[test]
@@ -108,9 +116,9 @@ fn a_bad_signature_is_fatal_but_a_missing_issuer_is_not() {
     let (one, two) = (root.under("middle"), root.under("middle"));
     let issued = one.issue(&named("mx", &[]));
     let fatal = |pems: &[&str]| {
-        flaws(&chain(&files, pems), Use::Server, Timestamp::now(), |_| false)
+        chain_problems(&chain(&files, pems), CertPurpose::Server, Timestamp::now(), |_| false)
             .iter()
-            .any(Flaw::is_fatal)
+            .any(ChainProblem::is_fatal)
     };
     assert!(fatal(&[&issued, &two.pem]));
     assert!(!fatal(&[&issued]));

@@ -12,20 +12,21 @@ fn certificate_details_match_openssl() {
     let path = files.write("chain.pem", &format!("{leaf}{}", middle.pem));
     let chain = roots::certificates(&path).unwrap();
     let facts =
-        Facts::of(&path, &chain, Use::Server, &["noted".to_owned()], Timestamp::now()).unwrap();
+        CertInfo::of(&path, &chain, CertPurpose::Server, &["noted".to_owned()], Timestamp::now())
+            .unwrap();
     assert_eq!(facts.names, ["mx.example", "192.0.2.1"]);
     assert_eq!((facts.leaf.subject.as_str(), facts.key.as_str()), ("/CN=mx", "ECDSA P-256"));
     assert_eq!((facts.leaf.issuer.as_str(), facts.issuers.len()), ("/CN=middle", 1));
     assert_eq!(facts.warnings(Timestamp::now()), ["noted"]);
     let mut set = [facts.clone(), facts.clone()];
-    Facts::compare(&mut set, "mx.example");
+    CertInfo::compare(&mut set, "mx.example");
     assert_eq!(set, [facts.clone(), facts.clone()]);
-    Facts::compare(&mut set, "mx2.example");
-    let told = set.each_ref().map(|facts| facts.warnings(Timestamp::now()).len());
-    assert_eq!(told, [2, 1], "the warning is added only once");
+    CertInfo::compare(&mut set, "mx2.example");
+    let warnings = set.each_ref().map(|facts| facts.warnings(Timestamp::now()).len());
+    assert_eq!(warnings, [2, 1], "the warning is added only once");
     let late = facts.leaf.until + std::time::Duration::from_secs(1);
-    let told: Vec<String> = facts.dates(late).collect();
-    assert_eq!(told[0], "the certificate has expired");
+    let warnings: Vec<String> = facts.dates(late).collect();
+    assert_eq!(warnings[0], "the certificate has expired");
     assert_eq!(facts.until(), facts.leaf.until.min(facts.issuers[0].until));
 
     let output = Command::new("openssl")
@@ -33,10 +34,10 @@ fn certificate_details_match_openssl() {
         .arg(&path)
         .output()
         .expect("this test needs the program openssl");
-    let said = String::from_utf8(output.stdout).unwrap();
-    assert!(said.contains(&facts.leaf.fingerprint), "{said}\n{}", facts.leaf.fingerprint);
+    let printed = String::from_utf8(output.stdout).unwrap();
+    assert!(printed.contains(&facts.leaf.fingerprint), "{printed}\n{}", facts.leaf.fingerprint);
     let serial = facts.leaf.serial.replace(':', "").to_uppercase();
-    assert!(said.contains(&format!("serial={serial}")), "{said}\n{serial}");
+    assert!(printed.contains(&format!("serial={serial}")), "{printed}\n{serial}");
 }
 
 #[test]
@@ -54,7 +55,8 @@ fn key_types_have_their_usual_names() {
         run(format!("genpkey -quiet {options} -out key.pem"));
         run("req -x509 -new -key key.pem -out crt.pem -days 30 -subj /CN=x".to_owned());
         let chain = roots::certificates(&files.path("crt.pem")).unwrap();
-        let facts = Facts::of(Path::new(""), &chain, Use::Server, &[], Timestamp::now()).unwrap();
+        let facts = CertInfo::of(Path::new(""), &chain, CertPurpose::Server, &[], Timestamp::now())
+            .unwrap();
         assert_eq!(facts.key, expected);
     };
     check("-algorithm RSA -pkeyopt rsa_keygen_bits:2048", "RSA 2048");

@@ -7,7 +7,7 @@ use pkcs8::der::{Decode as _, Reader as _, SliceReader, Tag, Tagged as _};
 use pkcs8::spki::AlgorithmIdentifierRef;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::KeyFault;
+use super::KeyError;
 use crate::cert::summary;
 
 const RSA: &str = "1.2.840.113549.1.1.1";
@@ -45,27 +45,27 @@ const SCHEMES: [(&str, &str); 10] = [
 ];
 
 /// Determines why the crypto library rejected a key.
-pub(super) fn of(key: &PrivateKeyDer<'_>) -> KeyFault {
+pub(super) fn of(key: &PrivateKeyDer<'_>) -> KeyError {
     match key {
         PrivateKeyDer::Pkcs1(der) => rsa(der.secret_pkcs1_der()),
         PrivateKeyDer::Sec1(der) => curve_inside(der.secret_sec1_der()),
         PrivateKeyDer::Pkcs8(der) => pkcs8(der.secret_pkcs8_der()),
         // The enum is non-exhaustive. The crypto library does not support any other variant either.
-        _ => KeyFault::DamagedKey,
+        _ => KeyError::DamagedKey,
     }
 }
 
 /// The error for a chain that matches none of the keys: explicit curve parameters if a certificate
 /// has them, or else `otherwise`.
-pub(super) fn mismatch(chain: &[CertificateDer<'_>], otherwise: KeyFault) -> KeyFault {
+pub(super) fn mismatch(chain: &[CertificateDer<'_>], otherwise: KeyError) -> KeyError {
     let is_spelled_out = |der: &CertificateDer<'_>| {
-        summary::parse(der).is_some_and(|parsed| spells_out_curve(parsed.public_key().raw))
+        summary::parse(der).is_some_and(|parsed| has_explicit_curve(parsed.public_key().raw))
     };
-    if chain.iter().any(is_spelled_out) { KeyFault::UnnamedCurve } else { otherwise }
+    if chain.iter().any(is_spelled_out) { KeyError::UnnamedCurve } else { otherwise }
 }
 
-fn pkcs8(der: &[u8]) -> KeyFault {
-    let Ok(info) = PrivateKeyInfoRef::try_from(der) else { return KeyFault::DamagedKey };
+fn pkcs8(der: &[u8]) -> KeyError {
+    let Ok(info) = PrivateKeyInfoRef::try_from(der) else { return KeyError::DamagedKey };
     let algorithm = info.algorithm.oid.to_string();
     match algorithm.as_str() {
         RSA => rsa(info.private_key.as_bytes()),
@@ -78,23 +78,23 @@ fn pkcs8(der: &[u8]) -> KeyFault {
     }
 }
 
-fn kind(identifier: &str) -> KeyFault {
+fn kind(identifier: &str) -> KeyError {
     if let Some((_, name)) = KINDS.iter().find(|(known, _)| *known == identifier) {
-        return KeyFault::UnsupportedKind((*name).to_owned());
+        return KeyError::UnsupportedKind((*name).to_owned());
     }
     const SUPPORTED: [&str; 4] =
         ["1.2.840.10045.3.1.7", "1.3.132.0.34", "1.3.132.0.35", "1.3.101.112"];
     if SUPPORTED.contains(&identifier) {
-        return KeyFault::DamagedKey;
+        return KeyError::DamagedKey;
     }
-    KeyFault::UnsupportedKind(identifier.to_owned())
+    KeyError::UnsupportedKind(identifier.to_owned())
 }
 
 /// Diagnoses an `RSAPrivateKey` (RFC 8017 A.1.2), which starts with the version and the modulus.
-fn rsa(der: &[u8]) -> KeyFault {
+fn rsa(der: &[u8]) -> KeyError {
     match modulus_bits(der) {
-        Some(bits) if bits < 2048 => KeyFault::TooSmall(bits),
-        Some(_) | None => KeyFault::DamagedKey,
+        Some(bits) if bits < 2048 => KeyError::TooSmall(bits),
+        Some(_) | None => KeyError::DamagedKey,
     }
 }
 
@@ -109,33 +109,33 @@ fn modulus_bits(der: &[u8]) -> Option<usize> {
 }
 
 /// SEC1 keys have the curve after the secret value. This searches the bytes for its OID.
-fn curve_inside(der: &[u8]) -> KeyFault {
-    if spells_out_curve(der) {
-        return KeyFault::UnnamedCurve;
+fn curve_inside(der: &[u8]) -> KeyError {
+    if has_explicit_curve(der) {
+        return KeyError::UnnamedCurve;
     }
     KINDS
         .iter()
-        .find(|(identifier, _)| holds(der, identifier))
-        .map_or(KeyFault::DamagedKey, |(_, name)| KeyFault::UnsupportedKind((*name).to_owned()))
+        .find(|(identifier, _)| contains_oid(der, identifier))
+        .map_or(KeyError::DamagedKey, |(_, name)| KeyError::UnsupportedKind((*name).to_owned()))
 }
 
-fn spells_out_curve(der: &[u8]) -> bool {
-    FIELDS.iter().any(|field| holds(der, field))
+fn has_explicit_curve(der: &[u8]) -> bool {
+    FIELDS.iter().any(|field| contains_oid(der, field))
 }
 
-fn holds(der: &[u8], identifier: &str) -> bool {
+fn contains_oid(der: &[u8], identifier: &str) -> bool {
     ObjectIdentifier::new(identifier)
         .is_ok_and(|oid| der.windows(oid.as_bytes().len()).any(|w| w == oid.as_bytes()))
 }
 
 /// Determines why the crypto library cannot decrypt an `EncryptedPrivateKeyInfo`.
-pub(super) fn unsupported_encryption(der: &[u8]) -> KeyFault {
+pub(super) fn unsupported_encryption(der: &[u8]) -> KeyError {
     let Some(identifier) = scheme(der) else {
-        return KeyFault::DamagedKey;
+        return KeyError::DamagedKey;
     };
     let known = SCHEMES.iter().find(|(known, _)| *known == identifier);
     let name = known.map_or_else(|| format!("scheme {identifier}"), |(_, n)| (*n).to_owned());
-    KeyFault::UnsupportedEncryption(name)
+    KeyError::UnsupportedEncryption(name)
 }
 
 fn scheme(der: &[u8]) -> Option<String> {

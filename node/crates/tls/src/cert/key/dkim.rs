@@ -6,7 +6,7 @@ use convoy_mailauth::dkim::Key;
 use rustls_pki_types::PrivateKeyDer;
 use zeroize::Zeroizing;
 
-use super::{KeyFault, diagnose, mode_warning, only_key, parse, private_key};
+use super::{KeyError, diagnose, mode_warning, only_key, parse, private_key};
 use crate::{TlsError, read};
 
 const CURVE: &str = "elliptic curve";
@@ -16,8 +16,8 @@ const CURVE: &str = "elliptic curve";
 /// # Errors
 ///
 /// Fails if the file is unusable. The error names the file and the cause.
-pub fn mail_key(file: &CertificateFile) -> Result<(Key, Option<String>), TlsError> {
-    let key = mail_key_in(&read(&file.path)?, file.password.as_deref());
+pub fn load_dkim_key(file: &CertificateFile) -> Result<(Key, Option<String>), TlsError> {
+    let key = parse_dkim_key(&read(&file.path)?, file.password.as_deref());
     let key = key.map_err(|fault| TlsError::Key { path: file.path.clone(), fault })?;
     Ok((key, mode_warning(&file.path)))
 }
@@ -27,22 +27,22 @@ pub fn mail_key(file: &CertificateFile) -> Result<(Key, Option<String>), TlsErro
 /// # Errors
 ///
 /// Fails unless the text holds exactly one key that is usable for DKIM.
-pub fn mail_key_in(text: &[u8], password: Option<&str>) -> Result<Key, KeyFault> {
+pub fn parse_dkim_key(text: &[u8], password: Option<&str>) -> Result<Key, KeyError> {
     let key = only_key(&mut parse(text)?.keys)?;
     let key = Zeroizing::new(private_key(key, password)?);
-    Key::new(&key).map_err(|_| fault(&key))
+    Key::new(&key).map_err(|_| diagnose(&key))
 }
 
 /// Diagnoses why a key is not usable for DKIM.
-fn fault(key: &PrivateKeyDer<'_>) -> KeyFault {
+fn diagnose(key: &PrivateKeyDer<'_>) -> KeyError {
     match diagnose::of(key) {
-        KeyFault::TooSmall(bits) if bits < 1024 => KeyFault::TooSmallForMail(bits),
-        KeyFault::TooSmall(_) => KeyFault::DamagedKey,
-        KeyFault::UnsupportedKind(kind) => KeyFault::NotForMail(kind),
-        KeyFault::UnnamedCurve => KeyFault::NotForMail(CURVE.to_owned()),
+        KeyError::TooSmall(bits) if bits < 1024 => KeyError::TooSmallForMail(bits),
+        KeyError::TooSmall(_) => KeyError::DamagedKey,
+        KeyError::UnsupportedKind(kind) => KeyError::NotForMail(kind),
+        KeyError::UnnamedCurve => KeyError::NotForMail(CURVE.to_owned()),
         // The key is a valid ECDSA key for TLS, so the general diagnosis found nothing wrong.
         _ if rustls::crypto::aws_lc_rs::sign::any_ecdsa_type(key).is_ok() => {
-            KeyFault::NotForMail(CURVE.to_owned())
+            KeyError::NotForMail(CURVE.to_owned())
         }
         fault => fault,
     }
@@ -74,7 +74,7 @@ mod tests {
             ("genrsa -aes256 -passout pass:abc 2048", Algorithm::RsaSha256, 2048),
             ("genpkey -algorithm ed25519", Algorithm::Ed25519Sha256, 256),
         ] {
-            let key = mail_key_in(&openssl(arguments), Some("abc"));
+            let key = parse_dkim_key(&openssl(arguments), Some("abc"));
             let key = key.unwrap_or_else(|fault| panic!("{arguments}: {fault}"));
             assert_eq!((key.algorithm(), key.bits()), (algorithm, bits), "{arguments}");
         }
@@ -98,7 +98,7 @@ mod tests {
                 "the private key is encrypted: a password is needed",
             ),
         ] {
-            assert_eq!(mail_key_in(&text, None).unwrap_err().to_string(), expected);
+            assert_eq!(parse_dkim_key(&text, None).unwrap_err().to_string(), expected);
         }
     }
 }

@@ -5,7 +5,7 @@
 use pem::{Pem, PemError};
 use rustls_pki_types::CertificateDer;
 
-use super::KeyFault;
+use super::KeyError;
 
 /// The certificates and keys in a file. The keys are still raw, possibly encrypted, PEM blocks.
 pub(super) struct Content {
@@ -16,15 +16,15 @@ pub(super) struct Content {
 const BEGIN: &[u8] = b"-----BEGIN ";
 
 /// Splits a file into certificates and keys.
-pub(super) fn parse(content: &[u8]) -> Result<Content, KeyFault> {
-    let blocks = pem::parse_many(content).map_err(|error| KeyFault::NotPem(cause(&error)))?;
+pub(super) fn parse(content: &[u8]) -> Result<Content, KeyError> {
+    let blocks = pem::parse_many(content).map_err(|error| KeyError::NotPem(cause(&error)))?;
     // The parser skips a block without an END line, but such a block means that the file is
     // truncated.
     if content.windows(BEGIN.len()).filter(|part| *part == BEGIN).count() > blocks.len() {
-        return Err(KeyFault::NotPem("the end of a block is missing"));
+        return Err(KeyError::NotPem("the end of a block is missing"));
     }
     if blocks.is_empty() {
-        foreign(content).map_or(Ok(()), Err)?;
+        detect_other_format(content).map_or(Ok(()), Err)?;
     }
     let (mut chain, mut keys) = (Vec::new(), Vec::new());
     for block in blocks {
@@ -35,7 +35,7 @@ pub(super) fn parse(content: &[u8]) -> Result<Content, KeyFault> {
             "TRUSTED CERTIFICATE" => chain.push(without_trust(block.into_contents())),
             "PKCS7" => {
                 let way = "openssl pkcs7 -print_certs -in OLD -out NEW";
-                return Err(KeyFault::Foreign { what: "PKCS#7", way });
+                return Err(KeyError::Foreign { what: "PKCS#7", way });
             }
             tag if tag.ends_with("PRIVATE KEY") => keys.push(block),
             // Ignore other blocks, such as EC parameters and certificate requests.
@@ -59,7 +59,7 @@ const fn cause(error: &PemError) -> &'static str {
 }
 
 /// Detects common certificate and key formats other than PEM.
-fn foreign(content: &[u8]) -> Option<KeyFault> {
+fn detect_other_format(content: &[u8]) -> Option<KeyError> {
     let (what, way) = match content {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => ("UTF-16", "iconv -f UTF-16 -t UTF-8 OLD > NEW"),
         [0x30, 0x80..=0x84, ..] if x509_parser::parse_x509_certificate(content).is_ok() => {
@@ -71,12 +71,12 @@ fn foreign(content: &[u8]) -> Option<KeyFault> {
         }
         _ => return None,
     };
-    Some(KeyFault::Foreign { what, way })
+    Some(KeyError::Foreign { what, way })
 }
 
 /// Strips the trust settings that OpenSSL's `TRUSTED CERTIFICATE` format appends to a certificate.
 fn without_trust(mut der: Vec<u8>) -> CertificateDer<'static> {
-    let behind = x509_parser::parse_x509_certificate(&der).map_or(0, |(rest, _)| rest.len());
-    der.truncate(der.len() - behind);
+    let trailing = x509_parser::parse_x509_certificate(&der).map_or(0, |(rest, _)| rest.len());
+    der.truncate(der.len() - trailing);
     CertificateDer::from(der)
 }

@@ -7,18 +7,18 @@ use data_encoding::HEXUPPER_PERMISSIVE;
 use md5::{Digest as _, Md5};
 use zeroize::Zeroizing;
 
-use super::{KeyFault, diagnose};
+use super::{KeyError, diagnose};
 
 /// Decrypts `body`. `info` is the value of `DEK-Info`.
 pub(super) fn decrypt(
     info: &str,
     body: &[u8],
     password: &[u8],
-) -> Result<Zeroizing<Vec<u8>>, KeyFault> {
-    let (cipher, iv) = info.split_once(',').ok_or(KeyFault::DamagedKey)?;
+) -> Result<Zeroizing<Vec<u8>>, KeyError> {
+    let (cipher, iv) = info.split_once(',').ok_or(KeyError::DamagedKey)?;
     let iv = HEXUPPER_PERMISSIVE.decode(iv.trim().as_bytes());
-    let iv = iv.map_err(|_| KeyFault::DamagedKey)?;
-    let salt = iv.get(..8).ok_or(KeyFault::DamagedKey)?;
+    let iv = iv.map_err(|_| KeyError::DamagedKey)?;
+    let salt = iv.get(..8).ok_or(KeyError::DamagedKey)?;
     let key = |length| derive(password, salt, length);
     let plain = match cipher.trim() {
         "DES-CBC" => open::<cbc::Decryptor<des::Des>>(&key(8), &iv, body),
@@ -26,11 +26,11 @@ pub(super) fn decrypt(
         "AES-128-CBC" => open::<cbc::Decryptor<aes::Aes128>>(&key(16), &iv, body),
         "AES-192-CBC" => open::<cbc::Decryptor<aes::Aes192>>(&key(24), &iv, body),
         "AES-256-CBC" => open::<cbc::Decryptor<aes::Aes256>>(&key(32), &iv, body),
-        other => return Err(KeyFault::UnsupportedEncryption(other.to_owned())),
+        other => return Err(KeyError::UnsupportedEncryption(other.to_owned())),
     };
     // The padding check alone accepts one wrong password in 244. Also requiring a complete DER
     // sequence rules those out.
-    plain.filter(|plain| diagnose::is_one_sequence(plain)).ok_or(KeyFault::WrongPassword)
+    plain.filter(|plain| diagnose::is_one_sequence(plain)).ok_or(KeyError::WrongPassword)
 }
 
 /// OpenSSL's `EVP_BytesToKey` with MD5 and one round: each digest covers the one before it, the

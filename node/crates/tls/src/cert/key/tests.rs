@@ -7,11 +7,11 @@ use crate::cert::summary;
 const PASSWORD: &str = "pässword with blanks";
 
 /// A temporary directory in which `openssl` generates keys.
-struct Workshop {
+struct OpensslDir {
     directory: tempfile::TempDir,
 }
 
-impl Workshop {
+impl OpensslDir {
     fn new() -> Self {
         Self { directory: tempfile::tempdir().expect("a directory") }
     }
@@ -65,13 +65,13 @@ impl Workshop {
         assert_eq!(loaded.certified.cert.len(), 1, "{key}");
         assert!(loaded.warnings.is_empty(), "{key}: {:?}", loaded.warnings);
         for wrong in ["wrong", "", "pässword with blanks "] {
-            assert_eq!(fault(&with(wrong)), KeyFault::WrongPassword, "{key} with {wrong:?}");
+            assert_eq!(load_error(&with(wrong)), KeyError::WrongPassword, "{key} with {wrong:?}");
         }
-        assert_eq!(fault(&file), KeyFault::PasswordNeeded, "{key}");
+        assert_eq!(load_error(&file), KeyError::PasswordNeeded, "{key}");
     }
 }
 
-fn fault(file: &CertificateFile) -> KeyFault {
+fn load_error(file: &CertificateFile) -> KeyError {
     match load(file) {
         Err(TlsError::Key { fault, .. }) => fault,
         other => panic!("{other:?}"),
@@ -80,18 +80,18 @@ fn fault(file: &CertificateFile) -> KeyFault {
 
 #[test]
 fn unencrypted_keys_load_in_every_format() {
-    let shop = Workshop::new();
-    shop.pair("rsa", "-algorithm RSA -pkeyopt rsa_keygen_bits:2048");
-    shop.openssl("rsa -in rsa.key -traditional -out rsa.pkcs1");
-    shop.pair("p256", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
-    shop.openssl("ec -in p256.key -out p256.sec1");
-    shop.openssl("ecparam -name prime256v1 -genkey -out params.key");
-    shop.certificate("params");
-    shop.pair("p384", "-algorithm EC -pkeyopt ec_paramgen_curve:P-384");
-    shop.pair("p521", "-algorithm EC -pkeyopt ec_paramgen_curve:P-521");
-    shop.pair("ed", "-algorithm ED25519");
+    let dir = OpensslDir::new();
+    dir.pair("rsa", "-algorithm RSA -pkeyopt rsa_keygen_bits:2048");
+    dir.openssl("rsa -in rsa.key -traditional -out rsa.pkcs1");
+    dir.pair("p256", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
+    dir.openssl("ec -in p256.key -out p256.sec1");
+    dir.openssl("ecparam -name prime256v1 -genkey -out params.key");
+    dir.certificate("params");
+    dir.pair("p384", "-algorithm EC -pkeyopt ec_paramgen_curve:P-384");
+    dir.pair("p521", "-algorithm EC -pkeyopt ec_paramgen_curve:P-521");
+    dir.pair("ed", "-algorithm ED25519");
     let check = |parts: &[&str]| {
-        let loaded = load(&shop.file("file.pem", parts)).expect(parts[0]);
+        let loaded = load(&dir.file("file.pem", parts)).expect(parts[0]);
         assert_eq!(loaded.certified.cert.len(), 1);
         assert!(loaded.certified.keys_match().is_ok(), "{parts:?}");
         assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
@@ -108,9 +108,9 @@ fn unencrypted_keys_load_in_every_format() {
 
 #[test]
 fn legacy_encrypted_keys_need_their_password() {
-    let shop = Workshop::new();
-    shop.pair("rsa", "-algorithm RSA -pkeyopt rsa_keygen_bits:2048");
-    shop.pair("ec", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
+    let dir = OpensslDir::new();
+    dir.pair("rsa", "-algorithm RSA -pkeyopt rsa_keygen_bits:2048");
+    dir.pair("ec", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
     for cipher in ["des", "des3", "aes128", "aes192", "aes256"] {
         // Single DES requires OpenSSL's legacy provider.
         let common = format!("-provider legacy -provider default -{cipher} -passout");
@@ -118,18 +118,18 @@ fn legacy_encrypted_keys_need_their_password() {
             let key = format!("{name}.{cipher}");
             let out = format!("-in {name}.key -out {key}");
             let arguments = format!("{program} {out} {common} file:password");
-            std::fs::write(shop.path("password"), PASSWORD).unwrap();
-            shop.openssl(&arguments);
-            shop.check_encrypted(name, &key);
+            std::fs::write(dir.path("password"), PASSWORD).unwrap();
+            dir.openssl(&arguments);
+            dir.check_encrypted(name, &key);
         }
     }
 }
 
 #[test]
 fn keys_encrypted_in_pkcs8_need_their_password() {
-    let shop = Workshop::new();
-    std::fs::write(shop.path("password"), PASSWORD).unwrap();
-    shop.pair("ec", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
+    let dir = OpensslDir::new();
+    std::fs::write(dir.path("password"), PASSWORD).unwrap();
+    dir.pair("ec", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
     let forms = [
         "-v2 aes-256-cbc",
         "-v2 aes-128-cbc -v2prf hmacWithSHA512",
@@ -140,23 +140,23 @@ fn keys_encrypted_in_pkcs8_need_their_password() {
     for (index, form) in forms.iter().enumerate() {
         let key = format!("form{index}");
         let files = format!("-in ec.key -out {key} -passout file:password");
-        shop.openssl(&format!("pkcs8 -topk8 {files} {form}"));
-        shop.check_encrypted("ec", &key);
+        dir.openssl(&format!("pkcs8 -topk8 {files} {form}"));
+        dir.check_encrypted("ec", &key);
     }
 }
 
 #[test]
 fn obsolete_encryption_is_rejected_with_a_conversion_command() {
-    let shop = Workshop::new();
-    shop.pair("ec", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
+    let dir = OpensslDir::new();
+    dir.pair("ec", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
     for scheme in ["PBE-SHA1-3DES", "PBE-MD5-DES"] {
-        shop.openssl(&format!(
+        dir.openssl(&format!(
             "pkcs8 -topk8 -in ec.key -out old -passout pass:x -v1 {scheme} \
              -provider legacy -provider default"
         ));
-        let file = shop.file("old.pem", &["ec.crt", "old"]);
+        let file = dir.file("old.pem", &["ec.crt", "old"]);
         let file = CertificateFile { password: Some("x".to_owned()), ..file };
-        assert_eq!(fault(&file), KeyFault::UnsupportedEncryption(scheme.to_owned()));
+        assert_eq!(load_error(&file), KeyError::UnsupportedEncryption(scheme.to_owned()));
         let text = load(&file).unwrap_err().to_string();
         assert!(text.contains("old.pem: ") && text.contains("openssl pkcs8 -topk8"), "{text}");
     }
@@ -164,61 +164,61 @@ fn obsolete_encryption_is_rejected_with_a_conversion_command() {
 
 #[test]
 fn unsupported_keys_are_rejected_with_their_type() {
-    let shop = Workshop::new();
-    let check = |name: &str, options: &str, expected: KeyFault| {
-        shop.pair(name, options);
+    let dir = OpensslDir::new();
+    let check = |name: &str, options: &str, expected: KeyError| {
+        dir.pair(name, options);
         let parts = [format!("{name}.crt"), format!("{name}.key")];
-        let file = shop.file("file.pem", &[&parts[0], &parts[1]]);
-        assert_eq!(fault(&file), expected, "{name}");
+        let file = dir.file("file.pem", &[&parts[0], &parts[1]]);
+        assert_eq!(load_error(&file), expected, "{name}");
     };
-    let kind = |name: &str| KeyFault::UnsupportedKind(name.to_owned());
-    check("small", "-algorithm RSA -pkeyopt rsa_keygen_bits:1024", KeyFault::TooSmall(1024));
+    let kind = |name: &str| KeyError::UnsupportedKind(name.to_owned());
+    check("small", "-algorithm RSA -pkeyopt rsa_keygen_bits:1024", KeyError::TooSmall(1024));
     check("pss", "-algorithm RSA-PSS -pkeyopt rsa_keygen_bits:2048", kind("RSA-PSS-only"));
     check("koblitz", "-algorithm EC -pkeyopt ec_paramgen_curve:secp256k1", kind("secp256k1"));
     check("ed448", "-algorithm ED448", kind("Ed448"));
-    shop.openssl("ec -in koblitz.key -out koblitz.sec1");
-    let file = shop.file("file.pem", &["koblitz.crt", "koblitz.sec1"]);
-    assert_eq!(fault(&file), kind("secp256k1"));
-    shop.openssl("rsa -in small.key -traditional -out small.pkcs1");
-    let file = shop.file("file.pem", &["small.crt", "small.pkcs1"]);
-    assert_eq!(fault(&file), KeyFault::TooSmall(1024));
+    dir.openssl("ec -in koblitz.key -out koblitz.sec1");
+    let file = dir.file("file.pem", &["koblitz.crt", "koblitz.sec1"]);
+    assert_eq!(load_error(&file), kind("secp256k1"));
+    dir.openssl("rsa -in small.key -traditional -out small.pkcs1");
+    let file = dir.file("file.pem", &["small.crt", "small.pkcs1"]);
+    assert_eq!(load_error(&file), KeyError::TooSmall(1024));
 }
 
 #[test]
 fn explicit_curve_parameters_are_rejected_with_a_conversion_command() {
-    let shop = Workshop::new();
+    let dir = OpensslDir::new();
     let curve = "-algorithm EC -pkeyopt ec_paramgen_curve:P-256 -pkeyopt ec_param_enc:explicit";
-    shop.pair("long", curve);
-    shop.openssl("ec -in long.key -out long.sec1");
+    dir.pair("long", curve);
+    dir.openssl("ec -in long.key -out long.sec1");
     // Run the command that the error message suggests.
-    shop.openssl("ec -in long.sec1 -param_enc named_curve -out named.key");
-    shop.certificate("named");
+    dir.openssl("ec -in long.sec1 -param_enc named_curve -out named.key");
+    dir.certificate("named");
     for parts in [["long.crt", "long.key"], ["long.crt", "long.sec1"], ["long.crt", "named.key"]] {
-        let fault = fault(&shop.file("file.pem", &parts));
-        assert_eq!(fault, KeyFault::UnnamedCurve, "{parts:?}");
+        let fault = load_error(&dir.file("file.pem", &parts));
+        assert_eq!(fault, KeyError::UnnamedCurve, "{parts:?}");
         assert!(fault.to_string().contains("openssl ec -in OLD -param_enc named_curve"), "{fault}");
     }
-    let alone = shop.file("alone.pem", &["long.crt"]);
-    let key = shop.file("alone.key", &["named.key"]);
+    let alone = dir.file("alone.pem", &["long.crt"]);
+    let key = dir.file("alone.key", &["named.key"]);
     let text = load_with(&alone, &[key]).unwrap_err().to_string();
     assert!(text.contains("alone.pem: the EC key has explicit parameters"), "{text}");
-    load(&shop.file("file.pem", &["named.crt", "named.key"]))
+    load(&dir.file("file.pem", &["named.crt", "named.key"]))
         .expect("the suggested conversion produces a usable key");
 }
 
 #[test]
 fn errors_for_incomplete_files_name_the_missing_part() {
-    let shop = Workshop::new();
-    shop.pair("one", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
-    shop.pair("two", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
-    std::fs::write(shop.path("text"), "nothing of PEM here\n").unwrap();
+    let dir = OpensslDir::new();
+    dir.pair("one", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
+    dir.pair("two", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
+    std::fs::write(dir.path("text"), "nothing of PEM here\n").unwrap();
     std::fs::write(
-        shop.path("torn"),
+        dir.path("torn"),
         "-----BEGIN PRIVATE KEY-----\n!!\n-----END PRIVATE KEY-----\n",
     )
     .unwrap();
     let check = |parts: &[&str], expected: &str| {
-        let text = load(&shop.file("file.pem", parts)).unwrap_err().to_string();
+        let text = load(&dir.file("file.pem", parts)).unwrap_err().to_string();
         assert!(text.contains("file.pem: ") && text.contains(expected), "{parts:?}: {text}");
     };
     check(&["one.crt"], "no private key");
@@ -227,35 +227,35 @@ fn errors_for_incomplete_files_name_the_missing_part() {
     check(&["torn"], "not a PEM file");
     check(&["one.crt", "two.key"], "does not belong to the certificate");
     check(&["one.crt", "two.key", "two.key"], "does not belong to the certificate");
-    let missing = CertificateFile { path: shop.path("missing"), password: None };
+    let missing = CertificateFile { path: dir.path("missing"), password: None };
     assert!(load(&missing).unwrap_err().to_string().contains("missing: No such file"));
 }
 
 #[test]
 fn the_matching_key_is_chosen_among_several() {
-    let shop = Workshop::new();
-    shop.pair("one", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
-    shop.pair("two", "-algorithm ED25519");
-    shop.pair("locked", "-algorithm ED25519");
-    shop.openssl("pkcs8 -topk8 -in locked.key -out locked.pkcs8 -passout pass:sesame");
+    let dir = OpensslDir::new();
+    dir.pair("one", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
+    dir.pair("two", "-algorithm ED25519");
+    dir.pair("locked", "-algorithm ED25519");
+    dir.openssl("pkcs8 -topk8 -in locked.key -out locked.pkcs8 -passout pass:sesame");
     for keys in [["one.key", "two.key"], ["two.key", "one.key"], ["locked.pkcs8", "one.key"]] {
-        let file = shop.file("file.pem", &[&keys[..], &["one.crt"]].concat());
+        let file = dir.file("file.pem", &[&keys[..], &["one.crt"]].concat());
         let loaded = load(&file).unwrap_or_else(|error| panic!("{keys:?}: {error}"));
         assert!(loaded.certified.keys_match().is_ok(), "{keys:?}");
     }
-    let file = shop.file("file.pem", &["two.key", "locked.pkcs8", "one.crt"]);
-    assert_eq!(fault(&file), KeyFault::PasswordNeeded);
+    let file = dir.file("file.pem", &["two.key", "locked.pkcs8", "one.crt"]);
+    assert_eq!(load_error(&file), KeyError::PasswordNeeded);
 }
 
 #[test]
 fn errors_never_contain_key_material() {
-    let shop = Workshop::new();
-    shop.pair("one", "-algorithm ED25519");
-    let text = std::fs::read_to_string(shop.path("one.key")).unwrap();
+    let dir = OpensslDir::new();
+    dir.pair("one", "-algorithm ED25519");
+    let text = std::fs::read_to_string(dir.path("one.key")).unwrap();
     let secret = text.lines().nth(1).unwrap();
     for (from, to) in [("\n", "\n\n"), ("\n", "\n:\n"), ("MC4", "!C4"), ("END", "XND")] {
-        std::fs::write(shop.path("damaged"), text.replace(from, to)).unwrap();
-        let file = shop.file("file.pem", &["damaged", "one.crt"]);
+        std::fs::write(dir.path("damaged"), text.replace(from, to)).unwrap();
+        let file = dir.file("file.pem", &["damaged", "one.crt"]);
         let error = load(&file).unwrap_err();
         for text in [error.to_string(), format!("{error:?}")] {
             assert!(!text.contains(&secret[8..24]), "{from:?} as {to:?}: {text}");
@@ -265,16 +265,16 @@ fn errors_never_contain_key_material() {
 
 #[test]
 fn other_formats_are_rejected_with_a_conversion_command() {
-    let shop = Workshop::new();
-    shop.pair("one", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
-    shop.openssl("x509 -in one.crt -outform DER -out one.der");
-    shop.openssl("pkcs12 -export -in one.crt -inkey one.key -passout pass:x -out one.p12");
-    shop.openssl("crl2pkcs7 -nocrl -certfile one.crt -out one.p7");
-    let pem = std::fs::read_to_string(shop.path("one.crt")).unwrap();
+    let dir = OpensslDir::new();
+    dir.pair("one", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
+    dir.openssl("x509 -in one.crt -outform DER -out one.der");
+    dir.openssl("pkcs12 -export -in one.crt -inkey one.key -passout pass:x -out one.p12");
+    dir.openssl("crl2pkcs7 -nocrl -certfile one.crt -out one.p7");
+    let pem = std::fs::read_to_string(dir.path("one.crt")).unwrap();
     let wide: Vec<u8> =
         "\u{feff}".chars().chain(pem.chars()).flat_map(|c| (c as u16).to_le_bytes()).collect();
-    std::fs::write(shop.path("wide"), wide).unwrap();
-    std::fs::write(shop.path("cut"), &pem[..pem.len() - 30]).unwrap();
+    std::fs::write(dir.path("wide"), wide).unwrap();
+    std::fs::write(dir.path("cut"), &pem[..pem.len() - 30]).unwrap();
     for (parts, expected) in [
         (&["one.der"][..], "this is DER, not PEM; convert it with: openssl x509 "),
         (&["one.p12"], "this is PKCS#12, not PEM; convert it with: openssl pkcs12 "),
@@ -282,33 +282,33 @@ fn other_formats_are_rejected_with_a_conversion_command() {
         (&["wide"], "this is UTF-16, not PEM; convert it with: iconv "),
         (&["one.key", "one.crt", "cut"], "not a PEM file: the end of a block is missing"),
     ] {
-        let text = load(&shop.file("file.pem", parts)).unwrap_err().to_string();
+        let text = load(&dir.file("file.pem", parts)).unwrap_err().to_string();
         assert!(text.contains(expected), "{parts:?}: {text}");
     }
     // The trust settings in OpenSSL's `TRUSTED CERTIFICATE` format are stripped.
-    shop.openssl("x509 -in one.crt -trustout -addtrust serverAuth -out one.trusted");
-    let loaded = load(&shop.file("file.pem", &["one.key", "one.trusted"])).expect("loads");
-    let plain = load(&shop.file("file.pem", &["one.key", "one.crt"])).expect("loads");
+    dir.openssl("x509 -in one.crt -trustout -addtrust serverAuth -out one.trusted");
+    let loaded = load(&dir.file("file.pem", &["one.key", "one.trusted"])).expect("loads");
+    let plain = load(&dir.file("file.pem", &["one.key", "one.crt"])).expect("loads");
     assert_eq!(loaded.certified.cert, plain.certified.cert);
 }
 
 #[test]
 fn the_key_may_be_in_a_separate_file() {
-    let shop = Workshop::new();
+    let dir = OpensslDir::new();
     for name in ["one", "two"] {
-        shop.pair(name, "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
+        dir.pair(name, "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
     }
-    shop.openssl("pkcs8 -topk8 -in two.key -out locked.key -passout pass:sesame");
+    dir.openssl("pkcs8 -topk8 -in two.key -out locked.key -passout pass:sesame");
     let private = |name: &str, password: Option<&str>| {
-        let file = shop.file(&format!("{name}.alone"), &[name]);
+        let file = dir.file(&format!("{name}.alone"), &[name]);
         CertificateFile { password: password.map(str::to_owned), ..file }
     };
-    let one = shop.file("one.pem", &["one.crt"]);
+    let one = dir.file("one.pem", &["one.crt"]);
     let keys = [private("locked.key", Some("sesame")), private("one.key", None)];
     let loaded = load_with(&one, &keys).expect("the second file has the key");
     assert!(loaded.certified.keys_match().is_ok());
     assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
-    let two = shop.file("two.pem", &["two.crt"]);
+    let two = dir.file("two.pem", &["two.crt"]);
     assert!(load_with(&two, &keys).is_ok(), "the first file has the key");
 
     let check = |keys: &[CertificateFile], expected: &str| {
@@ -334,9 +334,9 @@ fn the_key_may_be_in_a_separate_file() {
 
 #[test]
 fn loose_key_file_permissions_cause_a_warning() {
-    let shop = Workshop::new();
-    shop.pair("one", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
-    let file = shop.file("file.pem", &["one.crt", "one.key"]);
+    let dir = OpensslDir::new();
+    dir.pair("one", "-algorithm EC -pkeyopt ec_paramgen_curve:P-256");
+    let file = dir.file("file.pem", &["one.crt", "one.key"]);
     let check = |mode: u32, expected: bool| {
         let mode_bits = std::os::unix::fs::PermissionsExt::from_mode(mode);
         std::fs::set_permissions(&file.path, mode_bits).unwrap();
@@ -351,15 +351,15 @@ fn loose_key_file_permissions_cause_a_warning() {
 
 #[test]
 fn a_chain_in_any_order_is_sorted() {
-    let shop = Workshop::new();
+    let dir = OpensslDir::new();
     let authority = rcgen_authority("root");
     let (middle, middle_pem) = issued_authority("middle", &authority);
     let key = rcgen::KeyPair::generate().unwrap();
     let parameters = rcgen::CertificateParams::new(vec!["mx.example".to_owned()]).unwrap();
     let leaf = parameters.signed_by(&key, &middle).unwrap();
     let check = |content: String, warnings: usize| {
-        std::fs::write(shop.path("content"), content).unwrap();
-        let loaded = load(&shop.file("file.pem", &["content"])).expect("loads");
+        std::fs::write(dir.path("content"), content).unwrap();
+        let loaded = load(&dir.file("file.pem", &["content"])).expect("loads");
         let order: Vec<_> = loaded
             .certified
             .cert

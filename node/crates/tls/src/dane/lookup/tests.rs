@@ -11,9 +11,9 @@ const GOOD: &str = "3 1 1 000000000000000000000000000000000000000000000000000000
 
 /// The answers of a fake name server.
 struct Zone {
-    mx: Result<Signed<Mx>, Unanswered>,
-    host: Result<SignedHost, Unanswered>,
-    tlsa: HashMap<&'static str, Result<Signed<Tlsa>, Unanswered>>,
+    mx: Result<Signed<Mx>, DnssecError>,
+    host: Result<SignedHost, DnssecError>,
+    tlsa: HashMap<&'static str, Result<Signed<Tlsa>, DnssecError>>,
 }
 
 impl Zone {
@@ -62,7 +62,7 @@ impl Resolve for Zone {
 }
 
 impl Validate for Zone {
-    fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, Unanswered>> {
+    fn signed_mx(&self, domain: String) -> BoxFuture<'_, Result<Signed<Mx>, DnssecError>> {
         assert_eq!(domain, "d.example");
         std::future::ready(self.mx.clone()).boxed()
     }
@@ -71,25 +71,25 @@ impl Validate for Zone {
         &self,
         host: String,
         ipv6: bool,
-    ) -> BoxFuture<'_, Result<SignedHost, Unanswered>> {
+    ) -> BoxFuture<'_, Result<SignedHost, DnssecError>> {
         assert_eq!((host.as_str(), ipv6), ("mx.d.example", false));
         std::future::ready(self.host.clone()).boxed()
     }
 
-    fn signed_tlsa(&self, owner: String) -> BoxFuture<'_, Result<Signed<Tlsa>, Unanswered>> {
+    fn signed_tlsa(&self, owner: String) -> BoxFuture<'_, Result<Signed<Tlsa>, DnssecError>> {
         let none = Ok(Signed { records: Vec::new(), security: Security::Secure });
         let found = self.tlsa.get(owner.as_str()).cloned().unwrap_or(none);
         std::future::ready(found).boxed()
     }
 }
 
-fn look(zone: &Zone, domain: Option<&str>) -> Found {
+fn lookup(zone: &Zone, domain: Option<&str>) -> DaneLookup {
     let target = Target { domain, host: "mx.d.example", address: ADDRESS, port: 25 };
     find(zone, target).now_or_never().expect("the fake resolver answers immediately")
 }
 
-fn check(zone: &Zone, state: Dane, sound_route: bool) -> Found {
-    let found = look(zone, Some("d.example"));
+fn check(zone: &Zone, state: Dane, sound_route: bool) -> DaneLookup {
+    let found = lookup(zone, Some("d.example"));
     assert_eq!((found.state, found.sound_route), (state, sound_route), "{:#?}", found.steps);
     found
 }
@@ -120,7 +120,8 @@ fn dane_does_not_apply_if_mx_or_address_records_are_unsigned() {
 
 #[test]
 fn a_validation_failure_at_any_step_is_bogus() {
-    for why in [Unanswered::Bogus, Unanswered::Failed("DNS server answered SERVFAIL".to_owned())] {
+    for why in [DnssecError::Bogus, DnssecError::Failed("DNS server answered SERVFAIL".to_owned())]
+    {
         let usable = || Zone::signed().with(OWN, &[GOOD], Security::Secure);
         let zones = [
             Zone { mx: Err(why.clone()), ..usable() },
@@ -128,7 +129,7 @@ fn a_validation_failure_at_any_step_is_bogus() {
             Zone { tlsa: HashMap::from([(OWN, Err(why.clone()))]), ..usable() },
         ];
         for zone in zones {
-            let found = look(&zone, Some("d.example"));
+            let found = lookup(&zone, Some("d.example"));
             assert_eq!(found.state, Dane::Bogus, "{:#?}", found.steps);
             assert!(found.steps.last().unwrap().ends_with(&why.to_string()));
         }
@@ -139,11 +140,11 @@ fn a_validation_failure_at_any_step_is_bogus() {
 fn a_route_that_contradicts_the_dns_answers_is_bogus() {
     let mut zone = Zone::signed();
     zone.mx.as_mut().unwrap().records[0].host = "other.example".to_owned();
-    assert_eq!(look(&zone, Some("d.example")).state, Dane::Bogus);
+    assert_eq!(lookup(&zone, Some("d.example")).state, Dane::Bogus);
     let mut zone = Zone::signed();
     for security in [Security::Secure, Security::Insecure] {
         zone.host.as_mut().unwrap().addresses = Signed { records: Vec::new(), security };
-        assert_eq!(look(&zone, Some("d.example")).state, Dane::Bogus, "{security}");
+        assert_eq!(lookup(&zone, Some("d.example")).state, Dane::Bogus, "{security}");
     }
 }
 
@@ -176,13 +177,13 @@ fn the_cname_target_is_tried_before_the_original_name() {
     check(&aliased(Insecure, Secure).with(REAL, &[GOOD], Secure), Dane::Absent, true);
     check(&aliased(Insecure, Insecure).with(OWN, &[GOOD], Secure), Dane::Absent, true);
     let mut bogus = aliased(Secure, Secure).with(OWN, &[GOOD], Secure);
-    bogus.tlsa.insert(REAL, Err(Unanswered::Bogus));
+    bogus.tlsa.insert(REAL, Err(DnssecError::Bogus));
     check(&bogus, Dane::Bogus, true);
 }
 
 #[test]
 fn a_configured_host_needs_no_mx_and_an_ip_address_has_no_tlsa() {
-    let found = look(&Zone::signed().with(OWN, &[GOOD], Security::Secure), None);
+    let found = lookup(&Zone::signed().with(OWN, &[GOOD], Security::Secure), None);
     assert_eq!((found.state, found.sound_route), (Dane::Usable, true));
     let target = Target { domain: None, host: "192.0.2.1", address: ADDRESS, port: 25 };
     let found = find(&Zone::signed(), target).now_or_never().unwrap();

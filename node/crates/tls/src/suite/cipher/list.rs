@@ -2,17 +2,17 @@
 //! suites.
 
 use super::atom::{self, Atom, STRENGTH_MASK};
-use super::{Note, Suite};
+use super::{CipherWarning, Suite};
 use crate::suite::openssl_names;
 
 /// The suites that a token selects: a bit set, restricted by strength classes.
 #[derive(Clone, Copy)]
-struct Wanted {
+struct Selector {
     suites: u8,
     strength: u8,
 }
 
-impl Wanted {
+impl Selector {
     const fn all() -> Self {
         Self { suites: u8::MAX, strength: 0 }
     }
@@ -43,7 +43,7 @@ struct Entry {
 /// OpenSSL's working list: all suites, active or inactive, that `!` has not removed.
 pub(super) struct List {
     entries: Vec<Entry>,
-    notes: Vec<Note>,
+    notes: Vec<CipherWarning>,
 }
 
 impl Default for List {
@@ -56,7 +56,7 @@ impl Default for List {
 impl List {
     /// Activates all suites, as `DEFAULT` at the start of a string does.
     pub(super) fn add_all(&mut self) {
-        self.add(Wanted::all());
+        self.add(Selector::all());
     }
 
     /// Applies the rule at the start of `text` and returns the remaining text, or `None` if the
@@ -98,8 +98,8 @@ impl List {
 
     /// Parses a token such as `A+B+C`. Returns its selection (`None` if the token is to be ignored)
     /// and the remaining text.
-    fn token<'a>(&mut self, body: &'a str, sign: char) -> Option<(Option<Wanted>, &'a str)> {
-        let mut wanted = Wanted::all();
+    fn token<'a>(&mut self, body: &'a str, sign: char) -> Option<(Option<Selector>, &'a str)> {
+        let mut wanted = Selector::all();
         let mut rest = body;
         loop {
             let (word, tail) = word(rest);
@@ -109,7 +109,7 @@ impl List {
             rest = tail;
             let Some(atom) = atom::find(word) else {
                 let nearest = atom::nearest(word, atom::names());
-                self.notes.push(Note::Unknown { word: word.to_owned(), nearest });
+                self.notes.push(CipherWarning::Unknown { word: word.to_owned(), nearest });
                 return Some((None, rest));
             };
             let narrowed = wanted.and(&atom);
@@ -126,23 +126,23 @@ impl List {
 
     /// Warns if a token that adds suites matches none. Removing or reordering unsupported suites is
     /// harmless.
-    fn note_unavailable(&mut self, text: &str, sign: char, wanted: Option<Wanted>) {
+    fn note_unavailable(&mut self, text: &str, sign: char, wanted: Option<Selector>) {
         let selects =
-            |wanted: Wanted| (0..openssl_names::TLS12.len()).any(|index| wanted.has(index));
+            |wanted: Selector| (0..openssl_names::TLS12.len()).any(|index| wanted.has(index));
         if !matches!(sign, '+' | '-' | '!') && !wanted.is_some_and(selects) {
-            self.notes.push(Note::Unavailable { word: text.to_owned() });
+            self.notes.push(CipherWarning::Unavailable { word: text.to_owned() });
         }
     }
 
     /// Activates the matching inactive suites and moves them to the end, keeping their order.
-    fn add(&mut self, wanted: Wanted) {
+    fn add(&mut self, wanted: Selector) {
         let (moved, kept) = self.split(|e| !e.active && wanted.has(e.index));
         self.entries = kept;
         self.entries.extend(moved.into_iter().map(|e| Entry { active: true, ..e }));
     }
 
     /// Moves the matching active suites to the end, keeping their order.
-    fn order(&mut self, wanted: Wanted) {
+    fn order(&mut self, wanted: Selector) {
         let (moved, kept) = self.split(|e| e.active && wanted.has(e.index));
         self.entries = kept;
         self.entries.extend(moved);
@@ -150,7 +150,7 @@ impl List {
 
     /// Deactivates the matching active suites and moves them to the front, so that adding them
     /// again restores their order.
-    fn remove(&mut self, wanted: Wanted) {
+    fn remove(&mut self, wanted: Selector) {
         let (moved, kept) = self.split(|e| e.active && wanted.has(e.index));
         self.entries = moved.into_iter().map(|e| Entry { active: false, ..e }).collect();
         self.entries.extend(kept);
@@ -163,7 +163,7 @@ impl List {
         self.entries.extend(active);
     }
 
-    pub(super) fn into_notes(self) -> Vec<Note> {
+    pub(super) fn into_notes(self) -> Vec<CipherWarning> {
         self.notes
     }
 

@@ -6,7 +6,7 @@ use convoy_message::{Record, RecordType};
 
 use super::*;
 use crate::files::memory_disk::MemoryDisk;
-use crate::files::writer::{Job, Marks, Patience, Place};
+use crate::files::writer::{AccountingDirs, IoRetryPolicy, Job, Marks};
 
 const NOON: u64 = 1_464_523_200_000; // 2016-05-29 12:00:00 UTC
 /// `ROWS` of the `ALL` entries have rows. The remaining empty entries allow pending moves to
@@ -15,9 +15,9 @@ const ROWS: u64 = 14;
 const ALL: u64 = 16;
 
 /// A retry policy that either always retries or never does.
-struct Tries(bool);
+struct FixedRetryPolicy(bool);
 
-impl Patience for Tries {
+impl IoRetryPolicy for FixedRetryPolicy {
     fn failed(&mut self, _: &str) -> bool {
         self.0
     }
@@ -39,16 +39,16 @@ fn open(
     disk: &MemoryDisk,
     files: Vec<wire::AcctFile>,
     tries: bool,
-) -> Result<Archive<MemoryDisk>, MachineError> {
-    let place = Place { base: "/base".into(), ledger: "/state".into() };
-    let mut archive = Archive::new(disk.clone(), place, Box::new(Tries(tries)));
+) -> Result<FileWriter<MemoryDisk>, MachineError> {
+    let place = AccountingDirs { base: "/base".into(), ledger: "/state".into() };
+    let mut archive = FileWriter::new(disk.clone(), place, Box::new(FixedRetryPolicy(tries)));
     archive.open(Some(1), &wire::Layout { files }, &Marks::new())?;
     Ok(archive)
 }
 
 /// Applies an entry with one row for this recipient. Entry 9 also marks a batch as posted, and
 /// entry 11 rotates.
-fn apply(archive: &mut Archive<MemoryDisk>, index: u64, rcpt: &str) -> Result<(), MachineError> {
+fn apply(archive: &mut FileWriter<MemoryDisk>, index: u64, rcpt: &str) -> Result<(), MachineError> {
     let now = Timestamp(NOON + 1000 * index.min(ROWS));
     let record =
         Record { rcpt: rcpt.to_owned(), ..Record::new(RecordType::Delivery, Timestamp(0)) };
@@ -84,7 +84,7 @@ fn run(disk: &MemoryDisk, written: &mut u64, upto: u64) -> Result<(), MachineErr
     for index in *written + 1..=upto {
         apply(&mut archive, index, &format!("r{index}"))?;
         if index % 4 == 0 {
-            archive.settle()?;
+            archive.sync()?;
             *written = index;
         }
     }
@@ -140,8 +140,8 @@ fn rows_of_many_entries_are_synced_together() {
         apply(&mut archive, index, "b").unwrap();
     }
     assert_eq!(disk.syncs(), before);
-    archive.settle().unwrap();
-    archive.settle().unwrap();
+    archive.sync().unwrap();
+    archive.sync().unwrap();
     assert_eq!(disk.syncs(), before + 3, "one sync for the file and one for each checkpoint slot");
 }
 
@@ -153,8 +153,8 @@ fn rows_lost_by_a_failed_fsync_are_rewritten() {
         apply(&mut archive, index, "a").unwrap();
     }
     let written = files(&disk);
-    disk.forget_once();
-    archive.settle().unwrap();
+    disk.fail_next_sync();
+    archive.sync().unwrap();
     assert_eq!(files(&disk), written);
 }
 
@@ -165,7 +165,7 @@ fn removing_the_open_file_does_not_block_writing() {
     apply(&mut archive, 1, "a").unwrap();
     apply(&mut archive, 2, "b").unwrap();
     disk.remove(Path::new("/base/long-2016-05-29-0000.csv")).unwrap();
-    archive.settle().unwrap();
+    archive.sync().unwrap();
     apply(&mut archive, 3, "c").unwrap();
     let left: Vec<_> = files(&disk).into_values().collect();
     assert_eq!(left, [b"type,rcpt\r\nd,c\r\n"]);
@@ -178,6 +178,6 @@ fn memory_for_unsynced_rows_is_bounded() {
     for index in 1..=8 {
         apply(&mut archive, index, &"a".repeat(1 << 20)).unwrap();
         let kept: usize = archive.unsynced.values().map(|(_, rows)| rows.len()).sum();
-        assert!(kept <= UNSYNCED_BYTES, "{kept}");
+        assert!(kept <= MAX_UNSYNCED_BYTES, "{kept}");
     }
 }

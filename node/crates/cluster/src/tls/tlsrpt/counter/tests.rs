@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::*;
-use crate::testing::World;
+use crate::testing::TestCluster;
 
 /// A meta group that applies the next change but loses the response.
 struct Lossy(Arc<Queue>, AtomicBool);
@@ -24,7 +24,7 @@ impl Meta for Lossy {
         self.0.cluster()
     }
 
-    fn change(&self, change: Change) -> BoxFuture<'_, Result<Changed, ReportError>> {
+    fn change(&self, change: Change) -> BoxFuture<'_, Result<ChangeOutcome, ReportError>> {
         async move {
             let answer = self.0.change(change).await;
             let lost = self.1.swap(false, Ordering::SeqCst);
@@ -70,7 +70,7 @@ async fn sums(queue: &Queue) -> (u64, u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn counts_of_all_nodes_add_up_and_a_lost_response_counts_nothing_twice() {
-    let world = World::of(3, 1).await;
+    let world = TestCluster::of(3, 1).await;
     let lossy = |node| Arc::new(Lossy(world.queue(NodeId(node)).clone(), AtomicBool::new(true)));
     let counters: Vec<_> =
         (1..=3).map(|node| Counter::new(lossy(node), config("tls-report yes"))).collect();
@@ -87,41 +87,41 @@ async fn counts_of_all_nodes_add_up_and_a_lost_response_counts_nothing_twice() {
         counter.tell().await;
     }
     for node in world.ids() {
-        let all_told = async {
+        let all_flushed = async {
             while sums(world.queue(node)).await != (9, 3) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        let told = timeout(Duration::from_secs(60), all_told).await;
+        let flushed = timeout(Duration::from_secs(60), all_flushed).await;
         let found = sums(world.queue(node)).await;
-        assert!(told.is_ok() && found == (9, 3), "{node}: {found:?}");
+        assert!(flushed.is_ok() && found == (9, 3), "{node}: {found:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn counting_requires_tls_report_and_memory_is_bounded() {
-    let world = World::of(1, 1).await;
+    let world = TestCluster::of(1, 1).await;
     let queue = world.queue(NodeId(1)).clone();
     let off = Counter::new(queue.clone(), config(""));
     off.note(event("a.test", Outcome::Success));
     assert_eq!(off.days.lock().len(), 0);
     let counter = Counter::new(queue, config("tls-report yes"));
-    for number in 0..DOMAINS + 5 {
+    for number in 0..MAX_DOMAINS + 5 {
         counter.count(1, event(&format!("d{number}.test"), Outcome::Success));
     }
     counter.count(1, event("d0.test", Outcome::Success));
-    assert_eq!(counter.days.lock().len(), DOMAINS);
+    assert_eq!(counter.days.lock().len(), MAX_DOMAINS);
     assert_eq!(counter.lost.load(Ordering::Relaxed), 5);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clock_that_went_back_loses_nothing() {
-    let world = World::of(1, 1).await;
+    let world = TestCluster::of(1, 1).await;
     let queue = world.queue(NodeId(1)).clone();
     // Simulate an earlier run of this node with its clock a year ahead.
     let ahead = Timestamp::now().0 + 31_536_000_000;
-    let told = queue.change(Change::tls_counts(NodeId(1), ahead, Vec::new())).await;
-    assert_eq!(told, Ok(Changed::Done));
+    let flushed = queue.change(Change::tls_counts(NodeId(1), ahead, Vec::new())).await;
+    assert_eq!(flushed, Ok(ChangeOutcome::Done));
     let counter = Counter::new(queue.clone(), config("tls-report yes"));
     counter.note(event("a.test", Outcome::Success));
     counter.tell().await;

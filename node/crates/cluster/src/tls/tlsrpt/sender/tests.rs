@@ -2,24 +2,24 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 use convoy_base::id::NodeId;
-use convoy_state::api::Work as _;
+use convoy_state::api::DeliverySource as _;
 use convoy_store::Queue;
 use convoy_tls::mta_sts::Policy;
-use convoy_tls::testing::web_server::{Names, WebServer};
+use convoy_tls::testing::web_server::{LocalhostResolver, WebServer};
 use convoy_tls::tlsrpt_event::{Outcome, PolicyUsed, ResultType, TlsEvent};
 use convoy_tlsrpt::carry;
 
 use super::*;
-use crate::testing::World;
+use crate::testing::TestCluster;
 use crate::tls::tlsrpt::builder;
 use crate::tls::tlsrpt::counter::Counter;
 
 const DOMAIN: &str = "receiver.test";
 const RECORD: &str = "_smtp._tls.receiver.test";
 
-struct Trial {
-    world: World,
-    names: Arc<Names>,
+struct Fixture {
+    world: TestCluster,
+    names: Arc<LocalhostResolver>,
     server: WebServer,
     day: u32,
 }
@@ -40,9 +40,9 @@ fn failure(result: ResultType) -> Outcome {
     Outcome::Failure { result, detail: "it expired".to_owned() }
 }
 
-impl Trial {
+impl Fixture {
     async fn new(nodes: u64) -> Self {
-        let world = World::of(nodes, 1).await;
+        let world = TestCluster::of(nodes, 1).await;
         let server = WebServer::start(&["reports.receiver.test"]).await;
         server.answers("200 OK", "text/plain", "");
         // Use a day that ended long enough ago for all its reports to be due.
@@ -67,15 +67,15 @@ impl Trial {
         Counter::new(self.queue(NodeId(node)), self.config())
     }
 
-    fn maker(&self, node: NodeId) -> Arc<Maker> {
+    fn sender(&self, node: NodeId) -> Arc<ReportSender> {
         let queue = self.queue(node);
         let dns: Arc<dyn Resolve> = self.names.clone();
-        Maker::new(Surroundings {
+        ReportSender::new(ReportSenderDeps {
             meta: queue.clone(),
             inbox: queue.clone(),
             inspect: queue,
             dns: Arc::clone(&dns),
-            web: Arc::new(Web::new(dns)),
+            web: Arc::new(HttpsClient::new(dns)),
             config: self.config(),
         })
     }
@@ -126,16 +126,16 @@ impl Trial {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_sends_one_report_message_that_an_independent_parser_accepts() {
-    let trial = Trial::new(2).await;
-    trial.names.set(RECORD, Ok(&["v=TLSRPTv1; rua=mailto:a@receiver.test,mailto:b@other.test"]));
-    trial.counted().await;
-    for node in trial.world.ids() {
-        trial.maker(node).look(Timestamp::now()).await;
+    let fixture = Fixture::new(2).await;
+    fixture.names.set(RECORD, Ok(&["v=TLSRPTv1; rua=mailto:a@receiver.test,mailto:b@other.test"]));
+    fixture.counted().await;
+    for node in fixture.world.ids() {
+        fixture.sender(node).send_due(Timestamp::now()).await;
     }
-    trial.maker(trial.leader()).look(Timestamp::now()).await;
-    trial.world.converged().await;
-    assert_eq!(trial.outcome(), "sent to mailto:a@receiver.test, mailto:b@other.test");
-    let messages = trial.messages().await;
+    fixture.sender(fixture.leader()).send_due(Timestamp::now()).await;
+    fixture.world.converged().await;
+    assert_eq!(fixture.outcome(), "sent to mailto:a@receiver.test, mailto:b@other.test");
+    let messages = fixture.messages().await;
     assert_eq!(messages.len(), 1);
     let (sender, to, body) = &messages[0];
     assert_eq!(sender, "tls@sender.test");
@@ -197,22 +197,22 @@ fn python(mail: &[u8]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_report_that_was_sent_before_its_node_died_is_not_sent_again() {
-    let trial = Trial::new(2).await;
-    trial.names.set(RECORD, Ok(&["v=TLSRPTv1; rua=mailto:a@receiver.test"]));
-    trial.counted().await;
-    let (leader, day) = (trial.leader(), trial.day);
-    let dead = trial.world.ids().into_iter().find(|node| *node != leader).unwrap();
+    let fixture = Fixture::new(2).await;
+    fixture.names.set(RECORD, Ok(&["v=TLSRPTv1; rua=mailto:a@receiver.test"]));
+    fixture.counted().await;
+    let (leader, day) = (fixture.leader(), fixture.day);
+    let dead = fixture.world.ids().into_iter().find(|node| *node != leader).unwrap();
     // The other node claimed and sent the report, but failed before recording that.
     let claimed = Timestamp::now() - Duration::from_secs(3600);
     let id = MessageId::new(claimed, 5);
     let claim = Change::claim_report((day, DOMAIN), dead, claimed, id);
-    let meta = trial.queue(leader);
-    assert_eq!(meta.change(claim).await, Ok(Changed::Done));
-    let config = trial.config().load_full();
+    let meta = fixture.queue(leader);
+    assert_eq!(meta.change(claim).await, Ok(ChangeOutcome::Done));
+    let config = fixture.config().load_full();
     let reporting = config.server.tls_report.as_ref().unwrap();
-    let row = trial.maker(leader).counted(day, DOMAIN).await.unwrap();
+    let row = fixture.sender(leader).counted(day, DOMAIN).await.unwrap();
     let report = builder::report(&row, reporting, "x".to_owned());
-    let parcel = Parcel {
+    let pending = PendingReport {
         config: &config,
         reporting,
         report: &report,
@@ -221,32 +221,32 @@ async fn a_report_that_was_sent_before_its_node_died_is_not_sent_again() {
         id,
         now: claimed,
     };
-    let mail = parcel.mail(&["a@receiver.test".to_owned()]).unwrap();
-    trial.queue(dead).submit(mail).await.unwrap();
-    trial.world.converged().await;
-    trial.maker(leader).look(Timestamp::now()).await;
-    assert_eq!(trial.outcome(), format!("sent as message {id}"));
-    assert_eq!(trial.messages().await.len(), 1);
+    let mail = pending.mail(&["a@receiver.test".to_owned()]).unwrap();
+    fixture.queue(dead).submit(mail).await.unwrap();
+    fixture.world.converged().await;
+    fixture.sender(leader).send_due(Timestamp::now()).await;
+    assert_eq!(fixture.outcome(), format!("sent as message {id}"));
+    assert_eq!(fixture.messages().await.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn report_is_posted_to_web_servers_and_retried_for_a_day() {
-    let trial = Trial::new(1).await;
-    let place = format!("https://reports.receiver.test:{}/v1?x=1", trial.server.port);
-    trial.names.set(RECORD, Ok(&[&format!("v=TLSRPTv1; rua={place}")]));
-    trial.counted().await;
-    trial.server.answers("503 Later", "text/plain", "");
-    let maker = trial.maker(trial.leader());
-    let mut now = trial.in_time();
-    maker.look(now).await;
-    maker.look(now).await;
-    assert_eq!(trial.server.requests.lock().len(), 1, "no retry before the claim has expired");
-    assert!(trial.outcome().contains("Claimed"), "{}", trial.outcome());
-    now = now + CLAIM;
-    trial.server.answers("201 Created", "text/plain", "");
-    maker.look(now).await;
-    assert_eq!(trial.outcome(), format!("sent to {place}"));
-    let requests = trial.server.requests.lock();
+    let fixture = Fixture::new(1).await;
+    let place = format!("https://reports.receiver.test:{}/v1?x=1", fixture.server.port);
+    fixture.names.set(RECORD, Ok(&[&format!("v=TLSRPTv1; rua={place}")]));
+    fixture.counted().await;
+    fixture.server.answers("503 Later", "text/plain", "");
+    let maker = fixture.sender(fixture.leader());
+    let mut now = fixture.in_time();
+    maker.send_due(now).await;
+    maker.send_due(now).await;
+    assert_eq!(fixture.server.requests.lock().len(), 1, "no retry before the claim has expired");
+    assert!(fixture.outcome().contains("Claimed"), "{}", fixture.outcome());
+    now = now + CLAIM_DURATION;
+    fixture.server.answers("201 Created", "text/plain", "");
+    maker.send_due(now).await;
+    assert_eq!(fixture.outcome(), format!("sent to {place}"));
+    let requests = fixture.server.requests.lock();
     let end = requests[1].windows(4).position(|window| window == b"\r\n\r\n").unwrap();
     let head = String::from_utf8_lossy(&requests[1][..end]).into_owned();
     assert!(head.starts_with("POST /v1?x=1 HTTP/1.1\r\n"), "{head}");
@@ -257,47 +257,47 @@ async fn report_is_posted_to_web_servers_and_retried_for_a_day() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn report_with_an_unknown_outcome_is_posted_at_most_once_more() {
-    let trial = Trial::new(1).await;
-    let place = format!("https://reports.receiver.test:{}/v1", trial.server.port);
-    trial.names.set(RECORD, Ok(&[&format!("v=TLSRPTv1; rua={place}")]));
-    trial.counted().await;
-    trial.server.answers("503 Later", "text/plain", "");
-    let maker = trial.maker(trial.leader());
-    let mut now = trial.in_time();
-    let mut look = async || {
-        maker.look(now).await;
-        now = now + CLAIM;
-        trial.server.requests.lock().len()
+    let fixture = Fixture::new(1).await;
+    let place = format!("https://reports.receiver.test:{}/v1", fixture.server.port);
+    fixture.names.set(RECORD, Ok(&[&format!("v=TLSRPTv1; rua={place}")]));
+    fixture.counted().await;
+    fixture.server.answers("503 Later", "text/plain", "");
+    let maker = fixture.sender(fixture.leader());
+    let mut now = fixture.in_time();
+    let mut run_pass = async || {
+        maker.send_due(now).await;
+        now = now + CLAIM_DURATION;
+        fixture.server.requests.lock().len()
     };
     // A definite rejection can be retried any number of times.
     for posts in 1..=3 {
-        assert_eq!(look().await, posts);
+        assert_eq!(run_pass().await, posts);
     }
     // The server receives the report but the response is lost, as when the node fails.
-    trial.server.answer.lock().clear();
-    assert_eq!((look().await, look().await, look().await), (4, 5, 5));
-    assert_eq!(trial.outcome(), format!("given up: {place}: sent 2 times, never answered"));
+    fixture.server.answer.lock().clear();
+    assert_eq!((run_pass().await, run_pass().await, run_pass().await), (4, 5, 5));
+    assert_eq!(fixture.outcome(), format!("given up: {place}: sent 2 times, never answered"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn undeliverable_or_unwanted_report_is_closed() {
-    let trial = Trial::new(1).await;
-    trial.counted().await;
-    let maker = trial.maker(trial.leader());
+    let fixture = Fixture::new(1).await;
+    fixture.counted().await;
+    let maker = fixture.sender(fixture.leader());
     let temporary = DnsError::Temporary("SERVFAIL".to_owned());
-    trial.names.set(RECORD, Err(temporary));
-    maker.look(trial.in_time()).await;
-    assert_eq!(trial.outcome(), "Some(Counting)", "DNS may answer later");
-    trial.names.set(RECORD, Ok(&["v=TLSRPTv1; rua=https://gone.receiver.test/"]));
-    maker.look(trial.in_time()).await;
-    assert!(trial.outcome().contains("Claimed"), "{}", trial.outcome());
-    maker.look(trial.in_time() + TRY_FOR).await;
+    fixture.names.set(RECORD, Err(temporary));
+    maker.send_due(fixture.in_time()).await;
+    assert_eq!(fixture.outcome(), "Some(Counting)", "DNS may answer later");
+    fixture.names.set(RECORD, Ok(&["v=TLSRPTv1; rua=https://gone.receiver.test/"]));
+    maker.send_due(fixture.in_time()).await;
+    assert!(fixture.outcome().contains("Claimed"), "{}", fixture.outcome());
+    maker.send_due(fixture.in_time() + RETRY_FOR).await;
     let gone = "given up: https://gone.receiver.test/: gone.receiver.test: no such domain";
-    assert_eq!(trial.outcome(), gone);
+    assert_eq!(fixture.outcome(), gone);
 
-    let other = Trial::new(1).await;
+    let other = Fixture::new(1).await;
     other.counted().await;
-    other.maker(other.leader()).look(other.in_time()).await;
+    other.sender(other.leader()).send_due(other.in_time()).await;
     assert_eq!(other.outcome(), "not wanted: the domain names no address");
     assert_eq!(other.messages().await.len(), 0);
 }
@@ -316,8 +316,8 @@ fn reports_are_spread_after_the_end_of_their_day() {
     let due = due_at(day, "d.test");
     assert!(!is_due(&key, &ReportState::Counting, due - Duration::from_millis(1)));
     assert!(is_due(&key, &ReportState::Counting, due));
-    let claimed = ReportState::Claimed { by: NodeId(1), until: due + CLAIM };
-    assert!(!is_due(&key, &claimed, due) && is_due(&key, &claimed, due + CLAIM));
+    let claimed = ReportState::Claimed { by: NodeId(1), until: due + CLAIM_DURATION };
+    assert!(!is_due(&key, &claimed, due) && is_due(&key, &claimed, due + CLAIM_DURATION));
     let ended = ReportState::Ended { at: due, outcome: String::new() };
-    assert!(!is_due(&key, &ended, due + CLAIM));
+    assert!(!is_due(&key, &ended, due + CLAIM_DURATION));
 }

@@ -8,31 +8,31 @@ use prost::Message as _;
 
 use super::table::{GROUP, Partition};
 use crate::command::{self, Draft};
-use crate::machine::{Answer, Committed, Machine as _, Table, View as _};
+use crate::machine::{CommandResult, CommittedEntry, StateMachine as _, Table, View as _};
 use crate::model::FinalDot;
 use crate::partition::apply::duplicates::{TOMBSTONES, TOMBSTONES_PER_TERM};
 use crate::partition::keys;
 use crate::{codec, testing};
 
 /// An in-memory partition, with the format and Raft term of its next entries.
-struct Led {
+struct TermPartition {
     partition: Partition,
     format: u32,
     term: u64,
 }
 
-impl Led {
+impl TermPartition {
     fn new(format: u32) -> Self {
         Self { partition: Partition::new(), format, term: 1 }
     }
 
-    fn apply(&mut self, mut draft: Draft) -> Answer {
+    fn apply(&mut self, mut draft: Draft) -> CommandResult {
         let Partition { machine, state, last, .. } = &mut self.partition;
         *last += 1;
         let proposal = command::entry(self.format, Timestamp(1000), std::iter::once(&mut draft));
         let (payload, bodies) = (proposal.payload, proposal.bodies);
         let (term, format) = (self.term, self.format);
-        let entry = Committed { group: GROUP, index: *last, term, format, payload, bodies };
+        let entry = CommittedEntry { group: GROUP, index: *last, term, format, payload, bodies };
         let answers = machine.apply(&entry, state).unwrap();
         machine.written().unwrap();
         answers[0]
@@ -42,7 +42,9 @@ impl Led {
         let to = vec!["a@x.example"; recipients];
         let mut submission = testing::submission(self.partition.last.into(), &to, "text");
         submission.records.clear();
-        let Answer::Stored(at) = self.apply(Draft::submit(&submission, None)) else { panic!() };
+        let CommandResult::Stored(at) = self.apply(Draft::submit(&submission, None)) else {
+            panic!()
+        };
         at
     }
 
@@ -52,7 +54,7 @@ impl Led {
     }
 
     /// Marks the first attempt for recipient 0, made in `term`, as having an unknown result.
-    fn mark(&mut self, locator: Locator, term: u64) -> Answer {
+    fn mark(&mut self, locator: Locator, term: u64) -> CommandResult {
         let dot = FinalDot { locator, term, at: Timestamp(term), recipients: vec![(0, 0)] };
         self.apply(Draft::mark_unknown(NodeId(1), term, &[dot]))
     }
@@ -75,7 +77,7 @@ impl Led {
 
 #[test]
 fn all_later_rows_of_a_marked_recipient_are_flagged_and_it_counts_once() {
-    let mut led = Led::new(2);
+    let mut led = TermPartition::new(2);
     let at = led.submit(2);
     led.term = 3;
     // Both the new leader and the restarted sender mark the first attempt.
@@ -86,29 +88,29 @@ fn all_later_rows_of_a_marked_recipient_are_flagged_and_it_counts_once() {
     led.report(at, [0, 1], Class::Deferred);
     led.report(at, [0, 1], Class::Delivered);
     assert_eq!(led.flags(), [true, false, true, false]);
-    assert_eq!(led.mark(at, 1), Answer::Changed(0));
+    assert_eq!(led.mark(at, 1), CommandResult::Changed(0));
     assert_eq!(led.counters().possible_duplicates, 1);
 }
 
 #[test]
 fn a_late_mark_counts_only_if_a_later_leader_finished_the_recipient() {
-    let mut led = Led::new(2);
+    let mut led = TermPartition::new(2);
     let (recorded, repeated, own) = (led.submit(1), led.submit(1), led.submit(1));
     led.report(recorded, [0], Class::Delivered);
     led.term = 2;
     led.report(repeated, [0], Class::Delivered);
     led.report(own, [0], Class::Delivered);
     led.term = 3;
-    assert_eq!(led.mark(recorded, 1), Answer::Changed(0));
-    assert_eq!(led.mark(own, 2), Answer::Changed(0));
-    assert_eq!(led.mark(repeated, 1), Answer::Changed(1));
-    assert_eq!(led.mark(repeated, 1), Answer::Changed(0));
+    assert_eq!(led.mark(recorded, 1), CommandResult::Changed(0));
+    assert_eq!(led.mark(own, 2), CommandResult::Changed(0));
+    assert_eq!(led.mark(repeated, 1), CommandResult::Changed(1));
+    assert_eq!(led.mark(repeated, 1), CommandResult::Changed(0));
     assert_eq!(led.counters().possible_duplicates, 1);
 }
 
 #[test]
 fn tombstones_are_bounded_per_term_and_in_total() {
-    let mut led = Led::new(2);
+    let mut led = TermPartition::new(2);
     let count = u16::try_from(TOMBSTONES_PER_TERM).unwrap() + 1;
     let messages: Vec<_> = (0..5).map(|_| led.submit(count.into())).collect();
     for at in &messages {
@@ -117,20 +119,20 @@ fn tombstones_are_bounded_per_term_and_in_total() {
     }
     assert_eq!(led.counters().tombstones, 5 * TOMBSTONES_PER_TERM);
     assert_eq!(led.partition.count(Table::State) as u64, 1 + 2 * TOMBSTONES);
-    assert_eq!(led.mark(messages[0], 1), Answer::Changed(0), "the oldest were replaced");
-    assert_eq!(led.mark(messages[1], 1), Answer::Changed(1));
+    assert_eq!(led.mark(messages[0], 1), CommandResult::Changed(0), "the oldest were replaced");
+    assert_eq!(led.mark(messages[1], 1), CommandResult::Changed(1));
 }
 
 #[test]
 fn format_1_does_not_track_possible_duplicates() {
-    let mut led = Led::new(1);
+    let mut led = TermPartition::new(1);
     let (marked, late) = (led.submit(1), led.submit(1));
     led.term = 2;
-    assert_eq!(led.mark(marked, 1), Answer::Changed(1));
+    assert_eq!(led.mark(marked, 1), CommandResult::Changed(1));
     assert_eq!(led.unknown_attempts(marked), 0);
     led.report(marked, [0], Class::Delivered);
     led.report(late, [0], Class::Delivered);
-    assert_eq!(led.mark(late, 1), Answer::Changed(0));
+    assert_eq!(led.mark(late, 1), CommandResult::Changed(0));
     assert_eq!(led.flags(), [false, false]);
     assert_eq!(led.partition.count(Table::State), 1, "only the counters");
     let c = led.counters();

@@ -11,7 +11,7 @@ use prost::Message as _;
 
 use super::table::{GROUP, Partition};
 use crate::command::Draft;
-use crate::machine::{Answer, BodyPart, Table, View};
+use crate::machine::{BodyPart, CommandResult, Table, View};
 use crate::model::{Operation, Target};
 use crate::partition::index::Index;
 use crate::partition::keys;
@@ -93,16 +93,16 @@ struct Model {
 }
 
 impl Model {
-    fn submit(&mut self, id: u8, recipients: u8, at: Locator, now: u64) -> Answer {
+    fn submit(&mut self, id: u8, recipients: u8, at: Locator, now: u64) -> CommandResult {
         if let Some(known) = self.ids.get(&id) {
-            return Answer::Repeated(*known);
+            return CommandResult::Repeated(*known);
         }
         self.ids.insert(id, at);
         let open = |number| (u16::from(number), Open { held: false, due: now });
         self.open.insert(at, (0..recipients).map(open).collect());
         self.accepted += u64::from(recipients);
         self.outbox += usize::from(recipients);
-        Answer::Stored(at)
+        CommandResult::Stored(at)
     }
 
     fn finish(&mut self, at: Locator, number: u16) {
@@ -183,7 +183,7 @@ impl Run {
                         self.model.submit(*id, 1, next, now);
                     }
                 }
-                (Draft::report(&report, None), Answer::Changed(changed))
+                (Draft::report(&report, None), CommandResult::Changed(changed))
             }
             Step::Delete { message, recipient } => {
                 let at = self.message(*message);
@@ -195,7 +195,7 @@ impl Run {
                     self.model.finish(at, number);
                 }
                 let draft = Draft::operation(&Operation::Delete { targets });
-                (draft, Answer::Changed(changed.into()))
+                (draft, CommandResult::Changed(changed.into()))
             }
             Step::Hold { message, recipient, held } => {
                 let at = self.message(*message);
@@ -203,7 +203,7 @@ impl Run {
                 let open = self.model.get(at, u16::from(*recipient));
                 let changed = open.is_some_and(|o| std::mem::replace(&mut o.held, *held) != *held);
                 let draft = Draft::operation(&Operation::Hold { targets, held: *held });
-                (draft, Answer::Changed(changed.into()))
+                (draft, CommandResult::Changed(changed.into()))
             }
             Step::Schedule { message, recipient, at } => {
                 let place = self.message(*message);
@@ -212,7 +212,7 @@ impl Run {
                 let changed = open.is_some_and(|o| std::mem::replace(&mut o.due, *at) != *at);
                 let at = Timestamp(*at);
                 let draft = Draft::operation(&Operation::Schedule { targets, at });
-                (draft, Answer::Changed(changed.into()))
+                (draft, CommandResult::Changed(changed.into()))
             }
             Step::Repeat => {
                 if let Some(last) = self.last.take() {

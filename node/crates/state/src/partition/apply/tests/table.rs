@@ -8,7 +8,9 @@ use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
 use convoy_message::{Class, RecordType};
 
 use crate::command::{self, Draft};
-use crate::machine::{Answer, BodyPart, Committed, Machine, MachineError, Memory, Table, View};
+use crate::machine::{
+    BodyPart, CommandResult, CommittedEntry, MachineError, Memory, StateMachine, Table, View,
+};
 use crate::model::{Operation, OutboxPosition, Target};
 use crate::partition::apply::partition::PartitionMachine;
 use crate::partition::index::Index;
@@ -34,11 +36,11 @@ impl Partition {
     }
 
     /// Applies one entry.
-    pub(crate) fn apply(&mut self, drafts: &[Draft]) -> Result<Vec<Answer>, MachineError> {
+    pub(crate) fn apply(&mut self, drafts: &[Draft]) -> Result<Vec<CommandResult>, MachineError> {
         self.last += 1;
         let mut drafts = drafts.to_vec();
         let proposal = command::entry(1, Timestamp(self.now), drafts.iter_mut());
-        let entry = Committed {
+        let entry = CommittedEntry {
             group: GROUP,
             index: self.last,
             term: 1,
@@ -51,7 +53,7 @@ impl Partition {
         Ok(answers)
     }
 
-    fn one(&mut self, draft: Draft) -> Answer {
+    fn one(&mut self, draft: Draft) -> CommandResult {
         self.apply(&[draft]).unwrap()[0]
     }
 
@@ -96,7 +98,10 @@ fn a_message_slot_is_the_position_of_its_command_in_the_entry() {
         submit(2, &["b@x.example", "c@y.example"]),
     ];
     let answers = p.apply(&drafts).unwrap();
-    assert_eq!(answers, [Answer::Stored(at(1, 0)), Answer::Done, Answer::Stored(at(1, 2))]);
+    assert_eq!(
+        answers,
+        [CommandResult::Stored(at(1, 0)), CommandResult::Done, CommandResult::Stored(at(1, 2))]
+    );
     assert_eq!(p.live(1), [part(1, 0), part(1, 1)]);
     assert_eq!(p.count(Table::Recipient), 3);
     assert_eq!(p.count(Table::Due), 3);
@@ -106,34 +111,38 @@ fn a_message_slot_is_the_position_of_its_command_in_the_entry() {
 #[test]
 fn an_id_is_deduplicated_until_its_key_expires() {
     let mut p = Partition::new();
-    assert_eq!(p.one(submit(1, &["a@x.example"])), Answer::Stored(at(1, 0)));
+    assert_eq!(p.one(submit(1, &["a@x.example"])), CommandResult::Stored(at(1, 0)));
     let before = p.state.clone();
-    assert_eq!(p.one(submit(1, &["a@x.example"])), Answer::Repeated(at(1, 0)));
+    assert_eq!(p.one(submit(1, &["a@x.example"])), CommandResult::Repeated(at(1, 0)));
     assert_eq!(p.state, before);
     p.one(report(at(1, 0), 0, Class::Delivered));
     assert_eq!(
         p.one(submit(1, &["a@x.example"])),
-        Answer::Repeated(at(1, 0)),
+        CommandResult::Repeated(at(1, 0)),
         "a finished message is still deduplicated"
     );
     p.one(Draft::expire(Timestamp(p.now)));
-    assert_eq!(p.one(submit(1, &["a@x.example"])), Answer::Repeated(at(1, 0)), "not old enough");
+    assert_eq!(
+        p.one(submit(1, &["a@x.example"])),
+        CommandResult::Repeated(at(1, 0)),
+        "not old enough"
+    );
     p.one(Draft::expire(Timestamp(p.now + 1)));
     assert_eq!(p.count(Table::Token), 0);
-    assert_eq!(p.one(submit(1, &["a@x.example"])), Answer::Stored(at(8, 0)));
+    assert_eq!(p.one(submit(1, &["a@x.example"])), CommandResult::Stored(at(8, 0)));
 }
 
 #[test]
 fn a_message_is_removed_with_its_last_recipient() {
     let mut p = Partition::new();
     p.one(submit(1, &["a@x.example", "b@x.example"]));
-    assert_eq!(p.one(report(at(1, 0), 1, Class::Bounced)), Answer::Changed(1));
+    assert_eq!(p.one(report(at(1, 0), 1, Class::Bounced)), CommandResult::Changed(1));
     assert_eq!(p.count(Table::Message), 2, "the message row and its count of open recipients");
     assert_eq!(p.state.released, []);
     let before = p.state.clone();
-    assert_eq!(p.one(report(at(1, 0), 1, Class::Delivered)), Answer::Changed(0));
+    assert_eq!(p.one(report(at(1, 0), 1, Class::Delivered)), CommandResult::Changed(0));
     assert_eq!(p.state, before, "a finished recipient does not change");
-    assert_eq!(p.one(report(at(1, 0), 0, Class::Delivered)), Answer::Changed(1));
+    assert_eq!(p.one(report(at(1, 0), 0, Class::Delivered)), CommandResult::Changed(1));
     assert_eq!(p.count(Table::Message), 0);
     assert_eq!(p.count(Table::Due), 0);
     assert_eq!(p.state.released, [part(1, 0)]);
@@ -190,16 +199,16 @@ fn a_held_recipient_is_not_in_the_due_index() {
     p.one(submit(1, &["a@x.example"]));
     let target = Target { locator: at(1, 0), recipient: 0, record: None };
     let hold = |held| Draft::operation(&Operation::Hold { targets: vec![target.clone()], held });
-    assert_eq!(p.one(hold(true)), Answer::Changed(1));
+    assert_eq!(p.one(hold(true)), CommandResult::Changed(1));
     assert_eq!(p.count(Table::Due), 0);
-    assert_eq!(p.one(report(at(1, 0), 0, Class::Deferred)), Answer::Changed(1));
+    assert_eq!(p.one(report(at(1, 0), 0, Class::Deferred)), CommandResult::Changed(1));
     assert_eq!(p.count(Table::Due), 0, "an attempt that was in flight does not release the hold");
-    assert_eq!(p.one(hold(false)), Answer::Changed(1));
+    assert_eq!(p.one(hold(false)), CommandResult::Changed(1));
     assert_eq!(p.count(Table::Due), 1);
     p.one(hold(true));
     let record = Some(testing::record(RecordType::Bounce));
     let targets = vec![Target { record, ..target }];
-    assert_eq!(p.one(Draft::operation(&Operation::Delete { targets })), Answer::Changed(1));
+    assert_eq!(p.one(Draft::operation(&Operation::Delete { targets })), CommandResult::Changed(1));
     assert_eq!(p.count(Table::Message), 0);
     assert_eq!(p.kinds(), [5, 3, 2]);
 }
@@ -224,7 +233,7 @@ fn chunks_are_claimed_by_their_message_or_expire() {
     let mut p = Partition::new();
     let piece = |id: u128| Draft::chunk(MessageId(id), Bytes::from_static(b"piece"));
     let answers = p.apply(&[piece(1), piece(1), piece(2)]).unwrap();
-    let expected = [0, 1, 2].map(|n| Answer::Piece(part(1, n)));
+    let expected = [0, 1, 2].map(|n| CommandResult::Piece(part(1, n)));
     assert_eq!(answers, expected);
     let body = |parts: &[u32]| {
         let piece =
@@ -234,8 +243,8 @@ fn chunks_are_claimed_by_their_message_or_expire() {
     let long = |id, parts: &[u32]| {
         Draft::submit(&testing::submission(id, &["a@x.example"], "piecepiece"), body(parts))
     };
-    assert_eq!(p.one(long(1, &[0, 2])), Answer::Refused, "a chunk of another message");
-    assert_eq!(p.one(long(1, &[0, 1])), Answer::Stored(at(3, 0)));
+    assert_eq!(p.one(long(1, &[0, 2])), CommandResult::Refused, "a chunk of another message");
+    assert_eq!(p.one(long(1, &[0, 1])), CommandResult::Stored(at(3, 0)));
     assert_eq!(p.live(3), [part(1, 0), part(1, 1), part(1, 2)]);
     p.one(Draft::expire(Timestamp(p.now + 1)));
     assert_eq!(p.state.released, [part(1, 2)]);
