@@ -2,7 +2,7 @@
 //! wiping and replacing nodes.
 
 mod health;
-mod life;
+mod lifecycle;
 mod status;
 
 use std::net::SocketAddr;
@@ -17,9 +17,9 @@ pub use self::status::{GroupStatus, MemberStatus, Status};
 use crate::client::submit;
 use crate::disk::SmallDisk;
 use crate::node::{Launch, Node, json, mtactl_as, program};
-use crate::place::Topology;
 use crate::proxy::{LinkConditions, Proxy};
 use crate::shim::Shim;
+use crate::topology::Topology;
 
 /// How long a cluster may take to become healthy.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(120);

@@ -16,10 +16,10 @@ use crate::history::{
     At, Fault, History, Limit, Minority, Recipient, Replica, Row, Sent, Transaction,
 };
 use crate::load::{Load, Source};
-use crate::place::Topology;
 use crate::receiver::{Receiver, ReceiverLog, ReceiverPolicy};
 use crate::shim::Shim;
 use crate::sink::Tls;
+use crate::topology::Topology;
 use crate::{rows, test_message};
 
 /// The longest time that data sent by a node just before it was killed takes to reach a receiver.

@@ -3,9 +3,9 @@
 
 use anyhow::{Result, ensure};
 use convoy_tests::certificates::{Identity, TestCa};
+use convoy_tests::dnssec::{Forgery, SignedZones, Signing, Zone, forge};
 use convoy_tests::node::Node;
 use convoy_tests::rows::Row;
-use convoy_tests::signed::{Forgery, SignedZones, Signing, Zone, forge};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;

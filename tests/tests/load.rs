@@ -7,9 +7,9 @@ use anyhow::{Result, ensure};
 use convoy_tests::history::{Limit, Rule};
 use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::node::eventually;
-use convoy_tests::place::Topology;
 use convoy_tests::receiver::ReceiverPolicy;
 use convoy_tests::test_run::{RunSpec, Target, TestRun};
+use convoy_tests::topology::Topology;
 use tempfile::TempDir;
 
 const CONNECTIONS: u32 = 4;

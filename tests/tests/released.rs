@@ -15,12 +15,12 @@ use convoy_tests::history::{SubmitResult, Transaction};
 use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::{Load, Pace, Source};
 use convoy_tests::node::{Launch, Node, eventually, mtactl_as};
-use convoy_tests::place::Topology;
 use convoy_tests::programs::{free_port, run};
 use convoy_tests::receiver::ReceiverPolicy;
 use convoy_tests::shim::{Control, Shim};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use convoy_tests::test_run::{RunSpec, Target, TestRun};
+use convoy_tests::topology::Topology;
 use convoy_tests::{rows, test_message};
 use tempfile::TempDir;
 

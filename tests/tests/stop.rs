@@ -8,9 +8,9 @@ use convoy_tests::client::Client;
 use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::Pace;
 use convoy_tests::node::eventually;
-use convoy_tests::place::Topology;
 use convoy_tests::receiver::ReceiverPolicy;
 use convoy_tests::test_run::{RunSpec, Target, TestRun};
+use convoy_tests::topology::Topology;
 use tempfile::TempDir;
 use tokio::time::Instant;
 

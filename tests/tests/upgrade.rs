@@ -10,10 +10,10 @@ use convoy_tests::history::SubmitResult;
 use convoy_tests::invariants::{Tolerance, check_invariants};
 use convoy_tests::load::{Load, Pace, Source};
 use convoy_tests::node::{Launch, Node, base_config, eventually, mtactl, program};
-use convoy_tests::place::Topology;
 use convoy_tests::receiver::ReceiverPolicy;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use convoy_tests::test_run::{RunSpec, Target, TestRun};
+use convoy_tests::topology::Topology;
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -12,8 +12,8 @@ use super::counters::RecipientCounters;
 use super::flow::{MIB, Workload};
 use super::results::{Curve, Metric, Sample};
 use super::source::{Amount, Load, Sent, connect, send};
-use super::stage::Testbed;
 use super::systems::Shutdown;
+use super::testbed::Testbed;
 use super::usage::{Usage, memory};
 
 /// The interval between samples of memory use and backlog size.

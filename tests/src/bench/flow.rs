@@ -7,10 +7,10 @@ use anyhow::Result;
 use super::counters::RecipientCounters;
 use super::results::{Curve, Metric, Sample};
 use super::source::{Amount, Load, Sent, send};
-use super::stage::Testbed;
 use super::statistics::quantile;
 use super::systems::Running;
 use super::target::Behaviour;
+use super::testbed::Testbed;
 use super::usage::{CpuTimes, Usage, memory, peak_memory};
 
 /// The mail that a run sends.

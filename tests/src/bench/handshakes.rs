@@ -19,7 +19,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::flow::{Workload, measure};
 use super::results::{Metric, Sample};
 use super::source::{Amount, Load, SERVER_NAME};
-use super::stage::Testbed;
+use super::testbed::Testbed;
 use super::wire::Wire;
 
 /// The duration of the measurement if the workload does not specify one.

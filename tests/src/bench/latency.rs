@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use super::flow::{Workload, curve, flow, measure, ms};
 use super::results::{Curve, Metric, Sample};
 use super::source::Load;
-use super::stage::Testbed;
 use super::statistics::quantile;
+use super::testbed::Testbed;
 
 /// The number of fsyncs to time.
 const SYNCS: usize = 200;

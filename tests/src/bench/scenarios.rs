@@ -10,9 +10,9 @@ use super::handshakes::{connections, handshakes};
 use super::latency::latency;
 use super::results::{Metric, Sample};
 use super::source::Amount;
-use super::stage::{Bench, Testbed};
 use super::systems::System;
 use super::target::Behaviour;
+use super::testbed::{Bench, Testbed};
 use crate::receiver::ReceiverPolicy;
 
 /// A workload and the systems that are compared under it.

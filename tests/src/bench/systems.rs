@@ -6,7 +6,7 @@ mod exim;
 mod haraka;
 mod kumomta;
 mod postfix;
-mod program;
+mod process;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use anyhow::{Context, Result, bail};
 use tokio::process::Command;
 use tokio::time::Instant;
 
-use self::program::ServerProcess;
+use self::process::ServerProcess;
 use crate::cluster::Cluster;
 use crate::programs::Postfix;
 

@@ -12,9 +12,9 @@ use convoy_tests::bench::report::{Report, Run};
 use convoy_tests::bench::results::{Metric, Sample};
 use convoy_tests::bench::scenarios::{Scenario, scenarios};
 use convoy_tests::bench::source::Amount;
-use convoy_tests::bench::stage::Bench;
 use convoy_tests::bench::systems::System;
 use convoy_tests::bench::target::Behaviour;
+use convoy_tests::bench::testbed::Bench;
 use convoy_tests::bench::{plots, slow_disk};
 
 /// Measures how fast mail servers accept and relay mail over TLS, and what resources they use.

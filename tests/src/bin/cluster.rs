@@ -8,9 +8,9 @@ use anyhow::{Context, Result, ensure};
 use convoy_tests::cluster::{Status, fresh_directory};
 use convoy_tests::invariants::{CheckResult, Tolerance, check_invariants};
 use convoy_tests::load::{Pace, Source};
-use convoy_tests::place::Topology;
 use convoy_tests::receiver::ReceiverPolicy;
 use convoy_tests::test_run::{RunSpec, Target, TestRun};
+use convoy_tests::topology::Topology;
 use tokio::time::sleep;
 
 const NODES: u8 = 3;

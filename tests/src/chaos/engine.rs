@@ -19,11 +19,11 @@ use crate::history::{At, Limit, Rule, Sent, SubmitResult};
 use crate::invariants::{CheckResult, Invariant, Tolerance, Violation, check_invariants};
 use crate::load::{Load, Pace, Source};
 use crate::network::Network;
-use crate::place::Topology;
 use crate::proxy::LinkConditions;
 use crate::receiver::ReceiverPolicy;
 use crate::shim::{self, Control, Shim};
 use crate::test_run::{RunSpec, Target, TestRun};
+use crate::topology::Topology;
 
 /// The maximum number of messages in one scenario.
 const MESSAGES: u32 = 20_000;

@@ -4,9 +4,9 @@
 
 mod files;
 mod replicated;
+mod setup;
 mod single;
 mod snapshot;
-mod stage;
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use anyhow::{Context, Result};
 use tokio::time::{Instant, timeout};
 
 pub use self::files::{Corruption, File};
+use self::setup::CellFixture;
 pub use self::snapshot::{Interruption, Phase, Role, Signal};
-use self::stage::CellFixture;
 use super::Outcome;
 use crate::invariants::CheckResult;
 

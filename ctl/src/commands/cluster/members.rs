@@ -1,8 +1,8 @@
 //! The `cluster status` command, and the commands that change membership and leadership.
 
 mod replicas;
-mod zones;
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
@@ -319,7 +319,7 @@ fn text(reply: &ClusterStatusReply) -> String {
         upgrade::line(reply),
         replicas::line(reply),
         fault_tolerance(reply),
-        zones::fault_tolerance(reply),
+        zone_fault_tolerance(reply),
         missing::text(&reply.missing),
         next_step(reply),
         removal_hint(reply)
@@ -388,7 +388,7 @@ fn member_state(member: &ClusterMember) -> &'static str {
 }
 
 fn members(reply: &ClusterStatusReply) -> String {
-    let has_zones = zones::are_used(reply);
+    let has_zones = uses_zones(reply);
     let mut columns = vec![
         ("node", Align::Left),
         ("name", Align::Left),
@@ -499,6 +499,31 @@ fn data(reply: &ClusterStatusReply) -> Value {
         "warning": reply.warnings,
         "missing": missing::data(&reply.missing),
     })
+}
+
+// Zones in the text of `cluster status`.
+
+/// Whether any member has a zone.
+fn uses_zones(reply: &ClusterStatusReply) -> bool {
+    reply.members.iter().any(|member| !member.zone.is_empty())
+}
+
+/// The line that says which zones the cluster can afford to lose. Empty in a cluster without zones.
+fn zone_fault_tolerance(reply: &ClusterStatusReply) -> String {
+    if !uses_zones(reply) {
+        return String::new();
+    }
+    if reply.can_lose_any_zone {
+        return "Can lose: any one zone\n".to_owned();
+    }
+    if reply.can_lose_zones.is_empty() {
+        return "Can lose: no zone\n".to_owned();
+    }
+    let live = reply.members.iter().filter(|member| member.reachable && !member.zone.is_empty());
+    let needed = live.map(|member| &member.zone).filter(|z| !reply.can_lose_zones.contains(z));
+    let needed: BTreeSet<&str> = needed.map(String::as_str).collect();
+    let (spare, needed) = (reply.can_lose_zones.join(" or "), Vec::from_iter(needed).join(" "));
+    format!("Can lose: zone {}; not {}\n", plain(&spare), plain(&needed))
 }
 
 #[cfg(test)]

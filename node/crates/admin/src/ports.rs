@@ -1,17 +1,16 @@
 //! The admin service's dependencies on other modules, as traits (ports). The runtime implements
 //! them by delegating to the owning modules; tests use doubles.
 
-mod accounting;
 mod bootstrap;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_base::id::{GroupId, Locator, NodeId, QueueName};
+use convoy_base::id::{GroupId, Locator, MessageId, NodeId, QueueName};
 use convoy_config::{ActiveConfigVersion, Bundle, Config};
 use convoy_dns::Resolve;
 use convoy_message::{Attempts, Outcomes, RecentTlsStats, TlsStats};
@@ -21,12 +20,11 @@ use convoy_state::api::{AuditPartitions, Inspect, Meta, Peers};
 use convoy_state::damage::Damage;
 use convoy_state::meta::model::tls::StsPolicy;
 use convoy_state::meta::model::{BrokenHost, Cluster, MemberLifecycle, ReplicationFactor};
-use convoy_state::model::{Pressure, RaftGroupStatus};
+use convoy_state::model::{OutboxPosition, Pressure, RaftGroupStatus};
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
 
-pub use self::accounting::{AccountingPort, LocalAcctStatus};
 pub use self::bootstrap::{
     BootstrapPort, BootstrappedCluster, CaRotationStep, IssuedCredential, Revoke,
 };
@@ -397,4 +395,31 @@ pub trait HealthPort: Send + Sync + 'static {
     /// Recipients marked on this node since startup because the result of their last attempt is
     /// unknown.
     fn marked_unknown(&self) -> u64;
+}
+
+// The admin service's interface to accounting.
+
+/// The accounting status of this node.
+#[derive(Clone, Debug, Default)]
+pub struct LocalAcctStatus {
+    /// The node that collects rows, if one is known.
+    pub collector: Option<NodeId>,
+    /// This node's replica. Its lag is not set, because that needs the other nodes' status.
+    pub here: proto::AcctReplica,
+}
+
+/// Accounting status and files.
+pub trait AccountingPort: Send + Sync + 'static {
+    /// Rotates the configured accounting file `file`, or all files. Returns how many were rotated.
+    fn rotate(&self, file: Option<String>) -> BoxFuture<'_, Result<u64, Refusal>>;
+
+    /// Returns the accounting status of this node.
+    fn figures(&self) -> BoxFuture<'_, LocalAcctStatus>;
+
+    /// Searches this node's files for a message's rows. The search is bounded.
+    fn find(&self, id: MessageId) -> BoxFuture<'_, AcctRows>;
+
+    /// Each partition's high-water mark: the position up to which the accounting group has its
+    /// rows, as applied on this node.
+    fn marks(&self) -> BTreeMap<GroupId, OutboxPosition>;
 }

@@ -1,9 +1,9 @@
 //! End-to-end tests of the configuration language: from text to settings and diagnostics.
 
-mod astray;
 mod checks;
+mod combine;
+mod dangling_names;
 mod incoming;
-mod parts;
 mod precedence;
 mod processors;
 mod providers;

@@ -10,17 +10,15 @@ mod bulk;
 pub(crate) mod can_send;
 pub(crate) mod claims;
 pub(crate) mod cursor;
-mod intake;
-mod mode;
-mod permits;
 mod pool;
 mod rate_budget;
 mod rollup;
 mod session_events;
 mod skipped_hosts;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,16 +28,23 @@ use actix::{
 };
 use actix_rt::Arbiter;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
-use convoy_base::id::QueueName;
+use convoy_base::id::{GroupId, QueueName};
+use convoy_config::settings::Priority;
 use convoy_config::{Config, DomainSettings};
+use convoy_state::activity::EventKind;
+use convoy_state::meta::queue_pattern::PauseMatcher;
+use convoy_state::model::Arrivals;
+use futures_util::future::join_all;
 use tokio::sync::Notify;
 
-use self::cursor::{Batch, QueueReader};
+use self::cursor::{Batch, DuePageRequest, Page, QueueReader};
 use self::pool::SessionPool;
 use self::rollup::RollupStatus;
 use self::skipped_hosts::SkippedHosts;
+use crate::backoff::EffectiveSettings;
+use crate::bulk::reroute::{RerouteTarget, resolve_reroute};
 use crate::context::Environment;
-use crate::limits::{Permit, QueueLimits};
+use crate::limits::{LimitSpec, Permit, QueueLimits};
 use crate::messages::{FromSession, Idle, Refresh, SessionEvent, TryNow, WorkAvailable};
 use crate::scheduler::Scheduler;
 use crate::scheduler::due_queues::QueueSchedule;
@@ -486,4 +491,209 @@ impl Handler<FromSession> for Destination {
         }
         self.pump(ctx);
     }
+}
+
+// Acquires the permit that a destination needs to open another connection.
+
+/// After waiting this long for a permit, the queue records an event for operators.
+const REPORT_WAIT_AFTER: Duration = Duration::from_secs(60);
+
+impl Destination {
+    /// Waits for a connection permit. `more` is how many connections the queue could use. Returns
+    /// `None` if the queue's priority or limits change meanwhile, in which case the caller must ask
+    /// again.
+    fn acquire_permit(&self, more: u64) -> impl Future<Output = Option<Permit>> + use<> {
+        let (env, queue) = (Arc::clone(&self.env), self.queue.clone());
+        let (places, priority) = (self.limits.connections.clone(), self.settings.priority);
+        let changed = Arc::clone(&self.changed);
+        async move {
+            tokio::select! {
+                biased;
+                permit = wait(&env, &queue, &places, more, priority) => Some(permit),
+                () = changed.notified() => None,
+            }
+        }
+    }
+}
+
+async fn wait(
+    env: &Environment,
+    queue: &QueueName,
+    places: &[LimitSpec],
+    more: u64,
+    priority: Priority,
+) -> Permit {
+    let mut acquiring = pin!(env.limits.acquire(places, more, priority));
+    if let Ok(permit) = tokio::time::timeout(REPORT_WAIT_AFTER, &mut acquiring).await {
+        return permit;
+    }
+    let level = priority.level;
+    let text = format!(
+        "no connection was free for a minute: all slots are used by other queues \
+             (queue-priority {level})"
+    );
+    env.board.event(queue, EventKind::Queue, Timestamp::now(), &text);
+    acquiring.await
+}
+
+// Selects the settings that a queue currently uses: those of its normal or back-off mode, and its
+// reroute targets.
+
+impl Destination {
+    /// Reloads the queue's settings, mode and pause state.
+    fn refresh(&mut self) {
+        let config = self.env.config.load_full();
+        if !Arc::ptr_eq(&config, &self.config) {
+            // A session keeps the configuration with which it started, so retire the existing ones.
+            self.sessions.retire();
+        }
+        self.config = config;
+        let EffectiveSettings { settings, in_backoff, until } =
+            self.env.modes.effective_settings(&self.config, &self.queue, Timestamp::now());
+        if in_backoff && !self.in_backoff {
+            // Close idle connections from normal mode, since back-off mode may allow fewer.
+            self.sessions.close_idle(Duration::ZERO, monotonic());
+        }
+        if !in_backoff && self.in_backoff && self.reachability.until().is_some() {
+            // The retry delay came from back-off mode and ends with it.
+            self.reachability = Reachability::Probing;
+            self.skipped_hosts.clear();
+        }
+        let priority = self.settings.priority;
+        (self.settings, self.in_backoff, self.mode_until) = (settings, in_backoff, until);
+        self.reroute_targets = self.reroute_targets();
+        self.must_move = !self.reroute_targets.is_empty();
+        let limits = QueueLimits::new(&self.config, &self.settings, &self.queue);
+        if limits.needs_sizes && !self.limits.needs_sizes {
+            self.reload_with_sizes();
+        }
+        let is_other =
+            self.settings.priority != priority || limits.connections != self.limits.connections;
+        if self.acquiring && is_other {
+            self.changed.notify_one();
+        }
+        self.limits = limits;
+        let held = PauseMatcher::new(&self.env.switches.borrow());
+        self.paused = held.paused_by(&self.queue).is_some();
+        let (domain, vmta) = (&self.queue.domain, &self.queue.vmta);
+        let may_leave = self.config.may_roll_up(domain, vmta);
+        self.rollup = if may_leave { RollupStatus::Unknown } else { RollupStatus::Here };
+    }
+
+    /// Refreshes the settings if the queue has entered or left back-off mode.
+    fn sync_mode(&mut self) {
+        if self.env.modes.is_backoff(&self.queue, &self.settings) != self.in_backoff {
+            self.refresh();
+        }
+    }
+
+    /// The virtual MTAs to which the queue's mail is rerouted under the current modes.
+    fn reroute_targets(&self) -> Vec<String> {
+        if self.settings.reroute_to.is_none() {
+            return Vec::new();
+        }
+        let now = Timestamp::now();
+        let next = |queue: &QueueName| {
+            let in_force = self.env.modes.effective_settings(&self.config, queue, now);
+            in_force.settings.reroute_to.clone()
+        };
+        match resolve_reroute(&self.config, &self.queue, next) {
+            RerouteTarget::Stays => Vec::new(),
+            RerouteTarget::MovesTo(vmtas) => vmtas,
+            RerouteTarget::Loops => {
+                tracing::error!(
+                    "{}: the reroute settings form a loop, mail stays in this queue",
+                    self.queue
+                );
+                Vec::new()
+            }
+        }
+    }
+}
+
+// How a destination gets its work: by reading pages of its queue or, under light load, directly
+// from new-mail notifications.
+
+/// High-water mark for ready batches: above it, new recipients stay in the store until a page read
+/// reaches them.
+const READY_HIGH: usize = 128;
+
+impl Destination {
+    /// Fast path: makes newly arrived recipients ready without reading the queue, since most mail
+    /// arrives at an empty queue. Returns false if they must be read from the store instead.
+    fn accept_arrivals(&mut self, group: GroupId, arrivals: &Arrivals) -> bool {
+        let is_free = !self.reading && self.ready.len() < READY_HIGH && self.may_work();
+        // Volume limits need message sizes, which are only looked up after a page read.
+        if !is_free || self.limits.needs_sizes || !self.reroute_targets.is_empty() {
+            return false;
+        }
+        let taken =
+            self.reader.claim_arrivals(group, arrivals, Timestamp::now(), self.limits.batch_max);
+        let is_taken = taken.is_some();
+        self.ready.extend(taken.into_iter().flatten());
+        is_taken
+    }
+
+    /// After a delay, re-reads rows that were claimed by another owner. A task that moves mail into
+    /// this queue releases its claim shortly afterwards, without a notification.
+    fn reread_claimed(&mut self) {
+        let now = monotonic();
+        if self.reread_at.is_some_and(|at| at <= now) {
+            self.reread_at = None;
+            self.reader.reread_claimed();
+        } else if self.reread_at.is_none() && self.reader.has_foreign_claims() {
+            self.reread_at = Some(now + PAUSE);
+        }
+    }
+
+    /// Reads the next pages if few batches are ready.
+    fn read(&mut self, ctx: &mut Context<Self>) {
+        let held = self.read_hold.is_some_and(|hold| hold > monotonic());
+        if self.reading || held || self.ready.len() >= READY_LOW {
+            return;
+        }
+        let in_flight = self.ready.iter().map(|batch| batch.claim.recipients.len()).sum::<usize>()
+            + self.sessions.recipients();
+        let now = Timestamp::now();
+        let requests = self.reader.requests(now, in_flight);
+        if requests.is_empty() {
+            return;
+        }
+        self.reading = true;
+        let pages = pages(Arc::clone(&self.env), self.queue.clone(), requests, now);
+        ctx.spawn(pages.into_actor(self).map(|pages, this, ctx| {
+            this.reading = false;
+            let before = this.ready.len();
+            for page in pages {
+                this.ready.extend(this.reader.take(&page, this.limits.batch_max));
+            }
+            if this.limits.needs_sizes {
+                let new = this.ready.split_off(before);
+                this.load_sizes(new, ctx);
+            }
+            this.pump(ctx);
+        }));
+    }
+}
+
+/// Reads the requested pages from the store.
+async fn pages(
+    env: Arc<Environment>,
+    queue: QueueName,
+    requests: Vec<DuePageRequest>,
+    now: Timestamp,
+) -> Vec<Page> {
+    let terms: BTreeMap<GroupId, u64> = env.work.led().into_iter().collect();
+    let read = |request: DuePageRequest| {
+        let (env, queue, term) = (&env, queue.clone(), terms.get(&request.group).copied());
+        async move {
+            let DuePageRequest { group, from, limit } = request;
+            if term.is_none() {
+                return Page { request, term, rows: Vec::new(), later: None };
+            }
+            let (rows, later) = env.work.due_page(group, queue, from, now, limit).await;
+            Page { request, term, rows, later }
+        }
+    };
+    join_all(requests.into_iter().map(read)).await
 }

@@ -4,11 +4,11 @@
 //! `LimitAllocator` determines this node's share, and the usage table enforces it. When queues wait
 //! for a connection, the one with the highest priority gets the next slot.
 
+mod allocator;
 mod key;
 mod preempt;
 pub mod rate_limiter;
 mod settings;
-mod shared;
 mod usage;
 mod volume;
 mod wait_queue;
@@ -22,12 +22,12 @@ use convoy_config::Config;
 use convoy_config::settings::Priority;
 use parking_lot::Mutex;
 
+pub use self::allocator::{LimitAllocator, LocalAllocator, Share, Usage};
 pub(crate) use self::key::to_f64;
 pub use self::key::{LimitKey, LimitKind, LimitSpec};
 pub(crate) use self::preempt::PreemptStage;
 use self::preempt::Preemption;
 pub(crate) use self::settings::{QueueLimits, RemoteHostLimits, SourceLimits};
-pub use self::shared::{LimitAllocator, LocalAllocator, Share, Usage};
 use self::usage::{Slot, UsageTable};
 pub(crate) use self::volume::{REFUND_POLL, VolumeCharge};
 

@@ -4,7 +4,7 @@ pub(crate) mod classify;
 pub(crate) mod damaged_body;
 pub(crate) mod hold;
 pub(crate) mod in_flight;
+pub(crate) mod queue_report;
 pub(crate) mod record;
-pub(crate) mod report;
 pub(crate) mod results;
 pub(crate) mod retry;

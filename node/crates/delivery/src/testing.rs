@@ -1,6 +1,6 @@
 //! Fakes for delivery tests: an in-memory queue, a table-driven resolver and a small SMTP server.
 
-mod names;
+mod dns;
 mod sink;
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify as Bell, watch};
 
-pub(crate) use self::names::{FakePolicies, FakeResolver, RecordedTlsEvents};
+pub(crate) use self::dns::{FakePolicies, FakeResolver, RecordedTlsEvents};
 pub(crate) use self::sink::{Behaviour, Sink, Tls, tls_acceptor};
 
 pub(crate) const GROUP: GroupId = GroupId(2);

@@ -2,12 +2,10 @@
 //! headers, assigns each recipient a queue, and creates the receipt accounting rows.
 
 mod alias;
-mod bcc;
 pub(crate) mod dedup;
 mod header_options;
 mod logged;
 pub(crate) mod pseudo_queues;
-pub(crate) mod qualify;
 mod report_processor;
 pub(crate) mod vmta;
 pub(crate) mod warm_up;
@@ -116,7 +114,7 @@ impl Reception<'_> {
         limit_logged(&mut shown);
         let section = self.header_section(&incoming, &headers);
         let body_offset = HEADROOM_BYTES + headers.body_offset();
-        let reports = ProcessedReport::new(self.config, bcc::client_recipients(&incoming), text);
+        let reports = ProcessedReport::new(self.config, client_recipients(&incoming), text);
 
         let mut envelope = self.envelope(&incoming, wishes, &reports);
         logged::check(self.config, &shown, &section, envelope.recipients.len())?;
@@ -243,7 +241,7 @@ impl Reception<'_> {
 
     /// The envelope sender, after applying the source's `<rewrite-list>`.
     fn sender(&self, incoming: &Incoming) -> ReversePath {
-        let own = bcc::sender(incoming);
+        let own = sender(incoming);
         let list = self.config.rewriting_of(&incoming.settings);
         let new = list.and_then(|list| list.sender(&own.to_string()));
         // A rewrite that would make the path too long is not applied.
@@ -344,7 +342,7 @@ impl Reception<'_> {
         choice: &VmtaChoice,
         reports: &ProcessedReport<'_>,
     ) -> Vec<Recipient> {
-        let named = bcc::client_recipients(incoming);
+        let named = client_recipients(incoming);
         let mut recipients = Vec::with_capacity(named.len());
         let mut forwards: Vec<&String> = Vec::new();
         for (number, rcpt) in named.iter().enumerate() {
@@ -375,7 +373,7 @@ impl Reception<'_> {
         let forwards = forwards.into_iter().filter_map(|to| Address::parse(to).ok());
         let forwards =
             forwards.map(|address| RcptTo { address, notify: Notify::Unspecified, orcpt: None });
-        let others = forwards.chain(bcc::added_recipient(incoming));
+        let others = forwards.chain(added_recipient(incoming));
         recipients.extend(others.map(|rcpt| self.recipient(&rcpt, choice)));
         recipients
     }
@@ -491,6 +489,94 @@ fn replace_header(mut bytes: BytesMut, body_offset: usize, section: &[u8]) -> By
     copy.extend_from_slice(section);
     copy.extend_from_slice(&bytes[body_offset..]);
     copy.freeze()
+}
+
+// Address qualification: completes addresses whose domain is partial or missing.
+
+impl Reception<'_> {
+    /// Appends the domain suffix to unqualified envelope addresses, if the source has
+    /// `auto-qualify-domain`.
+    pub(crate) fn qualify_address(&self, incoming: &mut Incoming) {
+        for rcpt in &mut incoming.recipients {
+            qualify_address(self.config, &incoming.settings, &mut rcpt.address);
+        }
+        if let ReversePath::Address(sender) = &mut incoming.mail.path {
+            qualify_address(self.config, &incoming.settings, sender);
+        }
+    }
+
+    /// Resolves a bare `<postmaster>` to the configured postmaster address, or else to the
+    /// postmaster at this host.
+    pub(crate) fn resolve_postmaster(&self, address: &Address) -> Address {
+        if !address.domain().is_empty() || address.is_malformed() {
+            return address.clone();
+        }
+        let server = &self.config.server;
+        let configured = server.postmaster.iter().find_map(|text| {
+            Address::parse(text).ok().filter(|address| !address.domain().is_empty())
+        });
+        let local = || with_domain(address, &server.host_name);
+        configured.or_else(local).unwrap_or_else(|| address.clone())
+    }
+}
+
+/// Appends the domain suffix to an unqualified address, if the source has `auto-qualify-domain`.
+/// The address is left unchanged if the result would be too long.
+pub(crate) fn qualify_address(config: &Config, settings: &SourceSettings, address: &mut Address) {
+    if !settings.auto_qualify_domain {
+        return;
+    }
+    let whole = config.whole_domain(address.domain());
+    if let Some(whole) = whole.and_then(|domain| with_domain(address, &domain)) {
+        *address = whole;
+    }
+}
+
+fn with_domain(address: &Address, domain: &str) -> Option<Address> {
+    Address::parse(&format!("{}@{domain}", address.local())).ok()
+}
+
+// Blind copies (`bcc`): sends a copy of each message to a configured address.
+//
+// Usually the address is simply added as another recipient. With VERP, the copy is a separate
+// message that has the original envelope sender, so that its bounce is not attributed to the
+// recipient.
+
+/// The client's recipients for this message. Empty if the message is a separate `bcc` copy.
+fn client_recipients(incoming: &Incoming) -> &[RcptTo] {
+    if incoming.choices.is_copy { &[] } else { &incoming.recipients }
+}
+
+/// The envelope sender of this message. A separate `bcc` copy uses the sender without VERP.
+fn sender(incoming: &Incoming) -> &ReversePath {
+    let plain = incoming.choices.sender.as_ref().filter(|_| incoming.choices.is_copy);
+    plain.unwrap_or(&incoming.mail.path)
+}
+
+/// The `bcc` recipient to add to this message, if any.
+fn added_recipient(incoming: &Incoming) -> Option<RcptTo> {
+    let is_apart = incoming.choices.sender.is_some() && !incoming.choices.is_copy;
+    bcc_recipient(incoming).filter(|_| !is_apart)
+}
+
+impl Reception<'_> {
+    /// Whether the `bcc` copy of this message must be a separate message.
+    pub(crate) fn needs_separate_copy(&self, mut incoming: Incoming) -> bool {
+        if incoming.choices.sender.is_none() || incoming.settings.bcc.is_none() {
+            return false;
+        }
+        self.qualify_address(&mut incoming);
+        expand_aliases(self.config, &mut incoming.recipients);
+        bcc_recipient(&incoming).is_some()
+    }
+}
+
+/// The `bcc` address, unless it is already a recipient. No DSN is sent for the copy.
+fn bcc_recipient(incoming: &Incoming) -> Option<RcptTo> {
+    let to = Address::parse(incoming.settings.bcc.as_ref()?).ok()?;
+    let mailbox = to.mailbox();
+    let is_there = incoming.recipients.iter().any(|rcpt| rcpt.address.mailbox() == mailbox);
+    (!is_there).then_some(RcptTo { address: to, notify: Notify::Never, orcpt: None })
 }
 
 #[cfg(test)]

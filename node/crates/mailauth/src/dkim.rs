@@ -9,16 +9,16 @@
 //! For inbound mail, [`signatures`] parses the signatures and [`verify`] checks them against the
 //! key records that the caller has looked up.
 
-mod author;
 mod canon;
 mod field;
+mod from_address;
 mod key;
 mod record;
 mod verify;
 
-pub use self::author::{first_from_address, responsible_address};
 pub use self::canon::{BodyHash, Canon};
 pub use self::field::{Draft, SignatureOptions, draft, is_field_name};
+pub use self::from_address::{first_from_address, responsible_address};
 pub use self::key::{Algorithm, Key, UnsupportedKey};
 pub use self::record::{record, record_problems};
 pub use self::verify::{Keys, Signature, signatures, verify};

@@ -20,9 +20,7 @@ mod commands;
 mod data_reader;
 mod limits;
 mod merge;
-mod reload;
 mod replies;
-mod sender_check;
 mod state;
 mod transfer;
 mod xack;
@@ -42,7 +40,7 @@ pub use self::buffer::HEADROOM_BYTES;
 use self::data_reader::Line;
 pub use self::limits::MAX_HEADER_BYTES;
 use self::state::{Login, MailState, Session, State};
-use crate::command::{self, Command, CommandError};
+use crate::command::{self, Command, CommandError, MailFrom};
 use crate::merge::MergeCommand;
 use crate::reply::Reply;
 
@@ -423,5 +421,99 @@ impl Server {
         }
         self.session.waiting_since = now;
         self.state = State::Command(mail_state);
+    }
+}
+
+// Configuration reload during an open session.
+
+impl Server {
+    /// Whether the session is waiting for a command with no transaction open.
+    #[must_use]
+    pub const fn is_between_messages(&self) -> bool {
+        matches!(self.state, State::Command(MailState::Ungreeted | MailState::Idle(_)))
+    }
+
+    /// Applies a new setup. Must be called between messages. `identify` returns a user's new
+    /// settings, or `None` if the login is no longer valid.
+    ///
+    /// If the advertised extensions would change, the session is closed so that the client
+    /// reconnects. Otherwise the client might use an extension that is no longer offered, and give
+    /// up on its mail.
+    pub fn renew(&mut self, setup: Setup, identify: impl Fn(&Identity) -> Option<Identity>) {
+        let advertised = self.extensions();
+        self.setup = setup;
+        if let Some(tls) = &mut self.session.tls {
+            tls.certificate_user = tls.certificate_user.take().and_then(|user| identify(&user));
+        }
+        let login = match &self.session.login {
+            Login::Anonymous => Some(Login::Anonymous),
+            Login::Certificate(user) => identify(user).map(Login::Certificate),
+            Login::Auth(user) => identify(user).map(Login::Auth),
+        };
+        let Some(login) = login else {
+            return self.close_with(Reply::new(421, 7, 0, "your login does not hold any more"));
+        };
+        self.session.login = login;
+        if !self.setup.settings.smtp_service || self.extensions() != advertised {
+            self.close_with(Reply::new(421, 3, 2, "settings have changed, connect again"));
+        }
+    }
+}
+
+// The start of a transaction, which is delayed by sender checks if the source enables them.
+
+impl Server {
+    /// The input for the sender checks, if the source enables them.
+    fn claim(&self, greeting: &Greeting, mail: &MailFrom) -> Option<Box<SenderClaim>> {
+        let settings = self.settings();
+        settings.checks.of_senders().then(|| {
+            Box::new(SenderClaim {
+                settings: Arc::clone(settings),
+                greeting: greeting.name.clone(),
+                sender: mail.path.clone(),
+            })
+        })
+    }
+
+    /// Opens a transaction by sending `reply`. If there is a claim, the driver runs the sender
+    /// checks first.
+    fn open_transaction(
+        &mut self,
+        now: Instant,
+        claim: Option<Box<SenderClaim>>,
+        reply: Reply,
+        mail_state: MailState,
+    ) {
+        if let Some(claim) = claim {
+            self.next = Some(Action::Check(claim));
+            self.state = State::AwaitCheck(reply, mail_state);
+        } else {
+            self.send(&reply);
+            self.await_command(now, mail_state);
+        }
+    }
+
+    /// Reports the result of [`Action::Check`]. `refusal` is the rejection reply if the sender is
+    /// refused.
+    pub fn checked(&mut self, now: Instant, refusal: Option<Reply>) {
+        let State::AwaitCheck(reply, mail_state) =
+            std::mem::replace(&mut self.state, State::Closed)
+        else {
+            return self.close_with(Reply::new(421, 3, 0, "internal error"));
+        };
+        match refusal {
+            None => {
+                self.send(&reply);
+                self.await_command(now, mail_state);
+            }
+            Some(refusal) => {
+                if refusal.is_transient() {
+                    self.send(&refusal);
+                } else {
+                    self.send_error(refusal);
+                }
+                self.await_command(now, mail_state.reset());
+            }
+        }
     }
 }

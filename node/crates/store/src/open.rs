@@ -9,7 +9,7 @@ use convoy_proto::storage as proto;
 use convoy_state::damage::DamageLog;
 use convoy_state::machine::StateMachine;
 use convoy_state::meta::apply::{MetaMachine, MetaView};
-use convoy_state::partition::apply::partition::PartitionMachine;
+use convoy_state::partition::apply::machine::PartitionMachine;
 use convoy_state::partition::index::Index;
 use convoy_state::partition::recent_cache::RecentCache;
 use prost::Message;

@@ -7,8 +7,7 @@
 //! The waiting commands are bounded in number and in bytes. If commits are slow, an entry may
 //! [`linger`] to wait for clients.
 
-mod linger;
-pub(crate) mod linger_backoff;
+pub(crate) mod linger;
 
 use std::sync::Arc;
 use std::time::Duration;

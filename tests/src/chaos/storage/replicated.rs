@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tokio::time::{Instant, sleep};
 
-use super::stage::CellFixture;
+use super::setup::CellFixture;
 use super::{Corruption, File};
 use crate::invariants::CheckResult;
 use crate::node::eventually;

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use regex::Regex;
 
 use super::files::Damaged;
-use super::stage::CellFixture;
+use super::setup::CellFixture;
 use super::{Corruption, File};
 use crate::history::{At, History, Recipient, Row};
 use crate::invariants::{CheckResult, Invariant, Tolerance, Violation, check_invariants};

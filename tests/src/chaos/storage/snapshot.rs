@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::files::{self, File};
-use super::stage::{CellFixture, QUEUED_DOMAIN};
+use super::setup::{CellFixture, QUEUED_DOMAIN};
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::history::{Attempt, Recipient, Sent, SubmitResult};

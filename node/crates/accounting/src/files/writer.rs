@@ -9,13 +9,11 @@
 //! Other threads read the most recently published checkpoint in order to send the files in a
 //! snapshot.
 
-mod check;
-mod finished;
 mod install;
-mod posted;
 mod repair;
 mod replaced_member;
 mod sync;
+mod verify;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
@@ -27,17 +25,19 @@ use convoy_base::id::GroupId;
 use convoy_message::Record;
 use convoy_state::machine::MachineError;
 use convoy_state::model::OutboxPosition;
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
+use self::replaced_member::set_aside;
 use self::sync::Unsynced;
 use super::checkpoint::CheckpointSlots;
 use super::disk::{Disk, Mode};
 use super::integrity::{self, Integrity};
-use super::naming;
+use super::naming::{self, Naming};
 use super::output::{self, AccountingFileStats, OutFile, RowBuffer};
 use super::rotation::{self, Rotations, finish};
-use super::snapshot::SnapshotFiles;
+use super::snapshot::{self, ListedFile, SnapshotFiles};
 use crate::collector::rewind;
+use crate::export::webhook_batches::{self, PendingBatches};
 use crate::wire;
 
 /// The high-water mark of each partition: the position of the last row that the collector has
@@ -481,6 +481,147 @@ fn is_interference(error: &io::Error) -> bool {
 
 fn report_interference(path: &Path) {
     error!("accounting file {} was removed or truncated by another process", path.display());
+}
+
+// Retention of rotated files: the `delete-after` and `move-to` directives.
+
+impl<D: Disk> FileWriter<D> {
+    /// Deletes the files of the series that are older than `delete-after`, unless `move-to` is set.
+    fn delete_old(&mut self, writer: &mut RowBuffer<'_>) {
+        let OutFile { definition, naming, .. } = writer.file;
+        let (Some(after_s), true) = (definition.delete_after_s, definition.move_to.is_empty())
+        else {
+            return;
+        };
+        let Ok(listed) = self.disk.list(&naming.directory) else { return };
+        let open = writer.series.open.as_ref().map(|open| open.name.clone());
+        for (name, written_at) in listed {
+            let old = writer.now.since(written_at).as_secs() >= after_s;
+            if !old || Some(&name) == open.as_ref() || !naming.owns(&name) {
+                continue;
+            }
+            match self.disk.remove(&naming.directory.join(&name)) {
+                Ok(()) if definition.post_interval_s.is_some() => {
+                    writer.series.closed.retain(|batch| batch.name != name);
+                    error!("deleted {name}: no web server accepted its records within {after_s} s");
+                }
+                Ok(()) => info!("deleted accounting file {name}: older than {after_s} s"),
+                Err(e) => warn!("cannot delete accounting file {name}: {e}"),
+            }
+        }
+    }
+
+    /// Moves rotated files to their `move-to` directory. The checkpoint already lists them as
+    /// finished, so a move interrupted by a crash is retried at the next opportunity. A damaged
+    /// file is not moved until its repair has ended.
+    fn move_finished(&mut self) {
+        let held_back = self.files_awaiting_repair();
+        for one in &mut self.ledger.series {
+            let from = Naming::new(&self.dirs.base, &one.path).directory;
+            one.finished.retain(|finished| {
+                if held_back.contains(&from.join(&finished.name)) {
+                    return true;
+                }
+                let to = self.dirs.base.join(&finished.move_to).join(&finished.name);
+                match self.disk.rename(&from.join(&finished.name), &to) {
+                    Ok(()) => {
+                        if !finished.counts.is_empty() {
+                            let counts = output::format_counts(&finished.counts);
+                            info!("Moved {} to {}: {counts}", finished.name, finished.move_to);
+                        }
+                        false
+                    }
+                    Err(e) if e.kind() == io::ErrorKind::NotFound => false,
+                    Err(e) => {
+                        if self.failed_moves.insert(finished.name.clone()) {
+                            error!("cannot move {} to {}: {e}", finished.name, to.display());
+                        }
+                        true
+                    }
+                }
+            });
+        }
+        self.publish();
+    }
+}
+
+// Removal of posted webhook batches, either because a log entry marks them as posted or because a
+// snapshot no longer contains them.
+//
+// The checkpoint first lists them among the files to remove at startup, so a crash cannot leave a
+// batch behind that would be posted again.
+
+impl<D: Disk> FileWriter<D> {
+    /// Removes posted batches from the checkpoint `next`. Returns the files to delete once that
+    /// checkpoint has been written.
+    fn forget_posted(&self, posted: &[wire::Posted], next: &mut wire::Ledger) -> Vec<PathBuf> {
+        let mut gone = Vec::new();
+        for batch in posted {
+            let Some(series) = next.series.iter_mut().find(|s| s.path == batch.path) else {
+                continue;
+            };
+            let staged = PendingBatches::of(&self.dirs.base, series);
+            let Some(staged) = staged.filter(|staged| staged.contains(&batch.name)) else {
+                continue;
+            };
+            series.closed.retain(|file| file.name != batch.name);
+            series.begun.push(batch.name.clone());
+            gone.push(staged.directory().join(&batch.name));
+        }
+        gone
+    }
+
+    /// Deletes files that the checkpoint no longer lists.
+    fn remove_forgotten(&mut self, gone: &[PathBuf]) -> Result<(), MachineError> {
+        gone.iter().try_for_each(|path| {
+            self.retry("remove a posted webhook batch", |disk| disk.remove(path))
+        })
+    }
+
+    /// The paths of all files that the checkpoint lists, and of all pending webhook batches.
+    fn own_paths(&mut self) -> Result<HashSet<PathBuf>, MachineError> {
+        let (base, mut ledger) = (self.dirs.base.clone(), self.ledger.clone());
+        self.retry("list accounting files", |disk| {
+            webhook_batches::add_all_batches(disk, &base, &mut ledger)
+        })?;
+        Ok(snapshot::listed_files(&ledger, &base).into_iter().map(|item| item.path).collect())
+    }
+
+    /// Handles local batches that a snapshot does not contain: they were posted while this node was
+    /// away. Returns the files to delete once the snapshot's checkpoint `next` has been written.
+    /// Batches of another log, or of a previous incarnation of this node, are renamed instead, so
+    /// that their records are kept.
+    fn forget_missing(
+        &mut self,
+        items: &[ListedFile],
+        next: &mut wire::Ledger,
+        same_log: bool,
+    ) -> Result<Vec<PathBuf>, MachineError> {
+        let in_snapshot: HashSet<&Path> = items.iter().map(|item| item.path.as_path()).collect();
+        let mut gone = Vec::new();
+        for series in &mut next.series {
+            let Some(staged) = PendingBatches::of(&self.dirs.base, series) else { continue };
+            for name in self.retry("list accounting files", |disk| staged.list(disk))? {
+                let path = staged.directory().join(&name);
+                if in_snapshot.contains(path.as_path()) {
+                    continue;
+                }
+                if same_log {
+                    series.begun.push(name);
+                    gone.push(path);
+                } else {
+                    let other =
+                        self.retry("rename a webhook batch", |disk| set_aside(disk, &path))?;
+                    warn!(
+                        "{} was already posted and has been renamed to {}",
+                        path.display(),
+                        other.display()
+                    );
+                }
+            }
+        }
+        Ok(gone)
+    }
 }
 
 #[cfg(test)]

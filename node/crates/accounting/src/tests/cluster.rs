@@ -27,6 +27,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::{Channel, Endpoint, Server, Uri};
 
+use crate::wire;
 use crate::*;
 
 const LONG: Duration = Duration::from_secs(60);

@@ -19,7 +19,7 @@ use super::no_source_ip::{PAGE_ROWS, next_page};
 use crate::content::rewrite;
 use crate::context::Environment;
 use crate::outcome::record::{Attempt, DeliveryPath};
-use crate::outcome::{damaged_body, report};
+use crate::outcome::{damaged_body, queue_report};
 use crate::session::commit_results;
 
 /// Maximum number of queues tracked. For an untracked queue, a DSN may be sent one interval late.
@@ -131,7 +131,7 @@ impl DelayNotifier {
             let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));
             damaged_body::results(&attempt, open, BodyFault::Lost)
         } else {
-            report::delay_dsns(&attempt, &claim.recipients, &self.outcome)
+            queue_report::delay_dsns(&attempt, &claim.recipients, &self.outcome)
         };
         commit_results(&self.env, term, results).await
     }

@@ -20,8 +20,8 @@ use crate::content::rewrite;
 use crate::context::Environment;
 use crate::outcome::classify::{self, QueueFailure};
 use crate::outcome::damaged_body;
+use crate::outcome::queue_report::{self, RecipientOutcome};
 use crate::outcome::record::{Attempt, DeliveryPath};
-use crate::outcome::report::{self, RecipientOutcome};
 use crate::outcome::results::AttemptResults;
 use crate::session::{commit_reports, commit_results};
 
@@ -330,5 +330,5 @@ fn bounces<'a>(
     let tried = open
         .map(|waiting| RecipientOutcome { waiting, outcome: outcome.clone(), counts: false })
         .collect();
-    report::reports(attempt, tried, 0.0)
+    queue_report::reports(attempt, tried, 0.0)
 }

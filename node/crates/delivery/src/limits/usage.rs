@@ -12,10 +12,10 @@ use convoy_config::settings::Priority;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::allocator::{DEMAND_TTL, LimitAllocator, Share, Usage};
 use super::key::{LimitKey, LimitSpec};
 use super::preempt::Preemption;
 use super::rate_limiter::RateLimiter;
-use super::shared::{DEMAND_TTL, LimitAllocator, Share, Usage};
 use super::wait_queue::WaitQueue;
 
 /// The window over which events are counted to estimate a queue's demand.

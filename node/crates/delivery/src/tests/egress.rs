@@ -18,6 +18,7 @@ use crate::testing::{
     self, Behaviour, FakePolicies, FakeQueue, FakeResolver, Message, RecordedTlsEvents, Sink,
 };
 use crate::*;
+use crate::{limits, route};
 
 /// A fake cluster whose nodes all run in this process, using loopback addresses as source
 /// addresses.

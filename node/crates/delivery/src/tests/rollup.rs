@@ -10,6 +10,7 @@ use convoy_message::{Record, RecordType, RequireTls};
 use convoy_state::model::PauseRules;
 use convoy_tls::mta_sts::{self, StsAnswer};
 
+use crate::limits;
 use crate::route::egress;
 use crate::testing::{
     Behaviour, FakePolicies, FakeQueue, FakeResolver, Message, RecordedTlsEvents, Sink, State,

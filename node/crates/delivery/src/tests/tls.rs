@@ -16,6 +16,7 @@ use convoy_tls::mta_sts::{self, StsAnswer};
 use convoy_tls::tlsrpt_event::{Outcome, PolicyUsed, ResultType};
 use tokio_rustls::TlsAcceptor;
 
+use crate::limits;
 use crate::route::egress;
 use crate::testing::{
     self, Behaviour, FakePolicies, FakeQueue, FakeResolver, GROUP, Message, RecordedTlsEvents,

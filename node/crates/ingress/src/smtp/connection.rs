@@ -2,7 +2,6 @@
 //!
 //! This module owns the buffers and timers and contains no SMTP logic.
 
-mod reload;
 mod stream;
 mod submit;
 
@@ -18,7 +17,9 @@ use convoy_base::clock::lazy_timer::{LazyTimer, lazy_timeout};
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_config::settings::Config;
 use convoy_smtp::sasl::Credentials;
-use convoy_smtp::server::{Action, AuthResult, LogLine, MIN_BUFFER_BYTES, Server, Tls};
+use convoy_smtp::server::{
+    Action, AuthResult, Identity, LogLine, MIN_BUFFER_BYTES, Server, Setup, Tls,
+};
 use convoy_tls::cert::summary;
 use convoy_tls::connector::verify::Verdict;
 use convoy_tls::suite::openssl_names::Negotiated;
@@ -38,6 +39,7 @@ use super::proxy_protocol::{Endpoints, HEADER_TIMEOUT, ProxyReadError};
 use crate::admission::{ByteLease, ConnectionPermit};
 use crate::context::{IngressContext, Phase, Unconfirmed};
 use crate::policy::auth::{self, FAILURE_DELAY};
+use crate::policy::relay::RelayRules;
 use crate::policy::sender_checks::CheckResults;
 
 /// The connection is closed if the client does not read its replies for this long.
@@ -187,7 +189,7 @@ impl Connection {
         // detected later.
         let generation = shared.generation();
         let (config, listener) = (shared.config.load_full(), place.load_full());
-        let setup = reload::setup(&config, &listener, client);
+        let setup = setup(&config, &listener, client);
         Self {
             number: shared.next_connection(),
             client,
@@ -499,5 +501,43 @@ impl Connection {
             certificate_user: user
                 .map(|user| auth::identity(&self.config, self.client, source, user)),
         })
+    }
+}
+
+// Configuration reload for open connections. A session may last for days, so it picks up a new
+// configuration between messages.
+
+/// Builds the state machine's setup from the configuration.
+fn setup(config: &Arc<Config>, listener: &ListenerState, client: IpAddr) -> Setup {
+    Setup {
+        host_name: config.server.host_name.clone(),
+        settings: config.source(client, listener.settings.source.as_deref(), None),
+        policy: Arc::new(RelayRules(Arc::clone(config))),
+        max_body_bytes: config.server.max_bytes_in_flight,
+        has_certificate: listener.tls.is_some() && !listener.settings.immediate_tls,
+        challenge_seed: rand::random(),
+    }
+}
+
+impl Connection {
+    /// Switches to the current configuration, unless a message is in progress. Otherwise mail could
+    /// be accepted for a virtual MTA that no longer exists, and would bounce.
+    fn apply_reload(&mut self) {
+        let generation = self.shared.generation();
+        if generation == self.generation || !self.server.is_between_messages() {
+            return;
+        }
+        let (config, listener) =
+            (self.shared.config.load_full(), self.current_listener.load_full());
+        let identify = |identity: &Identity| {
+            let user = config.users.get(&identity.user)?;
+            // A password is typically changed because it leaked, so the change invalidates existing
+            // logins.
+            let is_proved = self.config.users.get(&identity.user)?.method == user.method;
+            let source = listener.settings.source.as_deref();
+            is_proved.then(|| auth::identity(&config, self.client, source, user))
+        };
+        self.server.renew(setup(&config, &listener, self.client), identify);
+        (self.generation, self.config, self.listener) = (generation, config, listener);
     }
 }

@@ -8,7 +8,6 @@ mod operator_certs;
 mod restore;
 mod throttle;
 pub mod tls;
-mod topology;
 pub mod warm_up;
 
 use std::sync::Arc;
@@ -17,8 +16,8 @@ use convoy_proto::storage as proto;
 use prost::Message;
 use tokio::sync::watch;
 
-use self::members::ClusterState;
-use super::model::Cluster;
+use self::members::{ClusterState, number};
+use super::model::{BadRow, Cluster, ReplicationFactor};
 use super::pause::{PauseChange, PauseOutcome};
 use crate::codec;
 use crate::format::{FORMATS, Formats};
@@ -146,6 +145,27 @@ impl StateMachine for MetaMachine {
 
 fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M, MachineError> {
     M::decode(bytes).map_err(|e| MachineError::Inconsistent(e.to_string()))
+}
+
+// The replication factor in the meta group's state.
+
+/// Reads the replication factor. A cluster that never set it has no row.
+fn open(view: &dyn View, cluster: &mut Cluster) -> Result<(), MachineError> {
+    if let Some(voters) = number(view, keys::REPLICATION_FACTOR)? {
+        let factor = ReplicationFactor::new(voters);
+        cluster.replication_factor = factor.ok_or(BadRow("the replication factor"))?;
+    }
+    Ok(())
+}
+
+/// Sets the replication factor. At level 1 this is refused, to match older versions that do not
+/// know the command.
+fn set_factor(cluster: &mut Cluster, voters: u64, changes: &mut dyn Changes) -> CommandResult {
+    let factor = ReplicationFactor::new(voters).filter(|_| cluster.supports_topology());
+    let Some(factor) = factor else { return CommandResult::Refused };
+    changes.put(Table::State, keys::REPLICATION_FACTOR, &voters.to_be_bytes());
+    cluster.replication_factor = factor;
+    CommandResult::Done
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@
 //! never repaired silently.
 
 mod duplicates;
+pub mod machine;
 mod operate;
-pub mod partition;
-mod report;
-mod store;
+mod results;
+mod submit;
 
 #[cfg(test)]
 mod tests;

@@ -19,8 +19,8 @@ use convoy_state::damage::FileKind;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver as _;
 
-use super::group::{Core, Group};
-use super::{convert, recovery};
+use super::convert;
+use super::group::{self, Core, Group};
 use crate::db::StoreError;
 use crate::db::entry::LogId;
 
@@ -80,7 +80,7 @@ impl Group {
         self.end_core().await.map_err(text)?;
         self.parts.log.raise_floor(floor, Some(vote)).await.map_err(text)?;
         drop(self.replace(Core::start(&self.parts).await?));
-        recovery::watch(self);
+        group::watch(self);
         self.parts.log.end_rejoining();
         Ok(())
     }

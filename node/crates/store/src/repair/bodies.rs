@@ -16,7 +16,7 @@ use convoy_proto::storage as proto;
 use convoy_state::api::MESSAGE_BYTES;
 use convoy_state::machine::{BodyPart, MachineError};
 use convoy_state::model::BodyFault;
-use convoy_state::partition::apply::partition::live_bodies;
+use convoy_state::partition::apply::machine::live_bodies;
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;

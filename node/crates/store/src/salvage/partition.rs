@@ -15,7 +15,7 @@ use convoy_state::machine::{
     BodyPart, Changes, MachineError, Row, StateMachine as _, Table, View as _,
 };
 use convoy_state::model::{Due, OutboxPosition};
-use convoy_state::partition::apply::partition::PartitionMachine;
+use convoy_state::partition::apply::machine::PartitionMachine;
 use convoy_state::partition::keys as partition_keys;
 use prost::Message;
 

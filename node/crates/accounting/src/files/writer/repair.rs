@@ -9,7 +9,7 @@ use std::sync::Arc;
 use convoy_state::machine::MachineError;
 use tracing::error;
 
-use super::check::length_problem;
+use super::verify::length_problem;
 use super::{FileWriter, finish};
 use crate::files::disk::Disk;
 use crate::files::integrity::Integrity;

@@ -11,8 +11,8 @@ use crate::backoff::ModeTrigger;
 use crate::destination::cursor::Batch;
 use crate::messages::BatchEnd;
 use crate::outcome::damaged_body;
+use crate::outcome::queue_report::{self, RecipientOutcome};
 use crate::outcome::record::{Attempt, DeliveryPath};
-use crate::outcome::report::{self, RecipientOutcome};
 use crate::outcome::results::AttemptResults;
 use crate::session::SessionContext;
 use crate::session::send::prepare::LoadedBatch;
@@ -34,7 +34,8 @@ pub(crate) async fn report(
             counts,
         })
         .collect();
-    let results = report::reports(&attempt(spec, &settings, loaded, path), tried, rand::random());
+    let results =
+        queue_report::reports(&attempt(spec, &settings, loaded, path), tried, rand::random());
     record(spec, &settings, batch, loaded, results).await
 }
 

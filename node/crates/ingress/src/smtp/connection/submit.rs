@@ -17,8 +17,7 @@ use super::{Connection, MAX_BUFFERED_BYTES, READ_BYTES};
 use crate::admission::ByteLease;
 use crate::context::Submitted;
 use crate::policy::sender_checks::CheckResults;
-use crate::submission::qualify::qualify_address;
-use crate::submission::{ConnectionInfo, SubmitChannel};
+use crate::submission::{ConnectionInfo, SubmitChannel, qualify_address};
 
 /// Maximum bytes of a message logged under `log-data`.
 const MAX_LOGGED_BYTES: usize = 64 * 1024;

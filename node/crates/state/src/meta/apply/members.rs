@@ -13,7 +13,8 @@ use convoy_proto::storage::cluster_change::{
 };
 use prost::Message;
 
-use super::{decode, keys, operator_certs, restore, throttle, tls, topology, warm_up};
+use super as apply;
+use super::{decode, keys, operator_certs, restore, throttle, tls, warm_up};
 use crate::format::Formats;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::model::{
@@ -132,7 +133,7 @@ impl ClusterState {
         })?;
         tls::open(view, &mut cluster)?;
         throttle::open(view, &mut cluster)?;
-        topology::open(view, &mut cluster)?;
+        apply::open(view, &mut cluster)?;
         cluster.next_node = number(view, keys::NEXT_NODE)?.unwrap_or(0);
         Ok(Self { formats, cluster, changed: true })
     }
@@ -172,7 +173,7 @@ impl ClusterState {
             Kind::BrokenTls(broken) => self.broken_tls(at, broken, changes)?,
             Kind::RaiseLevel(raise) => self.raise_level(raise.level, changes)?,
             Kind::SetReplicationFactor(set) => {
-                topology::set_factor(&mut self.cluster, set.voters, changes)
+                apply::set_factor(&mut self.cluster, set.voters, changes)
             }
             Kind::NextAuthority(next) => self.next_authority(next, changes),
             Kind::SwitchAuthority(_) => self.switch_authority(at, changes),

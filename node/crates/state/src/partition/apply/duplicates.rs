@@ -14,7 +14,7 @@ use convoy_base::id::Locator;
 use convoy_proto::storage as proto;
 use prost::Message as _;
 
-use super::partition::{ApplyContext, decode};
+use super::machine::{ApplyContext, decode};
 use crate::codec;
 use crate::machine::{MachineError, Table};
 use crate::partition::keys;

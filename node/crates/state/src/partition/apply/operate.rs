@@ -4,7 +4,7 @@
 use convoy_base::id::Locator;
 use convoy_proto::storage as proto;
 
-use super::partition::ApplyContext;
+use super::machine::ApplyContext;
 use crate::codec;
 use crate::machine::{CommandResult, MachineError};
 

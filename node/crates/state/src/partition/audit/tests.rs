@@ -7,7 +7,7 @@ use super::*;
 use crate::command::{self, Draft};
 use crate::machine::{CommittedEntry, Memory, StateMachine as _};
 use crate::model::{FinalDot, Operation, Target};
-use crate::partition::apply::partition::PartitionMachine;
+use crate::partition::apply::machine::PartitionMachine;
 use crate::partition::keys;
 use crate::testing;
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use convoy_base::clock::Instant;
 use convoy_base::id::GroupId;
 
-use crate::proposer::linger_backoff::LingerBackoff;
+use crate::proposer::linger::LingerBackoff;
 
 /// There is no delay if syncs are faster than this, because they finish before a group could
 /// return.

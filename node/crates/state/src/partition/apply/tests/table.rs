@@ -12,7 +12,7 @@ use crate::machine::{
     BodyPart, CommandResult, CommittedEntry, MachineError, Memory, StateMachine, Table, View,
 };
 use crate::model::{Operation, OutboxPosition, Target};
-use crate::partition::apply::partition::PartitionMachine;
+use crate::partition::apply::machine::PartitionMachine;
 use crate::partition::index::Index;
 use crate::partition::keys;
 use crate::testing;

@@ -14,9 +14,9 @@ use crate::history::{Sent, Transaction};
 use crate::invariants::{CheckResult, Tolerance, check_invariants};
 use crate::load::Load;
 use crate::node::eventually;
-use crate::place::Topology;
 use crate::shim::Shim;
 use crate::test_run::{RunSpec, Target, TestRun};
+use crate::topology::Topology;
 
 /// Mail to this domain stays queued until the fault is over.
 pub(super) const QUEUED_DOMAIN: &str = "queued.example";

@@ -7,7 +7,7 @@ use convoy_message::Class;
 use convoy_proto::storage as proto;
 use prost::Message;
 
-use super::partition::{ApplyContext, decode, ensure, part_of};
+use super::machine::{ApplyContext, decode, ensure, part_of};
 use crate::codec;
 use crate::machine::{CommandResult, MachineError, Table};
 use crate::model::Due;

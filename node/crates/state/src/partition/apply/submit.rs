@@ -7,7 +7,7 @@ use convoy_base::id::Locator;
 use convoy_proto::storage as proto;
 use prost::Message as _;
 
-use super::partition::{ApplyContext, decode, ensure, part_of};
+use super::machine::{ApplyContext, decode, ensure, part_of};
 use crate::codec;
 use crate::machine::{BodyPart, CommandResult, MachineError, Table};
 use crate::model::Due;
