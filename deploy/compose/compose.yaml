@@ -1,12 +1,12 @@
-# Three nodes behind HAProxy, which takes mail on port 25 and names the clients to the nodes by
+# Three nodes behind HAProxy, which listens on port 25 and passes client addresses to the nodes with
 # the PROXY protocol.
 #
 #   docker compose -f deploy/compose/compose.yaml up --build -d
 #   docker compose -f deploy/compose/compose.yaml exec node1 mtactl cluster status
 #
-# Everything may be stopped and started in any order: "found" makes the cluster once, and a node
-# that is a member goes on as that member. CONVOY_SMTP_PORT is the port on this machine, which is for
-# programs on it alone: cluster.conf says why.
+# The services can be stopped and started in any order: "found" bootstraps the cluster once, and a
+# node keeps its membership across restarts. CONVOY_SMTP_PORT sets the published port. It is
+# reachable only from this machine; cluster.conf explains why.
 
 name: convoy
 
@@ -85,10 +85,10 @@ services:
     restart: unless-stopped
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
-    # A user of its own may open port 25 in its container.
+    # Lets HAProxy's unprivileged user bind port 25 inside the container.
     sysctls:
       net.ipv4.ip_unprivileged_port_start: 0
-    # Two for each connection; HAProxy does not start with fewer than maxconn needs.
+    # Two descriptors per connection. HAProxy does not start if the limit is too low for maxconn.
     ulimits:
       nofile: 65536
     ports:
@@ -97,7 +97,7 @@ services:
       - ./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro
     networks:
       mail:
-        # The nodes trust this address to name clients.
+        # The nodes accept PROXY protocol headers from this address.
         ipv4_address: 172.30.25.10
     depends_on: [node1, node2, node3]
 

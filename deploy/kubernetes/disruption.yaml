@@ -1,4 +1,4 @@
-# Machines are drained one at a time: with three nodes, two must stay.
+# Evict one pod at a time, because two of three nodes are needed for a quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

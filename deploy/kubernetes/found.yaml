@@ -1,5 +1,5 @@
-# Founds the cluster on convoy-0, once, and leaves a secret with which the other nodes join. It may
-# run again at any time: what has been done is left alone, and the credentials are renewed.
+# Bootstraps the cluster on convoy-0 and creates a Secret with which the other nodes join. The Job
+# is safe to run again: it skips completed steps and renews the credentials.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -36,7 +36,7 @@ spec:
           configMap:
             name: convoy-found
 ---
-# Every month: new credentials for nodes that are to join.
+# Renews the credentials for joining nodes every month.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -94,13 +94,13 @@ rules:
   - apiGroups: [""]
     resources: [pods/exec]
     resourceNames: [convoy-0]
-    # kubectl opens the connection by GET or by POST, as its version has it.
+    # kubectl opens the connection with GET or POST, depending on its version.
     verbs: [create, get]
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [convoy-join]
     verbs: [get, patch]
-  # What is created has no name yet that a rule could hold to.
+  # RBAC cannot restrict "create" to a resource name.
   - apiGroups: [""]
     resources: [secrets]
     verbs: [create]

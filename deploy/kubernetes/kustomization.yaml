@@ -4,7 +4,8 @@
 #   kubectl apply -k deploy/kubernetes
 #   kubectl -n mail exec convoy-0 -- mtactl cluster status
 #
-# The image is built with deploy/container/Containerfile and pushed to where the cluster finds it.
+# Build the image from deploy/container/Containerfile and push it to a registry that the Kubernetes
+# cluster can reach.
 
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
@@ -19,7 +20,7 @@ configMapGenerator:
   - name: convoy
     files:
       - config=node.conf
-  # A Job cannot be changed once it is there, so what it mounts keeps its name.
+  # A Job is immutable, so the ConfigMap that it mounts needs a fixed name.
   - name: convoy-found
     files:
       - found.sh

@@ -1,5 +1,5 @@
-# Who may connect: everybody to SMTP and health, only nodes to the cluster's port. That port asks
-# for certificates anyway; this keeps others from trying.
+# The SMTP and health ports are open to all clients, the cluster port only to the nodes. The cluster
+# port also requires certificates; this policy is an additional safeguard.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,5 +1,5 @@
-# The nodes by name (convoy-0.convoy.mail.svc.cluster.local), also those that are not ready: a node
-# becomes ready when it reaches the others, so they must find each other before.
+# DNS names for the nodes, such as convoy-0.convoy.mail.svc.cluster.local. They include pods that
+# are not ready, because a node becomes ready only after it has reached the others.
 apiVersion: v1
 kind: Service
 metadata:
@@ -15,9 +15,10 @@ spec:
       port: 2526
       targetPort: cluster
 ---
-# Mail from pods, to nodes that accept it. For others it takes `type: LoadBalancer` with
-# `externalTrafficPolicy: Local`, and a load balancer that leaves clients their address. One that
-# connects from its own would make a pod of everybody, and cluster.conf lets pods send to anybody.
+# SMTP for other pods, routed to nodes that accept mail. For external clients, use
+# `type: LoadBalancer` with `externalTrafficPolicy: Local` and a load balancer that preserves client
+# addresses. Otherwise external clients appear to be pods, which cluster.conf allows to relay, and
+# the cluster becomes an open relay.
 apiVersion: v1
 kind: Service
 metadata:

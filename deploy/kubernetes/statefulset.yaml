@@ -6,11 +6,11 @@ metadata:
     app.kubernetes.io/name: convoy
 spec:
   serviceName: convoy
-  # More join by themselves. Before there are fewer, their nodes have to be removed, or mail waits with
-  # them: docs/cluster.md, "Kubernetes".
+  # Additional pods join automatically. Before scaling down, remove their nodes from the cluster, or
+  # the mail that they store will wait for them. See docs/how-to/cluster.md.
   replicas: 3
-  # All at once: after a stop of the whole cluster no node gets ready before a second one is there.
-  # Updates still go one by one, each waiting until the node before it is ready.
+  # Start all pods in parallel: after a full stop, no node becomes ready until a second one runs.
+  # Updates still proceed one pod at a time, each after the previous pod is ready.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -46,8 +46,8 @@ spec:
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: convoy
-      # The drain, which waits up to five minutes for a pod that has just come back to catch up; then
-      # what is left to finish (see preStop).
+      # Covers the drain (see preStop), which waits up to five minutes for a restarted pod to catch
+      # up, and the shutdown after it.
       terminationGracePeriodSeconds: 540
       automountServiceAccountToken: false
       securityContext:
@@ -78,7 +78,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
-            # More nodes need no change here: any member can let them in.
+            # This list need not change when scaling up, because any member can admit a new node.
             - name: CONVOY_PEERS
               value: >-
                 convoy-0.convoy.$(NAMESPACE).svc.cluster.local:2526
@@ -98,7 +98,7 @@ spec:
               containerPort: 2526
             - name: health
               containerPort: 8080
-          # A start reads the log of the last run, and a new node waits to be let in.
+          # At startup a node replays its log, and a new node waits to be admitted.
           startupProbe:
             httpGet:
               path: /health/live
@@ -112,7 +112,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Not ready: draining, stopping, no quorum, disk full.
+          # A node is not ready while it is draining, stopping, without a quorum or out of disk
+          # space.
           readinessProbe:
             httpGet:
               path: /health/ready
@@ -123,8 +124,8 @@ spec:
           lifecycle:
             preStop:
               exec:
-                # New clients go elsewhere, transactions end, other nodes take over what this one
-                # leads, and have all that they missed. SIGTERM comes after it.
+                # Stops accepting clients, finishes transactions, transfers leadership and waits for
+                # the other nodes to catch up. SIGTERM follows.
                 command: ["mtactl", "drain"]
           securityContext:
             allowPrivilegeEscalation: false
@@ -154,7 +155,7 @@ spec:
         - name: config
           configMap:
             name: convoy
-        # Made by the Job when it has founded the cluster; until then the other nodes wait.
+        # The Job creates this Secret after bootstrapping the cluster. The other nodes wait for it.
         - name: join
           secret:
             secretName: convoy-join
@@ -165,7 +166,8 @@ spec:
         name: store
       spec:
         accessModes: [ReadWriteOnce]
-        # Local disks are best: every commit waits for them, and the cluster replicates already.
+        # Prefer local disks: every commit waits for the disk, and Convoy replicates the data
+        # itself.
         resources:
           requests:
             storage: 50Gi

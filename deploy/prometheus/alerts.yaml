@@ -1,6 +1,6 @@
-# What Prometheus should tell of Convoy: `severity: page` now, `ticket` in working hours. `next` is the
-# command to run first, on any node. The name of the scrape job begins with `convoy`; each cluster has
-# a job of its own.
+# Prometheus alerts for Convoy. `severity: page` needs immediate action; `ticket` can wait for
+# working hours. The annotation `next` is the first command to run, on any node. Each cluster needs
+# its own scrape job, with a name that begins with `convoy`.
 
 groups:
   - name: convoy
@@ -10,8 +10,10 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: The node is down or cut off. Others lead in its place, if a majority is left.
+          summary: "{{ $labels.instance }} is not responding"
+          description: >-
+            The node is down or unreachable. Its groups fail over to other nodes if a majority
+            remains.
           next: mtactl cluster status
 
       - alert: ConvoyNotWatched
@@ -19,9 +21,10 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: Prometheus knows of no node
+          summary: "Prometheus has no Convoy targets"
           description: >-
-            All nodes are gone, or Prometheus does not find them. All other alerts are silent meanwhile.
+            All nodes are gone, or service discovery does not find them. No other Convoy alert can
+            fire.
           next: mtactl cluster status
 
       - alert: ConvoyNoNodeToSpare
@@ -29,10 +32,11 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }} cannot lose another node"
+          summary: "{{ $labels.job }} cannot tolerate another node failure"
           description: >-
-            Some group has no in-sync replica beyond a majority. With one node less, its mail is neither
-            taken nor sent. Stop no node; bring back the one that is missing, or replace it.
+            A group has only as many in-sync replicas as it needs for a majority. If another node
+            fails, the group can neither accept nor deliver mail. Do not stop any node; restore or
+            replace the missing one.
           next: mtactl cluster status
 
       - alert: ConvoyNoLeader
@@ -42,8 +46,9 @@ groups:
         annotations:
           summary: "{{ $labels.group }} of {{ $labels.job }} has no leader"
           description: >-
-            What a partition (p0, p1, …) holds waits, and without any that has a leader no mail is
-            taken. A majority of its replicas has to reach each other.
+            A partition (p0, p1, …) without a leader delivers no mail. If no partition has a leader,
+            the cluster accepts no mail. A majority of the group's replicas must be able to reach
+            each other.
           next: mtactl cluster status
 
       - alert: ConvoyTakesNoMail
@@ -51,8 +56,8 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} takes no mail: {{ $labels.reason }}"
-          description: Clients are told to come back later, or go to other nodes.
+          summary: "{{ $labels.instance }} is not accepting mail: {{ $labels.reason }}"
+          description: Clients get a temporary error, or are routed to other nodes.
           next: mtactl status
 
       - alert: ConvoyDiskNearlyFull
@@ -60,10 +65,10 @@ groups:
         for: 10m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value | humanize1024 }}B are free for the store of {{ $labels.instance }}"
+          summary: "Only {{ $value | humanize1024 }}B are free for the store of {{ $labels.instance }}"
           description: >-
-            A node takes no mail when less than min-free-space is left. The queue may have grown, or
-            old accounting and log files fill the disk.
+            A node stops accepting mail when free space falls below min-free-space. Check whether
+            the queue has grown, or old accounting and log files are filling the disk.
           next: mtactl show topqueues
 
       - alert: ConvoyFileDamaged
@@ -73,8 +78,8 @@ groups:
         annotations:
           summary: "{{ $labels.file }} on {{ $labels.instance }} is damaged and not repaired yet"
           description: >-
-            The node is getting a good copy, and the cluster has one copy less until then. Stop no other
-            node; bring back any that is down.
+            The node is fetching an intact copy. Until it finishes, the cluster has one replica
+            fewer. Do not stop any other node, and restore any node that is down.
           next: mtactl status
 
       - alert: ConvoyDataLost
@@ -82,15 +87,16 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.file }} on {{ $labels.instance }} is damaged and cannot be repaired"
-          description: No good copy exists. The log of the node says what is lost. Check the disk.
+          description: No intact copy exists. The node's log says what was lost. Check the disk.
           next: mtactl status
 
       - alert: ConvoyFileRepaired
         expr: convoy_damaged_files{state="repaired"} == 1
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.file }} on {{ $labels.instance }} was damaged and is repaired"
-          description: Nothing is lost, but the disk may be failing. Check it and the kernel log.
+          summary: "{{ $labels.file }} on {{ $labels.instance }} was damaged and has been repaired"
+          description: >-
+            No data was lost, but the disk may be failing. Check the disk and the kernel log.
           next: mtactl status
 
       - alert: ConvoyDescriptorsShort
@@ -103,8 +109,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is short of file descriptors"
           description: >-
-            Clients get 421 and deliveries wait, so that the store keeps its reserve. Raise the limit on
-            open files (LimitNOFILE= under systemd) and restart the node.
+            To keep descriptors in reserve for the store, the node replies 421 to clients and delays
+            deliveries. Raise the limit on open files (LimitNOFILE= under systemd) and restart the
+            node.
           next: mtactl --local status
 
       - alert: ConvoySendsNothing
@@ -120,8 +127,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has sent nothing for half an hour"
           description: >-
-            Its queue grows, and no server has answered for any recipient: the way out is closed, names
-            are not resolved, or everything is paused. mtactl why DOMAIN tells what a queue waits for.
+            The node's queue is growing, but no recipient has been delivered, deferred or bounced.
+            Outbound connections may be blocked, DNS may be failing, or all queues may be paused.
+            mtactl why DOMAIN shows why a queue is waiting.
           next: mtactl show topqueues
 
       - alert: ConvoyMailLate
@@ -130,10 +138,10 @@ groups:
         for: 30m
         labels: {severity: ticket}
         annotations:
-          summary: "A tenth of the mail of {{ $labels.job }} takes over {{ $value | humanizeDuration }}"
+          summary: "10% of deliveries in {{ $labels.job }} take over {{ $value | humanizeDuration }}"
           description: >-
-            Limits are too low for what comes in, or large receivers defer mail. mtactl why DOMAIN tells
-            which it is.
+            The limits are too low for the incoming volume, or large receivers are deferring mail.
+            mtactl why DOMAIN shows the cause.
           next: mtactl show topqueues
 
       - alert: ConvoyBackoffLasts
@@ -143,8 +151,10 @@ groups:
         for: 2h
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value }} recipients of {{ $labels.job }} wait in queues in back-off mode"
-          description: Receivers have had enough of it for hours. Each queue shows what they answered.
+          summary: "{{ $value }} recipients of {{ $labels.job }} are in queues in back-off mode"
+          description: >-
+            More than 10% of the queued recipients have been in back-off mode for two hours. Each
+            queue shows the SMTP reply that caused it.
           next: mtactl show queues --mode=backoff
 
       - alert: ConvoyPauseForgotten
@@ -152,8 +162,8 @@ groups:
         for: 1d
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value }} recipients of {{ $labels.job }} wait in queues that are paused"
-          description: Somebody has paused them, and their mail bounces when it gets too old.
+          summary: "{{ $value }} recipients of {{ $labels.job }} are in paused queues"
+          description: Paused queues have held mail for a day. The mail bounces when it expires.
           next: mtactl show queues --paused
 
       - alert: ConvoyMailForgotten
@@ -161,10 +171,11 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "Some mail of {{ $labels.job }} has waited for {{ $value | humanizeDuration }}"
+          summary: "The oldest mail in {{ $labels.job }} has been queued for {{ $value | humanizeDuration }}"
           description: >-
-            Mail that cannot be delivered bounces after bounce-after, 4d12h unless it is set. What is older
-            is held, waits for its date, or never gets a connection; mtactl show message ID tells which.
+            Undeliverable mail bounces after bounce-after (default 4d12h). Older mail is held, is
+            scheduled for a later date, or never gets a connection. mtactl show message ID shows the
+            cause.
           next: mtactl list --older-than 7d
 
       - record: job:mail_bounced:ratio_rate30m
@@ -183,18 +194,19 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the mail of {{ $labels.job }} bounces"
+          summary: "The bounce rate of {{ $labels.job }} is {{ $value | humanizePercentage }}"
           description: >-
-            That is over three times as much as on the day before: a bad list of recipients, or a
-            receiver that blocks. Going on costs reputation; mtactl pause job stops a single job.
+            The rate is more than three times the previous day's average. Likely causes are a bad
+            recipient list or a block by a receiver. Continuing to send harms your reputation;
+            mtactl pause job pauses a single job.
           next: mtactl acct stats --type b --by category acct-*.csv
 
       - alert: ConvoySignaturesMissing
         expr: sum by (job) (increase(convoy_dkim_signatures_total{result="missing"}[30m])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }} sends mail without a DKIM signature that it should have"
-          description: There is no key for it. The log says which, and why.
+          summary: "{{ $labels.job }} is sending mail without the expected DKIM signature"
+          description: A signing key is missing. The log says which key and why.
           next: mtactl dkim check DOMAIN
 
       - alert: ConvoyOutcomeUnknown
@@ -203,8 +215,8 @@ groups:
         annotations:
           summary: '{{ $value | printf "%.0f" }} recipients of {{ $labels.job }} may get a message twice'
           description: >-
-            A node ended between the final dot and the record of the answer, and the next leader sends
-            these messages again.
+            A node stopped after sending the final dot and before recording the reply. The next
+            leader sends these messages again.
           next: mtactl list --unknown
 
       - alert: ConvoyResultNotRecorded
@@ -213,8 +225,8 @@ groups:
         annotations:
           summary: '{{ $value | printf "%.0f" }} recipients of {{ $labels.job }} are held'
           description: >-
-            Their results could not be recorded, so they are not sent again until an operator releases
-            them. The log names the messages.
+            Their delivery results could not be recorded, so they are not retried until an operator
+            releases them. The log names the messages.
           next: mtactl list
 
       - alert: ConvoyAccountingWaits
@@ -222,10 +234,10 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: Accounting rows of {{ $labels.instance }} wait
+          summary: "Accounting rows of {{ $labels.instance }} are not being written"
           description: >-
-            The collector cannot be reached, or cannot write its files. No row is lost; they stay in the
-            store and fill its disk.
+            The collector is unreachable or cannot write its files. No rows are lost, but they
+            accumulate in the store and use disk space.
           next: mtactl acct status
 
       - alert: ConvoyWebhookFails
@@ -233,8 +245,8 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: The web server for {{ $labels.file }} does not take its records
-          description: Batches wait on the disk until it does.
+          summary: "The webhook for {{ $labels.file }} is failing"
+          description: Batches are kept on disk until the endpoint accepts them.
           next: mtactl acct status
 
       - alert: ConvoyCertificateExpires
@@ -243,8 +255,8 @@ groups:
         annotations:
           summary: Certificate {{ $labels.certificate }} of {{ $labels.instance }} expires soon
           description: >-
-            {{ $value | printf "%.0f" }} days are left. When its file has been renewed, mtactl cert reload
-            lets all nodes read it.
+            The certificate expires in {{ $value | printf "%.0f" }} days. Renew the file, then run
+            mtactl cert reload to load it on all nodes.
           next: mtactl cert show
 
   # A node reports a stall after at most 5 s. With a scrape_interval of 2s this alert fires within 10 s.
@@ -256,8 +268,8 @@ groups:
         expr: min by (job, group) (convoy_group_stalled) == 1
         labels: {severity: page}
         annotations:
-          summary: "The log of {{ $labels.group }} of {{ $labels.job }} does not commit"
+          summary: "Group {{ $labels.group }} of {{ $labels.job }} is not committing"
           description: >-
-            The group has no leader, no majority, or pending entries that a majority does not store.
-            It accepts no mail and records no results until it commits again.
+            The group has no leader, has no majority, or has pending entries that a majority cannot
+            store. It accepts no mail and records no delivery results until it commits again.
           next: mtactl cluster status

@@ -1,4 +1,4 @@
-# Where Prometheus runs by its operator, which does not look at annotations of pods:
+# For the Prometheus Operator, which ignores pod annotations:
 #
 #   kubectl -n mail apply -f deploy/prometheus/podmonitor.yaml
 apiVersion: monitoring.coreos.com/v1
@@ -13,5 +13,5 @@ spec:
       app.kubernetes.io/name: convoy
   podMetricsEndpoints:
     - port: health
-      # ConvoyLogStalled needs it to fire within 10 s.
+      # ConvoyLogStalled needs this interval to fire within 10 s.
       interval: 2s
