@@ -196,7 +196,7 @@ test: setup-test ## everything that is checked before a change lands
 
 .PHONY: model
 model: setup-build ## play thousands of worlds in which nodes share limits; SEEDS=N for another number
-	CONVOY_SEEDS=$(or $(SEEDS),2000) cargo test -p convoy-node --lib -- cluster::limits::model_test
+	CONVOY_SEEDS=$(or $(SEEDS),2000) cargo test --workspace --lib -- limits::tests::model
 
 # Each parser of what others wrote, at the same time, from a seed that is printed.
 FUZZ_SECONDS ?= 600

@@ -527,7 +527,9 @@ mod tests {
 
     #[test]
     fn commands_in_the_documentation_parse() {
-        for page in [include_str!("../../README.md"), include_str!("../../docs/commands.md")] {
+        for page in
+            [include_str!("../../README.md"), include_str!("../../docs/how-to/manage-queues.md")]
+        {
             let marked = page.split('`').skip(1).step_by(2);
             let commands: Vec<_> = marked.filter(|text| text.starts_with("mtactl ")).collect();
             assert!(commands.len() > 5, "{commands:?}");

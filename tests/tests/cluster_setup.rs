@@ -143,11 +143,11 @@ async fn a_node_that_the_others_cannot_reach_cannot_join() -> Result<()> {
     first.kill().await
 }
 
-/// Runs the commands in the first code block of `docs/cluster.md`, on other loopback addresses.
+/// Runs the commands in the first code block of `docs/how-to/cluster.md`, on other loopback addresses.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_commands_create_a_three_node_cluster() -> Result<()> {
     let directory = TempDir::new()?;
-    let page = include_str!("../../docs/cluster.md");
+    let page = include_str!("../../docs/how-to/cluster.md");
     let commands = page.split("```\n").nth(1).context("there are no commands")?;
     let [a, b]: [u8; 2] = rand::random();
     let commands = commands.replace("127.0.0.", &format!("127.{}.{b}.", 1 + a % 254));

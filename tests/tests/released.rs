@@ -271,7 +271,7 @@ async fn check_mail_flows(trial: &TestRun, source: &Source, leader: u8) -> Resul
         .await
 }
 
-/// Replaces a node's binary as `docs/upgrade.md` describes. Then checks that mail flows with that
+/// Replaces a node's binary as `docs/how-to/upgrade.md` describes. Then checks that mail flows with that
 /// node as leader, and with another node as leader.
 async fn install(
     trial: &mut TestRun,

@@ -212,9 +212,9 @@ fn dependencies(manifest: &str) -> Vec<String> {
     names
 }
 
-/// Crates in the first column of the tables of docs/dependencies.md.
+/// Crates in the first column of the tables of docs/development/dependencies.md.
 fn documented() -> Vec<String> {
-    let text = fs::read_to_string(root().join("docs/dependencies.md")).unwrap();
+    let text = fs::read_to_string(root().join("docs/development/dependencies.md")).unwrap();
     let rows = text.lines().filter_map(|line| line.strip_prefix("| `"));
     let cells = rows.filter_map(|row| row.split(" |").next());
     cells.flat_map(|cell| cell.split("`, `")).map(|name| name.replace('`', "")).collect()
@@ -232,9 +232,9 @@ fn every_dependency_has_its_reason_and_every_reason_its_dependency() {
     let have: Vec<String> = dependencies("Cargo.toml").into_iter().filter(ours).collect();
     let told = documented();
     let untold: Vec<_> = have.iter().filter(|name| !told.contains(name)).collect();
-    assert!(untold.is_empty(), "not in docs/dependencies.md: {untold:?}");
+    assert!(untold.is_empty(), "not in docs/development/dependencies.md: {untold:?}");
     let gone: Vec<_> = told.iter().filter(|name| !have.contains(name)).collect();
-    assert!(gone.is_empty(), "in docs/dependencies.md only: {gone:?}");
+    assert!(gone.is_empty(), "in docs/development/dependencies.md only: {gone:?}");
 }
 
 #[test]

@@ -7,7 +7,7 @@
 //! records, an MTA-STS policy is enforced, TLS is required by the configuration, or the sender
 //! requested it (RFC 8689).
 //!
-//! `docs/tls-decisions.md` shows this function as a table.
+//! `docs/reference/tls-decisions.md` shows this function as a table.
 
 mod event;
 mod labels;

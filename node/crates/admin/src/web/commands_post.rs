@@ -129,7 +129,8 @@ impl Pages {
             }
         }
         Command::read(&posted.command).ok_or_else(|| {
-            let text = "Commands are pause, resume, schedule and delete: see docs/monitor.md.";
+            let text =
+                "Commands are pause, resume, schedule and delete: see docs/how-to/monitoring.md.";
             (StatusCode::BAD_REQUEST, text.to_owned())
         })
     }

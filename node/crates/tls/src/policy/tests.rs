@@ -455,9 +455,9 @@ fn table() -> String {
 
 #[test]
 fn the_documented_table_is_up_to_date() {
-    let manual = include_str!("../../../../../docs/tls-decisions.md");
+    let manual = include_str!("../../../../../docs/reference/tls-decisions.md");
     let table = table();
     if !manual.contains(&table) {
-        panic!("docs/tls-decisions.md is not up to date; the table is now:\n{table}");
+        panic!("docs/reference/tls-decisions.md is not up to date; the table is now:\n{table}");
     }
 }
