@@ -1,4 +1,4 @@
-# Convoy: `make demo` shows it at work, `make test` checks everything, `make run` starts a node.
+# Convoy: `make demo` shows it running, `make test` checks everything, `make run` starts a node.
 # Each target sets up what it needs first; a second run is quick.
 
 SHELL := /bin/bash
@@ -20,11 +20,12 @@ SMTP_SERVER_VERSION := 3.21.7
 NODEMAILER_VERSION := 10.6.7
 NODEMAILER := $(TOOLS)/nodemailer/$(SMTP_SERVER_VERSION)-$(NODEMAILER_VERSION)
 DKIMPY_VERSION := 1.1.8
+CODESPELL_VERSION := 2.4.1
 
 # What the build needs (bindgen for RocksDB wants libclang), and the programs that tests talk to.
 BUILD_PACKAGES := build-essential libclang-dev xz-utils
 TEST_PACKAGES := valgrind openssl swaks libnet-ssleay-perl libdigest-hmac-perl postfix haproxy bind9 bind9-utils bind9-dnsutils iproute2 util-linux nftables python3 python3-venv python3-yaml bsdextrautils procps curl
-# What parts nodes from each other and gives them disks of their own.
+# For network partitions and per-node disks.
 CHAOS_PACKAGES := iproute2 nftables mount
 export DEBIAN_FRONTEND := noninteractive
 
@@ -37,12 +38,12 @@ demo: build ## send mail through a node under every STARTTLS situation and show 
 	$(BIN)/demo
 
 .PHONY: cluster
-cluster: build ## start three nodes, kill one amid mail, and show that nothing is lost
+cluster: build ## start three nodes, kill one during a mail flow, and show that nothing is lost
 	$(BIN)/cluster
 
 # Options go into ARGS: make chaos ARGS='--only kill --seed 7'
 .PHONY: chaos
-chaos: optimised ## break clusters in every way and check their promises; writes chaos-report.json
+chaos: optimised ## inject faults into clusters and check their guarantees; writes chaos-report.json
 	@$(call install,$(CHAOS_PACKAGES))
 	$(OPTIMISED)/chaos $(ARGS)
 
@@ -75,15 +76,15 @@ $(RELEASED_BUILD)/bin/mtad: | setup-build
 	install -D -t $(@D) $(addprefix $(RELEASED_BUILD)/target/debug/,mtactl mtad)
 	rm -rf $(addprefix $(RELEASED_BUILD)/,source target)
 
-# Our crates are built as they are shipped, in the same directory: what they depend on is the same
-# for every build and is not compiled again. Options go into ARGS: make bench ARGS='--only flow'
+# The workspace crates are built as they are shipped, in the same directory, so that their
+# dependencies are not compiled again. Options go into ARGS: make bench ARGS='--only flow'
 OPTIMISED := $(CARGO_TARGET_DIR)/optimised
-# Of the compiler: LLVM's tools have to go with it.
+# The LLVM version of the compiler, which the LLVM tools must match.
 LLVM = $(shell rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 PEERS := $(CACHE)/peers
 HARAKA_VERSION := 3.3.4
 .PHONY: bench
-bench: optimised peers ## measure speed beside other servers; writes bench-report.json and .html
+bench: optimised peers ## compare throughput with other mail servers; writes bench-report.json and .html
 	$(OPTIMISED)/bench --peers $(PEERS) $(ARGS)
 
 .PHONY: optimised
@@ -95,11 +96,11 @@ optimised: setup-build
 	deploy/profile/arrange $(BIN)/mtad $(OPTIMISED)/mtad
 
 .PHONY: profile
-profile: setup-build ## record where a node spends its time, so that optimised builds are faster
+profile: setup-build ## record the PGO and BOLT profiles for optimised builds
 	@$(call install,llvm-$(LLVM) bolt-$(LLVM))
 	deploy/profile/record
 
-# A server that cannot be had is not measured; the report says so.
+# A server that cannot be installed is not measured; the report says so.
 .PHONY: peers
 peers:
 	@$(call install-if-there,postfix)
@@ -141,7 +142,7 @@ install: optimised ## install mtad, mtactl, manual pages and completions below P
 	$$root install -D -m 644 $(CACHE)/completions/zsh $$at/share/zsh/site-functions/_mtactl; \
 	$$root install -D -m 644 $(CACHE)/completions/fish $$at/share/fish/vendor_completions.d/mtactl.fish
 
-# Whoever makes the package is its maintainer, by the variables that Debian's own tools look at.
+# The package's maintainer comes from DEBFULLNAME and DEBEMAIL, as with Debian's own tools.
 PACKAGE := $(CACHE)/package/convoy
 .PHONY: package
 package: ## make a Debian package of what install installs, in ~/.cache/convoy/package
@@ -163,7 +164,7 @@ package: ## make a Debian package of what install installs, in ~/.cache/convoy/p
 run: build run/smtp-cert.pem ## start a node in the foreground with the sample configuration
 	cd run && exec $(BIN)/mtad --config ../deploy/sample/config
 
-# A certificate for trying things out: nobody but the key itself vouches for it.
+# A self-signed certificate for trying things out.
 run/smtp-cert.pem:
 	@$(call install,openssl)
 	mkdir -p run
@@ -182,23 +183,24 @@ CANNOT_RUN = none() $(shell unshare --mount --net true 2>/dev/null || echo '| $(
   $(shell command -v npm >/dev/null || echo '| ($(NEED_NODE))')
 
 .PHONY: test
-test: setup-test ## everything that is checked before a change lands
+test: setup-test ## run all checks and tests
 	cargo fmt --all -- --check
+	$(VENV)/bin/codespell
 	cargo clippy --quiet --workspace --all-targets -- -D warnings
 	$(TOOLS)/bin/cargo-deny --log-level error check bans licenses sources
 	cargo build --workspace --all-targets
 	@# All packages are named, so that what they need is built with the same features as above.
 	cargo build --workspace --features convoy-node/next-format --bin mtad-next
 	PATH="$(VENV)/bin:$(TOOLS)/bin:$$PATH" cargo nextest run --workspace -E 'not ($(CANNOT_RUN))'
-	@# The same seed each time: what fails here fails again.
+	@# The seed is fixed, so that a failure can be reproduced.
 	PATH="$(TOOLS)/bin:$$PATH" CONVOY_FUZZ_SECONDS=60 \
 	  cargo nextest run --workspace --test fuzz --test-threads $(FUZZ_TARGETS)
 
 .PHONY: model
-model: setup-build ## play thousands of worlds in which nodes share limits; SEEDS=N for another number
+model: setup-build ## simulate shared limits with 2,000 seeds, or with SEEDS=N
 	CONVOY_SEEDS=$(or $(SEEDS),2000) cargo test --workspace --lib -- limits::tests::model
 
-# Each parser of what others wrote, at the same time, from a seed that is printed.
+# Fuzzes all parsers of untrusted input in parallel, from a seed that is printed.
 FUZZ_SECONDS ?= 600
 FUZZ_TARGETS = $$(grep -c '^fn fuzz_' tests/tests/fuzz.rs)
 .PHONY: fuzz
@@ -207,9 +209,13 @@ fuzz: setup-build ## feed parsers with damaged input for FUZZ_SECONDS (600)
 	  cargo test --workspace --test fuzz -- --nocapture --test-threads $(FUZZ_TARGETS)
 
 .PHONY: fix
-fix: ## format, and apply what clippy can mend by itself
+fix: ## format, and apply clippy's automatic fixes
 	cargo fmt --all
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+
+.PHONY: reference
+reference: setup-build ## regenerate the generated pages of docs/reference
+	CONVOY_WRITE_REFERENCE=1 cargo test --workspace --lib --bins -- _reference_is_current
 
 .PHONY: man
 man: build ## write the manual pages to ~/.cache/convoy/man
@@ -226,7 +232,7 @@ setup-build:
 	@$(call install,$(BUILD_PACKAGES))
 
 .PHONY: setup-test
-setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(VENV)/dkimpy-$(DKIMPY_VERSION)
+setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION)
 	@$(call install,$(TEST_PACKAGES) $(CHAOS_PACKAGES))
 
 # Writes the manual pages of the programs in $(1).
@@ -237,7 +243,7 @@ $(1)/mtad --manual program > $(CACHE)/man/mtad.8
 $(1)/mtactl man > $(CACHE)/man/mtactl.1
 endef
 
-# Installs the Debian packages among $(1) that are missing; says what to do without the right to.
+# Installs the Debian packages among $(1) that are missing; prints the list if it lacks permission.
 # RUNLEVEL=1 keeps packages from starting daemons.
 define install
 missing=""; for package in $(1); do \
@@ -253,8 +259,7 @@ if [ -n "$$missing" ]; then \
 fi
 endef
 
-# The same for one package that is of use and not necessary: if it cannot be had, nobody asks for it again
-# within a week.
+# Installs one optional package. If that fails, it is not tried again for a week.
 define install-if-there
 refused=$(CACHE)/refused/$(1); \
 if [ -z "$$(find $$refused -mtime -7 2>/dev/null)" ]; then \
@@ -288,8 +293,8 @@ $(VENV)/sslyze-$(SSLYZE_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 
 # Exim and OpenSMTPD cannot be installed beside Postfix, so they are unpacked and run in a place of
 # their own. They are those of Debian 13: the OpenSMTPD of Debian 12 fails at every handshake as a
-# server, whoever the client is, since it does not go with OpenSSL 3. testssl.sh comes from there as
-# well, so that every machine has the same judge.
+# server, with any client, since it is incompatible with OpenSSL 3. testssl.sh comes from there as
+# well, so that every machine uses the same version.
 $(TOOLS)/debian-13: tests/debian-programs.sh
 	tests/debian-programs.sh $@ trixie opensmtpd exim4-daemon-light testssl.sh
 	touch $@
@@ -302,4 +307,8 @@ $(NODEMAILER):
 
 $(VENV)/dkimpy-$(DKIMPY_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	$(VENV)/bin/pip install --quiet "dkimpy[ed25519]==$(DKIMPY_VERSION)"
+	touch $@
+
+$(VENV)/codespell-$(CODESPELL_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet codespell==$(CODESPELL_VERSION)
 	touch $@

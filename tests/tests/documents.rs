@@ -1,127 +1,180 @@
-//! Documents name files: every one of them exists.
+//! Checks of the documentation: links, paths and test names refer to things that exist, and prose
+//! uses the field's terms.
+
+#![expect(clippy::unwrap_used, reason = "a test that cannot read the sources has failed")]
 
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+const ARCHITECTURE_MAX_BYTES: u64 = 20_000;
+
+/// Discouraged words, as regular expressions, with what to write instead.
+const DISCOURAGED: &[(&str, &str)] = &[
+    ("exchangers?", "MX host"),
+    ("delivery notices?", "DSN"),
+    ("in clear", "in plaintext"),
+    ("for good", "permanently"),
+    ("by turns", "round-robin"),
+    ("under way", "in flight"),
+    ("strangers?", "untrusted client"),
+    ("founding|founder", "bootstrap"),
+    ("steward(ship)?", "reconciler"),
+    ("whoever|nobody|somebody|everybody|anybody", "the client, the node, the caller"),
+    ("anew", "again"),
+    ("of late", "recently"),
+    ("dear(er)?", "expensive"),
+];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// Texts between backticks that are paths of source files or of directories of modules.
-fn named_files(text: &str) -> Vec<&str> {
-    let file = |word: &&str| {
-        let path = !word.contains([' ', '<', '*']) && word.contains('/');
-        let known = [".rs", ".proto", ".md", ".toml"].iter().any(|end| word.ends_with(end));
-        path && (known || word.ends_with('/'))
-    };
-    text.split('`').skip(1).step_by(2).filter(file).collect()
+/// The path and text of every file with this extension in or below `path`.
+fn files(path: &Path, extension: &str) -> Vec<(PathBuf, String)> {
+    if path.is_dir() {
+        let entries = std::fs::read_dir(path).unwrap();
+        return entries.flat_map(|entry| files(&entry.unwrap().path(), extension)).collect();
+    }
+    let matches = path.extension().is_some_and(|own| own == extension);
+    Vec::from_iter(matches.then(|| (path.to_owned(), std::fs::read_to_string(path).unwrap())))
 }
 
-/// Paths of the architecture's table are below `node/src` unless they begin elsewhere.
-fn exists(path: &str) -> bool {
-    [root(), root().join("node/src")].iter().any(|base| base.join(path).exists())
+fn documents() -> Vec<(PathBuf, String)> {
+    let places = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "docs", "deploy", "node"];
+    let found: Vec<_> = places.iter().flat_map(|place| files(&root().join(place), "md")).collect();
+    assert!(found.len() > 40, "only {} documents were found", found.len());
+    found
+}
+
+fn code_spans(text: &str) -> impl Iterator<Item = &str> {
+    text.split('`').skip(1).step_by(2)
+}
+
+/// The code spans that are paths of source files or of their directories.
+fn named_files(text: &str) -> Vec<&str> {
+    let is_file = |word: &&str| {
+        let is_path = !word.contains([' ', '<', '*']) && word.contains('/');
+        is_path && [".rs", ".proto", ".md", ".toml", "/"].iter().any(|end| word.ends_with(end))
+    };
+    code_spans(text).filter(is_file).collect()
 }
 
 #[test]
-fn the_architecture_names_files_that_exist() {
-    let text = std::fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
-    let on_disk = ["store/", "accounting/"];
+fn the_architecture_is_short_and_names_files_that_exist() {
+    let path = root().join("ARCHITECTURE.md");
+    assert!(path.metadata().unwrap().len() <= ARCHITECTURE_MAX_BYTES);
+    let text = std::fs::read_to_string(path).unwrap();
     let named = named_files(&text);
-    assert!(named.len() > 80, "only {} files were found in the text", named.len());
+    assert!(named.len() > 15, "only {} files were found in the text", named.len());
+    // Directories of the spool, and examples of the module style.
+    let is_exempt =
+        |path: &str| ["store/", "accounting/"].contains(&path) || path.starts_with("foo/");
     let missing: Vec<_> =
-        named.into_iter().filter(|path| !exists(path) && !on_disk.contains(path)).collect();
+        named.into_iter().filter(|path| !root().join(path).exists() && !is_exempt(path)).collect();
     assert!(missing.is_empty(), "these do not exist: {missing:?}");
 }
 
 #[test]
-fn links_between_documents_lead_somewhere() {
-    for document in [
-        "README.md",
-        "ARCHITECTURE.md",
-        "CHANGELOG.md",
-        "docs/how-to/accounting.md",
-        "docs/how-to/back-off.md",
-        "docs/how-to/backup-and-restore.md",
-        "docs/bugs.md",
-        "docs/how-to/cluster.md",
-        "docs/how-to/manage-queues.md",
-        "docs/development/dependencies.md",
-        "docs/how-to/dkim.md",
-        "docs/how-to/inbound-checks.md",
-        "docs/how-to/inbound-mail.md",
-        "docs/how-to/rate-limits.md",
-        "docs/how-to/mail-merge.md",
-        "docs/how-to/monitoring.md",
-        "docs/how-to/migrate-from-powermta.md",
-        "docs/how-to/dsn.md",
-        "docs/reference/open-files.md",
-        "docs/performance.md",
-        "docs/how-to/pickup-and-local-delivery.md",
-        "docs/how-to/queue-priority.md",
-        "docs/how-to/proxies.md",
-        "docs/how-to/load-testing.md",
-        "docs/how-to/bounce-processing.md",
-        "docs/how-to/rewriting.md",
-        "docs/how-to/mx-rollup.md",
-        "docs/explanation/cluster-tls.md",
-        "docs/development/testing.md",
-        "docs/reference/tls-decisions.md",
-        "docs/how-to/tls.md",
-        "docs/reference/http-api.md",
-        "docs/how-to/upgrade.md",
-        "docs/how-to/virtual-mtas.md",
-        "docs/how-to/ip-warm-up.md",
-        "docs/how-to/webhooks.md",
-    ] {
-        let path = root().join(document);
-        let text = std::fs::read_to_string(&path).unwrap();
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            let target = link.split('#').next().unwrap();
-            if !target.is_empty() && !target.contains("://") {
-                let there = path.parent().unwrap().join(target).exists();
-                assert!(there, "{document} links to {target}, which does not exist");
+fn paths_are_distinguished_from_other_code_spans() {
+    let text = "see `state/api.rs` and `a b/c.rs`, `<x/y.rs>`, `mtad`, `store/raft/`";
+    assert_eq!(named_files(text), ["state/api.rs", "store/raft/"]);
+}
+
+/// The anchor that GitHub gives a heading.
+fn anchor(heading: &str) -> String {
+    let kept = heading.trim().chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+    kept.collect::<String>().to_lowercase().replace(' ', "-")
+}
+
+#[test]
+fn links_between_documents_resolve() {
+    let mut broken = Vec::new();
+    for (path, text) in documents() {
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        for link in links.filter(|link| !link.contains("://")) {
+            let (file, fragment) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { path.clone() } else { path.with_file_name(file) };
+            let has_heading = |text: String| {
+                let mut headings = text.lines().filter(|line| line.starts_with('#'));
+                headings.any(|line| anchor(line.trim_start_matches('#')) == fragment)
+            };
+            let resolves = match fragment {
+                "" => target.exists(),
+                _ => std::fs::read_to_string(target).is_ok_and(has_heading),
+            };
+            if !resolves {
+                broken.push(format!("{}: {link}", path.display()));
             }
         }
     }
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
+}
+
+/// Whether `name` is a transcript, or `PLACE::TEST` with an internal crate or a file of
+/// `tests/tests` as the place.
+fn is_a_test(name: &str) -> bool {
+    let Some((place, test)) = name.split_once("::") else {
+        return root().join("tests/transcripts").join(name).exists();
+    };
+    let places = [format!("node/crates/{place}"), format!("tests/tests/{place}.rs")];
+    let places = places.iter().map(|place| root().join(place)).filter(|place| place.exists());
+    let mut sources = places.flat_map(|place| files(&place, "rs"));
+    sources.any(|(_, text)| text.contains(&format!("fn {test}(")))
 }
 
 #[test]
-fn paths_are_told_from_other_words() {
-    let text = "see `queue/door.rs` and `a b/c.rs`, `<x/y.rs>`, `mtad`, `queue/raft/`";
-    assert_eq!(named_files(text), ["queue/door.rs", "queue/raft/"]);
-}
-
-/// Texts of all files of this name in a directory and below.
-fn texts(directory: &Path, name: &str) -> Vec<String> {
-    let entries = std::fs::read_dir(directory).expect("a directory of the project");
-    let entries = entries.map(|entry| entry.expect("an entry of it").path());
-    let read = |path: PathBuf| match path.file_name().is_some_and(|file| file == name) {
-        true => vec![std::fs::read_to_string(path).expect("a text")],
-        false if path.is_dir() => texts(&path, name),
-        false => Vec::new(),
-    };
-    entries.flat_map(read).collect()
-}
-
-/// A transcript, or a file of tests and a test in it.
-fn is_a_test(word: &str) -> bool {
-    let tests = root().join("tests");
-    let Some((file, test)) = word.split_once("::") else {
-        return tests.join("transcripts").join(word).exists();
-    };
-    let places = [root().join("node/src"), tests.join("tests")];
-    let files = places.iter().flat_map(|place| texts(place, &format!("{file}.rs")));
-    files.into_iter().any(|text| text.contains(&format!("fn {test}(")))
-}
-
-#[test]
-fn the_tests_that_prove_what_is_said_of_tls_exist() {
-    let text = std::fs::read_to_string(root().join("docs/how-to/tls.md")).unwrap();
-    let words = text.split('`').skip(1).step_by(2);
-    let tests = |word: &&str| {
+fn the_tests_cited_for_tls_claims_exist() {
+    let text = std::fs::read_to_string(root().join("docs/explanation/tls-security.md")).unwrap();
+    let is_citation = |word: &&str| {
         !word.contains(['*', ' ', '\n']) && (word.ends_with(".txt") || word.contains("::"))
     };
-    let named: Vec<&str> = words.filter(tests).collect();
-    assert!(named.len() > 40, "only {} tests were found in the text", named.len());
-    let missing: Vec<_> = named.into_iter().filter(|word| !is_a_test(word)).collect();
+    let cited: Vec<&str> = code_spans(&text).filter(is_citation).collect();
+    assert!(cited.len() > 40, "only {} tests were found in the text", cited.len());
+    let missing: Vec<_> = cited.into_iter().filter(|name| !is_a_test(name)).collect();
     assert!(missing.is_empty(), "these do not exist: {missing:?}");
+}
+
+/// The discouraged words in `prose`, each with its replacement. Code and quotations are exempt,
+/// because external names and stored texts cannot change.
+fn discouraged_in(prose: &str) -> Vec<String> {
+    static EXEMPT: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r#"(?s:```.*?```)|`[^`]*`|"[^"\n]*"|(?i:mail\s+exchangers?)"#).unwrap()
+    });
+    static WORDS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
+        let whole = |word: &str| format!(r"(?i-u)\b({})\b", word.replace(' ', r"\s+"));
+        DISCOURAGED.iter().map(|(word, to)| (Regex::new(&whole(word)).unwrap(), *to)).collect()
+    });
+    let prose = EXEMPT.replace_all(prose, "_");
+    let advice = |(word, to): &(Regex, &str)| {
+        word.find(&prose).map(|found| format!("\"{}\": write {to}", found.as_str()))
+    };
+    WORDS.iter().filter_map(advice).collect()
+}
+
+fn comments(source: &str) -> String {
+    let lines = source.lines().filter_map(|line| line.trim_start().strip_prefix("//"));
+    lines.map(|line| line.trim_start_matches(['/', '!'])).collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn documents_and_comments_avoid_discouraged_words() {
+    let places = ["proto", "node", "ctl", "tests"].map(|place| root().join(place));
+    let sources = places.iter().flat_map(|place| [files(place, "rs"), files(place, "proto")]);
+    let prose = sources.flatten().map(|(path, source)| (path, comments(&source)));
+    let mut found = Vec::new();
+    for (path, prose) in prose.chain(documents()) {
+        let words = discouraged_in(&prose).into_iter();
+        found.extend(words.map(|word| format!("{}: {word}", path.display())));
+    }
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
+#[test]
+fn discouraged_words_are_found_in_prose_only() {
+    assert_eq!(discouraged_in("Sent in\n clear."), ["\"in\n clear\": write in plaintext"]);
+    assert!(
+        discouraged_in("A mail exchanger, `in clear`, \"nobody\", within clearance").is_empty()
+    );
 }

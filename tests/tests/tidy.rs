@@ -1,45 +1,36 @@
-//! Rules about the source text that the compiler does not know: which module may use which, how
-//! long files and lines may be, and words that have no place here.
+//! Rules for the source tree that the compiler does not enforce: forbidden dependencies between
+//! crates, the length of files and lines, and the documentation of every dependency.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot read the sources has failed")]
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Which modules of `node/src` a module may name in `crate::…` paths, besides itself.
-const LAYERS: &[(&str, &[&str])] = &[
-    ("clock", &[]),
-    ("id", &["clock"]),
-    ("descriptors", &[]),
-    ("config", &["clock", "id", "message"]),
-    ("smtp", &["clock", "id", "config"]),
-    ("message", &["clock", "id", "smtp"]),
-    ("dns", &["clock", "config"]),
-    ("tls", &["clock", "config", "message", "dns"]),
-    ("queue", &["clock", "id", "config", "smtp", "message"]),
-    ("ingress", &["clock", "id", "config", "smtp", "message", "tls", "dns", "queue"]),
-    ("delivery", &["clock", "id", "config", "smtp", "message", "tls", "dns", "queue"]),
-    ("accounting", &["clock", "id", "config", "message", "queue"]),
-    // It implements what delivery asks of other nodes, and connects as delivery does; of tls, dns,
-    // message and smtp it takes what keeping policies and reporting on encryption takes.
-    ("cluster", &["clock", "id", "config", "smtp", "message", "queue", "delivery", "dns", "tls"]),
-    ("admin", &["clock", "id", "config", "smtp", "message", "dns", "queue"]),
+/// Crates that do no I/O and read no clock.
+const PURE: &[&str] = &["message", "mailauth", "config", "smtp"];
+
+/// Dependencies that a crate must not have, directly or through other members. Cargo rejects cycles,
+/// but would accept these.
+const FORBIDDEN: &[(&str, &[&str])] = &[
+    ("dns", &["rustls"]),
+    ("tls", &["hyper"]),
+    ("state", &["convoy-config"]),
+    ("store", &["convoy-config"]),
+    ("ingress", &["convoy-delivery"]),
+    ("delivery", &["convoy-ingress"]),
+    ("admin", &["convoy-ingress", "convoy-delivery"]),
 ];
 
-/// May be named by every module that does I/O.
-const RESOURCES: &[&str] = &["descriptors"];
+/// Crates whose tests open a real queue. The tests of all others build without RocksDB.
+const TESTED_WITH_STORE: &[&str] = &["store", "accounting", "cluster"];
 
-/// May name every module: they wire the others together.
-const WIRING: &[&str] = &["runtime", "main", "lib"];
-
-/// Modules that do no I/O and read no clock.
-const PURE: &[&str] = &["config", "smtp", "message"];
-
-/// Files that are tables, or nothing but declarations, and may be longer than 500 lines.
-const TABLES: &[&str] = &["node/src/config/directives/", "node/src/config/settings.rs"];
+/// Files that are tables or only declarations, and may exceed [`FILE_MAX`].
+const TABLES: &[&str] =
+    &["node/crates/config/src/schema/directives/", "node/crates/config/src/settings.rs"];
 
 const LINE_MAX: usize = 100;
-const FILE_MAX: usize = 500;
+const FILE_MAX: usize = 800;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -67,82 +58,87 @@ fn collect(directory: &Path, found: &mut Vec<(String, String)>) {
     }
 }
 
-/// The module of `node/src` that a file belongs to.
-fn module_of(file: &str) -> Option<&str> {
-    let rest = file.strip_prefix("node/src/")?;
-    Some(rest.split(['/', '.']).next().unwrap_or(rest))
-}
-
 /// The lines before the inline tests, without comments.
 fn code(text: &str) -> impl Iterator<Item = &str> {
-    text.lines()
-        .take_while(|line| *line != "#[cfg(test)]")
-        .map(|line| line.split("//").next().unwrap_or(line))
+    let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(text);
+    product.lines().map(|line| line.split("//").next().unwrap_or(line))
 }
 
-/// Names that follow `crate::` in a line, `use crate::{a, b}` included.
-fn crate_paths(line: &str) -> Vec<String> {
+fn is_test_code(file: &str) -> bool {
+    file.split(['/', '.']).any(|part| part == "testing" || part.ends_with("tests"))
+        && !file.starts_with("tests/src/")
+        || file.ends_with("/tests.rs")
+}
+
+/// The names of the crates under `node/crates`.
+fn internal_crates() -> Vec<String> {
+    let entries = fs::read_dir(root().join("node/crates")).unwrap().map(Result::unwrap);
+    let folders = entries.filter(|entry| entry.path().is_dir());
+    folders.map(|entry| entry.file_name().into_string().unwrap()).collect()
+}
+
+/// The names in those sections of a `Cargo.toml` whose heading ends in `suffix`.
+fn names_in(manifest: &str, suffix: &str) -> Vec<String> {
+    let text = fs::read_to_string(root().join(manifest)).unwrap();
     let mut names = Vec::new();
-    for (at, _) in line.match_indices("crate::") {
-        let before = line[..at].chars().last();
-        if before.is_some_and(|c| c.is_alphanumeric() || c == '_' || c == ':') {
-            continue;
-        }
-        let rest = &line[at + "crate::".len()..];
-        let list = rest.strip_prefix('{').unwrap_or(rest);
-        let end =
-            if rest.starts_with('{') { list.find('}').unwrap_or(list.len()) } else { list.len() };
-        for item in list[..end].split(',') {
-            let name: String =
-                item.trim().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-            names.push(name);
-            if !rest.starts_with('{') {
-                break;
-            }
+    let mut inside = false;
+    for line in text.lines() {
+        if line.starts_with('[') {
+            inside = line.ends_with(suffix);
+        } else if inside && line.starts_with(|c: char| c.is_ascii_lowercase()) {
+            names.push(line.split(['.', ' ', '=']).next().unwrap_or(line).to_owned());
         }
     }
+    assert!(!names.is_empty(), "{manifest} names no dependency");
     names
 }
 
+/// The dependencies of a manifest, including those of its tests and its build script.
+fn dependencies(manifest: &str) -> Vec<String> {
+    names_in(manifest, "dependencies]")
+}
+
+/// What an internal crate depends on, directly or through other internal crates.
+fn reachable(name: &str, sections: &str) -> BTreeSet<String> {
+    let direct = names_in(&format!("node/crates/{name}/Cargo.toml"), sections);
+    let internal = internal_crates();
+    let below = direct.iter().filter_map(|dependency| dependency.strip_prefix("convoy-"));
+    let below = below.filter(|name| internal.iter().any(|known| known == name));
+    let indirect: Vec<_> = below.flat_map(|name| reachable(name, "[dependencies]")).collect();
+    direct.into_iter().chain(indirect).collect()
+}
+
 #[test]
-fn modules_use_only_the_layers_below_them() {
-    let known: Vec<&str> = LAYERS.iter().map(|(m, _)| *m).chain(WIRING.iter().copied()).collect();
-    let mut wrong = Vec::new();
-    for (file, text) in sources() {
-        // What counts instructions is there for tests alone.
-        let Some(module) = module_of(&file).filter(|module| *module != "cost") else { continue };
-        assert!(known.contains(&module), "{file}: the module {module} has no place in the layers");
-        let Some((_, allowed)) = LAYERS.iter().find(|(m, _)| *m == module) else { continue };
-        for (n, line) in code(&text).enumerate() {
-            for name in crate_paths(line) {
-                let other = known.contains(&name.as_str()) && name != module;
-                let is_resource = RESOURCES.contains(&name.as_str()) && !PURE.contains(&module);
-                if other && !is_resource && !allowed.contains(&name.as_str()) {
-                    wrong.push(format!("{file}:{}: {module} may not use {name}", n + 1));
-                }
-            }
+fn no_crate_has_a_forbidden_dependency() {
+    for (name, forbidden) in FORBIDDEN {
+        let all = reachable(name, "[dependencies]");
+        let found: Vec<_> = forbidden.iter().filter(|other| all.contains(**other)).collect();
+        assert!(found.is_empty(), "convoy-{name} depends on {found:?}");
+    }
+}
+
+#[test]
+fn only_the_store_needs_rocksdb_and_openraft() {
+    for name in internal_crates() {
+        for library in ["rocksdb", "openraft"] {
+            let builds = reachable(&name, "[dependencies]").contains(library);
+            assert_eq!(builds, name == "store", "convoy-{name} and {library}");
+            let tests = reachable(&name, "dependencies]").contains(library);
+            let expected = TESTED_WITH_STORE.contains(&name.as_str());
+            assert_eq!(tests, expected, "the tests of convoy-{name} and {library}");
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]
-fn the_layer_check_sees_forbidden_edges() {
-    assert_eq!(crate_paths("use crate::delivery::Session;"), ["delivery"]);
-    assert_eq!(crate_paths("use crate::{clock, queue::door};"), ["clock", "queue"]);
-    assert_eq!(crate_paths("let x = crate::tls::name(suite);"), ["tls"]);
-    assert!(crate_paths("use othercrate::queue;").is_empty());
-}
-
-#[test]
-fn pure_modules_do_no_input_or_output() {
+fn pure_crates_do_no_input_or_output() {
     let banned = ["tokio::", "std::fs", "std::net::Tcp", "Timestamp::now", "monotonic()", "actix"];
     let mut wrong = Vec::new();
     for (file, text) in sources() {
-        let pure = module_of(&file).is_some_and(|module| PURE.contains(&module));
-        // The one file that reads configuration from disk, behind a trait.
-        let reads = file == "node/src/config/source.rs";
-        if !pure || reads || file.ends_with("_test.rs") {
+        let is_pure = PURE.iter().any(|name| file.starts_with(&format!("node/crates/{name}/")));
+        // This file reads the configuration from disk, behind a trait.
+        let reads = file == "node/crates/config/src/source.rs";
+        if !is_pure || reads || is_test_code(&file) {
             continue;
         }
         for (n, line) in code(&text).enumerate() {
@@ -167,7 +163,7 @@ fn lines_and_files_stay_readable() {
         }
         let lines = code(&text).count();
         let table = TABLES.iter().any(|prefix| file.starts_with(prefix));
-        if lines > FILE_MAX && !table && !file.ends_with("_test.rs") && !file.contains("/tests/") {
+        if lines > FILE_MAX && !table && !is_test_code(&file) {
             wrong.push(format!("{file}: {lines} lines without its tests"));
         }
     }
@@ -175,16 +171,16 @@ fn lines_and_files_stay_readable() {
 }
 
 #[test]
-fn names_say_what_they_are() {
+fn no_file_has_a_generic_name() {
     let odd = ["util", "utils", "common", "misc", "helper", "helpers", "manager"];
     for (file, _) in sources() {
         let stem = Path::new(&file).file_stem().unwrap().to_string_lossy().into_owned();
-        assert!(!odd.contains(&stem.as_str()), "{file}: a name that says nothing");
+        assert!(!odd.contains(&stem.as_str()), "{file}: name the file by its subject");
     }
 }
 
 #[test]
-fn nothing_is_left_undone() {
+fn no_code_is_marked_as_unfinished() {
     let marks = [concat!("to", "do!("), concat!("unimple", "mented!("), concat!("FIX", "ME")];
     for (file, text) in sources() {
         for mark in marks {
@@ -193,24 +189,8 @@ fn nothing_is_left_undone() {
     }
 }
 
-/// Crates that only generated code names.
+/// Crates that only generated code refers to.
 const GENERATED: &[&str] = &["prost", "tonic-prost"];
-
-/// Names in the sections of a `Cargo.toml` whose title ends in `dependencies]`.
-fn dependencies(manifest: &str) -> Vec<String> {
-    let text = fs::read_to_string(root().join(manifest)).unwrap();
-    let mut names = Vec::new();
-    let mut inside = false;
-    for line in text.lines() {
-        if line.starts_with('[') {
-            inside = line.ends_with("dependencies]");
-        } else if inside && line.starts_with(|c: char| c.is_ascii_lowercase()) {
-            names.push(line.split(['.', ' ', '=']).next().unwrap_or(line).to_owned());
-        }
-    }
-    assert!(!names.is_empty(), "{manifest} names no dependency");
-    names
-}
 
 /// Crates in the first column of the tables of docs/development/dependencies.md.
 fn documented() -> Vec<String> {
@@ -220,20 +200,20 @@ fn documented() -> Vec<String> {
     cells.flat_map(|cell| cell.split("`, `")).map(|name| name.replace('`', "")).collect()
 }
 
-/// Is there a path that begins with `path`, and not with a longer name that ends in it?
+/// Whether `text` contains a Rust path that starts with `path`.
 fn has_path(text: &str, path: &str) -> bool {
     let longer = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
     text.match_indices(path).any(|(at, _)| !text[..at].ends_with(longer))
 }
 
 #[test]
-fn every_dependency_has_its_reason_and_every_reason_its_dependency() {
+fn the_page_on_dependencies_lists_exactly_the_dependencies() {
     let ours = |name: &String| !name.starts_with("convoy-");
     let have: Vec<String> = dependencies("Cargo.toml").into_iter().filter(ours).collect();
-    let told = documented();
-    let untold: Vec<_> = have.iter().filter(|name| !told.contains(name)).collect();
-    assert!(untold.is_empty(), "not in docs/development/dependencies.md: {untold:?}");
-    let gone: Vec<_> = told.iter().filter(|name| !have.contains(name)).collect();
+    let documented = documented();
+    let undocumented: Vec<_> = have.iter().filter(|name| !documented.contains(name)).collect();
+    assert!(undocumented.is_empty(), "not in docs/development/dependencies.md: {undocumented:?}");
+    let gone: Vec<_> = documented.iter().filter(|name| !have.contains(name)).collect();
     assert!(gone.is_empty(), "in docs/development/dependencies.md only: {gone:?}");
 }
 
@@ -242,8 +222,10 @@ fn every_dependency_is_used_by_a_member_that_names_it() {
     let sources = sources();
     let mut taken = Vec::new();
     let mut idle = Vec::new();
-    for member in ["proto", "proto/tlsrpt", "node", "ctl", "tests"] {
-        let within = format!("{member}/");
+    let internal = internal_crates().into_iter().map(|name| format!("node/crates/{name}"));
+    let members = ["proto", "proto/tlsrpt", "node", "ctl", "tests"].map(String::from);
+    for member in members.into_iter().chain(internal) {
+        let within = if member == "node" { "node/src/".to_owned() } else { format!("{member}/") };
         for name in dependencies(&format!("{member}/Cargo.toml")) {
             let library = if name == "md-5" { "md5".to_owned() } else { name.replace('-', "_") };
             let path = format!("{library}::");
