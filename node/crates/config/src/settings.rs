@@ -39,7 +39,7 @@ pub struct Config {
     pub api: Api,
     /// `<smtp-user>` by name.
     pub users: HashMap<String, SmtpUser>,
-    /// `<virtual-mta>` by name; [`crate::id::DEFAULT_VMTA`] is always present.
+    /// `<virtual-mta>` by name; [`convoy_base::id::DEFAULT_VMTA`] is always present.
     pub vmtas: HashMap<String, VirtualMta>,
     /// `<virtual-mta-pool>` by name.
     pub pools: HashMap<String, VirtualMtaPool>,

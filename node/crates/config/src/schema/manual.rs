@@ -181,3 +181,6 @@ fn text(line: &str) -> String {
     let line = line.replace('\\', "\\e").replace('-', "\\-").replace(':', ":\\:");
     if line.starts_with(['.', '\'']) { format!("\\&{line}") } else { line }
 }
+
+#[cfg(test)]
+mod reference;

@@ -104,6 +104,9 @@ pub(crate) fn names(kind: RecordType) -> impl Iterator<Item = &'static str> {
 }
 
 #[cfg(test)]
+mod reference;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
