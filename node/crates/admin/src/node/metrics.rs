@@ -415,6 +415,9 @@ impl MetricsWriter {
 }
 
 #[cfg(test)]
+mod reference;
+
+#[cfg(test)]
 mod tests {
     use convoy_base::id::NodeId;
 
@@ -438,9 +441,9 @@ mod tests {
         tally
     }
 
-    #[test]
-    fn every_value_is_exported() {
-        let figures = MetricsSnapshot {
+    /// A snapshot in which each value is different.
+    pub(super) fn figures() -> MetricsSnapshot {
+        MetricsSnapshot {
             now: Timestamp(86_400_000),
             version: "1.2.3",
             node: NodeSnapshot {
@@ -504,8 +507,12 @@ mod tests {
             tls: tally(),
             client_tls: client_tally(),
             signatures: (18, 19),
-        };
-        let text = text(&figures);
+        }
+    }
+
+    #[test]
+    fn every_value_is_exported() {
+        let text = text(&figures());
         for line in [
             r#"convoy_info{version="1.2.3",node="n2",host="a \"b\" \\c"} 1"#,
             r#"convoy_group_stalled{group="p0"} 1"#,

@@ -1,0 +1,112 @@
+//! Generates `docs/reference/metrics.md` from an exposition that has a sample of every metric.
+
+use convoy_base::clock::Timestamp;
+use convoy_base::testing::reference::{Page, check, code, codes, text};
+use convoy_state::damage::{Damage, FileKind, Repair};
+
+use crate::node::process_metrics;
+
+/// The source files that export metrics.
+const SOURCES: [&str; 2] = [include_str!("../metrics.rs"), include_str!("../process_metrics.rs")];
+
+/// The labels whose values are all exported at all times, so that the page can list them.
+const FIXED_LABELS: &[&str] = &[
+    "about",
+    "by",
+    "consumer",
+    "direction",
+    "le",
+    "outcome",
+    "protocol",
+    "result",
+    "side",
+    "verdict",
+];
+
+#[test]
+fn metrics_reference_is_current() {
+    let mut page = Page::new(
+        "Metrics",
+        "This page lists the Prometheus metrics that a node serves at `/metrics` on its \
+         `health-listener`.",
+        "the exporters in `node/crates/admin/src/node`",
+    );
+    page.paragraph(
+        "Each node exports its own values. A label is shown with its values if they are always \
+         the same. See [monitoring](../how-to/monitoring.md) for how to use the metrics.",
+    );
+    for (title, exposition) in [("Node", node_metrics()), ("Process", process_metrics::metrics())] {
+        page.heading(2, title);
+        let families = exposition.split("# HELP ").skip(1);
+        page.table(["Metric", "Type", "Labels", "Meaning"], families.map(row));
+    }
+    for name in SOURCES.into_iter().flat_map(names_in) {
+        assert!(page.markdown().contains(&code(name)), "{name} is missing from the exposition");
+    }
+    check("metrics.md", page.markdown());
+}
+
+fn node_metrics() -> String {
+    let mut figures = super::tests::figures();
+    figures.node.damage.push(Damage {
+        kind: FileKind::Table,
+        path: "000001.sst".into(),
+        problem: String::new(),
+        repair: Repair::Pending,
+        changed_at: Timestamp(0),
+    });
+    super::text(&figures)
+}
+
+/// The table row of a metric, from its lines in the exposition without the leading `# HELP`.
+fn row(family: &str) -> [String; 4] {
+    let lines: Vec<_> = family.lines().collect();
+    let [help, kind, samples @ ..] = lines.as_slice() else { panic!("no TYPE line in {family}") };
+    let (name, help) = help.split_once(' ').expect("a metric has a help text");
+    let (_, kind) = kind.rsplit_once(' ').expect("a metric has a type");
+    assert!(!samples.is_empty(), "{name} needs a sample, so that its labels are known");
+    [code(name), kind.to_owned(), labels(samples), text(help)]
+}
+
+fn labels(samples: &[&str]) -> String {
+    let pairs: Vec<_> = samples.iter().copied().flat_map(label_pairs).collect();
+    let describe = |name: &str| {
+        let values = pairs.iter().filter(|(label, _)| *label == name).map(|(_, value)| *value);
+        if FIXED_LABELS.contains(&name) {
+            format!("{} ({})", code(name), codes(distinct(values)))
+        } else {
+            code(name)
+        }
+    };
+    let names = distinct(pairs.iter().map(|(name, _)| *name));
+    names.into_iter().map(describe).collect::<Vec<_>>().join(", ")
+}
+
+/// The names and values of the labels in a sample line.
+fn label_pairs(sample: &str) -> Vec<(&str, &str)> {
+    let inside = sample.split_once('{').and_then(|(_, rest)| rest.rsplit_once("\"}"));
+    let inside = inside.map_or("", |(inside, _)| inside);
+    inside.split("\",").filter_map(|pair| pair.split_once("=\"")).collect()
+}
+
+fn distinct<'a>(words: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut seen = Vec::new();
+    for word in words {
+        if !seen.contains(&word) {
+            seen.push(word);
+        }
+    }
+    seen
+}
+
+/// The string literals in a source file, up to its tests, that are names of metrics.
+fn names_in(source: &str) -> Vec<&str> {
+    let code = source.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
+    let is_name = |word: &&str| {
+        (word.starts_with("convoy_") || word.starts_with("process_"))
+            && word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+    };
+    let names: Vec<_> = code.split('"').filter(is_name).collect();
+    assert!(!names.is_empty(), "a file in SOURCES names no metric");
+    names
+}
