@@ -5,7 +5,7 @@
 //! bounded: lists are streamed page by page, and operations are split into log entries of bounded
 //! size.
 //!
-//! [`Inspect`]: crate::queue::door::Inspect
+//! [`Inspect`]: convoy_state::api::Inspect
 
 mod accounting;
 pub mod backup;

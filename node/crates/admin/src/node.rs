@@ -7,4 +7,5 @@ pub mod probes;
 pub mod process_metrics;
 pub mod sampler;
 pub(crate) mod status;
-pub mod window;
+
+pub use crate::ports::window;

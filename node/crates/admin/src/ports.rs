@@ -2,6 +2,10 @@
 //! them by delegating to the owning modules; tests use doubles.
 
 mod bootstrap;
+mod certificates;
+mod monitor;
+mod unready;
+pub mod window;
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -28,11 +32,10 @@ use tonic::transport::Channel;
 pub use self::bootstrap::{
     BootstrapPort, BootstrappedCluster, CaRotationStep, IssuedCredential, Revoke,
 };
-pub use crate::accounting::rows::AcctRows;
-use crate::node::health::Unready;
-use crate::node::sampler::Monitor;
-use crate::node::window::Tally;
-use crate::tls::certificates::CertificatePort;
+pub use self::certificates::{CertificatePort, CertificateStatus};
+pub use self::monitor::Monitor;
+pub use self::unready::Unready;
+use self::window::Tally;
 
 /// All dependencies of the admin service.
 pub struct Ports {
@@ -58,7 +61,7 @@ pub struct Ports {
     pub tls: Arc<dyn TlsPort>,
     /// The resolver that delivery uses.
     pub dns: Arc<dyn Resolve>,
-    /// The traffic windows, updated by [`super::monitor::run`].
+    /// The traffic windows, updated by [`crate::node::sampler::run`].
     pub monitor: Arc<Monitor>,
     /// The meta group's state, such as the versions of the shared configuration.
     pub meta: Arc<dyn Meta>,
@@ -157,7 +160,7 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// Results of delivery attempts since startup. Never decreases.
     fn attempts(&self) -> Attempts;
 
-    /// Results of recipients within the last [`LATELY`](crate::message::attempts::LATELY), by
+    /// Results of recipients within the last [`convoy_message::attempt_stats::RECENT_WINDOW`], by
     /// queue. If there are too many queues, the remaining ones of a virtual MTA are counted as
     /// `*/VMTA`.
     fn lately(&self) -> Vec<(QueueName, Outcomes)>;
@@ -406,6 +409,17 @@ pub struct LocalAcctStatus {
     pub collector: Option<NodeId>,
     /// This node's replica. Its lag is not set, because that needs the other nodes' status.
     pub here: proto::AcctReplica,
+}
+
+/// The result of a search in the accounting files.
+#[derive(Clone, Debug, Default)]
+pub struct AcctRows {
+    /// The matching rows, from the newest file first. Columns that a file lacks are empty.
+    pub rows: Vec<proto::AcctRow>,
+    /// Whether the search stopped before it had read the older files.
+    pub cut: bool,
+    /// Whether some file has no `messageId` column.
+    pub unnamed: bool,
 }
 
 /// Accounting status and files.

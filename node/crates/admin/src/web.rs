@@ -4,7 +4,7 @@
 //! [`WebAccess`] decides which clients may read and which may give commands. It is checked on every
 //! request, so a reload takes effect at once. No page needs a scan of the store.
 //!
-//! [`WebAccess`]: crate::config::web::WebAccess
+//! [`WebAccess`]: convoy_config::model::monitor::WebAccess
 
 mod api;
 mod command;

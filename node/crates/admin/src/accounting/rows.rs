@@ -11,17 +11,6 @@ use crate::service::Ports;
 /// Timeout for another node's search of its files.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// The result of a search in the accounting files.
-#[derive(Clone, Debug, Default)]
-pub struct AcctRows {
-    /// The matching rows, from the newest file first. Columns that a file lacks are empty.
-    pub rows: Vec<proto::AcctRow>,
-    /// Whether the search stopped before it had read the older files.
-    pub cut: bool,
-    /// Whether some file has no `messageId` column.
-    pub unnamed: bool,
-}
-
 /// Finds a message's accounting rows on this node, or else on the first other node that has any.
 pub(crate) async fn find_rows(ports: &Ports, scope: Scope, id: MessageId) -> proto::MessageReply {
     let mut own = find_local_rows(ports, id).await;

@@ -2,31 +2,10 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_proto::admin as proto;
-use futures_util::future::BoxFuture;
 
 use crate::Ports;
+pub use crate::ports::{CertificatePort, CertificateStatus};
 use crate::rpc::fan_out::{self, Scope};
-
-/// The certificates in use on a node.
-#[derive(Clone, Debug, Default)]
-pub struct CertificateStatus {
-    /// One entry for each distinct certificate.
-    pub certificates: Vec<proto::Certificate>,
-    /// When the files were last loaded.
-    pub loaded_at: Timestamp,
-    /// The time and the reason, if files that changed since then were rejected.
-    pub refused: Option<(Timestamp, String)>,
-}
-
-/// Access to the node's certificates.
-pub trait CertificatePort: Send + Sync + 'static {
-    /// Returns the certificates in use.
-    fn certificates(&self) -> CertificateStatus;
-
-    /// Reloads all certificate files atomically. Returns the warnings, or the reason why none of
-    /// the files was applied.
-    fn reload(&self) -> BoxFuture<'_, Result<Vec<String>, String>>;
-}
 
 /// Lists the certificates in use on the nodes in `scope`.
 pub(crate) async fn show(ports: &Ports, scope: Scope) -> proto::CertShowReply {

@@ -12,7 +12,7 @@ use crate::queues::{pause, recipients};
 use crate::rpc::fan_out::Scope;
 use crate::service::Ports;
 
-/// The role required for commands, which is what [`crate::admin::access`] requires for the same
+/// The role required for commands, which is what [`crate::rpc::access`] requires for the same
 /// calls.
 pub(super) const REQUIRED_ROLE: Role = Role::Operator;
 /// Maximum length of a command in bytes. Queue and job names have at most 512.
