@@ -19,7 +19,7 @@ use self::diagnose::{dkim, spf};
 use self::queues::{limits, message, pause, rates, recipients, sources, totals, warm_up, why};
 use self::tls::{cert, sts, tlsrpt};
 use crate::cli::{Acct, Cli, Command, Config, Rotate, Show, Sort, Test};
-use crate::client::{Target, connect, open};
+use crate::client::{Client, Target, connect, open};
 use crate::error::Error;
 use crate::output::Output;
 
@@ -42,29 +42,14 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
         }
         _ => connect(&target()?, cli.local).await?,
     };
-    match cli.command {
-        Command::Status | Command::Show(Show::Status) => status::status(client, output).await,
-        Command::Show(Show::Version) => status::version(client, output).await,
-        Command::Show(Show::Queues(options)) => queues::queues(client, output, options, None).await,
-        Command::Show(Show::Topqueues(options)) => {
-            queues::queues(client, output, options, Some(Sort::Rcpt)).await
-        }
-        Command::Show(Show::Domains(options)) => {
-            totals::domains(client, output, options, None).await
-        }
-        Command::Show(Show::Topdomains(options)) => {
-            totals::domains(client, output, options, Some(Sort::Rcpt)).await
-        }
-        Command::Show(Show::Vmtas(options)) => totals::vmtas(client, output, options).await,
-        Command::Show(Show::Jobs(options)) => totals::jobs(client, output, options).await,
-        Command::Show(Show::Rates(options)) => rates::rates(client, output, options).await,
-        Command::Show(Show::Limits(options)) => limits::limits(client, output, options).await,
-        Command::Show(Show::Warmup(options)) => warm_up::warm_up(client, output, options).await,
-        Command::Show(Show::Disabled(what)) => sources::show(client, output, what).await,
-        Command::Show(Show::Tls(options)) => tls::show(client, output, options).await,
-        Command::Show(Show::Settings { queue }) => settings::settings(client, output, &queue).await,
-        Command::Show(Show::VmtaSettings { vmta }) => settings::of_vmta(client, output, vmta).await,
-        Command::Show(Show::Message { id }) => message::message(client, output, id).await,
+    run_connected(client, output, cli.command).await
+}
+
+/// Runs a command that needs a client of the admin service.
+async fn run_connected(client: Client, output: &mut Output, command: Command) -> CommandStatus {
+    match command {
+        Command::Status => status::status(client, output).await,
+        Command::Show(what) => run_show(client, output, what).await,
         Command::Why(options) => why::why(client, output, options).await,
         Command::List(options) => recipients::list(client, output, options).await,
         Command::Delete(options) => recipients::delete(client, output, options).await,
@@ -76,22 +61,9 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
         Command::Enable(what) => sources::enable(client, output, what).await,
         Command::Schedule(options) => pause::schedule(client, output, options).await,
         Command::Reload => config::reload(client, output).await,
-        Command::Config(Config::Check { file }) => config::check(client, output, file).await,
+        Command::Config(what) => run_config(client, output, what).await,
         Command::Check(what) => spf::check(client, output, what).await,
         Command::Test(Test::Config) => config::check(client, output, None).await,
-        Command::Config(Config::Push { file, options }) => {
-            push::push(client, output, file, options).await
-        }
-        Command::Config(Config::Rollback { version, options }) => {
-            push::rollback(client, output, version, options).await
-        }
-        Command::Config(Config::History) => versions::history(client, output).await,
-        Command::Config(Config::Show { version, secrets }) => {
-            versions::show(client, output, version, secrets).await
-        }
-        Command::Config(Config::Diff { sides, secrets }) => {
-            versions::diff(client, output, sides, secrets).await
-        }
         Command::Rotate(Rotate::Acct { file }) => acct::rotate(client, output, file).await,
         Command::Rotate(Rotate::Log) => control::rotate_log(client, output).await,
         Command::Acct(Acct::Status) => acct::status(client, output).await,
@@ -107,12 +79,50 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
         Command::Sts(what) => sts::run(client, output, what).await,
         Command::Dkim(what) => dkim::run(client, output, what).await,
         Command::Tlsrpt(what) => tlsrpt::run(client, output, what).await,
-        // These commands have already returned above.
+        // `run` handles these commands itself.
         Command::Backup(_)
         | Command::Restore(_)
         | Command::Completions { .. }
         | Command::Man
         | Command::Acct(Acct::Find(_) | Acct::Stats(_)) => Ok(()),
+    }
+}
+
+/// Runs a `show` command.
+async fn run_show(client: Client, output: &mut Output, what: Show) -> CommandStatus {
+    match what {
+        Show::Status => status::status(client, output).await,
+        Show::Version => status::version(client, output).await,
+        Show::Queues(options) => queues::queues(client, output, options, None).await,
+        Show::Topqueues(options) => queues::queues(client, output, options, Some(Sort::Rcpt)).await,
+        Show::Domains(options) => totals::domains(client, output, options, None).await,
+        Show::Topdomains(options) => {
+            totals::domains(client, output, options, Some(Sort::Rcpt)).await
+        }
+        Show::Vmtas(options) => totals::vmtas(client, output, options).await,
+        Show::Jobs(options) => totals::jobs(client, output, options).await,
+        Show::Rates(options) => rates::rates(client, output, options).await,
+        Show::Limits(options) => limits::limits(client, output, options).await,
+        Show::Warmup(options) => warm_up::warm_up(client, output, options).await,
+        Show::Disabled(what) => sources::show(client, output, what).await,
+        Show::Tls(options) => tls::show(client, output, options).await,
+        Show::Settings { queue } => settings::settings(client, output, &queue).await,
+        Show::VmtaSettings { vmta } => settings::of_vmta(client, output, vmta).await,
+        Show::Message { id } => message::message(client, output, id).await,
+    }
+}
+
+/// Runs a `config` command.
+async fn run_config(client: Client, output: &mut Output, what: Config) -> CommandStatus {
+    match what {
+        Config::Check { file } => config::check(client, output, file).await,
+        Config::Push { file, options } => push::push(client, output, file, options).await,
+        Config::Rollback { version, options } => {
+            push::rollback(client, output, version, options).await
+        }
+        Config::History => versions::history(client, output).await,
+        Config::Show { version, secrets } => versions::show(client, output, version, secrets).await,
+        Config::Diff { sides, secrets } => versions::diff(client, output, sides, secrets).await,
     }
 }
 
