@@ -375,6 +375,9 @@ pub(crate) enum Reset {
 }
 
 #[cfg(test)]
+mod reference;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
@@ -523,6 +526,39 @@ mod tests {
             let arguments = ["mtactl"].into_iter().chain(line.split(' '));
             assert_eq!(Cli::read(arguments).is_ok(), good, "{line}");
         }
+    }
+
+    fn assert_same_meaning(pairs: &[(&str, &str)]) {
+        let parsed = |line: &str| {
+            let cli = Cli::read(["mtactl"].into_iter().chain(line.split(' ')));
+            format!("{:?}", cli.unwrap_or_else(|error| panic!("{line}: {error}")))
+        };
+        for (line, canonical) in pairs {
+            assert_eq!(parsed(line), parsed(canonical), "{line}");
+        }
+    }
+
+    #[test]
+    fn aliases_mean_the_same_as_the_original_names() {
+        assert_same_meaning(&[
+            ("cluster ca", "cluster authority"),
+            ("cluster ca forget --yes", "cluster authority forget --yes"),
+            ("acct stats --by domain,reply -", "acct stats --by domain,answer -"),
+            ("acct stats --reply spam -", "acct stats --match spam -"),
+            ("acct find --reply spam -", "acct find --match spam -"),
+        ]);
+    }
+
+    #[test]
+    fn aliases_do_not_change_the_meaning_of_abbreviations() {
+        assert_same_meaning(&[
+            ("cluster aut replace", "cluster authority replace"),
+            ("cluster a", "cluster authority"),
+            ("acct find --r ann -", "acct find --rcpt ann -"),
+            ("acct find --rc ann -", "acct find --rcpt ann -"),
+            ("acct stats --r=ann -", "acct stats --rcpt ann -"),
+            ("acct stats --mat spam -", "acct stats --match spam -"),
+        ]);
     }
 
     #[test]

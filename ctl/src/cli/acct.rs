@@ -21,7 +21,7 @@ const STATS_EXAMPLES: &str = "Examples:
   mtactl acct stats /var/log/convoy/acct-*.csv
   mtactl acct stats --by category --type b --rcpt '*@yahoo.com' acct-*.csv
   mtactl acct stats --by hour --vmta customer1 --maxitems 0 acct-2026-01-31-*.csv
-  mtactl acct stats --by answer --type b,t acct-*.csv
+  mtactl acct stats --by reply --type b,t acct-*.csv
   mtactl acct stats --by domain,source --since 12h acct-*.csv
 
 Columns:
@@ -34,7 +34,8 @@ Only records that the files contain are counted: add t, rb and f to `records` to
 attempts, asynchronous bounces and complaints. If several files hold the same records, pass only
 one of them.
 
-SMTP replies that differ only in addresses and ids are counted together, with * for those parts.";
+--by reply is the same as --by answer. SMTP replies that differ only in addresses and ids are
+counted together, with * for those parts.";
 
 /// Subcommands of `acct`.
 #[derive(Debug, Subcommand)]
@@ -86,7 +87,8 @@ pub(crate) struct RowFilter {
     #[arg(long = "type", value_name = "TYPE", value_delimiter = ',')]
     pub(crate) kinds: Vec<AcctRecordType>,
     /// Only this recipient; a value without @ matches any part of the address: yahoo
-    #[arg(long, alias = "to", value_name = "ADDRESS", value_parser = address)]
+    // The alias `r` keeps that abbreviation, which would otherwise also match `--reply`.
+    #[arg(long, aliases = ["to", "r"], value_name = "ADDRESS", value_parser = address)]
     pub(crate) rcpt: Option<String>,
     /// Only this sender; a value without @ matches any part of the address
     #[arg(long, alias = "from", value_name = "ADDRESS", value_parser = address)]
@@ -101,7 +103,7 @@ pub(crate) struct RowFilter {
     #[arg(long, value_name = "NAME")]
     pub(crate) category: Option<String>,
     /// Only rows whose SMTP reply contains this text: spam
-    #[arg(long = "match", value_name = "TEXT", value_parser = substring_pattern)]
+    #[arg(long = "match", visible_alias = "reply", value_name = "TEXT", value_parser = substring_pattern)]
     pub(crate) answer: Option<String>,
     /// Only rows logged at or after this time: 1h (an hour ago), 2026-01-31, '2026-01-31 14:30'
     #[arg(long, value_name = "TIME", value_parser = moment)]
@@ -172,6 +174,7 @@ pub(crate) enum GroupBy {
     /// Status code
     Status,
     /// SMTP reply
+    #[value(alias = "reply")]
     Answer,
     /// Source address
     Source,

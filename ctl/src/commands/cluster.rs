@@ -56,7 +56,7 @@ pub(crate) enum Cluster {
     #[command(after_help = operators::EXAMPLES)]
     Operator(operators::Operator),
     /// Show or rotate the cluster's CA
-    #[command(after_help = ca::EXAMPLES)]
+    #[command(visible_alias = "ca", after_help = ca::EXAMPLES)]
     Authority(ca::Authority),
 }
 
