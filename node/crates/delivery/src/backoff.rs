@@ -8,7 +8,7 @@
 mod notify;
 mod pending;
 pub(crate) mod reply_matcher;
-mod sync;
+pub(crate) mod sync;
 mod transition;
 
 use std::collections::BTreeSet;
@@ -25,7 +25,6 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use self::pending::PendingChanges;
-pub(crate) use self::sync::sync_with_cluster;
 pub(crate) use self::transition::ModeTrigger;
 use self::transition::{Transition, transition};
 

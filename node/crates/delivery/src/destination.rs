@@ -32,6 +32,7 @@ use convoy_base::id::{GroupId, QueueName};
 use convoy_config::settings::Priority;
 use convoy_config::{Config, DomainSettings};
 use convoy_state::activity::EventKind;
+use convoy_state::api::DeliverySource;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::Arrivals;
 use futures_util::future::join_all;
@@ -43,9 +44,10 @@ use self::rollup::RollupStatus;
 use self::skipped_hosts::SkippedHosts;
 use crate::backoff::EffectiveSettings;
 use crate::bulk::reroute::{RerouteTarget, resolve_reroute};
-use crate::context::Environment;
-use crate::limits::{LimitSpec, Permit, QueueLimits};
+use crate::context::SharedContext;
+use crate::limits::{LimitSpec, Limits, Permit, QueueLimits};
 use crate::messages::{FromSession, Idle, Refresh, SessionEvent, TryNow, WorkAvailable};
+use crate::observe::status::StatusTable;
 use crate::scheduler::Scheduler;
 use crate::scheduler::due_queues::QueueSchedule;
 
@@ -91,7 +93,7 @@ impl Reachability {
 
 /// The actor that delivers the mail of one queue.
 pub(crate) struct Destination {
-    env: Arc<Environment>,
+    shared: Arc<SharedContext>,
     scheduler: Addr<Scheduler>,
     queue: QueueName,
     config: Arc<Config>,
@@ -139,19 +141,19 @@ pub(crate) struct Destination {
 
 impl Destination {
     pub(crate) fn new(
-        env: Arc<Environment>,
+        shared: Arc<SharedContext>,
         scheduler: Addr<Scheduler>,
         queue: QueueName,
         rest: &QueueSchedule,
     ) -> Self {
-        let config = env.config.load_full();
+        let config = shared.config.load_full();
         let settings = config.queue(&queue.domain, &queue.vmta);
-        let mut feed = QueueReader::new(Arc::clone(&env.claims));
+        let mut reader = QueueReader::new(Arc::clone(&shared.store.claims));
         for (group, due) in &rest.due {
-            feed.add_work(*group, *due);
+            reader.add_work(*group, *due);
         }
         let mut destination = Self {
-            reader: feed,
+            reader,
             scheduler,
             queue,
             config,
@@ -181,7 +183,7 @@ impl Destination {
             changed: Arc::default(),
             going_idle: false,
             timer: None,
-            env,
+            shared,
         };
         destination.refresh();
         destination
@@ -216,7 +218,10 @@ impl Destination {
     }
 
     fn may_work(&self) -> bool {
-        !self.paused && self.waits_until().is_none() && !self.sweeping && !self.env.is_stopping()
+        !self.paused
+            && self.waits_until().is_none()
+            && !self.sweeping
+            && !self.shared.runtime.is_stopping()
     }
 
     /// The time before which no attempt is made. Mail that is being rerouted ignores this queue's
@@ -290,7 +295,7 @@ impl Destination {
                 && this.may_work()
                 && !this.ready.is_empty()
             {
-                match this.env.limits.spend(&this.limits.charged_upfront, 1, monotonic()) {
+                match this.shared.limits.spend(&this.limits.charged_upfront, 1, monotonic()) {
                     Ok(()) => this.start_session(permit, ctx),
                     Err(when) => this.connect_hold = Some(when),
                 }
@@ -300,10 +305,10 @@ impl Destination {
     }
 
     fn start_session(&mut self, permit: Permit, ctx: &Context<Self>) {
-        let Some(alive) = self.env.sessions.lock().clone() else { return };
+        let Some(alive) = self.shared.runtime.session_token() else { return };
         let (number, assignments, presence) = self.sessions.add();
-        let spec = crate::session::SessionContext {
-            env: Arc::clone(&self.env),
+        let session = crate::session::SessionContext {
+            shared: Arc::clone(&self.shared),
             config: Arc::clone(&self.config),
             settings: Arc::clone(&self.settings),
             in_backoff: self.in_backoff,
@@ -323,26 +328,26 @@ impl Destination {
         // cost a wake-up.
         let arbiter = match self.sessions.len() {
             1 => Arbiter::current(),
-            _ => self.env.arbiter().clone(),
+            _ => self.shared.runtime.arbiter().clone(),
         };
         // Spawning fails only if the arbiter has stopped, which means that the node is stopping.
-        arbiter.spawn(crate::session::run(spec, assignments));
+        arbiter.spawn(crate::session::run(session, assignments));
     }
 
     /// Closes sessions that have been idle too long, and releases batches that cannot be sent now.
     fn release(&mut self) {
-        let stopping = self.paused || self.env.is_stopping();
+        let stopping = self.paused || self.shared.runtime.is_stopping();
         if !self.may_work() && !self.ready.is_empty() {
             self.ready.clear();
             self.reader.rewind();
         }
-        let patience = if stopping { Duration::ZERO } else { self.idle_timeout() };
-        self.sessions.close_idle(patience, monotonic());
+        let idle_timeout = if stopping { Duration::ZERO } else { self.idle_timeout() };
+        self.sessions.close_idle(idle_timeout, monotonic());
     }
 
     /// How long a session may stay idle before it is closed.
     fn idle_timeout(&self) -> Duration {
-        let lull = if self.env.limits.are_scarce() { MIN_IDLE_SCARCE } else { MIN_IDLE };
+        let lull = if self.shared.limits.are_scarce() { MIN_IDLE_SCARCE } else { MIN_IDLE };
         let idle = self.settings.connection_idle_timeout.max(lull);
         let soon = self.reading || self.reader.next().is_some_and(|at| at <= Timestamp::now());
         if soon || !self.ready.is_empty() { idle.max(RATE_IDLE_MAX) } else { idle }
@@ -389,11 +394,11 @@ impl Destination {
     fn arm_timer(&mut self, ctx: &mut Context<Self>) {
         let now = monotonic();
         let until = |at: Timestamp| now + at.since(Timestamp::now());
-        let feed = self.reader.next().filter(|_| self.may_work() && !self.reading).map(until);
-        let feed = feed.map(|at| self.read_hold.map_or(at, |hold| hold.max(at)));
+        let next_read = self.reader.next().filter(|_| self.may_work() && !self.reading).map(until);
+        let next_read = next_read.map(|at| self.read_hold.map_or(at, |hold| hold.max(at)));
         let full = self.ready.len() >= READY_LOW;
         let times = [
-            feed.filter(|_| !full),
+            next_read.filter(|_| !full),
             self.reread_at,
             self.reachability.until().map(until),
             self.mode_until.map(until),
@@ -438,8 +443,8 @@ impl Actor for Destination {
 impl Handler<WorkAvailable> for Destination {
     type Result = ();
 
-    fn handle(&mut self, kick: WorkAvailable, ctx: &mut Self::Context) {
-        let WorkAvailable { number, group, due, arrivals } = kick;
+    fn handle(&mut self, message: WorkAvailable, ctx: &mut Self::Context) {
+        let WorkAvailable { number, group, due, arrivals } = message;
         self.last_wake = number;
         if !arrivals.is_some_and(|arrivals| self.accept_arrivals(group, &arrivals)) {
             self.reader.add_work(group, due);
@@ -503,13 +508,14 @@ impl Destination {
     /// `None` if the queue's priority or limits change meanwhile, in which case the caller must ask
     /// again.
     fn acquire_permit(&self, more: u64) -> impl Future<Output = Option<Permit>> + use<> {
-        let (env, queue) = (Arc::clone(&self.env), self.queue.clone());
+        let (shared, queue) = (Arc::clone(&self.shared), self.queue.clone());
         let (places, priority) = (self.limits.connections.clone(), self.settings.priority);
         let changed = Arc::clone(&self.changed);
         async move {
+            let (limits, status) = (&shared.limits, &shared.observer.status);
             tokio::select! {
                 biased;
-                permit = wait(&env, &queue, &places, more, priority) => Some(permit),
+                permit = wait(limits, status, &queue, &places, more, priority) => Some(permit),
                 () = changed.notified() => None,
             }
         }
@@ -517,13 +523,14 @@ impl Destination {
 }
 
 async fn wait(
-    env: &Environment,
+    limits: &Limits,
+    status: &StatusTable,
     queue: &QueueName,
     places: &[LimitSpec],
     more: u64,
     priority: Priority,
 ) -> Permit {
-    let mut acquiring = pin!(env.limits.acquire(places, more, priority));
+    let mut acquiring = pin!(limits.acquire(places, more, priority));
     if let Ok(permit) = tokio::time::timeout(REPORT_WAIT_AFTER, &mut acquiring).await {
         return permit;
     }
@@ -532,7 +539,7 @@ async fn wait(
         "no connection was free for a minute: all slots are used by other queues \
              (queue-priority {level})"
     );
-    env.board.event(queue, EventKind::Queue, Timestamp::now(), &text);
+    status.event(queue, EventKind::Queue, Timestamp::now(), &text);
     acquiring.await
 }
 
@@ -542,14 +549,14 @@ async fn wait(
 impl Destination {
     /// Reloads the queue's settings, mode and pause state.
     fn refresh(&mut self) {
-        let config = self.env.config.load_full();
+        let config = self.shared.config.load_full();
         if !Arc::ptr_eq(&config, &self.config) {
             // A session keeps the configuration with which it started, so retire the existing ones.
             self.sessions.retire();
         }
         self.config = config;
         let EffectiveSettings { settings, in_backoff, until } =
-            self.env.modes.effective_settings(&self.config, &self.queue, Timestamp::now());
+            self.shared.backoff.effective_settings(&self.config, &self.queue, Timestamp::now());
         if in_backoff && !self.in_backoff {
             // Close idle connections from normal mode, since back-off mode may allow fewer.
             self.sessions.close_idle(Duration::ZERO, monotonic());
@@ -573,7 +580,7 @@ impl Destination {
             self.changed.notify_one();
         }
         self.limits = limits;
-        let held = PauseMatcher::new(&self.env.switches.borrow());
+        let held = PauseMatcher::new(&self.shared.store.pause_rules.borrow());
         self.paused = held.paused_by(&self.queue).is_some();
         let (domain, vmta) = (&self.queue.domain, &self.queue.vmta);
         let may_leave = self.config.may_roll_up(domain, vmta);
@@ -582,7 +589,7 @@ impl Destination {
 
     /// Refreshes the settings if the queue has entered or left back-off mode.
     fn sync_mode(&mut self) {
-        if self.env.modes.is_backoff(&self.queue, &self.settings) != self.in_backoff {
+        if self.shared.backoff.is_backoff(&self.queue, &self.settings) != self.in_backoff {
             self.refresh();
         }
     }
@@ -594,7 +601,7 @@ impl Destination {
         }
         let now = Timestamp::now();
         let next = |queue: &QueueName| {
-            let in_force = self.env.modes.effective_settings(&self.config, queue, now);
+            let in_force = self.shared.backoff.effective_settings(&self.config, queue, now);
             in_force.settings.reroute_to.clone()
         };
         match resolve_reroute(&self.config, &self.queue, next) {
@@ -660,7 +667,7 @@ impl Destination {
             return;
         }
         self.reading = true;
-        let pages = pages(Arc::clone(&self.env), self.queue.clone(), requests, now);
+        let pages = pages(Arc::clone(&self.shared.store.source), self.queue.clone(), requests, now);
         ctx.spawn(pages.into_actor(self).map(|pages, this, ctx| {
             this.reading = false;
             let before = this.ready.len();
@@ -678,20 +685,20 @@ impl Destination {
 
 /// Reads the requested pages from the store.
 async fn pages(
-    env: Arc<Environment>,
+    source: Arc<dyn DeliverySource>,
     queue: QueueName,
     requests: Vec<DuePageRequest>,
     now: Timestamp,
 ) -> Vec<Page> {
-    let terms: BTreeMap<GroupId, u64> = env.work.led().into_iter().collect();
+    let terms: BTreeMap<GroupId, u64> = source.led().into_iter().collect();
     let read = |request: DuePageRequest| {
-        let (env, queue, term) = (&env, queue.clone(), terms.get(&request.group).copied());
+        let (source, queue, term) = (&source, queue.clone(), terms.get(&request.group).copied());
         async move {
             let DuePageRequest { group, from, limit } = request;
             if term.is_none() {
                 return Page { request, term, rows: Vec::new(), later: None };
             }
-            let (rows, later) = env.work.due_page(group, queue, from, now, limit).await;
+            let (rows, later) = source.due_page(group, queue, from, now, limit).await;
             Page { request, term, rows, later }
         }
     };

@@ -179,14 +179,14 @@ impl Limits {
     /// Waits for a slot under each of `bounds`.
     async fn acquire_slots(
         &self,
-        book: &Arc<UsageTable>,
+        table: &Arc<UsageTable>,
         bounds: &[LimitSpec],
         recall: &Arc<Preemption>,
         more: u64,
     ) -> Vec<Slot> {
         let mut held = None;
         loop {
-            match book.take(bounds, held, recall, more, monotonic()) {
+            match table.take(bounds, held, recall, more, monotonic()) {
                 Ok(places) => return places,
                 Err(wait) => {
                     self.note_scarcity();

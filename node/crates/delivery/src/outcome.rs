@@ -2,7 +2,6 @@
 
 pub(crate) mod classify;
 pub(crate) mod damaged_body;
-pub(crate) mod hold;
 pub(crate) mod in_flight;
 pub(crate) mod queue_report;
 pub(crate) mod record;

@@ -5,3 +5,61 @@ pub mod egress;
 pub(crate) mod plan;
 pub(crate) mod probe;
 pub(crate) mod proxies;
+pub(crate) mod proxy_dial;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use convoy_config::Config;
+use convoy_dns::Resolve;
+use convoy_dns::mx_cache::MxCache;
+use convoy_http::post::HttpPoster;
+use parking_lot::Mutex;
+
+use self::egress::Egress;
+use self::proxies::Proxies;
+
+/// What is needed to find a server and to reach it: DNS, source addresses and proxies.
+pub(crate) struct Routing {
+    pub(crate) resolver: Arc<dyn Resolve>,
+    /// Maps a domain to its queue, based on its MX records.
+    pub(crate) mx_cache: Arc<MxCache>,
+    /// Locates source addresses and opens tunnels through other nodes.
+    pub(crate) egress: Arc<dyn Egress>,
+    pub(crate) proxies: Proxies,
+    /// The HTTP client for `type http-delivery`.
+    pub(crate) http: HttpPoster,
+    /// The round-robin counter of each virtual MTA: the number of connections it has started.
+    rotations: Mutex<HashMap<String, usize>>,
+}
+
+impl Routing {
+    pub(crate) fn new(
+        resolver: Arc<dyn Resolve>,
+        mx_cache: Arc<MxCache>,
+        egress: Arc<dyn Egress>,
+    ) -> Self {
+        Self {
+            http: HttpPoster::new(Arc::clone(&resolver)),
+            resolver,
+            mx_cache,
+            egress,
+            proxies: Proxies::default(),
+            rotations: Mutex::default(),
+        }
+    }
+
+    /// Advances and returns the round-robin counter that selects a virtual MTA's next source
+    /// address. `vmta` must be configured.
+    pub(crate) fn next_rotation(&self, vmta: &str) -> usize {
+        let mut rotations = self.rotations.lock();
+        let rotation = rotations.entry(vmta.to_owned()).or_default();
+        *rotation = rotation.wrapping_add(1);
+        *rotation
+    }
+
+    /// Drops the round-robin counters of virtual MTAs that are no longer configured.
+    pub(crate) fn prune_rotations(&self, config: &Config) {
+        self.rotations.lock().retain(|vmta, _| config.vmtas.contains_key(vmta));
+    }
+}

@@ -5,8 +5,13 @@
 //! `WorkAvailable`, [`Refresh`] and [`TryNow`] to destinations.
 
 pub(crate) mod due_queues;
+pub(crate) mod early_retry;
+pub(crate) mod last_failures;
+pub(crate) mod no_source_queues;
 pub(crate) mod retry_on_new_mail;
+pub(crate) mod tables;
 pub(crate) mod tls_blocked;
+pub(crate) mod tls_optional_search;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -21,7 +26,7 @@ use convoy_state::meta::throttle::ThrottleTarget;
 use convoy_state::model::{Arrivals, Wake};
 
 use self::due_queues::QueueSchedule;
-use crate::context::Environment;
+use crate::context::SharedContext;
 use crate::destination::Destination;
 use crate::messages::{
     BackoffChanged, Idle, NewWork, Refresh, RetryNow, SettingsChanged, TryNow, WorkAvailable,
@@ -56,7 +61,7 @@ impl ActiveDestination {
 
 /// The actor that starts and wakes the destinations of this node.
 pub(crate) struct Scheduler {
-    env: Arc<Environment>,
+    shared: Arc<SharedContext>,
     live: HashMap<QueueName, ActiveDestination>,
     /// Queues that have work and are paused.
     parked: HashSet<QueueName>,
@@ -68,22 +73,22 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
-    pub(crate) fn new(env: Arc<Environment>) -> Self {
+    pub(crate) fn new(shared: Arc<SharedContext>) -> Self {
         let (live, parked) = (HashMap::new(), HashSet::new());
-        Self { env, live, parked, must_refresh: false, next_watch: monotonic(), timer: None }
+        Self { shared, live, parked, must_refresh: false, next_watch: monotonic(), timer: None }
     }
 
     fn led(&self) -> Vec<GroupId> {
-        self.env.work.led().into_iter().map(|(group, _)| group).collect()
+        self.shared.store.source.led().into_iter().map(|(group, _)| group).collect()
     }
 
     /// Makes the queues due immediately, to be read from their beginning in all partitions that
     /// this node leads.
     fn retry_now(&self, queues: impl IntoIterator<Item = QueueName>) {
         let groups = self.led();
-        let mut agenda = self.env.agenda.lock();
+        let mut due_queues = self.shared.schedule.due_queues.lock();
         for queue in queues {
-            agenda.retry_now(&queue, &groups);
+            due_queues.retry_now(&queue, &groups);
         }
     }
 
@@ -98,8 +103,8 @@ impl Scheduler {
         if self.must_refresh {
             self.refresh();
         }
-        let due = self.env.agenda.lock().take_due(Timestamp::now(), START_MAX);
-        let held = PauseMatcher::new(&self.env.switches.borrow());
+        let due = self.shared.schedule.due_queues.lock().take_due(Timestamp::now(), START_MAX);
+        let held = PauseMatcher::new(&self.shared.store.pause_rules.borrow());
         let mut again = Vec::new();
         for (queue, rest) in due {
             if held.paused_by(&queue).is_some() && !self.live.contains_key(&queue) {
@@ -113,14 +118,14 @@ impl Scheduler {
             // A failed send may mean that a destination has died, so check soon.
             self.next_watch = now;
         }
-        let mut agenda = self.env.agenda.lock();
+        let mut due_queues = self.shared.schedule.due_queues.lock();
         for (queue, rest) in again {
             for (group, due) in rest.due {
-                agenda.add_work(&queue, group, due);
+                due_queues.add_work(&queue, group, due);
             }
         }
-        let next = agenda.next();
-        drop(agenda);
+        let next = due_queues.next();
+        drop(due_queues);
         self.arm_timer(next, full, ctx);
     }
 
@@ -153,12 +158,12 @@ impl Scheduler {
     }
 
     fn start(&mut self, queue: &QueueName, rest: QueueSchedule, ctx: &Context<Self>) {
-        if self.env.is_stopping() {
+        if self.shared.runtime.is_stopping() {
             return;
         }
-        let (env, scheduler, name) = (Arc::clone(&self.env), ctx.address(), queue.clone());
-        let address = Destination::start_in_arbiter(self.env.arbiter(), move |_| {
-            Destination::new(env, scheduler, name, &rest)
+        let (shared, scheduler, name) = (Arc::clone(&self.shared), ctx.address(), queue.clone());
+        let address = Destination::start_in_arbiter(self.shared.runtime.arbiter(), move |_| {
+            Destination::new(shared, scheduler, name, &rest)
         });
         self.live.insert(queue.clone(), ActiveDestination { address, wakes_sent: 0 });
     }
@@ -214,7 +219,7 @@ impl Actor for Scheduler {
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(256);
         // After a restart, recheck the queues that the previous scheduler had checked out.
-        let taken = self.env.agenda.lock().taken();
+        let taken = self.shared.schedule.due_queues.lock().taken();
         self.retry_now(taken);
         self.run(ctx);
     }
@@ -229,11 +234,11 @@ impl Handler<NewWork> for Scheduler {
         if others.is_empty() && !self.must_refresh {
             return;
         }
-        let mut agenda = self.env.agenda.lock();
+        let mut due_queues = self.shared.schedule.due_queues.lock();
         for wake in others {
-            agenda.add_work(&wake.queue, wake.group, wake.due);
+            due_queues.add_work(&wake.queue, wake.group, wake.due);
         }
-        drop(agenda);
+        drop(due_queues);
         self.run(ctx);
     }
 }
@@ -249,7 +254,7 @@ impl Handler<Idle> for Scheduler {
             Some(_) | None => {}
         }
         self.live.remove(&queue);
-        self.env.agenda.lock().check_in(&queue, rest);
+        self.shared.schedule.due_queues.lock().check_in(&queue, rest);
         self.run(ctx);
         true
     }
@@ -260,7 +265,7 @@ impl Handler<SettingsChanged> for Scheduler {
 
     fn handle(&mut self, _: SettingsChanged, ctx: &mut Self::Context) {
         self.refresh();
-        let mut free = self.env.agenda.lock().with_paused_jobs();
+        let mut free = self.shared.schedule.due_queues.lock().with_paused_jobs();
         let parked = std::mem::take(&mut self.parked);
         free.extend(parked);
         self.retry_now(free);
@@ -281,15 +286,15 @@ impl Handler<BackoffChanged> for Scheduler {
         // mail is now rerouted.
         let of_modes =
             QueueMatcher::new(subjects.iter().filter(|subject| subject.source.is_none()));
-        let (config, now) = (self.env.config.load_full(), Timestamp::now());
+        let (config, now) = (self.shared.config.load_full(), Timestamp::now());
         let is_free = |queue: &QueueName| {
-            let in_force = self.env.modes.effective_settings(&config, queue, now);
+            let in_force = self.shared.backoff.effective_settings(&config, queue, now);
             !in_force.in_backoff || in_force.settings.reroute_to.is_some()
         };
         let waiting = |queue: &QueueName| {
             !self.live.contains_key(queue) && of_modes.matches(queue) && is_free(queue)
         };
-        let free = self.env.agenda.lock().find(waiting);
+        let free = self.shared.schedule.due_queues.lock().find(waiting);
         if !free.is_empty() {
             self.retry_now(free);
             self.run(ctx);

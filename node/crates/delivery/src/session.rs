@@ -1,153 +1,65 @@
 //! A delivery session: the task that owns one outbound connection, from name resolution to QUIT.
 //!
-//! It receives batches from its destination one at a time. Results are committed while the next
-//! message is being sent, and only a few may be uncommitted at once, so that few deliveries are in
-//! doubt after a crash.
+//! [`run`] is the entry point. An SMTP session goes through these phases:
+//!
+//! 1. Connect (`connect::hosts`): resolves the MX hosts and tries them in order, each from a source
+//!    address that `connect::source_ip` selects.
+//! 2. STARTTLS (`connect::starttls`): applies the TLS policy. This is part of the attempt at each
+//!    host, because a failure may lead to the next host or to a plaintext connection.
+//! 3. Prepare (`send::prepare`): loads, rewrites and signs the message of a batch.
+//! 4. Transfer (`send::transfer`): runs the SMTP transaction.
+//! 5. Record (`result`): commits the result. Results are committed while the next message is being
+//!    sent, and only a few may be uncommitted at once, so that few deliveries are in doubt after a
+//!    crash.
+//! 6. Next batch (`send::prefetch`): reports to the destination, which hands over batches one at a
+//!    time, and continues with phase 3.
+//! 7. Close: sends QUIT, then waits for the remaining commits.
+//!
+//! [`run_smtp`] drives phases 1 and 2, and [`message_loop`] the others. A session of a rollup queue
+//! (`rollup`) gets its first batch before it connects. Other delivery types are in `agent`.
 
 mod agent;
 mod connect;
+mod context;
 mod result;
 mod rollup;
 mod send;
 
 use std::net::SocketAddr;
-use std::pin::pin;
-use std::sync::Arc;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use actix::Addr;
-use actix::prelude::SendError;
-use convoy_base::clock::Timestamp;
-use convoy_base::id::QueueName;
 use convoy_config::settings::DeliveryType;
-use convoy_config::{Config, DomainSettings};
-use convoy_message::{Class, Outcome, RequireTls, Status};
+use convoy_message::{Class, Outcome, Status};
 use convoy_smtp::client::{Event, Failure};
-use convoy_state::meta::queue_pattern::PauseMatcher;
 use tokio::sync::mpsc;
 
-pub(crate) use self::agent::file::FileWriters;
 use self::agent::{http, local};
 use self::connect::hosts::{self, OpenError, Requirements, SmtpConnection};
 use self::connect::source_ip;
-pub(crate) use self::result::commit::{
-    LargeReports, commit_reports, commit_results, retry_until_committed,
-};
+pub(crate) use self::context::SessionContext;
 pub(crate) use self::result::pending::MAX_IN_DOUBT;
 use self::result::pending::PendingCommits;
 use self::send::prefetch::{MessageSource, NextMessage};
 use self::send::tls_optional;
 use self::send::transfer::{self, NextStep, TransferResult};
-use crate::context::Environment;
-use crate::destination::Destination;
 use crate::destination::cursor::Batch;
-use crate::limits::{LimitSpec, Permit};
-use crate::messages::{BatchEnd, FromSession, SessionEnd, SessionEvent};
+use crate::messages::{BatchEnd, SessionEnd, SessionEvent};
 use crate::observe::trace::LineKind;
 use crate::outcome::classify::{self, QueueFailure};
-use crate::tls::policy_lookup::PolicyLookup;
 
 /// Timeout for a TLS handshake.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The parameters with which a session is started.
-pub(crate) struct SessionContext {
-    pub(crate) env: Arc<Environment>,
-    pub(crate) config: Arc<Config>,
-    /// The queue's settings at the start of the session.
-    pub(crate) settings: Arc<DomainSettings>,
-    /// Whether `settings` are the back-off settings.
-    pub(crate) in_backoff: bool,
-    /// Whether the queue belongs to a rollup, in which case each message goes to the MX hosts of
-    /// its own domain.
-    pub(crate) is_rollup: bool,
-    pub(crate) queue: QueueName,
-    /// The session's number within its destination.
-    pub(crate) number: u64,
-    pub(crate) destination: Addr<Destination>,
-    /// Consecutive failed attempts to reach the queue's hosts. The queue was deferred after each of
-    /// them.
-    pub(crate) failures: u32,
-    /// Hosts to skip for now, each with its refusal if it gave one.
-    pub(crate) skipped: Vec<(SocketAddr, Option<Outcome>)>,
-    /// The queue's limits on the rate of new connections.
-    pub(crate) connects: Vec<LimitSpec>,
-    /// The limits to which the destination has already charged the first connection.
-    pub(crate) counted: Vec<LimitSpec>,
-    /// The permit for the session's connection.
-    pub(crate) permit: Permit,
-    /// A liveness token. The destination sees from its drop that the session has ended.
-    pub(crate) liveness: Arc<()>,
-    /// Dropped when the session ends, so that shutdown can wait for all sessions.
-    pub(crate) alive: mpsc::Sender<()>,
-}
-
-impl SessionContext {
-    /// The TLS policy lookup for a message with the given TLS requirement.
-    fn policy_lookup(&self, require: RequireTls) -> PolicyLookup<'_> {
-        PolicyLookup {
-            env: &self.env,
-            settings: &self.settings,
-            use_dane: self.settings.use_dane,
-            use_mta_sts: self.settings.use_mta_sts,
-            require,
-            waited: self.failures > 0,
-        }
-    }
-
-    /// Whether the queue has entered back-off mode since the session started. The session then ends
-    /// after its current message, since fewer connections may be allowed.
-    fn entered_backoff(&self) -> bool {
-        !self.in_backoff && self.env.modes.is_backoff(&self.queue, &self.settings)
-    }
-
-    /// Whether the session must end after its current message because its queue was paused or
-    /// entered back-off mode.
-    fn must_wind_down(&self) -> bool {
-        self.entered_backoff() || self.is_paused()
-    }
-
-    fn is_paused(&self) -> bool {
-        PauseMatcher::new(&self.env.switches.borrow()).paused_by(&self.queue).is_some()
-    }
-
-    /// The queue's settings in its current mode.
-    fn settings_now(&self) -> Arc<DomainSettings> {
-        if self.env.modes.is_backoff(&self.queue, &self.settings) == self.in_backoff {
-            return Arc::clone(&self.settings);
-        }
-        self.env.modes.effective_settings(&self.config, &self.queue, Timestamp::now()).settings
-    }
-
-    /// Sends an event to the destination. Waits only if the destination's mailbox is full.
-    async fn notify(&self, what: SessionEvent) {
-        let message = FromSession { session: self.number, what };
-        if let Err(SendError::Full(message)) = self.destination.try_send(message) {
-            self.send_and_wait(message).await;
-        }
-    }
-
-    /// Sends the final event and waits until the destination has handled it.
-    async fn notify_end(&self, end: SessionEnd) {
-        self.send_and_wait(FromSession { session: self.number, what: SessionEvent::Gone(end) })
-            .await;
-    }
-
-    async fn send_and_wait(&self, message: FromSession) {
-        // If the destination has stopped, the event is not needed.
-        let _gone = self.destination.send(message).await;
-    }
-}
-
 /// Runs a session to its end.
-pub(crate) async fn run(spec: SessionContext, mut assignments: mpsc::Receiver<Batch>) {
-    let end = match &spec.settings.delivery_type {
-        DeliveryType::Smtp => Box::pin(smtp(&spec, &mut assignments)).await,
+pub(crate) async fn run(session: SessionContext, mut assignments: mpsc::Receiver<Batch>) {
+    let end = match &session.settings.delivery_type {
+        DeliveryType::Smtp => Box::pin(run_smtp(&session, &mut assignments)).await,
         DeliveryType::Discard { .. }
         | DeliveryType::File { .. }
         | DeliveryType::Pipe { .. }
-        | DeliveryType::Aside => local::run(&spec, &mut assignments).await,
-        DeliveryType::Http(to) => Box::pin(http::run(&spec, to, &mut assignments)).await,
+        | DeliveryType::Aside => local::run(&session, &mut assignments).await,
+        DeliveryType::Http(to) => Box::pin(http::run(&session, to, &mut assignments)).await,
         DeliveryType::Unavailable(name) => {
             let reason = format!("delivery type {name} lacks a setting for this domain");
             failed(classify::local_outcome(Class::Deferred, Status(4, 3, 3), reason))
@@ -156,31 +68,28 @@ pub(crate) async fn run(spec: SessionContext, mut assignments: mpsc::Receiver<Ba
     let by_domain = matches!(end, SessionEnd::Failed { by_domain: true, .. });
     // Release the claims of unstarted batches before the destination re-reads them.
     drop(assignments);
-    spec.notify_end(end).await;
+    session.notify_end(end).await;
     if by_domain {
-        Box::pin(tls_optional::deliver(&spec)).await;
+        Box::pin(tls_optional::deliver(&session)).await;
     }
-    drop((spec.permit, spec.liveness, spec.alive));
+    drop((session.permit, session.liveness, session.alive));
 }
 
-fn failed(outcome: Outcome) -> SessionEnd {
-    let failure = QueueFailure::Retry(outcome);
-    SessionEnd::Failed { failure, path: Box::default(), by_domain: false }
-}
-
-async fn smtp(spec: &SessionContext, assignments: &mut mpsc::Receiver<Batch>) -> SessionEnd {
-    if spec.is_rollup {
-        return Box::pin(rollup::run(spec, assignments)).await;
+/// Connects, including STARTTLS, and then sends messages until the session ends.
+async fn run_smtp(session: &SessionContext, assignments: &mut mpsc::Receiver<Batch>) -> SessionEnd {
+    if session.is_rollup {
+        return Box::pin(rollup::run(session, assignments)).await;
     }
+    // Phases 1 and 2: connect and STARTTLS.
     let opened = tokio::select! {
-        opened = hosts::open(spec, Requirements::QUEUE) => opened,
-        () = spec.env.stopped() => return SessionEnd::Finished,
+        opened = hosts::open(session, Requirements::QUEUE) => opened,
+        () = session.shared.runtime.stopped() => return SessionEnd::Finished,
         // Stop connecting when preempted; unresponsive hosts would otherwise hold the slot for a
         // long time.
-        () = spec.permit.preempted() => return SessionEnd::Finished,
+        () = session.permit.preempted() => return SessionEnd::Finished,
     };
     if !opened.as_ref().is_err_and(OpenError::is_domain_policy) {
-        spec.env.held_up.remove(&spec.queue);
+        session.shared.schedule.tls_blocked.remove(&session.queue);
     }
     let (link, unreachable) = match opened {
         Ok(opened) => opened,
@@ -192,28 +101,82 @@ async fn smtp(spec: &SessionContext, assignments: &mut mpsc::Receiver<Batch>) ->
         }
         Err(OpenError::Throttled { until }) => return SessionEnd::Throttled { until },
     };
-    serve(spec, link, unreachable, None, assignments).await
+    serve(session, link, unreachable, None, assignments).await
 }
 
 /// Sends messages over an open connection until it ends, starting with `first`, the batch for which
 /// it was opened.
 async fn serve(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: SmtpConnection,
     unreachable: Vec<SocketAddr>,
     first: Option<Batch>,
     assignments: &mut mpsc::Receiver<Batch>,
 ) -> SessionEnd {
-    spec.env.board.connected(&spec.queue);
+    session.shared.observer.status.connected(&session.queue);
     let source = link.source;
-    spec.notify(SessionEvent::Ready { unreachable, source }).await;
+    session.notify(SessionEvent::Ready { unreachable, source }).await;
     let first = match first {
-        Some(batch) => rollup::admit(spec, source, batch).await.map(NextMessage::Batch),
+        Some(batch) => rollup::admit(session, source, batch).await.map(NextMessage::Batch),
         None => None,
     };
-    let supply = MessageSource { assignments: Some(assignments), next: first };
-    let end = Box::pin(work(spec, link, supply)).await;
-    spec.env.board.disconnected(&spec.queue);
+    let batches = MessageSource { assignments: Some(assignments), next: first };
+    let end = Box::pin(send_and_commit(session, link, batches)).await;
+    session.shared.observer.status.disconnected(&session.queue);
+    end
+}
+
+/// Runs the message loop, then waits for the results that are still being committed.
+async fn send_and_commit(
+    session: &SessionContext,
+    link: SmtpConnection,
+    batches: MessageSource<'_>,
+) -> SessionEnd {
+    let mut commits = PendingCommits::default();
+    let end = message_loop(session, link, batches, &mut commits).await;
+    // Wait for the commits only after the connection has closed, since its slot may be needed.
+    if !commits.all().await {
+        notify_lost(session).await;
+    }
+    end
+}
+
+/// Sends one batch after another, and closes the connection.
+async fn message_loop<'a>(
+    session: &'a SessionContext,
+    mut link: SmtpConnection,
+    mut batches: MessageSource<'_>,
+    commits: &mut PendingCommits<'a>,
+) -> SessionEnd {
+    let mut stopped = pin!(session.shared.runtime.stopped());
+    let mut preempted = pin!(session.permit.preempted());
+    let end = loop {
+        let (stopped, preempted) = (stopped.as_mut(), preempted.as_mut());
+        let action =
+            next_action(session, &mut link, &mut batches, commits, stopped, preempted).await;
+        let message = match action {
+            SessionAction::Message(message) => message,
+            SessionAction::Leave => {
+                link.driver.quit().await;
+                break SessionEnd::Finished;
+            }
+            // The server closed the idle connection.
+            SessionAction::Closed(failure) => break closed(session, &link, &failure),
+        };
+        // Phase 3: prepare.
+        let transferred = match transfer::start(session, &mut link, message, commits).await {
+            // Phases 4 and 5: transfer and record.
+            Ok(prepared) => {
+                transfer::send(session, &mut link, prepared, &mut batches, commits).await
+            }
+            Err(not_sent) => not_sent,
+        };
+        // Phases 6 and 7: continue with the next batch, or close.
+        if let Some(end) = finish_batch(session, &mut link, &mut batches, transferred).await {
+            break end;
+        }
+    };
+    log_close(session, &link);
     end
 }
 
@@ -224,91 +187,39 @@ enum SessionAction {
     Closed(Failure),
 }
 
-async fn work(
-    spec: &SessionContext,
-    link: SmtpConnection,
-    supply: MessageSource<'_>,
-) -> SessionEnd {
-    let mut recordings = PendingCommits::default();
-    let end = message_loop(spec, link, supply, &mut recordings).await;
-    // Wait for the commits only after the connection has closed, since its slot may be needed.
-    if !recordings.all().await {
-        notify_lost(spec).await;
-    }
-    end
-}
-
-/// Reports that a result could not be committed. The message is still due, possibly on another
-/// node.
-async fn notify_lost(spec: &SessionContext) {
-    spec.notify(SessionEvent::Ended { result: BatchEnd::Lost, last: true }).await;
-}
-
-async fn message_loop<'a>(
-    spec: &'a SessionContext,
-    mut link: SmtpConnection,
-    mut supply: MessageSource<'_>,
-    recordings: &mut PendingCommits<'a>,
-) -> SessionEnd {
-    let mut stopped = pin!(spec.env.stopped());
-    let mut recalled = pin!(spec.permit.preempted());
-    let end = loop {
-        let turn = tokio::select! {
+/// Waits for the next message or for a reason to end the session, and drives commits meanwhile.
+async fn next_action(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    batches: &mut MessageSource<'_>,
+    commits: &mut PendingCommits<'_>,
+    mut stopped: Pin<&mut impl Future<Output = ()>>,
+    mut preempted: Pin<&mut impl Future<Output = ()>>,
+) -> SessionAction {
+    loop {
+        return tokio::select! {
             biased;
             () = &mut stopped => SessionAction::Leave,
-            () = &mut recalled => SessionAction::Leave,
-            given = supply.wait() => given.map_or(SessionAction::Leave, SessionAction::Message),
-            end = recordings.next() => {
+            () = &mut preempted => SessionAction::Leave,
+            next = batches.wait() => next.map_or(SessionAction::Leave, SessionAction::Message),
+            end = commits.next() => {
                 if end != BatchEnd::Lost {
                     continue;
                 }
                 // Release the claims of prefetched batches before the destination re-reads them.
-                supply.close();
-                notify_lost(spec).await;
+                batches.close();
+                notify_lost(session).await;
                 SessionAction::Leave
             }
             event = link.event_or_leave() => event.map_or(SessionAction::Leave, idle_event),
         };
-        let given = match turn {
-            SessionAction::Message(given) => given,
-            SessionAction::Leave => {
-                link.driver.quit().await;
-                break SessionEnd::Finished;
-            }
-            // The server closed the idle connection.
-            SessionAction::Closed(failure) => break closed(spec, &link, &failure),
-        };
-        let TransferResult { result, after } =
-            transfer::transfer(spec, &mut link, given, &mut supply, recordings).await;
-        // Report the batch and the unavailable host in one event, so that the next connection skips
-        // that host.
-        if let NextStep::HostUnavailable(failure) = after {
-            link.quit().await;
-            break host_unavailable(spec, &link, failure);
-        }
-        let last = !matches!(after, NextStep::Ready);
-        if last {
-            supply.close();
-        }
-        spec.notify(SessionEvent::Ended { result, last }).await;
-        match after {
-            NextStep::Ready => {}
-            NextStep::Quit => {
-                link.driver.quit().await;
-                break SessionEnd::Finished;
-            }
-            NextStep::QueueFailed(failure) => {
-                link.quit().await;
-                break ended(&link, failure);
-            }
-            NextStep::Closed | NextStep::HostUnavailable(_) => break SessionEnd::Finished,
-        }
-    };
-    let text =
-        format!("closed {} in={} out={}", link.mta, link.driver.bytes_in, link.driver.bytes_out);
-    link.driver.transcript.write(LineKind::Connection, &text);
-    link.driver.transcript.write(LineKind::Connection, &format!("done {}", spec.queue));
-    end
+    }
+}
+
+/// Reports that a result could not be committed. The message is still due, possibly on another
+/// node.
+async fn notify_lost(session: &SessionContext) {
+    session.notify(SessionEvent::Ended { result: BatchEnd::Lost, last: true }).await;
 }
 
 fn idle_event(event: Event) -> SessionAction {
@@ -328,17 +239,53 @@ fn idle_event(event: Event) -> SessionAction {
 
 /// Classifies a connection that the server closed while idle. If it never carried a message, that
 /// is a failure of the host, unless the destination had nothing to send.
-fn closed(spec: &SessionContext, link: &SmtpConnection, failure: &Failure) -> SessionEnd {
+fn closed(session: &SessionContext, link: &SmtpConnection, failure: &Failure) -> SessionEnd {
     match transfer::pattern_step(link) {
-        Some(NextStep::HostUnavailable(failure)) => return host_unavailable(spec, link, failure),
+        Some(NextStep::HostUnavailable(failure)) => {
+            return host_unavailable(session, link, failure);
+        }
         Some(NextStep::QueueFailed(failure)) => return ended(link, failure),
         Some(NextStep::Ready | NextStep::Quit | NextStep::Closed) | None => {}
     }
     if link.transfers > 0 {
         return SessionEnd::Finished;
     }
-    let failure = classify::session(failure, &link.mta, &spec.settings);
+    let failure = classify::session(failure, &link.mta, &session.settings);
     SessionEnd::Unused { failure, path: Box::new((*link.path).clone()) }
+}
+
+/// Reports a batch to the destination. If the session cannot continue, closes the connection and
+/// returns how the session ended.
+async fn finish_batch(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    batches: &mut MessageSource<'_>,
+    transferred: TransferResult,
+) -> Option<SessionEnd> {
+    let TransferResult { result, after } = transferred;
+    // Report the batch and the unavailable host in one event, so that the next connection skips
+    // that host.
+    if let NextStep::HostUnavailable(failure) = after {
+        link.quit().await;
+        return Some(host_unavailable(session, link, failure));
+    }
+    let last = !matches!(after, NextStep::Ready);
+    if last {
+        batches.close();
+    }
+    session.notify(SessionEvent::Ended { result, last }).await;
+    match after {
+        NextStep::Ready => None,
+        NextStep::Quit => {
+            link.driver.quit().await;
+            Some(SessionEnd::Finished)
+        }
+        NextStep::QueueFailed(failure) => {
+            link.quit().await;
+            Some(ended(link, failure))
+        }
+        NextStep::Closed | NextStep::HostUnavailable(_) => Some(SessionEnd::Finished),
+    }
 }
 
 fn ended(link: &SmtpConnection, failure: QueueFailure) -> SessionEnd {
@@ -346,12 +293,24 @@ fn ended(link: &SmtpConnection, failure: QueueFailure) -> SessionEnd {
 }
 
 fn host_unavailable(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &SmtpConnection,
     failure: QueueFailure,
 ) -> SessionEnd {
     let path = Box::new((*link.path).clone());
     let may_another =
-        transfer::is_disabled(spec, link) && source_ip::has_enabled_source(spec, link.host);
+        transfer::is_disabled(session, link) && source_ip::has_enabled_source(session, link.host);
     SessionEnd::HostUnavailable { host: (!may_another).then_some(link.host), failure, path }
+}
+
+fn log_close(session: &SessionContext, link: &SmtpConnection) {
+    let text =
+        format!("closed {} in={} out={}", link.mta, link.driver.bytes_in, link.driver.bytes_out);
+    link.driver.transcript.write(LineKind::Connection, &text);
+    link.driver.transcript.write(LineKind::Connection, &format!("done {}", session.queue));
+}
+
+fn failed(outcome: Outcome) -> SessionEnd {
+    let failure = QueueFailure::Retry(outcome);
+    SessionEnd::Failed { failure, path: Box::default(), by_domain: false }
 }

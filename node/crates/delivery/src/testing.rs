@@ -91,7 +91,7 @@ pub(crate) struct FakeQueue {
     pub(crate) faults: Mutex<BTreeMap<Locator, BodyFault>>,
     /// Commits block while this is true.
     pub(crate) holds: watch::Sender<bool>,
-    pub(crate) switches: watch::Sender<PauseRules>,
+    pub(crate) pause_rules: watch::Sender<PauseRules>,
 }
 
 impl FakeQueue {
@@ -112,7 +112,7 @@ impl FakeQueue {
             marking: Mutex::new(false),
             faults: Mutex::default(),
             holds: watch::Sender::default(),
-            switches: watch::Sender::default(),
+            pause_rules: watch::Sender::default(),
         })
     }
 
@@ -388,7 +388,7 @@ impl DeliverySource for FakeQueue {
     }
 
     fn switches(&self) -> watch::Receiver<PauseRules> {
-        self.switches.subscribe()
+        self.pause_rules.subscribe()
     }
 }
 

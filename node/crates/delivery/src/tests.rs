@@ -63,7 +63,7 @@ impl Harness {
         let doubts = Arc::clone(&queue);
         let (config_of, table) = (Arc::clone(&config), Arc::new(table));
         let egress = Arc::new(route_egress::LocalEgress::default());
-        let doors = DeliveryDeps {
+        let deps = DeliveryDeps {
             work,
             doubts,
             resolver: table.clone(),
@@ -74,7 +74,7 @@ impl Harness {
             shared: shared(),
             egress,
         };
-        let delivery = Delivery::start(config_of, doors, arbiters);
+        let delivery = Delivery::start(config_of, deps, arbiters);
         Self { queue, delivery, config }
     }
 
@@ -213,12 +213,12 @@ async fn a_probe_connects_from_the_source_address_of_the_virtual_mta() {
     let (host, address) = ("mx.x.example".to_owned(), sink.address);
     let candidate = convoy_dns::mx_route::Candidate { host, address, preference: 0, domain: None };
     let queue: QueueName = "x.example/v".parse().unwrap();
-    let visit =
+    let options =
         ProbeOptions { queue, candidate, connect: true, use_dane: false, use_mta_sts: false };
-    let mut sights = site.delivery.visit(visit);
+    let mut events = site.delivery.visit(options);
     let mut seen = Vec::new();
-    while let Some(sight) = sights.recv().await {
-        seen.push(sight);
+    while let Some(event) = events.recv().await {
+        seen.push(event);
     }
     for expected in
         [ProbeEvent::Fact("from 127.0.0.2".into()), ProbeEvent::Sent("EHLO v.example".into())]
@@ -671,7 +671,7 @@ async fn paused_queues_and_jobs_are_not_sent_until_resumed() {
         paused_queues: vec!["x.example/*".to_owned()],
         paused_jobs: vec!["spring".to_owned()],
     };
-    site.queue.switches.send_replace(paused);
+    site.queue.pause_rules.send_replace(paused);
     site.queue.submit(to(&["a@x.example"]));
     site.queue.submit(Message { job: Some("spring"), ..to(&["b@y.example"]) });
     site.queue.submit(Message { job: Some("autumn"), ..to(&["c@y.example"]) });
@@ -680,7 +680,7 @@ async fn paused_queues_and_jobs_are_not_sent_until_resumed() {
     let mut sent: Vec<_> = sink.messages().into_iter().flat_map(|m| m.recipients).collect();
     sent.sort();
     assert_eq!(sent, ["c@y.example", "d@z.example"]);
-    site.queue.switches.send_replace(PauseRules::default());
+    site.queue.pause_rules.send_replace(PauseRules::default());
     site.queue.until_empty().await;
     assert_eq!(sink.messages().len(), 4);
 }
@@ -695,7 +695,7 @@ async fn an_operator_can_reroute_mail_to_another_virtual_mta() {
     };
     let site = Harness::start(&[vmta("one"), vmta("two"), domain("*", &sink, "")].concat());
     let paused_queues = vec!["*/one".to_owned()];
-    site.queue.switches.send_replace(PauseRules { paused_queues, ..PauseRules::default() });
+    site.queue.pause_rules.send_replace(PauseRules { paused_queues, ..PauseRules::default() });
     let by_one = Message { vmta: "one", ..to(&["a@x.example", "b@y.example"]) };
     let waiting = site.queue.submit(by_one);
     let suppressed = site.queue.submit(Message { queue_domain: Some("{suppressed:x}"), ..by_one });
@@ -703,7 +703,7 @@ async fn an_operator_can_reroute_mail_to_another_virtual_mta() {
         let all = [waiting, suppressed].map(|message| (message, vec![0, 1]));
         site.delivery.reroute(all.to_vec(), &["two".to_owned()]).await
     };
-    let being_sent = site.delivery.env.claims.take(waiting, [1]).unwrap();
+    let being_sent = site.delivery.shared.store.claims.take(waiting, [1]).unwrap();
     assert_eq!(by_two().await, 1);
     drop(being_sent);
     assert_eq!(by_two().await, 1);
@@ -771,7 +771,7 @@ async fn a_closed_connection_does_not_cause_paused_messages_to_be_reloaded() {
     let sink = Sink::start(Behaviour { closes_after: 2, ..Behaviour::default() }).await;
     let site = Harness::start(&domain("x.example", &sink, "max-smtp-out 1"));
     let paused_jobs = vec!["spring".to_owned()];
-    site.queue.switches.send_replace(PauseRules { paused_jobs, ..PauseRules::default() });
+    site.queue.pause_rules.send_replace(PauseRules { paused_jobs, ..PauseRules::default() });
     for _ in 0..100 {
         site.queue.submit(Message { job: Some("spring"), age_s: 60, ..Message::default() });
     }
@@ -789,12 +789,12 @@ async fn a_queue_with_a_large_paused_job_becomes_idle() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Harness::start(&domain("x.example", &sink, "max-smtp-out 1"));
     let paused_jobs = vec!["spring".to_owned()];
-    site.queue.switches.send_replace(PauseRules { paused_jobs, ..PauseRules::default() });
+    site.queue.pause_rules.send_replace(PauseRules { paused_jobs, ..PauseRules::default() });
     for _ in 0..500 {
         site.queue.submit(Message { job: Some("spring"), ..Message::default() });
     }
     let resting = async {
-        while site.delivery.env.agenda.lock().with_paused_jobs().is_empty() {
+        while site.delivery.shared.schedule.due_queues.lock().with_paused_jobs().is_empty() {
             tokio::task::yield_now().await;
         }
     };
@@ -1122,15 +1122,15 @@ async fn a_server_closing_an_idle_connection_does_not_delay_the_next_message() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = Harness::start(&domain("x.example", &sink, "connection-idle-timeout 1m"));
     let paused_jobs = vec!["spring".to_owned()];
-    site.queue.switches.send_replace(PauseRules { paused_jobs, ..PauseRules::default() });
+    site.queue.pause_rules.send_replace(PauseRules { paused_jobs, ..PauseRules::default() });
     site.queue.submit(Message { job: Some("spring"), ..Message::default() });
     // Wait until the connection is open but unused, because its message belongs to a paused job.
-    let env = &site.delivery.env;
-    while sink.connections() == 0 || env.claims.len() > 0 {
+    let shared = &site.delivery.shared;
+    while sink.connections() == 0 || shared.store.claims.len() > 0 {
         tokio::task::yield_now().await;
     }
     sink.idle_timeout.notify_one();
-    while env.agenda.lock().with_paused_jobs().is_empty() {
+    while shared.schedule.due_queues.lock().with_paused_jobs().is_empty() {
         tokio::task::yield_now().await;
     }
     site.queue.submit(Message::default());

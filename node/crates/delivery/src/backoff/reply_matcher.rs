@@ -7,14 +7,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
-use convoy_config::DomainSettings;
 use convoy_config::model::smtp_patterns::{QueueAction, ReplyPatterns};
+use convoy_config::{Config, DomainSettings};
 use convoy_smtp::client::{Phase, RemoteReply};
 
-use super::ModeTrigger;
-use crate::context::Environment;
+use super::{BackoffState, ModeTrigger};
 use crate::route::plan;
 
 /// Maximum number of characters of a reply that are quoted in a reason.
@@ -34,7 +34,8 @@ pub(crate) struct MatchedAction {
 
 /// Matches the replies of one connection.
 pub(crate) struct ReplyMatcher {
-    pub(crate) env: Arc<Environment>,
+    pub(crate) backoff: Arc<BackoffState>,
+    pub(crate) config: Arc<ArcSwap<Config>>,
     pub(crate) settings: Arc<DomainSettings>,
     pub(crate) queue: QueueName,
     pub(crate) patterns: Arc<ReplyPatterns>,
@@ -53,7 +54,7 @@ impl ReplyMatcher {
         }
         let reply = answer.to_string();
         let Some(rule) = self.patterns.find(&reply) else { return };
-        let (list, mta, modes) = (self.patterns.name(), &self.mta, &self.env.modes);
+        let (list, mta, modes) = (self.patterns.name(), &self.mta, &self.backoff);
         let quoted: String = reply.chars().take(QUOTED_MAX).collect();
         let reason = format!(
             "\"{quoted}\" from {mta} matches /{}/ of smtp-pattern-list {list}",
@@ -80,9 +81,9 @@ impl ReplyMatcher {
     /// then be objecting to the mail itself, and continuing at once would get the remaining
     /// addresses disabled too.
     fn must_protect_sources(&self) -> bool {
-        let config = self.env.config.load();
+        let config = self.config.load();
         let sources = plan::sources(&config, &self.queue.vmta).unwrap_or_default();
-        let modes = &self.env.modes;
+        let modes = &self.backoff;
         let lost = sources.iter().map(|one| modes.disabled_since(&self.queue, one.address));
         let lost: Vec<Option<Timestamp>> = lost.collect();
         let now = Timestamp::now();

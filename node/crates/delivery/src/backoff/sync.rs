@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
 use convoy_config::{Config, DomainSettings};
@@ -17,7 +18,8 @@ use convoy_state::meta::throttle::{ThrottleExpiry, ThrottleSetting, ThrottleTarg
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
 use super::{BackoffState, ModeTrigger, mode_change, notify};
-use crate::context::Environment;
+use crate::context::SharedContext;
+use crate::observe::status::StatusTable;
 
 /// Interval between proposals, during which the next batch accumulates.
 const PROPOSAL_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,11 +32,11 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Synchronises back-off state with the cluster until the node stops.
 pub(crate) async fn sync_with_cluster(
-    env: Arc<Environment>,
+    shared: Arc<SharedContext>,
     meta: Arc<dyn Meta>,
     inbox: Arc<dyn Inbox>,
 ) {
-    let modes = &env.modes;
+    let (modes, config, status) = (&*shared.backoff, &*shared.config, &*shared.observer.status);
     let mut cluster = meta.cluster();
     let mut known = Arc::clone(&cluster.borrow_and_update().restraints);
     let mut look = interval(EXPIRY_CHECK_INTERVAL);
@@ -43,7 +45,7 @@ pub(crate) async fn sync_with_cluster(
     loop {
         let is_waiting = modes.pending.lock().is_waiting();
         tokio::select! {
-            () = env.stopped() => return,
+            () = shared.runtime.stopped() => return,
             changed = cluster.changed() => {
                 if changed.is_err() {
                     return;
@@ -52,7 +54,7 @@ pub(crate) async fn sync_with_cluster(
                 if !Arc::ptr_eq(&shown, &known) {
                     modes.pending.lock().reconcile(&shown, Timestamp::now());
                     let news = new_changes(&known, &shown);
-                    announce(&env, meta.as_ref(), inbox.as_ref(), &news).await;
+                    announce(modes, config, status, meta.as_ref(), inbox.as_ref(), &news).await;
                     known = shown;
                 }
             }
@@ -65,7 +67,7 @@ pub(crate) async fn sync_with_cluster(
                 let now = Timestamp::now();
                 modes.pending.lock().reconcile(&known, now);
                 if is_meta_leader(meta.as_ref()) {
-                    record_expiries(&env, &known, now);
+                    record_expiries(modes, config, &known, now);
                 }
             }
         }
@@ -113,21 +115,23 @@ fn one_queue(
 }
 
 async fn announce(
-    env: &Environment,
+    modes: &BackoffState,
+    config: &ArcSwap<Config>,
+    status: &StatusTable,
     meta: &dyn Meta,
     inbox: &dyn Inbox,
     news: &[(ThrottleTarget, ThrottleSetting)],
 ) {
-    let config = env.config.load_full();
+    let config = config.load_full();
     for (subject, word) in news {
-        env.modes.changed.send_modify(|changed| _ = changed.insert(subject.clone()));
+        modes.changed.send_modify(|changed| _ = changed.insert(subject.clone()));
         let Some((queue, settings)) = one_queue(&config, subject) else {
             tracing::info!("{}: {}", subject.queues, describe(subject, word, None));
             continue;
         };
         let after = settings.backoff.to_normal_after.filter(|_| subject.source.is_none());
         let text = describe(subject, word, after);
-        env.board.event(&queue, EventKind::Mode, word.since, &text);
+        status.event(&queue, EventKind::Mode, word.since, &text);
         if subject.source.is_none() || settings.log_disabled_ips {
             tracing::info!("{queue}: {text}");
         }
@@ -161,9 +165,14 @@ fn describe(subject: &ThrottleTarget, word: &ThrottleSetting, after: Option<Dura
 }
 
 /// Records the end of back-off modes and disabled addresses that have expired.
-fn record_expiries(env: &Environment, known: &Throttles, now: Timestamp) {
+fn record_expiries(
+    modes: &BackoffState,
+    config: &ArcSwap<Config>,
+    known: &Throttles,
+    now: Timestamp,
+) {
     let held = known.all().filter(|(_, word)| word.holds);
-    let config = env.config.load_full();
+    let config = config.load_full();
     for (subject, last) in held {
         let Some((queue, settings)) = one_queue(&config, subject) else { continue };
         let after = settings.backoff.to_normal_after.filter(|_| subject.source.is_none());
@@ -173,12 +182,10 @@ fn record_expiries(env: &Environment, known: &Throttles, now: Timestamp) {
             continue;
         }
         match subject.source {
-            None => {
-                env.modes.on_trigger(&queue, &settings, ModeTrigger::Expired, "its time was over")
-            }
+            None => modes.on_trigger(&queue, &settings, ModeTrigger::Expired, "its time was over"),
             Some(source) => {
                 let word = mode_change(false, ThrottleExpiry::Never, now, "its time was over");
-                env.modes.record_change(&queue, Some(source), word);
+                modes.record_change(&queue, Some(source), word);
             }
         }
     }

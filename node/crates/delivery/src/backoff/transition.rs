@@ -35,7 +35,7 @@ pub(super) fn transition(
     settings: &Backoff,
     now: Timestamp,
 ) -> Option<Transition> {
-    let turn = match occasion {
+    let wanted = match occasion {
         ModeTrigger::Reply(ModeAction::Backoff(lasting)) => Transition::Backoff(end(lasting, now)),
         ModeTrigger::NoSource if settings.upon_all_sources_disabled => {
             Transition::Backoff(ThrottleExpiry::Configured)
@@ -44,7 +44,7 @@ pub(super) fn transition(
         ModeTrigger::Reply(ModeAction::Normal) | ModeTrigger::Expired => Transition::Normal,
         ModeTrigger::NoSource | ModeTrigger::Delivered => return None,
     };
-    (in_backoff == (turn == Transition::Normal)).then_some(turn)
+    (in_backoff == (wanted == Transition::Normal)).then_some(wanted)
 }
 
 /// The end of a back-off period that starts at `now`.

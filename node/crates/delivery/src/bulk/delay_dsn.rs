@@ -4,7 +4,6 @@
 //! Recipients are located by their due time. In a long queue, only those are read whose waiting
 //! time has crossed another multiple of `notify-of-delay-every` since the previous failure.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,42 +12,19 @@ use convoy_base::id::{GroupId, QueueName};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::Outcome;
 use convoy_state::model::{BodyFault, Due};
-use parking_lot::Mutex;
 
 use super::no_source_ip::{PAGE_ROWS, next_page};
 use crate::content::rewrite;
-use crate::context::Environment;
 use crate::outcome::record::{Attempt, DeliveryPath};
 use crate::outcome::{damaged_body, queue_report};
-use crate::session::commit_results;
-
-/// Maximum number of queues tracked. For an untracked queue, a DSN may be sent one interval late.
-const QUEUES_MAX: usize = 10_000;
-
-/// The time of the last failure of each unreachable queue.
-#[derive(Debug, Default)]
-pub(crate) struct LastFailures(Mutex<HashMap<QueueName, Timestamp>>);
-
-impl LastFailures {
-    /// Records a failure and returns the time of the previous one.
-    fn put(&self, queue: &QueueName, now: Timestamp) -> Option<Timestamp> {
-        let mut queues = self.0.lock();
-        if queues.len() >= QUEUES_MAX && !queues.contains_key(queue) {
-            return None;
-        }
-        queues.insert(queue.clone(), now)
-    }
-
-    /// Removes a queue that is reachable again. From now on, individual attempts trigger the delay
-    /// DSNs.
-    pub(crate) fn remove(&self, queue: &QueueName) {
-        self.0.lock().remove(queue);
-    }
-}
+use crate::scheduler::tables::ScheduleTables;
+use crate::store::QueueStore;
+use crate::store::commit::commit_results;
 
 /// Sends the delay DSNs for one queue after a failure.
 pub(crate) struct DelayNotifier {
-    pub(crate) env: Arc<Environment>,
+    pub(crate) store: Arc<QueueStore>,
+    pub(crate) schedule: Arc<ScheduleTables>,
     pub(crate) config: Arc<Config>,
     pub(crate) settings: Arc<DomainSettings>,
     pub(crate) queue: QueueName,
@@ -63,13 +39,13 @@ impl DelayNotifier {
     pub(crate) async fn run(self, groups: Vec<GroupId>) {
         let Some(interval) = self.settings.notify_of_delay_every else { return };
         let now = Timestamp::now();
-        let since = self.env.failures.put(&self.queue, now).unwrap_or(now - self.wait);
-        for (group, term) in self.env.work.led() {
+        let since = self.schedule.last_failures.put(&self.queue, now).unwrap_or(now - self.wait);
+        for (group, term) in self.store.source.led() {
             if !groups.contains(&group) {
                 continue;
             }
             let (queue, newest) = (self.queue.clone(), now - interval);
-            let first = self.env.work.due(group, queue, Timestamp(0), newest, 1).await;
+            let first = self.store.source.due(group, queue, Timestamp(0), newest, 1).await;
             let Some(oldest) = first.first().map(|row| row.at) else { continue };
             for (from, to) in spans(oldest, since, now, interval) {
                 self.span(group, term, from, to).await;
@@ -80,7 +56,7 @@ impl DelayNotifier {
     async fn span(&self, group: GroupId, term: u64, mut from: Timestamp, to: Timestamp) {
         let mut limit = PAGE_ROWS;
         loop {
-            let due = self.env.work.due(group, self.queue.clone(), from, to, limit).await;
+            let due = self.store.source.due(group, self.queue.clone(), from, to, limit).await;
             let full = due.len() >= limit;
             let Some(last) = due.last().map(|row| row.at) else { return };
             let next = next_page(from, last, limit);
@@ -89,7 +65,7 @@ impl DelayNotifier {
                 let whole = |row: &&Due| !full || row.at < next.0;
                 let rows: Vec<_> = due.iter().filter(whole).collect();
                 for rows in rows.chunk_by(|a, b| a.locator == b.locator) {
-                    if self.env.is_stopping() || !self.message(term, rows).await {
+                    if self.store.is_stopping() || !self.message(term, rows).await {
                         return;
                     }
                 }
@@ -106,16 +82,17 @@ impl DelayNotifier {
         let locator = rows[0].locator;
         let recipients = rows.iter().map(|row| row.recipient);
         // Skip a message that another task has claimed.
-        let Some(claim) = self.env.claims.take(locator, recipients) else { return true };
-        let Some(mut stored) = self.env.work.load(locator).await else { return true };
+        let Some(claim) = self.store.claims.take(locator, recipients) else { return true };
+        let Some(mut stored) = self.store.source.load(locator).await else { return true };
         let wants_dsn = |number: &u16| {
             stored.envelope.recipients.get(usize::from(*number)).is_some_and(|r| r.notify.delay())
         };
         if !claim.recipients.iter().any(wants_dsn) {
             return true;
         }
-        let body = self.env.work.body(locator).await;
-        let is_lost = body.is_none() && self.env.work.body_fault(locator) == Some(BodyFault::Lost);
+        let body = self.store.source.body(locator).await;
+        let is_lost =
+            body.is_none() && self.store.source.body_fault(locator) == Some(BodyFault::Lost);
         // While the body is being repaired, the DSN returns no content.
         let body = body.unwrap_or_default();
         rewrite::rewrite_sender(&self.config, &self.queue.vmta, &mut stored.envelope);
@@ -133,7 +110,7 @@ impl DelayNotifier {
         } else {
             queue_report::delay_dsns(&attempt, &claim.recipients, &self.outcome)
         };
-        commit_results(&self.env, term, results).await
+        commit_results(&self.store, term, results).await
     }
 }
 

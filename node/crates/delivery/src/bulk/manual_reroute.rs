@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, QueueName};
+use convoy_config::Config;
 use convoy_config::model::pseudo_queues::sends_nothing;
 use convoy_state::model::OpenRecipient;
 use futures_util::{StreamExt as _, stream};
 
 use super::scan::{move_report, spread_index};
-use crate::context::Environment;
-use crate::session::commit_reports;
+use crate::store::QueueStore;
+use crate::store::commit::commit_reports;
 
 /// How many messages are rerouted concurrently.
 const CONCURRENCY: usize = 64;
@@ -18,21 +20,29 @@ const CONCURRENCY: usize = 64;
 /// Moves the given recipients to the virtual MTAs `to`, round-robin, and returns how many were
 /// moved. Recipients in flight are not moved.
 pub(crate) async fn reroute(
-    env: &Environment,
+    store: &QueueStore,
+    config: &ArcSwap<Config>,
     messages: Vec<(Locator, Vec<u16>)>,
     to: &[String],
 ) -> u64 {
-    let moving = messages.into_iter().map(|(at, recipients)| message(env, at, recipients, to));
+    let moving =
+        messages.into_iter().map(|(at, recipients)| message(store, config, at, recipients, to));
     let moved: Vec<u64> = stream::iter(moving).buffer_unordered(CONCURRENCY).collect().await;
     moved.into_iter().sum()
 }
 
-async fn message(env: &Environment, locator: Locator, recipients: Vec<u16>, to: &[String]) -> u64 {
-    let led = env.work.led().into_iter().find(|(group, _)| *group == locator.group);
+async fn message(
+    store: &QueueStore,
+    config: &ArcSwap<Config>,
+    locator: Locator,
+    recipients: Vec<u16>,
+    to: &[String],
+) -> u64 {
+    let led = store.source.led().into_iter().find(|(group, _)| *group == locator.group);
     let Some((_, term)) = led else { return 0 };
-    let Some(claim) = env.claims.take(locator, recipients) else { return 0 };
-    let Some(stored) = env.work.load(locator).await else { return 0 };
-    let (config, now) = (env.config.load_full(), Timestamp::now());
+    let Some(claim) = store.claims.take(locator, recipients) else { return 0 };
+    let Some(stored) = store.source.load(locator).await else { return 0 };
+    let (config, now) = (config.load_full(), Timestamp::now());
     let of = |waiting: &OpenRecipient| &stored.envelope.recipients[usize::from(waiting.recipient)];
     let is_claimed = |waiting: &&OpenRecipient| claim.recipients.contains(&waiting.recipient);
     let open = || stored.waiting.iter().filter(is_claimed);
@@ -55,5 +65,5 @@ async fn message(env: &Environment, locator: Locator, recipients: Vec<u16>, to: 
         reports.push(move_report(from, locator, here, next));
     }
     let moved: u64 = reports.iter().map(|report| report.results.len() as u64).sum();
-    if commit_reports(env, term, reports).await { moved } else { 0 }
+    if commit_reports(store, term, reports).await { moved } else { 0 }
 }

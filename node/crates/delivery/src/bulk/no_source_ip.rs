@@ -21,13 +21,13 @@ use futures_util::{StreamExt as _, stream};
 
 use super::scan::spread_index;
 use crate::content::rewrite;
-use crate::context::Environment;
+use crate::context::SharedContext;
 use crate::outcome::classify;
 use crate::outcome::queue_report::needs_headers;
 use crate::outcome::record::{Attempt, DeliveryPath};
 use crate::outcome::results::{AttemptResults, Pending};
 use crate::route::plan;
-use crate::session::commit_results;
+use crate::store::commit::commit_results;
 
 pub(crate) const PAGE_ROWS: usize = 512;
 /// Maximum page size, reached only when many recipients have the same due time.
@@ -42,19 +42,22 @@ const CONCURRENCY: usize = 16;
 
 /// Schedules a scan of newly due mail in queues without a source address. Such mail gets no
 /// attempts while its queue is deferred.
-pub(crate) fn on_new_work(env: &Arc<Environment>, wakes: &[Wake]) {
+pub(crate) fn on_new_work(shared: &Arc<SharedContext>, wakes: &[Wake]) {
     for Wake { queue, .. } in wakes {
-        if let Some(outcome) = env.stranded.schedule_scan(queue) {
+        if let Some(outcome) = shared.schedule.no_source.schedule_scan(queue) {
             // Spawning fails only if the arbiter has stopped, which means that the node is
             // stopping.
-            env.arbiter().spawn(NoSourceScan::new(env, queue, outcome).run_after_delay());
+            shared
+                .runtime
+                .arbiter()
+                .spawn(NoSourceScan::new(shared, queue, outcome).run_after_delay());
         }
     }
 }
 
 /// A scan of a queue that has no usable source address.
 pub(crate) struct NoSourceScan {
-    env: Arc<Environment>,
+    shared: Arc<SharedContext>,
     config: Arc<Config>,
     settings: Arc<DomainSettings>,
     queue: QueueName,
@@ -63,51 +66,53 @@ pub(crate) struct NoSourceScan {
 }
 
 impl NoSourceScan {
-    pub(crate) fn new(env: &Arc<Environment>, queue: &QueueName, outcome: Outcome) -> Self {
-        let config = env.config.load_full();
+    pub(crate) fn new(shared: &Arc<SharedContext>, queue: &QueueName, outcome: Outcome) -> Self {
+        let config = shared.config.load_full();
         let settings = config.queue(&queue.domain, &queue.vmta);
-        Self { env: Arc::clone(env), config, settings, queue: queue.clone(), outcome }
+        Self { shared: Arc::clone(shared), config, settings, queue: queue.clone(), outcome }
     }
 
     /// Waits briefly for further mail, then scans the new messages.
     async fn run_after_delay(self) {
         tokio::time::sleep(SCAN_DELAY).await;
-        let is_paused =
-            PauseMatcher::new(&self.env.switches.borrow()).paused_by(&self.queue).is_some();
+        let is_paused = PauseMatcher::new(&self.shared.store.pause_rules.borrow())
+            .paused_by(&self.queue)
+            .is_some();
         let is_cut_off = self.lacks_proxy() || !self.can_send(&self.queue.vmta);
-        if self.env.stranded.begin_scan(&self.queue) && !is_paused && is_cut_off {
+        if self.shared.schedule.no_source.begin_scan(&self.queue) && !is_paused && is_cut_off {
             self.run().await;
         }
     }
 
     fn can_send(&self, vmta: &str) -> bool {
-        plan::can_send(&self.config, vmta, self.env.egress.as_ref())
+        plan::can_send(&self.config, vmta, self.shared.routing.egress.as_ref())
     }
 
     /// Whether the queue uses proxies and all of them are down.
     fn lacks_proxy(&self) -> bool {
         let sources = plan::sources(&self.config, &self.queue.vmta).unwrap_or_default();
-        let is_down = |way| self.env.proxies.is_down(way);
+        let is_down = |way| self.shared.routing.proxies.is_down(way);
         !sources.is_empty() && sources.iter().all(|s| s.way.as_ref().is_some_and(is_down))
     }
 
     /// Scans the queue in the partitions that this node leads.
     pub(crate) async fn run(self) {
-        for (group, term) in self.env.work.led() {
+        for (group, term) in self.shared.store.source.led() {
             self.group(group, term).await;
         }
     }
 
     async fn group(&self, group: GroupId, term: u64) {
         let began = Timestamp::now();
-        let changes = self.env.egress.changes();
-        let mut from = self.env.stranded.scanned_until(&self.queue, group, term);
+        let changes = self.shared.routing.egress.changes();
+        let mut from = self.shared.schedule.no_source.scanned_until(&self.queue, group, term);
         let mut limit = PAGE_ROWS;
         loop {
-            let due = self.env.work.due(group, self.queue.clone(), from, began, limit).await;
+            let due =
+                self.shared.store.source.due(group, self.queue.clone(), from, began, limit).await;
             let full = due.len() >= limit;
             let Some(last) = due.last().map(|row| row.at) else { break };
-            if !self.page(term, &due).await || self.env.is_stopping() {
+            if !self.page(term, &due).await || self.shared.runtime.is_stopping() {
                 return;
             }
             if !full {
@@ -120,7 +125,7 @@ impl NoSourceScan {
             (from, limit) = next_page(from, last, limit);
         }
         let until = Timestamp(began.0.saturating_sub(VISIBILITY_LAG_MS));
-        self.env.stranded.set_scanned_until(&self.queue, group, term, until);
+        self.shared.schedule.no_source.set_scanned_until(&self.queue, group, term, until);
     }
 
     /// Processes one page of rows. Returns false if results can no longer be committed.
@@ -129,25 +134,27 @@ impl NoSourceScan {
             .chunk_by(|a, b| a.locator == b.locator)
             .map(|rows| (rows[0].locator, rows.iter().map(|row| row.recipient).collect()))
             .collect();
-        let told = messages.into_iter().map(|(at, recipients)| self.message(term, at, recipients));
-        let told: Vec<bool> = stream::iter(told).buffer_unordered(CONCURRENCY).collect().await;
-        told.into_iter().all(|recorded| recorded)
+        let commits =
+            messages.into_iter().map(|(at, recipients)| self.message(term, at, recipients));
+        let commits: Vec<bool> =
+            stream::iter(commits).buffer_unordered(CONCURRENCY).collect().await;
+        commits.into_iter().all(|recorded| recorded)
     }
 
     async fn message(&self, term: u64, locator: Locator, recipients: Vec<u16>) -> bool {
         // Skip a message that another task has claimed.
-        let Some(claim) = self.env.claims.take(locator, recipients) else { return true };
-        let Some(mut stored) = self.env.work.load(locator).await else { return true };
+        let Some(claim) = self.shared.store.claims.take(locator, recipients) else { return true };
+        let Some(mut stored) = self.shared.store.source.load(locator).await else { return true };
         rewrite::rewrite_sender(&self.config, &self.queue.vmta, &mut stored.envelope);
         let job = stored.envelope.job.as_deref();
-        let held = PauseMatcher::new(&self.env.switches.borrow());
+        let held = PauseMatcher::new(&self.shared.store.pause_rules.borrow());
         if job.is_some_and(|job| held.is_job_paused(job)) {
             return true;
         }
         // If the body is damaged, the accounting records lack their header fields. A session
         // handles the damage later.
         let body = match needs_headers(&self.config) {
-            true => self.env.work.body(locator).await.unwrap_or_default(),
+            true => self.shared.store.source.body(locator).await.unwrap_or_default(),
             false => Bytes::new(),
         };
         let path = DeliveryPath { dlv_type: "smtp", ..DeliveryPath::default() };
@@ -161,7 +168,7 @@ impl NoSourceScan {
         };
         let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));
         let pending = open.filter_map(|waiting| self.result(&stored, waiting)).collect();
-        commit_results(&self.env, term, AttemptResults::new(&attempt, pending)).await
+        commit_results(&self.shared.store, term, AttemptResults::new(&attempt, pending)).await
     }
 
     /// The result for one recipient, or `None` if it already has this outcome and cannot be moved.

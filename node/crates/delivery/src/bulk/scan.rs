@@ -17,13 +17,13 @@ use convoy_state::model::{AttemptReport, BodyFault, Due, OpenRecipient, Recipien
 use futures_util::{StreamExt as _, stream};
 
 use crate::content::rewrite;
-use crate::context::Environment;
 use crate::outcome::classify::{self, QueueFailure};
 use crate::outcome::damaged_body;
 use crate::outcome::queue_report::{self, RecipientOutcome};
 use crate::outcome::record::{Attempt, DeliveryPath};
 use crate::outcome::results::AttemptResults;
-use crate::session::{commit_reports, commit_results};
+use crate::store::QueueStore;
+use crate::store::commit::{commit_reports, commit_results};
 
 const PAGE_ROWS: usize = 512;
 /// How many messages are processed concurrently.
@@ -36,7 +36,7 @@ const PAUSE_PER_MESSAGE: Duration = Duration::from_millis(3);
 
 /// One sweep over a queue.
 pub(crate) struct Sweep {
-    pub(crate) env: Arc<Environment>,
+    pub(crate) store: Arc<QueueStore>,
     pub(crate) config: Arc<Config>,
     pub(crate) settings: Arc<DomainSettings>,
     pub(crate) queue: QueueName,
@@ -78,7 +78,7 @@ impl Sweep {
     /// The sweep to run after a queue failure.
     pub(crate) fn after_failure(
         failure: &QueueFailure,
-        env: Arc<Environment>,
+        store: Arc<QueueStore>,
         config: Arc<Config>,
         settings: Arc<DomainSettings>,
         queue: QueueName,
@@ -95,7 +95,7 @@ impl Sweep {
         };
         let all = matches!(failure, QueueFailure::BounceQueue(_));
         Self {
-            env,
+            store,
             config,
             settings,
             queue,
@@ -107,29 +107,29 @@ impl Sweep {
     /// A sweep that moves all messages to the given virtual MTAs.
     pub(crate) fn rerouting(
         vmtas: Vec<String>,
-        env: Arc<Environment>,
+        store: Arc<QueueStore>,
         config: Arc<Config>,
         settings: Arc<DomainSettings>,
         queue: QueueName,
     ) -> Self {
-        Self { env, config, settings, queue, action: SweepAction::Move { to: vmtas }, all: true }
+        Self { store, config, settings, queue, action: SweepAction::Move { to: vmtas }, all: true }
     }
 
     /// A sweep that moves all messages to a rollup's queue.
     pub(crate) fn to_rollup(
         rollup: String,
-        env: Arc<Environment>,
+        store: Arc<QueueStore>,
         config: Arc<Config>,
         settings: Arc<DomainSettings>,
         queue: QueueName,
     ) -> Self {
-        Self { env, config, settings, queue, action: SweepAction::Join { rollup }, all: true }
+        Self { store, config, settings, queue, action: SweepAction::Join { rollup }, all: true }
     }
 
     /// Sweeps the queue in the partitions that this node leads.
     pub(crate) async fn run(self, groups: Vec<GroupId>) -> SweepResult {
         let mut swept = SweepResult::default();
-        for (group, term) in self.env.work.led() {
+        for (group, term) in self.store.source.led() {
             if groups.contains(&group) {
                 self.group(group, term, &mut swept).await;
             }
@@ -141,7 +141,7 @@ impl Sweep {
         let now = if self.all { Timestamp(u64::MAX) } else { Timestamp::now() };
         let (mut from, mut young_from) = (Timestamp(0), u64::MAX);
         loop {
-            let due = self.env.work.due(group, self.queue.clone(), from, now, PAGE_ROWS).await;
+            let due = self.store.source.due(group, self.queue.clone(), from, now, PAGE_ROWS).await;
             let Some(last) = due.last().cloned() else { return };
             let full = due.len() >= PAGE_ROWS;
             let passed = due.iter().filter(|row| row.locator.index >= young_from);
@@ -157,7 +157,7 @@ impl Sweep {
             let before = young_from;
             young_from = young.fold(before, u64::min);
             swept.done += of_page;
-            if !full || self.env.is_stopping() {
+            if !full || self.store.is_stopping() {
                 return;
             }
             if young_from < before && self.is_all_young(group).await {
@@ -171,7 +171,7 @@ impl Sweep {
 
     async fn is_all_young(&self, group: GroupId) -> bool {
         let SweepAction::Bounce { after, .. } = self.action else { return false };
-        let first = self.env.work.first_received(group).await;
+        let first = self.store.source.first_received(group).await;
         first.is_none_or(|received_at| received_at + after > Timestamp::now())
     }
 
@@ -194,10 +194,10 @@ impl Sweep {
     }
 
     async fn message(&self, term: u64, first: Due, recipients: Vec<u16>) -> MessageResult {
-        let Some(claim) = self.env.claims.take(first.locator, recipients) else {
+        let Some(claim) = self.store.claims.take(first.locator, recipients) else {
             return MessageResult::Skipped;
         };
-        let stored = self.env.work.load(first.locator).await;
+        let stored = self.store.source.load(first.locator).await;
         let Some(mut stored) = stored else { return MessageResult::Skipped };
         let now = Timestamp::now();
         let is_open = |waiting: &&OpenRecipient| claim.recipients.contains(&waiting.recipient);
@@ -236,7 +236,7 @@ impl Sweep {
                 vec![move_report(&self.queue, first.locator, open(), next)]
             }
         };
-        if commit_reports(&self.env, term, reports).await {
+        if commit_reports(&self.store, term, reports).await {
             MessageResult::Done
         } else {
             MessageResult::Skipped
@@ -251,9 +251,9 @@ impl Sweep {
         outcome: &Outcome,
         path: &DeliveryPath,
     ) -> MessageResult {
-        let (body, is_lost) = match self.env.work.body(stored.locator).await {
+        let (body, is_lost) = match self.store.source.body(stored.locator).await {
             Some(body) => (body, false),
-            None if self.env.work.body_fault(stored.locator) == Some(BodyFault::Lost) => {
+            None if self.store.source.body_fault(stored.locator) == Some(BodyFault::Lost) => {
                 (Bytes::new(), true)
             }
             // The message has been finished, or its body is being repaired and the next sweep will
@@ -264,10 +264,10 @@ impl Sweep {
         let attempt = Attempt { config, settings, stored, body: &body, path, now };
         let results = bounces(&attempt, recipients, outcome, is_lost);
         let outcomes: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
-        if !commit_results(&self.env, term, results).await {
+        if !commit_results(&self.store, term, results).await {
             return MessageResult::Skipped;
         }
-        self.env.board.counters.count(&self.queue, outcomes);
+        self.store.counters().count(&self.queue, outcomes);
         MessageResult::Done
     }
 
@@ -313,8 +313,8 @@ pub(crate) fn move_report<'a>(
 
 /// A deterministic round-robin index that spreads recipients evenly.
 pub(crate) fn spread_index(at: Locator, recipient: u16) -> usize {
-    let turn = at.index.wrapping_add(u64::from(at.slot)).wrapping_add(u64::from(recipient));
-    usize::try_from(turn % (1 << 31)).unwrap_or_default()
+    let sum = at.index.wrapping_add(u64::from(at.slot)).wrapping_add(u64::from(recipient));
+    usize::try_from(sum % (1 << 31)).unwrap_or_default()
 }
 
 fn bounces<'a>(

@@ -28,15 +28,15 @@ impl Destination {
         let (bounces_all, is_ordered) = (failure.bounces_all(), failure.is_from_pattern());
         let sweep = Sweep::after_failure(
             failure,
-            Arc::clone(&self.env),
+            Arc::clone(&self.shared.store),
             Arc::clone(&self.config),
             Arc::clone(&self.settings),
             self.queue.clone(),
             path,
         );
-        let strand = match failure {
+        let no_source_scan = match failure {
             QueueFailure::NoSource(outcome) => {
-                Some(NoSourceScan::new(&self.env, &self.queue, outcome.clone()))
+                Some(NoSourceScan::new(&self.shared, &self.queue, outcome.clone()))
             }
             QueueFailure::Retry(_)
             | QueueFailure::RetryDns(_)
@@ -44,8 +44,9 @@ impl Destination {
             | QueueFailure::BounceQueue(_)
             | QueueFailure::Bounce { .. } => None,
         };
-        let late = DelayNotifier {
-            env: Arc::clone(&self.env),
+        let delay_notifier = DelayNotifier {
+            store: Arc::clone(&self.shared.store),
+            schedule: Arc::clone(&self.shared.schedule),
             config: Arc::clone(&self.config),
             settings: Arc::clone(&self.settings),
             queue: self.queue.clone(),
@@ -59,10 +60,10 @@ impl Destination {
             let swept =
                 if is_due { sweep.run(groups.clone()).await } else { SweepResult::default() };
             if !bounces_all {
-                late.run(groups).await;
+                delay_notifier.run(groups).await;
             }
-            if let Some(strand) = strand {
-                strand.run().await;
+            if let Some(no_source_scan) = no_source_scan {
+                no_source_scan.run().await;
             }
             swept
         };
@@ -85,7 +86,7 @@ impl Destination {
         }
         let sweep = Sweep::rerouting(
             self.reroute_targets.clone(),
-            Arc::clone(&self.env),
+            Arc::clone(&self.shared.store),
             Arc::clone(&self.config),
             Arc::clone(&self.settings),
             self.queue.clone(),
@@ -98,7 +99,7 @@ impl Destination {
     pub(super) fn move_all(&mut self, sweep: Sweep, how: String, ctx: &mut Context<Self>) {
         self.ready.clear();
         self.reader.rewind();
-        self.env.stranded.remove(&self.queue);
+        self.shared.schedule.no_source.remove(&self.queue);
         self.sweeping = true;
         let moving = sweep.run(self.reader.groups()).into_actor(self);
         ctx.spawn(moving.map(move |SweepResult { done: moved, .. }, this, ctx| {
@@ -107,7 +108,12 @@ impl Destination {
                 this.read_hold = Some(monotonic() + PAUSE);
             } else {
                 let text = format!("{moved} messages moved {how}");
-                this.env.board.event(&this.queue, EventKind::Mode, Timestamp::now(), &text);
+                this.shared.observer.status.event(
+                    &this.queue,
+                    EventKind::Mode,
+                    Timestamp::now(),
+                    &text,
+                );
             }
             this.pump(ctx);
         }));

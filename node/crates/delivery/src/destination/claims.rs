@@ -53,14 +53,14 @@ impl Claims {
         locator: Locator,
         recipients: impl IntoIterator<Item = u16>,
     ) -> (Option<Claim>, bool) {
-        let (mut held, mut elsewhere) = (self.held.lock(), false);
+        let (mut held, mut has_foreign_claim) = (self.held.lock(), false);
         let free = |recipient: &u16| match held.entry((locator, *recipient)) {
             Entry::Vacant(entry) => {
                 entry.insert(holder);
                 true
             }
             Entry::Occupied(entry) => {
-                elsewhere |= *entry.get() != holder;
+                has_foreign_claim |= *entry.get() != holder;
                 false
             }
         };
@@ -71,7 +71,7 @@ impl Claims {
             locator,
             recipients,
         });
-        (claim, elsewhere)
+        (claim, has_foreign_claim)
     }
 
     /// The number of claimed recipients.

@@ -107,14 +107,14 @@ pub(crate) struct QueueReader {
     cursors: BTreeMap<GroupId, Cursor>,
     /// For each partition, the earliest due time of rows that were skipped because another owner
     /// had claimed them. The reader is not notified when such a claim ends.
-    elsewhere: BTreeMap<GroupId, Timestamp>,
+    foreign_claims: BTreeMap<GroupId, Timestamp>,
 }
 
 impl QueueReader {
     pub(crate) fn new(claims: Arc<Claims>) -> Self {
         let holder = claims.new_owner();
-        let (cursors, elsewhere) = (BTreeMap::new(), BTreeMap::new());
-        Self { claims, holder, cursors, elsewhere }
+        let (cursors, foreign_claims) = (BTreeMap::new(), BTreeMap::new());
+        Self { claims, holder, cursors, foreign_claims }
     }
 
     /// Records new work, given either as a due time or as the position of a message that is still
@@ -128,7 +128,7 @@ impl QueueReader {
 
     /// Restarts reading from the beginning, to pick up unfinished and paused recipients again.
     pub(crate) fn rewind(&mut self) {
-        self.elsewhere.clear();
+        self.foreign_claims.clear();
         for cursor in self.cursors.values_mut() {
             cursor.from = DueCursor::default();
             cursor.paused.clear();
@@ -190,8 +190,8 @@ impl QueueReader {
             }
             taken.claim((&self.claims, self.holder), term, part, batch_max);
         }
-        if let Some(due) = taken.elsewhere {
-            let first = self.elsewhere.entry(page.request.group).or_insert(due);
+        if let Some(due) = taken.foreign_claims {
+            let first = self.foreign_claims.entry(page.request.group).or_insert(due);
             *first = due.min(*first);
         }
         cursor.extra = 0;
@@ -221,7 +221,7 @@ impl QueueReader {
         let rows: Vec<&Due> = arrivals.rows.iter().collect();
         let mut taken = ClaimedRows::default();
         taken.claim((&self.claims, self.holder), arrivals.term, &rows, batch_max);
-        if taken.elsewhere.is_some() {
+        if taken.foreign_claims.is_some() {
             // The task that moved them into this queue will release its claim shortly, without a
             // notification.
             return None;
@@ -233,12 +233,12 @@ impl QueueReader {
 
     /// Whether any rows were skipped because another owner had claimed them.
     pub(crate) fn has_foreign_claims(&self) -> bool {
-        !self.elsewhere.is_empty()
+        !self.foreign_claims.is_empty()
     }
 
     /// Schedules the rows that another owner had claimed to be read again.
     pub(crate) fn reread_claimed(&mut self) {
-        for (group, due) in std::mem::take(&mut self.elsewhere) {
+        for (group, due) in std::mem::take(&mut self.foreign_claims) {
             self.add_work(group, due);
         }
     }
@@ -280,7 +280,7 @@ fn unfinished(page: &Page, wanted: &[&Due], batch_max: usize) -> usize {
 struct ClaimedRows {
     batches: Vec<Batch>,
     /// The due time of the first row that another owner had claimed.
-    elsewhere: Option<Timestamp>,
+    foreign_claims: Option<Timestamp>,
 }
 
 impl ClaimedRows {
@@ -296,9 +296,10 @@ impl ClaimedRows {
             for part in same.chunks(batch_max.max(1)) {
                 let (locator, due) = (part[0].locator, part[0].at);
                 let recipients = part.iter().map(|row| row.recipient);
-                let (claim, elsewhere) = claims.take_for(holder, locator, recipients);
-                if elsewhere {
-                    self.elsewhere = Some(self.elsewhere.map_or(due, |first| first.min(due)));
+                let (claim, foreign_claims) = claims.take_for(holder, locator, recipients);
+                if foreign_claims {
+                    self.foreign_claims =
+                        Some(self.foreign_claims.map_or(due, |first| first.min(due)));
                 }
                 self.batches.extend(claim.map(|claim| Batch::new(term, due, claim)));
             }

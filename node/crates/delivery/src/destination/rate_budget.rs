@@ -8,10 +8,10 @@ use std::sync::Arc;
 use actix::{ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
 use convoy_base::clock::Instant;
 use convoy_base::id::Locator;
+use convoy_state::api::DeliverySource;
 
 use super::Destination;
 use super::cursor::Batch;
-use crate::context::Environment;
 use crate::limits::{REFUND_POLL, SourceLimits};
 
 impl Destination {
@@ -28,14 +28,14 @@ impl Destination {
         if self.limits.needs_sizes {
             let of_source = source.map(|source| of_sources.volumes(source)).unwrap_or_default();
             let bounds = self.limits.volumes.iter().cloned().chain(of_source).collect();
-            batch.volumes.extend(self.env.limits.charge(bounds, batch.size_bytes, now)?);
+            batch.volumes.extend(self.shared.limits.charge(bounds, batch.size_bytes, now)?);
         }
         let of_source = source.map(|source| of_sources.messages(source)).unwrap_or_default();
         let spent = if of_source.is_empty() {
-            self.env.limits.spend(&self.limits.messages, count, now)
+            self.shared.limits.spend(&self.limits.messages, count, now)
         } else {
             let all: Vec<_> = self.limits.messages.iter().cloned().chain(of_source).collect();
-            self.env.limits.spend(&all, count, now)
+            self.shared.limits.spend(&all, count, now)
         };
         if spent.is_err() {
             batch.volumes.clear();
@@ -47,7 +47,7 @@ impl Destination {
     /// no slot is requested, since the request could needlessly preempt a lower-priority
     /// connection.
     pub(super) fn is_rate_limited(&mut self, now: Instant) -> bool {
-        let limits = &self.env.limits;
+        let limits = &self.shared.limits;
         if let Err(when) = limits.ready(&self.limits.charged_upfront, now) {
             self.connect_hold = Some(when);
             return true;
@@ -65,7 +65,7 @@ impl Destination {
             return;
         }
         self.reading = true;
-        let loading = with_sizes(Arc::clone(&self.env), batches);
+        let loading = with_sizes(Arc::clone(&self.shared.store.source), batches);
         ctx.spawn(loading.into_actor(self).map(|batches, this, ctx| {
             this.reading = false;
             this.ready.extend(batches);
@@ -84,7 +84,10 @@ impl Destination {
 }
 
 /// Looks up the size of each message without reading its body.
-async fn with_sizes(env: Arc<Environment>, mut batches: VecDeque<Batch>) -> VecDeque<Batch> {
+async fn with_sizes(
+    source: Arc<dyn DeliverySource>,
+    mut batches: VecDeque<Batch>,
+) -> VecDeque<Batch> {
     // Batches of the same message are adjacent, so remember the last size.
     let mut last: Option<(Locator, u32)> = None;
     for batch in &mut batches {
@@ -93,7 +96,7 @@ async fn with_sizes(env: Arc<Environment>, mut batches: VecDeque<Batch>) -> VecD
             Some((known, size_bytes)) if known == locator => size_bytes,
             Some(_) | None => {
                 // A message that no longer exists will not be sent, so it counts as zero bytes.
-                let size = env.work.load(locator).await.map_or(0, |m| m.envelope.size_bytes);
+                let size = source.load(locator).await.map_or(0, |m| m.envelope.size_bytes);
                 u32::try_from(size).unwrap_or(u32::MAX)
             }
         };

@@ -48,10 +48,10 @@ impl Destination {
 
     fn find_rollup(&mut self, ctx: &mut Context<Self>) {
         self.rollup = RollupStatus::Resolving;
-        let (env, config) = (Arc::clone(&self.env), Arc::clone(&self.config));
+        let (mx_cache, config) =
+            (Arc::clone(&self.shared.routing.mx_cache), Arc::clone(&self.config));
         let queue = self.queue.clone();
-        let finding =
-            async move { env.exchangers.rollup(&config, &queue.domain, &queue.vmta).await };
+        let finding = async move { mx_cache.rollup(&config, &queue.domain, &queue.vmta).await };
         ctx.spawn(finding.into_actor(self).map(|found, this, ctx| {
             match found {
                 Ok(Some(rollup)) => {
@@ -78,7 +78,7 @@ impl Destination {
         let to = rollup.clone();
         let sweep = Sweep::to_rollup(
             rollup,
-            Arc::clone(&self.env),
+            Arc::clone(&self.shared.store),
             Arc::clone(&self.config),
             Arc::clone(&self.settings),
             self.queue.clone(),

@@ -27,12 +27,12 @@ impl Destination {
         if !matches!(self.reachability, Reachability::DeferredByPattern(_)) {
             self.reachability = Reachability::Open;
             self.failures = 0;
-            self.env.board.reached(&self.queue);
+            self.shared.observer.status.reached(&self.queue);
         }
-        self.env.stranded.remove(&self.queue);
-        self.env.failures.remove(&self.queue);
+        self.shared.schedule.no_source.remove(&self.queue);
+        self.shared.schedule.last_failures.remove(&self.queue);
         if self.settings.retry_upon_new_mail {
-            self.env.eager.remove(&self.queue);
+            self.shared.schedule.retry_on_new_mail.remove(&self.queue);
         }
         self.sessions.opened(number, source);
     }
@@ -131,7 +131,7 @@ impl Destination {
         if self.sessions.working() > 0 && !failure.is_from_pattern() {
             // Other sessions are working, so the server may just be limiting concurrent
             // connections.
-            self.env.board.failed(&self.queue, now, text, None);
+            self.shared.observer.status.failed(&self.queue, now, text, None);
             let wait = retry::queue_wait(&self.settings, 1, jitter).min(CONNECT_HOLD_MAX);
             self.connect_hold = Some(monotonic() + wait);
             self.record(&failure.while_waiting(), &path);
@@ -159,12 +159,12 @@ impl Destination {
             let is_unreached =
                 matches!(failure, QueueFailure::Retry(_) | QueueFailure::RetryDns(_));
             match is_unreached {
-                true => self.env.eager.put(&self.queue, monotonic()),
-                false => self.env.eager.remove(&self.queue),
+                true => self.shared.schedule.retry_on_new_mail.put(&self.queue, monotonic()),
+                false => self.shared.schedule.retry_on_new_mail.remove(&self.queue),
             }
         }
         let retry_at = (!failure.bounces_all()).then_some(until);
-        self.env.board.failed(&self.queue, now, text, retry_at);
+        self.shared.observer.status.failed(&self.queue, now, text, retry_at);
         tracing::info!("{}: {text}", self.queue);
         // A skipped host's refusal already has an accounting record, and no host has been contacted
         // since.
@@ -179,16 +179,17 @@ impl Destination {
     fn record(&self, outcome: &Outcome, path: &DeliveryPath) {
         let now = Timestamp::now();
         let row = record::of_queue(&self.config, &self.settings, &self.queue, path, outcome, now);
-        let led: Vec<GroupId> = self.env.work.led().into_iter().map(|(group, _)| group).collect();
+        let led: Vec<GroupId> =
+            self.shared.store.source.led().into_iter().map(|(group, _)| group).collect();
         let of_queue = self.reader.groups().into_iter().find(|group| led.contains(group));
         let (Some(row), Some(group)) = (row, of_queue) else { return };
-        let work = Arc::clone(&self.env.work);
+        let work = Arc::clone(&self.shared.store.source);
         let recording = async move {
             if let Err(error) = work.record(group, vec![row]).await {
                 tracing::warn!("cannot write an accounting record of type tq: {error}");
             }
         };
         // Spawn outside the actor, which may stop before the record is written.
-        self.env.arbiter().spawn(recording);
+        self.shared.runtime.arbiter().spawn(recording);
     }
 }

@@ -145,15 +145,15 @@ impl Drop for Slot {
 #[derive(Debug)]
 pub(super) struct SlotWait {
     place: Slot,
-    turn: oneshot::Receiver<()>,
+    granted: oneshot::Receiver<()>,
 }
 
 impl SlotWait {
     /// Resolves to the slot once it is granted, or to `None` if its limit was removed from the
     /// table.
     pub(super) async fn granted(self) -> Option<Slot> {
-        let Self { place, turn } = self;
-        turn.await.is_ok().then_some(place)
+        let Self { place, granted } = self;
+        granted.await.is_ok().then_some(place)
     }
 }
 
@@ -206,15 +206,15 @@ impl UsageTable {
     ) -> SlotWait {
         let number = lines.number();
         let places = lines.connections(bound);
-        let turn = places.queue.wait(number, recall, now);
+        let granted = places.queue.wait(number, recall, now);
         places.more = more;
         places.rebalance(&*self.shared, now);
-        SlotWait { place: self.new_slot(bound, number, recall), turn }
+        SlotWait { place: self.new_slot(bound, number, recall), granted }
     }
 
     fn new_slot(self: &Arc<Self>, bound: &LimitSpec, number: u64, recall: &Preemption) -> Slot {
-        let (book, key) = (Arc::clone(self), bound.key.clone());
-        Slot { table: book, key, number, priority: recall.priority }
+        let (table, key) = (Arc::clone(self), bound.key.clone());
+        Slot { table, key, number, priority: recall.priority }
     }
 
     /// Takes a slot under every limit without waiting. A caller that gets `None` is expected to

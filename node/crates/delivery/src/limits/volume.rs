@@ -24,8 +24,8 @@ pub(crate) struct VolumeCharge {
 
 impl VolumeCharge {
     /// Records that `bytes` have been charged to each of `bounds`.
-    pub(super) const fn new(book: Arc<UsageTable>, bounds: Vec<LimitSpec>, bytes: u32) -> Self {
-        Self { table: book, bounds, bytes, is_delivered: AtomicBool::new(false) }
+    pub(super) const fn new(table: Arc<UsageTable>, bounds: Vec<LimitSpec>, bytes: u32) -> Self {
+        Self { table, bounds, bytes, is_delivered: AtomicBool::new(false) }
     }
 
     /// Keeps the charge, because the message was delivered.

@@ -76,8 +76,8 @@ impl WaitQueue {
         recall: &Arc<Preemption>,
         now: Instant,
     ) -> oneshot::Receiver<()> {
-        let (turn, receiver) = oneshot::channel();
-        let waiter = Waiter { recall: Arc::clone(recall), granted: turn, since: now };
+        let (granted, receiver) = oneshot::channel();
+        let waiter = Waiter { recall: Arc::clone(recall), granted, since: now };
         self.waiting.insert(grant_order(number, recall.priority), waiter);
         receiver
     }
@@ -110,11 +110,10 @@ impl WaitQueue {
     fn grant(&mut self, units: u64) -> bool {
         let before = self.taken();
         while self.taken() < units
-            && let Some(((_, number), Waiter { recall, granted: turn, .. })) =
-                self.waiting.pop_first()
+            && let Some(((_, number), Waiter { recall, granted, .. })) = self.waiting.pop_first()
         {
             // A waiter whose receiver is gone is about to cancel, so skip it.
-            if turn.send(()).is_ok() {
+            if granted.send(()).is_ok() {
                 self.enter(number, &recall);
             }
         }

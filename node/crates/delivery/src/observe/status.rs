@@ -77,7 +77,8 @@ impl Counters {
         *self.attempts.lock()
     }
 
-    /// Recipient outcomes per queue within the last [`crate::message::attempts::LATELY`].
+    /// Recipient outcomes per queue within the last
+    /// [`convoy_message::attempt_stats::RECENT_WINDOW`].
     #[must_use]
     pub fn lately(&self) -> Vec<(QueueName, Outcomes)> {
         self.flow.lock().recent(monotonic())
@@ -250,32 +251,32 @@ mod tests {
         name.parse().unwrap()
     }
 
-    fn board(config: &str) -> StatusTable {
+    fn table(config: &str) -> StatusTable {
         StatusTable::new(Arc::new(ArcSwap::from_pointee(Config::from_text(config).unwrap())))
     }
 
     #[test]
     fn events_and_queues_are_bounded() {
-        let board = board("");
+        let table = table("");
         for n in 0..QUEUES_MAX + 5 {
-            board.event(&queue(&format!("q{n}")), EventKind::Queue, Timestamp(n as u64), "x");
+            table.event(&queue(&format!("q{n}")), EventKind::Queue, Timestamp(n as u64), "x");
         }
-        assert!(board.activity().len() <= QUEUES_MAX);
-        assert!(board.activity().contains_key(&queue(&format!("q{}", QUEUES_MAX + 4))));
+        assert!(table.activity().len() <= QUEUES_MAX);
+        assert!(table.activity().contains_key(&queue(&format!("q{}", QUEUES_MAX + 4))));
         for n in 0..20 {
-            board.failed(&queue("a"), Timestamp(n * 5000), &format!("error {n}"), None);
+            table.failed(&queue("a"), Timestamp(n * 5000), &format!("error {n}"), None);
         }
-        let activity = board.activity().remove(&queue("a")).unwrap();
+        let activity = table.activity().remove(&queue("a")).unwrap();
         assert_eq!(activity.events.len(), 10);
         assert_eq!(activity.last_error, Some((Timestamp(95_000), "error 19".to_owned())));
-        board.event(&queue("b"), EventKind::Queue, Timestamp(0), "refused while connecting");
-        board.failed(&queue("b"), Timestamp(10), "refused", None);
-        assert_eq!(board.activity()[&queue("b")].events.len(), 1, "a duplicate event is not added");
+        table.event(&queue("b"), EventKind::Queue, Timestamp(0), "refused while connecting");
+        table.failed(&queue("b"), Timestamp(10), "refused", None);
+        assert_eq!(table.activity()[&queue("b")].events.len(), 1, "a duplicate event is not added");
     }
 
     #[test]
     fn the_number_of_events_kept_follows_the_settings_of_the_queue() {
-        let board = board(
+        let table = table(
             "<domain few>\n max-events-recorded 2\n</domain>\n\
              <domain none>\n max-events-recorded 0\n</domain>\n\
              <domain all>\n max-events-recorded 2\n track-recipient-events yes\n</domain>\n",
@@ -288,10 +289,10 @@ mod tests {
             let queue = queue(name);
             for n in 0..60 {
                 let at = Timestamp(n);
-                board.event(&queue, EventKind::Recipient, at, &format!("recipient {n}"));
-                board.event(&queue, EventKind::Queue, at, &format!("queue {n}"));
+                table.event(&queue, EventKind::Recipient, at, &format!("recipient {n}"));
+                table.event(&queue, EventKind::Queue, at, &format!("queue {n}"));
             }
-            let events = board.activity().remove(&queue).unwrap().events;
+            let events = table.activity().remove(&queue).unwrap().events;
             let of = |kind| {
                 let own = events.iter().filter(move |event| event.kind == kind);
                 own.map(|event| event.text.as_str()).collect::<Vec<_>>()
@@ -304,13 +305,13 @@ mod tests {
 
     #[test]
     fn connections_count_up_and_down() {
-        let board = board("");
-        board.connected(&queue("a"));
-        board.connected(&queue("a"));
-        board.disconnected(&queue("a"));
-        assert_eq!(board.activity()[&queue("a")].connections, 1);
-        assert_eq!((board.counters.connections(), board.counters.connections_top()), (1, 2));
-        board.counters.reset_top();
-        assert_eq!(board.counters.connections_top(), 1);
+        let table = table("");
+        table.connected(&queue("a"));
+        table.connected(&queue("a"));
+        table.disconnected(&queue("a"));
+        assert_eq!(table.activity()[&queue("a")].connections, 1);
+        assert_eq!((table.counters.connections(), table.counters.connections_top()), (1, 2));
+        table.counters.reset_top();
+        assert_eq!(table.counters.connections_top(), 1);
     }
 }

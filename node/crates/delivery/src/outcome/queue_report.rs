@@ -163,8 +163,9 @@ pub(crate) fn delay_dsns<'a>(
     };
     let pending =
         |waiting| Pending { result: result(waiting), row_for: None, dsn: Some(Kind::Delay) };
-    let told = may_send_dsn(attempt).then(|| waiting.iter().filter(asks).map(pending).collect());
-    AttemptResults::new(attempt, told.unwrap_or_default())
+    let notified =
+        may_send_dsn(attempt).then(|| waiting.iter().filter(asks).map(pending).collect());
+    AttemptResults::new(attempt, notified.unwrap_or_default())
 }
 
 /// Whether the message's age crosses a multiple of the delay interval before the next attempt. This

@@ -409,8 +409,8 @@ impl Driver {
     /// Passes new replies to the reply matcher.
     fn match_replies(&mut self) {
         while let Some((phase, answer)) = self.client.take_reply() {
-            if let Some(ear) = &mut self.matcher {
-                ear.on_reply(phase, &answer);
+            if let Some(matcher) = &mut self.matcher {
+                matcher.on_reply(phase, &answer);
             }
         }
     }

@@ -20,8 +20,8 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
 use super::connection::{self, ConnectError, Driver, RawStream, Stream};
-use super::{plan, proxies};
-use crate::context::Environment;
+use super::{plan, proxy_dial};
+use crate::context::SharedContext;
 use crate::observe::trace::{TraceLine, Transcript};
 use crate::outcome::classify;
 use crate::session::HANDSHAKE_TIMEOUT;
@@ -62,19 +62,22 @@ pub enum ProbeEvent {
 struct ReceiverGone;
 
 struct Prober {
-    env: Arc<Environment>,
+    shared: Arc<SharedContext>,
     settings: Arc<DomainSettings>,
     probe: ProbeOptions,
     steps: mpsc::Sender<ProbeEvent>,
 }
 
 /// Starts a probe. The channel closes when the probe has finished.
-pub(crate) fn begin(env: &Arc<Environment>, visit: ProbeOptions) -> mpsc::Receiver<ProbeEvent> {
+pub(crate) fn begin(
+    shared: &Arc<SharedContext>,
+    options: ProbeOptions,
+) -> mpsc::Receiver<ProbeEvent> {
     let (steps, receiver) = mpsc::channel(EVENTS_MAX);
-    let settings = env.config.load().queue(&visit.queue.domain, &visit.queue.vmta);
-    let prober = Prober { env: Arc::clone(env), settings, probe: visit, steps };
+    let settings = shared.config.load().queue(&options.queue.domain, &options.queue.vmta);
+    let prober = Prober { shared: Arc::clone(shared), settings, probe: options, steps };
     // Spawning fails only if the arbiter has stopped, which means that the node is stopping.
-    env.arbiter().spawn(async move {
+    shared.runtime.arbiter().spawn(async move {
         let _gone = Box::pin(prober.run()).await;
     });
     receiver
@@ -94,8 +97,9 @@ impl Prober {
     }
 
     async fn run(self) -> Result<(), ReceiverGone> {
-        let asker = PolicyLookup {
-            env: &self.env,
+        let query = PolicyLookup {
+            tls: &self.shared.tls,
+            resolver: self.shared.routing.resolver.as_ref(),
             settings: &self.settings,
             use_dane: self.settings.use_dane || self.probe.use_dane,
             use_mta_sts: self.settings.use_mta_sts || self.probe.use_mta_sts,
@@ -103,11 +107,11 @@ impl Prober {
             waited: false,
         };
         let candidate = &self.probe.candidate;
-        let assessment = HostTlsPolicy::look_up(asker, candidate).await;
+        let assessment = HostTlsPolicy::look_up(query, candidate).await;
         for step in assessment.dane.iter().flat_map(|found| &found.steps) {
             self.fact(step.clone()).await?;
         }
-        let asked = candidate.domain.as_ref().filter(|_| asker.needs_sts());
+        let asked = candidate.domain.as_ref().filter(|_| query.needs_sts());
         if let Some(line) = assessment.sts_line(&candidate.host) {
             self.fact(line).await?;
         } else if let Some(domain) = asked {
@@ -131,21 +135,27 @@ impl Prober {
     }
 
     /// Reports a policy decision. Returns whether the session continues.
-    async fn decided(&self, Decision { step, told }: Decision) -> Result<bool, ReceiverGone> {
-        let told = match told {
+    async fn decided(
+        &self,
+        Decision { step, told: rpt_result }: Decision,
+    ) -> Result<bool, ReceiverGone> {
+        let rpt_result = match rpt_result {
             TlsRptResult::Nothing => String::new(),
             TlsRptResult::Success => "; reported as a success".to_owned(),
             TlsRptResult::Failure(result) => format!("; reported as {result}"),
         };
         let (text, continues) = match step {
             Step::StartTls => ("STARTTLS".to_owned(), true),
-            Step::GoOn => (format!("mail goes out inside TLS{told}"), true),
-            Step::ClearHere(why) => (format!("mail goes out in plaintext: {why}{told}"), true),
-            Step::ClearOnNewConnection(why) => {
-                (format!("mail goes out in plaintext, on a new connection: {why}{told}"), false)
+            Step::GoOn => (format!("mail goes out inside TLS{rpt_result}"), true),
+            Step::ClearHere(why) => {
+                (format!("mail goes out in plaintext: {why}{rpt_result}"), true)
             }
+            Step::ClearOnNewConnection(why) => (
+                format!("mail goes out in plaintext, on a new connection: {why}{rpt_result}"),
+                false,
+            ),
             Step::Leave(leave) => {
-                let text = format!("nothing is sent to this host: {}{told}", leave.text());
+                let text = format!("nothing is sent to this host: {}{rpt_result}", leave.text());
                 self.problem(text).await?;
                 return Ok(false);
             }
@@ -183,10 +193,11 @@ impl Prober {
             return connected.map(|stream| (stream, None)).map_err(|error| error.to_string());
         }
         let mut reason = String::new();
-        for source in self.env.proxies.usable(fitting, 0)? {
+        for source in self.shared.routing.proxies.usable(fitting, 0)? {
             let Some(way) = &source.way else { continue };
             let from = SocketAddr::new(source.address, way.port);
-            match proxies::connect(&self.env, way, from, to, timeout).await {
+            let SharedContext { routing, runtime, config, .. } = &*self.shared;
+            match proxy_dial::connect(routing, runtime, config, way, from, to, timeout).await {
                 Ok(stream) => return Ok((stream, Some(source.clone()))),
                 Err(why) => reason = why,
             }
@@ -197,7 +208,7 @@ impl Prober {
     async fn run_session(&self, assessment: &HostTlsPolicy) -> Result<(), ReceiverGone> {
         let Candidate { host, address, .. } = &self.probe.candidate;
         self.fact(format!("connecting to {host} ({address})")).await?;
-        let config = self.env.config.load_full();
+        let config = self.shared.config.load_full();
         let (stream, source) = match self.connect(&config, *address).await {
             Ok(connected) => connected,
             Err(reason) => return self.problem(format!("{address}: {reason}")).await,
@@ -302,7 +313,7 @@ impl ProbeSession<'_> {
 
     async fn handshake(&mut self) -> Result<bool, ReceiverGone> {
         let failed = policy::Event::HandshakeFailed;
-        let connector = match self.prober.env.connectors.get(&self.prober.settings.tls) {
+        let connector = match self.prober.shared.tls.connectors.get(&self.prober.settings.tls) {
             Ok(connector) => connector,
             Err(error) => return self.decide(failed, &error.to_string()).await,
         };

@@ -168,20 +168,20 @@ mod tests {
 
     #[test]
     fn due_queues_are_returned_once_in_order_of_due_time() {
-        let mut agenda = DueQueues::default();
-        agenda.add_work(&queue("b"), GROUP, Timestamp(20));
-        agenda.add_work(&queue("a"), GROUP, Timestamp(30));
-        agenda.add_work(&queue("a"), GroupId(3), Timestamp(10));
-        agenda.add_work(&queue("c"), GROUP, Timestamp(99));
-        assert_eq!(agenda.next(), Some(Timestamp(10)));
-        assert_eq!(agenda.due(&queue("a")), Some(Timestamp(10)));
-        assert_eq!(names(&agenda.take_due(Timestamp(50), 10)), ["a", "b"]);
-        assert_eq!(agenda.due(&queue("a")), None, "the queue is checked out");
-        assert!(agenda.take_due(Timestamp(50), 10).is_empty());
-        assert_eq!(agenda.taken().len(), 2);
-        agenda.add_work(&queue("a"), GROUP, Timestamp(40));
-        assert_eq!(agenda.taken().len(), 2, "adding work leaves the queue checked out");
-        let again = agenda.take_due(Timestamp(50), 10);
+        let mut due_queues = DueQueues::default();
+        due_queues.add_work(&queue("b"), GROUP, Timestamp(20));
+        due_queues.add_work(&queue("a"), GROUP, Timestamp(30));
+        due_queues.add_work(&queue("a"), GroupId(3), Timestamp(10));
+        due_queues.add_work(&queue("c"), GROUP, Timestamp(99));
+        assert_eq!(due_queues.next(), Some(Timestamp(10)));
+        assert_eq!(due_queues.due(&queue("a")), Some(Timestamp(10)));
+        assert_eq!(names(&due_queues.take_due(Timestamp(50), 10)), ["a", "b"]);
+        assert_eq!(due_queues.due(&queue("a")), None, "the queue is checked out");
+        assert!(due_queues.take_due(Timestamp(50), 10).is_empty());
+        assert_eq!(due_queues.taken().len(), 2);
+        due_queues.add_work(&queue("a"), GROUP, Timestamp(40));
+        assert_eq!(due_queues.taken().len(), 2, "adding work leaves the queue checked out");
+        let again = due_queues.take_due(Timestamp(50), 10);
         assert_eq!(
             again[0].1.due,
             BTreeMap::from([(GROUP, Timestamp(40))]),
@@ -191,48 +191,48 @@ mod tests {
 
     #[test]
     fn new_work_does_not_shorten_the_retry_delay_of_an_unreachable_queue() {
-        let mut agenda = DueQueues::default();
+        let mut due_queues = DueQueues::default();
         let due = BTreeMap::from([(GROUP, Timestamp(5))]);
         let not_before = Timestamp(100);
-        agenda.check_in(
+        due_queues.check_in(
             &queue("a"),
             QueueSchedule { due, not_before, failures: 2, ..QueueSchedule::default() },
         );
-        agenda.add_work(&queue("a"), GROUP, Timestamp(7));
-        assert!(agenda.take_due(Timestamp(99), 10).is_empty());
-        let taken = agenda.take_due(Timestamp(100), 10);
+        due_queues.add_work(&queue("a"), GROUP, Timestamp(7));
+        assert!(due_queues.take_due(Timestamp(99), 10).is_empty());
+        let taken = due_queues.take_due(Timestamp(100), 10);
         assert_eq!(taken[0].1.failures, 2);
         assert_eq!(taken[0].1.due, BTreeMap::from([(GROUP, Timestamp(5))]));
-        agenda.check_in(&queue("a"), taken[0].1.clone());
-        agenda.retry_now(&queue("a"), &[GROUP]);
-        assert_eq!(names(&agenda.take_due(Timestamp(0), 10)), ["a"]);
+        due_queues.check_in(&queue("a"), taken[0].1.clone());
+        due_queues.retry_now(&queue("a"), &[GROUP]);
+        assert_eq!(names(&due_queues.take_due(Timestamp(0), 10)), ["a"]);
     }
 
     #[test]
     fn an_empty_queue_is_removed_but_one_with_a_paused_job_is_kept() {
-        let mut agenda = DueQueues::default();
-        agenda.add_work(&queue("a"), GROUP, Timestamp(5));
-        agenda.take_due(Timestamp(5), 10);
-        agenda.add_work(&queue("a"), GROUP, Timestamp(7));
-        agenda.check_in(&queue("a"), QueueSchedule::default());
+        let mut due_queues = DueQueues::default();
+        due_queues.add_work(&queue("a"), GROUP, Timestamp(5));
+        due_queues.take_due(Timestamp(5), 10);
+        due_queues.add_work(&queue("a"), GROUP, Timestamp(7));
+        due_queues.check_in(&queue("a"), QueueSchedule::default());
         assert_eq!(
-            agenda.next(),
+            due_queues.next(),
             Some(Timestamp(7)),
             "work added while the queue was checked out is kept"
         );
-        agenda.take_due(Timestamp(7), 10);
-        agenda.check_in(&queue("a"), QueueSchedule::default());
-        assert_eq!((agenda.len(), agenda.next()), (0, None));
-        assert!(agenda.is_on_hold(&queue("b")), "an unknown queue has nothing due");
-        agenda.add_work(&queue("b"), GROUP, Timestamp(3));
-        assert!(!agenda.is_on_hold(&queue("b")), "the queue has work due");
-        agenda.take_due(Timestamp(5), 10);
-        assert!(!agenda.is_on_hold(&queue("b")), "the queue is checked out");
-        agenda
+        due_queues.take_due(Timestamp(7), 10);
+        due_queues.check_in(&queue("a"), QueueSchedule::default());
+        assert_eq!((due_queues.len(), due_queues.next()), (0, None));
+        assert!(due_queues.is_on_hold(&queue("b")), "an unknown queue has nothing due");
+        due_queues.add_work(&queue("b"), GROUP, Timestamp(3));
+        assert!(!due_queues.is_on_hold(&queue("b")), "the queue has work due");
+        due_queues.take_due(Timestamp(5), 10);
+        assert!(!due_queues.is_on_hold(&queue("b")), "the queue is checked out");
+        due_queues
             .check_in(&queue("b"), QueueSchedule { has_paused: true, ..QueueSchedule::default() });
-        assert!(agenda.is_on_hold(&queue("b")));
-        assert_eq!(agenda.with_paused_jobs(), [queue("b")]);
-        agenda.retry_now(&queue("b"), &[GROUP]);
-        assert_eq!(names(&agenda.take_due(Timestamp(5), 10)), ["b"]);
+        assert!(due_queues.is_on_hold(&queue("b")));
+        assert_eq!(due_queues.with_paused_jobs(), [queue("b")]);
+        due_queues.retry_now(&queue("b"), &[GROUP]);
+        assert_eq!(names(&due_queues.take_due(Timestamp(5), 10)), ["b"]);
     }
 }

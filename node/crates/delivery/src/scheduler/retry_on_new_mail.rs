@@ -1,25 +1,15 @@
-//! `retry-upon-new-mail`: when new mail arrives for a queue whose hosts were unreachable, the queue
-//! is retried early.
+//! The table of deferred queues that have `retry-upon-new-mail` set. `early_retry` retries them.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use actix::Addr;
 use convoy_base::clock::{Instant, Timestamp};
 use convoy_base::id::QueueName;
 use convoy_state::model::Wake;
 use parking_lot::Mutex;
 
-use super::Scheduler;
-use crate::context::Environment;
-use crate::destination::can_send::can_send_now;
-use crate::messages::RetryNow;
-
 /// Maximum number of queues tracked. An evicted queue waits for its normal retry time.
 const QUEUES_MAX: usize = 10_000;
-/// Minimum interval between attempts at an unreachable server, however much mail arrives.
-const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Allowance for clock skew: mail accepted by another node may appear to be due slightly in the
 /// future.
 const SKEW: Duration = Duration::from_secs(1);
@@ -59,7 +49,7 @@ impl RetryOnNewMail {
 
     /// Returns the queues that this new work should trigger a retry of, each with the time of its
     /// failure.
-    fn woken(&self, wakes: &[Wake], now: Timestamp) -> Vec<(QueueName, Instant)> {
+    pub(super) fn woken(&self, wakes: &[Wake], now: Timestamp) -> Vec<(QueueName, Instant)> {
         let mut queues = self.queues.lock();
         if queues.is_empty() {
             return Vec::new();
@@ -76,7 +66,7 @@ impl RetryOnNewMail {
     }
 
     /// Removes the queue and returns true if its latest failure is still the one at `since`.
-    fn take(&self, queue: &QueueName, since: Instant) -> bool {
+    pub(super) fn take(&self, queue: &QueueName, since: Instant) -> bool {
         let mut queues = self.queues.lock();
         let still = queues.get(queue).is_some_and(|failure| failure.at == since);
         if still {
@@ -92,34 +82,6 @@ impl RetryOnNewMail {
     }
 }
 
-/// Schedules a retry for each deferred queue that has received new mail.
-pub(crate) fn on_new_work(
-    env: &Arc<Environment>,
-    scheduler: &Arc<Mutex<Addr<Scheduler>>>,
-    wakes: &[Wake],
-) {
-    for (queue, since) in env.eager.woken(wakes, Timestamp::now()) {
-        let trying = try_again(Arc::clone(env), Arc::clone(scheduler), queue, since);
-        // Spawning fails only if the arbiter has stopped, which means that the node is stopping.
-        env.arbiter().spawn(trying);
-    }
-}
-
-async fn try_again(
-    env: Arc<Environment>,
-    scheduler: Arc<Mutex<Addr<Scheduler>>>,
-    queue: QueueName,
-    since: Instant,
-) {
-    tokio::time::sleep_until((since + MIN_RETRY_INTERVAL).into()).await;
-    // Skip queues that cannot send; in back-off mode the delay is intentional.
-    if env.eager.take(&queue, since) && can_send_now(&env, &queue) {
-        let scheduler = scheduler.lock().clone();
-        // If the scheduler has died, its replacement rechecks every queue.
-        let _gone = scheduler.send(RetryNow(queue)).await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use convoy_base::clock::monotonic;
@@ -129,16 +91,16 @@ mod tests {
 
     #[test]
     fn new_mail_triggers_one_retry_per_failure() {
-        let (eager, queue): (_, QueueName) =
+        let (table, queue): (_, QueueName) =
             (RetryOnNewMail::default(), "x.example".parse().unwrap());
         let (now, first) = (Timestamp::now(), monotonic());
         let wake = |is_new, due| {
             let (group, queue) = (GroupId(2), queue.clone());
             Wake { group, queue, due, is_new, arrivals: None }
         };
-        let woken = |wake: Wake| eager.woken(&[wake], now).len();
+        let woken = |wake: Wake| table.woken(&[wake], now).len();
         assert_eq!(woken(wake(true, now)), 0, "the queue is not deferred");
-        eager.put(&queue, first);
+        table.put(&queue, first);
         assert_eq!(woken(wake(false, now)), 0, "a rescheduled recipient is not new mail");
         assert_eq!(
             woken(wake(true, now + Duration::from_secs(60))),
@@ -149,12 +111,12 @@ mod tests {
         assert_eq!(woken(wake(true, now)), 0, "a retry is already scheduled");
         // The queue was retried for another reason and failed again.
         let second = first + Duration::from_secs(1);
-        eager.put(&queue, second);
-        assert!(!eager.take(&queue, first));
+        table.put(&queue, second);
+        assert!(!table.take(&queue, first));
         assert_eq!(woken(wake(true, now)), 1);
-        assert!(eager.take(&queue, second) && !eager.take(&queue, second));
-        eager.put(&queue, second);
-        eager.remove(&queue);
+        assert!(table.take(&queue, second) && !table.take(&queue, second));
+        table.put(&queue, second);
+        table.remove(&queue);
         assert_eq!(woken(wake(true, now)), 0);
     }
 }

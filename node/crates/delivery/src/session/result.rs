@@ -1,6 +1,5 @@
 //! The last phase of a transaction: its results are logged and committed to the queue.
 
-pub(crate) mod commit;
 pub(crate) mod in_doubt;
 mod log;
 pub(crate) mod pending;

@@ -23,12 +23,13 @@ use super::connect::hosts::{self, OpenError, Requirements, SmtpConnection};
 use super::send::prepare::{LoadedBatch, load};
 use super::send::transfer::{NextStep, TransferResult};
 use super::send::{no_attempt, requiretls};
-use super::{SessionContext, SessionEnd, commit_reports, serve};
+use super::{SessionContext, SessionEnd, serve};
 use crate::bulk::scan::move_report;
 use crate::destination::cursor::Batch;
 use crate::limits::SourceLimits;
 use crate::messages::{BatchEnd, SessionEvent};
 use crate::outcome::classify::{self, QueueFailure};
+use crate::store::commit::commit_reports;
 use crate::tls::policy_lookup::HostTlsPolicy;
 
 /// Maximum number of domains cached per connection.
@@ -76,28 +77,28 @@ enum FirstMessage {
 
 /// Runs a rollup session, which gets its first message before it connects.
 pub(super) async fn run(
-    spec: &SessionContext,
+    session: &SessionContext,
     assignments: &mut mpsc::Receiver<Batch>,
 ) -> SessionEnd {
-    spec.notify(SessionEvent::WantsFirstBatch).await;
+    session.notify(SessionEvent::WantsFirstBatch).await;
     let mut is_counted = true;
     loop {
         let batch = tokio::select! {
             biased;
-            () = spec.env.stopped() => None,
-            () = spec.permit.preempted() => None,
+            () = session.shared.runtime.stopped() => None,
+            () = session.permit.preempted() => None,
             batch = assignments.recv() => batch,
         };
         let Some(batch) = batch else { return SessionEnd::Finished };
-        match first(spec, &batch, &mut is_counted).await {
+        match first(session, &batch, &mut is_counted).await {
             FirstMessage::Opened(link, unreachable) => {
-                return serve(spec, *link, unreachable, Some(batch), assignments).await;
+                return serve(session, *link, unreachable, Some(batch), assignments).await;
             }
             FirstMessage::Done(result) => {
                 // Release the batch's claims before the destination re-reads them.
                 drop(batch);
                 let last = result == BatchEnd::Lost;
-                spec.notify(SessionEvent::Ended { result, last }).await;
+                session.notify(SessionEvent::Ended { result, last }).await;
                 if last {
                     return SessionEnd::Finished;
                 }
@@ -107,19 +108,19 @@ pub(super) async fn run(
     }
 }
 
-async fn first(spec: &SessionContext, batch: &Batch, is_counted: &mut bool) -> FirstMessage {
-    let mut loaded = match load(spec, batch).await {
+async fn first(session: &SessionContext, batch: &Batch, is_counted: &mut bool) -> FirstMessage {
+    let mut loaded = match load(session, batch).await {
         Ok(loaded) => loaded,
         Err(result) => return FirstMessage::Done(result),
     };
-    if let Some(result) = no_attempt::defer_if_unscheduled(spec, batch, &loaded).await {
+    if let Some(result) = no_attempt::defer_if_unscheduled(session, batch, &loaded).await {
         return FirstMessage::Done(result);
     }
-    if let Err(result) = move_out_of_rollup(spec, batch, &mut loaded).await {
+    if let Err(result) = move_out_of_rollup(session, batch, &mut loaded).await {
         return FirstMessage::Done(result);
     }
-    let domain = domain_of(spec, &loaded, &loaded.waiting[0]);
-    if let Some(result) = defer_on_dns_failure(spec, batch, &mut loaded, &domain).await {
+    let domain = domain_of(session, &loaded, &loaded.waiting[0]);
+    if let Some(result) = defer_on_dns_failure(session, batch, &mut loaded, &domain).await {
         return FirstMessage::Done(result);
     }
     let purpose = Requirements {
@@ -128,9 +129,11 @@ async fn first(spec: &SessionContext, batch: &Batch, is_counted: &mut bool) -> F
         is_counted: std::mem::take(is_counted),
     };
     let opened = tokio::select! {
-        opened = Box::pin(hosts::open(spec, purpose)) => opened,
-        () = spec.env.stopped() => return FirstMessage::SessionEnded(SessionEnd::Finished),
-        () = spec.permit.preempted() => return FirstMessage::SessionEnded(SessionEnd::Finished),
+        opened = Box::pin(hosts::open(session, purpose)) => opened,
+        () = session.shared.runtime.stopped() => {
+            return FirstMessage::SessionEnded(SessionEnd::Finished);
+        }
+        () = session.permit.preempted() => return FirstMessage::SessionEnded(SessionEnd::Finished),
     };
     let is_by_domain = opened.as_ref().is_err_and(OpenError::is_domain_policy);
     let (failure, path, hosts) = match opened {
@@ -147,8 +150,8 @@ async fn first(spec: &SessionContext, batch: &Batch, is_counted: &mut bool) -> F
     if !failure.is_from_pattern() && !matches!(failure, QueueFailure::NoSource(_)) {
         // Defer this message even if the failure affects the whole queue, so that the next attempt
         // starts with another domain.
-        keep_only(spec, &mut loaded, &domain);
-        let result = requiretls::report_unreachable(spec, batch, &loaded, &path, &failure).await;
+        keep_only(session, &mut loaded, &domain);
+        let result = requiretls::report_unreachable(session, batch, &loaded, &path, &failure).await;
         let result = not_tried_if_partial(result, &loaded);
         // The failure affects only this message if it came from its domain's route or TLS policy,
         // or from its sender's TLS requirement. A bounce cannot be undone, so other domains, whose
@@ -156,13 +159,13 @@ async fn first(spec: &SessionContext, batch: &Batch, is_counted: &mut bool) -> F
         let bounces = matches!(failure, QueueFailure::Bounce { .. });
         let is_alone = is_by_domain
             || purpose.require != RequireTls::Unasked
-            || (bounces && spec.settings.smtp_hosts.is_empty());
+            || (bounces && session.settings.smtp_hosts.is_empty());
         let Some(hosts) = hosts.filter(|_| !is_alone && result != BatchEnd::Lost) else {
             return FirstMessage::Done(result);
         };
-        if is_domain_specific(spec, &failure, &hosts) {
+        if is_domain_specific(session, &failure, &hosts) {
             let is_known = hosts.is_empty();
-            skip(spec, &failure, hosts).await;
+            skip(session, &failure, hosts).await;
             // End the session, so that a new one starts with these hosts skipped.
             return if is_known {
                 FirstMessage::Done(result)
@@ -177,17 +180,21 @@ async fn first(spec: &SessionContext, batch: &Batch, is_counted: &mut bool) -> F
 /// Whether an unresponsive host affects only this domain, as is the case when the rollup matches
 /// hosts by pattern. If `hosts` is empty, none was tried and the failure is a skipped host's
 /// earlier refusal.
-fn is_domain_specific(spec: &SessionContext, failure: &QueueFailure, hosts: &[SocketAddr]) -> bool {
-    let rollup = spec.config.rollups.named(&spec.queue.domain);
+fn is_domain_specific(
+    session: &SessionContext,
+    failure: &QueueFailure,
+    hosts: &[SocketAddr],
+) -> bool {
+    let rollup = session.config.rollups.named(&session.queue.domain);
     let are_same =
-        rollup.is_some_and(Rollup::has_same_hosts) || !spec.settings.smtp_hosts.is_empty();
+        rollup.is_some_and(Rollup::has_same_hosts) || !session.settings.smtp_hosts.is_empty();
     !are_same && (hosts.is_empty() || failure.outcome().reply.is_empty())
 }
 
 /// Asks the destination to skip failed hosts that serve only some of the rollup's domains.
-pub(super) async fn skip(spec: &SessionContext, failure: &QueueFailure, hosts: Vec<SocketAddr>) {
-    if spec.is_rollup && !hosts.is_empty() && is_domain_specific(spec, failure, &hosts) {
-        spec.notify(SessionEvent::Unreachable(hosts)).await;
+pub(super) async fn skip(session: &SessionContext, failure: &QueueFailure, hosts: Vec<SocketAddr>) {
+    if session.is_rollup && !hosts.is_empty() && is_domain_specific(session, failure, &hosts) {
+        session.notify(SessionEvent::Unreachable(hosts)).await;
     }
 }
 
@@ -197,16 +204,16 @@ fn not_tried_if_partial(result: BatchEnd, loaded: &LoadedBatch) -> BatchEnd {
 }
 
 /// The domain whose MX hosts are used to reach a recipient.
-fn domain_of(spec: &SessionContext, loaded: &LoadedBatch, waiting: &OpenRecipient) -> String {
+fn domain_of(session: &SessionContext, loaded: &LoadedBatch, waiting: &OpenRecipient) -> String {
     let address = &loaded.stored.envelope.recipients[usize::from(waiting.recipient)].address;
-    routed_by(&spec.config, &address.domain_key(), &spec.queue.vmta)
+    routed_by(&session.config, &address.domain_key(), &session.queue.vmta)
 }
 
 /// Removes the recipients of all other domains from the loaded message.
-fn keep_only(spec: &SessionContext, loaded: &mut LoadedBatch, domain: &str) {
+fn keep_only(session: &SessionContext, loaded: &mut LoadedBatch, domain: &str) {
     let waiting = std::mem::take(&mut loaded.waiting);
     let (kept, others): (Vec<_>, Vec<_>) =
-        waiting.into_iter().partition(|waiting| domain_of(spec, loaded, waiting) == domain);
+        waiting.into_iter().partition(|waiting| domain_of(session, loaded, waiting) == domain);
     loaded.waiting = kept;
     loaded.is_partial |= !others.is_empty();
 }
@@ -215,40 +222,41 @@ fn keep_only(spec: &SessionContext, loaded: &mut LoadedBatch, domain: &str) {
 /// them again and block the messages behind it. Returns `None` if they respond or no lookup is
 /// needed.
 async fn defer_on_dns_failure(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
     loaded: &mut LoadedBatch,
     domain: &str,
 ) -> Option<BatchEnd> {
-    if !spec.settings.smtp_hosts.is_empty() || literal(domain).is_some() {
+    if !session.settings.smtp_hosts.is_empty() || literal(domain).is_some() {
         return None;
     }
-    let MxLookupFailure { reason, .. } = spec.env.exchangers.answer(domain).await.err()?;
-    keep_only(spec, loaded, domain);
-    let failure = classify::route(&RouteError::Temporary(reason), &spec.settings);
+    let MxLookupFailure { reason, .. } =
+        session.shared.routing.mx_cache.answer(domain).await.err()?;
+    keep_only(session, loaded, domain);
+    let failure = classify::route(&RouteError::Temporary(reason), &session.settings);
     let result =
-        requiretls::report_unreachable(spec, batch, loaded, &hosts::smtp_path(), &failure).await;
+        requiretls::report_unreachable(session, batch, loaded, &hosts::smtp_path(), &failure).await;
     Some(not_tried_if_partial(result, loaded))
 }
 
 /// Moves recipients whose domain is not, or no longer, in the rollup to their own queues.
 /// Recipients stay while their MX lookup fails.
 async fn move_out_of_rollup(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
     loaded: &mut LoadedBatch,
 ) -> Result<(), BatchEnd> {
-    let vmta = &spec.queue.vmta;
+    let vmta = &session.queue.vmta;
     // Use the current configuration. With the session's older one, the other queue could move the
     // mail straight back.
-    let config = spec.env.config.load_full();
+    let config = session.shared.config.load_full();
     let recipients = &loaded.stored.envelope.recipients;
     let key =
         |waiting: &OpenRecipient| recipients[usize::from(waiting.recipient)].address.domain_key();
     let domains: BTreeSet<String> = loaded.waiting.iter().map(key).collect();
     // Resolve all domains concurrently, since each lookup may be slow.
     let home = |domain: String| {
-        let (exchangers, config) = (&spec.env.exchangers, &config);
+        let (exchangers, config) = (&session.shared.routing.mx_cache, &config);
         async move {
             let home = exchangers.home(config, &domain, vmta).await;
             (domain, home)
@@ -257,7 +265,7 @@ async fn move_out_of_rollup(
     let homes = join_all(domains.into_iter().map(home)).await.into_iter();
     let leaving: HashMap<String, QueueName> = homes
         .filter_map(|(domain, home)| Some((domain, home.ok()?)))
-        .filter(|(_, home)| *home != spec.queue.domain)
+        .filter(|(_, home)| *home != session.queue.domain)
         .map(|(domain, home)| (domain, QueueName { domain: home, vmta: vmta.clone() }))
         .collect();
     if leaving.is_empty() {
@@ -268,8 +276,8 @@ async fn move_out_of_rollup(
         .partition(|waiting| leaving.contains_key(&key(waiting)));
     loaded.waiting = stay;
     let next = |waiting: &OpenRecipient| (leaving[&key(waiting)].clone(), waiting.due);
-    let report = move_report(&spec.queue, loaded.stored.locator, &gone, next);
-    if !commit_reports(&spec.env, batch.term, vec![report]).await {
+    let report = move_report(&session.queue, loaded.stored.locator, &gone, next);
+    if !commit_reports(&session.shared.store, batch.term, vec![report]).await {
         return Err(BatchEnd::Lost);
     }
     if loaded.waiting.is_empty() { Err(BatchEnd::Reported { later: None }) } else { Ok(()) }
@@ -278,22 +286,23 @@ async fn move_out_of_rollup(
 /// Charges the first message to the limits of the source address that was chosen for it. Returns
 /// `None` if the message must wait for them.
 pub(super) async fn admit(
-    spec: &SessionContext,
+    session: &SessionContext,
     source: Option<IpAddr>,
     mut batch: Batch,
 ) -> Option<Batch> {
-    if charge_source(spec, source, &mut batch) {
+    if charge_source(session, source, &mut batch) {
         return Some(batch);
     }
     drop(batch);
-    spec.notify(SessionEvent::Ended { result: BatchEnd::NotTried, last: false }).await;
+    session.notify(SessionEvent::Ended { result: BatchEnd::NotTried, last: false }).await;
     None
 }
 
 /// Charges a message to the limits of a source address. Returns false if they do not allow it now.
-fn charge_source(spec: &SessionContext, source: Option<IpAddr>, batch: &mut Batch) -> bool {
+fn charge_source(session: &SessionContext, source: Option<IpAddr>, batch: &mut Batch) -> bool {
     let Some(source) = source else { return true };
-    let (of_source, limits) = (SourceLimits::new(&spec.settings, &spec.queue), &spec.env.limits);
+    let (of_source, limits) =
+        (SourceLimits::new(&session.settings, &session.queue), &session.shared.limits);
     let now = monotonic();
     let volume = limits.charge(of_source.volumes(source), batch.size_bytes, now);
     let Ok(volume) = volume else { return false };
@@ -312,33 +321,33 @@ fn charge_source(spec: &SessionContext, source: Option<IpAddr>, batch: &mut Batc
 ///
 /// Returns the result of the batch if the message cannot be sent now.
 pub(super) async fn ensure_connection(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &mut SmtpConnection,
     batch: &mut Batch,
     loaded: &mut LoadedBatch,
 ) -> Result<(), TransferResult> {
     let ready = |result| TransferResult { result, after: NextStep::Ready };
-    move_out_of_rollup(spec, batch, loaded).await.map_err(ready)?;
+    move_out_of_rollup(session, batch, loaded).await.map_err(ready)?;
     let require = loaded.stored.envelope.require_tls;
-    let domain = domain_of(spec, loaded, &loaded.waiting[0]);
+    let domain = domain_of(session, loaded, &loaded.waiting[0]);
     let carries = link.protection.carries(require).is_ok();
-    if carries && is_served(spec, link, &domain, require).await {
+    if carries && is_served(session, link, &domain, require).await {
         for waiting in std::mem::take(&mut loaded.waiting) {
-            let other = domain_of(spec, loaded, &waiting);
-            if other == domain || is_served(spec, link, &other, require).await {
+            let other = domain_of(session, loaded, &waiting);
+            if other == domain || is_served(session, link, &other, require).await {
                 loaded.waiting.push(waiting);
             } else {
                 loaded.is_partial = true;
             }
         }
     } else {
-        if let Some(result) = defer_on_dns_failure(spec, batch, loaded, &domain).await {
+        if let Some(result) = defer_on_dns_failure(session, batch, loaded, &domain).await {
             return Err(ready(result));
         }
-        keep_only(spec, loaded, &domain);
+        keep_only(session, loaded, &domain);
         let purpose = Requirements { domain: Some(&domain), ..Requirements::messages(require) };
         let before = link.source;
-        let moved = requiretls::reconnect(spec, link, batch, loaded, purpose).await;
+        let moved = requiretls::reconnect(session, link, batch, loaded, purpose).await;
         moved.map_err(|end| TransferResult {
             result: not_tried_if_partial(end.result, loaded),
             ..end
@@ -348,8 +357,8 @@ pub(super) async fn ensure_connection(
         if source != before {
             // The destination charges later batches to the source address that was last reported to
             // it.
-            spec.notify(SessionEvent::Ready { unreachable: Vec::new(), source }).await;
-            if !charge_source(spec, source, batch) {
+            session.notify(SessionEvent::Ready { unreachable: Vec::new(), source }).await;
+            if !charge_source(session, source, batch) {
                 return Err(ready(BatchEnd::NotTried));
             }
         }
@@ -361,14 +370,14 @@ pub(super) async fn ensure_connection(
 /// Returns the message if the connection is already known to serve all of its recipients, so that
 /// it can be prefetched.
 pub(super) fn if_known_served(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &SmtpConnection,
     mut loaded: LoadedBatch,
 ) -> Option<LoadedBatch> {
-    if !spec.is_rollup {
+    if !session.is_rollup {
         return Some(loaded);
     }
-    let known = |waiting: &OpenRecipient| link.served.get(&domain_of(spec, &loaded, waiting));
+    let known = |waiting: &OpenRecipient| link.served.get(&domain_of(session, &loaded, waiting));
     let situations: Option<Vec<PolicyInput>> = loaded.waiting.iter().map(known).collect();
     loaded.situation = situations?.first().copied();
     (loaded.stored.envelope.require_tls != RequireTls::Required).then_some(loaded)
@@ -376,7 +385,7 @@ pub(super) fn if_known_served(
 
 /// Whether the open connection can carry mail for `domain`.
 async fn is_served(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &mut SmtpConnection,
     domain: &str,
     require: RequireTls,
@@ -386,12 +395,13 @@ async fn is_served(
         return true;
     }
     let (name, address) = (link.host_name.clone(), link.host);
-    let exchanger = as_mx_candidate(spec, &name, address, domain).await;
+    let exchanger = as_mx_candidate(session, &name, address, domain).await;
     let Some(candidate) = exchanger else { return false };
     if require == RequireTls::NotRequired {
         return true;
     }
-    let situation = HostTlsPolicy::look_up(spec.policy_lookup(require), &candidate).await.situation;
+    let situation =
+        HostTlsPolicy::look_up(session.policy_lookup(require), &candidate).await.situation;
     // A certificate verified for one host name does not authenticate another name.
     let is_named = candidate.host == name;
     let fits = situation.accepts(link.proof)
@@ -405,7 +415,7 @@ async fn is_served(
 /// The connected host as a routing candidate for `domain`, or `None` if it is not one of the
 /// domain's MX hosts.
 async fn as_mx_candidate(
-    spec: &SessionContext,
+    session: &SessionContext,
     name: &str,
     address: SocketAddr,
     domain: &str,
@@ -416,18 +426,19 @@ async fn as_mx_candidate(
         preference: 0,
         domain: domain.map(str::to_owned),
     };
-    let exchangers = spec.env.exchangers.of(domain).await.ok()?;
+    let exchangers = session.shared.routing.mx_cache.of(domain).await.ok()?;
     if exchangers.iter().any(|mx| mx.host == name) {
         return Some(candidate(name, Some(domain)));
     }
-    if !spec.settings.smtp_hosts.is_empty() {
+    if !session.settings.smtp_hosts.is_empty() {
         return Some(candidate(name, None));
     }
-    if !spec.config.rollups.named(&spec.queue.domain)?.by_ip {
+    if !session.config.rollups.named(&session.queue.domain)?.by_ip {
         return None;
     }
     for mx in exchangers.iter() {
-        let addresses = spec.env.resolver.addresses(mx.host.clone()).await.unwrap_or_default();
+        let addresses =
+            session.shared.routing.resolver.addresses(mx.host.clone()).await.unwrap_or_default();
         if addresses.contains(&address.ip()) {
             return Some(candidate(&mx.host, Some(domain)));
         }
@@ -438,14 +449,14 @@ async fn as_mx_candidate(
 /// Applies the domain's TLS policy to hosts from `smtp-hosts` if they are among its MX hosts, or if
 /// the MX lookup fails.
 pub(super) async fn attach_domain_policy(
-    spec: &SessionContext,
+    session: &SessionContext,
     domain: &str,
     candidates: &mut [Candidate],
 ) {
-    if spec.settings.smtp_hosts.is_empty() {
+    if session.settings.smtp_hosts.is_empty() {
         return;
     }
-    let exchangers = spec.env.exchangers.of(domain).await;
+    let exchangers = session.shared.routing.mx_cache.of(domain).await;
     let is_one = |host: &str| {
         exchangers.as_ref().map_or(true, |exchangers| exchangers.iter().any(|mx| mx.host == host))
     };

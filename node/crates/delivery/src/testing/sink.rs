@@ -108,8 +108,8 @@ impl Sink {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let (seen, arrived) = (Arc::default(), Arc::default());
-        let (data_began, loses_patience) = (Arc::default(), Arc::default());
-        let sink = Self { address, seen, arrived, data_began, idle_timeout: loses_patience };
+        let (data_began, idle_timeout) = (Arc::default(), Arc::default());
+        let sink = Self { address, seen, arrived, data_began, idle_timeout };
         let serving = sink.clone();
         tokio::task::spawn_local(async move {
             let mut first = behaviour.first_greetings.iter();

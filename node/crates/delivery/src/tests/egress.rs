@@ -147,7 +147,7 @@ impl Harness {
         );
         let config = Config::from_text(&text).unwrap_or_else(|errors| panic!("{errors:#?}"));
         let (queue, cluster) = (FakeQueue::new(), Arc::new(Cluster::default()));
-        let doors = DeliveryDeps {
+        let deps = DeliveryDeps {
             work: queue.clone(),
             doubts: queue.clone(),
             resolver: Arc::new(FakeResolver::default()),
@@ -159,7 +159,7 @@ impl Harness {
             egress: cluster.clone(),
         };
         let config = Arc::new(ArcSwap::from_pointee(config));
-        let delivery = Delivery::start(config, doors, vec![actix_rt::Arbiter::current()]);
+        let delivery = Delivery::start(config, deps, vec![actix_rt::Arbiter::current()]);
         Self { queue, delivery, cluster }
     }
 
@@ -213,8 +213,8 @@ async fn a_message_is_deferred_with_a_reason_until_its_source_address_is_back() 
     let reason = "source address 127.0.0.2 exists on no node that is up; n3 had it; \
         source address 127.0.0.3 exists on no node that is up; n3 had it";
     assert_eq!(row.dsn_diag, format!("x-pmta;{reason}"));
-    let told = site.queue.until(|state| state.rows().first().cloned()).await;
-    assert_eq!((told.kind, told.dsn_diag), (RecordType::Transient, row.dsn_diag.clone()));
+    let deferred = site.queue.until(|state| state.rows().first().cloned()).await;
+    assert_eq!((deferred.kind, deferred.dsn_diag), (RecordType::Transient, row.dsn_diag.clone()));
     assert_eq!(row.dsn_status, "4.4.0 (unknown network or routing status)");
     assert_eq!(sink.connections(), 0);
     let activity = site.delivery.activity().remove(&queue()).unwrap();
@@ -249,10 +249,10 @@ async fn only_mail_submitted_to_a_pool_fails_over_to_members_that_can_send() {
     helos.sort();
     assert_eq!(helos, ["five.example", "five.example", "four.example", "four.example"]);
     let rows = site.queue.until(|state| (state.rows().len() == 9).then(|| state.rows())).await;
-    let told: Vec<_> = rows.iter().filter(|row| row.kind == RecordType::Transient).collect();
-    assert!(told.iter().all(|row| row.vmta == "v"), "{told:#?}");
+    let deferred: Vec<_> = rows.iter().filter(|row| row.kind == RecordType::Transient).collect();
+    assert!(deferred.iter().all(|row| row.vmta == "v"), "{deferred:#?}");
     let moved = |row: &&&Record| row.dsn_diag.ends_with("; w of its pool takes over");
-    assert_eq!(told.iter().filter(moved).count(), 2);
+    assert_eq!(deferred.iter().filter(moved).count(), 2);
     let sent = rows.iter().filter(|row| row.kind == RecordType::Delivery);
     assert!(sent.clone().all(|row| row.vmta == "w" || row.vmta == "u"), "{rows:#?}");
     // The remaining message was not submitted to a pool, so it waits for its own address.

@@ -8,7 +8,7 @@ use convoy_message::{Class, Notify, RecordType};
 use convoy_state::model::{BodyFault, OpenRecipient, UnknownAttempt};
 
 use super::{Harness, domain, to};
-use crate::outcome::hold::MAX_UNKNOWN_ATTEMPTS;
+use crate::store::unknown_attempts::MAX_UNKNOWN_ATTEMPTS;
 use crate::testing::{Behaviour, Message, Sink, State};
 
 /// Queues a message and marks its body as damaged. Delivery runs on this thread, so it cannot see
@@ -156,7 +156,7 @@ async fn only_recipients_with_too_many_unknown_results_are_held() {
 fn at_cluster_level_1_a_node_counts_unknown_attempts_in_memory() {
     let at = Locator { group: crate::testing::GROUP, index: 1, slot: 0 };
     let mut waiting = Message::default().stored(at, Timestamp(1)).waiting.remove(0);
-    let seen = crate::outcome::hold::UnknownAttempts::default();
+    let seen = crate::store::unknown_attempts::UnknownAttempts::default();
     for term in 1..=u64::from(MAX_UNKNOWN_ATTEMPTS) {
         waiting.unknown =
             Some(UnknownAttempt { node: NodeId(1), term, at: Timestamp(1), count: 0 });

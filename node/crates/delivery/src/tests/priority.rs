@@ -26,7 +26,7 @@ fn site(newsletter: &Sink, reset: &Sink, rest: &str) -> Harness {
 
 /// Waits until a queue has found no free connection slot.
 async fn until_scarce(site: &Harness) {
-    while !site.delivery.env.limits.are_scarce() {
+    while !site.delivery.shared.limits.are_scarce() {
         tokio::task::yield_now().await;
     }
 }
@@ -108,7 +108,7 @@ async fn a_leadership_transfer_cancels_a_message_unless_its_domain_forbids_it() 
         let site = Harness::start(&domain("x.example", &sink, line));
         site.queue.submit(Message { body: &body, ..to(&["a@x.example"]) });
         sink.data_began.notified().await;
-        assert_eq!(site.delivery.env.under_way.cancel(GROUP), broken_off, "{line}");
+        assert_eq!(site.delivery.shared.store.in_flight.cancel(GROUP), broken_off, "{line}");
         gate.add_permits(2);
         if broken_off == 0 {
             site.queue.until_empty().await;
@@ -128,7 +128,7 @@ async fn new_mail_triggers_a_retry_of_an_unreachable_queue() {
     ));
     site.queue.submit(to(&["a@x.example"]));
     site.queue.until(|state| (state.records.len() == 1).then_some(())).await;
-    site.delivery.env.eager.advance_time(Duration::from_secs(60));
+    site.delivery.shared.schedule.retry_on_new_mail.advance_time(Duration::from_secs(60));
     site.queue.submit(to(&["b@x.example"]));
     site.queue.until(|state| (state.records.len() == 2).then_some(())).await;
 }

@@ -70,7 +70,7 @@ impl Harness {
             ..FakeResolver::default()
         });
         let queue = FakeQueue::new();
-        let doors = DeliveryDeps {
+        let deps = DeliveryDeps {
             work: queue.clone(),
             doubts: queue.clone(),
             resolver: table.clone(),
@@ -83,7 +83,7 @@ impl Harness {
         };
         let config = Arc::new(ArcSwap::from_pointee(configuration(sink, rest)));
         let arbiters = vec![actix_rt::Arbiter::current()];
-        let delivery = Delivery::start(Arc::clone(&config), doors, arbiters);
+        let delivery = Delivery::start(Arc::clone(&config), deps, arbiters);
         Self { queue, delivery, config, table }
     }
 
@@ -148,10 +148,10 @@ async fn a_permanent_refusal_for_one_domain_does_not_bounce_other_domains() {
     let site = Harness::start(&sink, FakePolicies::default(), "max-smtp-out 1");
     // Pause the rollup's queue until both recipients have moved into it.
     let paused_queues = vec!["mail.rollup/*".to_owned()];
-    site.queue.switches.send_replace(PauseRules { paused_queues, ..PauseRules::default() });
+    site.queue.pause_rules.send_replace(PauseRules { paused_queues, ..PauseRules::default() });
     site.queue.submit(to(&["u@c.test", "u@d.test"]));
     site.queue.until(|state| (moved(state) == 2).then_some(())).await;
-    site.queue.switches.send_replace(PauseRules::default());
+    site.queue.pause_rules.send_replace(PauseRules::default());
     assert_eq!(site.row("u@c.test").await.kind, RecordType::Bounce);
     assert_eq!(site.row("u@d.test").await.kind, RecordType::Delivery);
 }

@@ -110,7 +110,7 @@ impl Harness {
         let config = Config::from_text(&text).unwrap_or_else(|errors| panic!("{errors:#?}"));
         let (queue, noted, table) =
             (FakeQueue::new(), Arc::new(RecordedTlsEvents::default()), Arc::new(table));
-        let doors = DeliveryDeps {
+        let deps = DeliveryDeps {
             work: queue.clone(),
             doubts: queue.clone(),
             resolver: table.clone(),
@@ -122,7 +122,7 @@ impl Harness {
             egress: Arc::new(egress::LocalEgress::default()),
         };
         let config = Arc::new(ArcSwap::from_pointee(config));
-        let delivery = Delivery::start(config, doors, vec![actix_rt::Arbiter::current()]);
+        let delivery = Delivery::start(config, deps, vec![actix_rt::Arbiter::current()]);
         Self { queue, noted, delivery }
     }
 
@@ -477,7 +477,7 @@ async fn a_message_with_tls_required_no_is_sent_after_a_brief_claim_by_another_t
     let site = Harness::start(&sink, names, StsAnswer::None, "use-dane yes");
     // Claim the message, as a sweep for expired messages would.
     let first = Locator { group: GROUP, index: 1, slot: 0 };
-    let taken = site.delivery.env.claims.take(first, [0]).unwrap();
+    let taken = site.delivery.shared.store.claims.take(first, [0]).unwrap();
     let require_tls = RequireTls::NotRequired;
     assert_eq!(site.queue.submit(Message { require_tls, ..Message::default() }), first);
     site.deferred().await;
@@ -501,11 +501,12 @@ async fn a_probe_shows_each_step_and_the_resulting_decision() {
         domain: Some("x.example".to_owned()),
     };
     let queue: QueueName = "x.example".parse().unwrap();
-    let visit = ProbeOptions { queue, candidate, connect: true, use_dane: true, use_mta_sts: true };
-    let mut sights = site.delivery.visit(visit);
+    let options =
+        ProbeOptions { queue, candidate, connect: true, use_dane: true, use_mta_sts: true };
+    let mut events = site.delivery.visit(options);
     let mut text = String::new();
-    while let Some(sight) = sights.recv().await {
-        text.push_str(&match sight {
+    while let Some(event) = events.recv().await {
+        text.push_str(&match event {
             ProbeEvent::Fact(line) => format!("{line}\n"),
             ProbeEvent::Problem(line) => format!("! {line}\n"),
             ProbeEvent::Sent(line) => format!("<<< {line}\n"),

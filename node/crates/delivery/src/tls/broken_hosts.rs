@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::context::Environment;
+use crate::runtime::Runtime;
 
 /// Maximum number of hosts that this node keeps in addition to those in the cluster state.
 const LOCAL_MAX: usize = 4096;
@@ -230,15 +230,14 @@ impl BrokenHosts {
 }
 
 /// Proposes this node's observations to the meta group until the node stops.
-pub(crate) async fn share(env: Arc<Environment>, meta: Arc<dyn Meta>) {
-    let hosts = &env.broken_tls;
+pub(crate) async fn share(hosts: Arc<BrokenHosts>, runtime: Arc<Runtime>, meta: Arc<dyn Meta>) {
     let mut cluster = meta.cluster();
     if hosts.meta.set(Arc::clone(&meta)).is_err() {
         return;
     }
     loop {
         tokio::select! {
-            () = env.stopped() => return,
+            () = runtime.stopped() => return,
             () = hosts.has_pending.notified() => {}
             changed = cluster.changed() => {
                 if changed.is_err() {
@@ -248,11 +247,11 @@ pub(crate) async fn share(env: Arc<Environment>, meta: Arc<dyn Meta>) {
                 continue;
             }
         }
-        while let Some(proposed) = propose(hosts, meta.as_ref()).await {
+        while let Some(proposed) = propose(&hosts, meta.as_ref()).await {
             hosts.memory.lock().drop_replicated(&cluster.borrow_and_update());
             let pause = if proposed { PROPOSAL_INTERVAL } else { RETRY_DELAY };
             tokio::select! {
-                () = env.stopped() => return,
+                () = runtime.stopped() => return,
                 () = tokio::time::sleep(pause) => {}
             }
         }

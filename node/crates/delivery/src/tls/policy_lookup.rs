@@ -16,7 +16,7 @@ use convoy_tls::policy::{
 };
 use convoy_tls::tlsrpt_event::{Outcome, PolicyUsed, TlsEvent};
 
-use crate::context::Environment;
+use super::OutboundTls;
 
 /// Everything that determines how connections to one host are encrypted.
 pub(crate) struct HostTlsPolicy {
@@ -31,7 +31,9 @@ pub(crate) struct HostTlsPolicy {
 /// The parameters of a TLS policy lookup.
 #[derive(Clone, Copy)]
 pub(crate) struct PolicyLookup<'a> {
-    pub(crate) env: &'a Environment,
+    pub(crate) tls: &'a OutboundTls,
+    /// The resolver without DNSSEC validation.
+    pub(crate) resolver: &'a dyn Resolve,
     pub(crate) settings: &'a DomainSettings,
     pub(crate) use_dane: bool,
     pub(crate) use_mta_sts: bool,
@@ -44,7 +46,7 @@ pub(crate) struct PolicyLookup<'a> {
 impl<'a> PolicyLookup<'a> {
     /// The resolver to use for routing: the DNSSEC-validating one if the policy needs it.
     pub(crate) fn resolver(&self) -> &'a dyn Resolve {
-        if self.needs_dnssec() { self.env.validator.as_ref() } else { self.env.resolver.as_ref() }
+        if self.needs_dnssec() { self.tls.validator.as_ref() } else { self.resolver }
     }
 
     /// The policy inputs that are known without any DNS or HTTPS lookup.
@@ -61,7 +63,7 @@ impl<'a> PolicyLookup<'a> {
 
     async fn dane(&self, candidate: &Candidate) -> Option<DaneLookup> {
         if self.needs_dnssec() {
-            Some(lookup::find(self.env.validator.as_ref(), target(candidate)).await)
+            Some(lookup::find(self.tls.validator.as_ref(), target(candidate)).await)
         } else {
             None
         }
@@ -74,23 +76,23 @@ impl<'a> PolicyLookup<'a> {
 
     async fn sts(&self, candidate: &Candidate) -> StsAnswer {
         match &candidate.domain {
-            Some(domain) if self.needs_sts() => self.env.policies.policy_for(domain).await,
+            Some(domain) if self.needs_sts() => self.tls.sts_policies.policy_for(domain).await,
             Some(_) | None => StsAnswer::None,
         }
     }
 }
 
 impl HostTlsPolicy {
-    pub(crate) async fn look_up(asker: PolicyLookup<'_>, candidate: &Candidate) -> Self {
-        let (dane, sts) = (asker.dane(candidate).await, asker.sts(candidate).await);
-        let mut situation = asker.situation();
+    pub(crate) async fn look_up(query: PolicyLookup<'_>, candidate: &Candidate) -> Self {
+        let (dane, sts) = (query.dane(candidate).await, query.sts(candidate).await);
+        let mut situation = query.situation();
         situation.sts = state_of(&sts, &candidate.host);
         situation.dane = dane.as_ref().map_or(Dane::NotAsked, |found| found.state);
         situation.sound_route = dane.as_ref().is_some_and(|found| found.sound_route)
             || candidate.domain.is_none()
             || matches!(situation.sts, Sts::Enforce { names: true } | Sts::Testing { names: true });
         let verifies = situation.rule().demand != RequiredVerification::Nothing;
-        let broken = asker.env.broken_tls.reason(candidate.address, verifies, &candidate.host);
+        let broken = query.tls.broken_hosts.reason(candidate.address, verifies, &candidate.host);
         situation.broken = broken.is_some();
         Self { situation, dane, broken, sts }
     }
@@ -148,10 +150,10 @@ impl HostTlsPolicy {
         candidate: &Candidate,
         queue_domain: &str,
         reached: Option<(IpAddr, Option<IpAddr>)>,
-        told: TlsRptResult,
+        rpt_result: TlsRptResult,
         detail: &str,
     ) -> Option<TlsEvent> {
-        let outcome = match told {
+        let outcome = match rpt_result {
             TlsRptResult::Nothing => return None,
             TlsRptResult::Success => Outcome::Success,
             // If the MTA-STS policy could not be fetched, report the fetch error and not the

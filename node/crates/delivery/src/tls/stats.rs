@@ -86,29 +86,29 @@ impl TlsObservation {
     }
 
     /// The counts for this attempt. `is_open` says whether a session was opened.
-    fn tally(&self, is_open: bool, now: Timestamp) -> TlsStats {
-        let mut tally = TlsStats::default();
+    fn to_stats(&self, is_open: bool, now: Timestamp) -> TlsStats {
+        let mut stats = TlsStats::default();
         for (kind, reason) in &self.failures {
-            tally.fail(kind, now, reason);
+            stats.fail(kind, now, reason);
         }
         match &self.encrypted {
             Some(encrypted) => {
-                tally.encrypted = 1;
-                tally.resumed = u64::from(encrypted.resumed);
-                tally.protocols.add(&encrypted.protocol, 1);
-                tally.ciphers.add(&encrypted.cipher, 1);
+                stats.encrypted = 1;
+                stats.resumed = u64::from(encrypted.resumed);
+                stats.protocols.add(&encrypted.protocol, 1);
+                stats.ciphers.add(&encrypted.cipher, 1);
                 // A resumed TLS 1.2 session has no key exchange.
                 let group = if encrypted.group.is_empty() { "none" } else { encrypted.group };
-                tally.groups.add(group, 1);
-                tally.verdicts.add(&encrypted.verdict, 1);
+                stats.groups.add(group, 1);
+                stats.verdicts.add(&encrypted.verdict, 1);
             }
             None if is_open => {
-                tally.clear = 1;
-                tally.clear_reasons.add(self.clear, 1);
+                stats.clear = 1;
+                stats.clear_reasons.add(self.clear, 1);
             }
-            None => tally.failed = u64::from(!self.failures.is_empty()),
+            None => stats.failed = u64::from(!self.failures.is_empty()),
         }
-        tally
+        stats
     }
 }
 
@@ -121,8 +121,8 @@ pub(crate) struct OutboundTlsStats {
 impl OutboundTlsStats {
     /// Counts a finished attempt at a host of `domain`, whether or not it opened a session.
     pub(crate) fn opened(&self, domain: &str, observed: &TlsObservation, is_open: bool) {
-        let tally = observed.tally(is_open, Timestamp::now());
-        self.window.lock().add(monotonic(), domain, &tally);
+        let stats = observed.to_stats(is_open, Timestamp::now());
+        self.window.lock().add(monotonic(), domain, &stats);
     }
 
     /// The statistics for the last hour.
@@ -166,10 +166,10 @@ mod tests {
 
     /// Formats the counts `encrypted resumed clear failed`, then the plaintext reasons and the
     /// failure kinds.
-    fn line(tally: &TlsStats) -> String {
-        let names: Vec<_> = tally.clear_reasons.iter().map(|(name, _)| name).collect();
-        let kinds: Vec<_> = tally.failures.iter().map(|(kind, _)| kind.as_str()).collect();
-        let TlsStats { encrypted, resumed, clear, failed, .. } = tally;
+    fn line(stats: &TlsStats) -> String {
+        let names: Vec<_> = stats.clear_reasons.iter().map(|(name, _)| name).collect();
+        let kinds: Vec<_> = stats.failures.iter().map(|(kind, _)| kind.as_str()).collect();
+        let TlsStats { encrypted, resumed, clear, failed, .. } = stats;
         format!("{encrypted}{resumed}{clear}{failed} {} {}", names.join(","), kinds.join(","))
     }
 
@@ -180,7 +180,7 @@ mod tests {
             for (event, step) in events {
                 observed.decided(*event, *step, "why");
             }
-            assert_eq!(line(&observed.tally(is_open, Timestamp(1))), expected, "{events:?}");
+            assert_eq!(line(&observed.to_stats(is_open, Timestamp(1))), expected, "{events:?}");
         };
         let start = (Event::Offered, Step::StartTls);
         let here = Step::ClearHere;
@@ -207,15 +207,15 @@ mod tests {
         observed.encrypted(&established(false));
         // The handshake counts as encrypted even if the session fails afterwards.
         for is_open in [true, false] {
-            let tally = observed.tally(is_open, Timestamp(1));
-            assert_eq!(line(&tally), "1000  ");
-            assert_eq!(tally.protocols.of("TLSv1.2"), 1);
-            assert_eq!(tally.ciphers.of("ECDHE-RSA-AES128-GCM-SHA256"), 1);
-            assert_eq!(tally.groups.of("X25519"), 1);
-            assert_eq!(tally.verdicts.of("Trusted"), 1);
+            let stats = observed.to_stats(is_open, Timestamp(1));
+            assert_eq!(line(&stats), "1000  ");
+            assert_eq!(stats.protocols.of("TLSv1.2"), 1);
+            assert_eq!(stats.ciphers.of("ECDHE-RSA-AES128-GCM-SHA256"), 1);
+            assert_eq!(stats.groups.of("X25519"), 1);
+            assert_eq!(stats.verdicts.of("Trusted"), 1);
         }
         observed.encrypted(&established(true));
-        let tally = observed.tally(true, Timestamp(1));
-        assert_eq!((line(&tally).as_str(), tally.groups.of("none")), ("1100  ", 1));
+        let stats = observed.to_stats(true, Timestamp(1));
+        assert_eq!((line(&stats).as_str(), stats.groups.of("none")), ("1100  ", 1));
     }
 }

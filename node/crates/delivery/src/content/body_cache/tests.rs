@@ -122,16 +122,18 @@ async fn a_session_does_not_deadlock_on_memory_that_it_holds() {
 #[actix_rt::test]
 async fn a_queue_paused_while_a_message_waits_for_memory_does_not_send_it() {
     let site = Harness::start("max-bytes-in-delivery 2k\n<domain *>\n type discard\n</domain>\n");
-    let all_room = site.delivery.env.bodies.try_get(at(99), "x.example", text(1)).unwrap();
+    let all_room =
+        site.delivery.shared.content.bodies.try_get(at(99), "x.example", text(1)).unwrap();
     site.queue.submit(Message { body: &long(), ..to(&["a@x.example"]) });
     until(|| *site.queue.loads.lock() > 0).await;
     let paused_queues = vec!["x.example/*".to_owned()];
-    site.queue.switches.send_replace(PauseRules { paused_queues, ..PauseRules::default() });
+    site.queue.pause_rules.send_replace(PauseRules { paused_queues, ..PauseRules::default() });
     drop(all_room);
     // Wait until the message's session has acquired the memory and released it again.
-    let has_room = || site.delivery.env.bodies.try_get(at(99), "x.example", text(1)).is_some();
+    let has_room =
+        || site.delivery.shared.content.bodies.try_get(at(99), "x.example", text(1)).is_some();
     until(has_room).await;
     site.queue.inspect(|state| assert_eq!(state.messages.len(), 1));
-    site.queue.switches.send_replace(PauseRules::default());
+    site.queue.pause_rules.send_replace(PauseRules::default());
     site.queue.until_empty().await;
 }

@@ -31,13 +31,13 @@ impl Rows {
         Page { request, term: Some(7), rows, later }
     }
 
-    fn read(&self, feed: &mut QueueReader, now: u64, in_flight: usize) -> Vec<Batch> {
-        let requests = feed.requests(Timestamp(now), in_flight);
-        requests.into_iter().flat_map(|r| feed.take(&self.page(r, now), 100)).collect()
+    fn read(&self, reader: &mut QueueReader, now: u64, in_flight: usize) -> Vec<Batch> {
+        let requests = reader.requests(Timestamp(now), in_flight);
+        requests.into_iter().flat_map(|r| reader.take(&self.page(r, now), 100)).collect()
     }
 }
 
-fn feed() -> QueueReader {
+fn reader() -> QueueReader {
     QueueReader::new(Arc::new(Claims::default()))
 }
 
@@ -47,48 +47,48 @@ fn recipients(batches: &[Batch]) -> usize {
 
 #[test]
 fn recipients_of_a_message_are_batched_together_and_handed_out_once() {
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 3);
     rows.add(5, 2, 1);
     rows.add(9, 3, 1);
-    feed.add_work(GROUP, Timestamp(5));
-    let first = rows.read(&mut feed, 5, 0);
+    reader.add_work(GROUP, Timestamp(5));
+    let first = rows.read(&mut reader, 5, 0);
     assert_eq!(first.iter().map(|b| b.claim.recipients.len()).collect::<Vec<_>>(), [3, 1]);
     assert_eq!(first[0].term, 7);
-    assert!(rows.read(&mut feed, 5, 4).is_empty());
-    assert_eq!(feed.next(), Some(Timestamp(9)));
-    assert_eq!(recipients(&rows.read(&mut feed, 9, 4)), 1);
-    assert_eq!(feed.next(), None);
+    assert!(rows.read(&mut reader, 5, 4).is_empty());
+    assert_eq!(reader.next(), Some(Timestamp(9)));
+    assert_eq!(recipients(&rows.read(&mut reader, 9, 4)), 1);
+    assert_eq!(reader.next(), None);
 }
 
 #[test]
 fn batches_are_split_at_the_recipient_limit_of_a_transaction() {
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 5);
-    feed.add_work(GROUP, Timestamp(5));
-    let request = feed.requests(Timestamp(5), 0)[0];
-    let batches = feed.take(&rows.page(request, 5), 2);
+    reader.add_work(GROUP, Timestamp(5));
+    let request = reader.requests(Timestamp(5), 0)[0];
+    let batches = reader.take(&rows.page(request, 5), 2);
     assert_eq!(batches.iter().map(|b| b.claim.recipients.len()).collect::<Vec<_>>(), [2, 2, 1]);
 }
 
 #[test]
 fn a_message_is_not_split_at_a_page_boundary() {
     let check = |messages: &[u16], batch_max, expected: &[usize]| {
-        let (mut rows, mut feed) = (Rows::default(), feed());
+        let (mut rows, mut reader) = (Rows::default(), reader());
         for (index, recipients) in (0..).zip(messages) {
             rows.add(5, index, *recipients);
         }
-        feed.add_work(GROUP, Timestamp(5));
+        reader.add_work(GROUP, Timestamp(5));
         let mut held: Vec<Batch> = Vec::new();
         for _ in 0..100 {
             let in_flight = recipients(&held);
-            for request in feed.requests(Timestamp(6), in_flight) {
-                held.extend(feed.take(&rows.page(request, 6), batch_max));
+            for request in reader.requests(Timestamp(6), in_flight) {
+                held.extend(reader.take(&rows.page(request, 6), batch_max));
             }
         }
         let sizes: Vec<_> = held.iter().map(|batch| batch.claim.recipients.len()).collect();
         assert_eq!(sizes, expected, "{messages:?}");
-        assert_eq!(feed.next(), None);
+        assert_eq!(reader.next(), None);
     };
     check(&[900], 1000, &[900]);
     check(&[100, 900, 1], 1000, &[100, 900, 1]);
@@ -99,14 +99,14 @@ fn a_message_is_not_split_at_a_page_boundary() {
 
 #[test]
 fn a_long_queue_with_a_single_due_time_is_read_to_its_end() {
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     for index in 0..1000 {
         rows.add(5, index, 1);
     }
-    feed.add_work(GROUP, Timestamp(5));
+    reader.add_work(GROUP, Timestamp(5));
     let mut done = 0;
-    while feed.next().is_some() {
-        let batches = rows.read(&mut feed, 6, 0);
+    while reader.next().is_some() {
+        let batches = rows.read(&mut reader, 6, 0);
         assert!(batches.len() <= PAGE_ROWS);
         for batch in batches {
             rows.finish(&batch);
@@ -118,60 +118,60 @@ fn a_long_queue_with_a_single_due_time_is_read_to_its_end() {
 
 #[test]
 fn rows_in_flight_do_not_hide_later_rows() {
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     for index in 0..500 {
         rows.add(5, index, 1);
     }
-    feed.add_work(GROUP, Timestamp(5));
+    reader.add_work(GROUP, Timestamp(5));
     let mut held = Vec::new();
-    while feed.next().is_some() {
+    while reader.next().is_some() {
         let in_flight = held.len();
-        held.extend(rows.read(&mut feed, 6, in_flight));
+        held.extend(rows.read(&mut reader, 6, in_flight));
     }
     assert_eq!(held.len(), 500);
 }
 
 #[test]
 fn paused_recipients_are_read_again_after_a_rewind() {
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 1);
     rows.add(5, 2, 1);
-    feed.add_work(GROUP, Timestamp(5));
-    let batches = rows.read(&mut feed, 6, 0);
+    reader.add_work(GROUP, Timestamp(5));
+    let batches = rows.read(&mut reader, 6, 0);
     let key = (batches[0].claim.locator, 0);
-    feed.skip_paused(GROUP, Timestamp(5), &[key]);
+    reader.skip_paused(GROUP, Timestamp(5), &[key]);
     rows.finish(&batches[1]);
     drop(batches);
-    feed.add_work(GROUP, Timestamp(5));
-    assert!(rows.read(&mut feed, 6, 0).is_empty());
-    feed.rewind();
-    assert_eq!(recipients(&rows.read(&mut feed, 6, 0)), 1);
+    reader.add_work(GROUP, Timestamp(5));
+    assert!(rows.read(&mut reader, 6, 0).is_empty());
+    reader.rewind();
+    assert_eq!(recipients(&rows.read(&mut reader, 6, 0)), 1);
 }
 
 #[test]
 fn mail_due_at_the_same_time_as_a_large_paused_job_is_found() {
     const PAUSED: u64 = 9000;
     const LAST: u64 = PAUSED + 299;
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     for index in 0..=LAST {
         rows.add(5, index, 1);
     }
-    feed.add_work(GROUP, Timestamp(5));
+    reader.add_work(GROUP, Timestamp(5));
     let (mut looks, mut most, mut sent, mut given_back) = (0, 0, 0, 0);
-    while feed.next().is_some() {
-        let requests = feed.requests(Timestamp(6), 0);
+    while reader.next().is_some() {
+        let requests = reader.requests(Timestamp(6), 0);
         most = requests.iter().map(|request| request.limit).fold(most, usize::max);
         let pages = requests.into_iter().map(|request| rows.page(request, 6));
-        let batches: Vec<_> = pages.flat_map(|page| feed.take(&page, 100)).collect();
+        let batches: Vec<_> = pages.flat_map(|page| reader.take(&page, 100)).collect();
         for batch in batches {
             looks += 1;
             let message = batch.claim.locator;
             if message.index < PAUSED {
-                feed.skip_paused(GROUP, batch.due, &[(message, 0)]);
+                reader.skip_paused(GROUP, batch.due, &[(message, 0)]);
             } else if given_back < 50 && message.index % 2 == 0 {
                 // Simulate a connection that closed before the message was started.
                 given_back += 1;
-                feed.add_work(GROUP, DueCursor { at: batch.due, message: Some(message) });
+                reader.add_work(GROUP, DueCursor { at: batch.due, message: Some(message) });
             } else {
                 rows.finish(&batch);
                 sent += 1;
@@ -180,152 +180,152 @@ fn mail_due_at_the_same_time_as_a_large_paused_job_is_found() {
     }
     assert_eq!((sent, looks), (300, PAUSED + 350), "each message is handed out once per attempt");
     assert!(most < 300, "{most} rows were requested for a page of 128");
-    feed.rewind();
-    assert!(!rows.read(&mut feed, 6, 0).is_empty());
+    reader.rewind();
+    assert!(!rows.read(&mut reader, 6, 0).is_empty());
 }
 
 #[test]
 fn the_last_message_before_paused_recipients_is_not_skipped() {
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     for index in 0..400 {
         rows.add(5, index, 1);
     }
-    feed.add_work(GROUP, Timestamp(5));
-    for batch in rows.read(&mut feed, 6, 0) {
-        feed.skip_paused(GROUP, batch.due, &[(batch.claim.locator, 0)]);
+    reader.add_work(GROUP, Timestamp(5));
+    for batch in rows.read(&mut reader, 6, 0) {
+        reader.skip_paused(GROUP, batch.due, &[(batch.claim.locator, 0)]);
     }
     // Make the next page end among the paused recipients.
     for index in 400..555 {
         rows.add(4, index, 1);
     }
-    feed.add_work(GROUP, Timestamp(4));
-    assert_eq!(recipients(&rows.read(&mut feed, 6, 0)), 155);
+    reader.add_work(GROUP, Timestamp(4));
+    assert_eq!(recipients(&rows.read(&mut reader, 6, 0)), 155);
 }
 
 #[test]
 fn earlier_work_moves_the_cursor_back_and_a_lost_partition_is_dropped() {
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(50, 1, 1);
-    feed.add_work(GROUP, Timestamp(50));
-    let _held = rows.read(&mut feed, 60, 0);
+    reader.add_work(GROUP, Timestamp(50));
+    let _held = rows.read(&mut reader, 60, 0);
     rows.add(20, 2, 1);
-    feed.add_work(GROUP, Timestamp(20));
-    assert_eq!(recipients(&rows.read(&mut feed, 60, 1)), 1);
-    feed.rewind();
-    let request = feed.requests(Timestamp(60), 0)[0];
+    reader.add_work(GROUP, Timestamp(20));
+    assert_eq!(recipients(&rows.read(&mut reader, 60, 1)), 1);
+    reader.rewind();
+    let request = reader.requests(Timestamp(60), 0)[0];
     let lost = Page { term: None, ..rows.page(request, 60) };
-    assert!(feed.take(&lost, 10).is_empty());
-    assert!(feed.groups().is_empty());
+    assert!(reader.take(&lost, 10).is_empty());
+    assert!(reader.groups().is_empty());
 }
 
 #[test]
 fn work_added_during_a_page_read_is_not_lost() {
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 1);
-    feed.add_work(GROUP, Timestamp(5));
-    let request = feed.requests(Timestamp(6), 0)[0];
+    reader.add_work(GROUP, Timestamp(5));
+    let request = reader.requests(Timestamp(6), 0)[0];
     let page = rows.page(request, 6);
     rows.add(6, 2, 1);
-    feed.add_work(GROUP, Timestamp(6));
-    let first = feed.take(&page, 10);
+    reader.add_work(GROUP, Timestamp(6));
+    let first = reader.take(&page, 10);
     assert_eq!(recipients(&first), 1);
-    assert_eq!(feed.next(), Some(Timestamp(6)));
-    assert_eq!(recipients(&rows.read(&mut feed, 6, 1)), 1);
+    assert_eq!(reader.next(), Some(Timestamp(6)));
+    assert_eq!(recipients(&rows.read(&mut reader, 6, 1)), 1);
 }
 
 /// A message may commit after later ones that are already being read. If the read cursor moved past
 /// it, it would never be delivered.
 #[test]
 fn a_message_committed_out_of_due_order_is_not_skipped() {
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 1);
     rows.add(9, 2, 1);
-    feed.add_work(GROUP, Timestamp(5));
-    let request = feed.requests(Timestamp(9), 0)[0];
+    reader.add_work(GROUP, Timestamp(5));
+    let request = reader.requests(Timestamp(9), 0)[0];
     let page = rows.page(request, 9);
     // This message was received earlier but committed later, for example because it is larger.
     rows.add(7, 3, 1);
-    feed.add_work(GROUP, Timestamp(7));
-    let first = feed.take(&page, 10);
+    reader.add_work(GROUP, Timestamp(7));
+    let first = reader.take(&page, 10);
     assert_eq!(recipients(&first), 2);
-    assert_eq!(recipients(&rows.read(&mut feed, 9, 2)), 1);
-    assert_eq!(feed.next(), None);
+    assert_eq!(recipients(&rows.read(&mut reader, 9, 2)), 1);
+    assert_eq!(reader.next(), None);
 }
 
 /// Guards against losing a partition's work when leadership is lost and regained while a page of
 /// the queue is being read.
 #[test]
 fn work_added_during_a_read_that_finds_no_leadership_is_read_again() {
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 1);
-    feed.add_work(GROUP, Timestamp(5));
-    let request = feed.requests(Timestamp(5), 0)[0];
+    reader.add_work(GROUP, Timestamp(5));
+    let request = reader.requests(Timestamp(5), 0)[0];
     let lost = Page { term: None, rows: Vec::new(), ..rows.page(request, 5) };
     // The node becomes leader again and is notified of all queued work.
-    feed.add_work(GROUP, Timestamp(5));
-    assert!(feed.take(&lost, 100).is_empty());
-    assert_eq!(recipients(&rows.read(&mut feed, 5, 0)), 1);
+    reader.add_work(GROUP, Timestamp(5));
+    assert!(reader.take(&lost, 100).is_empty());
+    assert_eq!(recipients(&rows.read(&mut reader, 5, 0)), 1);
 }
 
 #[test]
 fn new_arrivals_bypass_the_page_read_unless_earlier_rows_are_pending() {
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 2);
     let all = |rows: &Rows| Arrivals { term: 7, rows: rows.0.iter().cloned().collect() };
-    let taken = feed.claim_arrivals(GROUP, &all(&rows), Timestamp(9), 100).unwrap();
+    let taken = reader.claim_arrivals(GROUP, &all(&rows), Timestamp(9), 100).unwrap();
     assert_eq!((taken.len(), recipients(&taken), taken[0].term), (1, 2, 7));
-    assert_eq!(feed.next(), None, "there is nothing to read");
+    assert_eq!(reader.next(), None, "there is nothing to read");
     drop(taken);
-    let arrive = |feed: &mut QueueReader, at| {
+    let arrive = |reader: &mut QueueReader, at| {
         let mut new = Rows::default();
         new.add(at, 3, 1);
-        feed.claim_arrivals(GROUP, &all(&new), Timestamp(9), 100).map(|taken| recipients(&taken))
+        reader.claim_arrivals(GROUP, &all(&new), Timestamp(9), 100).map(|taken| recipients(&taken))
     };
-    assert_eq!(arrive(&mut feed, 5), Some(1), "a different message with the same due time");
-    assert_eq!(arrive(&mut feed, 5), None, "the row was just handed out");
-    assert_eq!(arrive(&mut feed, 10), None, "the row is not due");
-    assert_eq!(arrive(&mut feed, 6), Some(1));
-    feed.rewind();
-    assert_eq!(arrive(&mut feed, 7), None, "earlier rows must be read first");
+    assert_eq!(arrive(&mut reader, 5), Some(1), "a different message with the same due time");
+    assert_eq!(arrive(&mut reader, 5), None, "the row was just handed out");
+    assert_eq!(arrive(&mut reader, 10), None, "the row is not due");
+    assert_eq!(arrive(&mut reader, 6), Some(1));
+    reader.rewind();
+    assert_eq!(arrive(&mut reader, 7), None, "earlier rows must be read first");
     assert_eq!(
-        recipients(&rows.read(&mut feed, 9, 0)),
+        recipients(&rows.read(&mut reader, 9, 0)),
         2,
         "the first recipients were never finished"
     );
-    assert_eq!(arrive(&mut feed, 6), None, "the row was already handed out");
+    assert_eq!(arrive(&mut reader, 6), None, "the row was already handed out");
 }
 
 #[test]
 fn new_arrivals_claimed_by_another_owner_are_read_from_the_store() {
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 2);
     let arrivals = Arrivals { term: 7, rows: rows.0.iter().cloned().collect() };
-    let held = feed.claims.take(arrivals.rows[0].locator, [0]);
-    assert!(feed.claim_arrivals(GROUP, &arrivals, Timestamp(9), 100).is_none());
+    let held = reader.claims.take(arrivals.rows[0].locator, [0]);
+    assert!(reader.claim_arrivals(GROUP, &arrivals, Timestamp(9), 100).is_none());
     drop(held);
-    feed.add_work(GROUP, Timestamp(5));
-    assert_eq!(recipients(&rows.read(&mut feed, 9, 0)), 2);
+    reader.add_work(GROUP, Timestamp(5));
+    assert_eq!(recipients(&rows.read(&mut reader, 9, 0)), 2);
 }
 
 /// Mail that moves into a rollup's queue may be read there before the mover releases it. It must
 /// not wait until the queue is idle, which can take hours for a large provider.
 #[test]
 fn rows_claimed_by_another_owner_are_reread_while_the_queue_is_busy() {
-    let (mut rows, mut feed) = (Rows::default(), feed());
+    let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 1);
     rows.add(6, 2, 1);
     let moved = Locator { group: GROUP, index: 1, slot: 0 };
     // The task that moved the message into this queue still holds its claim.
-    let held = feed.claims.take(moved, [0]);
-    feed.add_work(GROUP, Timestamp(5));
-    let in_flight = rows.read(&mut feed, 6, 0);
+    let held = reader.claims.take(moved, [0]);
+    reader.add_work(GROUP, Timestamp(5));
+    let in_flight = rows.read(&mut reader, 6, 0);
     assert_eq!(in_flight[0].claim.locator.index, 2);
-    assert_eq!(feed.next(), None);
+    assert_eq!(reader.next(), None);
     drop(held);
-    assert!(feed.has_foreign_claims());
-    feed.reread_claimed();
-    let again = rows.read(&mut feed, 6, 1);
+    assert!(reader.has_foreign_claims());
+    reader.reread_claimed();
+    let again = rows.read(&mut reader, 6, 1);
     assert_eq!((again.len(), again[0].claim.locator), (1, moved));
     // The other message is claimed by this queue's own session, which reports when it finishes.
-    assert!(!feed.has_foreign_claims());
+    assert!(!reader.has_foreign_claims());
 }

@@ -45,7 +45,7 @@ fn each_waiter_preempts_one_holder_of_lower_priority() {
     for (holders, waiting, expected) in cases {
         let (mut line, recalls) = taken(holders);
         let now = monotonic();
-        let turns: Vec<_> =
+        let grants: Vec<_> =
             (10..).zip(*waiting).map(|(n, level)| line.wait(n, &recall(*level), now)).collect();
         // A second rebalance must not preempt further holders.
         for _ in 0..2 {
@@ -53,7 +53,7 @@ fn each_waiter_preempts_one_holder_of_lower_priority() {
         }
         let stages: Vec<_> = recalls.iter().map(|recall| recall.stage()).collect();
         assert_eq!(stages, expected, "{holders:?} {waiting:?}");
-        drop(turns);
+        drop(grants);
     }
 }
 
@@ -61,16 +61,16 @@ fn each_waiter_preempts_one_holder_of_lower_priority() {
 fn a_free_slot_goes_to_the_highest_priority_then_to_the_oldest_waiter() {
     let (mut line, _) = taken(&[Priority::default(); 3]);
     let now = monotonic();
-    let mut turns: Vec<_> =
+    let mut grants: Vec<_> =
         (10..).zip([20, 60, 60, 99]).map(|(n, level)| line.wait(n, &recall(level), now)).collect();
     // A cancelled waiter gets no slot.
-    drop(turns.pop());
+    drop(grants.pop());
     let mut order = Vec::new();
     for left in 1..=3 {
         line.leave(left, Priority::default());
         assert!(line.rebalance(UNITS, UNITS, now));
-        let is_granted = |turn: &mut oneshot::Receiver<()>| turn.try_recv().is_ok();
-        order.extend(turns.iter_mut().position(is_granted));
+        let is_granted = |grant: &mut oneshot::Receiver<()>| grant.try_recv().is_ok();
+        order.extend(grants.iter_mut().position(is_granted));
     }
     assert_eq!(order, [1, 2, 0]);
     assert_eq!((line.taken(), line.waiting()), (3, 0));

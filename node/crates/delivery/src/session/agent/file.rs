@@ -9,31 +9,10 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_config::settings::FileFormat;
 use convoy_message::{Class, Outcome, RequireTls, Status};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::macros::Macros;
 use crate::outcome::classify;
 use crate::session::send::prepare::LoadedBatch;
-
-/// The total number of semaphore permits that concurrent file writers divide between them.
-const TOTAL_PERMITS: u32 = 1 << 24;
-
-/// Limits concurrent file writers to `total-max-file`, which may change at run time. Each writer
-/// takes the fraction `1 / total-max-file` of a fixed number of permits.
-pub(crate) struct FileWriters(Semaphore);
-
-impl Default for FileWriters {
-    fn default() -> Self {
-        Self(Semaphore::new(TOTAL_PERMITS as usize))
-    }
-}
-
-impl FileWriters {
-    /// Waits until another file may be written. Returns `None` immediately if there is no limit.
-    pub(crate) async fn acquire(&self, limit: Option<u32>) -> Option<SemaphorePermit<'_>> {
-        self.0.acquire_many((TOTAL_PERMITS / limit?).max(1)).await.ok()
-    }
-}
 
 /// Writes a message to each recipient's file and returns one outcome per recipient.
 pub(crate) async fn deliver(
@@ -179,21 +158,8 @@ fn sanitize(value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
-
     use super::*;
     use crate::session::agent::macros::tests::expanded;
-
-    #[test]
-    fn concurrent_writers_are_limited() {
-        for limit in [1, 2, 3, 7, 10, 100, 999] {
-            let writers = FileWriters::default();
-            let place = || writers.acquire(Some(limit)).now_or_never().flatten();
-            let taken: Vec<_> = std::iter::from_fn(place).collect();
-            assert_eq!(taken.len(), limit as usize);
-            assert!(writers.acquire(None).now_or_never().is_some_and(|place| place.is_none()));
-        }
-    }
 
     #[test]
     fn macro_values_cannot_escape_their_path_component() {

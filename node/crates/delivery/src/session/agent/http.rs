@@ -46,25 +46,25 @@ enum BatchResult {
 
 /// Runs an HTTP delivery session. It does not connect until it has its first batch.
 pub(crate) async fn run(
-    spec: &SessionContext,
+    session: &SessionContext,
     to: &Endpoint,
     assignments: &mut mpsc::Receiver<Batch>,
 ) -> SessionEnd {
-    spec.notify(SessionEvent::WantsFirstBatch).await;
+    session.notify(SessionEvent::WantsFirstBatch).await;
     let mut is_reached = false;
-    while let Some(batch) = local::next(spec, assignments).await {
-        let done = deliver(spec, to, &batch, &mut is_reached).await;
+    while let Some(batch) = local::next(session, assignments).await {
+        let done = deliver(session, to, &batch, &mut is_reached).await;
         // Release the batch's claims before the destination re-reads them.
         drop(batch);
         match done {
             BatchResult::Continue(result) => {
-                spec.notify(SessionEvent::Ended { result, last: false }).await
+                session.notify(SessionEvent::Ended { result, last: false }).await
             }
             BatchResult::End(result, end) => {
                 // Also release the batches that were assigned in advance.
                 MessageSource { assignments: Some(assignments), next: None }.close();
                 if let Some(result) = result {
-                    spec.notify(SessionEvent::Ended { result, last: true }).await;
+                    session.notify(SessionEvent::Ended { result, last: true }).await;
                 }
                 return end;
             }
@@ -74,38 +74,41 @@ pub(crate) async fn run(
 }
 
 async fn deliver(
-    spec: &SessionContext,
+    session: &SessionContext,
     to: &Endpoint,
     batch: &Batch,
     is_reached: &mut bool,
 ) -> BatchResult {
-    if spec.permit.stage() > PreemptStage::Stay || spec.must_wind_down() {
+    if session.permit.stage() > PreemptStage::Stay || session.must_wind_down() {
         return BatchResult::End(Some(BatchEnd::NotTried), SessionEnd::Finished);
     }
-    let mut loaded = match load(spec, batch).await {
+    let mut loaded = match load(session, batch).await {
         Ok(loaded) => loaded,
         Err(result) => return BatchResult::Continue(result),
     };
-    if let Some(result) = no_attempt::defer_if_unscheduled(spec, batch, &loaded).await {
+    if let Some(result) = no_attempt::defer_if_unscheduled(session, batch, &loaded).await {
         return BatchResult::Continue(result);
     }
     if !to.url.encrypted && loaded.stored.envelope.require_tls == RequireTls::Required {
-        return BatchResult::Continue(bounce_requiretls(spec, batch, &loaded).await);
+        return BatchResult::Continue(bounce_requiretls(session, batch, &loaded).await);
     }
     // Each request has one recipient, but a batch built under older settings may have more.
     let some_left = loaded.waiting.len() > 1;
     loaded.waiting.truncate(1);
-    let number = spec.env.connection_number();
-    let transcript = Transcript::new(&spec.env.traces, &spec.queue, &spec.settings, number);
-    transcript.write(LineKind::Connection, &format!("starting {}", spec.queue));
+    let number = session.shared.observer.connection_number();
+    let transcript =
+        Transcript::new(&session.shared.observer.traces, &session.queue, &session.settings, number);
+    transcript.write(LineKind::Connection, &format!("starting {}", session.queue));
     let ready = match prepare(to, &loaded).await {
         Ok(ready) => ready,
         Err(why) => return BatchResult::End(None, failed(&transcript, Status(4, 3, 5), why)),
     };
     let opened = tokio::select! {
-        opened = spec.env.posting.open(to) => opened,
-        () = spec.env.stopped() => return BatchResult::End(None, SessionEnd::Finished),
-        () = spec.permit.aborted() => return BatchResult::End(None, SessionEnd::Finished),
+        opened = session.shared.routing.http.open(to) => opened,
+        () = session.shared.runtime.stopped() => return BatchResult::End(None, SessionEnd::Finished),
+        () = session.permit.aborted() => {
+            return BatchResult::End(None, SessionEnd::Finished);
+        }
     };
     let line = match opened {
         Ok(line) => line,
@@ -114,11 +117,11 @@ async fn deliver(
     let (local, remote) = (line.local, line.remote);
     transcript.write(LineKind::Connection, &format!("connected from {local} to {remote}"));
     if !std::mem::replace(is_reached, true) {
-        spec.notify(SessionEvent::Ready { unreachable: Vec::new(), source: None }).await;
+        session.notify(SessionEvent::Ready { unreachable: Vec::new(), source: None }).await;
     }
-    spec.env.board.connected(&spec.queue);
-    let (result, end) = send(spec, to, batch, &loaded, &transcript, (line, ready)).await;
-    spec.env.board.disconnected(&spec.queue);
+    session.shared.observer.status.connected(&session.queue);
+    let (result, end) = send(session, to, batch, &loaded, &transcript, (line, ready)).await;
+    session.shared.observer.status.disconnected(&session.queue);
     let is_left = some_left && result != BatchEnd::Lost;
     let result = if is_left { BatchEnd::NotTried } else { result };
     match end {
@@ -128,18 +131,22 @@ async fn deliver(
 }
 
 /// Bounces a REQUIRETLS message because the endpoint does not use TLS (RFC 8689 4.2.1).
-async fn bounce_requiretls(spec: &SessionContext, batch: &Batch, loaded: &LoadedBatch) -> BatchEnd {
+async fn bounce_requiretls(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+) -> BatchEnd {
     let why = "TLS is required, and the web server is reached in clear";
     let outcome = classify::local_outcome(Class::Bounced, Status(5, 7, 10), why);
     let outcomes = (0..loaded.waiting.len()).map(|n| (n, outcome.clone(), true)).collect();
     let path = DeliveryPath { dlv_type: TYPE, ..DeliveryPath::default() };
-    transfer::report(spec, batch, loaded, &path, outcomes).await
+    transfer::report(session, batch, loaded, &path, outcomes).await
 }
 
 /// POSTs a message and commits the result. Also returns a session end if the server is not
 /// accepting any messages.
 async fn send(
-    spec: &SessionContext,
+    session: &SessionContext,
     to: &Endpoint,
     batch: &Batch,
     loaded: &LoadedBatch,
@@ -147,14 +154,14 @@ async fn send(
     (line, ready): (HttpConnection, PreparedPost),
 ) -> (BatchEnd, Option<SessionEnd>) {
     let group = batch.claim.locator.group;
-    let in_flight = spec.env.begin(group, batch.term);
-    let may_send = spec.env.work.may_send(group, batch.term);
+    let in_flight = session.shared.store.begin(group, batch.term);
+    let may_send = session.shared.store.source.may_send(group, batch.term);
     if !may_send || !in_flight.as_ref().is_some_and(UnderWay::finish) {
         return (BatchEnd::Lost, None);
     }
     // From here on the server may have the message, so the delivery is in doubt until its result is
     // committed.
-    let doubt = InDoubtTransaction::begin(spec, batch.term, loaded);
+    let doubt = InDoubtTransaction::begin(session, batch.term, loaded);
     let path = path(&line);
     let mta = format!("{} ({})", to.url.host, line.remote.ip());
     transcript.write(LineKind::Command, &format!("<<< POST {}", to.url));
@@ -165,7 +172,7 @@ async fn send(
     transcript.write(LineKind::Command, &format!("{mark}{}", outcome.reason));
     let outcome = Outcome { mta, ..outcome };
     let outcomes = vec![(0, outcome.clone(), true)];
-    let result = transfer::report(spec, batch, loaded, &path, outcomes).await;
+    let result = transfer::report(session, batch, loaded, &path, outcomes).await;
     if result == BatchEnd::Lost {
         return (result, None);
     }

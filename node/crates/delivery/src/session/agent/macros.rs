@@ -21,7 +21,7 @@ impl<'a> Macros<'a> {
         Self { envelope, recipient, preserve_case }
     }
 
-    /// The value of one of [`crate::config::command::MESSAGE_NAMES`].
+    /// The value of one of [`convoy_config::syntax::command_line::MESSAGE_VARIABLES`].
     fn value(&self, name: &str) -> Option<String> {
         let (address, at) = (&self.recipient.address, self.envelope.received_at);
         let cased = |text: String| if self.preserve_case { text } else { text.to_lowercase() };

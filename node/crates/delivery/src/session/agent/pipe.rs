@@ -47,16 +47,16 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs the command for each recipient and returns one outcome each. Returns `None` if this node
 /// lost the right to send, in which case another node runs the command again.
 pub(crate) async fn deliver(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
     loaded: &LoadedBatch,
     command: &[String],
 ) -> Option<Vec<Outcome>> {
     let mut outcomes = Vec::new();
     for i in 0..loaded.waiting.len() {
-        let macros = Macros::of(loaded, i, spec.settings.macros_preserve_case);
+        let macros = Macros::of(loaded, i, session.settings.macros_preserve_case);
         let outcome = match arguments(command, &macros) {
-            Ok(words) => run(spec, batch, loaded, words).await?,
+            Ok(words) => run(session, batch, loaded, words).await?,
             Err(refused) => refused,
         };
         outcomes.push(outcome);
@@ -100,7 +100,7 @@ enum RunEnd {
 }
 
 async fn run(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
     loaded: &LoadedBatch,
     words: Vec<String>,
@@ -108,7 +108,7 @@ async fn run(
     let _pipes = tokio::select! {
         biased;
         lease = descriptors::lease(Consumer::Pipe) => lease,
-        () = leadership_lost(spec, batch) => return None,
+        () = leadership_lost(session, batch) => return None,
     };
     let text = loaded.pieces();
     let started = spawn_blocking(move || start(&words, &text)).await;
@@ -120,7 +120,7 @@ async fn run(
         }
     };
     let mut group = ProcessGroup(child.id());
-    let limit = spec.settings.smtp_data_termination_timeout;
+    let limit = session.settings.smtp_data_termination_timeout;
     let said = Mutex::new(Vec::new());
     let (out, err) = (child.stdout.take(), child.stderr.take());
     let both = async { tokio::join!(drain_output(out, &said), drain_output(err, &said)) };
@@ -132,7 +132,7 @@ async fn run(
     let ended = tokio::select! {
         biased;
         status = child.wait() => RunEnd::Exited(status),
-        () = leadership_lost(spec, batch) => RunEnd::LostLeadership,
+        () = leadership_lost(session, batch) => RunEnd::LostLeadership,
         () = sleep(limit) => RunEnd::TimedOut,
         never = listen => match never {},
     };
@@ -202,11 +202,11 @@ async fn drain_output(stream: Option<impl AsyncRead + Unpin>, said: &Mutex<Vec<u
 }
 
 /// Resolves when this node may no longer send for the message's partition.
-async fn leadership_lost(spec: &SessionContext, batch: &Batch) {
+async fn leadership_lost(session: &SessionContext, batch: &Batch) {
     let mut failed_checks = 0;
     while failed_checks < MAX_FAILED_CHECKS {
         sleep(LEADER_CHECK_INTERVAL).await;
-        let may_send = spec.env.work.may_send(batch.claim.locator.group, batch.term);
+        let may_send = session.shared.store.source.may_send(batch.claim.locator.group, batch.term);
         failed_checks = if may_send { 0 } else { failed_checks + 1 };
     }
 }

@@ -5,9 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use tokio::sync::watch;
 
 use super::origin::Origin;
+use crate::context::SharedContext;
 use crate::route::connection::{self, ConnectError, RawStream};
 use crate::route::egress::{OpenTunnelError, Tunnel, TunnelRoute};
-use crate::route::proxies;
+use crate::route::proxy_dial;
 use crate::session::SessionContext;
 
 /// Why the connection could not be opened.
@@ -28,15 +29,17 @@ pub(crate) struct Dialed {
 
 /// Connects to `address`, directly or through the node or proxy that has the source address.
 pub(crate) async fn dial(
-    spec: &SessionContext,
+    session: &SessionContext,
     origin: Origin<'_>,
     source: Option<IpAddr>,
     address: SocketAddr,
 ) -> Result<Dialed, DialError> {
-    let timeout = spec.settings.connect_timeout;
+    let timeout = session.settings.connect_timeout;
     if let (Some(source), Some(way)) = (source, origin.proxy()) {
         let source = SocketAddr::new(source, way.port);
-        let connected = proxies::connect(&spec.env, way, source, address, timeout).await;
+        let SharedContext { routing, runtime, config, .. } = &*session.shared;
+        let connected =
+            proxy_dial::connect(routing, runtime, config, way, source, address, timeout).await;
         let stream = connected.map_err(DialError::Origin)?;
         return Ok(Dialed { wire: RawStream::Direct(stream), local: None, leaving: None });
     }
@@ -48,14 +51,15 @@ pub(crate) async fn dial(
             }
             Err(ConnectError::Server(reason)) => Err(DialError::Server(reason)),
             Err(ConnectError::Source(reason)) => {
-                let others = source.is_some_and(|source| spec.env.egress.missing(source));
+                let others =
+                    source.is_some_and(|source| session.shared.routing.egress.missing(source));
                 let why = if others { DialError::Origin } else { DialError::Server };
                 Err(why(reason))
             }
         };
     };
     let route = TunnelRoute { source, destination: address, timeout };
-    match spec.env.egress.connect(node, route).await {
+    match session.shared.routing.egress.connect(node, route).await {
         Ok(Tunnel { local, stream, leaving }) => Ok(Dialed {
             wire: RawStream::tunnel(stream),
             local: Some(local),

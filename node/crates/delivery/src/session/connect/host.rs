@@ -50,7 +50,7 @@ pub(crate) enum HostError {
 
 /// The state of an attempt to open a session with one host.
 pub(crate) struct HostAttempt<'a> {
-    pub(crate) spec: &'a SessionContext,
+    pub(crate) session: &'a SessionContext,
     pub(crate) candidate: Candidate,
     pub(crate) sources: SourceSelector<'a>,
     pub(crate) transcript: &'a Arc<Transcript>,
@@ -72,14 +72,14 @@ pub(crate) struct HostAttempt<'a> {
 
 impl<'a> HostAttempt<'a> {
     pub(crate) fn new(
-        spec: &'a SessionContext,
+        session: &'a SessionContext,
         candidate: Candidate,
         choice: SourceSelector<'a>,
         transcript: &'a Arc<Transcript>,
         tls_policy: HostTlsPolicy,
     ) -> Self {
         Self {
-            spec,
+            session,
             candidate,
             sources: choice,
             transcript,
@@ -137,7 +137,9 @@ impl<'a> HostAttempt<'a> {
 
     /// Whether the connection's source address has been disabled for the queue.
     fn is_refused_address(&self) -> bool {
-        self.local.is_some_and(|local| self.spec.env.modes.is_disabled(&self.spec.queue, local))
+        self.local.is_some_and(|local| {
+            self.session.shared.backoff.is_disabled(&self.session.queue, local)
+        })
     }
 
     fn ended(&self, failure: QueueFailure, by_domain: bool) -> HostError {
@@ -251,8 +253,8 @@ impl<'a> HostAttempt<'a> {
 
     async fn connect_from(&mut self) -> Result<Driver, DialError> {
         let (origin, chosen) = (self.sources.origin(), self.sources.address());
-        let Self { spec, candidate, transcript, .. } = self;
-        let helo = plan::helo(&spec.config, &spec.queue.vmta, origin.source);
+        let Self { session, candidate, transcript, .. } = self;
+        let helo = plan::helo(&session.config, &session.queue.vmta, origin.source);
         let (host, address) = (&candidate.host, candidate.address);
         let any = if address.is_ipv4() { "0.0.0.0" } else { "::" };
         let from = chosen.map_or_else(|| any.to_owned(), |local| local.to_string());
@@ -266,31 +268,33 @@ impl<'a> HostAttempt<'a> {
         self.observed.connecting();
         self.path.destination_ip = address.ip().to_string();
         self.path.source_ip = from;
-        let Dialed { wire, local, leaving } = dial(spec, origin, chosen, address).await?;
+        let Dialed { wire, local, leaving } = dial(session, origin, chosen, address).await?;
         self.leaving = leaving;
         if let Some(local) = local {
             self.path.source_ip = local.ip().to_string();
             transcript.write(LineKind::Connection, &format!("connected from {local}{by}"));
         }
-        let mut profile = SmtpClientOptions::of(&spec.settings, helo);
+        let mut profile = SmtpClientOptions::of(&session.settings, helo);
         profile.keeps_dialogue = transcript.wants_commands();
         self.local = local.map(|local| local.ip()).or(chosen);
-        let ear = self.reply_matcher();
-        profile.keeps_replies = ear.is_some();
+        let matcher = self.reply_matcher();
+        profile.keeps_replies = matcher.is_some();
         let client = Client::new(profile, monotonic());
         let mut driver = Driver::new(client, wire, Arc::clone(self.transcript));
-        driver.matcher = ear;
+        driver.matcher = matcher;
         Ok(driver)
     }
 
     /// Creates the reply matcher, if the queue has reply patterns.
     fn reply_matcher(&self) -> Option<ReplyMatcher> {
-        let SessionContext { env, config, settings, queue, .. } = self.spec;
+        let SessionContext { shared, config, settings, queue, .. } = self.session;
+        let patterns = Arc::clone(config.patterns_of(settings)?);
         Some(ReplyMatcher {
-            env: Arc::clone(env),
+            backoff: Arc::clone(&shared.backoff),
+            config: Arc::clone(&shared.config),
             settings: Arc::clone(settings),
             queue: queue.clone(),
-            patterns: Arc::clone(config.patterns_of(settings)?),
+            patterns,
             source: self.local,
             mta: self.mta(),
             action: None,
@@ -300,7 +304,7 @@ impl<'a> HostAttempt<'a> {
     fn link(&self, driver: Driver, names: Vec<String>) -> SmtpConnection {
         let mut path = self.path.clone();
         path.esmtp = names.join(",");
-        path.passes_dsn = driver.client.extensions().dsn && !self.spec.settings.ignore_dsn;
+        path.passes_dsn = driver.client.extensions().dsn && !self.session.settings.ignore_dsn;
         let protection = ConnectionSecurity {
             authenticated: matches!(
                 self.proof,
@@ -349,6 +353,11 @@ impl<'a> HostAttempt<'a> {
         let what = if reply.is_empty() { reason } else { reply };
         let text = format!("{what} while connecting to {mta}");
         self.transcript.write(LineKind::Connection, &text);
-        self.spec.env.board.event(&self.spec.queue, EventKind::Queue, Timestamp::now(), &text);
+        self.session.shared.observer.status.event(
+            &self.session.queue,
+            EventKind::Queue,
+            Timestamp::now(),
+            &text,
+        );
     }
 }

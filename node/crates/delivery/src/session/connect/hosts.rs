@@ -155,36 +155,40 @@ pub(crate) fn deferred(status: Status, reason: impl Into<String>) -> QueueFailur
 /// Tries the queue's hosts in order. Returns the open connection and the hosts that failed before
 /// it.
 pub(crate) async fn open(
-    spec: &SessionContext,
+    session: &SessionContext,
     purpose: Requirements<'_>,
 ) -> Result<(SmtpConnection, Vec<SocketAddr>), OpenError> {
-    let number = spec.env.connection_number();
-    let transcript =
-        Arc::new(Transcript::new(&spec.env.traces, &spec.queue, &spec.settings, number));
-    transcript.write(LineKind::Connection, &format!("starting {}", spec.queue));
-    let mut why = match try_hosts(spec, &transcript, purpose).await {
+    let number = session.shared.observer.connection_number();
+    let transcript = Arc::new(Transcript::new(
+        &session.shared.observer.traces,
+        &session.queue,
+        &session.settings,
+        number,
+    ));
+    transcript.write(LineKind::Connection, &format!("starting {}", session.queue));
+    let mut why = match try_hosts(session, &transcript, purpose).await {
         Ok(opened) => return Ok(opened),
         Err(why) => why,
     };
     if let OpenError::Failed { failure, .. } = &mut why {
-        limit_without_mx(spec, purpose, failure).await;
+        limit_without_mx(session, purpose, failure).await;
     }
-    transcript.write(LineKind::Connection, &format!("done {}", spec.queue));
+    transcript.write(LineKind::Connection, &format!("done {}", session.queue));
     Err(why)
 }
 
 /// If the domain has no MX records and its implicit MX is unreachable, limits the wait to the time
 /// given by `bounce-upon-no-mx`.
 async fn limit_without_mx(
-    spec: &SessionContext,
+    session: &SessionContext,
     purpose: Requirements<'_>,
     failure: &mut QueueFailure,
 ) {
-    let BounceUponNoMx::After(after) = spec.settings.bounce_upon_no_mx else { return };
+    let BounceUponNoMx::After(after) = session.settings.bounce_upon_no_mx else { return };
     let QueueFailure::Retry(outcome) = failure else { return };
-    let domain = purpose.domain.unwrap_or(&spec.queue.domain).to_owned();
-    let resolver = spec.policy_lookup(purpose.require).resolver();
-    if spec.settings.smtp_hosts.is_empty()
+    let domain = purpose.domain.unwrap_or(&session.queue.domain).to_owned();
+    let resolver = session.policy_lookup(purpose.require).resolver();
+    if session.settings.smtp_hosts.is_empty()
         && matches!(resolver.mx(domain).await, Err(DnsError::NoRecords))
     {
         (outcome.class, outcome.status.0) = (Class::Bounced, 5);
@@ -193,60 +197,63 @@ async fn limit_without_mx(
 }
 
 async fn try_hosts(
-    spec: &SessionContext,
+    session: &SessionContext,
     transcript: &Arc<Transcript>,
     purpose: Requirements<'_>,
 ) -> Result<(SmtpConnection, Vec<SocketAddr>), OpenError> {
     let Requirements { require, mut is_counted, .. } = purpose;
-    let (sources, mut candidates) = plan(spec, transcript, purpose).await?;
+    let (sources, mut candidates) = plan(session, transcript, purpose).await?;
     if sources.is_empty() {
         keep_reachable(&mut candidates, |to| default_source(to).is_some());
     }
     let planned = candidates.len();
     let mut earlier_refusal = None;
     candidates.retain(|candidate| {
-        let skipped = spec.skipped.iter().find(|(host, _)| *host == candidate.address);
+        let skipped = session.skipped.iter().find(|(host, _)| *host == candidate.address);
         if let Some((_, Some(refusal))) = skipped {
             earlier_refusal = Some(refusal.clone());
         }
         skipped.is_none()
     });
     let some_failed = candidates.len() < planned;
-    select_hosts(&mut candidates, spec.settings.mx_connection_attempts, spec.failures);
+    select_hosts(&mut candidates, session.settings.mx_connection_attempts, session.failures);
     // If all hosts in this attempt refuse all mail, the untried ones are assumed to as well. That
     // does not hold for REQUIRETLS, which untried hosts may support.
     let some_left = require == RequireTls::Required && candidates.len() < planned;
     let some_skipped = some_failed || some_left;
     let mut tried = TriedHosts { some_skipped, refusal: earlier_refusal, ..TriedHosts::default() };
-    let turn = spec.env.turn(&spec.queue.vmta);
+    let rotation = session.shared.routing.next_rotation(&session.queue.vmta);
     for candidate in candidates {
         if tried.is_full_before(&candidate) {
             break;
         }
-        let tls_policy = HostTlsPolicy::look_up(spec.policy_lookup(require), &candidate).await;
-        if let Some(refusal) = check_policy(&tls_policy, spec, &candidate, transcript) {
+        let tls_policy = HostTlsPolicy::look_up(session.policy_lookup(require), &candidate).await;
+        if let Some(refusal) = check_policy(&tls_policy, session, &candidate, transcript) {
             if tried.failed(candidate.address, refusal) {
                 return Err(tried.end());
             }
             continue;
         }
-        let of_host = RemoteHostLimits::new(&spec.config, &candidate.host, candidate.address.ip());
+        let of_host =
+            RemoteHostLimits::new(&session.config, &candidate.host, candidate.address.ip());
         let limited = of_host.any().then_some(candidate.preference);
         let to = (candidate.address, of_host);
-        let choice = match SourceSelector::of(spec, &sources, to, turn, is_counted).await {
+        let choice = match SourceSelector::of(session, &sources, to, rotation, is_counted).await {
             Ok(choice) => choice,
             Err(why) => {
-                tried.no_source_error(spec, transcript, limited, why);
+                tried.no_source_error(session, transcript, limited, why);
                 continue;
             }
         };
         is_counted = false;
-        let mut host = HostAttempt::new(spec, candidate, choice, transcript, tls_policy);
+        let mut host = HostAttempt::new(session, candidate, choice, transcript, tls_policy);
         let opened = host.open().await;
-        spec.env.tls_log.opened(&spec.queue.domain, &host.observed, opened.is_ok());
+        session.shared.tls.stats.opened(&session.queue.domain, &host.observed, opened.is_ok());
         match opened {
             Ok(link) => return Ok((link, tried.hosts)),
-            Err(HostError::NoSource(why)) => tried.no_source_error(spec, transcript, limited, why),
+            Err(HostError::NoSource(why)) => {
+                tried.no_source_error(session, transcript, limited, why)
+            }
             Err(HostError::Failed(failed)) => {
                 let address = host.give_up(&failed);
                 if tried.failed(address, failed) {
@@ -258,12 +265,12 @@ async fn try_hosts(
     let Some(until) = tried.held_until() else { return Err(tried.end()) };
     if is_counted {
         // No connection was attempted and the session will be retried soon, so refund the charge.
-        spec.env.limits.refund(&spec.counted, 1);
+        session.shared.limits.refund(&session.counted, 1);
     }
     // A host at its limit is retried soon, whereas failed hosts are skipped for longer. In a rollup
     // queue they are not skipped, since they may work for other domains.
-    if !spec.is_rollup && !tried.hosts.is_empty() {
-        spec.notify(SessionEvent::Unreachable(tried.hosts)).await;
+    if !session.is_rollup && !tried.hosts.is_empty() {
+        session.notify(SessionEvent::Unreachable(tried.hosts)).await;
     }
     Err(OpenError::Throttled { until })
 }
@@ -374,7 +381,7 @@ impl TriedHosts {
     /// host has its own limits.
     fn no_source_error(
         &mut self,
-        spec: &SessionContext,
+        session: &SessionContext,
         transcript: &Transcript,
         limited: Option<u16>,
         why: NoSource,
@@ -387,7 +394,7 @@ impl TriedHosts {
             return;
         }
         let is_open = self.hosts.is_empty() || self.all_refuse();
-        if let Some(why) = no_source_error(spec, transcript, why, is_open) {
+        if let Some(why) = no_source_error(session, transcript, why, is_open) {
             self.last = Some(why);
         }
     }
@@ -419,7 +426,7 @@ const fn last_host_error(failure: QueueFailure, path: Box<DeliveryPath>) -> Open
 /// limit is ignored (`None`) unless `is_open`, since another host has then given a more informative
 /// failure.
 fn no_source_error(
-    spec: &SessionContext,
+    session: &SessionContext,
     transcript: &Transcript,
     why: NoSource,
     is_open: bool,
@@ -431,9 +438,14 @@ fn no_source_error(
         NoSource::Unavailable(reason) => reason,
     };
     transcript.write(LineKind::Connection, &reason);
-    spec.env.board.event(&spec.queue, EventKind::Queue, Timestamp::now(), &reason);
+    session.shared.observer.status.event(
+        &session.queue,
+        EventKind::Queue,
+        Timestamp::now(),
+        &reason,
+    );
     let outcome = classify::local_outcome(Class::Deferred, Status(4, 4, 0), reason);
-    spec.env.stranded.put(&spec.queue, &outcome);
+    session.shared.schedule.no_source.put(&session.queue, &outcome);
     Some(last_host_error(QueueFailure::NoSource(outcome), Box::new(smtp_path())))
 }
 
@@ -443,25 +455,25 @@ pub(crate) fn smtp_path() -> DeliveryPath {
 
 /// Returns the queue's source addresses and candidate hosts.
 async fn plan(
-    spec: &SessionContext,
+    session: &SessionContext,
     transcript: &Transcript,
     purpose: Requirements<'_>,
 ) -> Result<(Vec<SourceHost>, Vec<Candidate>), OpenError> {
-    let Some(sources) = plan::sources(&spec.config, &spec.queue.vmta) else {
+    let Some(sources) = plan::sources(&session.config, &session.queue.vmta) else {
         let outcome =
             classify::local_outcome(Class::Bounced, Status(5, 3, 5), "no such virtual MTA");
         let failure = QueueFailure::Bounce { outcome, after: UNKNOWN_VMTA_GRACE };
         return Err(last_host_error(failure, Box::new(smtp_path())));
     };
     let sources = sources.to_vec();
-    let asker = spec.policy_lookup(purpose.require);
+    let asker = session.policy_lookup(purpose.require);
     let resolver = asker.resolver();
-    let domain = purpose.domain.unwrap_or(&spec.queue.domain);
-    let plan = plan::plan(resolver, &spec.config, &spec.settings, domain, &sources).await;
+    let domain = purpose.domain.unwrap_or(&session.queue.domain);
+    let plan = plan::plan(resolver, &session.config, &session.settings, domain, &sources).await;
     match plan {
         Ok(mut candidates) => {
             if let Some(domain) = purpose.domain {
-                rollup::attach_domain_policy(spec, domain, &mut candidates).await;
+                rollup::attach_domain_policy(session, domain, &mut candidates).await;
             }
             for Candidate { host, address, preference, .. } in &candidates {
                 let text = format!("resolved {domain}: {preference} {host} {address}");
@@ -472,7 +484,12 @@ async fn plan(
         Err(error) => {
             let text = format!("cannot resolve {domain}: {error}");
             transcript.write(LineKind::Resolution, &text);
-            spec.env.board.event(&spec.queue, EventKind::Queue, Timestamp::now(), &text);
+            session.shared.observer.status.event(
+                &session.queue,
+                EventKind::Queue,
+                Timestamp::now(),
+                &text,
+            );
             // A temporary DNS error may be a DNSSEC validation failure, which would not affect
             // messages that do not need DNSSEC.
             let unproved = matches!(error, RouteError::Temporary(_));
@@ -483,9 +500,9 @@ async fn plan(
                 .map_or_else(|| "0.0.0.0".to_owned(), |source| source.address.to_string());
             if by_domain {
                 path.situation =
-                    Some(dnssec_failed(spec, domain, asker.situation(), &error.to_string()));
+                    Some(dnssec_failed(session, domain, asker.situation(), &error.to_string()));
             }
-            let failure = classify::route(&error, &spec.settings);
+            let failure = classify::route(&error, &session.settings);
             Err(OpenError::NoRoute { failure, path, by_domain })
         }
     }

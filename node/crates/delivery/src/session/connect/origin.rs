@@ -64,11 +64,11 @@ pub(crate) fn candidates<'a>(
     to: IpAddr,
     egress: &dyn Egress,
     proxies: &Proxies,
-    turn: usize,
+    rotation: usize,
 ) -> Result<VecDeque<Origin<'a>>, String> {
     let same_family = plan::of_family(sources, to);
     if sources.iter().any(|source| source.way.is_some()) {
-        let usable = proxies.usable(same_family, turn)?.into_iter();
+        let usable = proxies.usable(same_family, rotation)?.into_iter();
         return Ok(usable.map(|source| Origin { source: Some(source), node: None }).collect());
     }
     if same_family.is_empty() {
@@ -81,15 +81,15 @@ pub(crate) fn candidates<'a>(
     if available.is_empty() {
         return Err(reason(&nowhere));
     }
-    let first = turn % available.len();
+    let first = rotation % available.len();
     available.rotate_left(first);
-    Ok(available.iter().map(|(source, places)| nearest(source, places, turn)).collect())
+    Ok(available.iter().map(|(source, places)| nearest(source, places, rotation)).collect())
 }
 
 /// For an address that several nodes have, picks this node if possible, and otherwise the others
 /// round-robin.
-fn nearest<'a>(source: &'a SourceHost, places: &SourceLocation, turn: usize) -> Origin<'a> {
-    let node = (!places.here).then(|| places.nodes[turn % places.nodes.len()]);
+fn nearest<'a>(source: &'a SourceHost, places: &SourceLocation, rotation: usize) -> Origin<'a> {
+    let node = (!places.here).then(|| places.nodes[rotation % places.nodes.len()]);
     Origin { source: Some(source), node }
 }
 
@@ -158,8 +158,9 @@ mod tests {
     }
 
     /// The last octet of each origin's address, and its node (0 for this one).
-    fn origins(sources: &[SourceHost], atlas: &FakeEgress, turn: usize) -> Vec<(u8, u64)> {
-        let found = candidates(sources, address(200), atlas, &Proxies::default(), turn).unwrap();
+    fn origins(sources: &[SourceHost], atlas: &FakeEgress, rotation: usize) -> Vec<(u8, u64)> {
+        let found =
+            candidates(sources, address(200), atlas, &Proxies::default(), rotation).unwrap();
         let shown = |origin: &Origin<'_>| match origin.address() {
             Some(IpAddr::V4(address)) => (address.octets()[3], origin.node.map_or(0, |n| n.0)),
             other => panic!("{other:?}"),
@@ -173,8 +174,8 @@ mod tests {
             fake_egress(&[(1, true, &[], None), (2, false, &[3], None), (4, false, &[2], None)]);
         let sources = sources(4);
         let mut first = HashMap::new();
-        for turn in 0..300 {
-            let origins = origins(&sources, &atlas, turn);
+        for rotation in 0..300 {
+            let origins = origins(&sources, &atlas, rotation);
             assert_eq!(origins.len(), 3, "no node has the third address");
             *first.entry(origins[0]).or_insert(0) += 1;
         }

@@ -50,7 +50,7 @@ struct Admitted<'a> {
 
 /// Selects the source address for connections to one host.
 pub(crate) struct SourceSelector<'a> {
-    spec: &'a SessionContext,
+    session: &'a SessionContext,
     sources: &'a [SourceHost],
     to: SocketAddr,
     of_host: RemoteHostLimits,
@@ -64,19 +64,25 @@ impl<'a> SourceSelector<'a> {
     /// Selects the first available origin, in round-robin order, whose limits allow a connection to
     /// `to`. `counted` says whether the destination has already charged the connection.
     pub(crate) async fn of(
-        spec: &'a SessionContext,
+        session: &'a SessionContext,
         sources: &'a [SourceHost],
         (to, of_host): (SocketAddr, RemoteHostLimits),
-        turn: usize,
+        rotation: usize,
         counted: bool,
     ) -> Result<Self, NoSource> {
-        let env = &spec.env;
-        let left = origin::candidates(sources, to.ip(), env.egress.as_ref(), &env.proxies, turn);
-        let left = enabled(spec, left.map_err(NoSource::Unavailable)?, to)?;
+        let routing = &session.shared.routing;
+        let left = origin::candidates(
+            sources,
+            to.ip(),
+            routing.egress.as_ref(),
+            &routing.proxies,
+            rotation,
+        );
+        let left = enabled(session, left.map_err(NoSource::Unavailable)?, to)?;
         let counted = if counted { Counted::ByDestination } else { Counted::No };
-        let now = admit_first(spec, &left, (to, &of_host), counted).await;
+        let now = admit_first(session, &left, (to, &of_host), counted).await;
         let now = now.map_err(NoSource::Throttled)?;
-        Ok(Self { spec, sources, to, of_host, remaining: left, failed: 0, current: now })
+        Ok(Self { session, sources, to, of_host, remaining: left, failed: 0, current: now })
     }
 
     pub(crate) const fn origin(&self) -> Origin<'a> {
@@ -98,22 +104,23 @@ impl<'a> SourceSelector<'a> {
     pub(crate) async fn next(&mut self, reason: String, connected: bool) -> Result<(), NoSource> {
         self.release_slots();
         let bad = self.current.origin;
-        let env = &self.spec.env;
+        let routing = &self.session.shared.routing;
         let is_down =
-            |origin: &Origin<'_>| origin.proxy().is_some_and(|way| env.proxies.is_down(way));
+            |origin: &Origin<'_>| origin.proxy().is_some_and(|way| routing.proxies.is_down(way));
         self.remaining.retain(|origin| *origin != bad && !is_down(origin));
         // Proxy failures do not count against the cap: a failed proxy is marked down for all
         // sessions, and every listed proxy is tried.
         self.failed += usize::from(bad.proxy().is_none());
         if self.remaining.is_empty() || self.failed >= ORIGINS_MAX {
             // If all origins have become unavailable, report that instead of the last error.
-            let egress = env.egress.as_ref();
+            let egress = routing.egress.as_ref();
             let gone =
-                origin::candidates(self.sources, self.to.ip(), egress, &env.proxies, 0).err();
+                origin::candidates(self.sources, self.to.ip(), egress, &routing.proxies, 0).err();
             return Err(NoSource::Unavailable(gone.unwrap_or(reason)));
         }
         let counted = if connected { Counted::No } else { Counted::Already };
-        let next = admit_first(self.spec, &self.remaining, (self.to, &self.of_host), counted).await;
+        let next =
+            admit_first(self.session, &self.remaining, (self.to, &self.of_host), counted).await;
         self.current = next.map_err(NoSource::Throttled)?;
         Ok(())
     }
@@ -121,40 +128,40 @@ impl<'a> SourceSelector<'a> {
     /// Waits until the rate limits allow the next connection.
     pub(crate) async fn ready(&mut self) {
         if !std::mem::take(&mut self.current.counted) {
-            wait(self.spec, &self.current.connects).await;
+            wait(self.session, &self.current.connects).await;
         }
     }
 
     /// Releases the slots of an origin that did not yield a connection.
     pub(crate) fn release_slots(&mut self) {
         let places = std::mem::take(&mut self.current.slot_limits);
-        self.spec.env.limits.release_slots(&self.spec.permit, &places);
+        self.session.shared.limits.release_slots(&self.session.permit, &places);
     }
 }
 
 /// Whether the queue has a source address for connections to `to` that is not disabled.
-pub(crate) fn has_enabled_source(spec: &SessionContext, to: SocketAddr) -> bool {
-    let sources = plan::sources(&spec.config, &spec.queue.vmta).unwrap_or_default();
+pub(crate) fn has_enabled_source(session: &SessionContext, to: SocketAddr) -> bool {
+    let sources = plan::sources(&session.config, &session.queue.vmta).unwrap_or_default();
     let is_of_kind = |source: &&SourceHost| source.address.is_ipv4() == to.is_ipv4();
     let mut sources = sources.iter().filter(is_of_kind);
-    sources.any(|source| !spec.env.modes.is_disabled(&spec.queue, source.address))
+    sources.any(|source| !session.shared.backoff.is_disabled(&session.queue, source.address))
 }
 
 /// Removes the addresses that are disabled for the queue.
 fn enabled<'a>(
-    spec: &SessionContext,
+    session: &SessionContext,
     mut origins: VecDeque<Origin<'a>>,
     to: SocketAddr,
 ) -> Result<VecDeque<Origin<'a>>, NoSource> {
-    let modes = &spec.env.modes;
+    let modes = &session.shared.backoff;
     if !modes.has_disabled_sources() {
         return Ok(origins);
     }
     let address = |origin: &Origin<'_>| origin.address().or_else(|| default_source(to));
-    origins.retain(|o| address(o).is_none_or(|source| !modes.is_disabled(&spec.queue, source)));
+    origins.retain(|o| address(o).is_none_or(|source| !modes.is_disabled(&session.queue, source)));
     if origins.is_empty() {
-        let reason = format!("All SMTP sources for queue {} are now disabled.", spec.queue);
-        modes.on_trigger(&spec.queue, &spec.settings, ModeTrigger::NoSource, &reason);
+        let reason = format!("All SMTP sources for queue {} are now disabled.", session.queue);
+        modes.on_trigger(&session.queue, &session.settings, ModeTrigger::NoSource, &reason);
         return Err(NoSource::Unavailable(reason));
     }
     Ok(origins)
@@ -163,14 +170,14 @@ fn enabled<'a>(
 /// The first origin that the limits allow, or else the time to try again. A proxy that is at its
 /// limits is not down, so later proxies in the list do not take over.
 async fn admit_first<'a>(
-    spec: &SessionContext,
+    session: &SessionContext,
     origins: &VecDeque<Origin<'a>>,
     (to, of_host): (SocketAddr, &RemoteHostLimits),
     counted: Counted,
 ) -> Result<Admitted<'a>, Instant> {
-    let limits = SourceLimits::new(&spec.settings, &spec.queue);
+    let limits = SourceLimits::new(&session.settings, &session.queue);
     let unlimited = |origin: Origin<'a>| {
-        let (address, connects) = (origin.address(), spec.connects.clone());
+        let (address, connects) = (origin.address(), session.connects.clone());
         let counted = counted != Counted::No;
         Admitted { origin, address, slot_limits: Vec::new(), connects, counted }
     };
@@ -189,12 +196,12 @@ async fn admit_first<'a>(
             // The system has no route to the server; let the connection attempt report that.
             return Ok(unlimited(origin));
         };
-        match admit(spec, &limits, of_host, address) {
+        match admit(session, &limits, of_host, address) {
             Ok(places) => {
                 if !is_counted {
-                    wait(spec, &spec.connects).await;
+                    wait(session, &session.connects).await;
                 }
-                let connects = spec.connects.iter().cloned().chain(limits.connects(address));
+                let connects = session.connects.iter().cloned().chain(limits.connects(address));
                 let (connects, address) = (connects.collect(), Some(address));
                 return Ok(Admitted {
                     origin,
@@ -213,27 +220,27 @@ async fn admit_first<'a>(
 /// Takes the slots and the rate allowance for a connection from `address`. Returns the limits under
 /// which slots were taken.
 fn admit(
-    spec: &SessionContext,
+    session: &SessionContext,
     limits: &SourceLimits<'_>,
     of_host: &RemoteHostLimits,
     address: IpAddr,
 ) -> Result<Vec<LimitSpec>, Instant> {
     let mut places = limits.connections(address);
     places.extend(of_host.connections(address));
-    if !spec.env.limits.extend(&spec.permit, &places) {
+    if !session.shared.limits.extend(&session.permit, &places) {
         return Err(monotonic() + RETRY_DELAY);
     }
-    let spent = spec.env.limits.spend(&limits.connects(address), 1, monotonic());
+    let spent = session.shared.limits.spend(&limits.connects(address), 1, monotonic());
     if let Err(when) = spent {
-        spec.env.limits.release_slots(&spec.permit, &places);
+        session.shared.limits.release_slots(&session.permit, &places);
         return Err(when);
     }
     Ok(places)
 }
 
 /// Waits until the rates allow another connection.
-async fn wait(spec: &SessionContext, connects: &[LimitSpec]) {
-    while let Err(when) = spec.env.limits.spend(connects, 1, monotonic()) {
+async fn wait(session: &SessionContext, connects: &[LimitSpec]) {
+    while let Err(when) = session.shared.limits.spend(connects, 1, monotonic()) {
         tokio::time::sleep_until(when.into()).await;
     }
 }

@@ -43,9 +43,9 @@ impl HostAttempt<'_> {
     /// Evaluates the policy for `event`. Returns the next step, or an error if this connection must
     /// be abandoned.
     fn decision(&mut self, event: Event, why: &str) -> Result<Step, AttemptError> {
-        let Decision { step, told } = self.tls_policy.situation.decide(event);
+        let Decision { step, told: rpt_result } = self.tls_policy.situation.decide(event);
         self.observed.decided(event, step, why);
-        self.report_tls(told, why);
+        self.report_tls(rpt_result, why);
         match step {
             Step::StartTls | Step::GoOn => {}
             Step::ClearHere(clear) => {
@@ -65,9 +65,14 @@ impl HostAttempt<'_> {
     fn fall_back_to_plaintext(&mut self, clear: PlaintextReason, why: &str) -> AttemptError {
         let text = format!("TLS with {} failed, falling back to plaintext: {why}", self.mta());
         self.transcript.write(LineKind::Tls, &format!("tls:{text}"));
-        self.spec.env.board.event(&self.spec.queue, EventKind::Queue, Timestamp::now(), &text);
+        self.session.shared.observer.status.event(
+            &self.session.queue,
+            EventKind::Queue,
+            Timestamp::now(),
+            &text,
+        );
         self.broken = Some(why.to_owned());
-        if self.spec.failures > 0 {
+        if self.session.failures > 0 {
             // On a retry, list the host now: a server that refuses an immediate second connection
             // would otherwise never get its mail.
             self.remember_broken();
@@ -80,10 +85,10 @@ impl HostAttempt<'_> {
     /// plaintext long after it recovers.
     pub(crate) fn remember_broken(&mut self) {
         let Some(why) = self.broken.take() else { return };
-        let memory = self.spec.config.server.tls_broken_host_memory;
+        let memory = self.session.config.server.tls_broken_host_memory;
         let verifies = self.tls_policy.situation.rule().demand != RequiredVerification::Nothing;
         let Candidate { host, address, .. } = &self.candidate;
-        self.spec.env.broken_tls.remember(*address, verifies, host, &why, memory);
+        self.session.shared.tls.broken_hosts.remember(*address, verifies, host, &why, memory);
     }
 
     fn policy_failure(&self, leave: SkipHost, event: Event, why: &str) -> AttemptError {
@@ -100,30 +105,33 @@ impl HostAttempt<'_> {
 
     /// Records a TLS-RPT event for the domain's owner. A success is held back until the server has
     /// replied inside TLS.
-    fn report_tls(&mut self, told: TlsRptResult, why: &str) {
+    fn report_tls(&mut self, rpt_result: TlsRptResult, why: &str) {
         let to = self.candidate.address.ip();
         let reached = Some((to, self.path.source_ip.parse().ok()));
-        let domain = &self.spec.queue.domain;
-        let event = self.tls_policy.event(&self.candidate, domain, reached, told, why);
-        match told {
+        let domain = &self.session.queue.domain;
+        let event = self.tls_policy.event(&self.candidate, domain, reached, rpt_result, why);
+        match rpt_result {
             TlsRptResult::Success => self.success = event,
             TlsRptResult::Nothing | TlsRptResult::Failure(_) => {
-                event.into_iter().for_each(|event| self.spec.env.reports.note(event));
+                event.into_iter().for_each(|event| self.session.shared.tls.reports.note(event));
             }
         }
     }
 
     /// Reports the pending TLS-RPT success, if any, now that the server has replied inside TLS.
     pub(crate) fn confirm_tls_success(&mut self) {
-        self.success.take().into_iter().for_each(|event| self.spec.env.reports.note(event));
+        self.success
+            .take()
+            .into_iter()
+            .for_each(|event| self.session.shared.tls.reports.note(event));
     }
 
     pub(crate) async fn handshake(&mut self, driver: &mut Driver) -> Result<(), AttemptError> {
         let failed = Event::HandshakeFailed;
-        let connector = match self.spec.env.connectors.get(&self.spec.settings.tls) {
+        let connector = match self.session.shared.tls.connectors.get(&self.session.settings.tls) {
             Ok(connector) => connector,
             Err(error) => {
-                tracing::error!("cannot use the TLS settings of {}: {error}", self.spec.queue);
+                tracing::error!("cannot use the TLS settings of {}: {error}", self.session.queue);
                 return self.decision(failed, &error.to_string()).map(drop);
             }
         };
@@ -132,7 +140,7 @@ impl HostAttempt<'_> {
         };
         let check = self.tls_policy.check();
         let name = self.tls_policy.server_name(&self.candidate);
-        let kept = self.spec.settings.reuse_ssl_session.then_some(self.candidate.address);
+        let kept = self.session.settings.reuse_ssl_session.then_some(self.candidate.address);
         let handshake = match connector.handshake(name, kept, &check) {
             Ok(handshake) => handshake,
             Err(error) => return self.decision(error.event(), &error.to_string()).map(drop),
@@ -208,6 +216,6 @@ impl HostAttempt<'_> {
             let reason = format!("proxy {} closed the connection before a greeting", way.server);
             return AttemptError::Failed(deferred(Status(4, 4, 1), reason));
         }
-        AttemptError::Failed(classify::session(failure, &self.mta(), &self.spec.settings))
+        AttemptError::Failed(classify::session(failure, &self.mta(), &self.session.settings))
     }
 }

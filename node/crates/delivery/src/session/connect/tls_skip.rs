@@ -22,7 +22,7 @@ const NOT_VALID: &str = "DNSSEC not valid";
 /// tried.
 pub(crate) fn check_policy(
     tls_policy: &HostTlsPolicy,
-    spec: &SessionContext,
+    session: &SessionContext,
     candidate: &Candidate,
     transcript: &Transcript,
 ) -> Option<HostFailed> {
@@ -46,11 +46,11 @@ pub(crate) fn check_policy(
     transcript.write(LineKind::Tls, &format!("tls:{reason}"));
     let mut observed = TlsObservation::default();
     observed.failed(kind(tls_policy, decision.told), &reason);
-    spec.env.tls_log.opened(&spec.queue.domain, &observed, false);
+    session.shared.tls.stats.opened(&session.queue.domain, &observed, false);
     let text = format!("{reason} ({})", candidate.host);
-    spec.env.board.event(&spec.queue, EventKind::Queue, Timestamp::now(), &text);
-    let event = tls_policy.event(candidate, &spec.queue.domain, None, decision.told, &reason);
-    event.into_iter().for_each(|event| spec.env.reports.note(event));
+    session.shared.observer.status.event(&session.queue, EventKind::Queue, Timestamp::now(), &text);
+    let event = tls_policy.event(candidate, &session.queue.domain, None, decision.told, &reason);
+    event.into_iter().for_each(|event| session.shared.tls.reports.note(event));
     let mta = format!("{} ({})", candidate.host, candidate.address.ip());
     let mut path = smtp_path();
     path.situation = Some(tls_policy.situation);
@@ -65,16 +65,16 @@ pub(crate) fn check_policy(
 /// Records that the domain's route lookup failed while DNSSEC was required. Returns the policy
 /// inputs that then apply to its mail.
 pub(crate) fn dnssec_failed(
-    spec: &SessionContext,
+    session: &SessionContext,
     domain: &str,
     situation: PolicyInput,
     reason: &str,
 ) -> PolicyInput {
     let mut observed = TlsObservation::default();
     observed.failed(NOT_VALID, reason);
-    spec.env.tls_log.opened(domain, &observed, false);
+    session.shared.tls.stats.opened(domain, &observed, false);
     let (result, detail) = (ResultType::DnssecInvalid, reason.to_owned());
-    spec.env.reports.note(TlsEvent {
+    session.shared.tls.reports.note(TlsEvent {
         domain: domain.to_owned(),
         policy: PolicyUsed::Tlsa { records: Vec::new() },
         mx_host: String::new(),
@@ -86,8 +86,8 @@ pub(crate) fn dnssec_failed(
 }
 
 /// The label under which the skipped host is counted among the TLS failures.
-const fn kind(tls_policy: &HostTlsPolicy, told: TlsRptResult) -> &'static str {
-    match (told, tls_policy.situation.sts) {
+const fn kind(tls_policy: &HostTlsPolicy, rpt_result: TlsRptResult) -> &'static str {
+    match (rpt_result, tls_policy.situation.sts) {
         (TlsRptResult::Failure(ResultType::DnssecInvalid), _) => NOT_VALID,
         (_, Sts::Enforce { names: false }) => "host not in MTA-STS policy",
         _ => "host not vouched for",

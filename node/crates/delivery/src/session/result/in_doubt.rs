@@ -21,11 +21,11 @@ pub(crate) struct InDoubtTransaction {
 
 impl InDoubtTransaction {
     /// Marks the transaction as in doubt. Call this just before the final dot is sent.
-    pub(crate) fn begin(spec: &SessionContext, term: u64, loaded: &LoadedBatch) -> Self {
+    pub(crate) fn begin(session: &SessionContext, term: u64, loaded: &LoadedBatch) -> Self {
         let recipients = loaded.waiting.iter().map(|w| (w.recipient, w.attempts)).collect();
         let locator = loaded.stored.locator;
         let dot = FinalDot { locator, term, at: Timestamp::now(), recipients };
-        let doubts = Arc::clone(&spec.env.doubts);
+        let doubts = Arc::clone(&session.shared.store.in_doubt);
         let ticket = doubts.begin(dot);
         Self { doubts, ticket, known: false }
     }

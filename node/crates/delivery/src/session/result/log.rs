@@ -12,24 +12,30 @@ use crate::session::send::prepare::LoadedBatch;
 /// Records undelivered recipients as queue events: one per message, or more with
 /// `track-recipient-events`.
 pub(crate) fn record_failures(
-    spec: &SessionContext,
+    session: &SessionContext,
     results: &AttemptResults<'_>,
     loaded: &LoadedBatch,
 ) {
-    let max_events = if spec.settings.events.tracks_recipients { RECIPIENT_EVENTS_MAX } else { 1 };
+    let max_events =
+        if session.settings.events.tracks_recipients { RECIPIENT_EVENTS_MAX } else { 1 };
     let refused = results.remaining().filter(|result| result.outcome.class != Class::Delivered);
     for result in refused.take(max_events) {
         let recipient = &loaded.stored.envelope.recipients[usize::from(result.recipient)];
         let Outcome { reply, reason, .. } = &result.outcome;
         let what = if reply.is_empty() { reason } else { reply };
         let text = format!("{}: {what}", recipient.address);
-        spec.env.board.event(&spec.queue, EventKind::Recipient, Timestamp::now(), &text);
+        session.shared.observer.status.event(
+            &session.queue,
+            EventKind::Recipient,
+            Timestamp::now(),
+            &text,
+        );
     }
 }
 
 /// Formats the log line for `log-messages`.
 pub(crate) fn log_line(
-    spec: &SessionContext,
+    session: &SessionContext,
     results: &AttemptResults<'_>,
     loaded: &LoadedBatch,
 ) -> String {
@@ -44,7 +50,7 @@ pub(crate) fn log_line(
     let to = first.unwrap_or_default();
     format!(
         "{}: message {id} of {size_bytes} bytes from <{sender}> to <{to}>{others}: {outcomes}",
-        spec.queue
+        session.queue
     )
 }
 

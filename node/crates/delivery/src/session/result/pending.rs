@@ -39,9 +39,9 @@ pub(crate) struct Result {
 
 impl Result {
     /// Commits the result. If the future is dropped early, the result is lost.
-    pub(crate) async fn record(self, spec: &SessionContext) -> BatchEnd {
+    pub(crate) async fn record(self, session: &SessionContext) -> BatchEnd {
         let Self { batch, in_flight, loaded, path, outcomes, doubt } = self;
-        let end = report(spec, &batch, &loaded, &path, outcomes).await;
+        let end = report(session, &batch, &loaded, &path, outcomes).await;
         if end != BatchEnd::Lost
             && let Some(doubt) = doubt
         {
@@ -60,8 +60,8 @@ pub(crate) struct PendingCommits<'a> {
 
 impl<'a> PendingCommits<'a> {
     /// Starts committing a result.
-    pub(crate) async fn begin(&mut self, spec: &'a SessionContext, result: Result) {
-        let recording: BoxFuture<'a, _> = Box::pin(result.record(spec));
+    pub(crate) async fn begin(&mut self, session: &'a SessionContext, result: Result) {
+        let recording: BoxFuture<'a, _> = Box::pin(result.record(session));
         let mut recording = maybe_done(recording);
         // Poll once to submit the proposal, which then proceeds without further polling.
         poll_fn(|cx| Poll::Ready(Pin::new(&mut recording).poll(cx).is_ready())).await;

@@ -5,7 +5,6 @@ use convoy_config::DomainSettings;
 use convoy_message::{Class, Outcome, Outcomes};
 use convoy_state::model::{BodyFault, RecipientResult};
 
-use super::commit::commit_results;
 use super::log;
 use crate::backoff::ModeTrigger;
 use crate::destination::cursor::Batch;
@@ -16,16 +15,17 @@ use crate::outcome::record::{Attempt, DeliveryPath};
 use crate::outcome::results::AttemptResults;
 use crate::session::SessionContext;
 use crate::session::send::prepare::LoadedBatch;
+use crate::store::commit::commit_results;
 
 /// Builds and commits the results of a batch.
 pub(crate) async fn report(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
     loaded: &LoadedBatch,
     path: &DeliveryPath,
     outcomes: Vec<(usize, Outcome, bool)>,
 ) -> BatchEnd {
-    let settings = spec.settings_now();
+    let settings = session.settings_now();
     let tried = outcomes
         .into_iter()
         .map(|(i, outcome, counts)| RecipientOutcome {
@@ -35,35 +35,35 @@ pub(crate) async fn report(
         })
         .collect();
     let results =
-        queue_report::reports(&attempt(spec, &settings, loaded, path), tried, rand::random());
-    record(spec, &settings, batch, loaded, results).await
+        queue_report::reports(&attempt(session, &settings, loaded, path), tried, rand::random());
+    record(session, &settings, batch, loaded, results).await
 }
 
 /// Defers or bounces a batch whose message has no readable body.
 pub(crate) async fn report_fault(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
     loaded: &LoadedBatch,
     fault: BodyFault,
 ) -> BatchEnd {
-    let (settings, path) = (spec.settings_now(), DeliveryPath::default());
-    let attempt = attempt(spec, &settings, loaded, &path);
+    let (settings, path) = (session.settings_now(), DeliveryPath::default());
+    let attempt = attempt(session, &settings, loaded, &path);
     let results = damaged_body::results(&attempt, loaded.waiting.iter(), fault);
-    record(spec, &settings, batch, loaded, results).await
+    record(session, &settings, batch, loaded, results).await
 }
 
 fn attempt<'a>(
-    spec: &'a SessionContext,
+    session: &'a SessionContext,
     settings: &'a DomainSettings,
     loaded: &'a LoadedBatch,
     path: &'a DeliveryPath,
 ) -> Attempt<'a> {
     let LoadedBatch { stored, body, .. } = loaded;
-    Attempt { config: &spec.config, settings, stored, body, path, now: Timestamp::now() }
+    Attempt { config: &session.config, settings, stored, body, path, now: Timestamp::now() }
 }
 
 async fn record(
-    spec: &SessionContext,
+    session: &SessionContext,
     settings: &DomainSettings,
     batch: &Batch,
     loaded: &LoadedBatch,
@@ -74,22 +74,22 @@ async fn record(
     let delivered = of(Class::Delivered).count();
     let in_all: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
     let after = Timestamp::now().since(loaded.stored.envelope.received_at);
-    log::record_failures(spec, &results, loaded);
-    let line = settings.log_messages.then(|| log::log_line(spec, &results, loaded));
+    log::record_failures(session, &results, loaded);
+    let line = settings.log_messages.then(|| log::log_line(session, &results, loaded));
     if delivered > 0 {
         batch.delivered();
     }
-    if !commit_results(&spec.env, batch.term, results).await {
+    if !commit_results(&session.shared.store, batch.term, results).await {
         return BatchEnd::Lost;
     }
     if let Some(line) = line {
         tracing::info!("{line}");
     }
-    spec.env.board.counters.count(&spec.queue, in_all);
-    spec.env.board.counters.count_delivery(delivered, loaded.body.len(), after);
+    session.shared.observer.status.counters.count(&session.queue, in_all);
+    session.shared.observer.status.counters.count_delivery(delivered, loaded.body.len(), after);
     if delivered > 0 && settings.backoff.to_normal_after_delivery {
         let reason = "a message was delivered";
-        spec.env.modes.on_trigger(&spec.queue, settings, ModeTrigger::Delivered, reason);
+        session.shared.backoff.on_trigger(&session.queue, settings, ModeTrigger::Delivered, reason);
     }
     BatchEnd::Reported { later }
 }

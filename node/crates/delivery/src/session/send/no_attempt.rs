@@ -13,35 +13,38 @@ use crate::messages::BatchEnd;
 use crate::outcome::classify;
 use crate::outcome::record::DeliveryPath;
 use crate::session::SessionContext;
-use crate::session::result::commit::commit_reports;
+use crate::store::commit::commit_reports;
 
 /// Processes a batch from a pseudo-queue, whose name determines the action.
 pub(crate) async fn process_pseudo_queue(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
     mut loaded: LoadedBatch,
 ) -> BatchEnd {
     for waiting in &loaded.waiting {
         let number = usize::from(waiting.recipient);
-        restore_queue(spec, &mut loaded.stored.envelope.recipients[number]);
+        restore_queue(session, &mut loaded.stored.envelope.recipients[number]);
     }
-    let outcomes = match PseudoQueue::of(&spec.queue.domain) {
+    let outcomes = match PseudoQueue::of(&session.queue.domain) {
         Some(PseudoQueue::Suppressed(list)) => {
             let why = format!("recipient is in suppression list \"{list}\"");
             refusals(&loaded, Status(5, 7, 1), &why)
         }
         Some(PseudoQueue::Malformed) => refusals(&loaded, Status(5, 1, 3), "bad recipient address"),
-        Some(PseudoQueue::Scheduled) | None => return apply_schedule(spec, batch, &loaded).await,
+        Some(PseudoQueue::Scheduled) | None => {
+            return apply_schedule(session, batch, &loaded).await;
+        }
     };
-    bounce(spec, batch, &loaded, outcomes).await
+    bounce(session, batch, &loaded, outcomes).await
 }
 
 /// Sets a recipient's queue to the regular one for its domain. Accounting records show that queue,
 /// and scheduled mail moves to it.
-fn restore_queue(spec: &SessionContext, Recipient { address, queue, .. }: &mut Recipient) {
+fn restore_queue(session: &SessionContext, Recipient { address, queue, .. }: &mut Recipient) {
     if !address.is_malformed() {
         let domain = address.domain_key();
-        queue.domain = spec.env.exchangers.queue_domain(&spec.config, &domain, &queue.vmta);
+        queue.domain =
+            session.shared.routing.mx_cache.queue_domain(&session.config, &domain, &queue.vmta);
     }
 }
 
@@ -56,13 +59,13 @@ fn refusals(loaded: &LoadedBatch, status: Status, why: &str) -> Vec<Outcome> {
 }
 
 async fn bounce(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
     loaded: &LoadedBatch,
     outcomes: Vec<Outcome>,
 ) -> BatchEnd {
     let all = outcomes.into_iter().enumerate().map(|(i, outcome)| (i, outcome, false)).collect();
-    transfer::report(spec, batch, loaded, &DeliveryPath::default(), all).await
+    transfer::report(session, batch, loaded, &DeliveryPath::default(), all).await
 }
 
 /// Whether the message's schedule allows it to be sent now.
@@ -74,33 +77,33 @@ pub(crate) fn is_within_schedule(envelope: &Envelope) -> bool {
 /// Reschedules or bounces a message that is outside its schedule. Returns `None` if the message may
 /// be sent now.
 pub(crate) async fn defer_if_unscheduled(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
     loaded: &LoadedBatch,
 ) -> Option<BatchEnd> {
     if is_within_schedule(&loaded.stored.envelope) {
         return None;
     }
-    Some(Box::pin(apply_schedule(spec, batch, loaded)).await)
+    Some(Box::pin(apply_schedule(session, batch, loaded)).await)
 }
 
 /// Defers a message until its schedule allows delivery, or bounces it if the schedule has ended.
-async fn apply_schedule(spec: &SessionContext, batch: &Batch, loaded: &LoadedBatch) -> BatchEnd {
+async fn apply_schedule(session: &SessionContext, batch: &Batch, loaded: &LoadedBatch) -> BatchEnd {
     let now = Timestamp::now();
     let schedule = loaded.stored.envelope.schedule.as_ref();
     let due = match schedule.map(|schedule| schedule.turn(now)) {
         Some(ScheduleState::Over) => {
             let outcomes = loaded.waiting.iter().map(schedule_expired).collect();
-            return bounce(spec, batch, loaded, outcomes).await;
+            return bounce(session, batch, loaded, outcomes).await;
         }
         Some(ScheduleState::From(at)) => at,
         Some(ScheduleState::Now) | None => now,
     };
     let results: Vec<_> =
-        loaded.waiting.iter().map(|waiting| rescheduled(spec, loaded, waiting, due)).collect();
+        loaded.waiting.iter().map(|waiting| rescheduled(session, loaded, waiting, due)).collect();
     let stays = results.iter().any(|result| result.moved_to.is_none());
     let report = AttemptReport::of(loaded.stored.locator, results);
-    if !commit_reports(&spec.env, batch.term, vec![report]).await {
+    if !commit_reports(&session.shared.store, batch.term, vec![report]).await {
         return BatchEnd::Lost;
     }
     BatchEnd::Reported { later: stays.then_some(due) }
@@ -114,7 +117,7 @@ fn schedule_expired(waiting: &OpenRecipient) -> Outcome {
 }
 
 fn rescheduled(
-    spec: &SessionContext,
+    session: &SessionContext,
     loaded: &LoadedBatch,
     waiting: &OpenRecipient,
     due: Timestamp,
@@ -128,7 +131,7 @@ fn rescheduled(
         outcome: waiting.last.clone().unwrap_or_else(new),
         next_due: due,
         counts_as_attempt: false,
-        moved_to: (*queue != spec.queue).then(|| queue.clone()),
+        moved_to: (*queue != session.queue).then(|| queue.clone()),
         record: None,
     }
 }

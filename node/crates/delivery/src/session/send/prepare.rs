@@ -24,11 +24,11 @@ use crate::destination::cursor::Batch;
 use crate::limits::PreemptStage;
 use crate::messages::BatchEnd;
 use crate::observe::trace::{LineKind, Transcript};
-use crate::outcome::hold;
-use crate::outcome::in_flight::InFlightGuard as UnderWay;
+use crate::outcome::in_flight::InFlightGuard;
 use crate::session::connect::hosts::{Requirements, SmtpConnection};
 use crate::session::result::record::report_fault;
 use crate::session::{SessionContext, rollup};
+use crate::store::hold;
 
 /// How long a session waits for memory for a large message. The connection to the server is idle
 /// during that time.
@@ -75,23 +75,24 @@ impl LoadedBatch {
 /// Loads the message and the batch's pending recipients, or returns how the batch ended if there is
 /// nothing to send. The result is `NotTried` if memory for a large message is not available in
 /// time.
-pub(crate) async fn load(spec: &SessionContext, batch: &Batch) -> Result<LoadedBatch, BatchEnd> {
+pub(crate) async fn load(session: &SessionContext, batch: &Batch) -> Result<LoadedBatch, BatchEnd> {
     let locator = batch.claim.locator;
-    let LoadedMessage { stored, body } = match load_without_waiting(spec, locator).await? {
+    let LoadedMessage { stored, body } = match load_without_waiting(session, locator).await? {
         LoadedMessage { stored, body: None } if stored.envelope.size_bytes > SMALL_BODY_BYTES => {
-            Box::pin(load_large(spec, locator, stored.envelope.size_bytes)).await?
+            Box::pin(load_large(session, locator, stored.envelope.size_bytes)).await?
         }
         whole => whole,
     };
     let Some(body) = body else {
         // No error is recorded if the body has just been repaired; the next attempt will read it.
-        let fault = spec.env.work.body_fault(locator).unwrap_or(BodyFault::Unavailable);
-        let loaded = select(spec, batch, stored, Bytes::new())?;
-        return Err(Box::pin(report_fault(spec, batch, &loaded, fault)).await);
+        let fault =
+            session.shared.store.source.body_fault(locator).unwrap_or(BodyFault::Unavailable);
+        let loaded = select(session, batch, stored, Bytes::new())?;
+        return Err(Box::pin(report_fault(session, batch, &loaded, fault)).await);
     };
-    let mut loaded = select(spec, batch, stored, body)?;
+    let mut loaded = select(session, batch, stored, body)?;
     if loaded.has_unknown() {
-        Box::pin(hold_repeated(spec, batch, &mut loaded)).await?;
+        Box::pin(hold_repeated(session, batch, &mut loaded)).await?;
     }
     Ok(loaded)
 }
@@ -99,17 +100,17 @@ pub(crate) async fn load(spec: &SessionContext, batch: &Batch) -> Result<LoadedB
 /// Loads a batch for prefetching. The session still holds another message, so this never waits for
 /// memory or for a commit.
 pub(crate) async fn load_ahead(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
 ) -> Result<LoadedBatch, BatchEnd> {
-    let LoadedMessage { stored, body } = load_without_waiting(spec, batch.claim.locator).await?;
-    let loaded = select(spec, batch, stored, body.ok_or(BatchEnd::NotTried)?)?;
+    let LoadedMessage { stored, body } = load_without_waiting(session, batch.claim.locator).await?;
+    let loaded = select(session, batch, stored, body.ok_or(BatchEnd::NotTried)?)?;
     if loaded.has_unknown() { Err(BatchEnd::NotTried) } else { Ok(loaded) }
 }
 
 /// Puts recipients with too many unknown results on hold and removes them from the batch.
 async fn hold_repeated(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
     loaded: &mut LoadedBatch,
 ) -> Result<(), BatchEnd> {
@@ -117,8 +118,10 @@ async fn hold_repeated(
     let repeated: Vec<OpenRecipient>;
     (repeated, loaded.waiting) = std::mem::take(&mut loaded.waiting)
         .into_iter()
-        .partition(|waiting| spec.env.unknown_attempts.are_too_many(locator, waiting));
-    if !hold::after_unknown_results(&spec.env, batch.term, (locator, id), &repeated).await {
+        .partition(|waiting| session.shared.store.unknown_attempts.are_too_many(locator, waiting));
+    if !hold::after_unknown_results(&session.shared.store, batch.term, (locator, id), &repeated)
+        .await
+    {
         return Err(BatchEnd::Lost);
     }
     if loaded.waiting.is_empty() { Err(GONE) } else { Ok(()) }
@@ -127,53 +130,54 @@ async fn hold_repeated(
 /// Loads a message without waiting for memory. The body is included if it is small, or if it is
 /// cached and fits the budget.
 async fn load_without_waiting(
-    spec: &SessionContext,
+    session: &SessionContext,
     locator: Locator,
 ) -> Result<LoadedMessage, BatchEnd> {
-    let mut whole = spec.env.work.whole(locator, SMALL_BODY_BYTES).await.ok_or(GONE)?;
+    let mut whole =
+        session.shared.store.source.whole(locator, SMALL_BODY_BYTES).await.ok_or(GONE)?;
     if whole.stored.envelope.size_bytes > SMALL_BODY_BYTES {
-        whole.body = spec.env.bodies.try_get(locator, &spec.queue.domain, whole.body);
+        whole.body =
+            session.shared.content.bodies.try_get(locator, &session.queue.domain, whole.body);
     }
     Ok(whole)
 }
 
 /// Waits for memory and loads a large message. The body is `None` if it cannot be read.
 async fn load_large(
-    spec: &SessionContext,
+    session: &SessionContext,
     locator: Locator,
     size_bytes: u64,
 ) -> Result<LoadedMessage, BatchEnd> {
-    let read = async || spec.env.work.body(locator).await;
+    let read = async || session.shared.store.source.body(locator).await;
+    let (bodies, status) = (&session.shared.content.bodies, &session.shared.observer.status);
     let body = tokio::select! {
         biased;
-        body = spec.env.bodies.get_or_load(locator, &spec.queue.domain, size_bytes, read) => body,
-        () = spec.env.stopped() => return Err(BatchEnd::NotTried),
-        () = spec.permit.preempted() => return Err(BatchEnd::NotTried),
+        body = bodies.get_or_load(locator, &session.queue.domain, size_bytes, read) => body,
+        () = session.shared.runtime.stopped() => return Err(BatchEnd::NotTried),
+        () = session.permit.preempted() => return Err(BatchEnd::NotTried),
         () = tokio::time::sleep(MEMORY_WAIT_TIMEOUT) => {
             let text = "large messages wait for each other: max-bytes-in-delivery is exhausted";
-            spec.env.board.event(&spec.queue, EventKind::Queue, Timestamp::now(), text);
+            status.event(&session.queue, EventKind::Queue, Timestamp::now(), text);
             return Err(BatchEnd::NotTried);
         }
     };
     // During the wait, an operator may have paused the queue, or deleted or held recipients.
-    if spec.is_paused() {
+    if session.is_paused() {
         return Err(BatchEnd::NotTried);
     }
-    Ok(LoadedMessage { stored: spec.env.work.load(locator).await.ok_or(GONE)?, body })
+    Ok(LoadedMessage { stored: session.shared.store.source.load(locator).await.ok_or(GONE)?, body })
 }
 
 /// Selects the recipients that this batch should try now, and rewrites the message for sending.
 fn select(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
     mut stored: Stored,
     body: Bytes,
 ) -> Result<LoadedBatch, BatchEnd> {
-    let paused = stored
-        .envelope
-        .job
-        .as_ref()
-        .is_some_and(|job| PauseMatcher::new(&spec.env.switches.borrow()).is_job_paused(job));
+    let paused = stored.envelope.job.as_ref().is_some_and(|job| {
+        PauseMatcher::new(&session.shared.store.pause_rules.borrow()).is_job_paused(job)
+    });
     if paused {
         return Err(BatchEnd::JobPaused);
     }
@@ -181,7 +185,7 @@ fn select(
         let recipient = stored.envelope.recipients.get(usize::from(waiting.recipient));
         !waiting.held
             && batch.claim.recipients.contains(&waiting.recipient)
-            && recipient.is_some_and(|recipient| recipient.queue == spec.queue)
+            && recipient.is_some_and(|recipient| recipient.queue == session.queue)
     };
     // An attempt that finished while the queue was being read may have deferred some recipients.
     let now = Timestamp::now();
@@ -191,8 +195,8 @@ fn select(
         return Err(BatchEnd::Reported { later: later.iter().map(|w| w.due).min() });
     }
     stored.waiting.clear();
-    let (config, settings) = settings_now(spec);
-    let vmta = &spec.queue.vmta;
+    let (config, settings) = settings_now(session);
+    let vmta = &session.queue.vmta;
     rewrite::rewrite_sender(&config, vmta, &mut stored.envelope);
     let section = rewrite::rewrite_headers(&config, &settings, vmta, &stored.envelope, &body, now);
     let (head, is_part, situation) = (Bytes::new(), false, None);
@@ -201,12 +205,12 @@ fn select(
 
 /// The current configuration and queue settings. Rewriting and signing use these, even if the
 /// session started under older ones.
-fn settings_now(spec: &SessionContext) -> (Arc<Config>, Arc<DomainSettings>) {
-    let config = spec.env.config.load_full();
-    let settings = if Arc::ptr_eq(&config, &spec.config) {
-        Arc::clone(&spec.settings)
+fn settings_now(session: &SessionContext) -> (Arc<Config>, Arc<DomainSettings>) {
+    let config = session.shared.config.load_full();
+    let settings = if Arc::ptr_eq(&config, &session.config) {
+        Arc::clone(&session.settings)
     } else {
-        config.queue(&spec.queue.domain, &spec.queue.vmta)
+        config.queue(&session.queue.domain, &session.queue.vmta)
     };
     (config, settings)
 }
@@ -214,7 +218,7 @@ fn settings_now(spec: &SessionContext) -> (Arc<Config>, Arc<DomainSettings>) {
 /// A message that is loaded, signed and ready to send.
 pub(crate) struct PreparedMessage {
     pub(crate) batch: Batch,
-    pub(crate) in_flight: UnderWay,
+    pub(crate) in_flight: InFlightGuard,
     pub(crate) loaded: LoadedBatch,
     /// Whether its first commands were already pipelined after the previous message's final dot.
     pub(crate) has_begun: bool,
@@ -250,60 +254,64 @@ pub(crate) fn transaction(loaded: &LoadedBatch) -> Transaction {
 }
 
 /// Computes the message's DKIM signatures.
-async fn sign(spec: &SessionContext, loaded: &LoadedBatch) -> Signatures {
-    let (config, settings) = settings_now(spec);
+async fn sign(session: &SessionContext, loaded: &LoadedBatch) -> Signatures {
+    let (config, settings) = settings_now(session);
     let input = SigningInput {
         config: &config,
         settings: &settings,
-        vmta: &spec.queue.vmta,
+        vmta: &session.queue.vmta,
         stored: &loaded.stored,
         message: &loaded.body,
         section: loaded.section.as_ref(),
         now: Timestamp::now(),
     };
-    spec.env.signer.sign(&input).await
+    session.shared.content.signer.sign(&input).await
 }
 
-fn must_close(spec: &SessionContext, link: &SmtpConnection) -> bool {
-    spec.permit.stage() > PreemptStage::Stay || spec.must_wind_down() || is_disabled(spec, link)
+fn must_close(session: &SessionContext, link: &SmtpConnection) -> bool {
+    session.permit.stage() > PreemptStage::Stay
+        || session.must_wind_down()
+        || is_disabled(session, link)
 }
 
 /// Prepares a message for sending, reconnecting first if the current connection cannot carry it.
 pub(crate) async fn prepare(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &mut SmtpConnection,
     mut batch: Batch,
 ) -> Result<PreparedMessage, TransferResult> {
     let ready = |result| TransferResult { result, after: NextStep::Ready };
     let leave = TransferResult { result: BatchEnd::NotTried, after: NextStep::Quit };
-    if must_close(spec, link) {
+    if must_close(session, link) {
         return Err(leave);
     }
-    let mut loaded = match load(spec, &batch).await {
+    let mut loaded = match load(session, &batch).await {
         Err(BatchEnd::NotTried) => return Err(leave),
         // Check again, because loading a large message may have waited for memory.
-        Ok(loaded) if loaded.is_large() && must_close(spec, link) => return Err(leave),
+        Ok(loaded) if loaded.is_large() && must_close(session, link) => return Err(leave),
         loaded => loaded.map_err(ready)?,
     };
-    if let Some(end) = no_attempt::defer_if_unscheduled(spec, &batch, &loaded).await {
+    if let Some(end) = no_attempt::defer_if_unscheduled(session, &batch, &loaded).await {
         return Err(ready(end));
     }
     let require = loaded.stored.envelope.require_tls;
     // Reconnect before the transaction begins, so that a leadership transfer does not wait for it.
-    if spec.is_rollup {
-        Box::pin(rollup::ensure_connection(spec, link, &mut batch, &mut loaded)).await?;
+    if session.is_rollup {
+        Box::pin(rollup::ensure_connection(session, link, &mut batch, &mut loaded)).await?;
     } else if link.protection.carries(require).is_err() {
-        requiretls::reconnect(spec, link, &batch, &loaded, Requirements::messages(require)).await?;
+        requiretls::reconnect(session, link, &batch, &loaded, Requirements::messages(require))
+            .await?;
     }
-    if spec.settings.check_spf_outbound {
-        let refused = spf_check::reject_unless_pass(spec, &batch, &loaded, link.source, &link.path);
+    if session.settings.check_spf_outbound {
+        let refused =
+            spf_check::reject_unless_pass(session, &batch, &loaded, link.source, &link.path);
         if let Some(end) = Box::pin(refused).await {
             // Recipients that were left out of the batch are still due.
             let left = loaded.is_partial && end != BatchEnd::Lost;
             return Err(ready(if left { BatchEnd::NotTried } else { end }));
         }
     }
-    sign_and_begin(spec, &link.driver.transcript, batch, loaded)
+    sign_and_begin(session, &link.driver.transcript, batch, loaded)
         .await
         .map_err(|_| ready(BatchEnd::Lost))
 }
@@ -311,15 +319,15 @@ pub(crate) async fn prepare(
 /// Signs a message and registers its transaction as in flight. Returns the batch as an error if
 /// this node may not begin it.
 pub(crate) async fn sign_and_begin(
-    spec: &SessionContext,
+    session: &SessionContext,
     transcript: &Transcript,
     batch: Batch,
     mut loaded: LoadedBatch,
 ) -> Result<PreparedMessage, Batch> {
-    let signatures = sign(spec, &loaded).await;
+    let signatures = sign(session, &loaded).await;
     signatures.lines.iter().for_each(|line| transcript.write(LineKind::Command, line));
     loaded.head = Bytes::from(signatures.fields);
-    match spec.env.begin(batch.claim.locator.group, batch.term) {
+    match session.shared.store.begin(batch.claim.locator.group, batch.term) {
         Some(in_flight) => Ok(PreparedMessage { batch, in_flight, loaded, has_begun: false }),
         None => Err(batch),
     }

@@ -21,7 +21,7 @@ use crate::session::{SessionContext, rollup};
 /// If no connection can be opened, returns the result of the batch: the message is deferred or
 /// bounced.
 pub(crate) async fn reconnect(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &mut SmtpConnection,
     batch: &Batch,
     loaded: &LoadedBatch,
@@ -33,8 +33,8 @@ pub(crate) async fn reconnect(
     };
     link.driver.transcript.write(LineKind::Tls, &format!("tls:leaving {}: {why}", link.mta));
     link.driver.quit().await;
-    spec.env.limits.release_slots(&spec.permit, &link.slot_limits);
-    let opened = Box::pin(hosts::open(spec, purpose)).await;
+    session.shared.limits.release_slots(&session.permit, &link.slot_limits);
+    let opened = Box::pin(hosts::open(session, purpose)).await;
     let result = match opened {
         Ok((fit, _)) => {
             *link = fit;
@@ -42,11 +42,11 @@ pub(crate) async fn reconnect(
         }
         Err(OpenError::Throttled { .. }) => BatchEnd::NotTried,
         Err(OpenError::NoRoute { failure, path, .. }) => {
-            report_unreachable(spec, batch, loaded, &path, &failure).await
+            report_unreachable(session, batch, loaded, &path, &failure).await
         }
         Err(OpenError::Failed { failure, path, hosts, .. }) => {
-            rollup::skip(spec, &failure, hosts).await;
-            report_unreachable(spec, batch, loaded, &path, &failure).await
+            rollup::skip(session, &failure, hosts).await;
+            report_unreachable(session, batch, loaded, &path, &failure).await
         }
     };
     Err(TransferResult { result, after: NextStep::Closed })
@@ -54,7 +54,7 @@ pub(crate) async fn reconnect(
 
 /// Defers or bounces a message for which no connection could be opened.
 pub(crate) async fn report_unreachable(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
     loaded: &LoadedBatch,
     path: &DeliveryPath,
@@ -63,5 +63,5 @@ pub(crate) async fn report_unreachable(
     let waited = Timestamp::now().since(loaded.stored.envelope.received_at);
     let outcome = failure.for_message(waited);
     let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), true)).collect();
-    report(spec, batch, loaded, path, all).await
+    report(session, batch, loaded, path, all).await
 }

@@ -24,7 +24,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Checks SPF for sending from `source`. If the check does not pass, defers or bounces the message;
 /// otherwise returns `None`. Mail with a null sender, mostly this server's DSNs, is not checked.
 pub(crate) async fn reject_unless_pass(
-    spec: &SessionContext,
+    session: &SessionContext,
     batch: &Batch,
     loaded: &LoadedBatch,
     source: Option<IpAddr>,
@@ -32,16 +32,16 @@ pub(crate) async fn reject_unless_pass(
 ) -> Option<BatchEnd> {
     let sender = &loaded.stored.envelope.sender;
     let (source, domain) = (source?, sender.address()?.domain_key());
-    let hosts = plan::sources(&spec.config, &spec.queue.vmta).unwrap_or_default();
+    let hosts = plan::sources(&session.config, &session.queue.vmta).unwrap_or_default();
     let host = hosts.iter().find(|host| host.address == source);
-    let helo = plan::helo(&spec.config, &spec.queue.vmta, host);
-    let mut dns = Dns(&*spec.env.resolver);
+    let helo = plan::helo(&session.config, &session.queue.vmta, host);
+    let mut dns = Dns(&*session.shared.routing.resolver);
     let checking = evaluate(SpfInput::new(source, &helo, sender), VOIDS_MAX, &mut dns);
     let late = |_| AuthCheckResult::new(Verdict::TempError, "the DNS took too long");
     let judgement = tokio::time::timeout(CHECK_TIMEOUT, checking).await.unwrap_or_else(late);
     let outcome = outcome(&judgement, &domain, source)?;
     let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), true)).collect();
-    Some(transfer::report(spec, batch, loaded, path, all).await)
+    Some(transfer::report(session, batch, loaded, path, all).await)
 }
 
 /// Adapts the resolver for SPF evaluation.

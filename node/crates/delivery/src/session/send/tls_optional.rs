@@ -13,7 +13,7 @@ use super::transfer::{self, NextStep, TransferResult};
 use crate::destination::claims::Claim;
 use crate::destination::cursor::Batch;
 use crate::messages::BatchEnd;
-use crate::scheduler::tls_blocked::{self, TlsOptionalMessage};
+use crate::scheduler::tls_optional_search::{self, TlsOptionalMessage};
 use crate::session::SessionContext;
 use crate::session::connect::hosts::{self, Requirements, SmtpConnection};
 use crate::session::result::pending::PendingCommits;
@@ -35,17 +35,22 @@ enum SendResult {
 }
 
 /// Sends all of the queue's `TLS-Required: no` messages, including those that arrive meanwhile.
-pub(crate) async fn deliver(spec: &SessionContext) {
-    spec.env.held_up.put(&spec.queue);
+pub(crate) async fn deliver(session: &SessionContext) {
+    session.shared.schedule.tls_blocked.put(&session.queue);
     let (mut link, mut left) = (None, BTreeMap::new());
-    while !spec.env.is_stopping() {
-        let found = tls_blocked::search(&spec.env, &spec.queue).await;
-        if found.is_empty() || !send_all(spec, &mut link, &found, &mut left).await {
+    while !session.shared.runtime.is_stopping() {
+        let found = tls_optional_search::search(
+            &session.shared.store,
+            &session.shared.schedule.tls_blocked,
+            &session.queue,
+        )
+        .await;
+        if found.is_empty() || !send_all(session, &mut link, &found, &mut left).await {
             break;
         }
     }
     for (group, due) in left {
-        spec.env.held_up.mark_unsent(&spec.queue, group, due);
+        session.shared.schedule.tls_blocked.mark_unsent(&session.queue, group, due);
     }
     if let Some(link) = &mut link {
         link.quit().await;
@@ -55,14 +60,14 @@ pub(crate) async fn deliver(spec: &SessionContext) {
 /// Sends the messages in `found`. Returns false if no more can be sent for now. `left` receives the
 /// earliest due time of the unsent messages in each partition.
 async fn send_all(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &mut Option<SmtpConnection>,
     found: &[TlsOptionalMessage],
     left: &mut BTreeMap<GroupId, Timestamp>,
 ) -> bool {
     let mut is_over = false;
     for message in found {
-        let sent = if is_over { SendResult::Stop } else { send(spec, link, message).await };
+        let sent = if is_over { SendResult::Stop } else { send(session, link, message).await };
         is_over = matches!(sent, SendResult::Stop);
         if !matches!(sent, SendResult::Reported) {
             let first = left.entry(message.locator.group).or_insert(message.due);
@@ -74,28 +79,28 @@ async fn send_all(
 
 /// Sends one message, reusing the open connection if there is one.
 async fn send(
-    spec: &SessionContext,
+    session: &SessionContext,
     kept: &mut Option<SmtpConnection>,
     message: &TlsOptionalMessage,
 ) -> SendResult {
     let purpose = Requirements::messages(RequireTls::NotRequired);
     loop {
-        let Some(claim) = claim(spec, message).await else { return SendResult::Skipped };
+        let Some(claim) = claim(session, message).await else { return SendResult::Skipped };
         let was_kept = kept.is_some();
         let mut link = match kept.take() {
             Some(link) => link,
             // A failure needs no report: the destination already knows why the queue is deferred.
-            None => match Box::pin(hosts::open(spec, purpose)).await {
+            None => match Box::pin(hosts::open(session, purpose)).await {
                 Ok((link, _)) => link,
                 Err(_) => return SendResult::Stop,
             },
         };
         let batch = Batch::new(message.term, message.due, claim);
-        let (mut supply, mut recordings) = (MessageSource::default(), PendingCommits::default());
+        let (mut batches, mut commits) = (MessageSource::default(), PendingCommits::default());
         let given = NextMessage::Batch(batch);
-        let sending = transfer::transfer(spec, &mut link, given, &mut supply, &mut recordings);
+        let sending = transfer::transfer(session, &mut link, given, &mut batches, &mut commits);
         let TransferResult { result, after } = Box::pin(sending).await;
-        if !recordings.all().await {
+        if !commits.all().await {
             return SendResult::Stop;
         }
         let is_ready = matches!(after, NextStep::Ready);
@@ -103,7 +108,7 @@ async fn send(
             *kept = Some(link);
         } else {
             link.quit().await;
-            spec.env.limits.release_slots(&spec.permit, &link.slot_limits);
+            session.shared.limits.release_slots(&session.permit, &link.slot_limits);
         }
         match result {
             BatchEnd::Reported { .. } => return SendResult::Reported,
@@ -117,10 +122,10 @@ async fn send(
 }
 
 /// Claims a message, retrying briefly. Returns `None` if another task keeps holding it.
-async fn claim(spec: &SessionContext, message: &TlsOptionalMessage) -> Option<Claim> {
+async fn claim(session: &SessionContext, message: &TlsOptionalMessage) -> Option<Claim> {
     for _ in 0..CLAIM_ATTEMPTS {
         let recipients = message.recipients.iter().copied();
-        if let Some(claim) = spec.env.claims.take(message.locator, recipients) {
+        if let Some(claim) = session.shared.store.claims.take(message.locator, recipients) {
             return Some(claim);
         }
         tokio::time::sleep(CLAIM_RETRY_INTERVAL).await;

@@ -58,79 +58,90 @@ enum TransactionEnd {
 }
 
 /// Sends a message and commits its result. On success the commit may still be pending in
-/// `recordings` when this returns, and the next message may already be pipelined in `supply`.
+/// `commits` when this returns, and the next message may already be pipelined in `batches`.
 pub(crate) async fn transfer<'a>(
-    spec: &'a SessionContext,
+    session: &'a SessionContext,
     link: &mut SmtpConnection,
-    given: NextMessage,
-    supply: &mut MessageSource<'_>,
-    recordings: &mut PendingCommits<'a>,
+    message: NextMessage,
+    batches: &mut MessageSource<'_>,
+    commits: &mut PendingCommits<'a>,
 ) -> TransferResult {
-    let prepared = match given {
+    match start(session, link, message, commits).await {
+        Ok(prepared) => send(session, link, prepared, batches, commits).await,
+        Err(not_sent) => not_sent,
+    }
+}
+
+/// Prepares a message unless it was prefetched, and starts its transaction unless it was pipelined.
+pub(crate) async fn start(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    message: NextMessage,
+    commits: &mut PendingCommits<'_>,
+) -> Result<PreparedMessage, TransferResult> {
+    let prepared = match message {
         NextMessage::Prepared(prepared) => *prepared,
         NextMessage::Batch(batch) => {
             // Keep driving earlier commits, whose messages may hold the memory that this one is
             // waiting for.
-            match recordings.drive_during(pin!(prepare(spec, link, batch))).await {
-                Ok(prepared) => prepared,
-                Err(end) => return end,
-            }
+            commits.drive_during(pin!(prepare(session, link, batch))).await?
         }
     };
     if !prepared.has_begun {
         link.driver.client.send(monotonic(), transaction(&prepared.loaded));
     }
-    send(spec, link, prepared, supply, recordings).await
+    Ok(prepared)
 }
 
 /// Prefetches the next message just before the current one ends, if there is one and the session
 /// will continue.
 async fn prefetch(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &mut SmtpConnection,
-    supply: &mut MessageSource<'_>,
+    batches: &mut MessageSource<'_>,
 ) {
     let recorded = BatchEnd::Reported { later: None };
     if pattern_step(link).is_some()
-        || !matches!(next_step(spec, link, None, recorded), NextStep::Ready)
+        || !matches!(next_step(session, link, None, recorded), NextStep::Ready)
     {
         return;
     }
-    let Some(batch) = supply.try_next() else { return };
-    let loaded = load_ahead(spec, &batch).await;
+    let Some(batch) = batches.try_next() else { return };
+    let loaded = load_ahead(session, &batch).await;
     let is_fit = |loaded: &LoadedBatch| {
         let envelope = &loaded.stored.envelope;
         link.protection.carries(envelope.require_tls).is_ok()
             && no_attempt::is_within_schedule(envelope)
-            && !spec.settings.check_spf_outbound
+            && !session.settings.check_spf_outbound
     };
-    supply.next = Some(match loaded.map(|loaded| rollup::if_known_served(spec, link, loaded)) {
-        Ok(Some(loaded)) if is_fit(&loaded) => {
-            match sign_and_begin(spec, &link.driver.transcript, batch, loaded).await {
-                Ok(prepared) => NextMessage::Prepared(Box::new(prepared)),
-                Err(batch) => NextMessage::Batch(batch),
+    batches.next =
+        Some(match loaded.map(|loaded| rollup::if_known_served(session, link, loaded)) {
+            Ok(Some(loaded)) if is_fit(&loaded) => {
+                match sign_and_begin(session, &link.driver.transcript, batch, loaded).await {
+                    Ok(prepared) => NextMessage::Prepared(Box::new(prepared)),
+                    Err(batch) => NextMessage::Batch(batch),
+                }
             }
-        }
-        // The batch cannot be pipelined, so it is handled normally when it is reached.
-        Ok(Some(_) | None) | Err(_) => NextMessage::Batch(batch),
-    });
+            // The batch cannot be pipelined, so it is handled normally when it is reached.
+            Ok(Some(_) | None) | Err(_) => NextMessage::Batch(batch),
+        });
 }
 
 /// Pipelines the next message's commands after the final dot of the current one, saving one round
 /// trip per message.
-fn pipeline_next(link: &mut SmtpConnection, supply: &mut MessageSource<'_>) {
-    if let Some(NextMessage::Prepared(next)) = &mut supply.next {
+fn pipeline_next(link: &mut SmtpConnection, batches: &mut MessageSource<'_>) {
+    if let Some(NextMessage::Prepared(next)) = &mut batches.next {
         next.has_begun = link.driver.client.follow(monotonic(), transaction(&next.loaded));
     }
 }
 
 /// Sends the rest of a message that has been started, and commits its result.
-async fn send<'a>(
-    spec: &'a SessionContext,
+pub(crate) async fn send<'a>(
+    session: &'a SessionContext,
     link: &mut SmtpConnection,
     prepared: PreparedMessage,
-    supply: &mut MessageSource<'_>,
-    recordings: &mut PendingCommits<'a>,
+    batches: &mut MessageSource<'_>,
+    commits: &mut PendingCommits<'a>,
 ) -> TransferResult {
     link.messages += 1;
     if let Some(situation) = prepared.loaded.situation {
@@ -138,7 +149,7 @@ async fn send<'a>(
     }
     let mut doubt = None;
     let (verdicts, failure) =
-        match run_transaction(spec, link, &prepared, supply, recordings, &mut doubt).await {
+        match run_transaction(session, link, &prepared, batches, commits, &mut doubt).await {
             TransactionEnd::Verdicts(verdicts, failure) => (verdicts, failure),
             TransactionEnd::Lost => {
                 return TransferResult { result: BatchEnd::Lost, after: NextStep::Closed };
@@ -152,41 +163,46 @@ async fn send<'a>(
     if let Some(failure) = &failure {
         let text = format!("{failure} (connected to {})", link.mta);
         link.driver.transcript.write(LineKind::Connection, &text);
-        spec.env.board.event(&spec.queue, EventKind::Queue, Timestamp::now(), &text);
-        if spec.settings.log_transfer_failures {
-            tracing::warn!("{}: {text}", spec.queue);
+        session.shared.observer.status.event(
+            &session.queue,
+            EventKind::Queue,
+            Timestamp::now(),
+            &text,
+        );
+        if session.settings.log_transfer_failures {
+            tracing::warn!("{}: {text}", session.queue);
         }
-        if !bounces && let Some(early) = not_tried(spec, link, &verdicts, failure) {
+        if !bounces && let Some(early) = not_tried(session, link, &verdicts, failure) {
             resolve_doubt(doubt);
             return TransferResult { after: pattern_step(link).unwrap_or(early.after), ..early };
         }
     } else {
         link.transfers += 1;
-        if !bounces && let Some(failure) = plaintext_refused(spec, link, &verdicts) {
+        if !bounces && let Some(failure) = plaintext_refused(session, link, &verdicts) {
             resolve_doubt(doubt);
-            spec.env.broken_tls.refuses_plaintext(link.host);
+            session.shared.tls.broken_hosts.refuses_plaintext(link.host);
             let after = pattern_step(link).unwrap_or(NextStep::HostUnavailable(failure));
             return TransferResult { result: BatchEnd::NotTried, after };
         }
     }
-    let outcomes = outcomes(spec, link, &verdicts);
+    let outcomes = outcomes(session, link, &verdicts);
     let some_left = outcomes.len() < verdicts.len() || loaded.is_partial;
     // A background commit is not polled continuously, so it must not hold the permit of a large
     // report.
-    let is_small = || !is_large(&spec.config, &loaded.body, outcomes.len());
-    if failure.is_none() && !some_left && is_clean_success(spec, link, &outcomes) && is_small() {
+    let is_small = || !is_large(&session.config, &loaded.body, outcomes.len());
+    if failure.is_none() && !some_left && is_clean_success(session, link, &outcomes) && is_small() {
         let path = Arc::clone(&link.path);
         let result = pending::Result { batch, in_flight, loaded, path, outcomes, doubt };
-        recordings.begin(spec, result).await;
+        commits.begin(session, result).await;
         return TransferResult {
             result: BatchEnd::Reported { later: None },
             after: NextStep::Ready,
         };
     }
     let (result, left_early) = if failure.is_some() {
-        (report(spec, &batch, &loaded, &link.path, outcomes).await, false)
+        (report(session, &batch, &loaded, &link.path, outcomes).await, false)
     } else {
-        report_or_close(spec, link, &batch, &loaded, outcomes).await
+        report_or_close(session, link, &batch, &loaded, outcomes).await
     };
     if result != BatchEnd::Lost {
         resolve_doubt(doubt);
@@ -199,38 +215,38 @@ async fn send<'a>(
         result,
         after: ordered
             .or(closed)
-            .unwrap_or_else(|| next_step(spec, link, failure.as_ref(), result)),
+            .unwrap_or_else(|| next_step(session, link, failure.as_ref(), result)),
     }
 }
 
 /// Whether the message was delivered to all recipients and the session can simply continue.
 fn is_clean_success(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &SmtpConnection,
     outcomes: &[(usize, Outcome, bool)],
 ) -> bool {
     let recorded = BatchEnd::Reported { later: None };
     outcomes.iter().all(|(_, outcome, _)| outcome.class == Class::Delivered)
         && pattern_step(link).is_none()
-        && matches!(next_step(spec, link, None, recorded), NextStep::Ready)
+        && matches!(next_step(session, link, None, recorded), NextStep::Ready)
 }
 
 /// Commits a result. If the connection is preempted meanwhile, it is closed without waiting,
 /// because a commit can take a long time without a quorum. Also returns whether the connection was
 /// closed.
 async fn report_or_close(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &mut SmtpConnection,
     batch: &Batch,
     loaded: &LoadedBatch,
     outcomes: Vec<(usize, Outcome, bool)>,
 ) -> (BatchEnd, bool) {
     let SmtpConnection { driver, path, .. } = link;
-    let mut reporting = pin!(report(spec, batch, loaded, path, outcomes));
+    let mut reporting = pin!(report(session, batch, loaded, path, outcomes));
     tokio::select! {
         biased;
         result = &mut reporting => (result, false),
-        () = spec.permit.preempted() => {
+        () = session.permit.preempted() => {
             let (result, ()) = tokio::join!(reporting, driver.quit());
             (result, true)
         }
@@ -251,19 +267,19 @@ fn resolve_doubt(doubt: Option<InDoubtTransaction>) {
 }
 
 /// Runs the SMTP transaction. Sets `doubt` just before the final dot, which is sent once
-/// `recordings` has capacity.
+/// `commits` has capacity.
 async fn run_transaction(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &mut SmtpConnection,
     prepared: &PreparedMessage,
-    supply: &mut MessageSource<'_>,
-    recordings: &mut PendingCommits<'_>,
+    batches: &mut MessageSource<'_>,
+    commits: &mut PendingCommits<'_>,
     doubt: &mut Option<InDoubtTransaction>,
 ) -> TransactionEnd {
     let PreparedMessage { batch, in_flight, loaded, .. } = prepared;
     // Make the transaction uncancellable if so configured: some servers deliver the partial content
     // of an aborted message.
-    if !spec.settings.allow_cancel_during_transfer && !in_flight.finish() {
+    if !session.settings.allow_cancel_during_transfer && !in_flight.finish() {
         return TransactionEnd::Lost;
     }
     let group = batch.claim.locator.group;
@@ -273,29 +289,29 @@ async fn run_transaction(
             biased;
             event = link.driver.event() => event,
             // The slot has been reassigned, so abort unless the final dot has already been sent.
-            () = spec.permit.aborted(), if doubt.is_none() => return TransactionEnd::Lost,
+            () = session.permit.aborted(), if doubt.is_none() => return TransactionEnd::Lost,
             // Drive earlier commits, so that a slow server does not delay them.
-            () = recordings.drive() => return TransactionEnd::Lost,
+            () = commits.drive() => return TransactionEnd::Lost,
         };
         match event {
             Event::Finishing => {
-                if !wait_to_send_dot(spec, link, recordings).await {
+                if !wait_to_send_dot(session, link, commits).await {
                     return TransactionEnd::Lost;
                 }
-                prefetch(spec, link, supply).await;
+                prefetch(session, link, batches).await;
                 // The final dot comes next, after which the server may have the message. Nothing is
                 // awaited between these checks and sending it.
-                let stage = spec.permit.stage();
-                let may_send = spec.env.work.may_send(group, batch.term);
+                let stage = session.permit.stage();
+                let may_send = session.shared.store.source.may_send(group, batch.term);
                 if stage == PreemptStage::Stop || !may_send || !in_flight.finish() {
                     return TransactionEnd::Lost;
                 }
-                *doubt = Some(InDoubtTransaction::begin(spec, batch.term, loaded));
+                *doubt = Some(InDoubtTransaction::begin(session, batch.term, loaded));
                 link.driver.client.finish(monotonic());
                 // Pipeline only if not preempted. The stage was read after the next message was
                 // prefetched.
                 if stage == PreemptStage::Stay {
-                    pipeline_next(link, supply);
+                    pipeline_next(link, batches);
                 }
             }
             Event::Done(done) => verdicts = done,
@@ -312,14 +328,14 @@ async fn run_transaction(
 /// Waits until enough results are committed that another final dot may be sent. Returns false if
 /// that fails or takes too long; the message is then retried as if it had never been started.
 async fn wait_to_send_dot(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &mut SmtpConnection,
-    recordings: &mut PendingCommits<'_>,
+    commits: &mut PendingCommits<'_>,
 ) -> bool {
     tokio::select! {
         biased;
-        end = recordings.wait_for_capacity() => end != BatchEnd::Lost,
-        () = spec.permit.aborted() => false,
+        end = commits.wait_for_capacity() => end != BatchEnd::Lost,
+        () = session.permit.aborted() => false,
         // The server closed the connection or timed out.
         _ = link.driver.event() => false,
     }
@@ -328,7 +344,7 @@ async fn wait_to_send_dot(
 /// Detects session failures that say nothing about the message. The message then stays due and is
 /// sent on another connection.
 fn not_tried(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &SmtpConnection,
     verdicts: &[RcptResult],
     failure: &Failure,
@@ -343,8 +359,8 @@ fn not_tried(
         return Some(TransferResult { result, after: NextStep::Closed });
     }
     let closed = matches!(failure, Failure::ServiceClosed { .. });
-    if closed && spec.settings.smtp_421_means_mx_unavailable {
-        let failure = classify::session(failure, &link.mta, &spec.settings);
+    if closed && session.settings.smtp_421_means_mx_unavailable {
+        let failure = classify::session(failure, &link.mta, &session.settings);
         return Some(TransferResult { result, after: NextStep::HostUnavailable(failure) });
     }
     // The tunnel broke before the final dot was sent.
@@ -356,7 +372,7 @@ fn not_tried(
     // queue to get the message retried.
     let is_unused = verdicts.is_empty();
     is_unused.then(|| {
-        let failure = classify::session(failure, &link.mta, &spec.settings);
+        let failure = classify::session(failure, &link.mta, &session.settings);
         TransferResult { result, after: NextStep::QueueFailed(failure) }
     })
 }
@@ -364,11 +380,11 @@ fn not_tried(
 /// Detects a server that refuses plaintext after TLS with it has failed. That is a rejection of the
 /// connection, not of the message (RFC 3207 4).
 fn plaintext_refused(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &SmtpConnection,
     verdicts: &[RcptResult],
 ) -> Option<QueueFailure> {
-    let is_offered = spec.settings.use_starttls && link.driver.client.extensions().starttls;
+    let is_offered = session.settings.use_starttls && link.driver.client.extensions().starttls;
     let has_failed = is_offered && link.path.tls.is_none();
     let wants_tls = |verdict: &RcptResult| match verdict {
         RcptResult::Refused { answer, .. } => answer.code == 530,
@@ -387,18 +403,18 @@ fn plaintext_refused(
 /// The outcomes of the recipients that got a result. Recipients rejected as "too many recipients"
 /// are left for another transaction.
 fn outcomes(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &mut SmtpConnection,
     verdicts: &[RcptResult],
 ) -> Vec<(usize, Outcome, bool)> {
     let any_decided = verdicts.iter().any(|verdict| !is_too_many(verdict));
-    let mut settings = Cow::Borrowed(spec.settings.as_ref());
+    let mut settings = Cow::Borrowed(session.settings.as_ref());
     let bounces = bounces_on_failure(&settings, link);
     let is_broken = |verdict: &RcptResult| matches!(verdict, RcptResult::Broken(_));
     if bounces != settings.bounce_upon_transfer_failure && verdicts.iter().any(is_broken) {
         settings.to_mut().bounce_upon_transfer_failure = bounces;
     }
-    let patterns = spec.config.patterns_of(&spec.settings);
+    let patterns = session.config.patterns_of(&session.settings);
     let mut outcomes = Vec::with_capacity(verdicts.len());
     for (i, verdict) in verdicts.iter().enumerate() {
         if any_decided && is_too_many(verdict) {
@@ -456,12 +472,12 @@ pub(crate) fn pattern_step(link: &SmtpConnection) -> Option<NextStep> {
 }
 
 /// Whether the connection's source address has been disabled for the queue.
-pub(crate) fn is_disabled(spec: &SessionContext, link: &SmtpConnection) -> bool {
-    link.local.is_some_and(|local| spec.env.modes.is_disabled(&spec.queue, local))
+pub(crate) fn is_disabled(session: &SessionContext, link: &SmtpConnection) -> bool {
+    link.local.is_some_and(|local| session.shared.backoff.is_disabled(&session.queue, local))
 }
 
 fn next_step(
-    spec: &SessionContext,
+    session: &SessionContext,
     link: &SmtpConnection,
     failure: Option<&Failure>,
     result: BatchEnd,
@@ -470,10 +486,10 @@ fn next_step(
         return NextStep::Closed;
     }
     let reached = |limit: Option<u32>, count| limit.is_some_and(|limit| count >= limit);
-    let full = spec.permit.is_preempted()
-        || reached(spec.settings.max_msg_per_connection, link.messages)
-        || reached(spec.settings.max_errors_per_connection, link.errors);
-    let is_restrained = spec.must_wind_down() || is_disabled(spec, link);
+    let full = session.permit.is_preempted()
+        || reached(session.settings.max_msg_per_connection, link.messages)
+        || reached(session.settings.max_errors_per_connection, link.errors);
+    let is_restrained = session.must_wind_down() || is_disabled(session, link);
     let must_leave = full || is_restrained || link.is_tunnel_stopping() || result == BatchEnd::Lost;
     if must_leave { NextStep::Quit } else { NextStep::Ready }
 }

@@ -28,11 +28,11 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub(super) fn add(&mut self, now: Instant, domain: &str, tally: &TlsStats) {
-        if *tally == TlsStats::default() {
+    pub(super) fn add(&mut self, now: Instant, domain: &str, stats: &TlsStats) {
+        if *stats == TlsStats::default() {
             return;
         }
-        self.since_start.merge(tally);
+        self.since_start.merge(stats);
         self.expire(now);
         let current = self.slots.back().is_some_and(|slot| now < slot.began + SLOT);
         if !current {
@@ -41,11 +41,11 @@ impl Window {
         }
         let Some(slot) = self.slots.back_mut() else { return };
         if let Some(known) = slot.domains.get_mut(domain) {
-            known.merge(tally);
+            known.merge(stats);
         } else if slot.domains.len() < DOMAINS_MAX {
-            slot.domains.insert(domain.to_owned(), tally.clone());
+            slot.domains.insert(domain.to_owned(), stats.clone());
         } else {
-            slot.others.merge(tally);
+            slot.others.merge(stats);
         }
     }
 
@@ -61,8 +61,8 @@ impl Window {
         let mut lately = RecentTlsStats { window: WINDOW, ..RecentTlsStats::default() };
         for slot in &self.slots {
             lately.others.merge(&slot.others);
-            for (domain, tally) in &slot.domains {
-                lately.domains.entry(domain.clone()).or_default().merge(tally);
+            for (domain, stats) in &slot.domains {
+                lately.domains.entry(domain.clone()).or_default().merge(stats);
             }
         }
         lately

@@ -1,8 +1,6 @@
 //! Commits delivery results to the queue, retrying until they are committed or another node takes
 //! over.
 
-use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::monotonic;
@@ -11,11 +9,8 @@ use convoy_state::api::ReportError;
 use convoy_state::codec::entry_size::split_report;
 use convoy_state::model::AttemptReport;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::context::Environment;
-use crate::outcome::hold;
+use super::{QueueStore, hold};
 use crate::outcome::results::AttemptResults;
 
 /// Delay between attempts to commit the same results.
@@ -24,61 +19,46 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often to check whether those attempts have been marked.
 const MARK_POLL: Duration = Duration::from_millis(5);
-/// How many large attempts per partition may build and commit their accounting records
-/// concurrently.
-const LARGE_CONCURRENCY: usize = 2;
-
-/// Bounds the memory of large reports. Each partition has its own permits, so that one without a
-/// quorum does not block the others.
-#[derive(Debug, Default)]
-pub(crate) struct LargeReports(Mutex<HashMap<GroupId, Arc<Semaphore>>>);
-
-impl LargeReports {
-    async fn permit(&self, group: GroupId) -> Option<OwnedSemaphorePermit> {
-        let new = || Arc::new(Semaphore::new(LARGE_CONCURRENCY));
-        let permits = Arc::clone(self.0.lock().entry(group).or_insert_with(new));
-        permits.acquire_owned().await.ok()
-    }
-}
 
 /// Commits `reports`. A sent message whose result is not committed would be sent again, so this
 /// keeps retrying while this node is responsible for the partition. Returns false if it no longer
 /// is, or if recipients had to be put on hold because their result cannot be committed.
 pub(crate) async fn commit_reports(
-    env: &Environment,
+    store: &QueueStore,
     term: u64,
     reports: Vec<AttemptReport>,
 ) -> bool {
     let parts: Vec<AttemptReport> = reports.into_iter().flat_map(split_report).collect();
-    record_all(env, term, parts.into_iter()).await
+    record_all(store, term, parts.into_iter()).await
 }
 
 /// Like `commit_reports`, for the results of an attempt. If they are large, the caller must keep
 /// polling this future, because it holds a permit that other tasks wait for.
 pub(crate) async fn commit_results(
-    env: &Environment,
+    store: &QueueStore,
     term: u64,
     results: AttemptResults<'_>,
 ) -> bool {
     let group = results.locator().group;
-    let _permit = if results.is_large() { env.large_reports.permit(group).await } else { None };
-    record_all(env, term, results).await
+    let _permit = if results.is_large() { store.large_reports.permit(group).await } else { None };
+    record_all(store, term, results).await
 }
 
 async fn record_all(
-    env: &Environment,
+    store: &QueueStore,
     term: u64,
     reports: impl Iterator<Item = AttemptReport>,
 ) -> bool {
     let mut is_complete = true;
     for report in reports {
-        wait_for_marks(env, report.locator, term).await;
+        wait_for_marks(store, report.locator, term).await;
         let group = report.locator.group;
-        match retry_until_committed(env, group, term, || env.work.report(term, &report)).await {
-            Ok(()) => env.board.counters.count_failures(&report),
+        match retry_until_committed(store, group, term, || store.source.report(term, &report)).await
+        {
+            Ok(()) => store.counters().count_failures(&report),
             Err(ReportError::TooLarge) => {
                 is_complete = false;
-                if !Box::pin(hold::after_refusal(env, term, &report)).await {
+                if !Box::pin(hold::after_refusal(store, term, &report)).await {
                     return false;
                 }
             }
@@ -89,15 +69,15 @@ async fn record_all(
 }
 
 /// Retries `propose` while it fails for lack of a leader and this node is still responsible.
-pub(crate) async fn retry_until_committed<'a>(
-    env: &Environment,
+pub(super) async fn retry_until_committed<'a>(
+    store: &QueueStore,
     group: GroupId,
     term: u64,
     propose: impl Fn() -> BoxFuture<'a, Result<(), ReportError>>,
 ) -> Result<(), ReportError> {
     loop {
         match propose().await {
-            Err(ReportError::LostLeadership) if env.work.is_responsible(group, term) => {
+            Err(ReportError::LostLeadership) if store.source.is_responsible(group, term) => {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             result => return result,
@@ -107,11 +87,11 @@ pub(crate) async fn retry_until_committed<'a>(
 
 /// A new leader may deliver a message before the interrupted attempt of its predecessor is marked.
 /// The result waits for that mark, so that its accounting row is flagged as a possible duplicate.
-async fn wait_for_marks(env: &Environment, message: Locator, term: u64) {
+async fn wait_for_marks(store: &QueueStore, message: Locator, term: u64) {
     let until = monotonic() + MARK_TIMEOUT;
-    while env.doubts.awaits_mark(message, term)
-        && env.work.is_responsible(message.group, term)
-        && !env.is_stopping()
+    while store.in_doubt.awaits_mark(message, term)
+        && store.source.is_responsible(message.group, term)
+        && !store.is_stopping()
         && monotonic() < until
     {
         tokio::time::sleep(MARK_POLL).await;

@@ -1,0 +1,58 @@
+//! The threads on which delivery runs, and its shutdown.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use actix_rt::ArbiterHandle;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, watch};
+
+/// The delivery threads and the shutdown signal.
+pub(crate) struct Runtime {
+    arbiters: Vec<ArbiterHandle>,
+    next_arbiter: AtomicUsize,
+    /// Becomes true when the node starts to shut down.
+    stopping: watch::Sender<bool>,
+    /// Every session holds a clone of this sender. It is removed at shutdown, so that no new
+    /// session can start.
+    sessions: Mutex<Option<mpsc::Sender<()>>>,
+}
+
+impl Runtime {
+    /// After [`Self::stop`], the channel of `sessions` closes when the last session has ended.
+    pub(crate) fn new(arbiters: Vec<ArbiterHandle>, sessions: mpsc::Sender<()>) -> Self {
+        Self {
+            arbiters,
+            next_arbiter: AtomicUsize::new(0),
+            stopping: watch::Sender::new(false),
+            sessions: Mutex::new(Some(sessions)),
+        }
+    }
+
+    /// Picks a delivery thread, round-robin.
+    pub(crate) fn arbiter(&self) -> &ArbiterHandle {
+        let index = self.next_arbiter.fetch_add(1, Ordering::Relaxed);
+        &self.arbiters[index % self.arbiters.len()]
+    }
+
+    /// The token that a session holds while it runs, or `None` if no session may start any more.
+    pub(crate) fn session_token(&self) -> Option<mpsc::Sender<()>> {
+        self.sessions.lock().clone()
+    }
+
+    /// Signals shutdown and prevents new sessions.
+    pub(crate) fn stop(&self) {
+        self.stopping.send_replace(true);
+        drop(self.sessions.lock().take());
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        *self.stopping.borrow()
+    }
+
+    /// Resolves when the node stops.
+    pub(crate) async fn stopped(&self) {
+        let mut stopping = self.stopping.subscribe();
+        // Never fails: `self` owns the sender.
+        drop(stopping.wait_for(|stopping| *stopping).await);
+    }
+}

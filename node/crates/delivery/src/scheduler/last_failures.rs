@@ -1,0 +1,32 @@
+//! The time of each unreachable queue's last failure, which `bulk::delay_dsn` needs to find the
+//! delay DSNs that have become due since.
+
+use std::collections::HashMap;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::QueueName;
+use parking_lot::Mutex;
+
+/// Maximum number of queues tracked. For an untracked queue, a DSN may be sent one interval late.
+const QUEUES_MAX: usize = 10_000;
+
+/// The time of the last failure of each unreachable queue.
+#[derive(Debug, Default)]
+pub(crate) struct LastFailures(Mutex<HashMap<QueueName, Timestamp>>);
+
+impl LastFailures {
+    /// Records a failure and returns the time of the previous one.
+    pub(crate) fn put(&self, queue: &QueueName, now: Timestamp) -> Option<Timestamp> {
+        let mut queues = self.0.lock();
+        if queues.len() >= QUEUES_MAX && !queues.contains_key(queue) {
+            return None;
+        }
+        queues.insert(queue.clone(), now)
+    }
+
+    /// Removes a queue that is reachable again. From now on, individual attempts trigger the delay
+    /// DSNs.
+    pub(crate) fn remove(&self, queue: &QueueName) {
+        self.0.lock().remove(queue);
+    }
+}

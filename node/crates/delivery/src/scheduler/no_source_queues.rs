@@ -1,0 +1,97 @@
+//! The table of queues that have no usable source address. `bulk::no_source_ip` scans them.
+
+use std::collections::HashMap;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, QueueName};
+use convoy_message::Outcome;
+use parking_lot::Mutex;
+
+/// Maximum number of queues tracked as waiting for a source address. Any others wait for their
+/// normal retry time.
+const QUEUES_MAX: usize = 10_000;
+
+/// Queues that are deferred because none of their source addresses is on a live node, or because
+/// all of their proxies are down.
+#[derive(Debug, Default)]
+pub(crate) struct NoSourceQueues {
+    queues: Mutex<HashMap<QueueName, NoSourceState>>,
+}
+
+#[derive(Debug)]
+struct NoSourceState {
+    /// The reason for the deferral.
+    outcome: Outcome,
+    /// Whether a scan for new mail is already scheduled.
+    scan_scheduled: bool,
+    /// For each partition, the Raft term and the due time up to which messages have been given the
+    /// deferral reason.
+    scanned_until: HashMap<GroupId, (u64, Timestamp)>,
+}
+
+impl NoSourceQueues {
+    pub(crate) fn put(&self, queue: &QueueName, outcome: &Outcome) {
+        let mut queues = self.queues.lock();
+        if let Some(state) = queues.get_mut(queue) {
+            state.outcome.clone_from(outcome);
+        } else if queues.len() < QUEUES_MAX {
+            let (outcome, scanned_until) = (outcome.clone(), HashMap::new());
+            queues.insert(
+                queue.clone(),
+                NoSourceState { outcome, scan_scheduled: false, scanned_until },
+            );
+        }
+    }
+
+    /// Removes a queue that can send again.
+    pub(crate) fn remove(&self, queue: &QueueName) {
+        self.queues.lock().remove(queue);
+    }
+
+    /// Removes and returns all queues, so that they can be retried.
+    pub(crate) fn take(&self) -> Vec<QueueName> {
+        std::mem::take(&mut *self.queues.lock()).into_keys().collect()
+    }
+
+    /// Marks a scan for new mail as scheduled and returns the deferral reason. Returns `None` if
+    /// the queue is not listed or a scan is already scheduled.
+    pub(crate) fn schedule_scan(&self, queue: &QueueName) -> Option<Outcome> {
+        let mut queues = self.queues.lock();
+        let state = queues.get_mut(queue).filter(|state| !state.scan_scheduled)?;
+        state.scan_scheduled = true;
+        Some(state.outcome.clone())
+    }
+
+    /// Marks the scheduled scan as started, so that later mail schedules another. Returns false if
+    /// the queue is no longer listed.
+    pub(crate) fn begin_scan(&self, queue: &QueueName) -> bool {
+        let mut queues = self.queues.lock();
+        queues.get_mut(queue).is_some_and(|state| std::mem::take(&mut state.scan_scheduled))
+    }
+
+    /// The due time up to which the queue's messages in `group` have been given the deferral reason
+    /// in this term.
+    pub(crate) fn scanned_until(&self, queue: &QueueName, group: GroupId, term: u64) -> Timestamp {
+        let queues = self.queues.lock();
+        let scanned_until = queues.get(queue).and_then(|state| state.scanned_until.get(&group));
+        scanned_until.filter(|(of, _)| *of == term).map_or(Timestamp(0), |(_, until)| *until)
+    }
+
+    pub(crate) fn set_scanned_until(
+        &self,
+        queue: &QueueName,
+        group: GroupId,
+        term: u64,
+        until: Timestamp,
+    ) {
+        if let Some(state) = self.queues.lock().get_mut(queue) {
+            state.scanned_until.insert(group, (term, until));
+        }
+    }
+
+    /// Makes the next scans start from the beginning, since changed pools may offer a new route for
+    /// messages already scanned.
+    pub(crate) fn reset_scans(&self) {
+        self.queues.lock().values_mut().for_each(|state| state.scanned_until.clear());
+    }
+}

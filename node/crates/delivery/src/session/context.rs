@@ -1,0 +1,109 @@
+//! The parameters of one session, and its channel to the destination that started it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use actix::Addr;
+use actix::prelude::SendError;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::QueueName;
+use convoy_config::{Config, DomainSettings};
+use convoy_message::{Outcome, RequireTls};
+use convoy_state::meta::queue_pattern::PauseMatcher;
+use tokio::sync::mpsc;
+
+use crate::context::SharedContext;
+use crate::destination::Destination;
+use crate::limits::{LimitSpec, Permit};
+use crate::messages::{FromSession, SessionEnd, SessionEvent};
+use crate::tls::policy_lookup::PolicyLookup;
+
+/// The parameters with which a session is started.
+pub(crate) struct SessionContext {
+    pub(crate) shared: Arc<SharedContext>,
+    pub(crate) config: Arc<Config>,
+    /// The queue's settings at the start of the session.
+    pub(crate) settings: Arc<DomainSettings>,
+    /// Whether `settings` are the back-off settings.
+    pub(crate) in_backoff: bool,
+    /// Whether the queue belongs to a rollup, in which case each message goes to the MX hosts of
+    /// its own domain.
+    pub(crate) is_rollup: bool,
+    pub(crate) queue: QueueName,
+    /// The session's number within its destination.
+    pub(crate) number: u64,
+    pub(crate) destination: Addr<Destination>,
+    /// Consecutive failed attempts to reach the queue's hosts. The queue was deferred after each of
+    /// them.
+    pub(crate) failures: u32,
+    /// Hosts to skip for now, each with its refusal if it gave one.
+    pub(crate) skipped: Vec<(SocketAddr, Option<Outcome>)>,
+    /// The queue's limits on the rate of new connections.
+    pub(crate) connects: Vec<LimitSpec>,
+    /// The limits to which the destination has already charged the first connection.
+    pub(crate) counted: Vec<LimitSpec>,
+    /// The permit for the session's connection.
+    pub(crate) permit: Permit,
+    /// A liveness token. The destination sees from its drop that the session has ended.
+    pub(crate) liveness: Arc<()>,
+    /// Dropped when the session ends, so that shutdown can wait for all sessions.
+    pub(crate) alive: mpsc::Sender<()>,
+}
+
+impl SessionContext {
+    /// The TLS policy lookup for a message with the given TLS requirement.
+    pub(super) fn policy_lookup(&self, require: RequireTls) -> PolicyLookup<'_> {
+        PolicyLookup {
+            tls: &self.shared.tls,
+            resolver: self.shared.routing.resolver.as_ref(),
+            settings: &self.settings,
+            use_dane: self.settings.use_dane,
+            use_mta_sts: self.settings.use_mta_sts,
+            require,
+            waited: self.failures > 0,
+        }
+    }
+
+    /// Whether the queue has entered back-off mode since the session started. The session then ends
+    /// after its current message, since fewer connections may be allowed.
+    pub(super) fn entered_backoff(&self) -> bool {
+        !self.in_backoff && self.shared.backoff.is_backoff(&self.queue, &self.settings)
+    }
+
+    /// Whether the session must end after its current message because its queue was paused or
+    /// entered back-off mode.
+    pub(super) fn must_wind_down(&self) -> bool {
+        self.entered_backoff() || self.is_paused()
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        PauseMatcher::new(&self.shared.store.pause_rules.borrow()).paused_by(&self.queue).is_some()
+    }
+
+    /// The queue's settings in its current mode.
+    pub(super) fn settings_now(&self) -> Arc<DomainSettings> {
+        if self.shared.backoff.is_backoff(&self.queue, &self.settings) == self.in_backoff {
+            return Arc::clone(&self.settings);
+        }
+        self.shared.backoff.effective_settings(&self.config, &self.queue, Timestamp::now()).settings
+    }
+
+    /// Sends an event to the destination. Waits only if the destination's mailbox is full.
+    pub(super) async fn notify(&self, what: SessionEvent) {
+        let message = FromSession { session: self.number, what };
+        if let Err(SendError::Full(message)) = self.destination.try_send(message) {
+            self.send_and_wait(message).await;
+        }
+    }
+
+    /// Sends the final event and waits until the destination has handled it.
+    pub(super) async fn notify_end(&self, end: SessionEnd) {
+        self.send_and_wait(FromSession { session: self.number, what: SessionEvent::Gone(end) })
+            .await;
+    }
+
+    async fn send_and_wait(&self, message: FromSession) {
+        // If the destination has stopped, the event is not needed.
+        let _gone = self.destination.send(message).await;
+    }
+}

@@ -1,0 +1,75 @@
+//! Delivery's access to the replicated queue: it reads mail, tracks what is being sent, and
+//! commits results.
+
+pub(crate) mod commit;
+pub(crate) mod hold;
+mod large_reports;
+pub(crate) mod unknown_attempts;
+
+use std::sync::Arc;
+
+use convoy_base::id::GroupId;
+use convoy_state::api::{DeliverySource, TrackInDoubt};
+use convoy_state::model::PauseRules;
+use tokio::sync::watch;
+
+use self::large_reports::LargeReports;
+use self::unknown_attempts::UnknownAttempts;
+use crate::destination::claims::Claims;
+use crate::observe::status::{Counters, StatusTable};
+use crate::outcome::in_flight::{InFlight, InFlightGuard};
+use crate::runtime::Runtime;
+
+/// The queue, with the state that this node keeps between reading a message and committing its
+/// result.
+pub(crate) struct QueueStore {
+    /// The queue, which supplies mail and commits results.
+    pub(crate) source: Arc<dyn DeliverySource>,
+    pub(crate) pause_rules: watch::Receiver<PauseRules>,
+    pub(crate) claims: Arc<Claims>,
+    pub(crate) in_flight: Arc<InFlight>,
+    /// Tracks in-doubt deliveries; notified before every final dot.
+    pub(crate) in_doubt: Arc<dyn TrackInDoubt>,
+    pub(crate) unknown_attempts: UnknownAttempts,
+    large_reports: LargeReports,
+    status: Arc<StatusTable>,
+    runtime: Arc<Runtime>,
+}
+
+impl QueueStore {
+    pub(crate) fn new(
+        source: Arc<dyn DeliverySource>,
+        in_doubt: Arc<dyn TrackInDoubt>,
+        status: Arc<StatusTable>,
+        runtime: Arc<Runtime>,
+    ) -> Self {
+        Self {
+            pause_rules: source.switches(),
+            source,
+            claims: Arc::default(),
+            in_flight: Arc::default(),
+            in_doubt,
+            unknown_attempts: UnknownAttempts::default(),
+            large_reports: LargeReports::default(),
+            status,
+            runtime,
+        }
+    }
+
+    /// Begins a transaction, or returns `None` if this node may not. The transaction is registered
+    /// before the check, so that a leadership transfer cannot miss it.
+    pub(crate) fn begin(&self, group: GroupId, term: u64) -> Option<InFlightGuard> {
+        let transaction = self.in_flight.begin(group);
+        self.source.may_begin(group, term).then_some(transaction)
+    }
+
+    /// The counters to which committed results are added.
+    pub(crate) fn counters(&self) -> &Counters {
+        &self.status.counters
+    }
+
+    /// Whether the node is shutting down, in which case scans and waits must end early.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.runtime.is_stopping()
+    }
+}

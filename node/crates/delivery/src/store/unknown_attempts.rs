@@ -1,0 +1,36 @@
+//! Counts delivery attempts whose result is unknown, so that `hold` can stop a recipient from being
+//! sent the same message indefinitely.
+
+use std::collections::HashMap;
+
+use convoy_base::id::Locator;
+use convoy_state::model::{OpenRecipient, UnknownAttempt};
+use parking_lot::Mutex;
+
+use crate::destination::claims::Key;
+
+/// A recipient is put on hold after this many attempts with an unknown result.
+pub(crate) const MAX_UNKNOWN_ATTEMPTS: u32 = 5;
+/// Maximum number of recipients in [`UnknownAttempts`]. The map is cleared when it is full.
+const MAX_REMEMBERED: usize = 20_000;
+
+/// Counts the attempts with an unknown result that this node has seen since startup. At cluster
+/// level 1 the queue stores only a recipient's last such attempt, without a count.
+#[derive(Debug, Default)]
+pub(crate) struct UnknownAttempts(Mutex<HashMap<Key, (UnknownAttempt, u32)>>);
+
+impl UnknownAttempts {
+    /// Whether the recipient must be put on hold instead of being sent again.
+    pub(crate) fn are_too_many(&self, message: Locator, waiting: &OpenRecipient) -> bool {
+        let Some(attempt) = waiting.unknown else { return false };
+        let (key, mut seen) = ((message, waiting.recipient), self.0.lock());
+        if seen.len() >= MAX_REMEMBERED && !seen.contains_key(&key) {
+            seen.clear();
+        }
+        let (last, count) = seen.entry(key).or_insert((attempt, 1));
+        if (last.term, last.at) < (attempt.term, attempt.at) {
+            (*last, *count) = (attempt, *count + 1);
+        }
+        attempt.count.max(*count) >= MAX_UNKNOWN_ATTEMPTS
+    }
+}
