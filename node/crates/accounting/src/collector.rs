@@ -1,4 +1,5 @@
-//! The collector: the replicated state machine that turns batches of records into rows exactly once.
+//! The collector: the replicated state machine that turns batches of records into rows exactly
+//! once.
 
 pub(crate) mod layout;
 pub(crate) mod rewind;

@@ -13,6 +13,7 @@ mod collector;
 mod export;
 pub mod files;
 mod format;
+mod model;
 mod service;
 mod streamer;
 mod wire;
@@ -50,7 +51,7 @@ pub use self::files::output::AccountingFileStats;
 use self::files::scrub::{Scrub, Verifier};
 use self::files::search::{self, Series};
 pub use self::files::search::{FoundRow, SearchResult};
-use self::files::writer::AccountingDirs;
+use self::model::AccountingDirs;
 pub use self::service::{AccountingCollectorServer, CollectorService};
 pub use self::streamer::{Connect, Lag, NoCollector};
 use self::streamer::{Progress, Streamer};
@@ -79,8 +80,8 @@ impl AccountingSetup {
     #[must_use]
     pub fn new(base: PathBuf, state: PathBuf) -> Self {
         let integrity = Integrity::new(base.clone(), DamageLog::default(), false);
-        let board = SharedState::new(rand::random(), integrity);
-        Self { dirs: AccountingDirs { base, ledger: state }, shared: board }
+        let shared = SharedState::new(rand::random(), integrity);
+        Self { dirs: AccountingDirs { base, checkpoint: state }, shared }
     }
 
     /// Reports damaged files to `damage`. A cluster member (`is_member`) waits for good copies from
@@ -172,13 +173,13 @@ impl Accounting {
         connect: Arc<dyn Connect>,
         web: Arc<dyn WebhookClient>,
     ) -> Self {
-        let board = Arc::clone(&setup.shared);
+        let shared = Arc::clone(&setup.shared);
         let progress = Arc::new(Mutex::new(Progress::default()));
         let (stopping, stopped) = watch::channel(false);
         let (requests, request_receiver) = mpsc::channel(MAX_PENDING_REQUESTS);
-        let webhooks = Arc::new(Webhooks::new(Arc::clone(&board), requests.clone(), web));
+        let webhooks = Arc::new(Webhooks::new(Arc::clone(&shared), requests.clone(), web));
         let collector = Collector {
-            board: Arc::clone(&board),
+            shared: Arc::clone(&shared),
             propose: Arc::clone(&propose),
             layouts,
             webhooks: Arc::clone(&webhooks),
@@ -191,7 +192,7 @@ impl Accounting {
             stopping: stopped.clone(),
         };
         let service = CollectorService {
-            shared: Arc::clone(&board),
+            shared: Arc::clone(&shared),
             propose: Arc::clone(&propose),
             requests,
             stopping: stopped,
@@ -202,7 +203,7 @@ impl Accounting {
         ]);
         let (base, searching) = (setup.dirs.base.clone(), tokio::sync::Mutex::new(()));
         Self {
-            shared: board,
+            shared,
             outbox,
             propose,
             connect,
@@ -220,7 +221,7 @@ impl Accounting {
     /// this node (`me`) cannot write its files. Call it once, inside the Tokio runtime.
     pub fn give_way(&self, me: NodeId, groups: Arc<dyn RaftGroups>) {
         let stopping = self.stopping.subscribe();
-        let task = StepDown { board: Arc::clone(&self.shared), groups, me, stopping };
+        let task = StepDown { shared: Arc::clone(&self.shared), groups, me, stopping };
         self.tasks.lock().push(tokio::spawn(task.run()));
     }
 
@@ -284,15 +285,15 @@ impl Accounting {
             let start = OutboxPosition::default();
             waiting_rows += self.outbox.rows(group, start, MAX_COUNTED_ROWS).await.len();
         }
-        let standing = self.shared.applied_state();
+        let state = self.shared.applied_state();
         let progress = self.progress.lock();
         AccountingStatus {
             is_collector: self.propose.leads(GroupId::ACCOUNTING).is_some(),
             lags: progress.lags.clone(),
             waiting_rows,
-            applied: standing.applied,
-            applied_at: (standing.applied > 0).then_some(standing.now),
-            files: standing.files,
+            applied: state.applied,
+            applied_at: (state.applied > 0).then_some(state.now),
+            files: state.files,
             posts: self.webhooks.stats(),
             error: self.shared.error().or_else(|| progress.error.clone()),
         }

@@ -124,13 +124,9 @@ impl CollectorService {
                 if self.propose.leads(GroupId::ACCOUNTING).is_none() {
                     return Dispatch::Respond(Err(not_collector()));
                 }
-                let standing = self.shared.applied_state();
+                let applied = self.shared.applied_state();
                 let nothing_sent = OutboxPosition::default();
-                Dispatch::Respond(Ok(progress_response(
-                    &standing,
-                    question.partition,
-                    nothing_sent,
-                )))
+                Dispatch::Respond(Ok(progress_response(&applied, question.partition, nothing_sent)))
             }
             wire::collect_request::Request::Batch(batch) => match validation_error(&batch) {
                 Some(why) => Dispatch::Respond(Err(Status::invalid_argument(why))),

@@ -215,9 +215,8 @@ impl Node {
 
     async fn start_with(file: wire::AcctFile, web: Arc<dyn WebhookClient>) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let foundation =
-            AccountingSetup::new(directory.path().into(), directory.path().join("state"));
-        let mut machine = foundation.machine();
+        let setup = AccountingSetup::new(directory.path().into(), directory.path().join("state"));
+        let mut machine = setup.machine();
         let state = Memory::default();
         machine.opened(&state).unwrap();
         let group = Arc::new(Group {
@@ -231,7 +230,7 @@ impl Node {
         let address = Arc::new(Address(Mutex::new(None), AtomicU64::new(1)));
         let layout = Arc::new(wire::Layout { files: vec![file] });
         let accounting = Accounting::start_with(
-            &foundation,
+            &setup,
             Arc::clone(&rows) as _,
             Arc::clone(&group) as _,
             Arc::new(move || Arc::clone(&layout)),
@@ -427,9 +426,9 @@ fn reload_rebuilds_the_layout() {
     assert!(second.ends_with("vmtaPool,header_x-a") && !second.contains("dlvSize"), "{second}");
 }
 
-async fn open_queue(directory: &Path, foundation: &AccountingSetup) -> Arc<Queue> {
+async fn open_queue(directory: &Path, setup: &AccountingSetup) -> Arc<Queue> {
     let options = QueueOptions {
-        accounting: Box::new(foundation.machine()),
+        accounting: Box::new(setup.machine()),
         sizes: cluster::sizes(),
         ..options(&directory.join("spool"), 2)
     };
@@ -439,12 +438,12 @@ async fn open_queue(directory: &Path, foundation: &AccountingSetup) -> Arc<Queue
 /// Records rows in a real queue, then stops: after they are written if `drains` is set, otherwise
 /// immediately.
 async fn run_on_a_queue(directory: &Path, run: u64, drains: bool) {
-    let foundation = AccountingSetup::new(directory.into(), directory.join("state"));
-    let queue = open_queue(directory, &foundation).await;
+    let setup = AccountingSetup::new(directory.into(), directory.join("state"));
+    let queue = open_queue(directory, &setup).await;
     let layout = Arc::new(wire::Layout { files: vec![definition()] });
     let address = Arc::new(Address(Mutex::new(None), AtomicU64::new(1)));
     let accounting = Accounting::start_with(
-        &foundation,
+        &setup,
         Arc::clone(&queue) as _,
         Arc::clone(&queue) as _,
         Arc::new(move || Arc::clone(&layout)),

@@ -5,7 +5,7 @@ use convoy_base::id::GroupId;
 pub(crate) use convoy_proto::accounting::*;
 use convoy_state::model::{OutboxPosition, OutboxRow};
 
-use crate::files::writer::Marks;
+use crate::model::Marks;
 
 /// Converts a position from its wire form. A missing position means the start of the outbox.
 pub(crate) fn position(position: Option<Position>) -> OutboxPosition {

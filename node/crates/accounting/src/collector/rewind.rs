@@ -9,7 +9,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_state::model::OutboxPosition;
 
-use crate::files::writer::Marks;
+use crate::model::Marks;
 use crate::wire;
 
 /// Maximum number of rewinds that the checkpoint remembers.

@@ -16,8 +16,9 @@ use tracing::error;
 
 use super::status::{AppliedState, RetryUntilStopped, SharedState};
 use crate::files::disk::{Disk, SystemDisk};
-use crate::files::writer::{AccountingDirs, FileWriter, Job, Marks};
+use crate::files::writer::{FileWriter, Job};
 use crate::format::row::Format;
+use crate::model::{AccountingDirs, Marks};
 use crate::wire;
 
 const LAYOUT_KEY: &[u8] = b"layout";

@@ -12,7 +12,8 @@ use crate::export::pipe::Pipes;
 use crate::files::integrity::Integrity;
 use crate::files::output::AccountingFileStats;
 use crate::files::rotation::Rotations;
-use crate::files::writer::{IoRetryPolicy, Marks};
+use crate::files::writer::IoRetryPolicy;
+use crate::model::Marks;
 use crate::wire;
 
 /// Delay before a failed file operation is retried.

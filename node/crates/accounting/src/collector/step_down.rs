@@ -22,7 +22,7 @@ const STEP_DOWN_AFTER: Duration = Duration::from_secs(5);
 /// The task that transfers leadership of the accounting group when this node cannot write its
 /// files.
 pub(crate) struct StepDown {
-    pub board: Arc<SharedState>,
+    pub shared: Arc<SharedState>,
     pub groups: Arc<dyn RaftGroups>,
     pub me: NodeId,
     /// Becomes true when the node stops.
@@ -40,7 +40,7 @@ impl StepDown {
                 _ = tick.tick() => {}
                 _ = self.stopping.wait_for(|stopping| *stopping) => return,
             }
-            if self.board.error().is_none() {
+            if self.shared.error().is_none() {
                 since = None;
             } else if since.get_or_insert_with(monotonic).elapsed() >= STEP_DOWN_AFTER {
                 since = Some(monotonic());

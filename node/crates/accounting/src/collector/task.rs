@@ -46,7 +46,7 @@ pub(crate) enum CollectorRequest {
 }
 
 pub(crate) struct Collector {
-    pub board: Arc<SharedState>,
+    pub shared: Arc<SharedState>,
     pub propose: Arc<dyn Propose>,
     pub layouts: LayoutSource,
     pub webhooks: Arc<Webhooks>,
@@ -136,7 +136,7 @@ impl Collector {
 
     /// Stops pipes and webhooks; the next collector takes them over.
     fn stop_exports(&self) {
-        self.board.pipes.set(&wire::Layout::default());
+        self.shared.pipes.set(&wire::Layout::default());
         self.webhooks.set(&wire::Layout::default());
     }
 
@@ -147,9 +147,9 @@ impl Collector {
             return;
         }
         let layout = (self.layouts)();
-        self.board.pipes.set(&layout);
+        self.shared.pipes.set(&layout);
         self.webhooks.set(&layout);
-        let state = self.board.applied_state();
+        let state = self.shared.applied_state();
         let now = Timestamp::now();
         let utc_offset_s = now.local().offset().seconds();
         // The very first entry assigns the log's ID, so it is proposed even if no file is
@@ -163,7 +163,7 @@ impl Collector {
         let entry = wire::Entry {
             now_ms: now.as_millis(),
             utc_offset_s,
-            proposer: self.board.proposer,
+            proposer: self.shared.proposer,
             layout: new_layout,
             batches: gathered.batches.iter().map(|(batch, _)| batch.clone()).collect(),
             rotate: gathered.rotate.as_ref().map(|(rotate, _)| rotate.clone()),
@@ -202,7 +202,7 @@ impl Collector {
     /// Responds to the requests of an applied entry. The published high-water marks show the
     /// outcome of each batch.
     fn respond(&self, gathered: EntryRequests, rotated: Option<Result<wire::Rotated, Status>>) {
-        let state = self.board.applied_state();
+        let state = self.shared.applied_state();
         for (batch, reply) in gathered.batches {
             let last = wire::position(batch.rows.last().and_then(|row| row.position));
             let _ = reply.send(Ok(progress_response(&state, batch.partition, last)));

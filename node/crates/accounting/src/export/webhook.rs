@@ -117,10 +117,10 @@ impl Webhooks {
         let poster = Poster {
             path: file.path.clone(),
             longest_pause: Duration::from_millis(file.retry_interval_ms),
-            board: Arc::clone(&self.shared),
+            shared: Arc::clone(&self.shared),
             asks: self.requests.clone(),
             web: Arc::clone(&self.web),
-            figures: Arc::clone(&stats),
+            stats: Arc::clone(&stats),
         };
         Running { definition: file.clone(), stats, task: tokio::spawn(poster.run()) }
     }

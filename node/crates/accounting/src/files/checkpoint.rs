@@ -143,20 +143,20 @@ mod tests {
     #[test]
     fn torn_slot_falls_back_to_the_other_slot() {
         let directory = tempfile::tempdir().unwrap();
-        let place = || directory.path().to_owned();
+        let path = || directory.path().to_owned();
         let ledger = |applied| wire::Ledger { applied, ..wire::Ledger::default() };
-        let (mut slots, empty) = CheckpointSlots::load(&SystemDisk, place()).unwrap();
+        let (mut slots, empty) = CheckpointSlots::load(&SystemDisk, path()).unwrap();
         assert_eq!(empty, wire::Ledger::default());
         for applied in 1..=5 {
             slots.store(&mut SystemDisk, &ledger(applied)).unwrap();
-            assert_eq!(CheckpointSlots::load(&SystemDisk, place()).unwrap().1, ledger(applied));
+            assert_eq!(CheckpointSlots::load(&SystemDisk, path()).unwrap().1, ledger(applied));
         }
         let newest = directory.path().join("ledger.1");
         let whole = std::fs::read(&newest).unwrap();
         for cut in [0, 7, HEADER_BYTES, whole.len() - 1] {
             std::fs::write(&newest, &whole[..cut]).unwrap();
             assert_eq!(
-                CheckpointSlots::load(&SystemDisk, place()).unwrap().1,
+                CheckpointSlots::load(&SystemDisk, path()).unwrap().1,
                 ledger(5),
                 "cut {cut}"
             );
@@ -164,6 +164,6 @@ mod tests {
         let mut flipped = whole;
         flipped[0] ^= 1;
         std::fs::write(&newest, &flipped).unwrap();
-        assert_eq!(CheckpointSlots::load(&SystemDisk, place()).unwrap().1, ledger(5));
+        assert_eq!(CheckpointSlots::load(&SystemDisk, path()).unwrap().1, ledger(5));
     }
 }

@@ -9,13 +9,12 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 
 use super::naming::{self, Naming};
+use crate::format::fields::MESSAGE_ID;
 
 /// Maximum number of bytes that a search reads.
 const MAX_BYTES: u64 = 256 << 20;
 /// Maximum number of rows that a search returns.
 const MAX_ROWS: usize = 1000;
-/// The column that holds the message ID.
-pub(crate) const COLUMN: &str = "messageId";
 /// Margin for selecting files by date, to allow for time zones and clock skew.
 const SLACK_MS: u64 = 86_400_000;
 
@@ -96,7 +95,7 @@ fn read(path: &Path, id: MessageId, left: &mut u64, found: &mut SearchResult) ->
         let mut rows = csv::ReaderBuilder::new().flexible(true).from_reader(&mut bytes);
         let header = rows.byte_headers().map_err(io::Error::other)?.clone();
         let column = |name: &str| header.iter().position(|title| title == name.as_bytes());
-        let Some(named) = column(COLUMN) else {
+        let Some(named) = column(MESSAGE_ID) else {
             found.unnamed = true;
             return Ok(());
         };

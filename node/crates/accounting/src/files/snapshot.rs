@@ -29,8 +29,8 @@ use super::checkpoint;
 use super::disk::{Disk, Mode, ReadHandle};
 use super::integrity::{self, Integrity, MISMATCH};
 use super::naming::Naming;
-use super::writer::AccountingDirs;
 use crate::export::webhook_batches;
+use crate::model::AccountingDirs;
 use crate::wire;
 
 /// The key of the checkpoint among the files of a snapshot. All other keys contain a slash.
@@ -119,7 +119,7 @@ fn key(series: usize, name: &str) -> String {
 
 /// The path at which a received checkpoint is kept until it is installed.
 fn incoming(dirs: &AccountingDirs) -> PathBuf {
-    dirs.ledger.join("incoming")
+    dirs.checkpoint.join("incoming")
 }
 
 /// Loads the checkpoint of a received snapshot, if there is one.

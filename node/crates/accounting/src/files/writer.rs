@@ -38,11 +38,8 @@ use super::rotation::{self, Rotations, finish};
 use super::snapshot::{self, ListedFile, SnapshotFiles};
 use crate::collector::rewind;
 use crate::export::webhook_batches::{self, PendingBatches};
+use crate::model::{AccountingDirs, Marks};
 use crate::wire;
-
-/// The high-water mark of each partition: the position of the last row that the collector has
-/// accepted.
-pub(crate) type Marks = BTreeMap<GroupId, OutboxPosition>;
 
 /// The retry policy for file system errors.
 pub(crate) trait IoRetryPolicy: Send + 'static {
@@ -52,15 +49,6 @@ pub(crate) trait IoRetryPolicy: Send + 'static {
 
     /// Reports that a retry has succeeded.
     fn recovered(&mut self);
-}
-
-/// The directories that accounting uses.
-#[derive(Clone, Debug)]
-pub(crate) struct AccountingDirs {
-    /// Base directory for relative paths in the configuration.
-    pub base: PathBuf,
-    /// The directory that holds the checkpoint.
-    pub ledger: PathBuf,
 }
 
 /// The changes to the files that one log entry requires.
@@ -99,7 +87,7 @@ pub(crate) struct FileWriter<D: Disk> {
     /// Directory locks that show other nodes on this machine which directories are in use.
     directory_locks: HashMap<PathBuf, D::Claim>,
     /// Whether the existing files were written by another cluster.
-    has_foreign_files: bool,
+    has_other_cluster_files: bool,
 }
 
 impl<D: Disk> FileWriter<D> {
@@ -116,7 +104,7 @@ impl<D: Disk> FileWriter<D> {
             files: Vec::new(),
             failed_moves: HashSet::new(),
             directory_locks: HashMap::new(),
-            has_foreign_files: false,
+            has_other_cluster_files: false,
         }
     }
 
@@ -136,7 +124,7 @@ impl<D: Disk> FileWriter<D> {
         if self.integrity.slots.lock().is_none() {
             self.discard_received();
         }
-        let directory = self.dirs.ledger.clone();
+        let directory = self.dirs.checkpoint.clone();
         let loaded = self.retry("read the accounting checkpoint", |disk| {
             CheckpointSlots::load(disk, directory.clone())
         })?;
@@ -189,7 +177,7 @@ impl<D: Disk> FileWriter<D> {
         if self.ledger.founding != 0 && self.ledger.founding != founding {
             warn!("the accounting checkpoint belongs to another cluster, starting new files");
             self.ledger = wire::Ledger::default();
-            self.has_foreign_files = true;
+            self.has_other_cluster_files = true;
         }
         self.ledger.founding = founding;
     }
@@ -461,8 +449,8 @@ impl<D: Disk> FileWriter<D> {
     /// The status of each configured file.
     pub(crate) fn file_stats(&self) -> Vec<AccountingFileStats> {
         let series = |path: &str| self.ledger.series.iter().find(|s| s.path == path);
-        let figures = |file: &OutFile| file.stats(&self.dirs.base, series(&file.definition.path));
-        self.files.iter().map(figures).collect()
+        let stats = |file: &OutFile| file.stats(&self.dirs.base, series(&file.definition.path));
+        self.files.iter().map(stats).collect()
     }
 
     /// The open files with their rotation settings.

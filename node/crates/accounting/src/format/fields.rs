@@ -12,7 +12,8 @@ use convoy_message::RecordType::{
 };
 use jiff::tz::Offset;
 
-use crate::files::search;
+/// The name of the column that holds the message ID.
+pub(crate) const MESSAGE_ID: &str = "messageId";
 
 /// The per-file settings that affect field values.
 #[derive(Clone, Debug)]
@@ -163,7 +164,7 @@ pub(crate) const FIELDS: &[Field] = &[
     field("dlvTlsGroup", DBT, text!(dlv_tls_group)),
     // Specific to Convoy: `mtactl show message` uses this column to find the rows of finished
     // messages.
-    field(search::COLUMN, DBT_R, |r, _| {
+    field(MESSAGE_ID, DBT_R, |r, _| {
         r.message.map_or(Cow::Borrowed(""), |id| Cow::Owned(id.to_string()))
     }),
     // Empty rather than `no` when unset, to match the files of a node whose version lacks this

@@ -214,13 +214,12 @@ fn layout(directory: &Path) -> Arc<wire::Layout> {
 impl Node {
     async fn start(id: NodeId, network: &Arc<Network>, pipes: &Path) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let foundation =
-            AccountingSetup::new(directory.path().into(), directory.path().join("state"));
+        let setup = AccountingSetup::new(directory.path().into(), directory.path().join("state"));
         let options = QueueOptions {
             node: id,
             peers: TestPeers::new(id, network),
             founder: id == NodeId(1),
-            accounting: Box::new(foundation.machine()),
+            accounting: Box::new(setup.machine()),
             sizes: sizes(),
             commit_timeout: LONG,
             ..options(&directory.path().join("spool"), PARTITIONS)
@@ -228,7 +227,7 @@ impl Node {
         let queue = Queue::open(options).await.unwrap();
         let layout = layout(pipes);
         let accounting = Accounting::start_with(
-            &foundation,
+            &setup,
             Arc::clone(&queue) as _,
             Arc::clone(&queue) as _,
             Arc::new(move || Arc::clone(&layout)),

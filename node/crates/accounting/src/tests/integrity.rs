@@ -30,7 +30,7 @@ const FIRST: &str = "acct-2016-05-29-0000.csv";
 struct Replica {
     directory: tempfile::TempDir,
     is_member: bool,
-    foundation: AccountingSetup,
+    setup: AccountingSetup,
     machine: CollectorMachine,
     state: Memory,
     index: u64,
@@ -75,11 +75,9 @@ fn rotation() -> wire::Entry {
 impl Replica {
     fn new(is_member: bool, log: &[wire::Entry]) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let foundation = AccountingSetup::new(PathBuf::new(), PathBuf::new());
-        let (machine, state, damage) =
-            (foundation.machine(), Memory::default(), DamageLog::default());
-        let mut replica =
-            Self { directory, is_member, foundation, machine, state, index: 0, damage };
+        let setup = AccountingSetup::new(PathBuf::new(), PathBuf::new());
+        let (machine, state, damage) = (setup.machine(), Memory::default(), DamageLog::default());
+        let mut replica = Self { directory, is_member, setup, machine, state, index: 0, damage };
         replica.restart();
         replica.apply(log);
         replica
@@ -87,9 +85,9 @@ impl Replica {
 
     fn restart(&mut self) {
         self.damage = DamageLog::default();
-        let foundation = AccountingSetup::new(self.directory.path().to_owned(), self.path("state"));
-        self.foundation = foundation.reporting_to(self.damage.clone(), self.is_member);
-        self.machine = self.foundation.machine();
+        let setup = AccountingSetup::new(self.directory.path().to_owned(), self.path("state"));
+        self.setup = setup.reporting_to(self.damage.clone(), self.is_member);
+        self.machine = self.setup.machine();
         self.machine.opened(&self.state).unwrap();
     }
 
@@ -137,7 +135,7 @@ impl Replica {
 
     /// Runs one scrub pass and returns all damage reported since startup.
     fn scrub(&self) -> Vec<(PathBuf, Repair)> {
-        let integrity = Arc::clone(&self.foundation.shared.integrity);
+        let integrity = Arc::clone(&self.setup.shared.integrity);
         Verifier { integrity, stopping: watch::channel(false).1 }.pass();
         self.damage.records().into_iter().map(|one| (one.path, one.repair)).collect()
     }
@@ -181,8 +179,7 @@ fn single_node_reports_a_damaged_file_as_lost_and_continues() {
         }
         assert_eq!(replica.scrub(), [(replica.path(FIRST), Repair::Impossible)]);
         replica.apply(&[entry(6, &[(5, 6, "e")])]);
-        let text =
-            fs::read(replica.foundation.shared.applied_state().files[0].current.clone().unwrap());
+        let text = fs::read(replica.setup.shared.applied_state().files[0].current.clone().unwrap());
         assert!(text.unwrap().ends_with(b"d,e\r\n"));
     }
 }
@@ -247,7 +244,7 @@ fn a_snapshot_does_not_spread_damage() {
         flip(&sender.path(FIRST));
         let mut receiver = Replica::new(true, &[]);
         let refusal = receiver.receive_snapshot(&sender).unwrap_err();
-        assert!(sender.foundation.shared.integrity.is_damaged(&sender.path(FIRST)), "{refusal}");
+        assert!(sender.setup.shared.integrity.is_damaged(&sender.path(FIRST)), "{refusal}");
         receiver.receive_snapshot(&sender).unwrap();
         assert_eq!(receiver.rows(), [""; 0]);
         let wanted = (!finished).then(|| (receiver.path(FIRST), Repair::Pending));
@@ -260,7 +257,7 @@ async fn only_good_copies_of_accounting_files_are_served() {
     let replica = Replica::new(true, &log(definition()));
     let good = fs::read(replica.path(FIRST)).unwrap();
     fs::write(replica.path("other.csv"), &good).unwrap();
-    let service = FileService { shared: Arc::clone(&replica.foundation.shared) };
+    let service = FileService { shared: Arc::clone(&replica.setup.shared) };
     let fetch = async |name: &str, applied| {
         let request = wire::FetchRequest {
             path: "acct.csv".to_owned(),
@@ -311,8 +308,7 @@ fn lost_or_outdated_checkpoint_loses_no_rows_or_batches() {
         assert!(replica.scrub().contains(&(replica.path("state"), Repair::Impossible)));
         replica.apply(&[entry(6, &[(5, 6, "e")])]);
         assert_eq!(replica.rows(), ["abcd", "e"]);
-        let staged =
-            replica.foundation.shared.applied_state().files.remove(0).pending_batches.unwrap();
+        let staged = replica.setup.shared.applied_state().files.remove(0).pending_batches.unwrap();
         assert_eq!(staged.list(&SystemDisk).unwrap(), [FIRST]);
         replica.restart();
         assert_eq!(replica.scrub(), []);

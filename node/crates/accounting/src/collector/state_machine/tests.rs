@@ -115,9 +115,9 @@ impl Replica {
 }
 
 fn machine(disk: &MemoryDisk) -> CollectorCore<MemoryDisk> {
-    let place = AccountingDirs { base: "/base".into(), ledger: "/state".into() };
+    let dirs = AccountingDirs { base: "/base".into(), checkpoint: "/state".into() };
     CollectorCore::new(
-        FileWriter::new(disk.clone(), place, Box::new(NeverRetry)),
+        FileWriter::new(disk.clone(), dirs, Box::new(NeverRetry)),
         SharedState::new(7, Default::default()),
     )
 }

@@ -28,10 +28,10 @@ pub(super) struct Poster {
     /// The configured path of the file.
     pub path: String,
     pub longest_pause: Duration,
-    pub board: Arc<SharedState>,
+    pub shared: Arc<SharedState>,
     pub asks: mpsc::Sender<CollectorRequest>,
     pub web: Arc<dyn WebhookClient>,
-    pub figures: Arc<Mutex<WebhookStats>>,
+    pub stats: Arc<Mutex<WebhookStats>>,
 }
 
 impl Poster {
@@ -93,12 +93,12 @@ impl Poster {
             }
             *listed = pending;
         }
-        self.figures.lock().waiting = backlog.len();
+        self.stats.lock().waiting = backlog.len();
     }
 
     /// The range of pending batches according to the group's log.
     fn pending_batches(&self) -> Option<PendingBatches> {
-        let files = self.board.applied_state().files;
+        let files = self.shared.applied_state().files;
         files
             .into_iter()
             .find(|file| file.target == self.path)
@@ -120,7 +120,7 @@ impl Poster {
     /// If no good copy is available, the batch is posted as it is, so that its intact records are
     /// not lost.
     fn awaits_repair(&self, pending: &PendingBatches, name: &str, body: &[u8]) -> bool {
-        let integrity = &self.board.integrity;
+        let integrity = &self.shared.integrity;
         let Some(file) = integrity.file(&pending.directory().join(name)) else {
             return false;
         };
@@ -133,7 +133,7 @@ impl Poster {
     }
 
     async fn post(&self, name: &str, body: Bytes) -> Result<WebhookResponse, String> {
-        let founding = self.board.applied_state().founding.unwrap_or_default();
+        let founding = self.shared.applied_state().founding.unwrap_or_default();
         let series = crc32fast::hash(self.path.as_bytes());
         let batch = Batch {
             key: format!("{founding:016x}-{series:08x}-{name}"),
@@ -146,7 +146,7 @@ impl Poster {
 
     async fn on_accepted(&self, name: &str, backlog: &mut Backlog) {
         self.remove(name, backlog).await;
-        let mut stats = self.figures.lock();
+        let mut stats = self.stats.lock();
         stats.posted += 1;
         stats.posted_at = Some(Timestamp::now());
     }
@@ -167,7 +167,7 @@ impl Poster {
             sleep(POLL_INTERVAL).await;
         }
         backlog.remove(name);
-        if !backlog.has_rejected() && self.figures.lock().failing.take().is_some() {
+        if !backlog.has_rejected() && self.stats.lock().failing.take().is_some() {
             info!("the webhook of {} is accepting all batches again", self.path);
         }
     }
@@ -175,7 +175,7 @@ impl Poster {
     fn failed(&self, why: &str, waits: &str, pause: Duration) {
         let seconds = pause.as_secs();
         error!("cannot post accounting records: {why}; {waits}, retrying in {seconds} s");
-        let mut stats = self.figures.lock();
+        let mut stats = self.stats.lock();
         let since = stats.failing.as_ref().map_or_else(Timestamp::now, |(since, _)| *since);
         stats.failing = Some((since, why.to_owned()));
     }

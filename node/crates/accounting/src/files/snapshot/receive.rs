@@ -11,7 +11,7 @@ use super::{CHECKPOINT_KEY, ListedFile, discard, incoming, io_error, listed_file
 use crate::files::checkpoint;
 use crate::files::disk::{Disk, Mode};
 use crate::files::naming::Naming;
-use crate::files::writer::AccountingDirs;
+use crate::model::AccountingDirs;
 use crate::wire;
 
 /// Maximum size of a received checkpoint, far above any real one.
@@ -33,9 +33,9 @@ enum ReceiveState {
 }
 
 impl<D: Disk> IncomingFiles<D> {
-    pub(super) fn begin(mut disk: D, place: AccountingDirs) -> io::Result<Self> {
-        discard(&mut disk, &place)?;
-        Ok(Self { disk, dirs: place, state: ReceiveState::Checkpoint(Vec::new()) })
+    pub(super) fn begin(mut disk: D, dirs: AccountingDirs) -> io::Result<Self> {
+        discard(&mut disk, &dirs)?;
+        Ok(Self { disk, dirs, state: ReceiveState::Checkpoint(Vec::new()) })
     }
 
     /// Handles the complete checkpoint. It is stored before any file, so that startup after a crash

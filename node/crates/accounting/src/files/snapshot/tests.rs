@@ -41,8 +41,8 @@ impl IoRetryPolicy for NeverRetry {
     fn recovered(&mut self) {}
 }
 
-fn place() -> AccountingDirs {
-    AccountingDirs { base: "/base".into(), ledger: "/state".into() }
+fn dirs() -> AccountingDirs {
+    AccountingDirs { base: "/base".into(), checkpoint: "/state".into() }
 }
 
 fn file(path: &str, kinds: &str, max_size_bytes: u64, move_to: &str) -> wire::AcctFile {
@@ -107,7 +107,7 @@ struct Replica {
 
 fn machine(disk: &MemoryDisk) -> CollectorCore<MemoryDisk> {
     CollectorCore::new(
-        FileWriter::new(disk.clone(), place(), Box::new(NeverRetry)),
+        FileWriter::new(disk.clone(), dirs(), Box::new(NeverRetry)),
         SharedState::new(7, Default::default()),
     )
 }
@@ -377,10 +377,10 @@ fn inconsistent_snapshot_chunks_are_rejected() {
 }
 
 fn store(directory: &Path) -> (TestStore, AccountingSetup) {
-    let foundation = AccountingSetup::new(directory.into(), directory.join("state"));
-    let machine = Box::new(foundation.machine());
+    let setup = AccountingSetup::new(directory.into(), directory.join("state"));
+    let machine = Box::new(setup.machine());
     std::fs::create_dir_all(directory.join("store")).unwrap();
-    (TestStore::open(&directory.join("store"), machine, 1 << 20), foundation)
+    (TestStore::open(&directory.join("store"), machine, 1 << 20), setup)
 }
 
 fn entries(log: &[wire::Entry], from: usize) -> Vec<LogEntry> {

@@ -31,9 +31,9 @@ impl<D: Disk> FileWriter<D> {
     pub(crate) fn install(&mut self) -> Result<(), MachineError> {
         // Sync now, because entries from before the snapshot will not be replayed.
         self.sync()?;
-        let place = self.dirs.clone();
+        let dirs = self.dirs.clone();
         let received = self
-            .retry("read a received accounting checkpoint", |disk| snapshot::load(disk, &place))?;
+            .retry("read a received accounting checkpoint", |disk| snapshot::load(disk, &dirs))?;
         let Some(received) = received else { return Ok(()) };
         let same_log = self.ledger.founding == received.founding;
         if !same_log || self.ledger.applied < received.applied {
@@ -41,7 +41,7 @@ impl<D: Disk> FileWriter<D> {
             self.replace(received, same_log)?;
         }
         self.retry("remove the temporary files of a snapshot", |disk| {
-            snapshot::discard(disk, &place)
+            snapshot::discard(disk, &dirs)
         })?;
         info!("installed the accounting files of a snapshot");
         Ok(())

@@ -21,8 +21,8 @@ impl<D: Disk> FileWriter<D> {
     /// Attempts crash recovery once. An unusable directory must not block the node's startup; it
     /// only blocks rows once there are any.
     pub(super) fn try_repair(&mut self) {
-        let Self { disk, dirs: place, ledger, integrity, .. } = self;
-        let result = repair(disk, &place.base, ledger, integrity);
+        let Self { disk, dirs, ledger, integrity, .. } = self;
+        let result = repair(disk, &dirs.base, ledger, integrity);
         if let Err(e) = &result {
             error!("cannot recover the accounting files at startup: {e}");
         }

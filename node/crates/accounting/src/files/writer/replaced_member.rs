@@ -44,7 +44,7 @@ impl<D: Disk> FileWriter<D> {
         let Some(length) = existing else { return Ok(false) };
         let directory = path.parent().unwrap_or(path).to_owned();
         // A file that has only a header, or that cannot be read, cannot be identified as ours.
-        let is_former = !self.has_foreign_files
+        let is_former = !self.has_other_cluster_files
             && length > header_bytes as u64
             && begins_with(&self.disk, path, start).unwrap_or(false)
             && self.is_sole_writer(&directory);

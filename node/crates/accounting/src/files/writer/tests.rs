@@ -59,14 +59,14 @@ impl Fixture {
         let directory = tempfile::tempdir().unwrap();
         let failures = Arc::new(Mutex::new(Vec::new()));
         let operator = RecordingRetryPolicy { failures: Arc::clone(&failures), help };
-        let place = AccountingDirs {
+        let dirs = AccountingDirs {
             base: directory.path().into(),
-            ledger: directory.path().join("state"),
+            checkpoint: directory.path().join("state"),
         };
-        let mut archive = FileWriter::new(SystemDisk, place, Box::new(operator));
+        let mut writer = FileWriter::new(SystemDisk, dirs, Box::new(operator));
         let layout = wire::Layout { files: vec![definition] };
-        archive.open(Some(1), &layout, &Marks::new()).unwrap();
-        Self { directory, writer: archive, failures, index: 0, utc_offset_s: 0 }
+        writer.open(Some(1), &layout, &Marks::new()).unwrap();
+        Self { directory, writer, failures, index: 0, utc_offset_s: 0 }
     }
 
     fn job(
@@ -117,10 +117,10 @@ impl Fixture {
     /// Simulates a process kill and restart: all written data survives, whether synced or not.
     fn restart(&mut self) {
         let directory = self.directory.path();
-        let place = AccountingDirs { base: directory.into(), ledger: directory.join("state") };
+        let dirs = AccountingDirs { base: directory.into(), checkpoint: directory.join("state") };
         let failures = Arc::clone(&self.failures);
         let operator = RecordingRetryPolicy { failures, help: Box::new(|| false) };
-        self.writer = FileWriter::new(SystemDisk, place, Box::new(operator));
+        self.writer = FileWriter::new(SystemDisk, dirs, Box::new(operator));
         let layout = wire::Layout { files: vec![definition()] };
         self.writer.open(Some(1), &layout, &Marks::new()).unwrap();
         self.index = self.writer.applied();
@@ -567,17 +567,16 @@ fn member_that_lost_its_disk_rewrites_its_files_under_the_same_names() {
     first.rows(NOON, &["c"]);
     let base = first.directory.path().to_owned();
     // Replays the same rows on a node that has no checkpoint for the files.
-    let again = |ledger: &str| {
+    let again = |state: &str| {
         let failures = Arc::new(Mutex::new(Vec::new()));
         let operator =
             RecordingRetryPolicy { failures: Arc::clone(&failures), help: Box::new(|| false) };
-        let place = AccountingDirs { base: base.clone(), ledger: base.join(ledger) };
-        let mut archive = FileWriter::new(SystemDisk, place, Box::new(operator));
+        let dirs = AccountingDirs { base: base.clone(), checkpoint: base.join(state) };
+        let mut writer = FileWriter::new(SystemDisk, dirs, Box::new(operator));
         let layout = wire::Layout { files: vec![definition()] };
-        archive.open(Some(1), &layout, &Marks::new()).unwrap();
+        writer.open(Some(1), &layout, &Marks::new()).unwrap();
         let directory = tempfile::tempdir().unwrap();
-        let mut second =
-            Fixture { directory, writer: archive, failures, index: 0, utc_offset_s: 0 };
+        let mut second = Fixture { directory, writer, failures, index: 0, utc_offset_s: 0 };
         second.rows(NOON, &["a", "b"]);
         second.rows(NOON, &["c"]);
     };
@@ -586,8 +585,8 @@ fn member_that_lost_its_disk_rewrites_its_files_under_the_same_names() {
     let expected = ["acct-2016-05-29-0000.csv a b c", "acct-2016-05-29-0001.csv a b c"];
     assert_eq!(first.files(""), expected);
 
-    let Fixture { directory, writer: archive, .. } = first;
-    drop(archive);
+    let Fixture { directory, writer, .. } = first;
+    drop(writer);
     fs::remove_file(base.join("acct-2016-05-29-0001.csv")).unwrap();
     again("third");
     let mut names: Vec<String> = fs::read_dir(directory.path())

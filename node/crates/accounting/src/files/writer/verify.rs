@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use convoy_state::machine::MachineError;
 use tracing::warn;
 
-use super::{FileWriter, Marks, finish};
+use super::{FileWriter, finish};
 use crate::files::disk::Disk;
 use crate::files::integrity::{self, MISSING};
 use crate::files::naming::Naming;
 use crate::files::output;
 use crate::files::snapshot::{self, ListedFile};
+use crate::model::Marks;
 use crate::wire;
 
 /// Describes the problem if the open file is missing or shorter than expected, which prevents
@@ -86,9 +87,9 @@ impl<D: Disk> FileWriter<D> {
         if marks.iter().all(|(group, upto)| self.mark(*group) >= *upto) {
             return false;
         }
-        let problem = "the checkpoint (ledger) is missing or out of date; existing accounting files are \
-             kept unverified, and rows go to new files";
-        self.integrity.report_lost(&self.dirs.ledger, problem);
+        let problem = "the checkpoint (ledger) is missing or out of date; existing accounting \
+             files are kept unverified, and rows go to new files";
+        self.integrity.report_lost(&self.dirs.checkpoint, problem);
         self.ledger.marks = wire::marks(marks);
         for one in &mut self.ledger.series {
             one.begun.clear();

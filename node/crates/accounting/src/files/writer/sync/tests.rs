@@ -6,7 +6,8 @@ use convoy_message::{Record, RecordType};
 
 use super::*;
 use crate::files::memory_disk::MemoryDisk;
-use crate::files::writer::{AccountingDirs, IoRetryPolicy, Job, Marks};
+use crate::files::writer::{IoRetryPolicy, Job};
+use crate::model::{AccountingDirs, Marks};
 
 const NOON: u64 = 1_464_523_200_000; // 2016-05-29 12:00:00 UTC
 /// `ROWS` of the `ALL` entries have rows. The remaining empty entries allow pending moves to
@@ -40,15 +41,15 @@ fn open(
     files: Vec<wire::AcctFile>,
     tries: bool,
 ) -> Result<FileWriter<MemoryDisk>, MachineError> {
-    let place = AccountingDirs { base: "/base".into(), ledger: "/state".into() };
-    let mut archive = FileWriter::new(disk.clone(), place, Box::new(FixedRetryPolicy(tries)));
-    archive.open(Some(1), &wire::Layout { files }, &Marks::new())?;
-    Ok(archive)
+    let dirs = AccountingDirs { base: "/base".into(), checkpoint: "/state".into() };
+    let mut writer = FileWriter::new(disk.clone(), dirs, Box::new(FixedRetryPolicy(tries)));
+    writer.open(Some(1), &wire::Layout { files }, &Marks::new())?;
+    Ok(writer)
 }
 
 /// Applies an entry with one row for this recipient. Entry 9 also marks a batch as posted, and
 /// entry 11 rotates.
-fn apply(archive: &mut FileWriter<MemoryDisk>, index: u64, rcpt: &str) -> Result<(), MachineError> {
+fn apply(writer: &mut FileWriter<MemoryDisk>, index: u64, rcpt: &str) -> Result<(), MachineError> {
     let now = Timestamp(NOON + 1000 * index.min(ROWS));
     let record =
         Record { rcpt: rcpt.to_owned(), ..Record::new(RecordType::Delivery, Timestamp(0)) };
@@ -58,7 +59,7 @@ fn apply(archive: &mut FileWriter<MemoryDisk>, index: u64, rcpt: &str) -> Result
         name: "hook-2016-05-29-0000.csv".to_owned(),
     });
     let rotate = (index == 11).then(wire::Rotate::default);
-    archive.apply(&Job {
+    writer.apply(&Job {
         index,
         now,
         utc_offset_s: 0,
@@ -80,11 +81,11 @@ fn run(disk: &MemoryDisk, written: &mut u64, upto: u64) -> Result<(), MachineErr
         wire::AcctFile { post_interval_s: Some(5), ..file("hook.csv") },
         file("long.csv"),
     ];
-    let mut archive = open(disk, files, false)?;
+    let mut writer = open(disk, files, false)?;
     for index in *written + 1..=upto {
-        apply(&mut archive, index, &format!("r{index}"))?;
+        apply(&mut writer, index, &format!("r{index}"))?;
         if index % 4 == 0 {
-            archive.sync()?;
+            writer.sync()?;
             *written = index;
         }
     }
@@ -133,40 +134,40 @@ fn crash_at_any_point_leaves_every_row_exactly_once() {
 #[test]
 fn rows_of_many_entries_are_synced_together() {
     let disk = MemoryDisk::new(1);
-    let mut archive = open(&disk, vec![file("long.csv")], false).unwrap();
-    apply(&mut archive, 1, "a").unwrap();
+    let mut writer = open(&disk, vec![file("long.csv")], false).unwrap();
+    apply(&mut writer, 1, "a").unwrap();
     let before = disk.syncs();
     for index in 2..=8 {
-        apply(&mut archive, index, "b").unwrap();
+        apply(&mut writer, index, "b").unwrap();
     }
     assert_eq!(disk.syncs(), before);
-    archive.sync().unwrap();
-    archive.sync().unwrap();
+    writer.sync().unwrap();
+    writer.sync().unwrap();
     assert_eq!(disk.syncs(), before + 3, "one sync for the file and one for each checkpoint slot");
 }
 
 #[test]
 fn rows_lost_by_a_failed_fsync_are_rewritten() {
     let disk = MemoryDisk::new(1);
-    let mut archive = open(&disk, vec![file("long.csv")], true).unwrap();
+    let mut writer = open(&disk, vec![file("long.csv")], true).unwrap();
     for index in 1..=4 {
-        apply(&mut archive, index, "a").unwrap();
+        apply(&mut writer, index, "a").unwrap();
     }
     let written = files(&disk);
     disk.fail_next_sync();
-    archive.sync().unwrap();
+    writer.sync().unwrap();
     assert_eq!(files(&disk), written);
 }
 
 #[test]
 fn removing_the_open_file_does_not_block_writing() {
     let mut disk = MemoryDisk::new(1);
-    let mut archive = open(&disk, vec![file("long.csv")], false).unwrap();
-    apply(&mut archive, 1, "a").unwrap();
-    apply(&mut archive, 2, "b").unwrap();
+    let mut writer = open(&disk, vec![file("long.csv")], false).unwrap();
+    apply(&mut writer, 1, "a").unwrap();
+    apply(&mut writer, 2, "b").unwrap();
     disk.remove(Path::new("/base/long-2016-05-29-0000.csv")).unwrap();
-    archive.sync().unwrap();
-    apply(&mut archive, 3, "c").unwrap();
+    writer.sync().unwrap();
+    apply(&mut writer, 3, "c").unwrap();
     let left: Vec<_> = files(&disk).into_values().collect();
     assert_eq!(left, [b"type,rcpt\r\nd,c\r\n"]);
 }
@@ -174,10 +175,10 @@ fn removing_the_open_file_does_not_block_writing() {
 #[test]
 fn memory_for_unsynced_rows_is_bounded() {
     let disk = MemoryDisk::new(1);
-    let mut archive = open(&disk, vec![file("long.csv")], false).unwrap();
+    let mut writer = open(&disk, vec![file("long.csv")], false).unwrap();
     for index in 1..=8 {
-        apply(&mut archive, index, &"a".repeat(1 << 20)).unwrap();
-        let kept: usize = archive.unsynced.values().map(|(_, rows)| rows.len()).sum();
+        apply(&mut writer, index, &"a".repeat(1 << 20)).unwrap();
+        let kept: usize = writer.unsynced.values().map(|(_, rows)| rows.len()).sum();
         assert!(kept <= MAX_UNSYNCED_BYTES, "{kept}");
     }
 }
