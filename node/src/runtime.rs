@@ -17,12 +17,13 @@
 
 mod adapters;
 mod cluster;
-mod components;
 pub mod config;
 pub mod log;
 mod node;
 mod open_files;
+mod partitions;
 mod readiness;
+mod run_state;
 mod servers;
 mod signals;
 mod startup;
@@ -137,7 +138,7 @@ fn serve(opening: LocalConfig, join: Option<JoinWith>, log: &Arc<Log>) -> Result
         // and can shut down cleanly.
         let node = Node::start(opened, Arc::clone(log), &threads).await?;
         node.announce();
-        let ended = signals.wait(&node).await;
+        let ended = signals.wait(|| node.reload_in_background()).await;
         let repairs = if ended == StopReason::Failed { is_repairable() } else { Ok(false) };
         let restarts = matches!(repairs, Ok(true));
         // Log this now, because stopping the node closes the log.

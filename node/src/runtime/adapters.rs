@@ -1,8 +1,8 @@
 //! Adapters that implement the traits of one crate with the components of another.
 
 pub(crate) mod admin;
-mod cluster;
-mod delivery;
+pub(crate) mod cluster;
+pub(crate) mod delivery;
 pub(crate) mod dns;
 pub(crate) mod health;
 pub(crate) mod webhooks;

@@ -1,7 +1,9 @@
 //! The wiring of cluster features: bootstrap, join, reconciler and state shared between nodes.
 
+pub(crate) mod admission;
 pub(crate) mod bootstrap;
 pub(crate) mod dedup;
+pub(crate) mod description;
 pub(crate) mod force_new_cluster;
 pub(crate) mod in_doubt;
 pub(crate) mod join;

@@ -2,6 +2,7 @@
 
 pub(crate) mod certificates;
 pub mod check;
+pub(crate) mod diagnostic;
 mod dsn_template;
 pub(crate) mod reload;
 pub mod split;

@@ -2,8 +2,15 @@
 //!
 //! Startup opens the store and the Raft groups, then starts the components that accept, store and
 //! send mail, and finally the admin and monitoring interfaces. Shutdown proceeds in reverse.
+//!
+//! Only this module sees all components. It gives each task, server and adapter the handles that
+//! it uses.
 
-use std::net::SocketAddr;
+mod components;
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,34 +20,47 @@ use convoy_admin::Ports;
 use convoy_admin::node::probes::Probes;
 use convoy_admin::node::sampler;
 use convoy_admin::ports::RunState;
-use convoy_cluster::membership::reconciler::TransferSummary;
+use convoy_base::clock::Timestamp;
+use convoy_cluster::membership::reconciler::{Reconciler, TransferSummary};
 use convoy_cluster::pki::renewal;
 use convoy_cluster::tls::ticket_secrets;
+use convoy_config::ActiveConfigVersion;
 use convoy_config::settings::AcctTarget;
 use convoy_dns::precache;
+use convoy_ingress::Ingress;
 use convoy_state::api::Meta as _;
 use convoy_tls::cert::file_watch::FileSnapshot;
 use sd_notify::NotifyState;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use super::adapters::{admin, health};
-use super::cluster::reconciler::{ReconcilerTasks, transfer_all_leadership};
-use super::cluster::{bootstrap, shared_tls};
-use super::components::{Parts, Tasks, partitions};
-use super::config::{certificates, reload};
+use self::components::{Components, Tasks};
+use super::adapters::admin::{AccountingAdapter, IngressAdapter, RuntimeAdapter};
+use super::adapters::cluster::ClusterAdapter;
+use super::adapters::delivery::DeliveryAdapter;
+use super::adapters::health::{self, HealthAdapter};
+use super::cluster::admission::Admission;
+use super::cluster::bootstrap::{self, BootstrapAdapter};
+use super::cluster::description::Describer;
+use super::cluster::reconciler::{ReconcilerTasks, new_reconciler, transfer_all_leadership};
+use super::cluster::shared_tls;
+use super::cluster::tls_policies::TlsAdapter;
+use super::config::certificates::{CertificateState, CertificateWatcher};
+use super::config::reload::Reloader;
 use super::log::Log;
-use super::servers::cluster_rpc::ClusterRpc;
+use super::run_state::RunStateCell;
+use super::servers::cluster_rpc::{ClusterListenerState, ClusterRpc, ClusterRpcDeps};
 use super::servers::rpc::Rpc;
-use super::servers::{sink, web};
+use super::servers::sink;
+use super::servers::web::{self, WebAdapter};
 use super::signals::StopReason;
 use super::startup::OpenedNode;
 use super::threads::Threads;
-use super::{open_files, print_line, readiness};
+use super::{open_files, partitions, print_line, readiness};
 
 /// How long inbound clients and outbound sessions may take to finish at shutdown.
-pub(super) const GRACE: Duration = Duration::from_secs(60);
+const GRACE: Duration = Duration::from_secs(60);
 /// The shutdown grace period when there is no quorum, so that nothing can be committed anyway.
 const NO_QUORUM_GRACE: Duration = Duration::from_secs(3);
 /// How long shutdown waits for accounting rows to reach the collector. Any remaining rows stay in
@@ -51,19 +71,39 @@ const ACTOR_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running node.
 pub(super) struct Node {
-    parts: Arc<Parts>,
+    components: Components,
+    controls: Controls,
     tasks: Tasks,
     rpc: Rpc,
-    cluster: ClusterRpc,
-    stewardship: ReconcilerTasks,
+    services: Services,
     /// The `health-listener`. It stays open during shutdown, so that probes see the node stopping.
     probes: Option<Probes>,
     /// Signals that readiness may be reported, which must follow the output of [`Self::announce`].
     announced: Arc<Notify>,
+}
+
+/// The objects that reconfigure, drain and describe the running node.
+struct Controls {
+    started: Timestamp,
+    log: Arc<Log>,
+    run_state: Arc<RunStateCell>,
+    admission: Arc<Admission>,
+    describer: Arc<Describer>,
+    reconciler: Arc<Reconciler>,
+    reloader: Arc<Reloader>,
+    certificates: Arc<CertificateState>,
+    certificate_watcher: Arc<CertificateWatcher>,
+    listener_state: watch::Sender<ClusterListenerState>,
+}
+
+/// The services that follow changes of the configuration and of the cluster.
+struct Services {
+    cluster_rpc: ClusterRpc,
+    reconciler_tasks: ReconcilerTasks,
     /// The addresses on which the web monitor listened at startup.
-    web: Vec<SocketAddr>,
+    web_addresses: Vec<SocketAddr>,
     /// The address on which the SMTP sink listened at startup.
-    dummy: Option<SocketAddr>,
+    sink_address: Option<SocketAddr>,
 }
 
 impl Node {
@@ -73,50 +113,40 @@ impl Node {
         log: Arc<Log>,
         threads: &Threads,
     ) -> Result<Self> {
-        let runtime = threads.runtime();
         // Bind the sink before mail is sent, or a queue that routes to it would fail to connect and
         // wait for a retry.
-        let dummy = sink::bind(&opened.config);
+        let sink_socket = sink::bind(&opened.config);
         // Take the snapshot first, so that any later change to the files triggers a reload.
         let files = FileSnapshot::named_by(&opened.config);
-        let (parts, mut tasks) = Parts::start(opened, log, threads).await?;
-        if let Some(warning) = open_files::check(&parts.started_with)
-            && parts.started_with.server.log_file.is_some()
+        let (path, in_force) = (opened.path.clone(), opened.in_force.clone());
+        let (components, mut tasks) = Components::start(opened, threads).await?;
+        let controls = Controls::new(&components, path, in_force, log);
+        if let Some(warning) = open_files::check(&components.started_with)
+            && components.started_with.server.log_file.is_some()
         {
             eprintln!("mtad: warning: {warning}");
         }
-        parts.certificates.read(files);
-        parts.certificates.loaded(&parts.config.load());
+        controls.certificates.read(files);
+        controls.certificates.loaded(&components.config.load());
         // Like SMTP clients, the pickup directory is served until the node has stopped.
-        tasks.until_drained.push(runtime.spawn(parts.ingress.pick_up()));
-        let admin_ports = Arc::new(admin::of(&parts));
-        tasks.until_shutdown.extend(spawn_background_tasks(&parts, &admin_ports));
+        tasks.until_drained.push(components.runtime.spawn(components.ingress.pick_up()));
+        let ports = Arc::new(admin_ports(&components, &controls));
+        tasks.until_shutdown.extend(spawn_background_tasks(&components, &controls, &ports));
 
-        let inside = runtime.enter();
-        let cluster = ClusterRpc::start(Arc::clone(&parts), Arc::clone(&admin_ports));
-        let stewardship = ReconcilerTasks::start(&parts);
-        let (web, reload_task) = web::start(&parts, &admin_ports);
-        tasks.until_shutdown.push(reload_task);
-        // The sink stays up until the outbound sessions of a load test have ended.
-        let (dummy, reload_task) = sink::start(&parts, threads.arbiters(), dummy);
-        tasks.until_drained.push(reload_task);
-        drop(inside);
-        let probes = health::start_probes(&parts, &admin_ports).await?;
-        let socket = parts.started_with.server.admin_socket.clone();
-        let announced = spawn_readiness(&parts, &admin_ports, &mut tasks);
-        let (accounting, queue) = (Arc::clone(&parts.accounting), Arc::clone(&parts.queue));
-        let rpc = runtime
-            .spawn(async move { Rpc::start(socket, admin_ports, &accounting, queue).await })
-            .await
-            .context("the async runtime has shut down")??;
-        Ok(Self { parts, tasks, rpc, cluster, stewardship, probes, announced, web, dummy })
+        let services =
+            Services::start(&components, &controls, &ports, threads, sink_socket, &mut tasks);
+        let probes = start_probes(&components, &controls.certificates, &ports).await?;
+        let announced = spawn_readiness(&components, &controls.admission, &ports, &mut tasks);
+        let rpc = start_admin_socket(&components, ports).await?;
+        Ok(Self { components, controls, tasks, rpc, services, probes, announced })
     }
 
     /// Prints where the node listens and where it writes to standard output. `mtad: ready` follows
     /// once it accepts mail.
     pub(super) fn announce(&self) {
-        let config = self.parts.config.load();
-        for (listener, address) in config.listeners.iter().zip(self.parts.ingress.addresses()) {
+        let config = self.components.config.load();
+        for (listener, address) in config.listeners.iter().zip(self.components.ingress.addresses())
+        {
             let how = match (listener.immediate_tls, &listener.tls) {
                 (true, _) => "implicit TLS",
                 (false, Some(_)) => "STARTTLS where the source allows it",
@@ -124,7 +154,8 @@ impl Node {
             };
             print_line(format_args!("mtad: smtp on {address} ({how})"));
         }
-        for address in self.parts.ingress.addresses().into_iter().skip(config.listeners.len()) {
+        for address in self.components.ingress.addresses().into_iter().skip(config.listeners.len())
+        {
             print_line(format_args!("mtad: transmissions api on {address}"));
         }
         // Print absolute paths, since the reader may not know the node's working directory.
@@ -150,13 +181,15 @@ impl Node {
         if let Some(probes) = &self.probes {
             print_line(format_args!("mtad: health on {}", probes.address()));
         }
-        if let Some(address) = self.web.first() {
+        if let Some(address) = self.services.web_addresses.first() {
             print_line(format_args!("mtad: web monitor on http://{address}/ui"));
         }
-        if let Some(address) = self.dummy {
+        if let Some(address) = self.services.sink_address {
             print_line(format_args!("mtad: dummy smtp on {address} (discards all mail)"));
         }
-        if let Some(hint) = bootstrap::next_step(&self.parts) {
+        if let Some(hint) =
+            bootstrap::next_step(&self.components.config.load(), &self.components.queue)
+        {
             print_line(format_args!("mtad: {hint}"));
             info!("{hint}");
         }
@@ -165,10 +198,10 @@ impl Node {
 
     /// Reloads the configuration in a background task. Diagnostics go to the log.
     pub(super) fn reload_in_background(&self) {
-        let parts = Arc::clone(&self.parts);
-        self.parts.runtime.spawn(async move {
+        let reloader = Arc::clone(&self.controls.reloader);
+        self.components.runtime.spawn(async move {
             // The diagnostics have already been logged.
-            let _ = reload::reload(&parts).await;
+            let _ = reloader.reload().await;
         });
     }
 
@@ -180,46 +213,17 @@ impl Node {
         if ended != StopReason::Repairing {
             health::notify_systemd(NotifyState::Stopping);
         }
-        let parts = self.parts;
-        parts.set_state(RunState::Stopping);
+        let (components, controls) = (self.components, self.controls);
+        controls.run_state.set(RunState::Stopping);
         self.tasks.until_shutdown.iter().for_each(JoinHandle::abort);
-        self.stewardship.abort();
-        // Transfer leadership while clients finish, so that the new leaders can start sending at
-        // once.
-        let grace = if failed { Duration::ZERO } else { GRACE };
-        let stuck = Notify::new();
-        let leaving = async {
-            let left = if failed {
-                TransferSummary::default()
-            } else {
-                transfer_all_leadership(&parts.steward).await
-            };
-            let is_stuck = !left.stuck.is_empty();
-            let grace = if is_stuck { NO_QUORUM_GRACE.min(grace) } else { grace };
-            let sessions = tokio::time::timeout(grace, parts.delivery.stop());
-            let (sessions, ()) = tokio::join!(sessions, parts.tunnels.drain(grace));
-            if sessions.is_err() {
-                warn!("some sessions did not finish in time; their messages stay queued");
-            }
-            if is_stuck {
-                stuck.notify_one();
-            }
-            is_stuck
-        };
-        let clients = async {
-            tokio::select! {
-                () = parts.ingress.drain(grace) => {}
-                // Without a quorum, clients are waiting for commits that will never complete.
-                () = stuck.notified() => parts.ingress.drain(NO_QUORUM_GRACE).await,
-            }
-        };
-        let (is_stuck, ()) = tokio::join!(leaving, clients);
+        self.services.reconciler_tasks.abort();
+        let is_stuck = finish_sessions(&components, &controls.reconciler, failed).await;
         self.tasks.limiting.abort();
         if !failed {
             if !is_stuck {
-                parts.encryption.flush().await;
+                components.tls.flush().await;
             }
-            let drained = parts.accounting.drain();
+            let drained = components.accounting.drain();
             let grace = if is_stuck { NO_QUORUM_GRACE } else { ACCOUNTING_GRACE };
             if tokio::time::timeout(grace, drained).await.is_err() {
                 warn!(
@@ -228,28 +232,249 @@ impl Node {
                 );
             }
         }
-        parts.accounting.stop().await;
+        components.accounting.stop().await;
         self.rpc.stop().await;
         self.tasks.until_drained.iter().for_each(JoinHandle::abort);
         drop(self.probes);
-        let queue = Arc::clone(&parts.queue);
-        if parts.runtime.spawn(async move { queue.shutdown().await }).await.is_err() {
+        let queue = Arc::clone(&components.queue);
+        if components.runtime.spawn(async move { queue.shutdown().await }).await.is_err() {
             warn!("the queue did not shut down cleanly");
         }
-        self.cluster.stop().await;
+        self.services.cluster_rpc.stop().await;
         info!("mtad stopped");
-        parts.log.stop();
+        controls.log.stop();
     }
+}
+
+impl Controls {
+    /// Connects the controls to the components. Starts no task.
+    fn new(
+        components: &Components,
+        path: PathBuf,
+        in_force: ActiveConfigVersion,
+        log: Arc<Log>,
+    ) -> Self {
+        let Components { config, credentials, queue, ingress, delivery, tunnels, .. } = components;
+        let in_force = watch::Sender::new(in_force);
+        let (published, description) = watch::channel(None);
+        let run_state = Arc::new(RunStateCell::new(Arc::clone(config)));
+        let admission =
+            Admission::new(Arc::clone(queue), Arc::clone(ingress), Arc::clone(&run_state));
+        let certificates = Arc::<CertificateState>::default();
+        let reload_lock = Arc::new(tokio::sync::Mutex::new(()));
+        let describer = Describer {
+            config: Arc::clone(config),
+            in_force: in_force.subscribe(),
+            credentials: Arc::clone(credentials),
+            queue: Arc::clone(queue),
+            tunnels: Arc::clone(tunnels),
+            run_state: Arc::clone(&run_state),
+            published,
+        };
+        let certificate_watcher = CertificateWatcher {
+            state: Arc::clone(&certificates),
+            config: Arc::clone(config),
+            credentials: Arc::clone(credentials),
+            ingress: Arc::clone(ingress),
+            delivery: Arc::clone(delivery),
+            reload_lock: Arc::clone(&reload_lock),
+        };
+        let reloader = Reloader {
+            path,
+            started_with: Arc::clone(&components.started_with),
+            config: Arc::clone(config),
+            in_force,
+            queue: Arc::clone(queue),
+            ingress: Arc::clone(ingress),
+            delivery: Arc::clone(delivery),
+            tunnels: Arc::clone(tunnels),
+            log: Arc::clone(&log),
+            certificates: Arc::clone(&certificates),
+            reload_lock,
+        };
+        Self {
+            started: Timestamp::now(),
+            log,
+            run_state,
+            admission: Arc::new(admission),
+            describer: Arc::new(describer),
+            reconciler: new_reconciler(queue, delivery, description),
+            reloader: Arc::new(reloader),
+            certificates,
+            certificate_watcher: Arc::new(certificate_watcher),
+            listener_state: watch::Sender::new(ClusterListenerState::Off),
+        }
+    }
+}
+
+impl Services {
+    /// Starts the cluster listener, the reconciler, the web monitor and the SMTP sink, in order.
+    fn start(
+        components: &Components,
+        controls: &Controls,
+        admin_ports: &Arc<Ports>,
+        threads: &Threads,
+        sink_socket: Option<io::Result<TcpListener>>,
+        tasks: &mut Tasks,
+    ) -> Self {
+        let _inside = components.runtime.enter();
+        let cluster_rpc = ClusterRpc::start(ClusterRpcDeps {
+            config: Arc::clone(&components.config),
+            credentials: Arc::clone(&components.credentials),
+            queue: Arc::clone(&components.queue),
+            accounting: Arc::clone(&components.accounting),
+            limits: Arc::clone(&components.limits),
+            peer_transactions: Arc::clone(&components.peer_transactions),
+            tunnels: Arc::clone(&components.tunnels),
+            ingress: Arc::clone(&components.ingress),
+            admin_ports: Arc::clone(admin_ports),
+            state: controls.listener_state.clone(),
+        });
+        let reloads = || controls.reloader.in_force.subscribe();
+        let Controls { reconciler, admission, describer, .. } = controls;
+        let reconciler_tasks = ReconcilerTasks::start(reconciler, admission, describer, reloads());
+        let adapter = WebAdapter {
+            config: Arc::clone(&components.config),
+            certificates: Arc::clone(&controls.certificates),
+        };
+        let (web_addresses, reload_task) = web::start(adapter, admin_ports, reloads());
+        tasks.until_shutdown.push(reload_task);
+        let (config, ingress) = (Arc::clone(&components.config), Arc::clone(&components.ingress));
+        let (sink_address, reload_task) =
+            sink::start(config, reloads(), ingress, threads.arbiters(), sink_socket);
+        // The sink stays up until the outbound sessions of a load test have ended.
+        tasks.until_drained.push(reload_task);
+        Self { cluster_rpc, reconciler_tasks, web_addresses, sink_address }
+    }
+}
+
+/// Builds the adapters of the admin service.
+fn admin_ports(components: &Components, controls: &Controls) -> Ports {
+    Ports {
+        queue: components.queue.clone(),
+        ingress: Arc::new(IngressAdapter(Arc::clone(&components.ingress))),
+        examine: components.queue.clone(),
+        cluster: Arc::new(ClusterAdapter {
+            config: Arc::clone(&components.config),
+            queue: Arc::clone(&components.queue),
+            reconciler: Arc::clone(&controls.reconciler),
+        }),
+        delivery: Arc::new(DeliveryAdapter {
+            config: Arc::clone(&components.config),
+            delivery: Arc::clone(&components.delivery),
+            limits: Arc::clone(&components.limits),
+            mx_cache: Arc::clone(&components.resolvers.mx_cache),
+            runtime: components.runtime.clone(),
+        }),
+        accounting: Arc::new(AccountingAdapter {
+            config: Arc::clone(&components.config),
+            queue: Arc::clone(&components.queue),
+            accounting: Arc::clone(&components.accounting),
+        }),
+        runtime: Arc::new(RuntimeAdapter {
+            started: controls.started,
+            spool: components.started_with.server.spool.clone(),
+            config: Arc::clone(&components.config),
+            queue: Arc::clone(&components.queue),
+            ingress: Arc::clone(&components.ingress),
+            tunnels: Arc::clone(&components.tunnels),
+            log: Arc::clone(&controls.log),
+            run_state: Arc::clone(&controls.run_state),
+            reloader: Arc::clone(&controls.reloader),
+            admission: Arc::clone(&controls.admission),
+            describer: Arc::clone(&controls.describer),
+            reconciler: Arc::clone(&controls.reconciler),
+        }),
+        certificates: controls.certificate_watcher.clone(),
+        founding: Arc::new(BootstrapAdapter {
+            config: Arc::clone(&components.config),
+            queue: Arc::clone(&components.queue),
+            listener_state: controls.listener_state.subscribe(),
+        }),
+        tls: Arc::new(TlsAdapter(Arc::clone(&components.tls))),
+        dns: components.resolvers.clone(),
+        monitor: Arc::default(),
+        meta: components.queue.clone(),
+        peers: Arc::clone(&components.peers),
+    }
+}
+
+/// Opens `health-listener`, if there is one.
+async fn start_probes(
+    components: &Components,
+    certificates: &Arc<CertificateState>,
+    admin_ports: &Arc<Ports>,
+) -> Result<Option<Probes>> {
+    let Some(address) = components.config.load().server.health_listener else { return Ok(None) };
+    let adapter = HealthAdapter {
+        queue: Arc::clone(&components.queue),
+        ingress: Arc::clone(&components.ingress),
+        credentials: Arc::clone(&components.credentials),
+        certificates: Arc::clone(certificates),
+    };
+    health::start_probes(address, adapter, admin_ports, &components.runtime).await.map(Some)
+}
+
+/// Starts the gRPC server on `admin-socket`.
+async fn start_admin_socket(components: &Components, admin_ports: Arc<Ports>) -> Result<Rpc> {
+    let socket = components.started_with.server.admin_socket.clone();
+    let (accounting, queue) = (Arc::clone(&components.accounting), Arc::clone(&components.queue));
+    let starting = async move { Rpc::start(socket, admin_ports, &accounting, queue).await };
+    components.runtime.spawn(starting).await.context("the async runtime has shut down")?
+}
+
+/// Lets inbound clients and outbound sessions finish. Leadership is transferred meanwhile, so that
+/// the new leaders can start sending at once. Returns whether a group is stuck without a quorum.
+async fn finish_sessions(
+    components: &Components,
+    reconciler: &Arc<Reconciler>,
+    failed: bool,
+) -> bool {
+    let grace = if failed { Duration::ZERO } else { GRACE };
+    let stuck = Notify::new();
+    let leaving = async {
+        let left = if failed {
+            TransferSummary::default()
+        } else {
+            transfer_all_leadership(reconciler).await
+        };
+        let is_stuck = !left.stuck.is_empty();
+        let grace = if is_stuck { NO_QUORUM_GRACE.min(grace) } else { grace };
+        let sessions = tokio::time::timeout(grace, components.delivery.stop());
+        let (sessions, ()) = tokio::join!(sessions, components.tunnels.drain(grace));
+        if sessions.is_err() {
+            warn!("some sessions did not finish in time; their messages stay queued");
+        }
+        if is_stuck {
+            stuck.notify_one();
+        }
+        is_stuck
+    };
+    let clients = async {
+        tokio::select! {
+            () = components.ingress.drain(grace) => {}
+            // Without a quorum, clients are waiting for commits that will never complete.
+            () = stuck.notified() => components.ingress.drain(NO_QUORUM_GRACE).await,
+        }
+    };
+    let (is_stuck, ()) = tokio::join!(leaving, clients);
+    is_stuck
 }
 
 /// Spawns the task that admits clients as soon as mail can be stored, and reports readiness. It
 /// starts when the returned signal is notified.
-fn spawn_readiness(parts: &Arc<Parts>, admin_ports: &Ports, tasks: &mut Tasks) -> Arc<Notify> {
+fn spawn_readiness(
+    components: &Components,
+    admission: &Arc<Admission>,
+    admin_ports: &Ports,
+    tasks: &mut Tasks,
+) -> Arc<Notify> {
     let announced = Arc::new(Notify::new());
     let signal = Arc::clone(&announced);
-    let open = readiness::open(Arc::clone(parts));
-    let report = readiness::report(Arc::clone(parts), Arc::clone(&admin_ports.runtime));
-    tasks.until_shutdown.push(parts.runtime.spawn(async move {
+    let Components { queue, ingress, .. } = components;
+    let open = readiness::open(Arc::clone(queue), Arc::clone(ingress), Arc::clone(admission));
+    let report = readiness::report(Arc::clone(ingress), Arc::clone(&admin_ports.runtime));
+    tasks.until_shutdown.push(components.runtime.spawn(async move {
         signal.notified().await;
         tokio::join!(open, report);
     }));
@@ -258,26 +483,31 @@ fn spawn_readiness(parts: &Arc<Parts>, admin_ports: &Ports, tasks: &mut Tasks) -
 
 /// Spawns the maintenance tasks and those that share state with other nodes. They run until
 /// shutdown.
-fn spawn_background_tasks(parts: &Arc<Parts>, admin_ports: &Ports) -> Vec<JoinHandle<()>> {
-    let Parts { runtime, queue, delivery, config, names, .. } = &**parts;
+fn spawn_background_tasks(
+    components: &Components,
+    controls: &Controls,
+    admin_ports: &Ports,
+) -> Vec<JoinHandle<()>> {
+    let Components { runtime, queue, delivery, config, resolvers, .. } = components;
     let (ingress, sending) = (Arc::clone(&admin_ports.ingress), Arc::clone(&admin_ports.delivery));
-    let credentials = Arc::clone(&parts.credentials);
+    let credentials = Arc::clone(&components.credentials);
     let _inside = runtime.enter();
-    parts.accounting.scrub(queue.clone(), queue.peers());
+    components.accounting.scrub(queue.clone(), queue.peers());
     if queue.cluster().borrow().identity.is_some() {
         credentials.report_if_missing();
     }
-    let secrets = Arc::clone(&parts.ticket_secrets);
-    let mut tasks = parts.encryption.spawn_tasks(runtime);
+    let secrets = Arc::clone(&components.ticket_secrets);
+    let resolver = Arc::clone(&resolvers.default);
+    let mut tasks = components.tls.spawn_tasks(runtime);
     tasks.extend([
         runtime.spawn(sampler::run(Arc::clone(&admin_ports.monitor), ingress, sending)),
-        runtime.spawn(watch_actors(Arc::clone(parts))),
-        runtime.spawn(parts.ingress.watch_memory()),
-        runtime.spawn(precache::refresh_forever(Arc::clone(config), Arc::clone(&names.usual))),
+        runtime.spawn(watch_actors(Arc::clone(&components.ingress))),
+        runtime.spawn(components.ingress.watch_memory()),
+        runtime.spawn(precache::refresh_forever(Arc::clone(config), resolver)),
         runtime.spawn(Arc::clone(&credentials).keep_scrubbing()),
-        runtime.spawn(renewal::run(credentials, queue.clone(), partitions(queue))),
-        runtime.spawn(certificates::watch(Arc::clone(parts))),
-        runtime.spawn(reload::watch_shared_config(Arc::clone(parts))),
+        runtime.spawn(renewal::run(credentials, queue.clone(), partitions::count(queue))),
+        runtime.spawn(Arc::clone(&controls.certificate_watcher).watch()),
+        runtime.spawn(Arc::clone(&controls.reloader).watch_shared_config()),
         runtime.spawn(shared_tls::follow_secrets(queue.clone(), secrets)),
         runtime.spawn(ticket_secrets::run(queue.clone())),
         runtime.spawn(delivery.share_broken_tls(queue.clone())),
@@ -287,11 +517,11 @@ fn spawn_background_tasks(parts: &Arc<Parts>, admin_ports: &Ports) -> Vec<JoinHa
 }
 
 /// Restarts actors that panicked, which actix does not do itself.
-async fn watch_actors(parts: Arc<Parts>) {
+async fn watch_actors(ingress: Arc<Ingress>) {
     let mut tick = tokio::time::interval(ACTOR_CHECK_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     loop {
         tick.tick().await;
-        parts.ingress.revive();
+        ingress.revive();
     }
 }

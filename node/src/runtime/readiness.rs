@@ -11,15 +11,16 @@ use std::time::Duration;
 
 use convoy_admin::node::health::Unready;
 use convoy_admin::ports::RuntimePort;
+use convoy_ingress::Ingress;
 use convoy_state::api::Export as _;
 use convoy_state::api::Meta as _;
+use convoy_store::Queue;
 use sd_notify::NotifyState;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::adapters::health;
-use super::cluster::reconciler;
-use super::components::Parts;
+use super::cluster::admission::Admission;
 use super::print_line;
 
 /// How long clients are kept waiting for the greeting. An election takes a second or two.
@@ -32,33 +33,33 @@ const WAITING_STEP: Duration = Duration::from_millis(100);
 const STATUS_STEP: Duration = Duration::from_secs(1);
 
 /// Ends the hold on the listeners.
-pub(super) async fn open(parts: Arc<Parts>) {
+pub(super) async fn open(queue: Arc<Queue>, ingress: Arc<Ingress>, admission: Arc<Admission>) {
     let starting = async {
-        wait_for_leader(&parts, STARTING_STEP).await;
-        let is_alone = parts.queue.cluster().borrow().members.len() < 2;
-        while !is_alone && parts.queue.catch_up().await.is_err() {
+        wait_for_leader(&queue, STARTING_STEP).await;
+        let is_alone = queue.cluster().borrow().members.len() < 2;
+        while !is_alone && queue.catch_up().await.is_err() {
             sleep(WAITING_STEP).await;
         }
     };
     // Partitions can store mail even while the `meta` group has no quorum.
-    if timeout(HOLD_TIMEOUT, starting).await.is_err() && !health::has_leader(&parts) {
-        parts.ingress.end_hold(true);
-        wait_for_leader(&parts, WAITING_STEP).await;
-        let _timed_out = timeout(HOLD_TIMEOUT, parts.queue.catch_up()).await;
+    if timeout(HOLD_TIMEOUT, starting).await.is_err() && !health::has_leader(&queue) {
+        ingress.end_hold(true);
+        wait_for_leader(&queue, WAITING_STEP).await;
+        let _timed_out = timeout(HOLD_TIMEOUT, queue.catch_up()).await;
     }
-    reconciler::open(&parts);
+    admission.open();
 }
 
-async fn wait_for_leader(parts: &Arc<Parts>, step: Duration) {
-    while !health::has_leader(parts) {
+async fn wait_for_leader(queue: &Queue, step: Duration) {
+    while !health::has_leader(queue) {
         sleep(step).await;
     }
 }
 
 /// Prints `mtad: ready` when the node first accepts mail, and until then prints what it is waiting
 /// for. Keeps the service manager's status up to date until the task is aborted.
-pub(super) async fn report(parts: Arc<Parts>, node: Arc<dyn RuntimePort>) {
-    while parts.ingress.is_on_hold() {
+pub(super) async fn report(ingress: Arc<Ingress>, node: Arc<dyn RuntimePort>) {
+    while ingress.is_on_hold() {
         sleep(STARTING_STEP).await;
     }
     let (mut reported, mut was_ready) = (None, false);

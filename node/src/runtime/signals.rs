@@ -6,8 +6,6 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tracing::{error, info};
 
-use super::node::Node;
-
 /// The reason for stopping the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StopReason {
@@ -63,15 +61,15 @@ impl Signals {
         }
     }
 
-    /// Waits for a reason to stop, reloading the configuration on SIGHUP.
-    pub(super) async fn wait(&mut self, node: &Node) -> StopReason {
+    /// Waits for a reason to stop, calling `reload` on each SIGHUP.
+    pub(super) async fn wait(&mut self, reload: impl Fn()) -> StopReason {
         loop {
             tokio::select! {
                 _ = self.terminate.recv() => return StopReason::Requested,
                 _ = self.interrupt.recv() => return StopReason::Requested,
                 _ = self.hangup.recv() => {
                     info!("SIGHUP: reloading the configuration");
-                    node.reload_in_background();
+                    reload();
                 }
                 Some(reason) = self.failed.recv() => {
                     error!("stopping after a fatal error: {reason}");

@@ -31,7 +31,7 @@ pub(super) struct OpenedNode {
     /// The node's own configuration file.
     pub(super) path: PathBuf,
     pub(super) credentials: Arc<Credentials>,
-    pub(super) foundation: AccountingSetup,
+    pub(super) accounting_setup: AccountingSetup,
     pub(super) peers: Arc<dyn Peers>,
     pub(super) queue: Arc<Queue>,
     pub(super) config: Config,
@@ -49,15 +49,21 @@ impl OpenedNode {
     ) -> Result<Self> {
         let base = std::env::current_dir().context("cannot determine the working directory")?;
         let local = &opening.local;
-        let foundation = AccountingSetup::new(base, local.server.spool.join("accounting"))
+        let accounting_setup = AccountingSetup::new(base, local.server.spool.join("accounting"))
             .reporting_to(damage.clone(), credentials.card().is_some());
         let peers: Arc<dyn Peers> = transport(credentials);
         let spool = &local.server.spool;
         if rebuild::is_rebuilding(&repair::store_dir(spool)) {
             peers.learn(&repair::peers(spool, credentials));
         }
-        let options =
-            options(local, credentials, &foundation, &peers, fatal, repair::store_dir(spool))?;
+        let options = options(
+            local,
+            credentials,
+            &accounting_setup,
+            &peers,
+            fatal,
+            repair::store_dir(spool),
+        )?;
         let queue = open_queue(options, spool, credentials, damage, runtime).await?;
         runtime.spawn(repair::record_peers(spool.clone(), Arc::downgrade(&queue)));
         let path = opening.path.clone();
@@ -66,7 +72,7 @@ impl OpenedNode {
         let (config, in_force) =
             runtime.spawn(settled).await.context("the async runtime has shut down")??;
         let credentials = Arc::clone(credentials);
-        Ok(Self { path, credentials, foundation, peers, queue, config, in_force })
+        Ok(Self { path, credentials, accounting_setup, peers, queue, config, in_force })
     }
 }
 
@@ -78,7 +84,7 @@ impl OpenedNode {
 pub(super) fn options(
     config: &Config,
     credentials: &Credentials,
-    foundation: &AccountingSetup,
+    accounting_setup: &AccountingSetup,
     peers: &Arc<dyn Peers>,
     fatal: FatalHook,
     dir: PathBuf,
@@ -105,7 +111,7 @@ pub(super) fn options(
         peers: Arc::clone(peers),
         founder: card.is_none_or(|card| card.founder),
         partitions: card.map_or(config.server.partitions, |card| card.partitions),
-        accounting: Box::new(foundation.machine()),
+        accounting: Box::new(accounting_setup.machine()),
         sizes: Sizes { max_open_files: super::open_files::for_store(), ..Sizes::default() },
         timing: Timing::default(),
         commit_timeout: COMMIT_TIMEOUT,

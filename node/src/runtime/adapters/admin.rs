@@ -1,10 +1,11 @@
 //! Adapters that implement the admin service's interfaces on top of the node's components.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use convoy_accounting::{FoundRow, RotateError, WebhookStats};
-use convoy_admin::Ports;
+use arc_swap::ArcSwap;
+use convoy_accounting::{Accounting, FoundRow, RotateError, WebhookStats};
 use convoy_admin::node::window::Tally;
 use convoy_admin::ports::{
     AccountingPort, AcctRows, CheckSource, ConnectionCounts, IngressPort, LocalAcctStatus,
@@ -12,78 +13,67 @@ use convoy_admin::ports::{
 };
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, MessageId};
-use convoy_cluster::egress;
+use convoy_cluster::egress::{self, Tunnels};
+use convoy_cluster::membership::reconciler::Reconciler;
 use convoy_config as config;
 use convoy_config::model::domain_keys::DomainKey;
 use convoy_config::settings::{Rate, SourceHost};
 use convoy_config::{ActiveConfigVersion, Config};
+use convoy_ingress::Ingress;
 use convoy_message::TlsStats;
 use convoy_proto::admin as proto;
 use convoy_state::api::{Inbox as _, Meta};
 use convoy_state::model::{OutboxPosition, Pressure};
 use convoy_store as queue;
+use convoy_store::Queue;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::webhooks;
+use super::{health, webhooks};
+use crate::runtime::cluster::admission::Admission;
+use crate::runtime::cluster::description::Describer;
 use crate::runtime::cluster::reconciler;
-use crate::runtime::components::Parts;
 use crate::runtime::config::check::{self, Shared};
-use crate::runtime::config::{reload, versions};
+use crate::runtime::config::reload::{self, Reloader};
+use crate::runtime::config::versions;
+use crate::runtime::log::Log;
+use crate::runtime::run_state::RunStateCell;
 
-/// Builds all admin adapters for a node.
-pub(crate) fn of(parts: &Arc<Parts>) -> Ports {
-    Ports {
-        queue: parts.queue.clone(),
-        ingress: Arc::new(IngressAdapter(Arc::clone(parts))),
-        examine: parts.queue.clone(),
-        cluster: Arc::new(super::cluster::ClusterAdapter(Arc::clone(parts))),
-        delivery: Arc::new(super::delivery::DeliveryAdapter(Arc::clone(parts))),
-        accounting: Arc::new(AccountingAdapter(Arc::clone(parts))),
-        runtime: Arc::new(RuntimeAdapter(Arc::clone(parts))),
-        certificates: Arc::new(crate::runtime::config::certificates::CertificateAdapter(
-            Arc::clone(parts),
-        )),
-        founding: Arc::new(crate::runtime::cluster::bootstrap::BootstrapAdapter(Arc::clone(parts))),
-        tls: Arc::new(crate::runtime::cluster::tls_policies::TlsAdapter(Arc::clone(
-            &parts.encryption,
-        ))),
-        dns: parts.names.clone(),
-        monitor: Arc::default(),
-        meta: parts.queue.clone(),
-        peers: Arc::clone(&parts.peers),
-    }
-}
-
-struct IngressAdapter(Arc<Parts>);
+/// The admin service's view of ingress.
+pub(crate) struct IngressAdapter(pub(crate) Arc<Ingress>);
 
 impl IngressPort for IngressAdapter {
     fn accepted(&self) -> Tally {
-        let figures = self.0.ingress.counters().figures();
-        Tally { recipients: figures.recipients, messages: figures.messages, bytes: figures.bytes }
+        let stats = self.0.counters().figures();
+        Tally { recipients: stats.recipients, messages: stats.messages, bytes: stats.bytes }
     }
 
     fn connections(&self) -> ConnectionCounts {
-        let figures = self.0.ingress.counters().figures();
-        ConnectionCounts { current: figures.connections, top: figures.top_connections }
+        let stats = self.0.counters().figures();
+        ConnectionCounts { current: stats.connections, top: stats.top_connections }
     }
 
     fn tls_since_start(&self) -> TlsStats {
-        self.0.ingress.counters().tls()
+        self.0.counters().tls()
     }
 
     fn reset_top(&self) {
-        self.0.ingress.counters().reset_top();
+        self.0.counters().reset_top();
     }
 }
 
-struct AccountingAdapter(Arc<Parts>);
+/// The admin service's view of accounting.
+pub(crate) struct AccountingAdapter {
+    pub(crate) config: Arc<ArcSwap<Config>>,
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) accounting: Arc<Accounting>,
+}
 
 impl AccountingPort for AccountingAdapter {
     fn rotate(&self, file: Option<String>) -> BoxFuture<'_, Result<u64, Refusal>> {
         async move {
-            match self.0.accounting.rotate(file.as_deref()).await {
+            match self.accounting.rotate(file.as_deref()).await {
                 Ok(files) => Ok(files.len() as u64),
                 Err(RotateError::Unknown(text)) => Err(Refusal::Refused(text)),
                 Err(RotateError::Unavailable(text)) => Err(Refusal::Unavailable(text)),
@@ -94,9 +84,9 @@ impl AccountingPort for AccountingAdapter {
 
     fn figures(&self) -> BoxFuture<'_, LocalAcctStatus> {
         async move {
-            let status = self.0.accounting.status().await;
+            let status = self.accounting.status().await;
             let (error, mut posts) = (status.error.unwrap_or_default(), status.posts);
-            let config = self.0.config.load();
+            let config = self.config.load();
             let files = status.files.into_iter().map(|file| proto::AcctFile {
                 webhook: posts.remove(&file.target).and_then(|p| webhook(&config, &file.target, p)),
                 target: file.target,
@@ -108,7 +98,7 @@ impl AccountingPort for AccountingAdapter {
                 last_error: error.clone(),
             });
             let files = files.collect();
-            let meta: &dyn Meta = &*self.0.queue;
+            let meta: &dyn Meta = &*self.queue;
             let (me, collector) = (meta.me(), meta.leader(GroupId::ACCOUNTING));
             let placed = meta.cluster().borrow().placement.get(&GroupId::ACCOUNTING).cloned();
             let here = proto::AcctReplica {
@@ -131,7 +121,7 @@ impl AccountingPort for AccountingAdapter {
 
     fn find(&self, id: MessageId) -> BoxFuture<'_, AcctRows> {
         async move {
-            let found = self.0.accounting.find(id).await;
+            let found = self.accounting.find(id).await;
             let row = |FoundRow { kind, logged, rcpt, status, diag, mta, file }| proto::AcctRow {
                 kind,
                 logged,
@@ -148,7 +138,7 @@ impl AccountingPort for AccountingAdapter {
     }
 
     fn marks(&self) -> BTreeMap<GroupId, OutboxPosition> {
-        self.0.accounting.marks()
+        self.accounting.marks()
     }
 }
 
@@ -165,63 +155,79 @@ fn webhook(config: &Config, path: &str, posts: WebhookStats) -> Option<proto::Ac
     })
 }
 
-fn tunnels(figures: &egress::TunnelStats) -> proto::Tunnels {
+fn tunnels(stats: &egress::TunnelStats) -> proto::Tunnels {
     proto::Tunnels {
-        open: figures.open as u64,
-        opened: figures.opened,
-        refused: figures.refused,
-        bytes_to_servers: figures.bytes_out,
-        bytes_from_servers: figures.bytes_in,
-        through_open: figures.through_open as u64,
-        through_opened: figures.through_opened,
-        through_failed: figures.through_failed,
+        open: stats.open as u64,
+        opened: stats.opened,
+        refused: stats.refused,
+        bytes_to_servers: stats.bytes_out,
+        bytes_from_servers: stats.bytes_in,
+        through_open: stats.through_open as u64,
+        through_opened: stats.through_opened,
+        through_failed: stats.through_failed,
     }
 }
 
-struct RuntimeAdapter(Arc<Parts>);
+/// The admin service's view of the node as a whole: its status, configuration, log and draining.
+pub(crate) struct RuntimeAdapter {
+    pub(crate) started: Timestamp,
+    /// The spool at startup: a changed `spool` takes effect only after a restart.
+    pub(crate) spool: PathBuf,
+    pub(crate) config: Arc<ArcSwap<Config>>,
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) ingress: Arc<Ingress>,
+    pub(crate) tunnels: Arc<Tunnels>,
+    pub(crate) log: Arc<Log>,
+    pub(crate) run_state: Arc<RunStateCell>,
+    pub(crate) reloader: Arc<Reloader>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) describer: Arc<Describer>,
+    pub(crate) reconciler: Arc<Reconciler>,
+}
 
 impl RuntimePort for RuntimeAdapter {
     fn figures(&self) -> NodeSnapshot {
-        let parts = &self.0;
-        let config = parts.config.load();
-        let is_low = parts.ingress.is_low_on_memory();
-        let pressure = if is_low { Pressure::LowMemory } else { parts.queue.pressure() };
-        let node = parts.queue.me();
-        // Use the spool from startup: a changed `spool` takes effect only after a restart.
-        let space = queue::space(&parts.started_with.server.spool).unwrap_or_default();
-        let memory = parts.ingress.memory();
-        let groups = parts.queue.groups().into_iter().map(|(group, term)| proto::Partition {
+        let config = self.config.load();
+        let is_low = self.ingress.is_low_on_memory();
+        let pressure = if is_low { Pressure::LowMemory } else { self.queue.pressure() };
+        let node = self.queue.me();
+        let space = queue::space(&self.spool).unwrap_or_default();
+        let memory = self.ingress.memory();
+        let groups = self.queue.groups().into_iter().map(|(group, term)| proto::Partition {
             name: group.to_string(),
             led: term.is_some(),
             term: term.unwrap_or_default(),
             leader: if term.is_some() { node.0 } else { 0 },
         });
-        let figures = NodeSnapshot {
+        let snapshot = NodeSnapshot {
             node,
             host_name: config.server.host_name.clone(),
             most_inbound: config.server.total_max_smtp_in,
             most_outbound: config.server.total_max_smtp_out,
-            started: parts.started,
-            state: parts.state(),
+            started: self.started,
+            state: self.run_state.get(),
             free_bytes: space.free_bytes,
             size_bytes: space.size_bytes,
             memory_bytes: memory.used_bytes,
             most_memory_bytes: memory.total_bytes,
             pressure,
             partitions: groups.collect(),
-            tunnels: tunnels(&parts.tunnels.figures()),
+            tunnels: tunnels(&self.tunnels.figures()),
             refusing: None,
-            damage: parts.queue.damage().records(),
+            damage: self.queue.damage().records(),
         };
-        NodeSnapshot { refusing: super::health::unready_reason(parts, &figures), ..figures }
+        NodeSnapshot {
+            refusing: health::unready_reason(&self.queue, &self.ingress, &snapshot),
+            ..snapshot
+        }
     }
 
     fn config(&self) -> Arc<Config> {
-        self.0.config.load_full()
+        self.config.load_full()
     }
 
     fn settings(&self, domain: &str, vmta: &str) -> Result<proto::SettingsReply, Refusal> {
-        let config = self.0.config.load();
+        let config = self.config.load();
         let known = config.vmtas.contains_key(vmta) || config.pools.contains_key(vmta);
         if !known {
             return Err(Refusal::Refused(format!("there is no virtual MTA {vmta}")));
@@ -241,14 +247,14 @@ impl RuntimePort for RuntimeAdapter {
     }
 
     fn reload(&self) -> BoxFuture<'_, Result<Vec<proto::Diagnostic>, Refusal>> {
-        reload::reload(&self.0).boxed()
+        self.reloader.reload().boxed()
     }
 
     fn check(&self, source: CheckSource) -> BoxFuture<'_, Result<Vec<proto::Diagnostic>, Refusal>> {
-        let running = self.0.path.clone();
+        let running = self.reloader.path.clone();
         async move {
-            let shared = versions::active(&*self.0.queue)?;
-            let checked = reload::read(move || match source {
+            let shared = versions::active(&*self.queue)?;
+            let checked = check::on_blocking_thread(move || match source {
                 CheckSource::Running => check::read(&running, shared.as_ref()),
                 CheckSource::File(path) => check::read(&path, shared.as_ref()),
                 CheckSource::Text(text) => check::read_text(&text, shared.as_ref()),
@@ -263,31 +269,31 @@ impl RuntimePort for RuntimeAdapter {
         &self,
         bundle: config::Bundle,
     ) -> BoxFuture<'_, Result<Vec<proto::Diagnostic>, Refusal>> {
-        let path = self.0.path.clone();
+        let path = self.reloader.path.clone();
         async move {
             let shared = Shared { bundle, version: None };
-            let checked = reload::read(move || check::read(&path, Some(&shared))).await?;
+            let checked =
+                check::on_blocking_thread(move || check::read(&path, Some(&shared))).await?;
             Ok(checked.diagnostics.iter().map(reload::to_proto).collect())
         }
         .boxed()
     }
 
     fn in_force(&self) -> watch::Receiver<ActiveConfigVersion> {
-        self.0.in_force.subscribe()
+        self.reloader.in_force.subscribe()
     }
 
     fn rotate_log(&self) -> BoxFuture<'_, Result<(), Refusal>> {
-        async move { self.0.log.rotate().await.map_err(|error| Refusal::Failed(error.to_string())) }
+        async move { self.log.rotate().await.map_err(|error| Refusal::Failed(error.to_string())) }
             .boxed()
     }
 
     fn drain(&self) -> BoxFuture<'_, Result<proto::DrainReply, Refusal>> {
         async move {
-            let parts = &self.0;
-            parts.set_state(RunState::Draining);
-            parts.ingress.decline(true);
-            reconciler::describe_now(parts);
-            let left = reconciler::transfer_all_leadership(&parts.steward).await;
+            self.run_state.set(RunState::Draining);
+            self.ingress.decline(true);
+            self.describer.publish();
+            let left = reconciler::transfer_all_leadership(&self.reconciler).await;
             let (handed_over, kept) = (left.handed.len() as u64, left.kept.len() as u64);
             Ok(proto::DrainReply { handed_over, kept })
         }
@@ -295,9 +301,9 @@ impl RuntimePort for RuntimeAdapter {
     }
 
     fn undrain(&self) {
-        self.0.undrain();
-        reconciler::update_admission(&self.0);
-        reconciler::describe_now(&self.0);
+        self.run_state.undrain();
+        self.admission.update();
+        self.describer.publish();
     }
 }
 

@@ -2,46 +2,53 @@
 
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use convoy_admin::ports::{ClusterPort, Refusal};
 use convoy_base::id::{GroupId, NodeId};
+use convoy_cluster::membership::reconciler::Reconciler;
+use convoy_config::Config;
 use convoy_state::api::{Meta as _, RaftGroups as _};
 use convoy_state::meta::model::{
     Change, ChangeOutcome, Cluster, MemberLifecycle, ReplicationFactor,
 };
 use convoy_state::model::RaftGroupStatus;
+use convoy_store::Queue;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tonic::transport::Channel;
 
 use crate::runtime::cluster::bootstrap::{unavailable, wait_until_applied};
-use crate::runtime::components::Parts;
 
 /// The admin service's view of the cluster.
-pub(crate) struct ClusterAdapter(pub(crate) Arc<Parts>);
+pub(crate) struct ClusterAdapter {
+    pub(crate) config: Arc<ArcSwap<Config>>,
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) reconciler: Arc<Reconciler>,
+}
 
 impl ClusterPort for ClusterAdapter {
     fn me(&self) -> NodeId {
-        self.0.queue.me()
+        self.queue.me()
     }
 
     fn cluster(&self) -> Arc<Cluster> {
-        Arc::clone(&self.0.queue.cluster().borrow())
+        Arc::clone(&self.queue.cluster().borrow())
     }
 
     fn others(&self) -> Vec<(NodeId, Result<Channel, String>)> {
         let (me, cluster) = (self.me(), self.cluster());
         let others = cluster.members.keys().filter(|node| **node != me);
-        let peers = self.0.queue.peers();
+        let peers = self.queue.peers();
         others.map(|node| (*node, peers.channel(*node))).collect()
     }
 
     fn groups(&self) -> Vec<RaftGroupStatus> {
-        self.0.queue.figures()
+        self.queue.figures()
     }
 
     fn transfer(&self, group: GroupId, node: NodeId) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
-            let transferred = self.0.steward.hand_over(group, node).await;
+            let transferred = self.reconciler.hand_over(group, node).await;
             transferred.map_err(|error| Refusal::Unavailable(error.to_string()))
         }
         .boxed()
@@ -50,15 +57,15 @@ impl ClusterPort for ClusterAdapter {
     fn set_standing(
         &self,
         node: NodeId,
-        standing: MemberLifecycle,
+        lifecycle: MemberLifecycle,
     ) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
-            match self.0.queue.change(Change::set_standing(node, standing)).await {
+            match self.queue.change(Change::set_standing(node, lifecycle)).await {
                 Ok(ChangeOutcome::Done | ChangeOutcome::Number(_)) => {
                     let is_applied = |cluster: &Cluster| {
-                        cluster.members.get(&node).is_none_or(|member| member.standing == standing)
+                        cluster.members.get(&node).is_none_or(|member| member.standing == lifecycle)
                     };
-                    wait_until_applied(&self.0.queue, is_applied).await;
+                    wait_until_applied(&self.queue, is_applied).await;
                     Ok(())
                 }
                 Ok(ChangeOutcome::Refused) => Err(Refusal::Refused(format!(
@@ -73,7 +80,7 @@ impl ClusterPort for ClusterAdapter {
 
     fn raise_level(&self, level: u32) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
-            match self.0.queue.change(Change::raise_level(level)).await {
+            match self.queue.change(Change::raise_level(level)).await {
                 Ok(ChangeOutcome::Done | ChangeOutcome::Number(_)) => Ok(()),
                 Ok(ChangeOutcome::Refused) => Err(Refusal::Unavailable(format!(
                     "the cluster is already at level {level}, or a member was downgraded to a \
@@ -86,17 +93,17 @@ impl ClusterPort for ClusterAdapter {
     }
 
     fn zone(&self) -> Option<String> {
-        self.0.config.load().server.cluster_zone.clone()
+        self.config.load().server.cluster_zone.clone()
     }
 
     fn set_replication_factor(&self, to: ReplicationFactor) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
-            let changed = self.0.queue.change(Change::set_replication_factor(to)).await;
+            let changed = self.queue.change(Change::set_replication_factor(to)).await;
             if changed.map_err(unavailable)? == ChangeOutcome::Refused {
                 let text = "the cluster's level does not allow it: see mtactl cluster upgrade";
                 return Err(Refusal::Refused(text.to_owned()));
             }
-            wait_until_applied(&self.0.queue, |cluster| cluster.replication_factor == to).await;
+            wait_until_applied(&self.queue, |cluster| cluster.replication_factor == to).await;
             Ok(())
         }
         .boxed()
@@ -113,7 +120,8 @@ impl ClusterPort for ClusterAdapter {
                 };
                 // If the preferred node cannot take over now, leadership moves to it automatically
                 // later.
-                if *preferred != me && self.0.steward.hand_over(led.group, *preferred).await.is_ok()
+                if *preferred != me
+                    && self.reconciler.hand_over(led.group, *preferred).await.is_ok()
                 {
                     moved += 1;
                 }

@@ -4,13 +4,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use convoy_admin::node::window::Tally;
 use convoy_admin::ports::{ConnectionCounts, DeliveryPort, HostProbe, LimitUsage, Refusal};
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, NodeId, QueueName};
-use convoy_cluster::limits::{LimitStatus as LimitSight, State};
+use convoy_cluster::limits::{self, LimitStatus, State};
+use convoy_config::Config;
 use convoy_delivery as delivery;
-use convoy_delivery::ProbeEvent;
+use convoy_delivery::{Delivery, ProbeEvent};
+use convoy_dns::mx_cache::MxCache;
 use convoy_dns::mx_route::Candidate;
 use convoy_message::{Attempts, Outcomes, RecentTlsStats, TlsStats};
 use convoy_proto::admin as proto;
@@ -18,9 +21,8 @@ use convoy_state::activity::Activity;
 use convoy_state::meta::model::BrokenHost;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-
-use crate::runtime::components::Parts;
 
 /// Capacity of the channel that passes the results of a host probe to the client.
 const STEPS_MAX: usize = 64;
@@ -29,42 +31,48 @@ const STEPS_MAX: usize = 64;
 const MX_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The admin service's view of delivery.
-pub(crate) struct DeliveryAdapter(pub(crate) Arc<Parts>);
+pub(crate) struct DeliveryAdapter {
+    pub(crate) config: Arc<ArcSwap<Config>>,
+    pub(crate) delivery: Arc<Delivery>,
+    pub(crate) limits: Arc<limits::Driver>,
+    pub(crate) mx_cache: Arc<MxCache>,
+    pub(crate) runtime: Handle,
+}
 
 impl DeliveryPort for DeliveryAdapter {
     fn delivered(&self) -> Tally {
-        let (recipients, messages, bytes) = self.0.delivery.counters().delivered();
+        let (recipients, messages, bytes) = self.delivery.counters().delivered();
         Tally { recipients, messages, bytes }
     }
 
     fn attempts(&self) -> Attempts {
-        self.0.delivery.counters().attempts()
+        self.delivery.counters().attempts()
     }
 
     fn lately(&self) -> Vec<(QueueName, Outcomes)> {
-        self.0.delivery.counters().lately()
+        self.delivery.counters().lately()
     }
 
     fn connections(&self) -> ConnectionCounts {
-        let counters = self.0.delivery.counters();
+        let counters = self.delivery.counters();
         ConnectionCounts { current: counters.connections(), top: counters.connections_top() }
     }
 
     fn reset_top(&self) {
-        self.0.delivery.counters().reset_top();
+        self.delivery.counters().reset_top();
     }
 
     fn activity(&self) -> HashMap<QueueName, Activity> {
-        self.0.delivery.activity()
+        self.delivery.activity()
     }
 
     fn is_on_hold(&self, queue: &QueueName) -> bool {
-        self.0.delivery.is_on_hold(queue)
+        self.delivery.is_on_hold(queue)
     }
 
     fn trace(&self, queue: QueueName) -> Result<mpsc::Receiver<(Timestamp, String)>, Refusal> {
         let too_many = || Refusal::Unavailable("too many traces are already pending".to_owned());
-        self.0.delivery.trace(queue).ok_or_else(too_many)
+        self.delivery.trace(queue).ok_or_else(too_many)
     }
 
     fn visit(&self, visit: HostProbe) -> mpsc::Receiver<proto::ResolveStep> {
@@ -72,10 +80,10 @@ impl DeliveryPort for DeliveryAdapter {
         let candidate = Candidate { host, address, preference: 0, domain };
         let visit = delivery::ProbeOptions { queue, candidate, connect, use_dane, use_mta_sts };
         let (steps, receiver) = mpsc::channel(STEPS_MAX);
-        let mut seen = self.0.delivery.visit(visit);
-        self.0.runtime.spawn(async move {
-            while let Some(sight) = seen.recv().await {
-                if steps.send(step(sight)).await.is_err() {
+        let mut seen = self.delivery.visit(visit);
+        self.runtime.spawn(async move {
+            while let Some(event) = seen.recv().await {
+                if steps.send(step(event)).await.is_err() {
                     return;
                 }
             }
@@ -84,38 +92,37 @@ impl DeliveryPort for DeliveryAdapter {
     }
 
     fn tls(&self) -> RecentTlsStats {
-        self.0.delivery.tls_lately()
+        self.delivery.tls_lately()
     }
 
     fn tls_since_start(&self) -> TlsStats {
-        self.0.delivery.tls_since_start()
+        self.delivery.tls_since_start()
     }
 
     fn signatures(&self) -> (u64, u64) {
-        self.0.delivery.signatures()
+        self.delivery.signatures()
     }
 
     fn broken_tls(&self) -> Vec<BrokenHost> {
-        self.0.delivery.broken_tls()
+        self.delivery.broken_tls()
     }
 
     fn forget_broken_tls<'a>(&'a self, word: &'a str) -> BoxFuture<'a, u64> {
-        self.0.delivery.forget_broken_tls(word).boxed()
+        self.delivery.forget_broken_tls(word).boxed()
     }
 
     fn limits(&self) -> Vec<LimitUsage> {
-        self.0.limits.sights().into_iter().map(limit).collect()
+        self.limits.sights().into_iter().map(limit).collect()
     }
 
     fn home(&self, queue: QueueName) -> BoxFuture<'_, QueueName> {
         async move {
-            let config = self.0.config.load_full();
+            let config = self.config.load_full();
             let QueueName { domain, vmta } = queue;
-            let exchangers = &self.0.names.exchangers;
-            let lookup = exchangers.home(&config, &domain, &vmta);
+            let lookup = self.mx_cache.home(&config, &domain, &vmta);
             let domain = match tokio::time::timeout(MX_LOOKUP_TIMEOUT, lookup).await {
                 Ok(Ok(home)) => home,
-                Ok(Err(_)) | Err(_) => exchangers.queue_domain(&config, &domain, &vmta),
+                Ok(Err(_)) | Err(_) => self.mx_cache.queue_domain(&config, &domain, &vmta),
             };
             QueueName { domain, vmta }
         }
@@ -123,16 +130,16 @@ impl DeliveryPort for DeliveryAdapter {
     }
 
     fn reroute(&self, messages: Vec<(Locator, Vec<u16>)>, to: Vec<String>) -> BoxFuture<'_, u64> {
-        async move { self.0.delivery.reroute(messages, &to).await }.boxed()
+        async move { self.delivery.reroute(messages, &to).await }.boxed()
     }
 
     fn wake(&self, queue: QueueName) {
-        self.0.delivery.wake(queue);
+        self.delivery.wake(queue);
     }
 }
 
-fn step(sight: ProbeEvent) -> proto::ResolveStep {
-    let (kind, text) = match sight {
+fn step(event: ProbeEvent) -> proto::ResolveStep {
+    let (kind, text) = match event {
         ProbeEvent::Fact(text) => (proto::StepKind::Fact, text),
         ProbeEvent::Problem(text) => (proto::StepKind::Problem, text),
         ProbeEvent::Sent(text) => (proto::StepKind::Sent, text),
@@ -143,21 +150,21 @@ fn step(sight: ProbeEvent) -> proto::ResolveStep {
 
 /// Converts a limit's state for the admin service. Its key consists of a directive, a queue and
 /// optionally a source address.
-fn limit((sight, coordinator): (LimitSight, Option<NodeId>)) -> LimitUsage {
-    let mut words = sight.key.as_str().split(' ').map(str::to_owned);
+fn limit((status, coordinator): (LimitStatus, Option<NodeId>)) -> LimitUsage {
+    let mut words = status.key.as_str().split(' ').map(str::to_owned);
     let name = words.next().unwrap_or_default();
     let Ok(queue) = words.next().unwrap_or_default().parse::<QueueName>();
     LimitUsage {
         name,
         queue,
         source: words.next().unwrap_or_default(),
-        limit: sight.limit,
-        period: sight.period,
-        granted: sight.granted,
-        used: sight.used,
-        wait: sight.wait,
+        limit: status.limit,
+        period: status.period,
+        granted: status.granted,
+        used: status.used,
+        wait: status.wait,
         coordinator,
-        state: match sight.state {
+        state: match status.state {
             State::Alone => proto::LimitState::Alone,
             State::Granted => proto::LimitState::Granted,
             State::Learning => proto::LimitState::Learning,

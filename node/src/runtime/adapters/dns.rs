@@ -14,9 +14,9 @@ use futures_util::future::BoxFuture;
 
 /// The default resolver, together with the other components that cache DNS results.
 pub(crate) struct Resolvers {
-    pub(crate) usual: Arc<dyn Resolve>,
+    pub(crate) default: Arc<dyn Resolve>,
     pub(crate) validating: Arc<dyn Validate>,
-    pub(crate) exchangers: Arc<MxCache>,
+    pub(crate) mx_cache: Arc<MxCache>,
 }
 
 impl Resolvers {
@@ -24,42 +24,42 @@ impl Resolvers {
     /// Must be called within the multi-thread runtime.
     pub(crate) fn new(server: &Server) -> Result<(Self, impl Future<Output = ()> + use<>)> {
         let (servers, udp_bytes) = (&server.name_servers, server.edns_udp_bytes);
-        let usual = SystemResolver::new(servers, udp_bytes);
-        let usual: Arc<dyn Resolve> = Arc::new(usual.context("cannot set up name resolution")?);
+        let default = SystemResolver::new(servers, udp_bytes);
+        let default: Arc<dyn Resolve> = Arc::new(default.context("cannot set up name resolution")?);
         let anchors = server.dnssec_trust_anchors.as_deref();
         let validating = SystemResolver::validating(servers, udp_bytes, anchors);
         let validating = Arc::new(validating.context("cannot set up DNSSEC")?);
-        let (exchangers, lookup_task) = MxCache::new(Arc::clone(&usual));
-        Ok((Self { usual, validating, exchangers }, lookup_task))
+        let (mx_cache, lookup_task) = MxCache::new(Arc::clone(&default));
+        Ok((Self { default, validating, mx_cache }, lookup_task))
     }
 }
 
 impl Resolve for Resolvers {
     fn mx(&self, domain: String) -> BoxFuture<'_, Result<Vec<Mx>, DnsError>> {
-        self.usual.mx(domain)
+        self.default.mx(domain)
     }
 
     fn addresses(&self, host: String) -> BoxFuture<'_, Result<Vec<IpAddr>, DnsError>> {
-        self.usual.addresses(host)
+        self.default.addresses(host)
     }
 
     fn names(&self, address: IpAddr) -> BoxFuture<'_, Result<Vec<String>, DnsError>> {
-        self.usual.names(address)
+        self.default.names(address)
     }
 
     fn texts(&self, name: String) -> BoxFuture<'_, Result<Vec<String>, DnsError>> {
-        self.usual.texts(name)
+        self.default.texts(name)
     }
 
     fn clear_cache(&self) {
-        self.usual.clear_cache();
+        self.default.clear_cache();
         self.validating.clear_cache();
-        self.exchangers.clear();
+        self.mx_cache.clear();
     }
 
     fn forget(&self, name: &str) {
-        self.usual.forget(name);
+        self.default.forget(name);
         self.validating.forget(name);
-        self.exchangers.forget(name);
+        self.mx_cache.forget(name);
     }
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use convoy_admin::ports::{
     BootstrapPort, BootstrappedCluster, CaRotationStep, IssuedCredential, Refusal, Revoke,
 };
@@ -12,6 +13,7 @@ use convoy_base::id::{NodeId, Role};
 use convoy_cluster::membership::token::JoinToken;
 use convoy_cluster::pki::ca::{self, ClusterCa};
 use convoy_cluster::pki::subject;
+use convoy_config::Config;
 use convoy_config::syntax::host_port;
 use convoy_state::api::{Meta as _, ReportError};
 use convoy_state::format::FORMAT;
@@ -23,9 +25,9 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
+use tokio::sync::watch;
 use tracing::info;
 
-use crate::runtime::components::Parts;
 use crate::runtime::servers::cluster_rpc::ClusterListenerState;
 
 /// How long the cluster listener may take to start after bootstrap.
@@ -54,9 +56,8 @@ pub(crate) fn description(host_name: &str, address: String) -> NodeDescription {
 }
 
 /// A hint for the operator about the next step in setting up a cluster node, if there is one.
-pub(crate) fn next_step(parts: &Parts) -> Option<&'static str> {
-    let config = parts.config.load();
-    let is_member = parts.queue.cluster().borrow().identity.is_some();
+pub(crate) fn next_step(config: &Config, queue: &Queue) -> Option<&'static str> {
+    let is_member = queue.cluster().borrow().identity.is_some();
     match (config.is_part, is_member) {
         (true, true) => Some(
             "not accepting mail yet: provide the shared configuration with `mtactl config \
@@ -75,7 +76,11 @@ pub(crate) fn next_step(parts: &Parts) -> Option<&'static str> {
 }
 
 /// Adapter that implements the admin service's bootstrap and admission operations.
-pub(crate) struct BootstrapAdapter(pub(crate) Arc<Parts>);
+pub(crate) struct BootstrapAdapter {
+    pub(crate) config: Arc<ArcSwap<Config>>,
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) listener_state: watch::Receiver<ClusterListenerState>,
+}
 
 fn refused(text: impl Into<String>) -> Refusal {
     Refusal::Refused(text.into())
@@ -96,7 +101,7 @@ pub(crate) fn unavailable(error: ReportError) -> Refusal {
 
 impl BootstrapAdapter {
     fn identity(&self) -> Result<Identity, Refusal> {
-        let cluster = self.0.queue.cluster().borrow().clone();
+        let cluster = self.queue.cluster().borrow().clone();
         cluster.identity.clone().ok_or_else(|| {
             refused("this node belongs to no cluster: create one with `mtactl cluster init`")
         })
@@ -107,7 +112,7 @@ impl BootstrapAdapter {
     }
 
     async fn bootstrap(&self, given: Option<String>) -> Result<BootstrappedCluster, Refusal> {
-        let config = self.0.config.load_full();
+        let config = self.config.load_full();
         let own = config.server.reached_at().ok_or_else(|| {
             refused(
                 "there is no cluster-listener in the configuration: add one, for instance \
@@ -125,7 +130,7 @@ impl BootstrapAdapter {
         let identity = ca::create_cluster_ca(Timestamp::now())
             .map_err(|error| Refusal::Failed(error.to_string()))?;
         let first = description(&config.server.host_name, address.clone());
-        let queue = &self.0.queue;
+        let queue = &self.queue;
         let change = Change::found(&identity, queue.me(), &first);
         match queue.change(change).await.map_err(unavailable)? {
             ChangeOutcome::Done | ChangeOutcome::Number(_) => {}
@@ -141,7 +146,7 @@ impl BootstrapAdapter {
 
     /// Waits until the cluster listener accepts connections.
     async fn wait_for_listener(&self) -> Result<(), Refusal> {
-        let mut listening = self.0.listening.subscribe();
+        let mut listening = self.listener_state.clone();
         let settled = listening.wait_for(|now| *now != ClusterListenerState::Off);
         let why = match tokio::time::timeout(LISTEN_TIMEOUT, settled).await {
             Ok(Ok(now)) => match &*now {
@@ -164,7 +169,7 @@ impl BootstrapAdapter {
     ) -> Result<IssuedCredential, Refusal> {
         let expires_at = Timestamp::now() + ttl;
         let token = JoinToken::generate(self.authority()?.fingerprint(), expires_at);
-        let queue = &self.0.queue;
+        let queue = &self.queue;
         let change = Change::add_token(token.hash(), expires_at, replaces);
         match queue.change(change).await.map_err(unavailable)? {
             ChangeOutcome::Done | ChangeOutcome::Number(_) => {}
@@ -191,14 +196,14 @@ impl BootstrapAdapter {
         let serial = subject::serial_of(&certificate);
         let serial = serial.ok_or_else(|| failed("the certificate cannot be read".to_owned()))?;
         let expires_at = made_at + ttl;
-        let pass = OperatorCertRecord { name, role, made_at, expires_at, revoked_at: None };
-        let change = Change::add_pass(&serial, &pass);
-        if self.0.queue.change(change).await.map_err(unavailable)? == ChangeOutcome::Refused {
+        let record = OperatorCertRecord { name, role, made_at, expires_at, revoked_at: None };
+        let change = Change::add_pass(&serial, &record);
+        if self.queue.change(change).await.map_err(unavailable)? == ChangeOutcome::Refused {
             return Err(refused(
                 "too many operator certificates exist: they are removed when they expire",
             ));
         }
-        wait_until_applied(&self.0.queue, |cluster| cluster.passes.contains_key(&serial)).await;
+        wait_until_applied(&self.queue, |cluster| cluster.passes.contains_key(&serial)).await;
         let own = format!("{}{}", pair.certificate_pem, pair.key_pem);
         Ok(IssuedCredential { text: format!("{own}{}", authority.certificate_pem()), expires_at })
     }
@@ -209,18 +214,18 @@ impl BootstrapAdapter {
             Revoke::Operator(name) => Change::revoke_operator(name),
             Revoke::Serial(serial) => Change::revoke_serial(serial),
         };
-        let count = match self.0.queue.change(change).await.map_err(unavailable)? {
+        let count = match self.queue.change(change).await.map_err(unavailable)? {
             ChangeOutcome::Number(count) => count,
             ChangeOutcome::Done | ChangeOutcome::Refused => 0,
         };
-        let is_unrevoked = |(serial, pass): (&Serial, &OperatorCertRecord)| {
+        let is_unrevoked = |(serial, record): (&Serial, &OperatorCertRecord)| {
             let is_selected = match &what {
-                Revoke::Operator(name) => pass.name == *name,
+                Revoke::Operator(name) => record.name == *name,
                 Revoke::Serial(one) => serial == one,
             };
-            is_selected && pass.revoked_at.is_none()
+            is_selected && record.revoked_at.is_none()
         };
-        wait_until_applied(&self.0.queue, |cluster| !cluster.passes.iter().any(is_unrevoked)).await;
+        wait_until_applied(&self.queue, |cluster| !cluster.passes.iter().any(is_unrevoked)).await;
         Ok(count)
     }
 
@@ -245,7 +250,7 @@ impl BootstrapAdapter {
             }
             (CaRotationStep::End, None) => return Err(refused("there is no previous CA")),
         };
-        match self.0.queue.change(change).await.map_err(unavailable)? {
+        match self.queue.change(change).await.map_err(unavailable)? {
             ChangeOutcome::Done | ChangeOutcome::Number(_) => {}
             ChangeOutcome::Refused => {
                 return Err(refused(
@@ -257,12 +262,12 @@ impl BootstrapAdapter {
             let other = cluster.identity.as_ref().and_then(|identity| identity.other.as_ref());
             other.is_some() == (step == CaRotationStep::Begin)
         };
-        wait_until_applied(&self.0.queue, is_replaced).await;
+        wait_until_applied(&self.queue, is_replaced).await;
         Ok(())
     }
 
     fn token_error(&self, replaces: Option<NodeId>) -> Refusal {
-        let cluster = self.0.queue.cluster().borrow().clone();
+        let cluster = self.queue.cluster().borrow().clone();
         match replaces.filter(|node| !cluster.members.contains_key(node)) {
             Some(node) => refused(format!("{node} is not a member, so it cannot be replaced")),
             None => refused("too many unused join tokens exist: they are removed when they expire"),
@@ -301,7 +306,7 @@ impl BootstrapPort for BootstrapAdapter {
     }
 
     fn address(&self) -> String {
-        let queue = &self.0.queue;
+        let queue = &self.queue;
         let cluster = queue.cluster().borrow().clone();
         cluster.members.get(&queue.me()).map(|me| me.address.clone()).unwrap_or_default()
     }

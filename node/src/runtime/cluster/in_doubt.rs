@@ -17,7 +17,7 @@ const MARK_GRACE: Duration = Duration::from_secs(2);
 /// The state of in-doubt deliveries, both local and reported by other nodes.
 pub(crate) struct InDoubtTracking {
     pub(crate) journal: Arc<Journal>,
-    pub(crate) foreign: Arc<PeerTransactions>,
+    pub(crate) peer_transactions: Arc<PeerTransactions>,
     pub(crate) tasks: Vec<JoinHandle<()>>,
 }
 
@@ -49,8 +49,8 @@ pub(crate) async fn start_in_doubt_tracking(
         meta: queue.clone(),
         peers: queue.peers(),
     };
-    let foreign = Arc::new(PeerTransactions::default());
+    let peer_transactions = Arc::new(PeerTransactions::default());
     let _inside = runtime.enter();
-    let tasks = in_doubt::start(&journal, &foreign, deps);
-    Ok(InDoubtTracking { journal, foreign, tasks })
+    let tasks = in_doubt::start(&journal, &peer_transactions, deps);
+    Ok(InDoubtTracking { journal, peer_transactions, tasks })
 }

@@ -49,7 +49,7 @@ impl TlsServices {
             runtime: runtime.clone(),
         });
         let counter = Counter::new(queue.clone(), Arc::clone(config));
-        let maker = ReportSender::new(sender::ReportSenderDeps {
+        let report_sender = ReportSender::new(sender::ReportSenderDeps {
             meta: queue.clone(),
             inbox: queue.clone(),
             inspect: queue.clone(),
@@ -57,7 +57,7 @@ impl TlsServices {
             web,
             config: Arc::clone(config),
         });
-        Arc::new(Self { policies, counter, report_sender: maker })
+        Arc::new(Self { policies, counter, report_sender })
     }
 
     /// Starts the tasks that refresh policies, flush counters and send reports.

@@ -6,11 +6,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use convoy_admin::tls::certificates::{CertificatePort, CertificateStatus};
 use convoy_base::clock::{Timestamp, monotonic};
+use convoy_cluster::pki::credentials::Credentials;
 use convoy_config::settings::{CertificateFile, UserMethod};
 use convoy_config::{Config, Diagnostic};
+use convoy_delivery::Delivery;
 use convoy_http::config_check;
+use convoy_ingress::Ingress;
 use convoy_proto::admin as proto;
 use convoy_tls::cert::file_watch::{Debouncer, FileSnapshot};
 use convoy_tls::cert::inventory::{CertInfo, ChainEntry};
@@ -24,7 +28,6 @@ use tokio::time::MissedTickBehavior;
 use tracing::{error, info, warn};
 
 use super::versions;
-use crate::runtime::components::Parts;
 
 /// How often the files are polled. A change is loaded at the second poll that sees it.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -93,7 +96,7 @@ impl CertificateState {
     /// The expiry times of the outbound client certificates and the user certificates.
     pub(crate) fn expiry_times(&self) -> Vec<(String, Timestamp)> {
         let load_state = self.0.lock();
-        load_state.others.iter().map(|(place, facts)| (place.clone(), facts.until())).collect()
+        load_state.others.iter().map(|(place, info)| (place.clone(), info.until())).collect()
     }
 
     fn refused(&self, reason: &str) {
@@ -101,107 +104,123 @@ impl CertificateState {
     }
 }
 
-/// Reloads the certificate files whenever they change.
-pub(crate) async fn watch(parts: Arc<Parts>) {
-    let mut tick = tokio::time::interval(POLL_INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    // Startup has already logged these warnings.
-    let mut reminded = monotonic();
-    loop {
-        tick.tick().await;
-        if monotonic().saturating_duration_since(reminded) >= EXPIRY_WARNING_INTERVAL {
-            reminded = monotonic();
-            warn_about_expiry(&parts);
-        }
-        // Without the lock, files that a reload is about to read would be read and reported twice.
-        let _one_at_a_time = parts.reloading.lock().await;
-        let polled = Arc::clone(&parts);
-        let look = move || polled.certificates.is_outdated();
-        let Ok(is_outdated) = tokio::task::spawn_blocking(look).await else { return };
-        if is_outdated {
-            // The result is logged, and `mtactl cert show` displays it.
-            let _ = reload_locked(&parts).await;
-        }
-    }
+/// Reloads the certificate files, when they change or on request, and lists those in use.
+pub(crate) struct CertificateWatcher {
+    pub(crate) state: Arc<CertificateState>,
+    pub(crate) config: Arc<ArcSwap<Config>>,
+    pub(crate) credentials: Arc<Credentials>,
+    pub(crate) ingress: Arc<Ingress>,
+    pub(crate) delivery: Arc<Delivery>,
+    /// Serializes reloads of the certificates and of the configuration.
+    pub(crate) reload_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Logs a warning for each certificate in use that needs to be replaced.
-fn warn_about_expiry(parts: &Parts) {
-    let now = Timestamp::now();
-    // Skip the cluster certificate, which is renewed automatically.
-    let kept = |(_, facts): &(String, CertInfo)| !facts.path.as_os_str().is_empty();
-    for (place, facts) in in_use(parts).into_iter().filter(kept) {
-        for problem in facts.dates(now) {
-            warn!("{}: {problem} ({place})", facts.path.display());
-        }
-    }
-}
-
-/// Lists every certificate in use, once for each place where it is used.
-fn in_use(parts: &Parts) -> Vec<(String, CertInfo)> {
-    let mut found: Vec<(String, CertInfo)> = Vec::new();
-    let host = &parts.config.load().server.host_name;
-    for (place, mut listed) in parts.ingress.certificates() {
-        CertInfo::compare(&mut listed, host);
-        for (n, facts) in listed.into_iter().enumerate() {
-            let how = if n == 0 { "" } else { " by name" };
-            found.push((format!("{place}{how}"), facts));
-        }
-    }
-    let load_state = parts.certificates.0.lock();
-    found.extend(load_state.others.iter().cloned());
-    let browsers = load_state.browsers.iter().flat_map(|(_, listed)| listed);
-    found.extend(browsers.map(|facts| ("web monitor".to_owned(), facts.clone())));
-    drop(load_state);
-    if let Some(own) = parts.credentials.loaded() {
-        let facts =
-            CertInfo::of(Path::new(""), &own.chain, CertPurpose::User, &[], Timestamp::now());
-        found.extend(facts.map(|facts| ("cluster".to_owned(), facts)));
-    }
-    found
-}
-
-/// Reloads all certificate files. Existing sessions keep the certificates that they started with.
-pub(crate) async fn reload(parts: &Arc<Parts>) -> Result<Vec<String>, String> {
-    let _one_at_a_time = parts.reloading.lock().await;
-    reload_locked(parts).await
-}
-
-/// Reloads all certificate files. The caller must hold the reload lock.
-async fn reload_locked(parts: &Arc<Parts>) -> Result<Vec<String>, String> {
-    match load_and_apply(parts).await {
-        Ok(warnings) => {
-            for warning in &warnings {
-                warn!("{warning}");
+impl CertificateWatcher {
+    /// Reloads the certificate files whenever they change.
+    pub(crate) async fn watch(self: Arc<Self>) {
+        let mut tick = tokio::time::interval(POLL_INTERVAL);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        // Startup has already logged these warnings.
+        let mut reminded = monotonic();
+        loop {
+            tick.tick().await;
+            if monotonic().saturating_duration_since(reminded) >= EXPIRY_WARNING_INTERVAL {
+                reminded = monotonic();
+                self.warn_about_expiry();
             }
-            info!("certificates reloaded");
-            Ok(warnings)
-        }
-        Err(reason) => {
-            error!("cannot reload the certificate files, the old ones stay in use: {reason}");
-            parts.certificates.refused(&reason);
-            Err(reason)
+            // Without the lock, files that a reload is about to read would be read and reported
+            // twice.
+            let _one_at_a_time = self.reload_lock.lock().await;
+            let polled = Arc::clone(&self.state);
+            let look = move || polled.is_outdated();
+            let Ok(is_outdated) = tokio::task::spawn_blocking(look).await else { return };
+            if is_outdated {
+                // The result is logged, and `mtactl cert show` displays it.
+                let _ = self.reload_locked().await;
+            }
         }
     }
-}
 
-async fn load_and_apply(parts: &Arc<Parts>) -> Result<Vec<String>, String> {
-    let config = parts.config.load_full();
-    let checked = Arc::clone(&config);
-    // Take the snapshot first, so that a change during the read triggers another reload.
-    let check =
-        move || (FileSnapshot::named_by(&checked), config_check::check(&checked, Timestamp::now()));
-    let checked = tokio::task::spawn_blocking(check).await;
-    let (files, found) = checked.map_err(|error| error.to_string())?;
-    parts.certificates.read(files);
-    let summary = |found: &Diagnostic| versions::first_line(found);
-    if let Some(first_error) = found.iter().find(|found| found.is_error()) {
-        return Err(summary(first_error));
+    /// Logs a warning for each certificate in use that needs to be replaced.
+    fn warn_about_expiry(&self) {
+        let now = Timestamp::now();
+        // Skip the cluster certificate, which is renewed automatically.
+        let kept = |(_, info): &(String, CertInfo)| !info.path.as_os_str().is_empty();
+        for (place, info) in self.in_use().into_iter().filter(kept) {
+            for problem in info.dates(now) {
+                warn!("{}: {problem} ({place})", info.path.display());
+            }
+        }
     }
-    parts.ingress.reconfigure().map_err(|error| error.to_string())?;
-    parts.delivery.tls_files_changed();
-    parts.certificates.loaded(&config);
-    Ok(found.iter().map(summary).collect())
+
+    /// Lists every certificate in use, once for each place where it is used.
+    fn in_use(&self) -> Vec<(String, CertInfo)> {
+        let mut found: Vec<(String, CertInfo)> = Vec::new();
+        let host = &self.config.load().server.host_name;
+        for (place, mut listed) in self.ingress.certificates() {
+            CertInfo::compare(&mut listed, host);
+            for (n, info) in listed.into_iter().enumerate() {
+                let how = if n == 0 { "" } else { " by name" };
+                found.push((format!("{place}{how}"), info));
+            }
+        }
+        let load_state = self.state.0.lock();
+        found.extend(load_state.others.iter().cloned());
+        let browsers = load_state.browsers.iter().flat_map(|(_, listed)| listed);
+        found.extend(browsers.map(|info| ("web monitor".to_owned(), info.clone())));
+        drop(load_state);
+        if let Some(own) = self.credentials.loaded() {
+            let info =
+                CertInfo::of(Path::new(""), &own.chain, CertPurpose::User, &[], Timestamp::now());
+            found.extend(info.map(|info| ("cluster".to_owned(), info)));
+        }
+        found
+    }
+
+    /// Reloads all certificate files. Existing sessions keep the certificates that they started
+    /// with.
+    async fn reload_files(&self) -> Result<Vec<String>, String> {
+        let _one_at_a_time = self.reload_lock.lock().await;
+        self.reload_locked().await
+    }
+
+    /// Reloads all certificate files. The caller must hold the reload lock.
+    async fn reload_locked(&self) -> Result<Vec<String>, String> {
+        match self.load_and_apply().await {
+            Ok(warnings) => {
+                for warning in &warnings {
+                    warn!("{warning}");
+                }
+                info!("certificates reloaded");
+                Ok(warnings)
+            }
+            Err(reason) => {
+                error!("cannot reload the certificate files, the old ones stay in use: {reason}");
+                self.state.refused(&reason);
+                Err(reason)
+            }
+        }
+    }
+
+    async fn load_and_apply(&self) -> Result<Vec<String>, String> {
+        let config = self.config.load_full();
+        let checked = Arc::clone(&config);
+        // Take the snapshot first, so that a change during the read triggers another reload.
+        let check = move || {
+            (FileSnapshot::named_by(&checked), config_check::check(&checked, Timestamp::now()))
+        };
+        let checked = tokio::task::spawn_blocking(check).await;
+        let (files, found) = checked.map_err(|error| error.to_string())?;
+        self.state.read(files);
+        let summary = |found: &Diagnostic| versions::first_line(found);
+        if let Some(first_error) = found.iter().find(|found| found.is_error()) {
+            return Err(summary(first_error));
+        }
+        self.ingress.reconfigure().map_err(|error| error.to_string())?;
+        self.delivery.tls_files_changed();
+        self.state.loaded(&config);
+        Ok(found.iter().map(summary).collect())
+    }
 }
 
 /// The outbound client certificates and the user certificates, each with the place where it is
@@ -219,17 +238,17 @@ fn client_and_user_certificates(config: &Config, now: Timestamp) -> Vec<(String,
     let client = |(file, queues): (CertificateFile, Vec<String>)| {
         let loaded = key::load(&file).ok()?;
         let chain = &loaded.certified.cert;
-        let facts = CertInfo::of(&file.path, chain, CertPurpose::Client, &loaded.warnings, now)?;
-        Some((format!("client for {}", named(&queues)), facts))
+        let info = CertInfo::of(&file.path, chain, CertPurpose::Client, &loaded.warnings, now)?;
+        Some((format!("client for {}", named(&queues)), info))
     };
     let mut found: Vec<_> = clients.into_values().filter_map(client).collect();
     for user in config.users.values() {
         let UserMethod::Certificate(path) = &user.method else { continue };
         let chain = roots::certificates(path).unwrap_or_default();
-        if let Some(facts) =
+        if let Some(info) =
             CertInfo::of(path, &chain[..chain.len().min(1)], CertPurpose::User, &[], now)
         {
-            found.push((format!("user {}", user.name), facts));
+            found.push((format!("user {}", user.name), info));
         }
     }
     found
@@ -243,13 +262,10 @@ fn named(queues: &[String]) -> String {
     }
 }
 
-/// Adapter that gives the admin service access to the node's certificates.
-pub(crate) struct CertificateAdapter(pub(crate) Arc<Parts>);
-
-impl CertificatePort for CertificateAdapter {
+impl CertificatePort for CertificateWatcher {
     fn certificates(&self) -> CertificateStatus {
-        let found = in_use(&self.0);
-        let load_state = self.0.certificates.0.lock();
+        let found = self.in_use();
+        let load_state = self.state.0.lock();
         CertificateStatus {
             certificates: merged(found, Timestamp::now()),
             loaded_at: load_state.loaded_at,
@@ -258,34 +274,34 @@ impl CertificatePort for CertificateAdapter {
     }
 
     fn reload(&self) -> BoxFuture<'_, Result<Vec<String>, String>> {
-        reload(&self.0).boxed()
+        self.reload_files().boxed()
     }
 }
 
 /// Merges the list into one entry per certificate and file, with all places where it is used.
 fn merged(found: Vec<(String, CertInfo)>, now: Timestamp) -> Vec<proto::Certificate> {
     let mut merged: Vec<(CertInfo, Vec<String>)> = Vec::new();
-    for (place, facts) in found {
+    for (place, info) in found {
         let same = |known: &CertInfo| {
-            known.path == facts.path && known.leaf.fingerprint == facts.leaf.fingerprint
+            known.path == info.path && known.leaf.fingerprint == info.leaf.fingerprint
         };
         match merged.iter_mut().find(|(known, _)| same(known)) {
             Some((_, places)) => places.push(place),
-            None => merged.push((facts, vec![place])),
+            None => merged.push((info, vec![place])),
         }
     }
-    merged.into_iter().map(|(facts, uses)| to_proto(facts, uses, now)).collect()
+    merged.into_iter().map(|(info, uses)| to_proto(info, uses, now)).collect()
 }
 
-fn to_proto(facts: CertInfo, uses: Vec<String>, now: Timestamp) -> proto::Certificate {
-    let warnings = facts.warnings(now);
+fn to_proto(info: CertInfo, uses: Vec<String>, now: Timestamp) -> proto::Certificate {
+    let warnings = info.warnings(now);
     proto::Certificate {
-        file: facts.path.display().to_string(),
+        file: info.path.display().to_string(),
         uses,
-        leaf: Some(link_to_proto(facts.leaf)),
-        names: facts.names,
-        key: facts.key,
-        issuers: facts.issuers.into_iter().map(link_to_proto).collect(),
+        leaf: Some(link_to_proto(info.leaf)),
+        names: info.names,
+        key: info.key,
+        issuers: info.issuers.into_iter().map(link_to_proto).collect(),
         warnings,
     }
 }

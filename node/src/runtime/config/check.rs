@@ -4,6 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use convoy_admin::ports::Refusal;
 use convoy_base::clock::Timestamp;
 use convoy_config as config;
 use convoy_config::{Bundle, Config, Diagnostic, Files, Loaded, Severity, SystemFiles};
@@ -103,20 +104,6 @@ fn check_referenced_files(loaded: Loaded, unwritable: Severity) -> Checked {
     Checked { config: (!refused).then_some(config), diagnostics }
 }
 
-/// Builds the error for a `directive` that names an unreadable file.
-pub(crate) fn unreadable(
-    config: &Config,
-    directive: &str,
-    path: &Path,
-    failed: &io::Error,
-) -> Diagnostic {
-    let place = config.file_positions.iter().rfind(|file| file.directive == directive);
-    let position = place.map(|file| file.position.clone());
-    let shown = path.display().to_string();
-    let (message, width) = (format!("{shown}: {failed}"), shown.chars().count().max(1));
-    Diagnostic { severity: Severity::Error, message, position, width, help: None }
-}
-
 /// Implements `mtad --check-config FILE [--shared FILE]`: prints every error and warning. Returns
 /// true if the configuration is usable.
 #[must_use]
@@ -169,4 +156,13 @@ pub fn print_ciphers(string: &str) -> bool {
             false
         }
     }
+}
+
+/// Runs a closure that reads files on a blocking thread.
+pub(crate) async fn on_blocking_thread<T: Send + 'static>(
+    read: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Refusal> {
+    tokio::task::spawn_blocking(read)
+        .await
+        .map_err(|error| Refusal::Failed(format!("cannot read the configuration: {error}")))
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use convoy_config::validate::dsn_template_vars::unknown_in_file;
 use convoy_config::{Config, Diagnostic};
 
-use super::check::unreadable;
+use super::diagnostic::unreadable;
 
 /// The directive that names the file.
 const DIRECTIVE: &str = "dsn-failed-body-template-from";

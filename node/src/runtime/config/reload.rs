@@ -1,114 +1,145 @@
 //! Configuration reload. A new configuration is applied either completely or not at all.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use convoy_admin::ports::Refusal;
+use convoy_cluster::egress::Tunnels;
 use convoy_config::{ActiveConfigVersion, Config, Diagnostic};
+use convoy_delivery::Delivery;
+use convoy_ingress::Ingress;
 use convoy_proto::admin as proto;
 use convoy_state::api::Meta as _;
+use convoy_store::Queue;
 use convoy_tls::cert::file_watch::FileSnapshot;
+use tokio::sync::watch;
 use tracing::{error, info, warn};
 
+use super::certificates::CertificateState;
 use super::check::{self, Checked};
 use super::versions;
-use crate::runtime::components::Parts;
-use crate::runtime::log::LogSettings;
+use crate::runtime::log::{Log, LogSettings};
 use crate::runtime::open_files;
 
-/// Reloads the node's own file together with the shared configuration. If the returned diagnostics
-/// contain an error, nothing has changed.
-pub(crate) async fn reload(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusal> {
-    let _one_at_a_time = parts.reloading.lock().await;
-    reload_locked(parts).await
+/// Loads a new configuration and applies it to the components that must be notified of it.
+pub(crate) struct Reloader {
+    /// The node's own configuration file.
+    pub(crate) path: PathBuf,
+    /// The configuration at startup. Some of its settings apply until the next restart.
+    pub(crate) started_with: Arc<Config>,
+    pub(crate) config: Arc<ArcSwap<Config>>,
+    /// The version of the shared configuration that the node runs with.
+    pub(crate) in_force: watch::Sender<ActiveConfigVersion>,
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) ingress: Arc<Ingress>,
+    pub(crate) delivery: Arc<Delivery>,
+    pub(crate) tunnels: Arc<Tunnels>,
+    pub(crate) log: Arc<Log>,
+    pub(crate) certificates: Arc<CertificateState>,
+    /// Serializes reloads of the configuration and of the certificates.
+    pub(crate) reload_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Reloads whenever a new version of the shared configuration is applied on this node.
-pub(crate) async fn watch_shared_config(parts: Arc<Parts>) {
-    let mut cluster = parts.queue.cluster();
-    loop {
-        let active = cluster.borrow_and_update().configuration.as_ref().map_or(0, |c| c.version);
-        let tried = || parts.in_force.borrow().tried;
-        if active > tried() {
-            let _one_at_a_time = parts.reloading.lock().await;
-            // Check again, since a manual reload may have got there first. The diagnostics are
-            // logged.
-            if active > tried()
-                && let Err(failed) = reload_locked(&parts).await
-            {
-                record_rejection(&parts, active, &failed.to_string());
+impl Reloader {
+    /// Reloads the node's own file together with the shared configuration. If the returned
+    /// diagnostics contain an error, nothing has changed.
+    pub(crate) async fn reload(&self) -> Result<Vec<proto::Diagnostic>, Refusal> {
+        let _one_at_a_time = self.reload_lock.lock().await;
+        self.reload_locked().await
+    }
+
+    /// Reloads whenever a new version of the shared configuration is applied on this node.
+    pub(crate) async fn watch_shared_config(self: Arc<Self>) {
+        let mut cluster = self.queue.cluster();
+        loop {
+            let active =
+                cluster.borrow_and_update().configuration.as_ref().map_or(0, |c| c.version);
+            let tried = || self.in_force.borrow().tried;
+            if active > tried() {
+                let _one_at_a_time = self.reload_lock.lock().await;
+                // Check again, since a manual reload may have got there first. The diagnostics are
+                // logged.
+                if active > tried()
+                    && let Err(failed) = self.reload_locked().await
+                {
+                    self.record_rejection(active, &failed.to_string());
+                }
+            }
+            if cluster.changed().await.is_err() {
+                return;
             }
         }
-        if cluster.changed().await.is_err() {
-            return;
-        }
     }
-}
 
-async fn reload_locked(parts: &Arc<Parts>) -> Result<Vec<proto::Diagnostic>, Refusal> {
-    let shared = versions::active(&*parts.queue)?;
-    let version = shared.as_ref().and_then(|shared| shared.version).unwrap_or(0);
-    let path = parts.path.clone();
-    let checking = move || {
-        let checked = check::read(&path, shared.as_ref());
-        // Any change to the files after this snapshot triggers a certificate reload.
-        let files = checked.config.as_ref().map(FileSnapshot::named_by).unwrap_or_default();
-        (checked, files)
-    };
-    let (Checked { config, diagnostics }, files) = read(checking).await?;
-    log_all(&diagnostics);
-    let mut findings: Vec<proto::Diagnostic> = diagnostics.iter().map(to_proto).collect();
-    let Some(config) = config else {
-        error!("the configuration is refused; the old one stays in force");
-        record_rejection(parts, version, &versions::reason(&diagnostics));
-        return Ok(findings);
-    };
-    let old = parts.config.load_full();
-    let waiting = restart_needed(&parts.started_with, &config);
-    // Log these too: an operator who pushes a configuration or sends SIGHUP sees them only in the
-    // log.
-    waiting.iter().for_each(|finding| info!("{}", finding.text));
-    findings.extend(waiting);
-    findings.extend(open_files::check(&config).map(|text| general(proto::Severity::Warning, text)));
-    let log = LogSettings::of(&config.server);
-    parts.config.store(Arc::new(config));
-    if let Err(failed) = parts.ingress.reconfigure() {
-        parts.config.store(old);
-        error!("{failed}; the old configuration stays in force");
-        record_rejection(parts, version, &failed.to_string());
-        findings.push(general(proto::Severity::Error, failed.to_string()));
-        return Ok(findings);
-    }
-    if let Err(failed) = parts.log.configure(log).await {
-        let text = format!("cannot switch to the new log file, the old one stays in use: {failed}");
-        findings.push(general(proto::Severity::Warning, text));
-    }
-    parts.tunnels.config_changed();
-    parts.delivery.config_changed();
-    parts.certificates.read(files);
-    parts.certificates.loaded(&parts.config.load());
-    parts.in_force.send_replace(ActiveConfigVersion {
-        version,
-        tried: version,
-        refused: String::new(),
-    });
-    match version {
-        0 => info!("configuration reloaded"),
-        version => info!("configuration in force: the node's own, and version {version}"),
-    }
-    Ok(findings)
-}
-
-/// Records that a version was rejected. A failed reload of the version that is already in effect
-/// does not mark it as rejected.
-fn record_rejection(parts: &Parts, version: u64, reason: &str) {
-    parts.in_force.send_if_modified(|in_force| {
-        let is_new_version = in_force.version != version;
-        if is_new_version {
-            in_force.tried = version;
-            in_force.refused = reason.to_owned();
+    async fn reload_locked(&self) -> Result<Vec<proto::Diagnostic>, Refusal> {
+        let shared = versions::active(&*self.queue)?;
+        let version = shared.as_ref().and_then(|shared| shared.version).unwrap_or(0);
+        let path = self.path.clone();
+        let checking = move || {
+            let checked = check::read(&path, shared.as_ref());
+            // Any change to the files after this snapshot triggers a certificate reload.
+            let files = checked.config.as_ref().map(FileSnapshot::named_by).unwrap_or_default();
+            (checked, files)
+        };
+        let (Checked { config, diagnostics }, files) = check::on_blocking_thread(checking).await?;
+        log_all(&diagnostics);
+        let mut findings: Vec<proto::Diagnostic> = diagnostics.iter().map(to_proto).collect();
+        let Some(config) = config else {
+            error!("the configuration is refused; the old one stays in force");
+            self.record_rejection(version, &versions::reason(&diagnostics));
+            return Ok(findings);
+        };
+        let old = self.config.load_full();
+        let waiting = restart_needed(&self.started_with, &config);
+        // Log these too: an operator who pushes a configuration or sends SIGHUP sees them only in
+        // the log.
+        waiting.iter().for_each(|finding| info!("{}", finding.text));
+        findings.extend(waiting);
+        findings
+            .extend(open_files::check(&config).map(|text| general(proto::Severity::Warning, text)));
+        let log = LogSettings::of(&config.server);
+        self.config.store(Arc::new(config));
+        if let Err(failed) = self.ingress.reconfigure() {
+            self.config.store(old);
+            error!("{failed}; the old configuration stays in force");
+            self.record_rejection(version, &failed.to_string());
+            findings.push(general(proto::Severity::Error, failed.to_string()));
+            return Ok(findings);
         }
-        is_new_version
-    });
+        if let Err(failed) = self.log.configure(log).await {
+            let text =
+                format!("cannot switch to the new log file, the old one stays in use: {failed}");
+            findings.push(general(proto::Severity::Warning, text));
+        }
+        self.tunnels.config_changed();
+        self.delivery.config_changed();
+        self.certificates.read(files);
+        self.certificates.loaded(&self.config.load());
+        self.in_force.send_replace(ActiveConfigVersion {
+            version,
+            tried: version,
+            refused: String::new(),
+        });
+        match version {
+            0 => info!("configuration reloaded"),
+            version => info!("configuration in force: the node's own, and version {version}"),
+        }
+        Ok(findings)
+    }
+
+    /// Records that a version was rejected. A failed reload of the version that is already in
+    /// effect does not mark it as rejected.
+    fn record_rejection(&self, version: u64, reason: &str) {
+        self.in_force.send_if_modified(|in_force| {
+            let is_new_version = in_force.version != version;
+            if is_new_version {
+                in_force.tried = version;
+                in_force.refused = reason.to_owned();
+            }
+            is_new_version
+        });
+    }
 }
 
 fn log_all(diagnostics: &[Diagnostic]) {
@@ -116,15 +147,6 @@ fn log_all(diagnostics: &[Diagnostic]) {
         let text = versions::first_line(diagnostic);
         if diagnostic.is_error() { error!("{text}") } else { warn!("{text}") }
     }
-}
-
-/// Runs a closure that reads files on a blocking thread.
-pub(crate) async fn read<T: Send + 'static>(
-    read: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Refusal> {
-    tokio::task::spawn_blocking(read)
-        .await
-        .map_err(|error| Refusal::Failed(format!("cannot read the configuration: {error}")))
 }
 
 /// Returns a warning for each setting that differs from the startup configuration and needs a

@@ -19,7 +19,6 @@ use tokio::time::timeout;
 use tracing::{error, info, warn};
 
 use super::check::{self, Checked, Shared};
-use super::reload;
 use crate::runtime::cluster::bootstrap;
 use crate::runtime::servers::cluster_rpc::RaftOnlyServer;
 
@@ -169,7 +168,7 @@ async fn newest_usable(
         let Some(configuration) = meta.configuration(version).await else { continue };
         let shared = shared(configuration)?;
         let path = path.to_owned();
-        let checked = reload::read(move || check::read(&path, Some(&shared))).await?;
+        let checked = check::on_blocking_thread(move || check::read(&path, Some(&shared))).await?;
         print(&checked.diagnostics);
         if let Some(config) = checked.config {
             if version != active {
@@ -224,9 +223,9 @@ mod tests {
 
     #[test]
     fn a_bootstrap_node_may_refer_to_sources_that_will_be_shared_later() {
-        let place = tempfile::tempdir().unwrap();
-        let path = place.path().join("node.conf");
-        let (spool, log) = (place.path().join("spool"), place.path().join("mtad.log"));
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("node.conf");
+        let (spool, log) = (directory.path().join("spool"), directory.path().join("mtad.log"));
         let own = format!(
             "spool {}\nlog-file {}\nsmtp-listener 127.0.0.1:2525 source=customers\n",
             spool.display(),

@@ -9,14 +9,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
+use convoy_accounting::Accounting;
 use convoy_admin as admin;
 use convoy_admin::rpc::access;
 use convoy_base::id::Role;
-use convoy_cluster::in_doubt::InDoubtService;
+use convoy_cluster::egress::Tunnels;
+use convoy_cluster::in_doubt::{InDoubtService, PeerTransactions};
+use convoy_cluster::limits;
 use convoy_cluster::membership::join_service;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_cluster::rpc::accept::accept;
 use convoy_cluster::rpc::authorize::{AuthorizeLayer, RequiredAccess};
+use convoy_config::Config;
+use convoy_ingress::Ingress;
 use convoy_state::api::Meta as _;
 use convoy_store::Queue;
 use tokio::net::TcpListener;
@@ -27,7 +33,7 @@ use tonic::transport::Server;
 use tracing::{error, info};
 
 use crate::runtime::cluster::dedup::RepeatsService;
-use crate::runtime::components::{Parts, partitions};
+use crate::runtime::partitions;
 
 /// How often the configuration is polled for a change of the listener.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -59,6 +65,22 @@ pub(crate) enum ClusterListenerState {
     Failed(SocketAddr, String),
 }
 
+/// The dependencies of the cluster listener: its settings, and the components that it serves.
+pub(crate) struct ClusterRpcDeps {
+    pub(crate) config: Arc<ArcSwap<Config>>,
+    pub(crate) credentials: Arc<Credentials>,
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) accounting: Arc<Accounting>,
+    pub(crate) limits: Arc<limits::Driver>,
+    /// The in-doubt deliveries that other nodes have reported.
+    pub(crate) peer_transactions: Arc<PeerTransactions>,
+    pub(crate) tunnels: Arc<Tunnels>,
+    pub(crate) ingress: Arc<Ingress>,
+    pub(crate) admin_ports: Arc<admin::Ports>,
+    /// Where the listener publishes its state.
+    pub(crate) state: watch::Sender<ClusterListenerState>,
+}
+
 /// Handle of the task that supervises the cluster listener.
 pub(crate) struct ClusterRpc {
     stop: watch::Sender<bool>,
@@ -68,9 +90,9 @@ pub(crate) struct ClusterRpc {
 impl ClusterRpc {
     /// Starts the task, which listens as soon as the node has a listener and a cluster. Must be
     /// called within the multi-thread runtime.
-    pub(crate) fn start(parts: Arc<Parts>, admin_ports: Arc<admin::Ports>) -> Self {
+    pub(crate) fn start(deps: ClusterRpcDeps) -> Self {
         let (stop, stopped) = watch::channel(false);
-        Self { stop, task: tokio::spawn(supervise(parts, admin_ports, stopped)) }
+        Self { stop, task: tokio::spawn(supervise(deps, stopped)) }
     }
 
     /// Stops accepting calls and shuts down. Streams that are still open after the grace period are
@@ -84,20 +106,23 @@ impl ClusterRpc {
 }
 
 /// All services of the cluster listener. `required_access` defines the access rules.
-fn services(parts: &Arc<Parts>, admin_ports: &Arc<admin::Ports>) -> Routes {
-    let partitions = partitions(&parts.queue);
+fn services(deps: &ClusterRpcDeps) -> Routes {
+    let partitions = partitions::count(&deps.queue);
     let mut services = Routes::builder();
     services
-        .add_service(parts.queue.peer_service())
-        .add_service(parts.accounting.service())
-        .add_service(parts.accounting.file_service())
-        .add_service(parts.limits.service())
-        .add_service(InDoubtService::server(Arc::clone(&parts.foreign)))
-        .add_service(parts.tunnels.server())
-        .add_service(RepeatsService::server(Arc::clone(&parts.ingress)))
-        .add_service(admin::server(admin::Service::new(Arc::clone(admin_ports))))
-        .add_service(admin::backup::service::server(Arc::clone(admin_ports), parts.queue.clone()))
-        .add_service(join_service::server(parts.queue.clone(), partitions));
+        .add_service(deps.queue.peer_service())
+        .add_service(deps.accounting.service())
+        .add_service(deps.accounting.file_service())
+        .add_service(deps.limits.service())
+        .add_service(InDoubtService::server(Arc::clone(&deps.peer_transactions)))
+        .add_service(deps.tunnels.server())
+        .add_service(RepeatsService::server(Arc::clone(&deps.ingress)))
+        .add_service(admin::server(admin::Service::new(Arc::clone(&deps.admin_ports))))
+        .add_service(admin::backup::service::server(
+            Arc::clone(&deps.admin_ports),
+            deps.queue.clone(),
+        ))
+        .add_service(join_service::server(deps.queue.clone(), partitions));
     services.routes()
 }
 
@@ -183,17 +208,13 @@ impl RunningServer {
     }
 }
 
-async fn supervise(
-    parts: Arc<Parts>,
-    admin_ports: Arc<admin::Ports>,
-    mut stopped: watch::Receiver<bool>,
-) {
-    let mut credentials = parts.credentials.watch();
+async fn supervise(deps: ClusterRpcDeps, mut stopped: watch::Receiver<bool>) {
+    let mut credentials = deps.credentials.watch();
     let mut serving: Option<RunningServer> = None;
     loop {
         let is_member = credentials.borrow_and_update().is_some();
-        let wanted = parts.config.load().server.cluster_listener.filter(|_| is_member);
-        update_listener(wanted, &parts, &admin_ports, &mut serving).await;
+        let wanted = deps.config.load().server.cluster_listener.filter(|_| is_member);
+        update_listener(wanted, &deps, &mut serving).await;
         tokio::select! {
             _ = stopped.wait_for(|stop| *stop) => break,
             _ = credentials.changed() => {}
@@ -208,11 +229,10 @@ async fn supervise(
 /// Starts, moves or stops the server so that it listens on exactly the `wanted` address.
 async fn update_listener(
     wanted: Option<SocketAddr>,
-    parts: &Arc<Parts>,
-    admin_ports: &Arc<admin::Ports>,
+    deps: &ClusterRpcDeps,
     serving: &mut Option<RunningServer>,
 ) {
-    let now = parts.listening.borrow().clone();
+    let now = deps.state.borrow().clone();
     let bound = match &now {
         ClusterListenerState::Off | ClusterListenerState::Failed(..) => None,
         ClusterListenerState::On(address) => Some(*address),
@@ -227,9 +247,9 @@ async fn update_listener(
         None => ClusterListenerState::Off,
         Some(address) => match TcpListener::bind(address).await {
             Ok(listener) => {
-                let routes = services(parts, admin_ports);
+                let routes = services(deps);
                 *serving =
-                    Some(RunningServer::start(listener, &parts.credentials, &parts.queue, routes));
+                    Some(RunningServer::start(listener, &deps.credentials, &deps.queue, routes));
                 info!("cluster listener on {address}");
                 ClusterListenerState::On(address)
             }
@@ -242,7 +262,7 @@ async fn update_listener(
     if let ClusterListenerState::Failed(address, reason) = &next {
         error!("cluster-listener {address}: {reason}; retrying every second");
     }
-    parts.listening.send_replace(next);
+    deps.state.send_replace(next);
 }
 
 #[cfg(test)]

@@ -8,14 +8,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use actix_rt::ArbiterHandle;
+use arc_swap::ArcSwap;
 use convoy_config::settings::DummySmtp;
-use convoy_config::{Config, Diagnostic};
+use convoy_config::{ActiveConfigVersion, Config, Diagnostic};
+use convoy_ingress::Ingress;
 use convoy_ingress::sink::{SinkOptions, SinkRejections, SmtpSink};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 
-use crate::runtime::components::Parts;
-use crate::runtime::config::check::unreadable;
+use crate::runtime::config::diagnostic::unreadable;
 
 /// The directive that names the file of rejection replies.
 const DIRECTIVE: &str = "dummy-smtp-blacklist";
@@ -42,24 +44,24 @@ pub(crate) fn bind(config: &Config) -> Option<io::Result<TcpListener>> {
 /// A sink that cannot start does not hold up mail: the failure is logged, and the next reload tries
 /// again.
 pub(crate) fn start(
-    parts: &Arc<Parts>,
+    config: Arc<ArcSwap<Config>>,
+    mut reloads: watch::Receiver<ActiveConfigVersion>,
+    ingress: Arc<Ingress>,
     arbiters: Vec<ArbiterHandle>,
     bound: Option<io::Result<TcpListener>>,
 ) -> (Option<SocketAddr>, JoinHandle<()>) {
-    let parts = Arc::clone(parts);
-    let mut reloads = parts.in_force.subscribe();
-    let wanted = sink_options(&parts.config.load()).zip(bound);
-    let mut open = wanted.and_then(|(now, bound)| listen(&parts, &arbiters, now, bound));
+    let wanted = sink_options(&config.load()).zip(bound);
+    let mut open = wanted.and_then(|(now, bound)| listen(&ingress, &arbiters, now, bound));
     let address = open.as_ref().map(SmtpSink::address);
     let reload_task = tokio::spawn(async move {
         while reloads.changed().await.is_ok() {
-            let config = parts.config.load_full();
+            let config = config.load_full();
             // This reads a file, so it may block.
             let read = tokio::task::spawn_blocking(move || sink_options(&config)).await;
             let wanted = read.unwrap_or_default();
             open = match (open.take(), wanted) {
-                (Some(open), Some((address, manners))) if open.address() == address => {
-                    open.behave(manners);
+                (Some(open), Some((address, options))) if open.address() == address => {
+                    open.behave(options);
                     Some(open)
                 }
                 (old, wanted) => {
@@ -69,7 +71,7 @@ pub(crate) fn start(
                     }
                     wanted.and_then(|now| {
                         let bound = SmtpSink::bind(now.0);
-                        listen(&parts, &arbiters, now, bound)
+                        listen(&ingress, &arbiters, now, bound)
                     })
                 }
             };
@@ -79,17 +81,16 @@ pub(crate) fn start(
 }
 
 fn listen(
-    parts: &Parts,
+    ingress: &Ingress,
     arbiters: &[ArbiterHandle],
-    (address, manners): (SocketAddr, SinkOptions),
+    (address, options): (SocketAddr, SinkOptions),
     bound: io::Result<TcpListener>,
 ) -> Option<SmtpSink> {
-    let start =
-        |socket| SmtpSink::start(socket, manners, arbiters.to_vec(), parts.ingress.counters());
+    let start = |socket| SmtpSink::start(socket, options, arbiters.to_vec(), ingress.counters());
     match bound.and_then(start) {
-        Ok(dummy) => {
+        Ok(sink) => {
             warn!("the dummy smtp service listens on {address} and discards all mail");
-            Some(dummy)
+            Some(sink)
         }
         Err(failed) => {
             error!("the dummy smtp service cannot listen on {address}: {failed}");
@@ -101,8 +102,8 @@ fn listen(
 /// The sink's address and options, if it is configured.
 fn sink_options(config: &Config) -> Option<(SocketAddr, SinkOptions)> {
     let settings = config.server.dummy_smtp.clone()?;
-    let refusals = rejection_replies(&settings);
-    Some((settings.address, SinkOptions::new(config, settings, refusals)))
+    let rejections = rejection_replies(&settings);
+    Some((settings.address, SinkOptions::new(config, settings, rejections)))
 }
 
 fn rejection_replies(settings: &DummySmtp) -> SinkRejections {
@@ -111,7 +112,7 @@ fn rejection_replies(settings: &DummySmtp) -> SinkRejections {
         return SinkRejections::default();
     };
     let file = path.display();
-    let (refusals, invalid) = match read(path) {
+    let (rejections, invalid) = match read(path) {
         Ok(text) => SinkRejections::read(&text),
         Err(failed) => {
             error!("{DIRECTIVE} {file}: {failed}; using the default replies instead");
@@ -121,7 +122,7 @@ fn rejection_replies(settings: &DummySmtp) -> SinkRejections {
     if invalid > 0 {
         warn!("{DIRECTIVE} {file}: {invalid} lines are not valid rejection replies");
     }
-    if refusals.is_empty() { SinkRejections::default() } else { refusals }
+    if rejections.is_empty() { SinkRejections::default() } else { rejections }
 }
 
 fn read(path: &Path) -> io::Result<String> {

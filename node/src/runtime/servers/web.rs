@@ -4,32 +4,37 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use convoy_admin::Ports;
 use convoy_admin::web::{Pages, Web, WebPort};
-use convoy_config::Config;
+use convoy_config::{ActiveConfigVersion, Config};
 use convoy_ingress::smtp::listener;
 use convoy_tls::acceptor::failure;
 use convoy_tls::suite::openssl_names::Negotiated;
 use rustls::{ServerConfig, ServerConnection};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, info};
 
-use crate::runtime::components::Parts;
+use crate::runtime::config::certificates::CertificateState;
 
 /// The web monitor's view of the node.
-struct WebAdapter(Arc<Parts>);
+pub(crate) struct WebAdapter {
+    pub(crate) config: Arc<ArcSwap<Config>>,
+    pub(crate) certificates: Arc<CertificateState>,
+}
 
 impl WebPort for WebAdapter {
     fn config(&self) -> Arc<Config> {
-        self.0.config.load_full()
+        self.config.load_full()
     }
 
     fn tls(&self) -> Option<Arc<ServerConfig>> {
-        self.0.certificates.browsers()
+        self.certificates.browsers()
     }
 
     fn shook_hands(&self, client: IpAddr, ended: Result<&ServerConnection, &io::Error>) {
-        if !self.0.config.load().server.web.log_tls {
+        if !self.config.load().server.web.log_tls {
             return;
         }
         let summary = match ended {
@@ -48,19 +53,18 @@ impl WebPort for WebAdapter {
 /// A monitor that cannot start does not hold up mail: the failure is logged, and the next reload
 /// tries again.
 pub(crate) fn start(
-    parts: &Arc<Parts>,
+    adapter: WebAdapter,
     admin_ports: &Arc<Ports>,
+    mut reloads: watch::Receiver<ActiveConfigVersion>,
 ) -> (Vec<SocketAddr>, JoinHandle<()>) {
-    let parts = Arc::clone(parts);
-    let port = Arc::new(WebAdapter(Arc::clone(&parts)));
-    let pages = Arc::new(Pages::new(Arc::clone(admin_ports), port));
-    let mut reloads = parts.in_force.subscribe();
-    let mut wanted = parts.config.load().server.web.addresses();
+    let config = Arc::clone(&adapter.config);
+    let pages = Arc::new(Pages::new(Arc::clone(admin_ports), Arc::new(adapter)));
+    let mut wanted = config.load().server.web.addresses();
     let mut open = listen(&wanted, &pages);
     let addresses = open.iter().map(Web::address).collect();
     let reload_task = tokio::spawn(async move {
         while reloads.changed().await.is_ok() {
-            let now = parts.config.load().server.web.addresses();
+            let now = config.load().server.web.addresses();
             if now == wanted && !open.is_empty() {
                 continue;
             }

@@ -1,0 +1,92 @@
+//! The description of this node that the reconciler publishes to the cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use convoy_admin::ports::RunState;
+use convoy_cluster::egress::Tunnels;
+use convoy_cluster::pki::credentials::Credentials;
+use convoy_config::{ActiveConfigVersion, Config};
+use convoy_state::api::{Inbox as _, Meta as _};
+use convoy_state::meta::model::{NodeDescription, TOPOLOGY_LEVEL, trust_fingerprint};
+use convoy_state::model::Pressure;
+use convoy_store::Queue;
+use tokio::sync::watch;
+use tracing::warn;
+
+use super::bootstrap;
+use crate::runtime::run_state::RunStateCell;
+
+/// How often the node's description is refreshed.
+const DESCRIBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps the node's description up to date.
+pub(crate) struct Describer {
+    pub(crate) config: Arc<ArcSwap<Config>>,
+    /// The version of the shared configuration that the node runs with.
+    pub(crate) in_force: watch::Receiver<ActiveConfigVersion>,
+    pub(crate) credentials: Arc<Credentials>,
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) tunnels: Arc<Tunnels>,
+    pub(crate) run_state: Arc<RunStateCell>,
+    /// The latest description, which the reconciler reads.
+    pub(crate) published: watch::Sender<Option<NodeDescription>>,
+}
+
+impl Describer {
+    /// Refreshes the node's description periodically.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut tick = tokio::time::interval(DESCRIBE_INTERVAL);
+        let mut has_warned = false;
+        loop {
+            tick.tick().await;
+            self.publish();
+            let is_ignored = self.is_zone_ignored();
+            if is_ignored && !has_warned {
+                warn!(
+                    "cluster-zone has no effect below level {TOPOLOGY_LEVEL} (mtactl cluster \
+                     upgrade)"
+                );
+            }
+            has_warned = is_ignored;
+        }
+    }
+
+    /// Whether this node has a `cluster-zone` that the cluster's level cannot store.
+    fn is_zone_ignored(&self) -> bool {
+        self.config.load().server.cluster_zone.is_some()
+            && !self.queue.cluster().borrow().supports_topology()
+    }
+
+    /// Publishes the node's current description.
+    pub(crate) fn publish(&self) {
+        let now = Some(self.description());
+        self.published.send_if_modified(|shown| {
+            let changed = *shown != now;
+            *shown = now;
+            changed
+        });
+    }
+
+    /// Builds the description that this node publishes to the cluster.
+    fn description(&self) -> NodeDescription {
+        let config = self.config.load();
+        let known = self.queue.cluster().borrow().members.get(&self.queue.me()).cloned();
+        // If the listener was removed from the configuration, keep the previous address.
+        let address = config.server.reached_at().or_else(|| known.map(|member| member.address));
+        let address = address.unwrap_or_default();
+        let in_force = self.in_force.borrow().clone();
+        let trusted = self.credentials.loaded();
+        NodeDescription {
+            disk_full: matches!(self.queue.pressure(), Pressure::DiskFull { .. }),
+            trust: trusted.map(|loaded| trust_fingerprint(&loaded.trusted_pem)).unwrap_or_default(),
+            leaving: matches!(self.run_state.get(), RunState::Draining | RunState::Stopping),
+            configuration_version: in_force.version,
+            configuration_refused: in_force.refused,
+            egress_addresses: self.tunnels.present().borrow().clone(),
+            zone: config.server.cluster_zone.clone(),
+            ..bootstrap::description(&config.server.host_name, address)
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! The components of a node, started in order: accounting, limits, delivery, and ingress last, so
+//! that no mail is accepted before it can be stored and sent.
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use arc_swap::ArcSwap;
+use convoy_accounting::{Accounting, AccountingSetup};
+use convoy_base::id::QueueName;
+use convoy_cluster::egress::{self, Tunnels};
+use convoy_cluster::in_doubt::{Journal, PeerTransactions};
+use convoy_cluster::limits;
+use convoy_cluster::pki::credentials::Credentials;
+use convoy_config::Config;
+use convoy_delivery::{Delivery, DeliveryDeps};
+use convoy_dns::Resolve;
+use convoy_http::post::HttpPoster;
+use convoy_ingress::{Ingress, IngressDeps, WarmUpDeps};
+use convoy_state::api::{Meta as _, Peers};
+use convoy_store::Queue;
+use convoy_tls::acceptor::tickets::TicketSecrets;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+
+use crate::runtime::adapters::dns::Resolvers;
+use crate::runtime::adapters::webhooks::WebhookAdapter;
+use crate::runtime::cluster::dedup::{self, Announcer};
+use crate::runtime::cluster::in_doubt::{InDoubtTracking, start_in_doubt_tracking};
+use crate::runtime::cluster::tls_policies::TlsServices;
+use crate::runtime::partitions;
+use crate::runtime::servers::rpc::CollectorConnector;
+use crate::runtime::startup::OpenedNode;
+use crate::runtime::threads::Threads;
+
+/// The components that accept, store and send mail. They survive reloads.
+pub(super) struct Components {
+    pub(super) runtime: Handle,
+    /// The configuration at startup. Some of its settings apply until the next restart.
+    pub(super) started_with: Arc<Config>,
+    pub(super) config: Arc<ArcSwap<Config>>,
+    pub(super) credentials: Arc<Credentials>,
+    pub(super) queue: Arc<Queue>,
+    /// Connections to the other nodes.
+    pub(super) peers: Arc<dyn Peers>,
+    pub(super) resolvers: Arc<Resolvers>,
+    pub(super) accounting: Arc<Accounting>,
+    pub(super) limits: Arc<limits::Driver>,
+    /// The in-doubt deliveries that other nodes have reported.
+    pub(super) peer_transactions: Arc<PeerTransactions>,
+    /// MTA-STS policies and TLS reports.
+    pub(super) tls: Arc<TlsServices>,
+    pub(super) tunnels: Arc<Tunnels>,
+    pub(super) delivery: Arc<Delivery>,
+    pub(super) ingress: Arc<Ingress>,
+    /// The secrets that protect the TLS session tickets issued to clients.
+    pub(super) ticket_secrets: Arc<TicketSecrets>,
+}
+
+/// The node's background tasks, grouped by when they are stopped.
+pub(super) struct Tasks {
+    /// Tasks that are aborted when shutdown begins.
+    pub(super) until_shutdown: Vec<JoinHandle<()>>,
+    /// The task that shares limits with other nodes. It runs until the last session has ended.
+    pub(super) limiting: JoinHandle<()>,
+    /// Tasks that run until the last session has reported its result.
+    pub(super) until_drained: Vec<JoinHandle<()>>,
+}
+
+impl Components {
+    /// Starts the components.
+    pub(super) async fn start(opened: OpenedNode, threads: &Threads) -> Result<(Self, Tasks)> {
+        let runtime = threads.runtime().clone();
+        let OpenedNode { credentials, accounting_setup, peers, queue, config, .. } = opened;
+        init_level(&queue, &runtime).await?;
+        let started_with = Arc::new(config);
+        let config = Arc::new(ArcSwap::new(Arc::clone(&started_with)));
+
+        let inside = runtime.enter();
+        let (resolvers, lookup_task) = Resolvers::new(&started_with.server)?;
+        let accounting = start_accounting(&accounting_setup, &queue, &config, &resolvers.default);
+        drop(inside);
+        let (limits, limiting) = start_limits(&queue, &peers, &runtime);
+        let InDoubtTracking { journal, peer_transactions, tasks: mut until_drained } =
+            start_in_doubt_tracking(&started_with.server.spool, &queue, &runtime).await?;
+        let tls = TlsServices::new(&queue, &resolvers.default, &config, &runtime);
+        let tunnels = start_tunnels(&config, &queue, &peers, &runtime);
+        let deps = delivery_deps(&queue, journal, &resolvers, &tls, &limits, &tunnels);
+        let delivery = Arc::new(Delivery::start(Arc::clone(&config), deps, threads.arbiters()));
+
+        let (announcer, pending) = dedup::announcer();
+        until_drained.push(runtime.spawn(dedup::run(pending, queue.clone(), Arc::clone(&peers))));
+        let deps = ingress_deps(&queue, &resolvers, &delivery, &tunnels, announcer);
+        let ticket_secrets = Arc::<TicketSecrets>::default();
+        let (swap, secrets) = (Arc::clone(&config), Arc::clone(&ticket_secrets));
+        let ingress =
+            Ingress::start_on_hold(swap, queue.clone(), secrets, threads.arbiters(), deps);
+        let ingress = Arc::new(ingress.context("cannot accept mail")?);
+
+        let until_shutdown = vec![runtime.spawn(lookup_task)];
+        let components = Self {
+            runtime,
+            started_with,
+            config,
+            credentials,
+            queue,
+            peers,
+            resolvers: Arc::new(resolvers),
+            accounting,
+            limits,
+            peer_transactions,
+            tls,
+            tunnels,
+            delivery,
+            ingress,
+            ticket_secrets,
+        };
+        Ok((components, Tasks { until_shutdown, limiting, until_drained }))
+    }
+}
+
+/// Initializes a new store to the newest cluster format version, before any mail is accepted.
+async fn init_level(queue: &Arc<Queue>, runtime: &Handle) -> Result<()> {
+    let queue = Arc::clone(queue);
+    let raised = runtime.spawn(async move { queue.init_level().await }).await;
+    raised
+        .context("the async runtime has shut down")?
+        .context("cannot set the level of the new store")
+}
+
+/// Starts accounting. Must be called within the multi-thread runtime.
+fn start_accounting(
+    setup: &AccountingSetup,
+    queue: &Arc<Queue>,
+    config: &Arc<ArcSwap<Config>>,
+    resolver: &Arc<dyn Resolve>,
+) -> Arc<Accounting> {
+    let posting = HttpPoster::new(Arc::clone(resolver));
+    let webhooks = WebhookAdapter { config: Arc::clone(config), posting };
+    let socket = config.load().server.admin_socket.clone();
+    let collector = CollectorConnector { meta: queue.clone(), peers: queue.peers(), socket };
+    let accounting = Accounting::start(
+        setup,
+        queue.clone(),
+        queue.clone(),
+        Arc::clone(config),
+        Arc::new(collector),
+        Arc::new(webhooks),
+    );
+    accounting.give_way(queue.me(), queue.clone());
+    Arc::new(accounting)
+}
+
+/// Starts the task that shares limits with the other nodes.
+fn start_limits(
+    queue: &Arc<Queue>,
+    peers: &Arc<dyn Peers>,
+    runtime: &Handle,
+) -> (Arc<limits::Driver>, JoinHandle<()>) {
+    let limits = limits::Driver::new(limits::LeaseDriverDeps {
+        meta: queue.clone(),
+        work: queue.clone(),
+        peers: Arc::clone(peers),
+        partitions: partitions::count(queue),
+    });
+    let task = runtime.spawn(Arc::clone(&limits).run());
+    (limits, task)
+}
+
+/// Starts the tunnels to the source addresses of other nodes.
+fn start_tunnels(
+    config: &Arc<ArcSwap<Config>>,
+    queue: &Queue,
+    peers: &Arc<dyn Peers>,
+    runtime: &Handle,
+) -> Arc<Tunnels> {
+    let bind_check = Arc::new(egress::BindCheck);
+    Arc::new(Tunnels::start(Arc::clone(config), queue, Arc::clone(peers), bind_check, runtime))
+}
+
+/// The dependencies of delivery on the other components.
+fn delivery_deps(
+    queue: &Arc<Queue>,
+    journal: Arc<Journal>,
+    resolvers: &Resolvers,
+    tls: &TlsServices,
+    limits: &Arc<limits::Driver>,
+    tunnels: &Arc<Tunnels>,
+) -> DeliveryDeps {
+    DeliveryDeps {
+        work: queue.clone(),
+        doubts: journal,
+        resolver: Arc::clone(&resolvers.default),
+        exchangers: Arc::clone(&resolvers.mx_cache),
+        validator: Arc::clone(&resolvers.validating),
+        policies: tls.policies.clone(),
+        reports: tls.counter.clone(),
+        shared: limits.clone(),
+        egress: tunnels.clone(),
+    }
+}
+
+/// The dependencies of ingress on the other components.
+fn ingress_deps(
+    queue: &Arc<Queue>,
+    resolvers: &Resolvers,
+    delivery: &Arc<Delivery>,
+    tunnels: &Arc<Tunnels>,
+    announcer: Arc<Announcer>,
+) -> IngressDeps {
+    let (addresses, sending) = (Arc::clone(tunnels), Arc::clone(delivery));
+    IngressDeps {
+        living: Arc::new(move |address| addresses.lives(address)),
+        others: Some(announcer),
+        resolver: Arc::clone(&resolvers.default),
+        members: queue.cluster(),
+        exchangers: Some(Arc::clone(&resolvers.mx_cache)),
+        warming_up: Some(WarmUpDeps {
+            meta: queue.clone(),
+            is_free: Arc::new(move |queue: &QueueName| sending.is_free(queue)),
+            exchangers: Arc::clone(&resolvers.mx_cache),
+        }),
+    }
+}
