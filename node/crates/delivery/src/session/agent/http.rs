@@ -105,7 +105,9 @@ async fn deliver(
     };
     let opened = tokio::select! {
         opened = session.shared.routing.http.open(to) => opened,
-        () = session.shared.runtime.stopped() => return BatchResult::End(None, SessionEnd::Finished),
+        () = session.shared.runtime.stopped() => {
+            return BatchResult::End(None, SessionEnd::Finished);
+        }
         () = session.permit.aborted() => {
             return BatchResult::End(None, SessionEnd::Finished);
         }
