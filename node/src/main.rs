@@ -89,8 +89,8 @@ const EXAMPLES: &str = "Examples:
   mtad --describe require-starttls
   mtad --list-ciphers 'HIGH:!ADH:@STRENGTH'
 
-Exit status: 0 when all went well, 1 for a configuration that is refused or a node that cannot
-run, 2 for wrong arguments.";
+Exit status: 0 on success, 1 if the configuration is rejected or the node cannot run, 2 for
+invalid arguments.";
 
 /// The text of `--version`. It lists the formats that this binary can read, so that an operator
 /// knows before an upgrade whether a rollback is possible, and the PGO profile that it was built

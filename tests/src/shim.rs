@@ -39,7 +39,7 @@ impl Shim {
     ///
     /// Fails if there is no compiler or compilation fails.
     pub fn build(directory: &Path) -> Result<Self> {
-        let (source, library) = (directory.join("shim/shim.c"), directory.join("shim.so"));
+        let (source, library) = (directory.join("shim.c"), directory.join("shim.so"));
         fs::write(&source, SOURCE)?;
         let output = Command::new("cc")
             .args(["-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o"])

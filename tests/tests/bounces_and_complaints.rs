@@ -108,7 +108,8 @@ async fn an_asynchronous_bounce_from_postfix_becomes_one_row() -> Result<()> {
 }
 
 fn report(name: &str) -> Result<String> {
-    let reports = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/src/message/report/fixtures");
+    let reports =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/crates/message/src/report/fixtures");
     Ok(std::fs::read_to_string(reports.join(name).with_extension("eml"))?)
 }
 

@@ -74,7 +74,7 @@ async fn a_node_joins_with_a_single_use_token() -> Result<()> {
     let early = first.mtactl(&["cluster", "token"]).await.unwrap_err().to_string();
     ensure!(early.contains("mtactl cluster init"), "{early}");
     let made = first.mtactl(&["cluster", "init"]).await?;
-    ensure!(made.contains(&format!("node n1, at {address}")), "{made}");
+    ensure!(made.contains(&format!("node n1, reachable by other nodes at {address}")), "{made}");
     let again = first.mtactl(&["cluster", "init"]).await.unwrap_err().to_string();
     ensure!(again.contains("belongs to cluster"), "{again}");
 

@@ -45,7 +45,8 @@ async fn directives_without_effect_are_reported_with_the_reason() -> Result<()> 
     );
     let (good, said) = check_config(directory.path(), &text).await?;
     ensure!(good, "refused:\n{said}");
-    for part in ["`thread-reuse` has no effect: there is", "`dk-sign` has no effect: receivers"] {
+    for part in ["`thread-reuse` has no effect: connections", "`dk-sign` has no effect: receivers"]
+    {
         ensure!(said.contains(part), "no {part:?} in\n{said}");
     }
     Ok(())

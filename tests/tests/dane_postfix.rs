@@ -85,6 +85,11 @@ tries=0
 until dig @127.0.0.1 +time=1 +tries=1 +adflag mx.c0.signed a | grep -q 'flags:.* ad'; do
   tries=$((tries + 1)); [ $tries -lt 60 ] || { cat zones.log resolver.log; exit 1; }
 done
+tries=0
+until [ $(ss -Hltn 'sport = :2460 or sport = :2461' | wc -l) -eq 2 ]; do
+  tries=$((tries + 1)); [ $tries -lt 600 ] || { echo 'openssl s_server did not start'; exit 1; }
+  sleep 0.1
+done
 while read -r name port; do
   posttls-finger -w -c -t 2 -l dane \"[mx.$name.signed]:$port\" > $name.out 2>&1 &
   fingers=\"${fingers:-} $!\"

@@ -307,7 +307,7 @@ async fn dkim_check_compares_dns_records_with_the_keys() -> Result<()> {
     let none = node.mtactl(&["dkim", "check", "other.example"]).await;
     let none =
         format!("{:#}", none.err().context("the check succeeded for a domain without a key")?);
-    ensure!(none.contains("no domain-key fits other.example"), "{none}");
+    ensure!(none.contains("no domain-key matches other.example"), "{none}");
     node.stop().await
 }
 

@@ -206,7 +206,7 @@ async fn a_browser_pauses_a_queue_and_deletes_its_mail() -> Result<()> {
     ensure!(answer.contains("1 recipient(s) deleted."), "{answer}");
     let row = node.row("b", "one@a.example").await?;
     ensure!(row["dsnDiag"].contains("deleted by administrator"), "{row:?}");
-    let line = "web monitor: command of 127.0.0.1: delete --queue=a.example/*";
+    let line = "web monitor: command from 127.0.0.1: delete --queue=a.example/*";
     eventually("the log", async || node.log().contains(line).then_some(())).await?;
     node.stop().await
 }

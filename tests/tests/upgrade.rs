@@ -118,7 +118,7 @@ async fn check_mixed_cluster(trial: &mut TestRun, source: &Source, next: &Path) 
     let (old, new) = (0, 2);
     swap_binary(&mut trial.cluster, new, Some(next.to_owned())).await?;
     let status = trial.cluster.mtactl(old, &["cluster", "status"]).await?;
-    let warned = format!("members run different programs: {OLD} on n1 n2, {OLD}+next on n3");
+    let warned = format!("members run different versions: {OLD} on n1 n2, {OLD}+next on n3");
     ensure!(status.contains(&warned), "{status}");
     ensure!(
         status.contains("Level: 2; an upgrade to 3 is in progress, not yet on n1 n2"),

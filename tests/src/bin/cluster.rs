@@ -121,7 +121,7 @@ async fn victim(trial: &TestRun) -> Result<u8> {
 fn print_status(status: &Status) {
     for member in &status.members {
         let led = status.led_by(&member.id).join(" ");
-        let reached = if member.reachable { "reached" } else { "not reached" };
+        let reached = if member.reachable { "reachable" } else { "unreachable" };
         println!("  {:4} {:22} {:9} {reached}; leads {led}", member.id, member.address, {
             &member.standing
         });

@@ -84,7 +84,7 @@ impl AccountingSetup {
         Self { dirs: AccountingDirs { base, checkpoint: state }, shared }
     }
 
-    /// Reports damaged files to `damage`. A cluster member (`is_member`) waits for good copies from
+    /// Reports damaged files to `damage`. A cluster member (`is_member`) waits for intact copies from
     /// other replicas; a standalone node reports the files as lost. Call this before
     /// [`Self::machine`].
     #[must_use]

@@ -1,5 +1,7 @@
 //! Test fixtures shared by the queue's tests.
 
+#![allow(clippy::unwrap_used, reason = "only tests call this code")]
+
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, MessageId, QueueName};

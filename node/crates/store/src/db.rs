@@ -5,20 +5,20 @@
 //! them closures or values, so a stalled database never blocks a worker of the asynchronous
 //! runtime. The database is closed when all threads have stopped.
 
-pub(crate) mod applier;
+pub mod applier;
 pub(crate) mod captures;
 mod changes;
-pub(crate) mod committer;
+pub mod committer;
 pub mod database;
 pub mod entry;
 pub(crate) mod integrity;
 pub(crate) mod keys;
-pub(crate) mod log;
+pub mod log;
 mod log_size;
 pub(crate) mod overlay;
-pub(crate) mod reader;
-pub(crate) mod snapshot;
-pub(crate) mod staging;
+pub mod reader;
+pub mod snapshot;
+pub mod staging;
 pub(crate) mod suspects;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

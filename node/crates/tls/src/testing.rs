@@ -1,5 +1,7 @@
 //! Test fixtures for TLS: CAs, certificates, temporary files and default settings.
 
+#![allow(clippy::unwrap_used, reason = "only tests call this code")]
+
 pub mod web_server;
 
 use std::path::PathBuf;
@@ -100,6 +102,7 @@ pub fn self_signed(parameters: &CertificateParams) -> String {
 pub struct Files(tempfile::TempDir);
 
 impl Files {
+    #[expect(clippy::new_without_default, reason = "it creates a directory")]
     pub fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }

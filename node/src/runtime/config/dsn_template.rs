@@ -73,7 +73,7 @@ mod tests {
         let mut config = Config::from_text(&format!("{DIRECTIVE} {}", path.display())).unwrap();
         let warnings = load(&mut config);
         let [warnings] = warnings.as_slice() else { panic!("{warnings:?}") };
-        let expected = format!("{}:3:5: warning: `${{recpient}}` stands for", path.display());
+        let expected = format!("{}:3:5: warning: `${{recpient}}` is not a", path.display());
         assert!(warnings.to_string().starts_with(&expected), "{warnings}");
         assert_eq!(warnings.help.as_deref(), Some("did you mean `recipient`?"));
         assert!(config.server.failure_notice.body.is_some());

@@ -672,7 +672,7 @@ async fn a_trace_stops_when_the_client_disconnects() {
     *node.delivery.trace.lock() = Some(waiting);
     let request = proto::TraceRequest { queue: "gmail.com".into(), ..Default::default() };
     drop(node.client.trace(request).await.unwrap());
-    // Delivery notices that the receiver was dropped.
+    // Delivery detects that the receiver was dropped.
     tokio::time::timeout(Duration::from_secs(20), lines.closed()).await.unwrap();
 }
 

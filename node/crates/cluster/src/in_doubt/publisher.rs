@@ -61,7 +61,8 @@ pub(super) async fn run(journal: Arc<Journal>, meta: Arc<dyn Meta>, peers: Arc<d
                     subscriber.answered(in_sync);
                 }
             }
-            () = tokio::time::sleep(RETRY_INTERVAL), if subscribers.values().any(Subscriber::is_behind) => {}
+            () = tokio::time::sleep(RETRY_INTERVAL),
+                if subscribers.values().any(Subscriber::is_behind) => {}
         }
         tokio::time::sleep_until(next.max(Instant::now() + BATCH_DELAY)).await;
         next = Instant::now() + MIN_INTERVAL;

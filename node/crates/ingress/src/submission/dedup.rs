@@ -55,7 +55,7 @@ pub(crate) struct Fingerprint([u8; 32]);
 impl Fingerprint {
     /// Builds the update for other nodes. A pending or unknown outcome is reported as forgotten,
     /// because they could not resolve it if this node failed.
-    pub(crate) const fn to_update(&self, id: MessageId, fate: Option<CommitState>) -> DedupUpdate {
+    pub(crate) const fn to_update(self, id: MessageId, fate: Option<CommitState>) -> DedupUpdate {
         let fate = match fate {
             Some(CommitState::Stored) => DedupStatus::Stored,
             Some(CommitState::Pending | CommitState::Unknown) | None => DedupStatus::Forgotten,

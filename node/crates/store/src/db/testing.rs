@@ -1,5 +1,7 @@
 //! A store of one group in a temporary directory, for tests.
 
+#![allow(clippy::unwrap_used, reason = "only tests call this code")]
+
 use std::path::Path;
 use std::sync::Arc;
 

@@ -76,7 +76,7 @@ fn the_process_that_is_killed() {
 
 fn start(dir: &Path, first: u128) -> Child {
     Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "queue::crash_test::the_process_that_is_killed", "--nocapture"])
+        .args(["--exact", "tests::crash::the_process_that_is_killed", "--nocapture"])
         .arg("--ignored")
         .env(DIR, dir)
         .env(FIRST, first.to_string())
