@@ -1,7 +1,7 @@
 //! Bulk operations on the recipients of a queue that need no connection.
 
-pub(crate) mod delay_dsn;
 pub(crate) mod manual_reroute;
 pub(crate) mod no_source_ip;
 pub(crate) mod reroute;
 pub(crate) mod scan;
+pub(crate) mod unreachable_delay_dsn;

@@ -3,7 +3,7 @@
 pub(crate) mod classify;
 pub(crate) mod damaged_body;
 pub(crate) mod in_flight;
-pub(crate) mod queue_report;
 pub(crate) mod record;
+pub(crate) mod records_and_dsns;
 pub(crate) mod results;
 pub(crate) mod retry;

@@ -4,8 +4,8 @@
 //! Every permit and lease is released when its guard is dropped.
 
 pub(crate) mod allocator_purge;
-pub(crate) mod fair_semaphore;
 pub(crate) mod memory;
+pub(crate) mod per_client_semaphore;
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
 
-use self::fair_semaphore::FairSemaphore;
+use self::per_client_semaphore::FairSemaphore;
 use crate::metrics::Counters;
 
 /// Maximum concurrent TLS handshakes with clients. A handshake is the most CPU-intensive work that

@@ -49,8 +49,8 @@ use crate::admission::ByteLease;
 use crate::context::{IngressContext, Phase, Submitted, Unconfirmed, refusal};
 use crate::policy::auth::FAILURE_DELAY;
 use crate::smtp::connection::AcceptedConnection;
-use crate::smtp::handshake;
 use crate::smtp::listener::ListenerState;
+use crate::smtp::tls_handshake;
 use crate::submission::{ConnectionInfo, SubmitChannel};
 
 /// The URL path to which transmissions are posted.
@@ -131,7 +131,7 @@ async fn accept_tls(
 ) -> Option<(TlsStream<TcpStream>, Tls)> {
     let setup = listener.tls.as_ref()?;
     let logs = shared.config.load().api.log_tls;
-    let stream = match handshake::accept(shared, &setup.config, client, stream).await {
+    let stream = match tls_handshake::accept(shared, &setup.config, client, stream).await {
         Ok(stream) => stream,
         Err(failed) => {
             if logs {

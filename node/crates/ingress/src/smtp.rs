@@ -1,7 +1,7 @@
 //! The SMTP listeners, and the connections that drive the SMTP server state machine.
 
 pub(crate) mod connection;
-pub(crate) mod handshake;
 pub mod listener;
 pub(crate) mod mail_merge;
 mod proxy_protocol;
+pub(crate) mod tls_handshake;

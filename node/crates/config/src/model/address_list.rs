@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use convoy_message::address::unquoted;
 
-use crate::resolve::domains::matches;
+use crate::resolve::domain_precedence::matches;
 use crate::syntax::network::{DomainPattern, domain_to_ascii};
 
 /// A set of email addresses.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use convoy_mailauth::dkim::Key;
 
-use crate::resolve::domains::patterns_of;
+use crate::resolve::domain_precedence::patterns_of;
 use crate::settings::CertificateFile;
 use crate::syntax::network::DomainPattern;
 use crate::syntax::position::Position;

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-use crate::resolve::domains::patterns_of;
+use crate::resolve::domain_precedence::patterns_of;
 use crate::settings::PerSource;
 use crate::syntax::network::DomainPattern;
 

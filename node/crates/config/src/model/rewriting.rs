@@ -4,7 +4,7 @@
 
 use convoy_message::address::{needs_no_quotes, unquoted};
 
-use crate::resolve::domains::matches;
+use crate::resolve::domain_precedence::matches;
 use crate::syntax::network::{DomainPattern, domain_to_ascii, parse_host};
 
 /// The wildcard for the local part or the domain of an address.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use crate::Config;
-use crate::resolve::domains::{matches, patterns_of};
+use crate::resolve::domain_precedence::{matches, patterns_of};
 use crate::settings::DeliveryType;
 use crate::syntax::network::{DomainPattern, literal_address};
 

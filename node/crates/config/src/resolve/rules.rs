@@ -9,8 +9,8 @@ use convoy_message::RecordType;
 use ipnet::IpNet;
 use parking_lot::Mutex;
 
-use super::domains::DomainTable;
-use super::precedence::{Settings, View};
+use super::domain_precedence::DomainTable;
+use super::layers::{Settings, View};
 use crate::model::address_list::AddressSet;
 use crate::model::bounce_categories::BounceCategories;
 use crate::schema::directive::Scope;

@@ -281,7 +281,7 @@ impl Parser<'_> {
             self.diagnostics.push(Diagnostic::error(&inner.tag.name, message).with_help(help));
             close(inner, open, items);
         }
-        let closed = open.pop().expect("depth is an index of this list");
+        let closed = open.pop().expect("the section being closed is on the stack of open sections");
         close(closed, open, items);
     }
 

@@ -19,8 +19,8 @@ use futures_util::{StreamExt as _, stream};
 use crate::content::rewrite;
 use crate::outcome::classify::{self, QueueFailure};
 use crate::outcome::damaged_body;
-use crate::outcome::queue_report::{self, RecipientOutcome};
 use crate::outcome::record::{Attempt, DeliveryPath};
+use crate::outcome::records_and_dsns::{self, RecipientOutcome};
 use crate::outcome::results::AttemptResults;
 use crate::store::QueueStore;
 use crate::store::commit::{commit_reports, commit_results};
@@ -330,5 +330,5 @@ fn bounces<'a>(
     let tried = open
         .map(|waiting| RecipientOutcome { waiting, outcome: outcome.clone(), counts: false })
         .collect();
-    queue_report::reports(attempt, tried, 0.0)
+    records_and_dsns::reports(attempt, tried, 0.0)
 }

@@ -7,9 +7,9 @@ use convoy_base::clock::{Timestamp, monotonic};
 use convoy_state::activity::EventKind;
 
 use super::{Destination, PAUSE, Reachability};
-use crate::bulk::delay_dsn::DelayNotifier;
 use crate::bulk::no_source_ip::NoSourceScan;
 use crate::bulk::scan::{Sweep, SweepResult};
+use crate::bulk::unreachable_delay_dsn::DelayNotifier;
 use crate::outcome::classify::QueueFailure;
 use crate::outcome::record::DeliveryPath;
 

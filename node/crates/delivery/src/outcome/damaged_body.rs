@@ -9,8 +9,8 @@ use convoy_message::{Class, Outcome, Status};
 use convoy_state::model::{BodyFault, OpenRecipient, RecipientResult};
 
 use super::classify;
-use super::queue_report::{self, RecipientOutcome};
 use super::record::Attempt;
+use super::records_and_dsns::{self, RecipientOutcome};
 use super::results::{AttemptResults, Pending};
 
 const LOST: &str = "message body is damaged in the spool";
@@ -44,7 +44,7 @@ pub(crate) fn results<'a>(
             let tried: Vec<_> = recipients.map(tried).collect();
             let (id, count) = (attempt.stored.envelope.id, tried.len());
             tracing::error!("message {id}: bouncing {count} recipient(s): {LOST}");
-            queue_report::reports(attempt, tried, 0.0)
+            records_and_dsns::reports(attempt, tried, 0.0)
         }
     }
 }

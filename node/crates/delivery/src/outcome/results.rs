@@ -15,8 +15,8 @@ use convoy_message::headers::Headers;
 use convoy_state::codec::entry_size::{SPLIT_BYTES, result_bytes};
 use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
 
-use super::queue_report;
 use super::record::{self, Attempt};
+use super::records_and_dsns;
 
 /// An attempt counts as large if its accounting records contain more than this many bytes of logged
 /// headers.
@@ -50,7 +50,7 @@ impl<'a> AttemptResults<'a> {
             Some(Kind::Success) => 3,
         });
         let headers =
-            queue_report::needs_headers(attempt.config).then(|| Headers::parse(attempt.body));
+            records_and_dsns::needs_headers(attempt.config).then(|| Headers::parse(attempt.body));
         Self { attempt: *attempt, headers, pending: pending.into(), lacks_copy: true }
     }
 
@@ -92,9 +92,10 @@ impl Iterator for AttemptResults<'_> {
     fn next(&mut self) -> Option<AttemptReport> {
         let dsn = self.pending.front()?.dsn;
         let results = self.take_run(dsn);
-        let notice = dsn.and_then(|kind| queue_report::build_dsn(&self.attempt, kind, &results));
+        let notice =
+            dsn.and_then(|kind| records_and_dsns::build_dsn(&self.attempt, kind, &results));
         let copy =
-            self.lacks_copy.then(|| queue_report::bcc_copy(&self.attempt, &results)).flatten();
+            self.lacks_copy.then(|| records_and_dsns::bcc_copy(&self.attempt, &results)).flatten();
         self.lacks_copy &= copy.is_none();
         Some(AttemptReport { locator: self.locator(), results, notice, copy })
     }
@@ -103,7 +104,7 @@ impl Iterator for AttemptResults<'_> {
 /// Whether the logged headers of `message`, repeated for `recipients` recipients, make the
 /// accounting records large.
 pub(crate) fn is_large(config: &Config, message: &[u8], recipients: usize) -> bool {
-    if recipients < 2 || !queue_report::needs_headers(config) {
+    if recipients < 2 || !records_and_dsns::needs_headers(config) {
         return false;
     }
     let headers = Headers::parse(message);

@@ -24,7 +24,7 @@ use convoy_smtp::server::{HEADROOM_BYTES, MAX_HEADER_BYTES, SenderClaim};
 use tokio::task::spawn_blocking;
 
 use self::dns::TracingResolver;
-use crate::admission::fair_semaphore::FairSemaphore;
+use crate::admission::per_client_semaphore::FairSemaphore;
 
 /// Maximum concurrent checks; further checks wait. Each check has one DNS query in flight at a
 /// time, which leaves half of the resolver's concurrency for delivery.

@@ -33,9 +33,9 @@ use tokio_rustls::server::TlsStream;
 use tracing::{info, warn};
 
 use self::stream::ClientStream;
-use super::handshake;
 use super::listener::{ListenerState, TOO_MANY_CONNECTIONS, refusal};
 use super::proxy_protocol::{Endpoints, HEADER_TIMEOUT, ProxyReadError};
+use super::tls_handshake;
 use crate::admission::{ByteLease, ConnectionPermit};
 use crate::context::{IngressContext, Phase, Unconfirmed};
 use crate::policy::auth::{self, FAILURE_DELAY};
@@ -450,7 +450,7 @@ impl Connection {
     async fn handshake(&self, stream: TcpStream) -> Option<(TlsStream<Socket>, Tls)> {
         let setup = self.listener.tls.as_ref()?;
         let socket = BufReader::with_capacity(RECORD_BYTES, stream);
-        match handshake::accept(&self.shared, &setup.config, self.client, socket).await {
+        match tls_handshake::accept(&self.shared, &setup.config, self.client, socket).await {
             Ok(stream) => {
                 let tls = self.tls_details(&stream)?;
                 let resumed = stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed);

@@ -64,7 +64,7 @@ pub(super) const LISTENERS: &[Directive] = &[
         .moot(OLD_TLS)
         .example("tls-allow-sslv3 no")
         .doc(
-            "In PowerMTA, allowed SSL 3.0 on this listener; later versions of its guide reject \
+            "In PowerMTA, this directive allowed SSL 3.0 on this listener; later versions of its guide reject \
              the directive.",
         ),
     Directive::new("tls-allow-tlsv1", API_LISTENER, BOOLEAN)
@@ -72,13 +72,13 @@ pub(super) const LISTENERS: &[Directive] = &[
         .since("5.0")
         .moot(OLD_TLS)
         .example("tls-allow-tlsv1 no")
-        .doc("In PowerMTA, allowed TLS 1.0 on this listener."),
+        .doc("In PowerMTA, this directive allowed TLS 1.0 on this listener."),
     Directive::new("tls-allow-tlsv1.1", API_LISTENER, BOOLEAN)
         .default("no")
         .since("5.0")
         .moot(OLD_TLS)
         .example("tls-allow-tlsv1.1 no")
-        .doc("In PowerMTA, allowed TLS 1.1 on this listener."),
+        .doc("In PowerMTA, this directive allowed TLS 1.1 on this listener."),
     Directive::new("tls-allow-tlsv1.2", API_LISTENER, BOOLEAN)
         .default("yes")
         .since("5.0")
@@ -105,7 +105,7 @@ pub(super) const LISTENERS: &[Directive] = &[
         .moot(NO_DHE)
         .example("tls-dh-key-length 2048")
         .doc(
-            "In PowerMTA, set the length in bits of the Diffie-Hellman parameters on this \
+            "In PowerMTA, this directive set the length in bits of the Diffie-Hellman parameters on this \
              listener.",
         ),
 ];

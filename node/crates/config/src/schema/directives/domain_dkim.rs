@@ -97,7 +97,7 @@ pub(super) const FIRST: &[Directive] = &[
         .since("3.0")
         .example("dk-sign no")
         .doc(
-            "In PowerMTA, signed mail with DomainKeys, the predecessor of DKIM. It appears only \
+            "In PowerMTA, this directive signed mail with DomainKeys, the predecessor of DKIM. It appears only \
              in old configurations; receivers no longer check these signatures.",
         ),
 ];

@@ -161,7 +161,7 @@ pub(super) const PROTOCOL: &[Directive] = &[
         .since("3.0")
         .example("check-mfrom-outbound no")
         .doc(
-            "In PowerMTA, checked the envelope sender of outgoing mail against the Sender ID \
+            "In PowerMTA, this directive checked the envelope sender of outgoing mail against the Sender ID \
              rules.",
         ),
     Directive::new("check-pra-outbound", DOMAIN, BOOLEAN)
@@ -170,7 +170,7 @@ pub(super) const PROTOCOL: &[Directive] = &[
         .since("3.0")
         .example("check-pra-outbound no")
         .doc(
-            "In PowerMTA, checked the purported responsible address of outgoing mail against the \
+            "In PowerMTA, this directive checked the purported responsible address of outgoing mail against the \
              Sender ID rules.",
         ),
     Directive::new("remove-header", DOMAIN, LIST)
@@ -221,5 +221,5 @@ pub(super) const PROTOCOL: &[Directive] = &[
         .since("3.0")
         .moot(GOODMAIL)
         .example("add-gm-token no")
-        .doc("In PowerMTA, added Goodmail tokens to mail for this domain."),
+        .doc("In PowerMTA, this directive added Goodmail tokens to mail for this domain."),
 ];

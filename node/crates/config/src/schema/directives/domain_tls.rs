@@ -67,7 +67,7 @@ pub(super) const TABLE: &[Directive] = &[
         .moot(OLD_TLS)
         .example("smtp-tls-allow-sslv3 no")
         .doc(
-            "In PowerMTA, allowed SSL 3.0 for outbound connections; later versions of its guide \
+            "In PowerMTA, this directive allowed SSL 3.0 for outbound connections; later versions of its guide \
              reject the directive. Convoy never uses SSL 3.0.",
         ),
     Directive::new("smtp-tls-allow-tlsv1", DOMAIN, BOOLEAN)
@@ -75,7 +75,7 @@ pub(super) const TABLE: &[Directive] = &[
         .moot(OLD_TLS)
         .example("smtp-tls-allow-tlsv1 no")
         .doc(
-            "In PowerMTA, allowed TLS 1.0 for outbound connections. Convoy never uses TLS 1.0; a \
+            "In PowerMTA, this directive allowed TLS 1.0 for outbound connections. Convoy never uses TLS 1.0; a \
              server that supports nothing newer receives the mail in plaintext, or not at all \
              with require-starttls.",
         ),
@@ -85,7 +85,7 @@ pub(super) const TABLE: &[Directive] = &[
         .moot(OLD_TLS)
         .example("smtp-tls-allow-tlsv1.1 no")
         .doc(
-            "In PowerMTA, allowed TLS 1.1 for outbound connections, and was on by default. \
+            "In PowerMTA, this directive allowed TLS 1.1 for outbound connections, and was on by default. \
              Convoy never uses TLS 1.1.",
         ),
     Directive::new("smtp-tls-allow-tlsv1.2", DOMAIN, BOOLEAN)

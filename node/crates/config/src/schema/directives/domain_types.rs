@@ -87,7 +87,7 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0")
         .example("add-x-msys-api-header yes")
         .doc(
-            "In PowerMTA, added the header that passes options to SparkPost, with the job \
+            "In PowerMTA, this directive added the header that passes options to SparkPost, with the job \
              identifier as the campaign.",
         ),
     Directive::new("sparkpost-sandbox", DOMAIN, BOOLEAN)
@@ -95,10 +95,10 @@ pub(super) const TABLE: &[Directive] = &[
         .moot(SPARKPOST)
         .since("5.0")
         .example("sparkpost-sandbox no")
-        .doc("In PowerMTA, selected SparkPost's sandbox."),
+        .doc("In PowerMTA, this directive selected SparkPost's sandbox."),
     Directive::new("sparkpost-ip-pool", DOMAIN, WORD)
         .moot(SPARKPOST)
         .since("5.0")
         .example("sparkpost-ip-pool marketing")
-        .doc("In PowerMTA, selected the pool of IP addresses from which SparkPost sends."),
+        .doc("In PowerMTA, this directive selected the pool of IP addresses from which SparkPost sends."),
 ];

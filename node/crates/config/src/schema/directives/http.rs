@@ -98,7 +98,7 @@ pub(super) const TABLE: &[Directive] = &[
         .moot(OLD_TLS)
         .example("http-tls-allow-sslv3 no")
         .doc(
-            "In PowerMTA, allowed SSL 3.0 in the web monitor; later versions of its guide reject \
+            "In PowerMTA, this directive allowed SSL 3.0 in the web monitor; later versions of its guide reject \
              the directive.",
         ),
     Directive::new("http-tls-allow-tlsv1", GLOBAL, BOOLEAN)
@@ -106,13 +106,13 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0")
         .moot(OLD_TLS)
         .example("http-tls-allow-tlsv1 no")
-        .doc("In PowerMTA, allowed TLS 1.0 in the web monitor."),
+        .doc("In PowerMTA, this directive allowed TLS 1.0 in the web monitor."),
     Directive::new("http-tls-allow-tlsv1.1", GLOBAL, BOOLEAN)
         .default("no")
         .since("5.0")
         .moot(OLD_TLS)
         .example("http-tls-allow-tlsv1.1 no")
-        .doc("In PowerMTA, allowed TLS 1.1 in the web monitor."),
+        .doc("In PowerMTA, this directive allowed TLS 1.1 in the web monitor."),
     Directive::new("http-tls-allow-tlsv1.2", GLOBAL, BOOLEAN)
         .default("yes")
         .since("5.0")
@@ -139,7 +139,7 @@ pub(super) const TABLE: &[Directive] = &[
         .moot(NO_DHE)
         .example("http-tls-dh-key-length 2048")
         .doc(
-            "In PowerMTA, set the length in bits of the Diffie-Hellman parameters in the web \
+            "In PowerMTA, this directive set the length in bits of the Diffie-Hellman parameters in the web \
              monitor.",
         ),
     Directive::new("http-tls-ca-file", GLOBAL, FILE)

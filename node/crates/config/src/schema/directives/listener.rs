@@ -168,7 +168,7 @@ pub(super) const SECTION: &[Directive] = &[
         .moot(OLD_TLS)
         .example("tls-allow-sslv3 no")
         .doc(
-            "In PowerMTA, allowed SSL 3.0 on this listener; later versions of its guide reject \
+            "In PowerMTA, this directive allowed SSL 3.0 on this listener; later versions of its guide reject \
              the directive. Convoy never uses SSL 3.0.",
         ),
     Directive::new("tls-allow-tlsv1", LISTENER, BOOLEAN)
@@ -176,13 +176,13 @@ pub(super) const SECTION: &[Directive] = &[
         .since("5.0")
         .moot(OLD_TLS)
         .example("tls-allow-tlsv1 no")
-        .doc("In PowerMTA, allowed TLS 1.0 on this listener. Convoy never uses TLS 1.0."),
+        .doc("In PowerMTA, this directive allowed TLS 1.0 on this listener. Convoy never uses TLS 1.0."),
     Directive::new("tls-allow-tlsv1.1", LISTENER, BOOLEAN)
         .default("no")
         .since("5.0")
         .moot(OLD_TLS)
         .example("tls-allow-tlsv1.1 no")
-        .doc("In PowerMTA, allowed TLS 1.1 on this listener. Convoy never uses TLS 1.1."),
+        .doc("In PowerMTA, this directive allowed TLS 1.1 on this listener. Convoy never uses TLS 1.1."),
     Directive::new("tls-allow-tlsv1.2", LISTENER, BOOLEAN)
         .default("yes")
         .since("5.0")
@@ -229,7 +229,7 @@ pub(super) const SECTION: &[Directive] = &[
         .moot(NO_DHE)
         .example("tls-dh-key-length 2048")
         .doc(
-            "In PowerMTA, set the length in bits of the Diffie-Hellman parameters on this \
+            "In PowerMTA, this directive set the length in bits of the Diffie-Hellman parameters on this \
              listener.",
         ),
 ];

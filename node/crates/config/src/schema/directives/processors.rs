@@ -25,7 +25,7 @@ pub(super) const TABLE: &[Directive] = &[
         .moot("it has been replaced by deliver-matched-email and deliver-unmatched-email")
         .since("3.0")
         .example("deliver-email no")
-        .doc("In PowerMTA, the predecessor of deliver-matched-email and deliver-unmatched-email."),
+        .doc("In PowerMTA, this directive gave the predecessor of deliver-matched-email and deliver-unmatched-email."),
     Directive::new("forward-unmatched-to", PROCESSORS, EMAIL)
         .repeated()
         .example("forward-unmatched-to postmaster@example.com")

@@ -71,16 +71,16 @@ pub(super) const VAULT_LINES: &[Directive] = &[
         .moot(NO_VAULT)
         .since("5.0r5")
         .example("server-url https://vault.example.com:8200")
-        .doc("In PowerMTA, the URL of the HashiCorp Vault server."),
+        .doc("In PowerMTA, this directive gave the URL of the HashiCorp Vault server."),
     Directive::new("access-token", VAULT, WORD)
         .moot(NO_VAULT)
         .since("5.0r5")
         .example("access-token s.0123456789")
-        .doc("In PowerMTA, the token that gave access to the keys in the vault."),
+        .doc("In PowerMTA, this directive gave the token that gave access to the keys in the vault."),
     Directive::new("cache-ttl", VAULT, TIME)
         .default("24h")
         .moot(NO_VAULT)
         .since("5.0r5")
         .example("cache-ttl 24h")
-        .doc("In PowerMTA, how long a key from the vault was cached before being fetched again."),
+        .doc("In PowerMTA, this directive gave how long a key from the vault was cached before being fetched again."),
 ];

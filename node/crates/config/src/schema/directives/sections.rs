@@ -199,14 +199,14 @@ pub const SECTIONS: &[Section] = &[
         scope: Scope::Vault,
         support: Support::Moot(NO_VAULT),
         since: "5.0r5",
-        doc: "In PowerMTA, configured the HashiCorp Vault server that holds DKIM keys.",
+        doc: "In PowerMTA, this directive configured the HashiCorp Vault server that holds DKIM keys.",
         example: "<vault>",
     },
     Section {
         scope: Scope::Signals,
         support: Support::Moot(NO_SIGNALS),
         since: "5.0",
-        doc: "In PowerMTA, configured the upload of events to SparkPost Signals. Older versions \
+        doc: "In PowerMTA, this directive configured the upload of events to SparkPost Signals. Older versions \
              called it <sparkpost-analytics>.",
         example: "<signals>",
     },
@@ -214,14 +214,14 @@ pub const SECTIONS: &[Section] = &[
         scope: Scope::SignalsFilter,
         support: Support::Moot(NO_SIGNALS),
         since: "5.0",
-        doc: "In PowerMTA, selected the messages that were reported to SparkPost Signals.",
+        doc: "In PowerMTA, this directive selected the messages that were reported to SparkPost Signals.",
         example: "<signals-filter customers>",
     },
     Section {
         scope: Scope::GmImprinter,
         support: Support::Moot(GOODMAIL),
         since: "3.0",
-        doc: "In PowerMTA, configured the imprinter for Goodmail certified mail, a service that \
+        doc: "In PowerMTA, this directive configured the imprinter for Goodmail certified mail, a service that \
              no longer exists.",
         example: "<gm-imprinter>",
     },

@@ -24,7 +24,7 @@ pub(super) const IDENTITY: &[Directive] = &[
         .moot("message ids are unique across servers without it")
         .example("host-id 3")
         .doc(
-            "In PowerMTA, a number that distinguished servers in the Message-Id headers that \
+            "In PowerMTA, this directive gave a number that distinguished servers in the Message-Id headers that \
              they generated.",
         ),
     Directive::new("domain-suffix", GLOBAL, HOST).example("domain-suffix example.com").doc(
@@ -214,7 +214,7 @@ pub(super) const RELAY: &[Directive] = &[
     .since("5.0")
     .example("enable-signals true,subaccount=7")
     .doc(
-        "In PowerMTA, enabled the reporting of events to SparkPost Signals, for a subaccount or \
+        "In PowerMTA, this directive enabled the reporting of events to SparkPost Signals, for a subaccount or \
          according to a <signals-filter>.",
     ),
 ];
@@ -298,7 +298,7 @@ pub(super) const NO_EFFECT: &[Directive] = &[
         .moot("the server's user is set by the service or command that starts it")
         .example("run-as-root no")
         .doc(
-            "In PowerMTA, kept root privileges after startup. Convoy needs privileges only to \
+            "In PowerMTA, this directive kept root privileges after startup. Convoy needs privileges only to \
              open ports below 1024, and the service file that ships with it grants exactly that.",
         ),
     Directive::new("thread-min-priority", GLOBAL, WORD)
@@ -306,24 +306,24 @@ pub(super) const NO_EFFECT: &[Directive] = &[
         .default("15")
         .moot("the process priority is set by the service or command that starts the server")
         .example("thread-min-priority 15")
-        .doc("In PowerMTA, the lowest scheduling priority of threads on Unix."),
+        .doc("In PowerMTA, this directive gave the lowest scheduling priority of threads on Unix."),
     Directive::new("thread-max-priority", GLOBAL, WORD)
         .node_local()
         .default("0")
         .moot("the process priority is set by the service or command that starts the server")
         .example("thread-max-priority 0")
-        .doc("In PowerMTA, the highest scheduling priority of threads on Unix."),
+        .doc("In PowerMTA, this directive gave the highest scheduling priority of threads on Unix."),
     Directive::new("thread-reuse", GLOBAL, BOOLEAN)
         .node_local()
         .default("yes")
         .moot("connections do not have their own threads, so there are none to reuse")
         .example("thread-reuse yes")
-        .doc("In PowerMTA, kept finished threads for later connections."),
+        .doc("In PowerMTA, this directive kept finished threads for later connections."),
     Directive::new("volume-audit-api-key", GLOBAL, TEXT)
         .since("5.0r5")
         .moot("there is no licence that requires volume reporting")
         .example("volume-audit-api-key 0123456789abcdef")
-        .doc("In PowerMTA, the key for reporting the volume sent under a licence."),
+        .doc("In PowerMTA, this directive gave the key for reporting the volume sent under a licence."),
     Directive::new("pmc-acct-min-free-space", GLOBAL, SIZE_LIMIT)
         .overridable()
         .default("unlimited")
@@ -331,7 +331,7 @@ pub(super) const NO_EFFECT: &[Directive] = &[
         .moot("no accounting data is kept for the PowerMTA Management Console")
         .example("pmc-acct-min-free-space 10G")
         .doc(
-            "In PowerMTA, the amount of free space below which accounting data for the \
+            "In PowerMTA, this directive gave the amount of free space below which accounting data for the \
              management console was deleted.",
         ),
 ];

@@ -69,7 +69,7 @@ pub(super) const TABLE: &[Directive] = &[
         .moot(OLD_TLS)
         .example("smtp-server-tls-allow-sslv3 no")
         .doc(
-            "In PowerMTA, allowed SSL 3.0 for inbound connections; later versions of its guide \
+            "In PowerMTA, this directive allowed SSL 3.0 for inbound connections; later versions of its guide \
              reject the directive. Convoy never uses SSL 3.0.",
         ),
     Directive::new("smtp-server-tls-allow-tlsv1", GLOBAL, BOOLEAN)
@@ -77,14 +77,14 @@ pub(super) const TABLE: &[Directive] = &[
         .since("5.0")
         .moot(OLD_TLS)
         .example("smtp-server-tls-allow-tlsv1 no")
-        .doc("In PowerMTA, allowed TLS 1.0 for inbound connections. Convoy never uses TLS 1.0."),
+        .doc("In PowerMTA, this directive allowed TLS 1.0 for inbound connections. Convoy never uses TLS 1.0."),
     Directive::new("smtp-server-tls-allow-tlsv1.1", GLOBAL, BOOLEAN)
         .default("no")
         .since("5.0")
         .moot(OLD_TLS)
         .example("smtp-server-tls-allow-tlsv1.1 no")
         .doc(
-            "In PowerMTA, allowed TLS 1.1 for inbound connections; it was on by default in the \
+            "In PowerMTA, this directive allowed TLS 1.1 for inbound connections; it was on by default in the \
              first release of 5.0 and off in later ones. Convoy never uses TLS 1.1.",
         ),
     Directive::new("smtp-server-tls-allow-tlsv1.2", GLOBAL, BOOLEAN)
@@ -135,7 +135,7 @@ pub(super) const TABLE: &[Directive] = &[
         .moot(NO_DHE)
         .example("smtp-server-tls-dh-key-length 2048")
         .doc(
-            "In PowerMTA, set the length in bits of the Diffie-Hellman parameters for clients \
+            "In PowerMTA, this directive set the length in bits of the Diffie-Hellman parameters for clients \
              that use TLS 1.2 or older.",
         ),
 ];

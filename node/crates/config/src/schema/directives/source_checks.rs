@@ -36,7 +36,7 @@ pub(super) const TABLE: &[Directive] = &[
              itself advises against it",
         )
         .example("check-spf-inbound-best-guess no")
-        .doc("In PowerMTA, ran the SPF check with a guessed policy for domains that publish none."),
+        .doc("In PowerMTA, this directive ran the SPF check with a guessed policy for domains that publish none."),
     Directive::new("check-spf-inbound-max-void-lookups", SOURCE, COUNT)
         .default("2")
         .since("5.0")
@@ -117,7 +117,7 @@ pub(super) const TABLE: &[Directive] = &[
         )
         .example("broken-auth-clients no")
         .doc(
-            "In PowerMTA, also advertised authentication in a second form, for clients that did \
+            "In PowerMTA, this directive also advertised authentication in a second form, for clients that did \
              not understand the standard one.",
         ),
 ];

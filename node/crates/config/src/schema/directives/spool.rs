@@ -24,7 +24,7 @@ pub(super) const GLOBAL_LINES: &[Directive] = &[
         .default("no")
         .moot(ONE_STORE)
         .example("spool-delete-corrupted no")
-        .doc("In PowerMTA, deleted corrupted spool files instead of keeping them."),
+        .doc("In PowerMTA, this directive deleted corrupted spool files instead of keeping them."),
     Directive::new(
         "spool-min-free-space",
         GLOBAL,
@@ -58,7 +58,7 @@ pub(super) const GLOBAL_LINES: &[Directive] = &[
              disabled",
         )
         .example("sync-msg-create no")
-        .doc("In PowerMTA, flushed a message to disk before acknowledging it."),
+        .doc("In PowerMTA, this directive flushed a message to disk before acknowledging it."),
     Directive::new("sync-msg-update", GLOBAL, BOOLEAN)
         .node_local()
         .default("yes")
@@ -68,7 +68,7 @@ pub(super) const GLOBAL_LINES: &[Directive] = &[
              disabled",
         )
         .example("sync-msg-update no")
-        .doc("In PowerMTA, flushed each change of a message's state to disk."),
+        .doc("In PowerMTA, this directive flushed each change of a message's state to disk."),
     Directive::new(
         "pickup",
         GLOBAL,
@@ -103,7 +103,7 @@ pub(super) const GLOBAL_LINES: &[Directive] = &[
         .since("3.0")
         .moot("the interval has no effect in any PowerMTA version that still documents it")
         .example("pickup-retry-interval 10s")
-        .doc("In PowerMTA, the interval at which the pickup directory was scanned."),
+        .doc("In PowerMTA, this directive gave the interval at which the pickup directory was scanned."),
 ];
 
 /// Directives of `<spool DIRECTORY>`.
@@ -121,13 +121,13 @@ pub(super) const SECTION: &[Directive] = &[
         .default("no")
         .moot(ONE_STORE)
         .example("delete-file-holders no")
-        .doc("In PowerMTA, deleted spool files that were no longer needed."),
+        .doc("In PowerMTA, this directive deleted spool files that were no longer needed."),
     Directive::new("deliver-only", SPOOL, BOOLEAN)
         .default("no")
         .moot("the nodes of a cluster replicate each other's spools and fail over automatically")
         .example("deliver-only yes")
         .doc(
-            "In PowerMTA, delivered the mail in the spool of a failed machine without writing \
+            "In PowerMTA, this directive delivered the mail in the spool of a failed machine without writing \
              new mail to it.",
         ),
     Directive::new(
@@ -138,5 +138,5 @@ pub(super) const SECTION: &[Directive] = &[
     .default("1")
     .moot("there is only one store")
     .example("priority 1")
-    .doc("In PowerMTA, set which of several spools was preferred for new messages."),
+    .doc("In PowerMTA, this directive set which of several spools was preferred for new messages."),
 ];

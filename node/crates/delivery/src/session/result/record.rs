@@ -10,8 +10,8 @@ use crate::backoff::ModeTrigger;
 use crate::destination::cursor::Batch;
 use crate::messages::BatchEnd;
 use crate::outcome::damaged_body;
-use crate::outcome::queue_report::{self, RecipientOutcome};
 use crate::outcome::record::{Attempt, DeliveryPath};
+use crate::outcome::records_and_dsns::{self, RecipientOutcome};
 use crate::outcome::results::AttemptResults;
 use crate::session::SessionContext;
 use crate::session::send::prepare::LoadedBatch;
@@ -34,8 +34,11 @@ pub(crate) async fn report(
             counts,
         })
         .collect();
-    let results =
-        queue_report::reports(&attempt(session, &settings, loaded, path), tried, rand::random());
+    let results = records_and_dsns::reports(
+        &attempt(session, &settings, loaded, path),
+        tried,
+        rand::random(),
+    );
     record(session, &settings, batch, loaded, results).await
 }
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::precedence::Settings;
+use super::layers::Settings;
 use crate::syntax::network::{DomainPattern, literal_address, network_contains};
 
 /// The `<domain>` sections of one level (global, virtual MTA or pool), indexed by pattern.
