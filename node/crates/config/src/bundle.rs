@@ -92,9 +92,9 @@ impl Bundle {
         !self.files.iter().any(|(_, text)| text.lines().any(has_content))
     }
 
-    /// The included file names and glob patterns that the caller still has to supply: those neither
-    /// in the bundle nor in `asked`, for which the caller has already added every existing file.
-    /// Includes within newly added files are only found by the next call.
+    /// Returns the included file names and glob patterns that the caller still has to add to the
+    /// bundle. Entries of `asked` are left out, because the caller has already added every existing
+    /// file for them. Call this again after adding files, because those may include further files.
     #[must_use]
     pub fn missing(&self, asked: &[String]) -> Vec<String> {
         let files = BundleFiles::new(self, Path::new(""));
@@ -125,8 +125,8 @@ impl<'a> BundleFiles<'a> {
         self.below.join(name.unwrap_or_default())
     }
 
-    /// Converts a path to its name in the bundle. Absolute names have no virtual directory to
-    /// strip.
+    /// Converts a path to the file's name in the bundle by stripping the virtual directory. A file
+    /// included by an absolute path keeps that path as its name.
     fn bundle_name(&self, path: &Path) -> PathBuf {
         normalized(path.strip_prefix(&self.below).unwrap_or(path))
     }

@@ -114,8 +114,9 @@ fn named(section: &Section) -> String {
     }
 }
 
-/// Removes the remaining shared settings and returns their keywords. A directive that follows
-/// another on the same line is found only after arguments have been parsed.
+/// Removes the shared settings that `node_part` missed, and returns their keywords. `node_part`
+/// misses a directive that follows another on the same line, because such a directive is only found
+/// when arguments are parsed.
 fn drop_shared(node: &mut Checked) -> Vec<Text> {
     let mut dropped = Vec::new();
     node.settings.retain(|setting| {

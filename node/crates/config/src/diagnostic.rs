@@ -80,7 +80,8 @@ impl Diagnostic {
     }
 }
 
-/// `FILE:LINE:COL: error: message`, the line, a caret, and help.
+/// Formats the diagnostic as `FILE:LINE:COL: error: message`, followed by the source line, carets
+/// under the error, and the help text.
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let severity = match self.severity {
@@ -301,7 +302,7 @@ pub(crate) fn nearest<'a>(
         .map(|(_, candidate)| candidate)
 }
 
-/// `did you mean ...?` for a name that has a near candidate.
+/// Returns a `did you mean ...?` hint if one of the candidates is similar to `name`.
 pub(crate) fn did_you_mean<'a>(
     name: &str,
     candidates: impl IntoIterator<Item = &'a str>,

@@ -24,8 +24,8 @@ use crate::syntax::position::{SourceLine, Text};
 /// The line that announces an embedded file, and the prefix of each of its lines.
 const EMBEDDED: &str = "#embedded-file";
 const PREFIX: &str = "#|";
-/// Bytes of the bundle size limit that are reserved for the file name, so that the flattened file
-/// can be pushed again.
+/// Bytes reserved for the file name within the bundle size limit, so that the flattened file still
+/// fits when it is pushed to the cluster as a bundle.
 const NAME_BYTES: usize = 255;
 
 impl Bundle {

@@ -66,8 +66,8 @@ fn finish(root: &mut Checked, files: &dyn Files, mut diagnostics: Diagnostics) -
     let mut config = build::build(root, files.host_name(), &mut diagnostics);
     cross_section::check(root, &config, &mut diagnostics);
     dangling_names::check(root, &config, &mut diagnostics);
-    // This also applies when the cluster's shared configuration is empty: no client could send
-    // mail.
+    // `is_part` is also set when the file was merged with an empty shared configuration, because
+    // then too no client would be allowed to send mail.
     config.is_part = config.server.cluster_listener.is_some() && combine::is_local(root);
     let config = (!diagnostics.has_errors()).then_some(config);
     Loaded { config, diagnostics: diagnostics.into_sorted() }
@@ -95,8 +95,9 @@ pub fn load_own(path: &Path, files: &dyn Files) -> Loaded {
     }
 }
 
-/// Whether the listener has the certificate and CA file that its TLS settings require. Without them
-/// it cannot be opened, so it waits for the shared configuration, which may supply them.
+/// Whether the listener has the certificate and CA file that its TLS settings require. A listener
+/// without them cannot be opened until the shared configuration, which may supply them, has
+/// arrived.
 fn has_required_tls_files(listener: &SmtpListener) -> bool {
     listener.tls.as_ref().map_or(!listener.immediate_tls, |tls| {
         tls.ca_file.is_some() || !(tls.require_client_certificate || tls.crl_file.is_some())

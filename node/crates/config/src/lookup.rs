@@ -116,8 +116,9 @@ impl Config {
         self.rules.warms_up
     }
 
-    /// The cold virtual MTAs that take over this queue's first messages of each day, and their
-    /// quota for each day of the warm-up.
+    /// The cold virtual MTAs (those being warmed up) that send this queue's first messages of each
+    /// day, and the message quota for each day of the warm-up. `None` if the queue has no cold
+    /// virtual MTA or no quota.
     #[must_use]
     pub fn warm_up_by(&self, queue: &QueueName) -> Option<(&[String], Arc<[u64]>)> {
         let cold = &self.vmtas.get(&queue.vmta).filter(|vmta| !vmta.cold.is_empty())?.cold;
@@ -125,7 +126,8 @@ impl Config {
         (!schedule.is_empty()).then_some((cold, schedule))
     }
 
-    /// The sorted names of the virtual MTAs that warm up the virtual MTA `cold`.
+    /// The sorted names of the virtual MTAs that warm up the virtual MTA `cold` by diverting part
+    /// of their mail to it.
     #[must_use]
     pub fn warmer_than(&self, cold: &str) -> Vec<&String> {
         if !self.warms_up() {
@@ -214,7 +216,8 @@ impl Config {
         limit_in_backoff(&self.rules.domains.view(&queue.domain, &queue.vmta), normal)
     }
 
-    /// The queue's domain for a recipient domain: `queue-to` or the domain itself, lower case.
+    /// The domain of the queue that receives mail for a recipient domain: the value of `queue-to`
+    /// if it is set, otherwise the recipient domain itself. The result is in lower case.
     #[must_use]
     pub fn queue_domain(&self, domain: &str, vmta: &str) -> String {
         let own = domain_to_ascii(domain).unwrap_or_else(|| domain.to_lowercase());

@@ -135,9 +135,10 @@ pub struct Pickup {
 /// Settings of the server as a whole.
 #[derive(Clone, Debug)]
 pub struct Server {
-    /// First `host-name`, else the system's name: used in greetings and EHLO.
+    /// The first `host-name`, or else the system's host name. It is used in the SMTP greeting and
+    /// in EHLO.
     pub host_name: String,
-    /// All `host-name` values: local domains.
+    /// All `host-name` values. These are the server's local domains.
     pub local_names: Vec<String>,
     /// `domain-suffix`, or else the part of `host_name` after the first dot.
     pub domain_suffix: Option<String>,
@@ -169,7 +170,7 @@ pub struct Server {
     pub pickup: Option<Pickup>,
     /// `log-file`; `None` logs to standard error.
     pub log_file: Option<PathBuf>,
-    /// `log-rotate`: files kept.
+    /// `log-rotate`: the number of log files to keep.
     pub log_rotate: u32,
     /// `log-auto-rotation`: rotate at midnight.
     pub log_auto_rotation: bool,
@@ -401,8 +402,8 @@ pub struct SourceHost {
 }
 
 impl SourceHost {
-    /// The node addresses that this source uses: its own address, or the local addresses for
-    /// reaching its proxy.
+    /// The IP addresses on cluster nodes that this source connects from: the source address itself,
+    /// or, if it is on a proxy, the local addresses for reaching that proxy.
     #[must_use]
     pub fn of_nodes(&self) -> &[IpAddr] {
         self.way.as_ref().map_or(std::slice::from_ref(&self.address), |way| &way.local)
@@ -459,14 +460,16 @@ pub struct VirtualMta {
     pub source_hosts: Vec<SourceHost>,
     /// `host-name`.
     pub host_name: Option<String>,
-    /// `max-smtp-out` over all queues of this virtual MTA: its own, else that of its pool.
+    /// `max-smtp-out`: the limit for all queues of this virtual MTA together. Inherited from the
+    /// pool if it is not set.
     pub max_smtp_out: Option<u32>,
-    /// `max-smtp-msg-rate` over all queues of this virtual MTA: its own, else that of its pool.
+    /// `max-smtp-msg-rate`: the limit for all queues of this virtual MTA together. Inherited from
+    /// the pool if it is not set.
     pub max_smtp_msg_rate: Option<Rate>,
-    /// `max-smtp-data-volume-rate`, in bytes, over all queues of this virtual MTA: its own, else that
-    /// of its pool.
+    /// `max-smtp-data-volume-rate`: the limit in bytes for all queues of this virtual MTA together.
+    /// Inherited from the pool if it is not set.
     pub max_smtp_data_volume_rate: Option<Rate>,
-    /// `rewrite-list`: its own, else that of its pool.
+    /// `rewrite-list`. Inherited from the pool if it is not set.
     pub rewrite_list: Option<String>,
     /// The cold virtual MTAs that this one warms up: its own `cold-virtual-mta` entries (or else
     /// its pool's), plus the one from `auto-cold-virtual-mta`.
@@ -494,8 +497,8 @@ pub struct SourceGroup {
     pub reserved_smtp_in: u32,
 }
 
-/// The keyword for `default-virtual-mta` that selects the virtual MTA whose source address the
-/// message was received on.
+/// A special value of `default-virtual-mta`. It selects the virtual MTA whose source address is the
+/// local address that the client connected to.
 pub const BY_SOURCE_IP: &str = "by-smtp-source-ip";
 
 /// Effective `<source>` settings of one client.
@@ -539,7 +542,8 @@ pub struct SourceSettings {
     pub retain_x_dkim_key: bool,
     pub add_received_header: bool,
     pub hide_message_source: bool,
-    /// `remove-header`, and `received` for `remove-received-headers`.
+    /// The headers to remove: those named by `remove-header`, plus `received` if
+    /// `remove-received-headers` is set.
     pub remove_headers: Vec<String>,
     /// A name in [`Config::rewrite_lists`].
     pub rewrite_list: Option<String>,
@@ -574,8 +578,9 @@ pub struct SourceSettings {
 }
 
 impl SourceSettings {
-    /// The part of `max-bytes-in-flight` that these clients may use. The last quarter is reserved
-    /// for clients that may relay, so that untrusted clients cannot lock them out.
+    /// The part of `max-bytes-in-flight` that clients with these settings may use. The last quarter
+    /// is reserved for clients that may relay, so that untrusted clients cannot use up the whole
+    /// limit and block them.
     #[must_use]
     pub const fn share_of(&self, max_bytes_in_flight: u64) -> u64 {
         if self.always_allow_relaying { max_bytes_in_flight } else { max_bytes_in_flight / 4 * 3 }
@@ -677,7 +682,7 @@ impl<T: Copy> PerSource<T> {
 /// The priority of a queue when there are not enough connections for all queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Priority {
-    /// `queue-priority`, from 0 to 100: the highest comes first.
+    /// `queue-priority`, from 0 to 100. Queues with a higher value get connections first.
     pub level: u8,
     pub interruption: Interruption,
 }
@@ -695,7 +700,8 @@ impl Default for Priority {
 pub enum Interruption {
     Never,
     AfterMessage,
-    /// Also in the middle of a message, as long as the end of its data has not been sent.
+    /// The connection may be closed even in the middle of a message, as long as the end of the
+    /// message data has not been sent.
     AtOnce,
 }
 
@@ -729,14 +735,15 @@ pub struct DomainSettings {
     pub max_errors_per_connection: Option<u32>,
     pub max_msg_rate: Option<Rate>,
     pub max_connect_rate: Option<Rate>,
-    /// The rate's events are bytes.
+    /// A data rate: `Rate::events` counts bytes.
     pub max_data_volume_rate: Option<Rate>,
     pub priority: Priority,
-    /// Also includes the legacy `max-smtp-out-per-source-ip`.
+    /// Connection limits per source address, from `source-ip-max-smtp-out` and the legacy
+    /// `max-smtp-out-per-source-ip`.
     pub source_ip_max_smtp_out: PerSource<u32>,
     pub source_ip_max_connect_rate: PerSource<Rate>,
     pub source_ip_max_msg_rate: PerSource<Rate>,
-    /// The rates' events are bytes.
+    /// Data rates: `Rate::events` counts bytes.
     pub source_ip_max_data_volume_rate: PerSource<Rate>,
     /// The minimum interval between opening two connections.
     pub smtp_out_rampup_interval: Duration,
@@ -758,7 +765,8 @@ pub struct DomainSettings {
     pub connect_timeout: Duration,
     pub smtp_greeting_timeout: Duration,
     pub data_send_timeout: Duration,
-    /// Also the time limit for the program of a pipe delivery.
+    /// How long to wait for the reply to the end of the message data. For pipe delivery, this is
+    /// the time limit for the program.
     pub smtp_data_termination_timeout: Duration,
     pub smtp_multiple_line_response_timeout: Duration,
     pub connection_idle_timeout: Duration,
@@ -821,7 +829,7 @@ pub struct Backoff {
     pub max_smtp_out: Option<u32>,
     pub max_msg_rate: Option<Rate>,
     pub max_connect_rate: Option<Rate>,
-    /// The rate's events are bytes.
+    /// A data rate: `Rate::events` counts bytes.
     pub max_data_volume_rate: Option<Rate>,
     /// The retry intervals. There is at least one, and the last one repeats.
     pub retry_after: Vec<Duration>,
@@ -872,7 +880,7 @@ pub struct SignatureSettings {
 #[derive(Clone, Debug)]
 pub struct SigningKey {
     pub selector: String,
-    /// The signing domain: the requested domain or one of its parents.
+    /// The signing domain: the domain that was looked up, or one of its parents.
     pub domain: String,
     pub file: PathBuf,
     pub key: Arc<Key>,
@@ -1012,7 +1020,7 @@ pub enum BounceUponNoMx {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcctFile {
     pub target: AcctTarget,
-    /// Columns per type, in the order of `records`.
+    /// The columns of each record type, in the order in which `records` lists the types.
     pub records: Vec<RecordColumns>,
     pub move_to: Option<PathBuf>,
     pub move_interval: Duration,
@@ -1023,7 +1031,8 @@ pub struct AcctFile {
     pub iso_times: bool,
     pub user_string: String,
     pub world_readable: bool,
-    /// Ordered queue patterns; empty passes all.
+    /// Patterns, in order, that select the queues whose records are written. If empty, all queues
+    /// are selected.
     pub queue_filter: Vec<QueuePattern>,
     /// `map-header-to-field`, in file order.
     pub header_maps: Vec<HeaderMap>,
@@ -1101,11 +1110,11 @@ pub struct RecordColumns {
 /// One item of `record-fields`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FieldItem {
-    /// `*`.
+    /// `*`: the default columns.
     Default,
-    /// `!name`.
+    /// `!name`: omits this field.
     Without(String),
-    /// `name`, `header_X` included.
+    /// A field given by name, which may be a header such as `header_X`.
     Named(String),
 }
 

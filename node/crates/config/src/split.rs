@@ -1,6 +1,6 @@
-//! Splits a single-node configuration into a node-local file and a file that the nodes of a cluster
-//! share. Comments stay with the lines that they precede. An included file that belongs entirely to
-//! one side is copied unchanged.
+//! Splits a single-node configuration into two sides: a node-local file and a file that the nodes
+//! of a cluster share. Comments stay with the lines that they precede. An included file that
+//! belongs entirely to one side is copied unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -33,7 +33,7 @@ pub struct Split {
     pub told: Vec<String>,
 }
 
-/// One of the two output files.
+/// One of the two output files: the node-local file or the cluster's shared file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Side {
     Node,
@@ -64,7 +64,7 @@ pub fn split(path: &Path, files: &dyn Files) -> Result<Split, Vec<Diagnostic>> {
     splitter.finish().map_err(|error| vec![error])
 }
 
-/// The output for one side so far.
+/// The output collected so far for one of the two output files.
 struct SideOutput {
     text: String,
     /// The names of the directives and sections written, each with its count.
@@ -99,7 +99,7 @@ struct Splitter<'a> {
     sides: BTreeMap<Side, SideOutput>,
     /// Included files that are copied unchanged, by path relative to `root`.
     copies: BTreeMap<PathBuf, String>,
-    /// The side that received the last directive or section.
+    /// The output file to which the previous directive or section was written.
     last: Option<Side>,
 }
 
@@ -146,8 +146,9 @@ impl Splitter<'_> {
         self.write(Side::Cluster, &above);
     }
 
-    /// Keeps trailing comments with the preceding directive: those directly below it that a blank
-    /// line separates from the next directive.
+    /// Writes the comments in `above` that come before its first blank line to the same output file
+    /// as the preceding directive. They stand directly below that directive, so they belong to it
+    /// rather than to the next one.
     fn write_trailing_comments(&mut self, above: &mut Vec<Line>) {
         let blank = |line: &Line| line.text.trim().is_empty();
         if let (Some(side), Some(end)) = (self.last, above.iter().position(blank)) {
@@ -163,8 +164,8 @@ impl Splitter<'_> {
         self.write(side, block);
     }
 
-    /// Writes lines to a side. Files that they include are copied, and paths are adjusted to keep
-    /// their meaning.
+    /// Appends lines to one of the output files. Files that the lines include are copied, and paths
+    /// are adjusted so that they still refer to the same content.
     fn write(&mut self, side: Side, lines: &[Line]) {
         for line in lines {
             let text = match included(line) {
@@ -200,9 +201,9 @@ impl Splitter<'_> {
         self.assign(Side::Cluster, named(tag), above, &kept);
     }
 
-    /// Handles an `include`. The line is kept if everything that it includes belongs to one side.
-    /// Otherwise each file is included from its own side, and a file with content for both sides is
-    /// inlined.
+    /// Handles an `include` line. The line is kept if everything that it includes belongs in the
+    /// same output file. Otherwise each included file gets an `include` line in the output file
+    /// that it belongs to, and a file with content for both output files is inlined.
     fn include(&mut self, from: &Path, name: &Text, above: &[Line], line: &Line) {
         let value = unquoted(name);
         let found = self.matching(from, &value);
@@ -347,7 +348,7 @@ fn list_extent(lines: &[Line]) -> usize {
     taken
 }
 
-/// Directives whose files are parts of the configuration.
+/// Directives that name a file whose content is itself part of the configuration.
 pub(crate) const FILE_DIRECTIVES: [&str; 5] = [
     "include",
     "address-file",
@@ -392,8 +393,9 @@ fn named(tag: &Text) -> String {
     format!("<{}>", scope_of(tag).map_or(parser::ALIASES, Scope::tag))
 }
 
-/// The side for a top-level directive. An overridable directive goes to the node if it names a
-/// host, path or address, and otherwise (limits and sizes) to the cluster.
+/// The output file for a top-level directive. An overridable directive goes to the node's file if
+/// it names a host, path or address. Other overridable directives, such as limits and sizes, go to
+/// the cluster's file.
 fn side_of(directive: &str) -> Side {
     let Some(row) = table::row(directive, Scope::Global) else { return Side::Cluster };
     let names = |kind| {

@@ -39,7 +39,8 @@ pub struct SpfInput {
 }
 
 impl SpfInput {
-    /// For the null sender, the identity is `postmaster` at the HELO name (RFC 7208 2.4).
+    /// Builds the input from the client's address, HELO name and envelope sender. For the null
+    /// sender, the identity is `postmaster` at the HELO name (RFC 7208 2.4).
     #[must_use]
     pub fn new(client: IpAddr, helo: &str, sender: &ReversePath) -> Self {
         let (local, domain) = match sender.address() {
@@ -89,7 +90,8 @@ pub enum Step {
 #[derive(Debug)]
 pub struct SpfCheck {
     facts: SpfInput,
-    /// The stack of policies being evaluated. Each one includes the next.
+    /// The stack of policies being evaluated. Each policy has an `include` mechanism that led to
+    /// the next one.
     stack: Vec<PolicyFrame>,
     waiting: PendingQuery,
     terms_left: u32,
@@ -97,8 +99,8 @@ pub struct SpfCheck {
 }
 
 impl SpfAnswer {
-    /// An answer without records: a temporary failure if `reason` is given, otherwise an empty
-    /// answer.
+    /// Creates an answer without records: a temporary failure if `reason` is given, otherwise an
+    /// empty answer.
     #[must_use]
     pub fn without(reason: Option<String>) -> Self {
         reason.map_or(Self::Nothing, Self::Failed)
@@ -160,7 +162,8 @@ enum PendingQuery {
 enum PolicySource {
     First,
     Included,
-    /// Through `redirect=`: it replaces the policy that refers to it.
+    /// The policy was reached through `redirect=`, and replaces the policy that contains that
+    /// modifier.
     Redirect,
 }
 

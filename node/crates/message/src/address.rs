@@ -75,7 +75,8 @@ impl Address {
         let at = local_end(text)?;
         let (local, rest) = text.split_at(at);
         check_local(local)?;
-        // A local part with stray dots is sent in quotes, which must also fit in the limit.
+        // A local part with leading, trailing or consecutive dots is sent in quotes, and the two
+        // quotes also count towards the length limit.
         if text.len() + "<\"\">".len() > MAX_PATH_BYTES && has_stray_dots(local) {
             return Err(AddressError::PathTooLong);
         }

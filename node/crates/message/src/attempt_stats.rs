@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::{Class, Outcome};
 
-/// Names of the bounce subjects, indexed by the second number of the enhanced status code (RFC 3463
-/// 3.1 to 3.8).
+/// Names of the failure categories that RFC 3463 (3.1 to 3.8) calls subjects, indexed by the second
+/// number of the enhanced status code.
 pub const SUBJECTS: [&str; 8] =
     ["other", "address", "mailbox", "system", "network", "protocol", "content", "policy"];
 

@@ -240,7 +240,8 @@ fn push_header_section(text: &mut String, original: &[u8]) {
 fn push_explanation(text: &mut String, dsn: &Dsn<'_>) {
     if let Some(words) = expand_template(dsn, dsn.wording.body) {
         for line in words.lines().flat_map(split_long_line) {
-            // Servers reject a bare CR, which old text files may contain.
+            // The template file may contain a bare CR as an old-style line ending. Servers reject
+            // that, so control characters are replaced.
             put!(text, "{}\r\n", strip_controls(line));
         }
         return;
@@ -325,7 +326,8 @@ fn push_recipient(text: &mut String, dsn: &Dsn<'_>, reported: &DsnRecipient<'_>)
     }
     let diagnostic = outcome.diagnostic();
     if let Some((kind, detail)) = diagnostic.split_once(';') {
-        // DSNs go to third parties, so mark a locally generated diagnostic as Convoy's own.
+        // DSNs go to third parties, so a locally generated diagnostic gets the type `X-Convoy`
+        // instead of the `x-pmta` that accounting uses.
         let kind = if outcome.reply.is_empty() { "X-Convoy" } else { kind };
         put!(text, "Diagnostic-Code: {kind}; {}\r\n", fold(&strip_controls(detail)));
     }

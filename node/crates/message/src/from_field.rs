@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use crate::headers::Headers;
 
-/// Returns the header section with each `From` domain replaced by the result of `new`. Returns
-/// `None` if `new` replaces no domain.
+/// Returns the header section with the domain of each `From` address replaced. `new` maps a domain
+/// to its replacement, or to `None` to keep it. Returns `None` if no domain is replaced.
 #[must_use]
 pub fn with_domains<'d>(
     headers: &Headers<'_>,

@@ -9,8 +9,9 @@ const USUAL_FIELDS: usize = 16;
 /// Maximum total size of the header values in one accounting row.
 pub const MAX_LOGGED_BYTES: usize = 1 << 20;
 
-/// Truncates the header values of an accounting row to a total of [`MAX_LOGGED_BYTES`]. If they
-/// exceed it, each keeps at most an equal share, so that a long value does not displace short ones.
+/// Truncates the header values of an accounting row to a total of [`MAX_LOGGED_BYTES`]. If the
+/// total exceeds the limit, each value is cut to an equal share of the limit, so that a long value
+/// does not displace short ones.
 pub fn limit_logged(values: &mut [(String, String)]) {
     if values.iter().map(|(_, value)| value.len()).sum::<usize>() <= MAX_LOGGED_BYTES {
         return;
@@ -55,8 +56,9 @@ impl<'a> Headers<'a> {
         Self { message, fields, end, body }
     }
 
-    /// Like `parse`, but returns `None` if the section is longer than `max_bytes`. The parsed
-    /// fields can take many times the memory of their text.
+    /// Like `parse`, but returns `None` if the header section is longer than `max_bytes`. This
+    /// bounds memory use, because the parsed fields can take many times as much memory as their
+    /// text.
     #[must_use]
     pub fn within(message: &'a [u8], max_bytes: usize) -> Option<Self> {
         let is_short = message.len() <= max_bytes

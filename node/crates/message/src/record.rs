@@ -1,7 +1,8 @@
 //! The accounting record, which holds every value that an accounting file can show for one event.
 //!
-//! The proposer builds it (ingress for receptions, delivery for outcomes). It travels in the log
-//! entry that changes the queue, and the collector formats it for each accounting file.
+//! The component that proposes the queue change to Raft builds the record: ingress for receptions,
+//! delivery for outcomes. The record travels in the Raft log entry for that change, and the
+//! accounting collector formats it for each accounting file.
 
 use std::net::Ipv4Addr;
 
@@ -159,8 +160,9 @@ pub struct Record {
     pub dlv_tls_policy: String,
     /// `dlvTlsGroup`.
     pub dlv_tls_group: String,
-    /// `possibleDuplicate`: an earlier attempt at this recipient had an unknown result. Set by the
-    /// queue when it applies the result.
+    /// `possibleDuplicate`: an earlier delivery attempt for this recipient had an unknown result,
+    /// so the recipient may get the message twice. The queue sets this flag when it applies the
+    /// delivery result.
     pub possible_duplicate: bool,
     /// `header_X`: pairs of header name (as spelled in the configuration, without the prefix) and
     /// value. Only headers that an accounting file requests are included.

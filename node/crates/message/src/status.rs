@@ -91,8 +91,8 @@ const DETAILS: &[(u16, u16, &str)] = &[
 pub fn text(status: Status) -> &'static str {
     match status {
         Status(2, 1, 5) => "destination address valid",
-        // The table describes failures. Servers accept mail with codes such as 2.6.0, for which
-        // those texts would mislead.
+        // The table's descriptions are worded for failures. Servers also accept mail with codes
+        // such as 2.6.0, so every 2.x.x code is described as `success` instead.
         Status(2, _, _) => "success",
         Status(4, 0, 0) => "transient failure",
         Status(_, subject, detail) => DETAILS

@@ -1,5 +1,5 @@
 //! TLS statistics for SMTP sessions. Statistics of several nodes or domains can be merged. Every
-//! list is bounded, because remote servers control some of its contents.
+//! list has a size limit, because remote servers control some of the names that are counted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,7 +65,7 @@ pub struct TlsStats {
     pub resumed: u64,
     /// Plaintext sessions.
     pub clear: u64,
-    /// Connection attempts that gave no session because of a TLS failure.
+    /// Connection attempts in which a TLS failure prevented a session.
     pub failed: u64,
     /// Sessions by TLS protocol version.
     pub protocols: Counts,

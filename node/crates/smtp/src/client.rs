@@ -54,8 +54,8 @@ enum State {
     Body(Box<ActiveTransaction>, BodyWriter),
     /// Waiting for the caller's approval to send the end of the message.
     Finishing(Box<ActiveTransaction>, BodyWriter),
-    /// The whole message has been output, possibly followed by the pipelined first commands of the
-    /// next message.
+    /// The whole message has been output, and the client is waiting for the reply. The second field
+    /// is the next transaction, if its first commands have already been pipelined.
     End(Box<ActiveTransaction>, Option<Box<ActiveTransaction>>),
     /// The server has refused the session. Only QUIT can still be sent.
     Refused,

@@ -24,8 +24,8 @@ const MAX_BLOCK_BYTES: usize = 4096;
 /// A parsed PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Header {
-    /// The header has no addresses: the connection is the proxy's own, or the client is unknown.
-    /// The socket's addresses apply.
+    /// The header has no addresses, because the proxy opened the connection on its own behalf or
+    /// does not know the client. The addresses of the socket itself apply.
     NoAddresses,
     /// The header gives the addresses of the client's connection.
     Proxied {

@@ -433,12 +433,12 @@ impl Server {
         matches!(self.state, State::Command(MailState::Ungreeted | MailState::Idle(_)))
     }
 
-    /// Applies a new setup. Must be called between messages. `identify` returns a user's new
-    /// settings, or `None` if the login is no longer valid.
+    /// Applies a new setup after a configuration reload. Must be called between messages.
+    /// `identify` returns a user's new settings, or `None` if the login is no longer valid.
     ///
     /// If the advertised extensions would change, the session is closed so that the client
-    /// reconnects. Otherwise the client might use an extension that is no longer offered, and give
-    /// up on its mail.
+    /// reconnects. If it stayed open, the client might use an extension that is no longer offered,
+    /// get a rejection, and give up on its mail.
     pub fn renew(&mut self, setup: Setup, identify: impl Fn(&Identity) -> Option<Identity>) {
         let advertised = self.extensions();
         self.setup = setup;
@@ -475,8 +475,8 @@ impl Server {
         })
     }
 
-    /// Opens a transaction by sending `reply`. If there is a claim, the driver runs the sender
-    /// checks first.
+    /// Opens a transaction by sending `reply`. If `claim` is given, the driver first runs the
+    /// sender checks (SPF and reverse DNS) on it.
     fn open_transaction(
         &mut self,
         now: Instant,

@@ -9,8 +9,8 @@ use crate::syntax::value::compile;
 
 /// The category of a bounce that no pattern matches.
 const OTHER: &str = "other";
-/// The category that pattern lists written for PowerMTA assign to successful deliveries, using
-/// `/^2.\d+.\d+;/`.
+/// The category of successful deliveries. Pattern lists written for PowerMTA assign it with the
+/// pattern `/^2.\d+.\d+;/`.
 const SUCCESS: &str = "success";
 /// Only this many leading bytes of a text are matched.
 const MAX_TEXT_BYTES: usize = 4_096;

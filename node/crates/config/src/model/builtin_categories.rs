@@ -88,7 +88,9 @@ pub(crate) const BUILTIN: &[(&str, &str)] = &[
     ),
     // Status codes, for replies whose text matched nothing above.
     (r"^[45]\.1\.[1346];", "bad-mailbox"),
-    // A null MX is a bare 5.1.10 with no text. Exchange Online uses 5.1.10 for unknown recipients.
+    // A failure caused by a null MX has the status 5.1.10 and no text. With text, 5.1.10 is
+    // Exchange Online's reply for an unknown recipient, so only the bare code counts as a bad
+    // domain.
     (r"^[45]\.1\.2;|^5\.1\.10;$", "bad-domain"),
     (r"^[45]\.1\.[78];", "invalid-sender"),
     (r"^[45]\.1\.\d+;", "bad-mailbox"),

@@ -33,7 +33,7 @@ pub struct DomainKey {
 pub struct KeyMatch<'a> {
     /// The key.
     pub key: &'a DomainKey,
-    /// The signing domain: the requested domain or one of its parents.
+    /// The signing domain: the domain that was looked up, or one of its parents.
     pub domain: String,
 }
 

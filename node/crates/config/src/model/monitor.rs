@@ -17,7 +17,8 @@ pub struct WebMonitor {
     pub port: u16,
     /// Which clients may read the monitor and send it commands.
     pub access: WebAccess,
-    /// `http-csrf-protection`: commands without an API key need the CSRF token of a page.
+    /// `http-csrf-protection`: a command sent without an API key must carry the CSRF token from one
+    /// of the monitor's pages.
     pub csrf_protection: bool,
     /// `http-default-max-items`: the default number of rows in a table.
     pub max_items: u32,
@@ -44,7 +45,7 @@ pub enum RowOrder {
     /// Most recipients first.
     #[default]
     Recipients,
-    /// By name.
+    /// Sorted by name.
     Name,
     /// Most bytes first.
     Size,
@@ -87,7 +88,7 @@ impl WebAccess {
         key.is_some_and(|key| self.keys.iter().any(|known| same(known, key)))
     }
 
-    /// Networks whose clients may read.
+    /// The networks whose clients have at least read access to the monitor.
     fn readers(&self) -> impl Iterator<Item = &IpNet> {
         self.networks.iter().filter(|(_, role)| role.is_some()).map(|(network, _)| network)
     }

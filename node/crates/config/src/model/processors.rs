@@ -24,8 +24,8 @@ impl ProcessorKind {
         }
     }
 
-    /// The domain of the pseudo-queue for mail that was processed and is not delivered. No real
-    /// address has such a domain.
+    /// The domain of the pseudo-queue that takes mail which this kind of processor has consumed and
+    /// which is not delivered. No real address has such a domain.
     #[must_use]
     pub const fn queue_domain(self) -> &'static str {
         match self {
@@ -49,8 +49,8 @@ pub struct Processor {
     pub(crate) addresses: AddressSet,
     /// `deliver-matched-email`.
     pub deliver_matched: bool,
-    /// `deliver-unmatched-email`. If it is not set, true exactly when `forward_unmatched_to` is
-    /// empty.
+    /// `deliver-unmatched-email`. Defaults to true if `forward_unmatched_to` is empty, and to false
+    /// otherwise.
     pub deliver_unmatched: bool,
     /// `forward-unmatched-to`: complete addresses.
     pub forward_unmatched_to: Vec<String>,

@@ -30,9 +30,10 @@ pub struct Rollup {
     pub name: String,
     /// `rollup-by-ip`: hosts with the same IP address count as one host, regardless of their names.
     pub by_ip: bool,
-    /// The MX hosts that a domain must all have.
+    /// MX hosts given by exact name. A domain belongs to the rollup only if it has all of them.
     named: Vec<String>,
-    /// The patterns that the domain's other MX hosts must match.
+    /// Host patterns. If there are any, each MX host of a domain that is not in `named` must match
+    /// one of them.
     patterns: Vec<DomainPattern>,
 }
 
@@ -43,7 +44,7 @@ impl Rollup {
         self.patterns.is_empty()
     }
 
-    /// Whether a domain with these most preferred MX hosts belongs to the rollup.
+    /// Whether a domain belongs to the rollup, given its most preferred MX hosts.
     fn matches_hosts(&self, mx_hosts: &[&str]) -> bool {
         let is_match = |host: &&str| {
             self.named.iter().any(|named| named == host)
@@ -126,9 +127,9 @@ impl Config {
             && settings.delivery_type == DeliveryType::Smtp
     }
 
-    /// Whether this is a shared queue, in which each message goes to the MX hosts of its own
-    /// domain. A rollup name that has `smtp-hosts` is an ordinary queue if no rollup list is
-    /// configured.
+    /// Whether this is a queue shared by several domains, in which each message goes to the MX
+    /// hosts of its own domain. That is true of every `NAME.rollup` queue, unless the queue has
+    /// `smtp-hosts` and no `<mx-rollup-list>` is configured.
     #[must_use]
     pub fn is_shared(&self, domain: &str, vmta: &str) -> bool {
         is_rollup(domain)

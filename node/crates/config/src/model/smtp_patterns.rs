@@ -8,7 +8,8 @@ use convoy_base::clock::Timestamp;
 use crate::syntax::regex_set::OrderedRegexSet;
 use crate::syntax::value;
 
-/// How long a state that a reply triggered (back-off mode or a disabled source address) lasts.
+/// The duration of a state triggered by a reply, that is, of back-off mode or of a disabled source
+/// address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ActionDuration {
     /// For the time in the domain's settings.

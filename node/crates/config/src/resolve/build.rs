@@ -174,7 +174,7 @@ fn by_name(root: &Checked, scope: Scope) -> HashMap<&str, Vec<&Checked>> {
     names
 }
 
-/// The domain of `<domain local>`.
+/// The argument of `<domain local>`, which stands for the names of this host.
 const LOCAL: &str = "local";
 
 /// Expands the argument of `<domain>` into domain patterns.

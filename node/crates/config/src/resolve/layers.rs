@@ -57,7 +57,7 @@ impl<'a> View<'a> {
         Self { scope, layers }
     }
 
-    /// The settings of a directive in the first layer that has any.
+    /// All settings of a directive, taken from the first layer in which it is set.
     pub(crate) fn all(&self, name: &str) -> &'a [Setting] {
         let found = self.layers.iter().map(|layer| layer.all(name)).find(|list| !list.is_empty());
         found.unwrap_or(&[])
@@ -68,8 +68,8 @@ impl<'a> View<'a> {
         self.all(name).last()
     }
 
-    /// The first value of the effective setting, or else of the default. `None` if the value is
-    /// `""` or there is no default.
+    /// The first argument of the directive's effective setting, or of its default if it is not set.
+    /// `None` if that argument is `""` or there is no default.
     pub(crate) fn value(&self, name: &str) -> Option<&'a Value> {
         let value = match self.last(name) {
             Some(setting) => setting.values.first(),

@@ -1,4 +1,5 @@
-//! Section settings, indexed and cached for lookups by queue and by client.
+//! The settings of `<domain>`, `<source>` and other sections, indexed and cached for lookups by
+//! queue and by client.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -33,8 +34,8 @@ pub(crate) struct Rules {
     /// The recipients for which any client may send mail: `relay-domain`, `relay-address`, this
     /// host's names, and the addresses of processors.
     pub(crate) relay: AddressSet,
-    /// The settings of the pseudo-queues for processed bounces and, below, for processed
-    /// complaints.
+    /// The settings of the pseudo-queue for processed bounces. The next field is the same for
+    /// processed FBL complaints.
     pub(crate) processed_bounces: Arc<DomainSettings>,
     pub(crate) processed_complaints: Arc<DomainSettings>,
     /// The settings of the other pseudo-queues.
@@ -65,12 +66,13 @@ pub(crate) struct DomainLevels {
     pub(crate) pools: HashMap<String, DomainTable>,
     /// For each virtual MTA, the pool from which it inherits `<domain>` sections.
     pub(crate) pool_of: HashMap<String, String>,
-    /// Resolved settings, keyed by the matching sections, which determine them completely.
+    /// Cache of resolved settings. The key is the set of matching sections, because queues that
+    /// match the same sections have the same settings.
     cache: Arc<Mutex<HashMap<CacheKey, Arc<DomainSettings>>>>,
 }
 
-/// The virtual MTA (only if it or its pool has `<domain>` sections), and the indices of the
-/// matching sections at each level.
+/// The key of the `<domain>` settings cache: the virtual MTA's name (only if it or its pool has
+/// `<domain>` sections), and the indices of the matching sections at each level.
 type CacheKey = (Option<String>, [Vec<u32>; 3]);
 
 impl DomainLevels {
@@ -173,7 +175,8 @@ pub(crate) struct SourceTable {
     /// Sections by network, widest first.
     pub(crate) networks: Vec<(IpNet, Settings)>,
     pub(crate) named: HashMap<String, Settings>,
-    /// Resolved settings, keyed by the matching sections, which determine them completely.
+    /// Cache of resolved settings. The key is the set of matching sections, because clients that
+    /// match the same sections have the same settings.
     cache: Arc<Mutex<HashMap<SourceCacheKey, Arc<SourceSettings>>>>,
 }
 

@@ -14,7 +14,8 @@ use crate::syntax::parser::{Item, Section, Statement, place};
 use crate::syntax::position::Text;
 use crate::syntax::value::{self, Value, ValueError};
 
-/// The directive that, according to the reference manual, may appear only once in a section.
+/// Repeating this directive in a section is an error, because the reference manual allows it only
+/// once. Repeating any other non-repeatable directive is only a warning.
 const ONLY_ONCE: &str = "records";
 
 /// The placeholder that manuals print for omitted lines. Files copied from a manual may contain it.

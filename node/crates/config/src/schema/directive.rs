@@ -22,8 +22,8 @@ pub struct Directive {
     /// Whether a top-level directive belongs in the cluster's shared configuration or in the node's
     /// own file. Inside a section, the section decides: see [`Directive::home_in`].
     pub home: ConfigPlacement,
-    /// The first version of PowerMTA's guide or of Convoy that has the directive: `4.5`, `5.0`,
-    /// `5.0r8`, `convoy 0.1`.
+    /// The first version of PowerMTA (according to its guide) or of Convoy that has the directive,
+    /// such as `4.5`, `5.0`, `5.0r8` or `convoy 0.1`.
     pub since: &'static str,
     /// One paragraph for the manual.
     pub doc: &'static str,
@@ -37,7 +37,7 @@ pub enum Support {
     /// The directive takes effect.
     Active,
     /// The directive is accepted but deliberately has no effect, for instance because it tunes
-    /// another MTA's threads. The text gives the reason and is shown once, as a warning.
+    /// PowerMTA's threads. The text gives the reason and is shown once, as a warning.
     Moot(&'static str),
     /// An old spelling of another directive.
     Alias(&'static str),
@@ -46,7 +46,7 @@ pub enum Support {
 /// When a change takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applies {
-    /// At `mtactl reload`.
+    /// When the configuration is reloaded with `mtactl reload`.
     Live,
     /// At the next start.
     Restart,
@@ -181,7 +181,7 @@ pub enum Kind {
     EmailOrRegex,
     /// The name of a virtual MTA, pool, source or list, as one word.
     Name,
-    /// Accounting record types, short or long, separated by commas.
+    /// Accounting record types, by their short or long names, separated by commas.
     RecordTypes,
     /// A record type, then a field list.
     RecordFields,

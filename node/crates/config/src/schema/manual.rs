@@ -61,8 +61,9 @@ fn entry(page: &mut String, row: &Directive, scope: Scope) {
     let _ = writeln!(page, ".br\nExample:\n.B {}", escaped(row.example));
 }
 
-/// One sentence each on the directive's default, repetition, support, version, when a change takes
-/// effect, and its placement in a cluster.
+/// Returns one sentence for each of these facts about a directive: its default, whether it may
+/// repeat, whether it is supported, its first version, when a change takes effect, and which file
+/// of a cluster's configuration it belongs in.
 fn facts(row: &Directive, scopes: &[Scope]) -> Vec<String> {
     let mut facts = Vec::new();
     if !row.default.is_empty() {
@@ -81,8 +82,8 @@ fn facts(row: &Directive, scopes: &[Scope]) -> Vec<String> {
     facts
 }
 
-/// Describes which file of a cluster's configuration the directive belongs in, per section if that
-/// differs.
+/// Describes which file of a cluster's configuration (shared or node-local) the directive belongs
+/// in. If that depends on the section, each case is described.
 fn homes(row: &Directive, scopes: &[Scope]) -> Vec<String> {
     let mut homes: Vec<(ConfigPlacement, Vec<String>)> = Vec::new();
     for scope in scopes {
@@ -122,7 +123,8 @@ fn support(support: Support) -> Option<String> {
     }
 }
 
-/// Describes a directive, in every section that has it, or a section.
+/// Describes the directive or section called `name`. A directive is described for every section
+/// that allows it.
 ///
 /// # Errors
 /// If the name is unknown, returns a message that suggests the nearest known one.

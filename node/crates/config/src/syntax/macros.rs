@@ -88,7 +88,7 @@ impl Macros {
     }
 }
 
-/// Replaces `words` with every concatenation of a word and a tail.
+/// Replaces `words` with every concatenation of one of `words` and one of `tails`.
 fn append(words: &mut Vec<String>, tails: &[String]) -> Result<(), String> {
     bounded(words.len().saturating_mul(tails.len()))?;
     let product = words.iter().flat_map(|w| tails.iter().map(move |tail| format!("{w}{tail}")));

@@ -74,7 +74,8 @@ struct Parser<'a> {
     lines: usize,
 }
 
-/// The tag that some files put around `alias` lines. These lines still belong to the top level.
+/// The name of the `<aliases>` tag, which some configuration files put around `alias` lines. The
+/// enclosed lines are still treated as top-level directives.
 pub(crate) const ALIASES: &str = "aliases";
 
 /// A section whose closing tag has not been reached yet.
@@ -285,8 +286,9 @@ impl Parser<'_> {
         close(closed, open, items);
     }
 
-    /// Reads the lines of a data file that has no directives but is part of the configuration.
-    /// Returns no lines if the name is missing, which is reported elsewhere.
+    /// Reads the lines of a data file (such as an address list), which has no directives but is
+    /// part of the configuration. Returns no lines if the directive gives no file name; that error
+    /// is reported elsewhere.
     fn read_data_file(&mut self, name: &Text) -> Vec<Text> {
         let Ok(Some(token)) = lexer::take_rest(name) else { return Vec::new() };
         if token.value.is_empty() {
@@ -426,7 +428,7 @@ const fn may_include(scope: Scope) -> bool {
     )
 }
 
-/// `in <domain>` or `at the top level`, for messages.
+/// Describes a scope for use in diagnostics, such as `in <domain>` or `at the top level`.
 pub(crate) fn place(scope: Scope) -> String {
     match scope.tag() {
         "" => "at the top level".to_owned(),

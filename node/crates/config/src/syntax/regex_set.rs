@@ -27,7 +27,8 @@ impl OrderedRegexSet {
         let (plain_numbers, texts): (Vec<_>, Vec<_>) = plain.iter().copied().unzip();
         let mut others = compiled(&others);
         let Some(together) = set(&texts) else {
-            // Each pattern fits within the size limit, but the combined set does not.
+            // Each pattern fits within the regex size limit, but the combined set does not. Fall
+            // back to matching all patterns one at a time.
             others.extend(compiled(&plain));
             others.sort_by_key(|(number, _)| *number);
             return Self { plain: RegexSet::empty(), plain_numbers: Vec::new(), others };

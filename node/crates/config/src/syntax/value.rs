@@ -297,7 +297,7 @@ fn unbounded(text: &str, name: &str) -> Option<Value> {
     text.eq_ignore_ascii_case(name).then_some(Value::Unbounded)
 }
 
-/// `yes`, `no`, `true`, `false`.
+/// Parses `yes`, `no`, `true` or `false`.
 pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "yes" | "true" => Ok(true),
@@ -323,7 +323,7 @@ fn split_number(text: &str) -> Option<(u64, &str)> {
     Some((text[..end].parse().ok()?, &text[end..]))
 }
 
-/// `250M`, `10k`, or a bare number of bytes.
+/// Parses a size such as `250M`, `10k`, or a bare number of bytes.
 pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
     let size = split_number(text).and_then(|(number, unit)| {
         let shift = match unit.to_ascii_lowercase().as_str() {
@@ -339,7 +339,7 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
     size.ok_or_else(|| format!("`{text}` is not a size such as 250M or 10k"))
 }
 
-/// `4d12h`, `300s`, or a bare number of seconds.
+/// Parses a duration such as `4d12h`, `300s`, or a bare number of seconds.
 pub(crate) fn parse_time(text: &str) -> Result<Duration, String> {
     let wrong = || format!("`{text}` is not a time such as 4d12h or 300s");
     if text.is_empty() {
@@ -385,7 +385,7 @@ fn parse_period(text: &str) -> Option<Duration> {
     Some(Duration::from_secs(seconds))
 }
 
-/// `unlimited`, `0`, `250/h`, `1/20m`. No limit is `None`.
+/// Parses a rate such as `250/h` or `1/20m`. Returns `None` for `unlimited` and `0`.
 pub(crate) fn parse_rate(text: &str) -> Result<Option<Rate>, String> {
     if text == "0" || text.eq_ignore_ascii_case("unlimited") {
         return Ok(None);
@@ -399,7 +399,7 @@ pub(crate) fn parse_rate(text: &str) -> Result<Option<Rate>, String> {
     Ok((rate.events > 0).then_some(rate))
 }
 
-/// `10g/2h`: bytes per period, or `unlimited`.
+/// Parses a rate in bytes per period, such as `10g/2h`. Returns `None` for `unlimited` and `0`.
 fn parse_data_rate(text: &str) -> Result<Option<Rate>, String> {
     if text == "0" || text.eq_ignore_ascii_case("unlimited") {
         return Ok(None);

@@ -357,7 +357,7 @@ fn a_node_file_without_the_shared_part_is_marked_as_partial() {
         load_own(Path::new("node.conf"), &files).config.map(|config| config.is_part)
     };
     assert_eq!(read(&own), Some(true));
-    // The sections that it refers to may be in the shared part.
+    // A node's own file may refer to sections that only the shared configuration defines.
     let named = "<smtp-listener 127.0.0.1:26>\nsource customers\n</smtp-listener>\n";
     assert_eq!(read(&format!("{own}{named}")), Some(true));
     let secure = "<smtp-listener 127.0.0.1:465>\nimmediate-tls yes\n</smtp-listener>\n";

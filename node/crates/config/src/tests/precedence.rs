@@ -98,8 +98,8 @@ fn a_virtual_mta_overrides_its_pool_which_overrides_the_top_level() {
             ("x.pool.example", DEFAULT_VMTA, 1),
         ],
     );
-    // Each level is searched completely first: a virtual MTA's `*` beats an exact domain at the top
-    // level.
+    // Each level is searched completely before the next one, so a virtual MTA's `<domain *>` takes
+    // precedence over an exact domain at the top level.
     let text = format!(
         "{}<virtual-mta v>\n{}</virtual-mta>\n",
         section("exact.example", 2),

@@ -25,8 +25,8 @@ use crate::syntax::value::Value;
 
 /// The highest allowed `connection-idle-timeout`.
 const MAX_IDLE: Duration = Duration::from_secs(600);
-/// Represents an untrusted client: a documentation address (RFC 5737), which no configuration would
-/// name on purpose.
+/// A sample address of an untrusted client. It is a documentation address (RFC 5737), so no
+/// configuration would grant it access on purpose.
 const UNTRUSTED_CLIENT: std::net::IpAddr =
     std::net::IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 
@@ -77,7 +77,8 @@ impl<'a> Check<'a> {
             let sections = self.root.sections.iter().filter(move |s| s.scope == scope);
             sections.map(|s| s.name.as_str())
         };
-        // Includes the default virtual MTA and automatically created ones.
+        // Unlike the list of sections, `config.vmtas` also contains the default virtual MTA and
+        // automatically created ones.
         let made = self.config.vmtas.keys().map(String::as_str);
         match target {
             Target::Vmta => of(Scope::VirtualMta).chain(made).collect(),
@@ -163,8 +164,8 @@ impl<'a> Check<'a> {
         errors.into_iter().for_each(|error| self.diagnostics.push(error));
     }
 
-    /// Checks pools. They share a namespace with virtual MTAs, must have members, and a virtual MTA
-    /// may inherit `<domain>` settings from only one pool.
+    /// Checks that no pool has the same name as a virtual MTA, that every pool has members, and
+    /// that each virtual MTA inherits `<domain>` settings from at most one pool.
     fn pools(&mut self) {
         let vmtas = self.names(Target::Vmta);
         let mut member_of: HashMap<&str, &str> = HashMap::new();
@@ -305,7 +306,8 @@ impl<'a> Check<'a> {
                     quota.filter(|s| s.row.name == MOST_COLD).find(|s| s.text(0).is_some());
             }
         }
-        // Many configurations set it in every virtual MTA, so warn only once.
+        // Many configurations set `max-cold-virtual-mta-msg` in every virtual MTA, so warn only
+        // once.
         if let Some(quota) = unused_quota {
             let message = format!("{MOST_COLD} has no effect in a virtual MTA without {COLD}");
             let warning = Diagnostic::warning(&quota.keyword, message);

@@ -60,8 +60,8 @@ fn lines<'a>(
     all.iter().flat_map(|section| &section.settings).filter(move |s| s.row.name == directive)
 }
 
-/// Checks `<source>` sections. One whose name is not a network applies only to the listeners and
-/// users that refer to it.
+/// Checks for `<source>` sections that apply to no client. A section whose name is not a network
+/// applies only through the listeners and users that refer to it.
 fn sources(all: &[&Checked], diagnostics: &mut Diagnostics) {
     let named: HashSet<&str> = all.iter().copied().flat_map(sources_in).collect();
     for section in all.iter().filter(|section| section.scope == Scope::Source) {
@@ -121,7 +121,8 @@ fn queues(all: &[&Checked], diagnostics: &mut Diagnostics) {
     for section in all.iter().filter(|section| section.scope == Scope::Domain) {
         let name = section.name.to_lowercase();
         let is_synthetic = is_rollup(&name) || name.starts_with('{');
-        // A macro or wildcard stands for several queues, some of which may be in use.
+        // A name with a macro or wildcard stands for several queues, some of which may be in use,
+        // so it is not reported.
         let is_single = !name.contains(['$', '*']);
         if !is_synthetic || !is_single || known.contains(&name) || sends_nothing(&name) {
             continue;
@@ -134,8 +135,9 @@ fn queues(all: &[&Checked], diagnostics: &mut Diagnostics) {
     }
 }
 
-/// Warns about `queue-filter` patterns that name an unknown virtual MTA. Accounting records carry
-/// the sending virtual MTA, never its pool.
+/// Warns about `queue-filter` patterns that name an unknown virtual MTA. A pool name counts as
+/// unknown, because the queue in an accounting record names the sending virtual MTA, never its
+/// pool.
 fn queue_filters(all: &[&Checked], config: &Config, diagnostics: &mut Diagnostics) {
     let vmtas: BTreeSet<&str> = config.vmtas.keys().map(String::as_str).collect();
     for setting in lines(all, "queue-filter") {

@@ -16,7 +16,8 @@ pub(crate) enum Target {
     Section(Scope),
 }
 
-/// Each referring directive: its scope, its name and what it refers to.
+/// Each directive that refers to a section: the directive's scope, its name, and the kind of
+/// section that it refers to.
 const REFERENCES: &[(Scope, &str, Target)] = &[
     (Scope::Source, "default-virtual-mta", Target::VmtaOrPool),
     (Scope::Global, "invalid-virtual-mta-fallback", Target::VmtaOrPool),

@@ -82,7 +82,8 @@ fn collapse_whitespace(text: &[u8], emit: &mut impl FnMut(&[u8])) {
         at = start + text[start..].iter().take_while(|byte| is_blank(**byte)).count();
         let ends_line = text[at..].starts_with(LINE_END);
         if !ends_line && text[start..at] == *b" " {
-            // The common case: a single space needs no change and stays in the current piece.
+            // The common case: a single space needs no change, so it is emitted later together with
+            // the surrounding text.
             continue;
         }
         emit(&text[emitted..start]);

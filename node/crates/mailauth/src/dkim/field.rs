@@ -118,7 +118,8 @@ pub fn draft(
             data.extend_from_slice(b"\r\n");
         }
     }
-    // Oversigning: listing a name once more than it occurs signs the absence of another such field.
+    // Oversigning: a name is listed in `h=` once more than the field occurs, so that adding another
+    // field with that name breaks the signature.
     names.extend(options.closed_fields.iter().map(String::as_str));
     let field = text(options, body, &names);
     push_field(options.headers_canon, field.text.as_bytes(), NAME.len(), &mut data);
@@ -197,7 +198,8 @@ impl FoldedField {
 
     /// Appends ASCII text that may be folded at any position.
     fn fill(&mut self, mut text: &str) {
-        // Some verifiers reject a fold directly after the tag name.
+        // Put at least one character on the current line, because some verifiers reject a fold
+        // directly after the tag name.
         let mut room = LINE_MAX.saturating_sub(self.column).max(1);
         while text.len() > room {
             let (line, rest) = text.split_at(room);

@@ -37,8 +37,8 @@ pub struct UnsupportedKey;
 
 enum Pair {
     Rsa(RsaKeyPair),
-    /// An RSA key below 2048 bits, which the main crypto library refuses to sign with. Customers
-    /// have had such keys in their DNS for years.
+    /// An RSA key below 2048 bits, which the main crypto library refuses to sign with. Such keys
+    /// are still supported because customers have had them in their DNS for years.
     ShortRsa(Box<rsa::PrivateKey>),
     Ed25519(Ed25519KeyPair),
 }
@@ -132,7 +132,7 @@ impl Key {
     }
 }
 
-/// Verifiers reject RSA keys shorter than 1024 bits (RFC 8301 3.2).
+/// Whether an RSA key has at least 1024 bits. Verifiers reject shorter keys (RFC 8301 3.2).
 fn is_long_enough(key: &rsa::PrivateKey) -> bool {
     key.size() * 8 >= 1024
 }

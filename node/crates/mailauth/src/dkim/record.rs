@@ -60,7 +60,8 @@ pub fn record_problems(key: &Key, published: &[String], signs_reports: bool) -> 
     };
     let value = tag("p");
     let public = key.public().unwrap_or_default();
-    // Some domains publish a bare RSA key without the wrapper, which receivers accept.
+    // Some domains publish a bare RSA key without the `SubjectPublicKeyInfo` wrapper. Receivers
+    // accept that, so it also counts as a match.
     let same = |found: Vec<u8>| {
         public.ends_with(&found) && found.len() + SPKI_WRAPPER_BYTES > public.len()
     };

@@ -18,8 +18,8 @@ use super::{Algorithm, is_field_name};
 use crate::auth_results::{AuthCheckResult, Verdict};
 
 const NAME: &str = "DKIM-Signature";
-/// Maximum number of signatures to verify per message. Mail that has passed through lists and
-/// forwarders has three or four.
+/// Maximum number of signatures to verify per message. Even mail that has passed through mailing
+/// lists and forwarders has only three or four.
 const SIGNATURES_MAX: usize = 8;
 /// Number of leading characters of `b=` that identify a signature in `header.b` (RFC 6008).
 const HEADER_B_CHARS: usize = 8;

@@ -130,7 +130,8 @@ impl Macro {
         let rest = &inside[1..];
         let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
         let (number, rest) = rest.split_at(digits);
-        // A number that overflows exceeds the number of parts, so it keeps all of them.
+        // A number too large for `usize` is also larger than the number of parts, so all parts are
+        // kept.
         let parts =
             if number.is_empty() { usize::MAX } else { number.parse().unwrap_or(usize::MAX) };
         let after = rest.strip_prefix(['r', 'R']);

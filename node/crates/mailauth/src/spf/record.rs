@@ -185,7 +185,8 @@ impl Directive {
     }
 }
 
-/// `[:DOMAIN][/N][//N]`.
+/// Parses the argument of an `a` or `mx` mechanism, `[:DOMAIN][/N][//N]`: an optional domain and
+/// optional IPv4 and IPv6 prefix lengths.
 fn with_prefixes(argument: &str) -> Option<(Option<DomainSpec>, Prefixes)> {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     let (rest, v6) = match argument.rsplit_once("//") {

@@ -100,11 +100,13 @@ fn the_256_octet_limit_applies_to_the_whole_path() {
     let verp = "bounces+12345678-0123456789abcdef-someone=customer.example.com_2026-11-23_x";
     assert!(verp.len() > 64);
     check(&format!("{verp}@c.d"), Ok((verp, "c.d")));
-    // Two brackets, an `@` and a domain of three leave 250 octets for the local part.
+    // The two angle brackets, the `@` and a three-octet domain leave 250 of the 256 octets for the
+    // local part.
     let local = "l".repeat(250);
     check(&format!("{local}@c.d"), Ok((&local, "c.d")));
     check(&format!("{local}l@c.d"), Err(AddressError::PathTooLong));
-    // With stray dots, two of those octets are needed for quotes.
+    // A local part with a leading, trailing or doubled dot is sent in quotes, which take two of
+    // those 250 octets.
     let odd = format!("{}.", "l".repeat(247));
     check(&format!("{odd}@c.d"), Ok((&odd, "c.d")));
     check(&format!("{odd}.@c.d"), Err(AddressError::PathTooLong));

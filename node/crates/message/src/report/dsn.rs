@@ -7,7 +7,8 @@ use super::{
 };
 use crate::Status;
 
-/// Fields that mark a group as a per-recipient group.
+/// The DSN fields whose presence shows that a group of fields describes one recipient rather than
+/// the whole message.
 const PER_RECIPIENT_FIELDS: [&str; 4] =
     ["final-recipient", "original-recipient", "action", "status"];
 

@@ -15,7 +15,7 @@ pub(super) fn line(text: &str) -> String {
     words.join(" ").chars().filter(|c| !c.is_control()).take(MAX_VALUE_CHARS).collect()
 }
 
-/// The value in `type; value` (RFC 3464 2.1.2).
+/// Returns the `value` part of a DSN field of the form `type; value` (RFC 3464 2.1.2).
 pub(super) fn value(typed: &str) -> &str {
     typed.split_once(';').map_or(typed, |(_, value)| value).trim()
 }

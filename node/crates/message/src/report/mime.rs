@@ -109,7 +109,8 @@ fn split<'a>(text: &'a [u8], boundary: &str) -> Vec<&'a [u8]> {
         let line = &after[..memchr(b'\n', after).map_or(after.len(), |end| end + 1)];
         let is_last = line.starts_with(b"--");
         let begins_line = at == 0 || text[at - 1] == b'\n';
-        // This boundary may be a prefix of another one.
+        // Skip matches that are not a whole boundary line. In particular, this boundary may be a
+        // prefix of a longer one.
         if !begins_line || !(is_last || line.trim_ascii().is_empty()) {
             continue;
         }

@@ -106,8 +106,8 @@ impl AuthExchange {
         match answer.code {
             235 => Progress::Done,
             334 => self.on_challenge(answer),
-            // The mechanism is unsupported after all or too weak (RFC 4954 4 and 6), so try the
-            // next one.
+            // The server does not support this mechanism although it advertised it, or considers it
+            // too weak (RFC 4954 4 and 6). Try the next one.
             504 | 534 => match self.mechanisms.next() {
                 Some(next) => {
                     self.current = next;

@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use memchr::memmem;
 
-/// Maximum size of a slice. This much is also held back until the caller approves the end of the
-/// message.
+/// Maximum size of a slice of message data. The final part of a message, up to this size, is held
+/// back until the caller approves the end of the message.
 pub(super) const SLICE_BYTES: usize = 64 * 1024;
 
 /// Yields the data of an outgoing message, excluding the end-of-data marker.
@@ -56,7 +56,8 @@ impl BodyWriter {
         let stuffed = if self.dot_stuffed { memmem::find(searched, b"\r\n.") } else { None };
         let length = stuffed.map_or(limit, |at| at + 3);
         let slice = self.body.slice(self.at..self.at + length);
-        // The dot ends this slice and also starts the next one, which doubles it.
+        // For dot-stuffing, advance one byte less: the dot that ends this slice then also starts
+        // the next slice, so it is sent twice.
         self.at += length - usize::from(stuffed.is_some());
         Some(slice)
     }

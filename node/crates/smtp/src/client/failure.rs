@@ -64,7 +64,8 @@ pub enum Failure {
     Login(RemoteReply),
     /// Credentials are configured, but the server offers no usable mechanism.
     NoMechanism {
-        /// Whether it offered mechanisms that would send the password in plaintext.
+        /// Whether the server offered mechanisms that were not used because they would send the
+        /// password in plaintext.
         needs_tls: bool,
     },
     /// Data arrived between the STARTTLS reply and the handshake. An attacker may have injected it

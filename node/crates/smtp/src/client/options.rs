@@ -38,7 +38,8 @@ pub struct SmtpClientOptions {
     pub end_timeout: Duration,
     /// Timeout for the remaining lines of a multi-line reply, counted from its first line.
     pub rest_timeout: Duration,
-    /// Behind a PIX firewall, send the end-of-data marker in a separate packet.
+    /// If the server is behind a Cisco PIX firewall, send the end-of-data marker in a separate
+    /// packet.
     pub spares_pix: bool,
     /// Record the SMTP transcript for [`super::Client::take_line`].
     pub keeps_dialogue: bool,

@@ -162,8 +162,9 @@ impl ReplyParser {
     fn add(&mut self, line: &[u8]) -> Result<Option<RemoteReply>, ReplyParseError> {
         let (code, last, text) =
             split(line).ok_or_else(|| ReplyParseError::NotAReply(sanitize(line, 80)))?;
-        // The last line's code wins. Postfix begins its greeting before it looks up the client, and
-        // may then reject it in the same reply, which makes the earlier lines irrelevant.
+        // The last line's code applies, and earlier lines with a different class are discarded.
+        // This happens with Postfix, which begins its greeting before it looks up the client and
+        // may then reject the client within the same reply.
         if self.code.is_some_and(|earlier| earlier / 100 != code / 100) {
             self.lines.clear();
         }

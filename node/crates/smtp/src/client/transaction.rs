@@ -99,7 +99,8 @@ enum Step {
     Mail,
     Rcpt(usize),
     Data,
-    /// The end of an empty message, sent when DATA was accepted but no recipient was.
+    /// The end-of-data marker of an empty message. It is sent when the server accepted DATA
+    /// although it accepted no recipient.
     EmptyEnd,
 }
 
@@ -270,8 +271,8 @@ impl ActiveTransaction {
     }
 
     fn on_rcpt_reply(&mut self, i: usize, refused: bool, answer: RemoteReply) {
-        // After a rejected MAIL, the replies to pipelined RCPT commands only report a bad command
-        // sequence.
+        // Once MAIL has been rejected, the replies to pipelined RCPT commands only report a bad
+        // command sequence, so they are ignored.
         if self.mail_refusal.is_some() {
             return;
         }
@@ -380,8 +381,9 @@ impl ActiveTransaction {
         self.into_results()
     }
 
-    /// Discards the rejections received so far. After an unexpected reply, they may have belonged
-    /// to the previous message or to other recipients.
+    /// Discards the rejections received so far. This is called after an unexpected reply, which
+    /// shows that replies and commands are out of sync: the rejections may really have been meant
+    /// for the previous message or for other recipients.
     fn forget_refusals(&mut self) {
         self.mail_refusal = None;
         for state in &mut self.rcpt_states {

@@ -29,8 +29,9 @@ pub struct MergeRecipient {
 }
 
 impl MergeRecipient {
-    /// Creates a merge recipient. Its envelope sender is `*from` if set, otherwise the merge's
-    /// sender, with the recipient encoded in it if `verp` is set.
+    /// Creates a merge recipient. Its envelope sender is the variable `*from` if that is set.
+    /// Otherwise it is the merge's sender, with the recipient's address encoded in it (VERP) if
+    /// `verp` is true.
     ///
     /// # Errors
     ///
@@ -144,8 +145,8 @@ impl Batch {
         let mut body = self.headroom(0);
         for part in self.parts_for(personal) {
             let end = header_end(part);
-            // Cap the length: a longer header is rejected anyway, and the excess need not be copied
-            // for each recipient.
+            // Cap the length, so that an oversized header is not copied in full for each recipient.
+            // A header that exceeds `MAX_HEADER_BYTES` is rejected anyway.
             let text = &part[..end.unwrap_or(part.len()).min(2 * MAX_HEADER_BYTES)];
             self.expand(text, personal, terms, &mut |piece| body.extend_from_slice(piece));
             if end.is_some() {

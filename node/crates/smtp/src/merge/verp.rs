@@ -30,7 +30,8 @@ pub fn apply_verp(mut incoming: Box<Incoming>) -> MessageOrBatch {
         return MessageOrBatch::Whole(incoming);
     }
     match incoming.recipients.as_slice() {
-        // With `bcc`, the copy needs a different return path and is a separate message, so that
+        // A message with one recipient stays a single message, unless `bcc` is configured. The
+        // `bcc` copy needs a different return path and is therefore a separate message, so that
         // case becomes a batch.
         [only] if incoming.settings.bcc.is_none() => {
             if let Ok(path) = verp_address(sender, &only.address) {

@@ -171,7 +171,7 @@ pub enum SubmitResult {
 pub struct Conditions {
     /// New messages are deferred with `452`.
     pub overloaded: bool,
-    /// No handshake permit is free, so STARTTLS is deferred with `454`.
+    /// The limit on concurrent TLS handshakes has been reached, so STARTTLS is deferred with `454`.
     pub handshakes_exhausted: bool,
 }
 

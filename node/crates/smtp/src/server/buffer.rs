@@ -1,9 +1,9 @@
 //! The receive buffer for message data.
 //!
-//! It allocates little more than has arrived, so that a limit on message bytes also limits memory.
-//! A buffer that doubles its capacity would not: the allocator hands out previously used pages,
-//! which count as resident even if they are never written. A large message is therefore kept in
-//! blocks, which are joined once its length is known.
+//! The buffer allocates little more than has arrived, so that a limit on message bytes also limits
+//! memory. Doubling the capacity would break that bound, because the allocator hands out previously
+//! used pages, which count as resident memory even if the buffer never writes to them. A large
+//! message is therefore kept in blocks, which are joined once its length is known.
 
 use std::mem;
 
@@ -13,12 +13,13 @@ use bytes::BytesMut;
 /// the message.
 pub const HEADROOM_BYTES: usize = 2048;
 
-/// The block size. Messages up to this size are contiguous, and an announced size reserves at most
-/// this much initially.
+/// The size of one block. A message up to this size is stored contiguously. However large a size
+/// the client announces, at most one block is allocated at first.
 const BLOCK_BYTES: usize = 64 * 1024;
 
-/// The full announced size is allocated only once it is at most this multiple of the bytes
-/// received.
+/// The buffer allocates the whole size that the client announced only once that size is at most
+/// this factor times the bytes received so far. A client therefore cannot reserve much memory
+/// without sending data.
 const MAX_PREALLOCATION_FACTOR: usize = 4;
 
 /// A buffer holding headroom followed by message data.

@@ -131,8 +131,8 @@ impl Server {
         reply.line("DSN")
     }
 
-    /// Whether `VERP` is advertised. It turns one message into many, so it needs the same
-    /// permission as mail merge.
+    /// Whether `VERP` is advertised. VERP turns one message into one per recipient, as mail merge
+    /// does, so it needs the same permission as mail merge.
     fn offers_verp(&self) -> bool {
         match self.persona {
             Persona::Server => self.settings().allow_mailmerge,
@@ -273,8 +273,9 @@ impl Server {
         }
     }
 
-    /// The rejection reply for a suppressed recipient. With `accept-invalid-recipients`, the
-    /// recipient is accepted and bounces instead.
+    /// The rejection reply if the recipient is in a suppression list. With
+    /// `accept-invalid-recipients` this returns `None`: the recipient is accepted and bounces
+    /// later.
     fn suppression(&self, address: &Address) -> Option<Reply> {
         let settings = self.settings();
         if settings.suppression_lists.is_empty() || settings.accept_invalid_recipients {
@@ -383,8 +384,9 @@ impl Transaction {
         }
     }
 
-    /// The state after the message was rejected. A transaction with too many recipients or no
-    /// memory has failed, whereas one without recipients stays open for more.
+    /// The state after the message data was rejected. The transaction ends if it had too many
+    /// recipients or ran out of memory. If it merely has no recipients yet, it stays open so that
+    /// the client can add some.
     fn after_refusal(self: Box<Self>) -> MailState {
         let has_failed = self.overflowed || self.is_out_of_memory;
         if has_failed { MailState::Idle(self.greeting) } else { MailState::Open(self) }

@@ -30,9 +30,11 @@ pub(super) enum Body {
 
 impl Body {
     pub(super) fn new(max_bytes: u64, announced_bytes: Option<u64>) -> Self {
-        // Cap the announced size, since a BDAT size has not been checked against the limit.
+        // Cap the announced size at the limit. If the size comes from a BDAT command, it has not
+        // been checked yet.
         let text_bytes = announced_bytes.unwrap_or(0).min(max_bytes);
-        // Add slack, because some clients count each line ending as one octet.
+        // Add about 3 % to the announced size, because some clients count each CRLF as one octet
+        // and so announce too little.
         let text_bytes = text_bytes.saturating_add(text_bytes / 32);
         let buffer = Buffer::new(usize::try_from(text_bytes).unwrap_or(usize::MAX));
         Self::Kept { buffer, max_bytes }

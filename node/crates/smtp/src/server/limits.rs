@@ -7,12 +7,14 @@ use std::time::Duration;
 const MAX_ERRORS: u32 = 20;
 /// Maximum rejected recipients between two messages.
 const MAX_REFUSED_RECIPIENTS: u32 = 100;
-/// Maximum commands between two messages that do not advance a transaction.
+/// Maximum number of commands that do not advance a transaction that a client may send between two
+/// messages.
 const MAX_IDLE_COMMANDS: u32 = 100;
-/// Hard limit on recipients per message, regardless of the configuration. Recipient numbers must
-/// fit in the queue's keys, and all recipients go into one log entry.
+/// Hard limit on recipients per message, regardless of the configuration. Recipient indices must
+/// fit in the queue's storage keys, and all recipients of a message go into one Raft log entry.
 pub(super) const MAX_RECIPIENTS: usize = 10_000;
-/// Maximum octets of a message header. The parsed header takes many times its size in memory.
+/// Maximum octets of a message header. It is limited because a parsed header takes many times its
+/// size in memory.
 pub const MAX_HEADER_BYTES: usize = 1024 * 1024;
 /// Maximum memory for the recipients of a merge and their variables.
 pub(super) const MAX_MERGE_BYTES: usize = 48 * 1024 * 1024;

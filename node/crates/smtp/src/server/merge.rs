@@ -29,8 +29,8 @@ pub(super) struct Merge {
 /// The variables defined for the next recipient.
 enum NextVariables {
     Defined(Variables),
-    /// An `XDFN` was rejected, so the recipient must be rejected too or it would get the wrong
-    /// content.
+    /// An `XDFN` was rejected, so the next recipient must be rejected too. Otherwise it would get a
+    /// message without the intended variables.
     Refused,
 }
 
@@ -93,8 +93,8 @@ impl Server {
     }
 
     pub(super) fn merge_rcpt(&mut self, now: Instant, mut merge: Box<Merge>, rcpt: RcptTo) {
-        // Take the variables even if this recipient is rejected, so that they cannot leak to the
-        // next one.
+        // Remove the pending variables even if this recipient is rejected, so that they are not
+        // applied to the next recipient.
         let next = std::mem::take(&mut merge.next);
         let address = rcpt.address.clone();
         let added = match self.rcpt_refusal(&merge.mail, &rcpt) {
@@ -259,7 +259,8 @@ impl Merge {
     }
 
     /// Handles a line that could not be parsed. Ensures that variables meant for one recipient are
-    /// not applied to the next, and that a recipient with a lost `XDFN` is rejected.
+    /// not applied to the next, and that a recipient is rejected if one of its `XDFN` lines could
+    /// not be parsed.
     pub(super) fn on_parse_error(&mut self, line: &[u8]) {
         let verb = line.get(..4).unwrap_or_default();
         if verb.eq_ignore_ascii_case(b"RCPT") {

@@ -146,9 +146,9 @@ impl Transfer {
         self.octets = self.octets.saturating_add(octets as u64);
     }
 
-    /// When the transfer times out: after no input for `pause`, or when the average rate falls
-    /// below the minimum. There is also an absolute limit, because the transfer holds memory that
-    /// other clients need.
+    /// The time at which the transfer times out: when no input has arrived for `pause`, or when the
+    /// average rate falls below `MIN_RATE_BYTES`. `MAX_TRANSFER` is an absolute limit on top of
+    /// that, because the transfer holds memory that other clients need.
     pub(super) fn deadline(self, pause: Duration) -> Instant {
         let earned = Duration::from_secs(self.octets / limits::MIN_RATE_BYTES);
         let slow = (self.last_input + pause).min(self.started + pause + earned);

@@ -1,5 +1,6 @@
-//! `XACK OFF`: suppresses the replies to `RCPT` and `XDFN`. A rejection in the meantime is reported
-//! when the message data starts, and rejects the whole message.
+//! `XACK OFF`: suppresses the replies to `RCPT` and `XDFN`. If one of these commands is rejected
+//! while replies are suppressed, the rejection is reported when the message data starts, and the
+//! whole message is rejected.
 
 use crate::reply::Reply;
 
@@ -30,7 +31,8 @@ impl ReplySuppression {
         self.is_enabled = asked;
     }
 
-    /// Called before executing a command line that begins with `start`.
+    /// Decides whether the reply to a command will be withheld. Call this before executing the
+    /// command line, which begins with `start`.
     pub(super) fn begin(&mut self, start: &[u8]) {
         let verb = start.get(..4).unwrap_or_default();
         let quiet = verb.eq_ignore_ascii_case(b"RCPT") || verb.eq_ignore_ascii_case(b"XDFN");
@@ -49,7 +51,8 @@ impl ReplySuppression {
         true
     }
 
-    /// Called after a command line has been executed.
+    /// Remembers the first withheld rejection, together with the command that caused it. Call this
+    /// after executing a command line.
     pub(super) fn end(&mut self, line: &[u8]) {
         let ReplyMode::Refused(reply) = std::mem::take(&mut self.line) else { return };
         if self.refusal.is_none() {
@@ -59,7 +62,8 @@ impl ReplySuppression {
         }
     }
 
-    /// Takes the withheld rejection, if any, which then rejects the message.
+    /// Removes and returns the withheld rejection, if any. The caller uses it to reject the whole
+    /// message.
     pub(super) const fn take_refusal(&mut self) -> Option<Reply> {
         self.refusal.take()
     }

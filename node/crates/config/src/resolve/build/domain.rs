@@ -153,9 +153,9 @@ const BACKOFF_LIMITS: [&str; 4] = [
     "backoff-max-data-volume-rate",
 ];
 
-/// Given the directive of a normal-mode limit, returns the directive that applies in back-off mode.
-/// Unless the back-off directive is set explicitly, back-off mode never allows more than normal
-/// mode.
+/// Given the name of a normal-mode limit directive, returns the name of the directive that sets
+/// this limit in back-off mode. That is the `backoff-` counterpart if it is set explicitly or if
+/// its default is stricter than the normal limit, and otherwise `normal` itself.
 pub(crate) fn limit_in_backoff<'n>(view: &View<'_>, normal: &'n str) -> &'n str {
     let own = BACKOFF_LIMITS.into_iter().find(|own| own.strip_prefix("backoff-") == Some(normal));
     let applies = |own: &&str| {

@@ -52,8 +52,9 @@ impl EgressSources {
         }
     }
 
-    /// The effective sources of a virtual MTA that has these settings, given the top-level settings
-    /// `top`. If a proxy applies, no source bypasses it.
+    /// The effective source addresses of a virtual MTA that has these settings, given the top-level
+    /// settings `top`. If a proxy applies, all returned sources go through a proxy and none
+    /// connects directly.
     pub(super) fn resolve(&self, top: &Self) -> Vec<SourceHost> {
         let nodes = if self.nodes.is_empty() { &top.nodes } else { &self.nodes };
         match (&self.proxies, &top.proxies) {
@@ -75,7 +76,7 @@ impl EgressSources {
     }
 }
 
-/// The occurrences of a directive that have a value, that is, not `""`.
+/// The occurrences of a directive, except for those whose value is `""`.
 fn given<'a>(settings: &'a Settings, name: &str) -> impl Iterator<Item = &'a Setting> + use<'a> {
     settings.all(name).iter().filter(|setting| setting.value(0).is_some())
 }
@@ -86,7 +87,8 @@ fn map_proxy_routes(sources: &[SourceHost], change: impl Fn(&mut ProxyRoute)) ->
     sources
 }
 
-/// Returns the proxy sources, set to connect to the proxy from the local addresses in `nodes`.
+/// Returns copies of the proxy sources that use the addresses of `nodes` as the local addresses for
+/// connecting to the proxy.
 fn with_local_addresses(proxies: &[SourceHost], nodes: &[SourceHost]) -> Vec<SourceHost> {
     let local: Arc<[IpAddr]> = nodes.iter().map(|node| node.address).collect();
     map_proxy_routes(proxies, |way| way.local = Arc::clone(&local))

@@ -29,7 +29,8 @@ pub(super) fn add(
     }
     for (_, settings) in merged(root, Scope::VirtualMtaPool) {
         let pool_headers = lines(&settings, diagnostics);
-        // Listing a member twice doubles its weight, but must not duplicate the headers.
+        // A member may be listed twice to double its weight in the pool. It must still get the
+        // pool's headers only once.
         let members = view(Scope::VirtualMtaPool, &settings).texts("virtual-mta");
         for member in members.into_iter().collect::<BTreeSet<_>>() {
             if let Some(own) = added.get_mut(&member) {

@@ -45,7 +45,8 @@ pub(super) fn listeners(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<Sm
             }
             Some(known) => {
                 let twice = Diagnostic::error(&at, format!("{} is given twice", listener.address));
-                // An exact duplicate is common in existing files, so it is only a warning.
+                // Existing configuration files often define the same listener twice with identical
+                // settings, so that case is only a warning.
                 let is_same = *known == listener;
                 diagnostics.push(if is_same { twice.into_warning() } else { twice });
             }

@@ -93,7 +93,8 @@ impl Reader<'_> {
     }
 
     fn section(&mut self, section: &Checked, number: usize) {
-        // Nested lists are in the same order as the lines that open them.
+        // The nested lists in `section.sections` are in the same order as the lines that open them,
+        // so each such line takes the next one.
         let mut nested = section.sections.iter();
         for setting in &section.settings {
             let Some(orders) = self.diagnostics.keep(pattern_actions(setting)) else { continue };
@@ -169,8 +170,8 @@ impl Reader<'_> {
     }
 }
 
-/// Whether the pattern is anchored at a letter or digit. It then cannot match a normally formatted
-/// header, whose value begins with a space.
+/// Whether the pattern begins with `^` followed by a letter or digit. Such a pattern cannot match a
+/// normally formatted header, because the raw value after the colon begins with a space.
 fn starts_with_a_word(pattern: &str) -> bool {
     pattern.strip_prefix('^').is_some_and(|rest| rest.starts_with(char::is_alphanumeric))
 }

@@ -13,7 +13,8 @@ const REDACTED: &str = "...";
 /// Reads the policy of an accounting file. Returns `None` if addresses are written unchanged.
 pub(super) fn privacy(own: &View<'_>, diagnostics: &mut Diagnostics) -> Option<Privacy> {
     let setting = own.last("privacy-policy")?;
-    // Error messages must not reveal the key.
+    // Attach errors to the keyword rather than to the value, because error messages must not reveal
+    // the hash key.
     let wrong = |message: String| Diagnostic::error(&setting.keyword, message);
     diagnostics.keep(parse(setting.text(0)?).map_err(wrong)).flatten()
 }

@@ -179,9 +179,9 @@ pub(crate) fn is_complete(address: &str) -> bool {
             .is_some_and(|(local, domain)| needs_no_quotes(local) && domain.split('.').all(label))
 }
 
-/// Adds the processors' addresses to the recipients for which any client may send mail. Regular
-/// expressions (which need not restrict the domain) and `*` are left out, because they would make
-/// the node an open relay.
+/// Adds the processors' addresses to `relay`, the recipients to which any client may send mail.
+/// Regular expressions (which need not restrict the domain) and `*` are left out, because they
+/// would make the node an open relay.
 pub(super) fn allow_processor_recipients(processors: &Processors, relay: &mut AddressSet) {
     for list in processors.0.iter().map(|processor| &processor.addresses) {
         let named = list.domains.iter().filter(|pattern| match pattern {
@@ -203,8 +203,9 @@ pub(super) fn pseudo_queue_settings() -> Arc<DomainSettings> {
     })
 }
 
-/// The settings of the queues that discard mail after a processor has consumed it. Its accounting
-/// records have already been written. Of the `<domain>` settings, only `log-messages` applies.
+/// The settings of the queues that discard mail after a processor has consumed it. The accounting
+/// records for that mail have already been written. Of the `<domain>` settings, only `log-messages`
+/// applies.
 pub(super) fn processed_queue_settings(
     domains: &DomainLevels,
     reads: ProcessorKind,

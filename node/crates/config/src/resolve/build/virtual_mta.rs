@@ -70,8 +70,8 @@ fn inherit(root: &Checked, vmtas: &mut HashMap<String, VirtualMta>) {
                 vmta.max_smtp_msg_rate = vmta.max_smtp_msg_rate.or(rate);
                 vmta.max_smtp_data_volume_rate = vmta.max_smtp_data_volume_rate.or(volume);
                 vmta.rewrite_list = vmta.rewrite_list.take().or_else(|| rewriting.clone());
-                // A cold virtual MTA may be a member of the pool that warms it up, and must not
-                // warm itself up.
+                // A cold virtual MTA may itself be a member of the pool that warms it up. It must
+                // not inherit the pool's list then, or it would divert mail to itself.
                 if vmta.cold.is_empty() && !cold.contains(&member) {
                     vmta.cold.clone_from(&cold);
                 }

@@ -21,7 +21,8 @@ pub(super) fn web_monitor(top: &View<'_>, diagnostics: &mut Diagnostics) -> WebM
         let error = || Diagnostic::error(setting.at(0), wrong);
         diagnostics.keep(is_key(key).then(|| key.to_owned()).ok_or_else(error))
     });
-    // The legacy directives are unordered, so denials are placed before grants and always win.
+    // The legacy access directives have no order among themselves. The first matching network
+    // applies, so denials are placed before grants to make them always win.
     let old = |name: &str, role: Option<Role>| {
         top.all(name).iter().filter_map(move |setting| match setting.value(0)? {
             Value::Network(network) => Some((*network, role)),

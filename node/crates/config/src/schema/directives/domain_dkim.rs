@@ -3,7 +3,7 @@
 use super::shorthand::{BOOLEAN, CANON, DOMAIN, LIST, TIME_OR_NEVER, WORD};
 use crate::schema::directive::{Arg, Directive, Kind};
 
-/// The first signature.
+/// Directives for the first DKIM signature.
 pub(super) const FIRST: &[Directive] = &[
     Directive::new(
         "dkim-sign",

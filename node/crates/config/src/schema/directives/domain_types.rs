@@ -3,7 +3,8 @@
 use super::shorthand::{BOOLEAN, DOMAIN, FILE, SPARKPOST, WORD};
 use crate::schema::directive::{Arg, Directive, Kind};
 
-/// Discarding, files, programs, HTTP, SparkPost.
+/// Directives for discarding mail and for delivery to files, programs, HTTP endpoints and
+/// SparkPost.
 pub(super) const TABLE: &[Directive] = &[
     Directive::new("discard-as-bounce", DOMAIN, BOOLEAN)
         .default("no")

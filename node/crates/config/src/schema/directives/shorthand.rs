@@ -84,9 +84,9 @@ pub(super) const SOURCE_HOST: &[Arg] =
     &[Arg::required("ADDRESS", Kind::Network), Arg::optional("HOST", Kind::Host)];
 /// `SELECTOR,DOMAIN,FILE`.
 pub(super) const DOMAIN_KEY: &[Arg] = &[Arg::required("SELECTOR,DOMAIN,FILE", Kind::Special)];
-/// A file, wildcards included, or a URL.
+/// The argument of `include`: a file name, which may contain wildcards. URLs are rejected.
 pub(super) const INCLUDED: &[Arg] = &[Arg::required("FILE", Kind::Path)];
-/// How mail addresses are hidden.
+/// A privacy policy, which says how recipient addresses are redacted or hashed.
 pub(super) const PRIVACY: &[Arg] = &[Arg::required("POLICY", Kind::Special)];
 /// Version of the proxy protocol.
 pub(super) const PROXY_VERSION: &[Arg] = &[Arg::required("VERSION", Kind::Choice(&["1", "2"]))];

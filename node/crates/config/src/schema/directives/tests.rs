@@ -118,8 +118,8 @@ fn implemented_domain_directives_are_not_marked_as_no_ops() {
     }
 }
 
-/// The exceptions are `max-msg-per-hour N`, which the checker reads as `max-msg-rate N/h`, and the
-/// same for back-off mode.
+/// The legacy `max-msg-per-hour N` and `backoff-max-msg-per-hour N` are exempt: their arguments
+/// differ from their targets', because the checker converts `N` to the rate `N/h`.
 #[test]
 fn an_alias_targets_an_active_row_with_the_same_arguments() {
     for row in rows() {
@@ -190,7 +190,8 @@ fn every_section_is_described_once() {
 fn only_the_expected_directives_need_a_restart() {
     let restart: Vec<_> =
         rows().filter(|r| r.applies == Applies::Restart).map(|r| r.name).collect();
-    // The directives that a reload warns about, plus `run-as-root`, which has no effect.
+    // The expected list consists of the directives for which a reload warns that a restart is
+    // needed, plus `run-as-root`, which has no effect.
     let expected = [
         "spool",
         "min-free-space",

@@ -69,7 +69,8 @@ const MEANINGS: &[(&str, &str)] = &[
     ("userString", "The value of the accounting file's `user-string` directive."),
 ];
 
-/// The file that defines the default columns. Its crate depends on this one, so it is read as text.
+/// The source file that defines the default columns. It is read as text because its crate depends
+/// on this crate and therefore cannot be imported here.
 const DEFAULTS_SOURCE: &str = "../accounting/src/format/fields.rs";
 
 const fn event(kind: RecordType) -> &'static str {
