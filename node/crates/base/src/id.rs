@@ -18,7 +18,8 @@ pub struct GroupId(pub u32);
 impl GroupId {
     /// The meta group: membership, placement, paused queues and paused jobs.
     pub const META: Self = Self(0);
-    /// The group that holds accounting batches. Its leader is the collector.
+    /// The group that holds batches of accounting records. Its leader acts as the cluster's
+    /// accounting collector.
     pub const ACCOUNTING: Self = Self(1);
     /// The group number of the first queue partition.
     pub const FIRST_PARTITION: u32 = 2;

@@ -37,7 +37,8 @@ pub(crate) struct BackoffState {
     cluster: watch::Receiver<Arc<Cluster>>,
     /// Notified when there are changes to propose.
     has_pending: Notify,
-    /// The changes of which the affected queues have not yet been notified.
+    /// The queues and source addresses whose state has changed, but whose queues have not been
+    /// notified yet.
     changed: watch::Sender<BTreeSet<ThrottleTarget>>,
 }
 
@@ -93,7 +94,8 @@ impl BackoffState {
         word.is_some_and(|word| word.holds_at(Timestamp::now(), after))
     }
 
-    /// Whether any source address may be disabled for any queue.
+    /// Whether there might be a disabled source address for some queue. If this is false, there is
+    /// none.
     pub(crate) fn has_disabled_sources(&self) -> bool {
         self.replicated().names_sources() || self.pending.lock().has_source_changes()
     }
@@ -124,7 +126,8 @@ impl BackoffState {
         let shown = self.replicated();
         let mut memory = self.pending.lock();
         let last = memory.latest(&shown, queue, None);
-        // On expiry every node already treats the mode as normal, but the change must still be
+        // Once the back-off period has expired, every node already treats the queue as being in
+        // normal mode. Treat it as still in back-off mode here, so that the return to normal is
         // recorded.
         let is_over = occasion == ModeTrigger::Expired && last.is_some_and(|word| word.holds);
         let in_backoff = is_over || last.is_some_and(|word| word.holds_at(now, after));

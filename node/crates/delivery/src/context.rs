@@ -46,8 +46,9 @@ pub struct DeliveryDeps {
 
 /// The state that the scheduler, the destinations and the sessions share. It outlives every actor.
 ///
-/// Code that needs only a few of these groups takes those as parameters. A group is in an `Arc` if
-/// some task holds it without the others.
+/// Each field groups the state of one subject. Code that needs only a few of the fields takes just
+/// those as parameters. A field is in an `Arc` if some task holds it without the rest of the
+/// context.
 pub(crate) struct SharedContext {
     pub(crate) config: Arc<ArcSwap<Config>>,
     pub(crate) store: Arc<QueueStore>,

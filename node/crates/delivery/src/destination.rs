@@ -59,8 +59,9 @@ const CONNECT_HOLD_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 /// How often to check for sessions that ended without notifying the destination.
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
-/// Minimum time that an idle session is kept open. An active queue may get its next message at any
-/// moment, and a new connection with its handshakes would take longer.
+/// Minimum time that an idle session is kept open while connection slots are scarce. An active
+/// queue may get its next message at any moment, and opening a new connection with its handshakes
+/// would take longer than this wait.
 const MIN_IDLE_SCARCE: Duration = Duration::from_millis(300);
 /// Minimum time that an idle session is kept open while connection slots are plentiful. When mail
 /// is spread over many domains, each domain sees a message only occasionally.
@@ -123,7 +124,7 @@ pub(crate) struct Destination {
     connect_hold: Option<Instant>,
     /// No page is read before this time.
     read_hold: Option<Instant>,
-    /// When to re-read rows that were claimed by another owner when they were first read.
+    /// When to re-read the rows that were skipped because another task had claimed them.
     reread_at: Option<Instant>,
     /// A rate limit allows no message before this time.
     message_hold: Option<Instant>,
@@ -195,8 +196,8 @@ impl Destination {
         self.sync_mode();
         self.reap();
         self.reread_claimed();
-        // The hold is recomputed below if it still applies. A deadline in the past would make the
-        // timer fire continuously.
+        // Clear `message_hold`; it is recomputed below if a rate limit still applies. A deadline
+        // left in the past would make the timer fire continuously.
         self.message_hold = None;
         self.connect_hold = self.connect_hold.filter(|hold| *hold > monotonic());
         if self.reachability.until().is_some_and(|until| until <= Timestamp::now()) {
@@ -245,7 +246,8 @@ impl Destination {
         }
         self.assign_to(self.sessions.idle());
         let is_backlog = self.ready.len() >= READY_LOW.max(self.sessions.len());
-        // No prefetching under a rate limit: a message must be sent at the moment it is counted.
+        // Do not assign batches in advance under a rate limit. A batch is charged to the limit when
+        // it is assigned, so it must be sent at that moment.
         if is_backlog && self.limits.messages.is_empty() && !self.limits.needs_sizes {
             self.assign_to(self.sessions.prefetchable(self.settings.max_msg_per_connection));
         }
@@ -262,7 +264,8 @@ impl Destination {
                 continue;
             }
             if let Err(mut batch) = self.sessions.give(number, batch) {
-                // The session is closing. The batch is counted again when another session takes it.
+                // The session is closing. Refund the batch's volume charges; it is charged again
+                // when another session takes it.
                 batch.volumes.clear();
                 self.ready.push_front(batch);
             }
@@ -324,8 +327,8 @@ impl Destination {
             liveness: presence,
             alive,
         };
-        // A single session gains nothing from another thread, and each message to that thread would
-        // cost a wake-up.
+        // Run a queue's only session on the destination's thread. Another thread would gain
+        // nothing, and every actor message between the two would cost a thread wake-up.
         let arbiter = match self.sessions.len() {
             1 => Arbiter::current(),
             _ => self.shared.runtime.arbiter().clone(),
@@ -362,8 +365,8 @@ impl Destination {
         if active || soon || !self.ready.is_empty() || self.sessions.len() > 0 {
             return;
         }
-        // Some mail is claimed by another owner, perhaps a session of a previous actor. Keep
-        // running to re-read it soon.
+        // Another task, perhaps a session of this queue's previous destination actor, has claimed
+        // some of the mail. Keep this actor running so that it re-reads those rows soon.
         if self.may_work() && self.reader.has_foreign_claims() {
             return;
         }
@@ -408,8 +411,8 @@ impl Destination {
             (self.sessions.len() > 0).then(|| now + REAP_INTERVAL),
         ];
         let first = times.into_iter().flatten().min();
-        // Keep a timer that fires early: that is harmless, and avoids resetting it whenever a
-        // message pushes the deadline back.
+        // Keep the existing timer if it fires no later than needed. Firing early is harmless, and
+        // this avoids resetting the timer whenever a message postpones the deadline.
         if let (Some((rings, _)), Some(first)) = (&self.timer, first)
             && *rings <= first
         {
@@ -641,8 +644,9 @@ impl Destination {
         is_taken
     }
 
-    /// After a delay, re-reads rows that were claimed by another owner. A task that moves mail into
-    /// this queue releases its claim shortly afterwards, without a notification.
+    /// After a delay, re-reads the rows that were skipped because another task had claimed them. A
+    /// task that moves mail into this queue releases its claim shortly after the move, but does not
+    /// notify the destination.
     fn reread_claimed(&mut self) {
         let now = monotonic();
         if self.reread_at.is_some_and(|at| at <= now) {

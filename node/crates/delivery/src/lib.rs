@@ -9,8 +9,8 @@
 //! A node never sends mail for which another node is responsible: every transaction checks
 //! [`convoy_state::api::DeliverySource::may_send`] before it starts and before it ends.
 //!
-//! The state that they share is divided into groups, each defined in the module of its subject. The
-//! module `context` lists them.
+//! The state that the scheduler, destinations and sessions share is divided into structs by
+//! subject, each defined in the module for that subject. The module `context` lists these structs.
 
 mod backoff;
 mod bulk;
@@ -318,8 +318,8 @@ async fn supervise(
         }
         tokio::select! {
             () = shared.runtime.stopped() => return,
-            // Under load, collect all wake-ups of one interval into one message, because it passes
-            // through every actor.
+            // Under load, collect all wake-ups of one interval into one actor message, because each
+            // such message has to pass through every actor.
             wakes = async {
                 tokio::time::sleep_until(next_poll).await;
                 shared.store.source.wakes().await

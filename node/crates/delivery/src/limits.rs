@@ -59,8 +59,9 @@ impl Permit {
         self.preemption.stage() > PreemptStage::Stay
     }
 
-    /// Re-evaluates every limit and returns whether the connection must close. The answer is
-    /// current even if this process was just suspended.
+    /// Re-evaluates every limit under which the permit holds a slot, and returns whether and how
+    /// soon the connection must close. Because of the re-evaluation, the result is up to date even
+    /// if this process has just resumed from being suspended.
     pub(crate) fn stage(&self) -> PreemptStage {
         let now = monotonic();
         for place in &*self.slots.lock() {
@@ -82,7 +83,8 @@ fn total(config: &Config) -> LimitSpec {
 #[derive(Debug)]
 pub(crate) struct Limits {
     shared_usage: Arc<UsageTable>,
-    /// The usage of `total`, which is not shared with other nodes.
+    /// The usage table for `total`, the `total-max-smtp-out` limit, which is not shared with other
+    /// nodes.
     local_usage: Arc<UsageTable>,
     total: Mutex<LimitSpec>,
     /// Connection slots count as scarce until this time.
@@ -142,8 +144,8 @@ impl Limits {
             let recall = Arc::new(Preemption::new(priority));
             let places = self.acquire_slots(&self.shared_usage, bounds, &recall, more).await;
             let total = [self.total.lock().clone()];
-            // Always take the node-wide slot last, so that this scarcer slot is never held while
-            // waiting for the others.
+            // Always take the slot under `total-max-smtp-out` last. It is the scarcest kind of
+            // slot, so it must not be held while waiting for slots under the other limits.
             let total = tokio::select! {
                 biased;
                 total = self.acquire_slots(&self.local_usage, &total, &recall, 1) => total,
@@ -196,8 +198,8 @@ impl Limits {
         }
     }
 
-    /// Adds slots under further limits, those of the source address, to an existing permit. Returns
-    /// false if one of them has no free slot.
+    /// Adds slots under `bounds`, the limits of the chosen source address, to an existing permit.
+    /// Returns false if one of those limits has no free slot.
     pub(crate) fn extend(&self, permit: &Permit, bounds: &[LimitSpec]) -> bool {
         let Some(places) = self.shared_usage.try_take(bounds, &permit.preemption, monotonic())
         else {
@@ -237,8 +239,9 @@ impl Limits {
         self.shared_usage.spend(bounds, 0, now)
     }
 
-    /// Charges a message's bytes like [`Self::spend`]. Undelivered bytes are refunded, so the retry
-    /// time in an error is capped. Returns `None` if `bounds` is empty.
+    /// Charges a message's bytes like [`Self::spend`]. Returns `None` if `bounds` is empty. The
+    /// retry time in an error is at most `REFUND_POLL` away, because a refund for an undelivered
+    /// message may free the allowance early.
     pub(crate) fn charge(
         &self,
         bounds: Vec<LimitSpec>,

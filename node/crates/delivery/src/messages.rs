@@ -137,8 +137,8 @@ pub(crate) enum SessionEnd {
         failure: QueueFailure,
         /// The connection details of the last attempt, for the accounting record.
         path: Box<DeliveryPath>,
-        /// Whether the recipient domain's TLS policy caused the failure. The session then goes on
-        /// to send the messages with `TLS-Required: no`.
+        /// Whether the recipient domain's TLS policy caused the failure. If so, the session's task
+        /// still goes on to send the queue's messages that have `TLS-Required: no`.
         by_domain: bool,
     },
     /// The server closed the connection before any message was sent.

@@ -18,7 +18,8 @@ pub(crate) struct Runtime {
 }
 
 impl Runtime {
-    /// After [`Self::stop`], the channel of `sessions` closes when the last session has ended.
+    /// `sessions` is the sender whose clones serve as session tokens. After [`Self::stop`], its
+    /// channel closes when the last session has ended.
     pub(crate) fn new(arbiters: Vec<ArbiterHandle>, sessions: mpsc::Sender<()>) -> Self {
         Self {
             arbiters,

@@ -95,7 +95,8 @@ impl Scheduler {
     /// Starts or wakes the destinations of all queues that are due.
     fn run(&mut self, ctx: &mut Context<Self>) {
         let now = monotonic();
-        // Rate-limited, because the check visits every destination and there may be thousands.
+        // Check for dead destinations only once per `WATCH_INTERVAL`, because the check visits
+        // every destination and there may be thousands.
         if self.next_watch <= now {
             self.next_watch = now + WATCH_INTERVAL;
             self.restart_dead();
@@ -218,7 +219,8 @@ impl Actor for Scheduler {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(256);
-        // After a restart, recheck the queues that the previous scheduler had checked out.
+        // After a restart, recheck the queues that the previous scheduler had handed to
+        // destinations.
         let taken = self.shared.schedule.due_queues.lock().taken();
         self.retry_now(taken);
         self.run(ctx);
@@ -327,7 +329,8 @@ impl Handler<RetryNow> for Scheduler {
 
     fn handle(&mut self, RetryNow(queue): RetryNow, ctx: &mut Self::Context) {
         match self.live.get(&queue) {
-            // A full mailbox can be ignored: the destination is then busy, not waiting.
+            // If the mailbox is full, `TryNow` can be dropped: the destination is then busy, not
+            // waiting for a retry.
             Some(live) => drop(live.address.try_send(TryNow)),
             None => self.retry_now([queue]),
         }

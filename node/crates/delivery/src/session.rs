@@ -134,7 +134,8 @@ async fn send_and_commit(
 ) -> SessionEnd {
     let mut commits = PendingCommits::default();
     let end = message_loop(session, link, batches, &mut commits).await;
-    // Wait for the commits only after the connection has closed, since its slot may be needed.
+    // Wait for the commits only after the connection has closed, since another queue may be waiting
+    // for the connection's slot.
     if !commits.all().await {
         notify_lost(session).await;
     }
@@ -237,8 +238,9 @@ fn idle_event(event: Event) -> SessionAction {
     }
 }
 
-/// Classifies a connection that the server closed while idle. If it never carried a message, that
-/// is a failure of the host, unless the destination had nothing to send.
+/// Classifies a connection that the server closed while it was idle. If it never carried a message,
+/// the result is `Unused`, which the destination treats as a failure of the host unless it had
+/// nothing to send.
 fn closed(session: &SessionContext, link: &SmtpConnection, failure: &Failure) -> SessionEnd {
     match transfer::pattern_step(link) {
         Some(NextStep::HostUnavailable(failure)) => {

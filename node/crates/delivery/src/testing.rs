@@ -85,7 +85,8 @@ pub(crate) struct FakeQueue {
     pub(crate) stops: Mutex<bool>,
     /// Makes commits fail as too large.
     pub(crate) too_large: Mutex<bool>,
-    /// Simulates that marks for attempts with an unknown result are still being committed.
+    /// Simulates a queue in which earlier attempts are still waiting to be marked as having an
+    /// unknown result.
     pub(crate) marking: Mutex<bool>,
     /// Messages whose body cannot be read.
     pub(crate) faults: Mutex<BTreeMap<Locator, BodyFault>>,

@@ -681,7 +681,8 @@ async fn max_msg_rate_paces_messages() {
         site.queue.submit(Message::default());
     }
     site.queue.until_empty().await;
-    // Five intervals of 100 ms, minus the slack that the rate limiter may catch up.
+    // The messages are separated by five intervals of 100 ms, but the rate limiter's slack may
+    // shorten the total.
     let took = convoy_base::clock::monotonic() - start;
     assert!(took >= Duration::from_millis(350), "{took:?}");
     assert_eq!(sink.messages().len(), 6);

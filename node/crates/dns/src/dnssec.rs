@@ -31,8 +31,8 @@ impl std::fmt::Display for Security {
 pub struct Signed<T> {
     /// Empty when the name or the type does not exist.
     pub records: Vec<T>,
-    /// The weakest status among the records and the aliases that lead to them, or the status of the
-    /// denial.
+    /// The weakest status among the records and the aliases that lead to them. If there are no
+    /// records, this is the status of the negative response.
     pub security: Security,
 }
 
@@ -79,6 +79,6 @@ pub trait Validate: Resolve {
         ipv6: bool,
     ) -> BoxFuture<'_, Result<SignedHost, DnssecError>>;
 
-    /// TLSA records at `owner`, `_25._tcp.mx.example`.
+    /// The TLSA records at the name `owner`, for example `_25._tcp.mx.example`.
     fn signed_tlsa(&self, owner: String) -> BoxFuture<'_, Result<Signed<Tlsa>, DnssecError>>;
 }

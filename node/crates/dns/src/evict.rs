@@ -15,7 +15,8 @@ pub async fn evict_domain(resolver: &dyn Resolve, domain: &str) {
     let domain = domain.trim_end_matches('.');
     let domain = idna::domain_to_ascii(domain).unwrap_or_else(|_| domain.to_ascii_lowercase());
     let found = timeout(MX_LOOKUP_TIMEOUT, resolver.mx(domain.clone())).await;
-    // If the lookup fails or times out, no MX records were cached.
+    // If the lookup fails or times out, the domain had no MX records in the cache, so there are no
+    // MX hosts to evict.
     let records = found.ok().and_then(Result::ok).unwrap_or_default();
     let hosts = records.into_iter().map(|mx| mx.host).filter(|host| !host.is_empty());
     for host in hosts.chain([domain.clone()]) {

@@ -67,7 +67,7 @@ const QUERIED_TYPES: [RecordType; 9] = [
     RecordType::TLSA,
     RecordType::TXT,
 ];
-/// The timeout and retry count are the defaults of resolv.conf(5).
+/// The timeout of one try and the number of retries. Both are the defaults of resolv.conf(5).
 const TRY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRIES: usize = 2;
 
@@ -336,8 +336,9 @@ fn non_empty<T>(found: Vec<T>) -> Result<Vec<T>, DnsError> {
     if found.is_empty() { Err(DnsError::NoRecords) } else { Ok(found) }
 }
 
-/// Merges the AAAA and A results. A failure of one family is reported only if the other has no
-/// addresses, because it is then unknown whether the host has any.
+/// Merges the AAAA and A results. If one lookup failed, the failure is ignored as long as the other
+/// found addresses. Otherwise it is reported, because it is then unknown whether the host has any
+/// address.
 fn merge(
     v6: Result<Vec<IpAddr>, DnsError>,
     v4: Result<Vec<IpAddr>, DnsError>,

@@ -115,8 +115,9 @@ impl MxCache {
         Ok(rollup_of(config, &records).map_or(own, |rollup| rollup.name.clone()))
     }
 
-    /// The name of the rollup that this queue's mail belongs to, if any. A cached failure is
-    /// retried on every call, because a queue that waits for its own lookup delays no other queue.
+    /// The name of the rollup that this queue's mail belongs to, if any. If the cache holds only a
+    /// failure, every call repeats the lookup. That is affordable because the caller waits only for
+    /// its own domain and delays no other queue.
     ///
     /// # Errors
     /// As for [`Self::home`].
@@ -227,8 +228,8 @@ impl MxCache {
             }
         }
         match all.get_mut(domain) {
-            // The lookup may have completed before its requester stored this placeholder, so keep
-            // the result.
+            // `new` is only a placeholder for a requested lookup. That lookup may already have
+            // completed, so keep the existing result and update only `pending_until`.
             Some(known) if new.answer.is_none() => known.pending_until = new.pending_until,
             Some(known) => *known = new,
             None => _ = all.insert(domain.to_owned(), new),

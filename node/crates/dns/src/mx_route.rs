@@ -83,9 +83,10 @@ impl RouteOrigin {
         self.names.iter().any(|name| name.eq_ignore_ascii_case(host))
     }
 
-    /// Whether a connection to this address would reach this node. The host's other addresses are
-    /// unknown, but loopback must be caught, so that a client without relay permission cannot gain
-    /// it by routing mail through loopback.
+    /// Whether a connection to this address would reach this node. For a wildcard listener only
+    /// loopback addresses are recognized, because the machine's other addresses are unknown.
+    /// Loopback must be detected, or a client without relay permission could gain it by having its
+    /// mail routed back in over loopback.
     fn listens_on(&self, address: SocketAddr) -> bool {
         let ip = match address.ip().to_canonical() {
             // A connection to the unspecified address goes to localhost.

@@ -25,7 +25,7 @@ pub struct Tlsa {
     pub data: Vec<u8>,
 }
 
-/// As in a zone file: `3 1 1 1F85…`, on one line.
+/// Formats the record on one line, as in a zone file: `3 1 1 1F85…`.
 impl fmt::Display for Tlsa {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { usage, selector, matching, data } = self;

@@ -7,9 +7,9 @@ const STORE_MIN: u32 = 48;
 /// Descriptors that RocksDB opens outside its table cache: write-ahead logs, the manifest,
 /// directories, and the output files of flushes and compactions.
 const STORE_OVERHEAD: u32 = 24;
-/// Bounds of the process reserve. In addition to the descriptors open at startup, the process
-/// reserves a sixteenth of the limit for listeners, connections between nodes, accounting files,
-/// webhooks and files that it reads.
+/// The lower and upper bounds of the process reserve, which is otherwise a sixteenth of the open
+/// file limit. The reserve is in addition to the descriptors open at startup. It covers listeners,
+/// connections between nodes, accounting files, webhooks and files that the process reads.
 const PROCESS_MIN: u32 = 24;
 const PROCESS_MAX: u32 = 1024;
 
@@ -87,13 +87,14 @@ impl Consumer {
         }
     }
 
-    /// The number of leases reserved for this consumer: the minimum, under the lowest open file
-    /// limit, and the maximum, under an ample limit.
+    /// The minimum and the maximum number of leases reserved for this consumer. The minimum applies
+    /// even under the lowest open file limit, and the maximum applies when the limit is ample.
     const fn guarantee(self) -> (u32, u32) {
         match self {
             Self::Inbound | Self::Outbound => (2, 64),
             Self::Dns | Self::Tunnel | Self::Handshake => (1, 8),
-            // The node connects to its own Unix socket while it is the accounting collector.
+            // One more lease than usual is needed, because the node connects to its own Unix socket
+            // while it is the accounting collector.
             Self::Admin => (3, 8),
             Self::Health => (2, 4),
             Self::Pipe | Self::MtaSts | Self::Dummy | Self::Web | Self::Joining => (1, 2),
@@ -140,9 +141,9 @@ impl Budget {
         self.limit.saturating_sub(self.store()).saturating_sub(process)
     }
 
-    /// Descriptors reserved for this consumer. The guarantees are scaled down until together they
-    /// take half of the pool, but never below their minimum, so that every consumer can always make
-    /// progress.
+    /// The number of descriptors reserved for this consumer. If the maximum guarantees of all
+    /// consumers would take more than half of the pool, they are scaled down to fit that half. No
+    /// guarantee falls below its minimum, so that every consumer can always make progress.
     pub(super) fn guaranteed(self, consumer: Consumer) -> u32 {
         let all: u32 = Consumer::ALL.iter().map(|one| one.guarantee().1 * one.cost()).sum();
         let (least, most) = consumer.guarantee();
@@ -165,8 +166,9 @@ impl Budget {
         self.guaranteed(consumer) / consumer.cost() + self.shared() / consumer.cost()
     }
 
-    /// Whether the reserves are safe. False if the limit is too low even for the minimum
-    /// guarantees, so that consumers could use up reserved descriptors.
+    /// Whether the reserves for the store and the process are safe from consumers. Returns false if
+    /// the pool is too small even for the minimum guarantees, in which case consumers could use up
+    /// reserved descriptors.
     #[must_use]
     pub fn protects_reserves(self) -> bool {
         self.all_guaranteed() <= self.pool()
@@ -182,7 +184,7 @@ impl Budget {
         self.protects_reserves() && demands.iter().map(beyond).sum::<u64>() <= self.shared().into()
     }
 
-    /// The smallest power of two that would cover these demands as the open file limit.
+    /// The smallest open file limit that is a power of two and would cover these demands.
     #[must_use]
     pub fn sufficient_limit(self, demands: &[(Consumer, u32)]) -> Option<u32> {
         let mut limits = (0..=MAX_LIMIT.ilog2()).map(|bits| 1 << bits);

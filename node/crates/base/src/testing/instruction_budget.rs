@@ -13,8 +13,8 @@ const ROUNDS_ENV_VAR: &str = "CONVOY_COST_ROUNDS";
 const FEW_ROUNDS: u64 = 10;
 const MANY_ROUNDS: u64 = 110;
 
-/// Asserts that one call of `part` takes at most `most` instructions. `test` is the path of the
-/// calling test, without the crate name.
+/// Asserts that one call of `part` takes at most `most` instructions. `test` is the module path of
+/// the calling test; the leading crate name is stripped from it.
 pub fn check(test: &str, most: u64, mut part: impl FnMut()) {
     let test = test.split_once("::").map_or(test, |(_crate, path)| path);
     let rounds =

@@ -89,7 +89,8 @@ impl Page {
     }
 }
 
-/// Escapes the pipes that are not escaped yet. In a table, even those in code end a cell.
+/// Escapes any `|` that is not escaped yet. In a Markdown table, a `|` ends the cell even inside a
+/// code span.
 fn cell(markdown: &str) -> String {
     markdown.replace("\\|", "|").replace('|', "\\|")
 }

@@ -1,9 +1,10 @@
 //! Pending mode changes: those that this node has made and that are not yet in the cluster state.
-//! No I/O.
+//! This module does no I/O.
 //!
 //! A node applies its own changes immediately; the Raft log then orders the changes of all nodes.
-//! Within a batch only the last change to a queue is proposed, and none if it matches the known
-//! state, so that a flood of replies produces few log entries.
+//! If a queue changes several times before the next batch is proposed, only its last change is
+//! proposed, and nothing is proposed if that change matches the known state. A flood of replies
+//! therefore produces few log entries.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,12 +27,13 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 enum Progress {
     /// The change will be proposed in the next batch.
     Waiting,
-    /// The change waits until the previous one appears in the cluster state, or until this time.
+    /// An earlier change to the same queue or source address has already been proposed. This change
+    /// waits until that one appears in the cluster state, but no longer than the given time.
     Behind(Timestamp),
     /// The proposal is in flight.
     Proposed,
-    /// The log has committed this change or a competing one, which should appear in the cluster
-    /// state soon.
+    /// At the given time, the Raft log had committed either this change or a competing one. The
+    /// committed change should appear in the cluster state soon.
     Decided(Timestamp),
 }
 
@@ -39,7 +41,8 @@ enum Progress {
 struct PendingChange {
     queue: QueueName,
     word: ThrottleSetting,
-    /// The log index of the latest change that was known when this one was made.
+    /// The log index of the latest replicated change that this node knew of when it made this
+    /// pending change.
     after: u64,
     step: Progress,
 }
@@ -126,8 +129,8 @@ impl PendingChanges {
         }
     }
 
-    /// Reconciles with the cluster state. A replicated change supersedes pending changes that were
-    /// made before it was known.
+    /// Updates the pending changes from a new copy of the cluster state. A replicated change
+    /// supersedes any pending change that this node made without knowing of it.
     pub(super) fn reconcile(&mut self, replicated: &Throttles, now: Timestamp) {
         self.own.retain(|subject, own| {
             let last = replicated.last_word(&own.queue, subject.source);

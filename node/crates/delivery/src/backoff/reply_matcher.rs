@@ -19,8 +19,8 @@ use crate::route::plan;
 
 /// Maximum number of characters of a reply that are quoted in a reason.
 const QUOTED_MAX: usize = 200;
-/// If a second source address is disabled within this time, the queue is deferred before it tries
-/// another one.
+/// If two source addresses of a queue are disabled within this time, the queue is deferred before
+/// it tries a further address.
 const DISABLE_WINDOW: Duration = Duration::from_secs(3600);
 
 /// A pattern action that the session must carry out, with the reply that triggered it.

@@ -1,8 +1,8 @@
-//! Replicates back-off state between nodes and reacts to changes: it notifies the affected queues,
-//! records the change in the log and the queue's events, and emails operators.
+//! Replicates back-off state between nodes and reacts to changes in it.
 //!
-//! Every node does the first two. Only the leader of the meta group sends the email and records the
-//! expiry of back-off modes and disabled addresses.
+//! On a change, every node notifies the affected queues and records the change in its log and in
+//! the queue's events. Only the leader of the meta group emails operators, and records the expiry
+//! of back-off modes and disabled addresses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -91,7 +91,8 @@ async fn propose(modes: &BackoffState, meta: &dyn Meta) -> bool {
     decided
 }
 
-/// The mode changes in the new cluster state that differ from those in `known`.
+/// The mode changes in `shown`, the new cluster state, that differ from those in `known`, the
+/// previous one.
 fn new_changes(known: &Throttles, shown: &Throttles) -> Vec<(ThrottleTarget, ThrottleSetting)> {
     let is_new =
         |(subject, word): &(&ThrottleTarget, &ThrottleSetting)| known.get(subject) != Some(*word);
@@ -176,7 +177,8 @@ fn record_expiries(
     for (subject, last) in held {
         let Some((queue, settings)) = one_queue(&config, subject) else { continue };
         let after = settings.backoff.to_normal_after.filter(|_| subject.source.is_none());
-        // A later change for a wildcard pattern may have superseded this one.
+        // Skip this entry if a later change, made for a wildcard pattern, has superseded it for
+        // this queue.
         let counts = known.last_word(&queue, subject.source) == Some(last);
         if !counts || last.holds_at(now, after) {
             continue;

@@ -56,8 +56,8 @@ async fn message(
         let next = |waiting: &OpenRecipient| {
             let vmta = others[spread_index(locator, waiting.recipient) % others.len()];
             let domain = config.queue_domain(&of(waiting).address.domain_key(), vmta);
-            // A retry delay earned by the old virtual MTA is dropped, but a delivery schedule still
-            // applies.
+            // Cancel any retry delay, which resulted from failures of the old virtual MTA. A
+            // message with a delivery schedule keeps its due time.
             let due = if stored.envelope.schedule.is_none() { now } else { waiting.due };
             (QueueName { domain, vmta: vmta.clone() }, due)
         };

@@ -1,11 +1,14 @@
 //! Handles the messages of a queue with no usable source address, because its addresses are on no
 //! live node or its proxies are down. Each message gets one accounting record and a replicated
-//! deferral reason. Unless only a proxy is missing, a message submitted to a pool moves at once to
-//! another member that can send, and one in the queue of a cold virtual MTA moves to a virtual MTA
-//! that warms it up.
+//! deferral reason.
 //!
-//! A long queue is scanned once. After that only newly due messages are scanned, until an address
-//! returns or the configuration changes.
+//! Some messages also move to another queue at once, unless the only problem is that the proxies
+//! are down. A message submitted to a pool moves to another pool member that can send. A message in
+//! the queue of a cold virtual MTA (one that is still being warmed up) moves to a virtual MTA that
+//! warms it up.
+//!
+//! A long queue is scanned in full only once. Later scans cover only newly due messages, until an
+//! address returns or the configuration changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,8 +35,8 @@ use crate::store::commit::commit_results;
 pub(crate) const PAGE_ROWS: usize = 512;
 /// Maximum page size, reached only when many recipients have the same due time.
 const PAGE_ROWS_MAX: usize = 1 << 16;
-/// How long after its due time a row may become visible, since it must first be committed and
-/// applied.
+/// The maximum time between a row's due time and the moment when a scan can see the row. The lag
+/// arises because the row must first be committed and applied.
 const VISIBILITY_LAG_MS: u64 = 30_000;
 /// Delay before a scan, so that it covers a burst of new mail.
 const SCAN_DELAY: Duration = Duration::from_secs(1);
@@ -204,7 +207,8 @@ impl NoSourceScan {
             None => self.config.warmer_than(&self.queue.vmta),
         };
         if self.can_send(&self.queue.vmta) {
-            // The virtual MTA can send to other hosts, or has recovered.
+            // No failover is needed: the queue's own virtual MTA can send to other hosts, or has
+            // recovered.
             return None;
         }
         let able: Vec<&String> = others.into_iter().filter(|name| self.can_send(name)).collect();

@@ -30,8 +30,8 @@ pub(crate) fn resolve_reroute(
             continue;
         };
         let members = config.pools.get(&name).map_or_else(|| vec![name], |p| p.members.clone());
-        // A queue that reroutes to itself ends the chain, unless another member of the pool can
-        // take the mail.
+        // If a queue reroutes to its own virtual MTA, or to a pool that contains it, the chain ends
+        // at this queue unless another pool member can take the mail.
         let is_there = members.contains(&here.vmta);
         let known = ends.len();
         for vmta in members {

@@ -28,8 +28,9 @@ use crate::store::commit::{commit_reports, commit_results};
 const PAGE_ROWS: usize = 512;
 /// How many messages are processed concurrently.
 const CONCURRENCY: usize = 16;
-/// Each unexpired row that is skipped delays the next expiry sweep by this much, a few hundred
-/// times the cost of skipping it. That keeps the CPU share of a queue independent of its length.
+/// For each unexpired row that a sweep skips, the next expiry sweep is delayed by this much, which
+/// is a few hundred times the cost of skipping the row. Longer queues are thus swept less often,
+/// and the CPU share of a queue does not depend on its length.
 const PAUSE_PER_ROW: Duration = Duration::from_micros(250);
 /// How much each unexpired message that had to be loaded delays the next expiry sweep.
 const PAUSE_PER_MESSAGE: Duration = Duration::from_millis(3);
@@ -68,7 +69,7 @@ pub(crate) struct SweepResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MessageResult {
     Done,
-    /// The message is too recent to bounce. Holds its position in the log.
+    /// The message is too recent to bounce. The value is the index of its Raft log entry.
     Young(u64),
     /// The message is in flight or gone, or its result could not be committed.
     Skipped,
@@ -163,7 +164,9 @@ impl Sweep {
             if young_from < before && self.is_all_young(group).await {
                 return;
             }
-            // Processed rows have left the queue. If none were processed, step past this due time.
+            // Processed rows have left the queue, so the next page can start at the last row's due
+            // time. If no row was processed and that would not advance the scan, step past this due
+            // time.
             let stuck = of_page == 0 && last.at == from;
             from = if stuck { Timestamp(last.at.0 + 1) } else { last.at };
         }
@@ -208,8 +211,8 @@ impl Sweep {
             {
                 return MessageResult::Young(first.locator.index);
             }
-            // A scheduled message expires with its schedule, not by age, so it says nothing about
-            // the messages after it.
+            // A scheduled message expires when its schedule ends, not by age. It is not reported as
+            // `Young`, because the messages after it may have expired even though it has not.
             SweepAction::Bounce { after, .. }
                 if !after.is_zero()
                     && stored.envelope.schedule.is_some()

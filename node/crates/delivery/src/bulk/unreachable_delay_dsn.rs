@@ -1,8 +1,9 @@
 //! Delay DSNs (`NOTIFY=DELAY`) for a queue whose hosts are unreachable. Individual messages get no
 //! attempts in that state, so no attempt result would trigger the DSN.
 //!
-//! Recipients are located by their due time. In a long queue, only those are read whose waiting
-//! time has crossed another multiple of `notify-of-delay-every` since the previous failure.
+//! A recipient needs a DSN whenever its waiting time passes a multiple of `notify-of-delay-every`.
+//! Recipients are looked up by their due time, so in a long queue only those that have passed such
+//! a multiple since the previous failure are read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +61,8 @@ impl DelayNotifier {
             let full = due.len() >= limit;
             let Some(last) = due.last().map(|row| row.at) else { return };
             let next = next_page(from, last, limit);
-            // Skip a page that will be read again with a larger limit; it is processed then.
+            // A full page whose rows are all due at `from` is read again with a larger limit, so do
+            // not process it yet.
             if !full || next.0 > from {
                 let whole = |row: &&Due| !full || row.at < next.0;
                 let rows: Vec<_> = due.iter().filter(whole).collect();
@@ -93,7 +95,8 @@ impl DelayNotifier {
         let body = self.store.source.body(locator).await;
         let is_lost =
             body.is_none() && self.store.source.body_fault(locator) == Some(BodyFault::Lost);
-        // While the body is being repaired, the DSN returns no content.
+        // If the body is being repaired and cannot be read, the DSN is sent without the original
+        // message's content.
         let body = body.unwrap_or_default();
         rewrite::rewrite_sender(&self.config, &self.queue.vmta, &mut stored.envelope);
         let attempt = Attempt {
@@ -114,8 +117,9 @@ impl DelayNotifier {
     }
 }
 
-/// The inclusive, non-overlapping ranges of due times for which the waiting time crossed a multiple
-/// of `interval` after `since` and up to `now`.
+/// The ranges of due times whose recipients need a delay DSN, because their waiting time passed a
+/// multiple of `interval` after `since` and no later than `now`. The ranges are inclusive and do
+/// not overlap.
 fn spans(
     oldest: Timestamp,
     since: Timestamp,

@@ -14,7 +14,8 @@ use convoy_base::id::Locator;
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
-/// Messages up to this size bypass the memory budget; the connection limit bounds their total size.
+/// Messages up to this size bypass the memory budget. The memory that they use is still bounded,
+/// because the number of connections is limited.
 pub(crate) const SMALL_BODY_BYTES: u64 = 128 << 10;
 
 /// The large message bodies held by all sessions.
@@ -86,8 +87,8 @@ impl BodyCache {
         Some(Bytes::from_owner(BodyRef(message)))
     }
 
-    /// The permits that a message needs. A message larger than a domain's budget takes the whole
-    /// budget, so that it can still be sent.
+    /// The number of permits (KiB) that a message needs. The number is capped at a domain's budget,
+    /// so that a message larger than that budget can still be sent.
     fn kib(&self, size_bytes: u64) -> u32 {
         u32::try_from(size_bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX).min(self.share_kib)
     }

@@ -102,8 +102,8 @@ impl Signer {
         }
         let stored = Headers::parse(input.message);
         let is_report = envelope.origin == Origin::Internal && stored.count(REPORT_FIELD) > 0;
-        // A message with a malformed header section is not signed, even if the rewritten section
-        // parses.
+        // Ignore the rewritten header section if the stored one is malformed. Such a message must
+        // not be signed, even if its rewritten section can be parsed.
         let sent = input.section.filter(|_| stored.is_complete());
         let sent = sent.map(|section| Headers::parse(&section.text));
         let headers = sent.as_ref().unwrap_or(&stored);

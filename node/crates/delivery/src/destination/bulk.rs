@@ -71,7 +71,8 @@ impl Destination {
             this.sweeping = false;
             this.sweep_hold = this.sweep_hold.max(Some(monotonic() + swept.pause));
             if bounces_all && (swept.done > 0 || is_ordered) {
-                // Do not defer the queue: each new message gets its own attempt.
+                // All waiting mail has bounced, so do not leave the queue deferred: each new
+                // message gets its own attempt.
                 this.reachability = Reachability::Probing;
                 this.failures = 0;
             }

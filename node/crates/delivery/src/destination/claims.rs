@@ -19,7 +19,7 @@ pub(crate) type Key = (Locator, u16);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClaimOwner(u64);
 
-/// The owner of all claims that are not made by a queue reader.
+/// The owner id used for every claim that is not made by a `QueueReader`.
 const ANONYMOUS: ClaimOwner = ClaimOwner(0);
 
 /// All claims of a node, one per recipient in flight. The connection limits bound their number.

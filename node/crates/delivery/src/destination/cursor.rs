@@ -15,8 +15,9 @@ use crate::limits::VolumeCharge;
 const PAGE_ROWS: usize = 128;
 /// Maximum number of extra rows requested so that all recipients of one message fit in a page.
 const EXTRA_ROWS_MAX: usize = 4096;
-/// Maximum number of paused recipients remembered behind the cursor. They are skipped when the
-/// cursor moves back to an earlier row that is still due.
+/// Maximum number of recipients of paused jobs that are remembered after the cursor has passed
+/// them. Remembering them lets reads skip them again when the cursor moves back to an earlier row
+/// that is still due.
 const PAUSED_MAX: usize = 4096;
 
 /// Recipients of one message that are sent in one transaction.
@@ -40,7 +41,8 @@ impl Batch {
         Self { term, due, claim, size_bytes: 0, volumes: Vec::new() }
     }
 
-    /// Keeps the volume charges, because at least one recipient accepted the message.
+    /// Keeps the batch's data volume charges from being refunded, because the message was delivered
+    /// to at least one recipient.
     pub(crate) fn delivered(&self) {
         self.volumes.iter().for_each(VolumeCharge::keep);
     }
@@ -58,8 +60,8 @@ struct Cursor {
     /// The read position. All earlier rows have been handed out, and possibly some recipients of
     /// the message at this position.
     from: DueCursor,
-    /// The last row that was handed out. A new-mail notification for a row up to this one may be
-    /// stale.
+    /// The last row that was handed out. A new-mail notification for this row or an earlier one may
+    /// be stale, because a page read may already have returned the row.
     seen: DueCursor,
     /// Recipients of paused jobs that are due at the time of `from` or later. Reads skip them.
     paused: HashMap<Key, Timestamp>,
@@ -67,8 +69,8 @@ struct Cursor {
     /// Extra rows to request, because the last page held only one message and not all of its
     /// recipients.
     extra: usize,
-    /// The earliest work added since the last page request. A page that was read before then may
-    /// not contain it.
+    /// The earliest position of any work added since the last page was requested. That page may
+    /// have been read before the work arrived, and so may not contain it.
     noted: Option<DueCursor>,
 }
 
@@ -163,15 +165,17 @@ impl QueueReader {
     pub(crate) fn take(&mut self, page: &Page, batch_max: usize) -> Vec<Batch> {
         let Some(cursor) = self.cursors.get_mut(&page.request.group) else { return Vec::new() };
         let Some(term) = page.term else {
-            // Work added during the read means that this node has become leader again, so keep the
-            // cursor.
+            // This node was not the partition's leader when the page was read. If work was added
+            // during the read, the node has become leader again, so keep the cursor; otherwise
+            // remove it.
             match cursor.noted.take() {
                 Some(work) => cursor.more = NextRead::At(work.at),
                 None => _ = self.cursors.remove(&page.request.group),
             }
             return Vec::new();
         };
-        // Work added during the read may lie before this page, so discard the page.
+        // Work added during the read has moved the cursor back before the start of this page, so
+        // discard the page.
         if cursor.from.at < page.request.from.at {
             return Vec::new();
         }
@@ -222,8 +226,8 @@ impl QueueReader {
         let mut taken = ClaimedRows::default();
         taken.claim((&self.claims, self.holder), arrivals.term, &rows, batch_max);
         if taken.foreign_claims.is_some() {
-            // The task that moved them into this queue will release its claim shortly, without a
-            // notification.
+            // The task that moved these recipients into this queue still holds its claim. It will
+            // release the claim shortly, but without notifying this reader.
             return None;
         }
         cursor.seen = last;
@@ -267,8 +271,8 @@ impl QueueReader {
     }
 }
 
-/// How many rows at the end of a full page belong to a message that may continue on the next page
-/// and do not fill a batch.
+/// The number of rows at the end of a full page to leave for the next page. These are recipients of
+/// the page's last message, which may continue on the next page, that are too few to fill a batch.
 fn unfinished(page: &Page, wanted: &[&Due], batch_max: usize) -> usize {
     let Some(last) = page.rows.last().filter(|_| page.is_full()) else { return 0 };
     let same = |row: &&&Due| (row.locator, row.at) == (last.locator, last.at);
@@ -349,7 +353,8 @@ impl Cursor {
             let stuck = nothing_new && page.is_full() && next == self.from;
             self.seen = self.seen.max(next);
             let next = if stuck { Timestamp(last.at.0 + 1).into() } else { next };
-            // Work added during the read may be due before the end of the page without being on it.
+            // Do not move past work that was added during the read: it may be due before the end of
+            // the page and yet be missing from it.
             self.move_to(self.noted.map_or(next, |noted| noted.min(next)));
         }
         if !page.is_full() {

@@ -163,9 +163,9 @@ impl SessionPool {
         idle.into_iter().map(|(_, number, source)| (number, source)).collect()
     }
 
-    /// The busy sessions that can take another batch in advance, given a limit of messages per
-    /// connection. Sessions whose source address has its own limits are excluded, because a batch
-    /// is charged when it is assigned.
+    /// The busy sessions that can take another batch in advance without exceeding `max_messages`
+    /// per connection. Sessions whose source address has its own limits are excluded: a batch is
+    /// charged to those limits when it is assigned, so it must not be sent later.
     pub(super) fn prefetchable(&self, max_messages: Option<u32>) -> Vec<(u64, Option<IpAddr>)> {
         let can = |slot: &PooledSession| {
             let allowed = max_messages.is_none_or(|max_messages| slot.given < max_messages);

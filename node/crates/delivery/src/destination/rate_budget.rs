@@ -43,9 +43,9 @@ impl Destination {
         spent
     }
 
-    /// Whether a rate limit currently forbids a new connection, or a message to send on it. If so,
-    /// no slot is requested, since the request could needlessly preempt a lower-priority
-    /// connection.
+    /// Whether a rate limit currently forbids opening a connection or sending a message on it. If
+    /// so, the caller requests no connection slot, since the request could needlessly preempt a
+    /// lower-priority connection.
     pub(super) fn is_rate_limited(&mut self, now: Instant) -> bool {
         let limits = &self.shared.limits;
         if let Err(when) = limits.ready(&self.limits.charged_upfront, now) {

@@ -74,8 +74,9 @@ impl Destination {
         }
     }
 
-    /// Schedules unfinished batches to be read again. Earlier rows are not re-read, because most of
-    /// the queue may belong to a paused job.
+    /// Schedules unfinished batches to be read again. The cursor moves back only as far as these
+    /// batches, because the earlier rows may mostly belong to a paused job and would be read for
+    /// nothing.
     fn read_again(&mut self, left: impl IntoIterator<Item = AssignedBatch>) {
         for AssignedBatch { group, due: at, recipients } in left {
             let message = recipients.first().map(|(message, _)| *message);
@@ -166,8 +167,8 @@ impl Destination {
         let retry_at = (!failure.bounces_all()).then_some(until);
         self.shared.observer.status.failed(&self.queue, now, text, retry_at);
         tracing::info!("{}: {text}", self.queue);
-        // A skipped host's refusal already has an accounting record, and no host has been contacted
-        // since.
+        // If no host was contacted and the failure only repeats a skipped host's earlier refusal,
+        // write no accounting record, because that refusal already has one.
         let is_known = path.destination_ip.is_empty() && self.skipped_hosts.has_refusal(outcome);
         if !failure.bounces_all() && !is_known {
             self.record(&failure.while_waiting(), &path);

@@ -26,8 +26,8 @@ pub struct Usage {
 pub struct Share {
     /// Units that may be used. Nothing new may start beyond this number.
     pub units: u64,
-    /// Connections beyond this number must close immediately; those beyond `units` close after
-    /// their current message.
+    /// The hard limit: connections beyond this number must close immediately. Connections that only
+    /// exceed `units` may finish their current message first.
     pub held: u64,
     /// For a rate limit, the earliest time for the first event, if there is such a constraint.
     pub ready_at: Option<Instant>,

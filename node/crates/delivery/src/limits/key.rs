@@ -9,8 +9,8 @@ use std::time::Duration;
 use convoy_base::id::QueueName;
 use convoy_config::settings::Rate;
 
-/// The burst size of a rate limit (recipients or bytes) is its per-period allowance divided by
-/// this. The rest of the period is slowed down to compensate.
+/// A rate limit (on recipients or bytes) allows a burst of 1/`BURST_DIVISOR` of its allowance per
+/// period. The sustained rate is lowered to compensate, so that no period exceeds the allowance.
 const BURST_DIVISOR: u64 = 50;
 
 /// The name of a cluster-wide limit: a directive and the object that it applies to. Nodes identify

@@ -5,16 +5,19 @@ use std::time::Duration;
 use convoy_base::clock::Instant;
 use convoy_config::settings::Rate;
 
-/// After a late wake-up, the limiter may catch up by the period divided by this number, clamped to
-/// the two bounds below.
+/// A caller that wakes up late may make up for a limited amount of lost time, called the slack. The
+/// slack is the rate's period divided by `SLACK_DIVISOR`, clamped between `SLACK_MIN` and
+/// `SLACK_MAX`.
 const SLACK_DIVISOR: u32 = 100;
 const SLACK_MIN: Duration = Duration::from_millis(5);
 const SLACK_MAX: Duration = Duration::from_millis(100);
-/// Safety factor for a receiver whose clock runs slower than this node's.
+/// Lengthens each period slightly, so that a receiver whose clock runs slower than this node's does
+/// not see the limit exceeded.
 const CLOCK_DRIFT: f64 = 1.002;
 
 /// Spaces events evenly, so that no window of one period holds more than the limit. The exception
-/// is a burst of several events, which is allowed as a whole and paid off afterwards.
+/// is a single charge for several events: it is allowed as a whole, and later events are delayed
+/// until this debt is paid off.
 #[derive(Debug)]
 pub struct RateLimiter {
     rate: Rate,

@@ -31,7 +31,8 @@ pub(crate) struct QueueLimits {
 
 impl QueueLimits {
     pub(crate) fn new(config: &Config, settings: &DomainSettings, queue: &QueueName) -> Self {
-        // A pseudo-queue sends nothing, so it is not charged to its virtual MTA's limits.
+        // A pseudo-queue (one for suppressed, malformed or scheduled mail) sends nothing, so it is
+        // not charged to its virtual MTA's limits.
         let sends = settings.delivery_type != DeliveryType::Aside;
         let vmta = config.vmtas.get(&queue.vmta).filter(|_| sends);
         let of_queue = |directive| LimitKey::of_queue(directive, queue);

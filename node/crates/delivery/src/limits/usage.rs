@@ -48,7 +48,8 @@ struct ConnectionLimit {
     queue: WaitQueue,
     /// How many more connections the waiting queue could use.
     more: u64,
-    /// A request found no free slot and did not wait, but will retry before this time.
+    /// Set when a request found no free slot and did not wait. The caller is expected to retry
+    /// before this time, so its demand counts until then.
     refused_until: Option<Instant>,
 }
 
@@ -58,8 +59,9 @@ impl ConnectionLimit {
         let refused_until = self.refused_until.filter(|until| *until > now);
         let (more, wanted_until) = match (waiting, refused_until) {
             (0, None) => (0, None),
-            // Ask for 50% more; otherwise a caller that polls once a second would gain only one
-            // slot per second.
+            // No request is waiting, but one was refused recently. Ask for 50% more slots than are
+            // in use; otherwise a caller that retries once a second would gain only one slot per
+            // second.
             (0, until) => (1 + used / 2, until),
             (waiting, _) => (waiting.max(self.more), None),
         };
@@ -285,8 +287,8 @@ impl UsageTable {
                     busy_until: None,
                 };
                 let share = self.shared.share(bound, wish, now);
-                // A node that shares the limit with others must keep renewing its demand for a
-                // larger share.
+                // If other nodes hold part of the limit, retry within `RENEW_DEMAND_AFTER`, because
+                // each retry renews this node's demand for a larger share.
                 let alone = share.units >= bound.units;
                 return Err(if alone { when } else { when.min(now + RENEW_DEMAND_AFTER) });
             }

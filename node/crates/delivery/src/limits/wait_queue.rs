@@ -37,8 +37,9 @@ struct Waiter {
 }
 
 impl Waiter {
-    /// How many holders this waiter preempts: one, plus one for every second it has waited. The
-    /// first may be stuck on a large message or an unresponsive server.
+    /// How many slot holders this waiter preempts: one, plus one for every second it has waited.
+    /// The count grows because the first preempted holder may be stuck on a large message or an
+    /// unresponsive server.
     fn preempt_count(&self, now: Instant) -> usize {
         let waited_s = now.saturating_duration_since(self.since).as_secs();
         usize::try_from(waited_s).unwrap_or(usize::MAX).saturating_add(1)
@@ -122,7 +123,7 @@ impl WaitQueue {
 
     /// Preempts holders in favour of higher-priority waiters. Holders are always picked in the same
     /// order, so repeated calls preempt no more than needed. The first `surplus` holders are
-    /// skipped, since closing them frees no slot.
+    /// skipped: they already exceed the limit, so closing them frees no slot for a waiter.
     fn preempt(&self, surplus: usize, now: Instant) {
         let wanted = self.waiting.iter();
         let wanted =

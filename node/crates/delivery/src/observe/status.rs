@@ -28,8 +28,8 @@ const ALL_EVENTS_MAX: usize = 200_000;
 const EVENTS_WHEN_FULL: usize = 10;
 /// Maximum number of queues whose status is kept.
 const QUEUES_MAX: usize = 10_000;
-/// A failure is not added as an event if the previous event contains the same text and is more
-/// recent than this.
+/// A failure is not added as an event if the previous event contains the same text and occurred
+/// within this time.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 /// Maximum length of an event's text, in characters.
 const TEXT_MAX: usize = 500;
@@ -233,7 +233,7 @@ fn push(activity: &mut Activity, event: Event, recorded: RecordedEvents) {
     }
 }
 
-/// Evicts the half of the queues without connections whose last event is oldest.
+/// Evicts half of the queues that have no connections, choosing those whose last event is oldest.
 fn evict_half(queues: &mut HashMap<QueueName, Activity>) {
     let last = |activity: &Activity| activity.events.last().map(|event| event.at);
     let idle = |activity: &Activity| activity.connections == 0;

@@ -279,10 +279,10 @@ pub(crate) fn session(failure: &Failure, mta: &str, settings: &DomainSettings) -
     QueueFailure::Retry(Outcome { mta: mta.to_owned(), ..outcome })
 }
 
-/// Whether a failure on a connection that has already carried other messages is a failure of the
-/// connection only, and says nothing about this message. That is the case before the transaction
-/// gets past MAIL, and after an out-of-sequence reply, when replies can no longer be matched to
-/// commands.
+/// Whether a failure says nothing about the current message, and only means that a connection that
+/// has already carried other messages has ended. That is the case if the transaction has not got
+/// past MAIL. It is also the case after an out-of-sequence reply, because replies can then no
+/// longer be matched to commands.
 pub(crate) const fn ends_connection(failure: &Failure) -> bool {
     match failure {
         Failure::ServiceClosed { phase, .. }

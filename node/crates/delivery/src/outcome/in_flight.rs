@@ -1,8 +1,8 @@
 //! Tracks transactions in flight (started but not yet committed), per Raft group.
 //!
 //! A leadership transfer waits for them, because the next leader would otherwise send their
-//! messages again. A transaction that has not sent its final dot can be cancelled: the server then
-//! accepts nothing, and the next leader sends the message.
+//! messages again. A transaction that has not sent its final dot (the end-of-data marker) can be
+//! cancelled: the server then accepts nothing, and the next leader sends the message.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -139,8 +139,8 @@ fn set_routing_status(record: &mut Record, path: &DeliveryPath, outcome: &Outcom
     }
 }
 
-/// Marks a reply that bounced the whole queue in PowerMTA's format, to distinguish it from a reply
-/// about this recipient.
+/// If a server's reply bounced the whole queue, marks the diagnostic as PowerMTA does, so that it
+/// is not mistaken for a reply about this recipient.
 fn set_queue_bounce_diag(record: &mut Record, outcome: &Outcome) {
     if !outcome.reply.is_empty() && outcome.reason.starts_with(QUEUE_BOUNCED) {
         record.dsn_diag = format!("x-pmta;bounce-queue;reply:{}", outcome.reply);
@@ -148,9 +148,11 @@ fn set_queue_bounce_diag(record: &mut Record, outcome: &Outcome) {
 }
 
 /// The bounce category of an outcome. Patterns are matched against the status, `;` and the server's
-/// reply. Without a reply they see only the status, as in PowerMTA, because lists written for it
-/// expect words like `refused` to come from servers. The local reason is matched only if no pattern
-/// matches the bare status.
+/// reply.
+///
+/// If there is no reply, the patterns are first matched against the status alone, as in PowerMTA,
+/// because pattern lists written for PowerMTA expect words like `refused` to come from servers. The
+/// locally generated reason is included only if no pattern matches the bare status.
 fn category(config: &Config, outcome: &Outcome) -> String {
     let Outcome { status, reply, reason, .. } = outcome;
     let category = if reply.is_empty() {

@@ -112,8 +112,8 @@ fn result(attempt: &Attempt<'_>, tried: RecipientOutcome<'_>, jitter: f64) -> Re
 /// Whether DSNs may be sent to the message's sender.
 fn may_send_dsn(attempt: &Attempt<'_>) -> bool {
     let envelope = &attempt.stored.envelope;
-    // Such a DSN would reach this server's own bounce processor and create a second record for the
-    // same delivery.
+    // Send no DSN to an address that only this server's own bounce processor reads. It would just
+    // create a second accounting record for the same delivery.
     let would_end =
         |to: &Address| attempt.config.processors.end_notices_to(to.local(), &to.domain_key());
     let wants = |to: &Address| settings_of(attempt.config, to).deliver_local_dsn;

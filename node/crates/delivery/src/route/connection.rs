@@ -231,8 +231,8 @@ impl Stream {
     }
 }
 
-/// The bytes for one vectored write. Small buffers are coalesced before and after one large buffer,
-/// which is not copied.
+/// The bytes for one vectored write, in three parts: coalesced small buffers, at most one large
+/// buffer, which is not copied, and further coalesced small buffers.
 #[derive(Default)]
 struct WriteBuffer {
     before: BytesMut,
@@ -391,7 +391,8 @@ impl Driver {
             let Some(bytes) = self.client.transmit(now) else { return };
             self.unsent.push(bytes);
         }
-        // Append the final dot and the next message's pipelined commands.
+        // After a large buffer, also add short output such as the final dot and the next message's
+        // pipelined commands, so that it goes out in the same write.
         while self.unsent.has_room_behind()
             && let Some(bytes) = self.client.transmit_short(COALESCE_BYTES)
         {

@@ -170,9 +170,10 @@ impl Prober {
         config.vmtas.values().find(matches).map_or(DEFAULT_VMTA, |vmta| &vmta.name)
     }
 
-    /// Connects from the same source address as real mail, since receivers judge by it, and through
-    /// a proxy if one is configured. Also returns the source, unless the system chose it or another
-    /// node has it.
+    /// Connects from the same source address as real mail would, since receivers treat clients
+    /// according to their address, and through a proxy if one is configured. Also returns the
+    /// source that was used. That is `None` if the system chose the address, which also happens
+    /// when the configured addresses are on other nodes.
     async fn connect(
         &self,
         config: &Config,

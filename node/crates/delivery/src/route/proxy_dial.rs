@@ -25,8 +25,8 @@ use crate::runtime::Runtime;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a proxy that is down is health-checked.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// Delay before recovery is announced a second time, for sessions that saw the proxy down just
-/// before it recovered.
+/// A proxy's recovery is announced a second time after this delay. A session that found the proxy
+/// down just before it recovered may have deferred its queue after the first announcement.
 const RENOTIFY_DELAY: Duration = Duration::from_secs(1);
 
 /// Connects to `to` through a proxy, which uses `source` as its source address. The first data on

@@ -35,7 +35,8 @@ impl QueueSchedule {
 pub(crate) struct DueQueues {
     queues: HashMap<QueueName, QueueSchedule>,
     times: BTreeSet<(Timestamp, QueueName)>,
-    /// Queues that are checked out to a destination. New work may still be added for them.
+    /// Queues that are checked out, meaning that their work has been handed to a running
+    /// destination. New work may still be added for them.
     taken: HashSet<QueueName>,
 }
 

@@ -38,7 +38,8 @@ async fn try_again(
     since: Instant,
 ) {
     tokio::time::sleep_until((since + MIN_RETRY_INTERVAL).into()).await;
-    // Skip queues that cannot send; in back-off mode the delay is intentional.
+    // Do not retry a queue that cannot send now. In particular, the retry delay of back-off mode is
+    // intentional and must not be cut short.
     if shared.schedule.retry_on_new_mail.take(&queue, since) && can_send_now(&shared, &queue) {
         let scheduler = scheduler.lock().clone();
         // If the scheduler has died, its replacement rechecks every queue.

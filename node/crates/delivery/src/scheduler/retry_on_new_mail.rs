@@ -47,8 +47,8 @@ impl RetryOnNewMail {
         self.queues.lock().remove(queue);
     }
 
-    /// Returns the queues that this new work should trigger a retry of, each with the time of its
-    /// failure.
+    /// Returns the deferred queues that must be retried because `wakes` brings them new mail, each
+    /// with the time of its failure.
     pub(super) fn woken(&self, wakes: &[Wake], now: Timestamp) -> Vec<(QueueName, Instant)> {
         let mut queues = self.queues.lock();
         if queues.is_empty() {

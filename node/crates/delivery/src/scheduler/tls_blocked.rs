@@ -30,7 +30,8 @@ struct SearchPosition {
     term: u64,
     /// Rows due before this time have been searched.
     next: Timestamp,
-    /// The earliest work added since the last page request. That page may not contain it.
+    /// The earliest due time of any work added since the last page was requested. That page may not
+    /// contain the work.
     noted: Option<Timestamp>,
     /// The due time of the first message that was found but not sent. The next attempt resumes
     /// there.

@@ -44,7 +44,8 @@ pub(crate) struct SessionContext {
     pub(crate) counted: Vec<LimitSpec>,
     /// The permit for the session's connection.
     pub(crate) permit: Permit,
-    /// A liveness token. The destination sees from its drop that the session has ended.
+    /// A liveness token. The destination holds a weak reference to it, and so can tell when the
+    /// session's task has ended.
     pub(crate) liveness: Arc<()>,
     /// Dropped when the session ends, so that shutdown can wait for all sessions.
     pub(crate) alive: mpsc::Sender<()>,

@@ -154,8 +154,9 @@ async fn first(session: &SessionContext, batch: &Batch, is_counted: &mut bool) -
         let result = requiretls::report_unreachable(session, batch, &loaded, &path, &failure).await;
         let result = not_tried_if_partial(result, &loaded);
         // The failure affects only this message if it came from its domain's route or TLS policy,
-        // or from its sender's TLS requirement. A bounce cannot be undone, so other domains, whose
-        // hosts may differ, get their own attempts.
+        // or from its sender's TLS requirement. A bounce is not extended to the whole queue either:
+        // it cannot be undone, and other domains may have different hosts, so they get their own
+        // attempts.
         let bounces = matches!(failure, QueueFailure::Bounce { .. });
         let is_alone = is_by_domain
             || purpose.require != RequireTls::Unasked
@@ -166,7 +167,8 @@ async fn first(session: &SessionContext, batch: &Batch, is_counted: &mut bool) -
         if is_domain_specific(session, &failure, &hosts) {
             let is_known = hosts.is_empty();
             skip(session, &failure, hosts).await;
-            // End the session, so that a new one starts with these hosts skipped.
+            // If hosts have just failed, end the session, so that a new one starts with those hosts
+            // skipped.
             return if is_known {
                 FirstMessage::Done(result)
             } else {
@@ -177,9 +179,10 @@ async fn first(session: &SessionContext, batch: &Batch, is_counted: &mut bool) -
     FirstMessage::SessionEnded(SessionEnd::Failed { failure, path, by_domain: false })
 }
 
-/// Whether an unresponsive host affects only this domain, as is the case when the rollup matches
-/// hosts by pattern. If `hosts` is empty, none was tried and the failure is a skipped host's
-/// earlier refusal.
+/// Whether the failure of unresponsive hosts affects only this domain and not the whole rollup.
+/// That is so if the rollup's domains may have different hosts, because the rollup matches hosts by
+/// pattern. If `hosts` is empty, no host was tried and the failure is a skipped host's earlier
+/// refusal.
 fn is_domain_specific(
     session: &SessionContext,
     failure: &QueueFailure,
@@ -355,8 +358,8 @@ pub(super) async fn ensure_connection(
         link.serves(purpose);
         let source = link.source;
         if source != before {
-            // The destination charges later batches to the source address that was last reported to
-            // it.
+            // Report the new source address, because the destination charges later batches to the
+            // limits of the address that was last reported to it.
             session.notify(SessionEvent::Ready { unreachable: Vec::new(), source }).await;
             if !charge_source(session, source, batch) {
                 return Err(ready(BatchEnd::NotTried));

@@ -15,9 +15,10 @@ use crate::outcome::results::AttemptResults;
 
 /// Delay between attempts to commit the same results.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
-/// How long a result waits for earlier attempts with an unknown result to be marked.
+/// How long the commit of a result waits for an earlier, interrupted attempt to be marked in the
+/// queue as having an unknown result.
 const MARK_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often to check whether those attempts have been marked.
+/// How often to check whether the earlier attempt has been marked.
 const MARK_POLL: Duration = Duration::from_millis(5);
 
 /// Commits `reports`. A sent message whose result is not committed would be sent again, so this
@@ -85,8 +86,10 @@ pub(super) async fn retry_until_committed<'a>(
     }
 }
 
-/// A new leader may deliver a message before the interrupted attempt of its predecessor is marked.
-/// The result waits for that mark, so that its accounting row is flagged as a possible duplicate.
+/// Waits until any interrupted earlier attempt at the message has been marked in the queue as
+/// having an unknown result. A new leader may deliver the message before the previous leader's
+/// attempt is marked. Waiting ensures that the accounting record of the new result is flagged as a
+/// possible duplicate.
 async fn wait_for_marks(store: &QueueStore, message: Locator, term: u64) {
     let until = monotonic() + MARK_TIMEOUT;
     while store.in_doubt.awaits_mark(message, term)

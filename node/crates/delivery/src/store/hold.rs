@@ -27,8 +27,8 @@ pub(crate) async fn after_unknown_results(
         "held: the results of {MAX_UNKNOWN_ATTEMPTS} or more attempts could not be recorded; the \
          recipient may have received the message each time"
     );
-    // Count the hold as an attempt, so that a late mark for an earlier attempt is ignored after a
-    // release.
+    // Count the hold as an attempt. If an earlier attempt is marked as unknown only after an
+    // operator has released the recipient, that mark is then outdated and is ignored.
     let result = |waiting: &OpenRecipient| RecipientResult {
         counts_as_attempt: true,
         ..held(waiting.recipient, reason.clone())

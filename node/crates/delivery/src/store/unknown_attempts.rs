@@ -14,8 +14,9 @@ pub(crate) const MAX_UNKNOWN_ATTEMPTS: u32 = 5;
 /// Maximum number of recipients in [`UnknownAttempts`]. The map is cleared when it is full.
 const MAX_REMEMBERED: usize = 20_000;
 
-/// Counts the attempts with an unknown result that this node has seen since startup. At cluster
-/// level 1 the queue stores only a recipient's last such attempt, without a count.
+/// Counts, per recipient, the attempts with an unknown result that this node has seen since
+/// startup. This local count is needed in a cluster that still runs at level 1, where the queue
+/// stores only a recipient's last such attempt, without a count.
 #[derive(Debug, Default)]
 pub(crate) struct UnknownAttempts(Mutex<HashMap<Key, (UnknownAttempt, u32)>>);
 

@@ -17,8 +17,13 @@ use crate::testing::{
 };
 use crate::*;
 
-/// Test domains and their MX hosts: two that share a host, two whose hosts share an address, one
-/// that is unreachable, two whose hosts count as distinct, and one outside any rollup.
+/// Test domains and their MX hosts:
+///
+/// - `a.test` and `b.test` share a host.
+/// - `c.test` and `d.test` have different hosts with the same address.
+/// - `dead.test` is unreachable.
+/// - `e.test` and `f.test` have hosts that count as distinct.
+/// - `other.test` is outside any rollup.
 const MX_HOSTS: [(&str, &str); 8] = [
     ("a.test", "mx.big.test"),
     ("b.test", "mx.big.test"),

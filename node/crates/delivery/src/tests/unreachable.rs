@@ -26,9 +26,9 @@ async fn mail_for_an_unreachable_domain_without_mx_bounces_after_bounce_upon_no_
 
 const PAGES: u32 = 40;
 
-/// Returns the cumulative number of pages read from a long queue of recent mail after each of four
-/// failed attempts. The partition's oldest message is `oldest_s` seconds old and is in another
-/// queue.
+/// Fills a queue with many recent messages and lets four connection attempts fail. Returns the
+/// cumulative number of pages read after each attempt. The partition's oldest message is `oldest_s`
+/// seconds old and is in another queue.
 async fn reads_of_a_blocked_queue(oldest_s: u64) -> Vec<u32> {
     let port = closed_port().await;
     let site = Harness::start(&format!(

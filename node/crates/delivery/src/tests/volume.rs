@@ -31,7 +31,7 @@ async fn a_queue_delivers_no_more_bytes_than_its_rate_allows() {
         site.queue.submit(Message { body: &body, ..Message::default() });
     }
     site.queue.until_empty().await;
-    // Five intervals of 100 ms, minus the slack that the rate limiter may catch up.
+    // There are five intervals of 100 ms, but the rate limiter's slack may shorten the total.
     let took = monotonic() - start;
     assert!(took >= Duration::from_millis(350), "{took:?}");
     assert_eq!(sink.messages().len(), 6);

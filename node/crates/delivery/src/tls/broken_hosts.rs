@@ -62,7 +62,8 @@ struct LocalEntry {
 impl LocalHosts {
     /// Adds a host. Returns true if it is new and needs to be proposed.
     fn remember(&mut self, host: BrokenHost, cluster: &Cluster, now: Timestamp) -> bool {
-        // Keep one name per address; otherwise several names would keep replacing each other.
+        // Do not replace an existing entry for this address, even if it has a different host name.
+        // Otherwise several names of one address would keep replacing each other.
         if host.until <= now || self.known(cluster, key(&host), None, now).is_some() {
             return false;
         }
@@ -222,8 +223,8 @@ impl BrokenHosts {
         let _no_proposal = self.proposing.lock().await;
         let cluster = self.cluster();
         let mut memory = self.memory.lock();
-        // Entries that are already in the cluster state are counted by the cluster, so drop them
-        // first.
+        // First drop the entries that are already in the cluster state. The cluster counts those
+        // when it removes them, so they must not be counted here as well.
         memory.drop_replicated(&cluster);
         memory.forget(word)
     }

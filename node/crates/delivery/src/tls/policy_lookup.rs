@@ -121,7 +121,8 @@ impl HostTlsPolicy {
         let records = self.dane.as_ref().and_then(|found| found.check.clone());
         match (self.situation.rule().demand, records) {
             (RequiredVerification::Tlsa, Some(records)) => VerifyMode::Tlsa(Arc::new(records)),
-            // Without a usable TLSA record, the policy decision treats no certificate as a match.
+            // If DANE is required but there is no usable TLSA record, the verification mode does
+            // not matter: the policy decision treats every certificate as a mismatch.
             (RequiredVerification::Tlsa, None) | (RequiredVerification::Pkix, _) => {
                 VerifyMode::Pkix
             }

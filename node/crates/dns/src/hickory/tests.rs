@@ -97,7 +97,7 @@ fn reply(query: &Message) -> Option<Message> {
     Some(reply)
 }
 
-/// `PREFERENCE HOST` sorted, or the error.
+/// The MX records as sorted strings of the form `PREFERENCE HOST`, or the error.
 fn shown(found: Result<Vec<Mx>, DnsError>) -> Result<Vec<String>, DnsError> {
     found.map(|mut list| {
         list.sort();

@@ -201,9 +201,10 @@ struct ValidatedLookup {
     records: Vec<Record>,
     kind: RecordType,
     security: Security,
-    /// For a denial without proof: the zones that provably need none. Hickory accepts any such zone
-    /// as justification, but an on-path attacker could cite an unrelated zone, so the name must be
-    /// checked against this list.
+    /// For a negative response without a DNSSEC proof: the zones that it shows to be unsigned, and
+    /// so to need no proof. Hickory accepts the response if it cites any such zone, but an on-path
+    /// attacker could cite an unrelated one. The queried name must therefore be checked to lie
+    /// within one of these zones.
     unsigned: Vec<Name>,
 }
 
@@ -221,8 +222,9 @@ impl ValidatedLookup {
     fn denied<'a>(security: Security, by: impl Iterator<Item = &'a Record>) -> Self {
         let zone = |record: &Record| match (record.proof, record.record_type()) {
             (Proof::Insecure, _) => Some(record.name.clone()),
-            // The zone's NSEC3 hashes are too expensive to check, or it uses opt-out for unsigned
-            // delegations.
+            // A signed NSEC3 record that does not prove the denial also makes its zone count as
+            // unsigned: the zone's NSEC3 hashes are too expensive to check, or it uses opt-out for
+            // unsigned delegations.
             (Proof::Secure, RecordType::NSEC3) => Some(record.name.base_name()),
             _ => None,
         };

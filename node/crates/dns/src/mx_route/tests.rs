@@ -81,7 +81,7 @@ fn sender() -> RouteOrigin {
     }
 }
 
-/// `preference host address`, in order.
+/// The candidates in order, as strings of the form `preference host address`, or the error.
 fn shown(result: Result<Vec<Candidate>, RouteError>) -> Result<Vec<String>, RouteError> {
     let line = |c: &Candidate| format!("{} {} {}", c.preference, c.host, c.address);
     result.map(|candidates| candidates.iter().map(line).collect())

@@ -152,8 +152,8 @@ fn is_name(text: &str) -> bool {
     !text.is_empty() && text.len() <= 253 && text.bytes().all(letter)
 }
 
-/// Builds the selection, omitting the identity unless it is within the signing domain (RFC 6376
-/// 3.5).
+/// Builds the `SelectedKey`. The identity is omitted unless it is within the signing domain (RFC
+/// 6376 3.5).
 fn choice(
     key: Arc<Key>,
     selector: String,

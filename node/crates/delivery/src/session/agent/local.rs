@@ -51,8 +51,8 @@ async fn deliver(session: &SessionContext, batch: &Batch) -> BatchEnd {
     if let Some(end) = no_attempt::defer_if_unscheduled(session, batch, &loaded).await {
         return end;
     }
-    // Acquire the writer permit before the transaction begins, so that a leadership transfer does
-    // not wait for it.
+    // Acquire the file writer permit before the transaction begins. A leadership transfer waits for
+    // transactions in flight, and should not also have to wait for the permit.
     let _place = match &session.settings.delivery_type {
         DeliveryType::File { .. } => {
             let most = session.shared.config.load().server.total_max_file;

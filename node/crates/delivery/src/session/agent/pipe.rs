@@ -278,8 +278,8 @@ impl Drop for ProcessGroup {
     }
 }
 
-/// A shell command that kills a process group. Safe Rust cannot signal a process group here, but
-/// every shell can.
+/// A shell command that kills a process group. The shell's `kill` is used because no safe Rust API
+/// for signalling a process group is available here.
 fn kill_command(group: u32) -> std::process::Command {
     let mut killer = std::process::Command::new("/bin/sh");
     killer.args(["-c", "kill -9 \"-$1\"", "sh", &group.to_string()]);
@@ -344,7 +344,7 @@ mod tests {
         check("../../b@x.example", &["/p", "/m/$user"], None);
         check("\"b/..\"@x.example", &["/p", "m=$user"], None);
         check("-rf@x.example", &["/p", "u=$user", "-$user"], Some(&["/p", "u=-rf", "--rf"]));
-        // The envelope id is also chosen by the sender.
+        // The sender also controls the envelope id, so `$envid` gets the same check.
         check("b@x.example", &["/p", "$envid"], None);
     }
 

@@ -66,7 +66,8 @@ pub(crate) struct HostAttempt<'a> {
     pub(crate) offered: Option<OfferedSession>,
     /// The TLS-RPT success event, to be reported once the server has replied inside TLS.
     pub(crate) success: Option<TlsEvent>,
-    /// How TLS failed. The host is listed as broken once a plaintext connection succeeds.
+    /// A description of the TLS failure, if there was one. The host is added to the list of hosts
+    /// with broken TLS once a plaintext connection succeeds.
     pub(crate) broken: Option<String>,
 }
 

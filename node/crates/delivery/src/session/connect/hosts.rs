@@ -109,8 +109,8 @@ pub(crate) enum OpenError {
         /// Whether the lookup may have failed only because the TLS policy requires DNSSEC.
         by_domain: bool,
     },
-    /// All source addresses, or a host that could still be tried, are at their limits until this
-    /// time.
+    /// Limits allow no connection before `until`: either all source addresses are at their limits,
+    /// or a host that could still be tried is at its own limit.
     Throttled { until: Instant },
 }
 
@@ -177,8 +177,8 @@ pub(crate) async fn open(
     Err(why)
 }
 
-/// If the domain has no MX records and its implicit MX is unreachable, limits the wait to the time
-/// given by `bounce-upon-no-mx`.
+/// Applies `bounce-upon-no-mx`: if the domain has no MX records and its implicit MX is unreachable,
+/// changes `failure` so that messages older than the configured time bounce.
 async fn limit_without_mx(
     session: &SessionContext,
     purpose: Requirements<'_>,
@@ -217,8 +217,9 @@ async fn try_hosts(
     });
     let some_failed = candidates.len() < planned;
     select_hosts(&mut candidates, session.settings.mx_connection_attempts, session.failures);
-    // If all hosts in this attempt refuse all mail, the untried ones are assumed to as well. That
-    // does not hold for REQUIRETLS, which untried hosts may support.
+    // If every host tried in this attempt refuses all mail, the hosts that `select_hosts` left out
+    // are assumed to refuse it too. That assumption does not hold for REQUIRETLS, which an untried
+    // host may support.
     let some_left = require == RequireTls::Required && candidates.len() < planned;
     let some_skipped = some_failed || some_left;
     let mut tried = TriedHosts { some_skipped, refusal: earlier_refusal, ..TriedHosts::default() };
@@ -267,8 +268,8 @@ async fn try_hosts(
         // No connection was attempted and the session will be retried soon, so refund the charge.
         session.shared.limits.refund(&session.counted, 1);
     }
-    // A host at its limit is retried soon, whereas failed hosts are skipped for longer. In a rollup
-    // queue they are not skipped, since they may work for other domains.
+    // The destination retries soon because of the limit, so tell it which hosts failed and must be
+    // skipped for longer. A rollup queue does not skip them, since they may work for other domains.
     if !session.is_rollup && !tried.hosts.is_empty() {
         session.notify(SessionEvent::Unreachable(tried.hosts)).await;
     }
@@ -276,7 +277,8 @@ async fn try_hosts(
 }
 
 /// Drops addresses to which the system has no route (often IPv6), provided that others remain.
-/// Otherwise they would keep mail deferred that all reachable hosts reject.
+/// Otherwise their temporary failures would keep mail deferred even when all reachable hosts reject
+/// it permanently.
 fn keep_reachable(candidates: &mut Vec<Candidate>, has_route: impl Fn(SocketAddr) -> bool) {
     let has = |is_ipv4| candidates.iter().any(|one| one.address.is_ipv4() == is_ipv4);
     if !has(true) || !has(false) {
@@ -422,9 +424,12 @@ const fn last_host_error(failure: QueueFailure, path: Box<DeliveryPath>) -> Open
     OpenError::Failed { failure, path, by_domain: false, hosts: Vec::new() }
 }
 
-/// Handles the lack of a usable source address, which defers the queue until one is available. A
-/// limit is ignored (`None`) unless `is_open`, since another host has then given a more informative
-/// failure.
+/// Converts the lack of a usable source address to an error. If no address is available at all, the
+/// queue is deferred until one is.
+///
+/// `is_open` is true if no earlier host has failed temporarily. If it is false and the addresses
+/// are only at their limits, this returns `None`, because the earlier host's failure is more
+/// informative.
 fn no_source_error(
     session: &SessionContext,
     transcript: &Transcript,

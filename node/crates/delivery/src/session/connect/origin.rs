@@ -37,8 +37,8 @@ impl<'a> Origin<'a> {
         self.proxy().map_or(0, |way| way.place)
     }
 
-    /// A suffix that names the node or proxy making the connection, such as ` on n3` or ` by proxy
-    /// 192.0.2.1:5000`. Empty for this node.
+    /// A suffix that names the node or proxy making the connection, such as ` on n3` or
+    /// ` by proxy 192.0.2.1:5000`. It is empty if this node connects directly.
     pub(crate) fn via_suffix(&self) -> String {
         match (self.proxy(), self.node) {
             (Some(way), _) => format!(" by proxy {}", way.server),

@@ -30,8 +30,8 @@ pub(crate) enum NoSource {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Counted {
     No,
-    /// The destination has charged it, unless source addresses have their own limits; in that case
-    /// it is charged once an address is available.
+    /// The destination has charged the connection. If source addresses have their own limits, it
+    /// has left `max-connect-rate` to be charged once an address is available.
     ByDestination,
     /// It was charged for an earlier origin that failed to connect.
     Already,
@@ -108,8 +108,8 @@ impl<'a> SourceSelector<'a> {
         let is_down =
             |origin: &Origin<'_>| origin.proxy().is_some_and(|way| routing.proxies.is_down(way));
         self.remaining.retain(|origin| *origin != bad && !is_down(origin));
-        // Proxy failures do not count against the cap: a failed proxy is marked down for all
-        // sessions, and every listed proxy is tried.
+        // Proxy failures do not count towards `ORIGINS_MAX`, so that every listed proxy is tried. A
+        // failed proxy is marked as down for all sessions.
         self.failed += usize::from(bad.proxy().is_none());
         if self.remaining.is_empty() || self.failed >= ORIGINS_MAX {
             // If all origins have become unavailable, report that instead of the last error.
@@ -167,8 +167,9 @@ fn enabled<'a>(
     Ok(origins)
 }
 
-/// The first origin that the limits allow, or else the time to try again. A proxy that is at its
-/// limits is not down, so later proxies in the list do not take over.
+/// The first origin that the limits allow, or else the time to try again. Only origins at the same
+/// position in `use-proxy` as the first are considered: later proxies take over when earlier ones
+/// are down, not when they are merely at their limits.
 async fn admit_first<'a>(
     session: &SessionContext,
     origins: &VecDeque<Origin<'a>>,

@@ -73,16 +73,17 @@ impl HostAttempt<'_> {
         );
         self.broken = Some(why.to_owned());
         if self.session.failures > 0 {
-            // On a retry, list the host now: a server that refuses an immediate second connection
-            // would otherwise never get its mail.
+            // The queue has failed before, so list the host as having broken TLS now, without
+            // waiting for plaintext to succeed. Otherwise a server that refuses an immediate second
+            // connection would never get its mail.
             self.remember_broken();
         }
         AttemptError::RetryInPlaintext(clear)
     }
 
-    /// Lists the host as having broken TLS. Normally this is called only after plaintext has
-    /// worked: a host that has just gone down fails both ways, and listing it would send it
-    /// plaintext long after it recovers.
+    /// Adds the host to the list of hosts with broken TLS. Normally this is called only after a
+    /// plaintext connection has worked. A host that has just gone down fails with and without TLS,
+    /// and if it were listed, it would be sent mail in plaintext long after it has recovered.
     pub(crate) fn remember_broken(&mut self) {
         let Some(why) = self.broken.take() else { return };
         let memory = self.session.config.server.tls_broken_host_memory;

@@ -22,9 +22,10 @@ use crate::session::SessionContext;
 use crate::session::send::prepare::LoadedBatch;
 use crate::session::send::transfer::report;
 
-/// Maximum transactions per connection between final dot and commit. With only one, a connection to
-/// a nearby server would mostly wait for this node's disk; with distant servers the commit finishes
-/// before the next message ends.
+/// Maximum number of transactions per connection that have sent their final dot but whose result is
+/// not yet committed. With a maximum of one, a connection to a nearby server would spend most of
+/// its time waiting for this node's disk. With a distant server, the commit finishes before the
+/// next message ends anyway.
 pub(crate) const MAX_IN_DOUBT: usize = 2;
 
 /// The result of a transaction, with the claims and guards that must be held until it is committed.

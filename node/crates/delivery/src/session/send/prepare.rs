@@ -84,7 +84,8 @@ pub(crate) async fn load(session: &SessionContext, batch: &Batch) -> Result<Load
         whole => whole,
     };
     let Some(body) = body else {
-        // No error is recorded if the body has just been repaired; the next attempt will read it.
+        // The store has no fault on record if the body has just been repaired. Treat the body as
+        // temporarily unavailable; the next attempt will read it.
         let fault =
             session.shared.store.source.body_fault(locator).unwrap_or(BodyFault::Unavailable);
         let loaded = select(session, batch, stored, Bytes::new())?;
@@ -108,7 +109,8 @@ pub(crate) async fn load_ahead(
     if loaded.has_unknown() { Err(BatchEnd::NotTried) } else { Ok(loaded) }
 }
 
-/// Puts recipients with too many unknown results on hold and removes them from the batch.
+/// Puts recipients on hold if too many of their attempts have ended with an unknown result, and
+/// removes them from the batch.
 async fn hold_repeated(
     session: &SessionContext,
     batch: &Batch,
@@ -127,8 +129,8 @@ async fn hold_repeated(
     if loaded.waiting.is_empty() { Err(GONE) } else { Ok(()) }
 }
 
-/// Loads a message without waiting for memory. The body is included if it is small, or if it is
-/// cached and fits the budget.
+/// Loads a message without waiting for memory. A small body is always included. A large body is
+/// included only if the body cache can provide it immediately.
 async fn load_without_waiting(
     session: &SessionContext,
     locator: Locator,
@@ -295,7 +297,8 @@ pub(crate) async fn prepare(
         return Err(ready(end));
     }
     let require = loaded.stored.envelope.require_tls;
-    // Reconnect before the transaction begins, so that a leadership transfer does not wait for it.
+    // Reconnect before the transaction begins. A leadership transfer waits for transactions in
+    // flight, and should not also have to wait for a new connection.
     if session.is_rollup {
         Box::pin(rollup::ensure_connection(session, link, &mut batch, &mut loaded)).await?;
     } else if link.protection.carries(require).is_err() {

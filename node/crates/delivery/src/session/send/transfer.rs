@@ -187,8 +187,9 @@ pub(crate) async fn send<'a>(
     }
     let outcomes = outcomes(session, link, &verdicts);
     let some_left = outcomes.len() < verdicts.len() || loaded.is_partial;
-    // A background commit is not polled continuously, so it must not hold the permit of a large
-    // report.
+    // Only small results are committed in the background. A large result holds a permit that other
+    // tasks wait for, and a background commit is not polled continuously, so it could hold that
+    // permit for too long.
     let is_small = || !is_large(&session.config, &loaded.body, outcomes.len());
     if failure.is_none() && !some_left && is_clean_success(session, link, &outcomes) && is_small() {
         let path = Arc::clone(&link.path);
@@ -250,8 +251,9 @@ async fn report_or_close(
             let (result, ()) = tokio::join!(reporting, driver.quit());
             (result, true)
         }
-        // Close the connection before the server times out the pipelined message, which would be
-        // counted against the server.
+        // The next message is already pipelined and is waiting for this commit. Close the
+        // connection before the server times it out, because that timeout would be treated as a
+        // failure of the server.
         () = tokio::time::sleep(PIPELINE_STALL_TIMEOUT), if !driver.client.may_quit() => {
             driver.quit().await;
             (reporting.await, true)
@@ -308,8 +310,9 @@ async fn run_transaction(
                 }
                 *doubt = Some(InDoubtTransaction::begin(session, batch.term, loaded));
                 link.driver.client.finish(monotonic());
-                // Pipeline only if not preempted. The stage was read after the next message was
-                // prefetched.
+                // Pipeline the next message only if the connection has not been preempted. `stage`
+                // was read after the prefetch, so it also reflects a preemption during the
+                // prefetch.
                 if stage == PreemptStage::Stay {
                     pipeline_next(link, batches);
                 }
@@ -368,8 +371,8 @@ fn not_tried(
     if link.driver.is_tunnel_broken() && !decided {
         return Some(TransferResult { result, after: NextStep::Closed });
     }
-    // The session ended before its first message started. There is no result to commit, so fail the
-    // queue to get the message retried.
+    // If there are no recipient results, the session ended before its first message started. There
+    // is nothing to commit, so report a failure of the queue, which gets the message retried.
     let is_unused = verdicts.is_empty();
     is_unused.then(|| {
         let failure = classify::session(failure, &link.mta, &session.settings);
