@@ -65,7 +65,8 @@ pub fn age(seconds: u64) -> String {
     }
 }
 
-/// Formats a percentage with one decimal. It is rounded down, so that 100.0 always means all.
+/// Formats a percentage with one decimal. It is rounded down, so that 100.0 is never shown when
+/// `part` is less than `whole`.
 #[must_use]
 pub fn percent(part: u64, whole: u64) -> String {
     let per_mille = u128::from(part) * 1000 / u128::from(whole.max(1));

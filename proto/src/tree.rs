@@ -132,7 +132,8 @@ pub fn missing(missing: &[Missing]) -> Value {
     missing.iter().map(|gone| json!({"node": gone.node, "reason": gone.reason})).collect()
 }
 
-/// Builds a list response: the rows under the singular key `name`, and their counts.
+/// Builds a list response. The rows go under the key `name`, a singular noun such as `queue`,
+/// alongside the numbers of shown and total rows.
 fn list(title: &str, name: &str, rows: Vec<Value>, end: &ListEnd) -> Value {
     json!({"title": title, name: rows, "shown": end.shown, "total": end.total,
            "missing": missing(&end.missing)})

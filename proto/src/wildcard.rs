@@ -7,7 +7,8 @@
 pub fn matches(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
     let (mut p, mut t) = (0, 0);
-    // The backtracking position for when the characters after the last `*` do not match.
+    // Where to backtrack to on a mismatch: the pattern position after the last `*`, and the text
+    // position up to which that `*` has matched so far.
     let mut retry: Option<(usize, usize)> = None;
     while t < text.len() {
         if pattern.get(p) == Some(&b'*') {

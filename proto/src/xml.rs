@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 
-/// Formats a successful response. `counts` become attributes of `data`, because clients treat its
-/// child elements as rows.
+/// Formats a successful response. `counts` become XML attributes of the `<data>` element rather
+/// than child elements, because clients treat every child element as a row.
 #[must_use]
 pub fn answer(counts: &[(&'static str, u64)], data: &Value) -> String {
     let mut text = String::from("<rsp><data");

@@ -55,7 +55,8 @@ pub fn compose(letter: &Letter<'_>) -> Vec<u8> {
     put!(text, " Report-ID: <{}>\r\n", report.id);
     put!(text, "Message-ID: <{}>\r\nAuto-Submitted: auto-generated\r\n", report.id);
     put!(text, "TLS-Report-Domain: {domain}\r\nTLS-Report-Submitter: {submitter}\r\n");
-    // A report about broken TLS must be deliverable despite it (RFC 8689 5).
+    // The report may be about broken TLS at the recipient's servers, so it must be delivered even
+    // if their TLS policy cannot be met (RFC 8689 5).
     put!(text, "TLS-Required: No\r\nMIME-Version: 1.0\r\n");
     put!(text, "Content-Type: multipart/report; report-type=\"tlsrpt\";\r\n");
     put!(text, "\tboundary=\"{boundary}\"\r\n\r\n");

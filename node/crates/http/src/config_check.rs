@@ -1,4 +1,4 @@
-//! The check of the files that a configuration names for TLS and HTTP.
+//! Validates the TLS files and HTTP header files that a configuration names.
 
 use convoy_base::clock::Timestamp;
 use convoy_config::{Config, Diagnostic};

@@ -43,8 +43,8 @@ use self::idle_timeout::ActivityStream;
 const CONNECTOR_CACHE_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of addresses to try.
 const MAX_ADDRESSES: usize = 4;
-/// Maximum size of the response headers, and the number of bytes of the response body that are
-/// read.
+/// The two limits are the maximum size of the response headers, and the maximum number of bytes
+/// read from the response body.
 const MAX_HEADER_BYTES: usize = 16 << 10;
 const MAX_BODY_BYTES: usize = 4 << 10;
 /// How long to wait for the response body, which is needed only for the log.
@@ -300,7 +300,7 @@ where
     }
 }
 
-/// Reads the response. The status is returned even if reading the body fails.
+/// Reads the response. The status code is returned even if the body cannot be read.
 async fn read(response: Response<hyper::body::Incoming>) -> Reply {
     let status = response.status();
     let asked = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());

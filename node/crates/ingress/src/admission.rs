@@ -1,5 +1,6 @@
 //! Admission control: permits for connections and TLS handshakes, and a limit on the bytes of
-//! messages that have been received but not yet stored.
+//! messages that have been received but not yet stored. Those bytes are reserved through leases
+//! (`ByteLease`).
 //!
 //! Every permit and lease is released when its guard is dropped.
 
@@ -33,10 +34,10 @@ const MAX_HANDSHAKES_PER_CLIENT: usize = MAX_HANDSHAKES / 2;
 /// A message counts as large once this many bytes have arrived. Large messages are throttled when
 /// memory is scarce.
 const LARGE_MESSAGE_BYTES: u64 = 128 << 10;
-/// The number of lanes: permits that let a large message continue to be read while memory is
-/// scarce.
+/// The number of lanes. A lane is a permit that lets one large message continue to be read while
+/// memory is scarce.
 const LANES: usize = 4;
-/// A client counts as slow if its message is still being read after holding a lane this long.
+/// A client counts as slow if its message has held a lane for this long and is still incomplete.
 const SLOW_CLIENT_THRESHOLD: Duration = Duration::from_millis(500);
 /// How often a throttled connection checks whether memory is still scarce.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -89,8 +90,8 @@ impl Admission {
         ByteLease { total: Arc::clone(&self.in_flight), held_bytes: 0, lane: Lane::NotRequested }
     }
 
-    /// Resolves when a large message is read while memory is scarce, or immediately if that has
-    /// happened since the last call.
+    /// Resolves the next time that a large message is read while memory is scarce. Resolves
+    /// immediately if that has already happened since the previous call.
     pub(crate) async fn memory_contended(&self) {
         self.in_flight.contended.notified().await;
     }
@@ -113,14 +114,16 @@ pub(crate) struct ConnectionPermit {
 }
 
 impl ConnectionPermit {
-    /// Attaches the socket's file descriptor lease, so that it is held until the connection ends.
+    /// Attaches the socket's share of the file descriptor budget, so that the share stays reserved
+    /// until the connection ends.
     pub(crate) fn with_descriptor(mut self, descriptor: Lease) -> Self {
         self.descriptor = descriptor;
         self
     }
 
-    /// Counts the connection against its source's group, if any. Returns false if that group is
-    /// full, or if the only free slots are reserved for other groups.
+    /// Counts the connection against `own`, the `<source-group>` of its source, if there is one.
+    /// Returns false if that group is full, or if the only free connection slots are reserved for
+    /// other groups.
     pub(crate) fn join_group(
         &mut self,
         groups: &HashMap<String, SourceGroup>,
@@ -157,7 +160,8 @@ fn has_free_slot(
     let reserved: u64 = others
         .map(|(name, group)| u64::from(group.reserved_smtp_in.saturating_sub(count(name))))
         .sum();
-    // A connection within its own group's reservation takes no slot from other groups.
+    // If the connection's own group still has an unused reserved slot, the connection uses that
+    // slot, so the reservations of other groups do not matter.
     let is_reserved = own.is_some_and(|own| {
         groups.get(own).is_some_and(|group| count(own) < group.reserved_smtp_in)
     });
@@ -186,10 +190,12 @@ struct InFlight {
     contended: Notify,
 }
 
-/// A large message's claim to a lane, the permit to continue reading while memory is scarce.
+/// Whether a large message holds a lane. A lane is a permit to continue reading while memory is
+/// scarce.
 enum Lane {
     NotRequested,
-    /// Waiting for a lane until this deadline, which is shared by all waits for the same message.
+    /// The message waits for a lane until this deadline at most. The deadline is set once, so
+    /// repeated waits for the same message do not extend it.
     Waiting(Instant),
     Held {
         _permit: OwnedSemaphorePermit,
@@ -228,13 +234,17 @@ impl ByteLease {
         true
     }
 
-    /// Applies backpressure: waits until more message data should be read.
+    /// Applies backpressure: waits until the caller may read more data of its message.
     ///
     /// Many large messages growing in parallel would reach `max_total` before any of them is
-    /// complete, and all would have to be sent again. So once an eighth of `max_total` is in use,
-    /// only the few messages that hold a lane continue, in FIFO order. While less than half is in
-    /// use, a slow client releases its lane and continues without it. Above that, slow clients may
-    /// hold all lanes, so a waiting message continues anyway after `max_wait`.
+    /// complete, and all would have to be sent again. So once an eighth of `max_total` is in use, a
+    /// large message is read further only if it holds one of a few permits, called lanes, which are
+    /// granted in FIFO order.
+    ///
+    /// Two rules keep slow clients from blocking the others. While less than half of `max_total` is
+    /// in use, a slow client gives up its lane and continues without one. At higher usage slow
+    /// clients keep their lanes and may occupy all of them, so a message that has waited for
+    /// `max_wait` continues without a lane.
     pub(crate) async fn throttle(&mut self, max_total: u64, max_wait: Duration) {
         let InFlight { bytes, lanes, contended: crowded } = &*self.total;
         let is_scarce = || bytes.load(Ordering::Acquire) > max_total / 8;

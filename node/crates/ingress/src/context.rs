@@ -34,10 +34,12 @@ use crate::submission::{ConnectionInfo, Reception, pseudo_queues};
 /// Timeouts for committing a message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommitTimeouts {
-    /// After this time, the submission is recorded as pending, so that a client that gives up and
-    /// retries is recognised.
+    /// If the commit takes longer than this, the submission is recorded as pending in the
+    /// deduplication cache. If the client then gives up and retries, the retry is recognised as a
+    /// duplicate.
     pub(crate) slow: Duration,
-    /// After this additional time, the client gets a temporary error.
+    /// If the commit is still unfinished this long after `slow` has elapsed, the client gets a
+    /// temporary error.
     pub(crate) give_up: Duration,
 }
 
@@ -54,8 +56,8 @@ pub(crate) enum Phase {
     OnHold,
     /// Accept connections and mail normally.
     Running,
-    /// Close connections after their current transaction, and refuse new connections until the
-    /// state changes.
+    /// The node is not accepting mail for now: open connections close after their current
+    /// transaction, and new ones are refused until the phase changes.
     Declining,
     /// Shutting down: close connections after their current transaction.
     Draining,
@@ -93,8 +95,8 @@ pub(crate) struct IngressContext {
 pub(crate) struct Unconfirmed {
     pub(crate) fingerprint: Fingerprint,
     pub(crate) id: MessageId,
-    /// Whether the message was submitted before, so that other nodes may have a deduplication entry
-    /// for it.
+    /// Whether other nodes may have a deduplication entry for the message, for example because it
+    /// was submitted before.
     pub(crate) repeated: bool,
     /// Whether the message has a `Message-ID`, so that an identical resubmission can be treated as
     /// a duplicate.
@@ -103,10 +105,11 @@ pub(crate) struct Unconfirmed {
 
 /// The result of a submission.
 pub(crate) enum Submitted {
-    /// Stored under this id. `unconfirmed` is set if a retry after a lost reply could be
-    /// recognised.
+    /// The message is stored under `id`. If `unconfirmed` is set, it holds what is needed to
+    /// recognise the client's retry in case the success reply is lost.
     Stored { id: MessageId, unconfirmed: Option<Unconfirmed> },
-    /// Rejected, or the outcome is unknown.
+    /// The message was rejected, or it is unknown whether it was stored. Holds the error reply for
+    /// the client.
     Refused(Reply),
 }
 
@@ -151,7 +154,8 @@ impl IngressContext {
         server.local_names.iter().chain([&server.host_name]).chain(members).cloned().collect()
     }
 
-    /// Waits until the startup hold ends or the node stops.
+    /// Waits until the node leaves `Phase::OnHold`, the startup phase in which clients are not
+    /// greeted yet, or until the node stops.
     pub(crate) async fn hold_ended(&self) {
         let mut phase = self.phase.clone();
         let _stopped = phase.wait_for(|phase| *phase != Phase::OnHold).await.is_err();
@@ -184,7 +188,8 @@ impl IngressContext {
         self.connections.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// The current load conditions, which a session needs before its next command.
+    /// Whether the node is overloaded and whether all TLS handshake permits are taken. An SMTP
+    /// session needs this information before it handles its next command.
     pub(crate) fn conditions(&self, config: &Config, settings: &SourceSettings) -> Conditions {
         let max = settings.share_of(config.server.max_bytes_in_flight);
         let full = self.admission.bytes_in_flight() >= max || self.memory.is_short();
@@ -194,8 +199,8 @@ impl IngressContext {
         }
     }
 
-    /// The configuration generation. A changed value means that a new configuration has been fully
-    /// applied.
+    /// The configuration generation: a counter that is incremented each time a new configuration
+    /// has been fully applied.
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
@@ -268,8 +273,9 @@ impl IngressContext {
         }
     }
 
-    /// Makes the final queue assignments: diverts the message to a cold virtual MTA if the daily
-    /// warm-up quota allows, and moves it to the scheduled pseudo-queue if it may not be sent yet.
+    /// Makes the final queue assignments. The message is diverted to a cold virtual MTA (one whose
+    /// addresses are being warmed up) if today's warm-up quota allows. If its schedule does not
+    /// allow sending yet, it is moved to the pseudo-queue for scheduled mail.
     pub(crate) async fn finalize_queues(&self, config: &Config, submission: &mut Submission) {
         if let Some(warm_up) = self.warm_up.as_ref().filter(|_| config.warms_up()) {
             Box::pin(warm_up.divert(config, submission)).await;
@@ -279,17 +285,20 @@ impl IngressContext {
         }
     }
 
-    /// Whether all members run this version and so understand pseudo-queue names. An older version
-    /// would treat them as nonexistent domains.
+    /// Whether all cluster members run the same Convoy version as this node, and therefore
+    /// understand the names of pseudo-queues. An older version would treat those names as
+    /// nonexistent domains.
     fn all_members_on_this_version(&self) -> bool {
         let members = self.members.borrow();
         members.members.values().all(|member| member.version == convoy_base::VERSION)
     }
 
-    /// Waits for the commit as long as the client does. Records a deduplication entry if the commit
-    /// is slow or its outcome is unknown. A message without a `Message-ID` is recorded only in the
-    /// second case: a client that gets a temporary error will retry the same message, whereas any
-    /// other identical message may be a new one.
+    /// Waits for the commit on behalf of the client, up to the commit timeouts. Records a
+    /// deduplication entry if the commit is slow or ends with an unknown outcome.
+    ///
+    /// A message without a `Message-ID` is recorded only if the commit ends with an unknown
+    /// outcome. The client then gets a temporary error and will retry the same message. In other
+    /// cases, an identical message may be a new one that the client sends deliberately.
     async fn await_commit(
         &self,
         mut store: JoinHandle<Result<(), SubmitError>>,
@@ -358,8 +367,8 @@ impl IngressContext {
         Ok(())
     }
 
-    /// Forgets a submission once the client has shown that it received the reply. An identical
-    /// message after this is a new message.
+    /// Removes a submission's deduplication entry once the client has shown that it received the
+    /// reply. An identical message that arrives later counts as a new message.
     pub(crate) fn confirm(&self, known: Unconfirmed) {
         let forgotten = self.dedup.resolve(&known.fingerprint, known.id, None);
         if forgotten || known.repeated {
@@ -368,7 +377,7 @@ impl IngressContext {
     }
 
     /// Records a submission for deduplication, because the connection was lost before the client
-    /// confirmed the reply.
+    /// showed that it had received the success reply.
     pub(crate) fn remember(&self, lost: Unconfirmed) {
         self.record_submission(
             lost.fingerprint,

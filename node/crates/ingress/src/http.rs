@@ -63,8 +63,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(300);
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 /// Maximum size of the request body.
 const MAX_BODY_BYTES: u64 = 64 * 1024 * 1024;
-/// Limits on the time and bytes spent discarding the body of a rejected request. The body is read
-/// so that a TCP reset does not destroy the response.
+/// Limits on the time and bytes spent discarding the body of a rejected request. Closing a socket
+/// with unread data causes a TCP reset, which could make the client lose the response.
 const LINGER: Duration = Duration::from_secs(1);
 const MAX_LINGER_BYTES: usize = 1024 * 1024;
 /// Maximum bytes of a request logged under `log-data`.
@@ -78,7 +78,8 @@ struct ApiConnection {
     client: IpAddr,
     local: IpAddr,
     tls: Tls,
-    /// The most recently stored message, until the client is known to have received the response.
+    /// The most recently stored message. It is kept here until the client is known to have received
+    /// the response.
     last: Mutex<Option<UnconfirmedGuard>>,
 }
 
@@ -202,7 +203,8 @@ impl ApiConnection {
         let answer = match self.respond(&config, &head, &mut body).await {
             Ok(answer) => answer,
             Err(refusal) => {
-                // A client that sent `Expect` sends no body after a rejection.
+                // A client that sent `Expect` waits for permission to send the body, so after a
+                // rejection there is no body to discard.
                 if !head.headers.contains_key(EXPECT) {
                     let _ended = timeout(LINGER, discard_body(&mut body)).await;
                 }
@@ -257,8 +259,8 @@ impl ApiConnection {
         }
         let transmission = self.parse(config, settings, json).await?;
         let Transmission { posting, accepted, rejected } = transmission;
-        // If the built message is larger than the request and the lease cannot grow, the lease
-        // keeps its size.
+        // Adjust the lease from the size of the request to that of the built message. If the lease
+        // cannot grow that far, it keeps its size and the message is submitted anyway.
         lease.resize(held_bytes(&posting), config.server.max_bytes_in_flight);
         let id = self.submit(config, posting, lease).await;
         let id = id.map_err(|reply| ApiResponse::from_reply(&reply))?;
@@ -294,7 +296,8 @@ impl ApiConnection {
         settings: SourceSettings,
         json: BytesMut,
     ) -> Result<Transmission, ApiResponse> {
-        // The template and the first message built from it must both fit in the memory limit.
+        // A template and the first message built from it are in memory together, so each may use
+        // only half of the limit.
         let max = config.server.max_bytes_in_flight / 2;
         let terms = RequestParser {
             max_bytes: settings.max_message_size_bytes.map_or(max, |own| own.min(max)),
@@ -347,7 +350,8 @@ impl ApiConnection {
             refusal(&SubmitError::Unknown)
         })??;
         // The client is still connected, so the response will most likely arrive. A message without
-        // a Message-ID that is sent again after this counts as a new message.
+        // a Message-ID is therefore confirmed at once: if the client sends the same content again,
+        // that counts as a new message.
         if guard.unconfirmed.is_some_and(|known| !known.has_message_id) {
             guard.confirm();
         } else {
@@ -371,8 +375,8 @@ async fn read_body(
     lease: &mut ByteLease,
 ) -> Result<BytesMut, ApiResponse> {
     let max = config.server.max_bytes_in_flight;
-    // The content is briefly in memory twice: as JSON and as a message, or as a template and its
-    // expansion.
+    // Allow only half of the memory limit, because the content is briefly in memory twice: as JSON
+    // and as a message, or as a template and its expansion.
     let longest = (max / 2).min(MAX_BODY_BYTES);
     let mut json = BytesMut::new();
     while let Some(frame) = body.frame().await {

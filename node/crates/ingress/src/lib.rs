@@ -47,7 +47,7 @@ pub use self::submission::dedup::{DedupPeers, DedupStatus, DedupUpdate};
 pub use self::submission::vmta::IsAddressUsable;
 pub use self::submission::warm_up::{CanQueueSend, WarmUpDeps};
 
-/// How often a drain checks whether the last connection has ended.
+/// How often a graceful shutdown checks whether the last connection has ended.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why ingress cannot start or reload with the given configuration.
@@ -83,7 +83,8 @@ pub struct Ingress {
 
 /// A running listener.
 struct RunningListener {
-    /// The configured address. Port 0 is kept as 0 here.
+    /// The address as configured. If the configured port is 0, this holds 0 and not the port that
+    /// the system assigned.
     configured: SocketAddr,
     bound: BoundSocket,
     state: Arc<ArcSwap<ListenerState>>,
@@ -92,7 +93,8 @@ struct RunningListener {
 
 impl RunningListener {
     fn stop(&self) {
-        // The actor's mailbox can be full only if it already holds a stop message.
+        // A failure can be ignored: the actor's mailbox is full only if it already holds a stop
+        // message.
         let _ = self.actor.try_send(Stop);
     }
 }
@@ -114,8 +116,8 @@ enum SocketSource {
 
 /// The services from the rest of the node that ingress depends on.
 pub struct IngressDeps {
-    /// Reports whether a source address is usable now. Pool members without a usable address are
-    /// assigned no mail.
+    /// Reports whether a source address is usable now. A virtual MTA in a pool is assigned no mail
+    /// while it has no usable address.
     pub living: IsAddressUsable,
     /// The other nodes, which need deduplication updates because a client may retry on any of them.
     pub others: Option<Arc<dyn DedupPeers>>,
@@ -123,9 +125,11 @@ pub struct IngressDeps {
     pub resolver: Arc<dyn Resolve>,
     /// The members of the cluster.
     pub members: watch::Receiver<Arc<Cluster>>,
-    /// Maps domains to rollup queues by their MX records. If `None`, each domain has its own queue.
+    /// The MX cache, used to group domains with common MX hosts into shared (rollup) queues. If
+    /// `None`, each domain has its own queue.
     pub exchangers: Option<Arc<MxCache>>,
-    /// Dependencies of IP warm-up. If `None`, no mail is diverted to cold virtual MTAs.
+    /// Dependencies of IP warm-up. If `None`, no mail is diverted to the virtual MTAs that are
+    /// being warmed up.
     pub warming_up: Option<WarmUpDeps>,
 }
 
@@ -260,7 +264,8 @@ impl Ingress {
         Arc::clone(&self.shared.counters)
     }
 
-    /// Ends the startup hold. Waiting clients are greeted, or get `421` if `declining` is set.
+    /// Ends the hold that `start_on_hold` began. Waiting clients are greeted, or get `421` if
+    /// `declining` is set.
     pub fn end_hold(&self, declining: bool) {
         self.phase.send_if_modified(|phase| {
             let is_held = *phase == Phase::OnHold;
@@ -271,7 +276,8 @@ impl Ingress {
         });
     }
 
-    /// Whether the startup hold is in effect, so that new clients must wait for the greeting.
+    /// Whether the hold that `start_on_hold` began is still in effect, so that new clients must
+    /// wait for the greeting.
     #[must_use]
     pub fn is_on_hold(&self) -> bool {
         *self.phase.borrow() == Phase::OnHold

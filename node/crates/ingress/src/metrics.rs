@@ -104,7 +104,8 @@ impl Counters {
         }
     }
 
-    /// Recounts a connection as refused after it was already counted as accepted.
+    /// Moves a connection from the accepted count to the refused count, when it is refused after it
+    /// was already counted as accepted.
     pub(crate) fn recount_as_refused(&self) {
         self.refused_connections.fetch_add(1, Ordering::Relaxed);
         let one_less = |n: u64| Some(n.saturating_sub(1));

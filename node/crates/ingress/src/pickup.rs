@@ -1,10 +1,10 @@
 //! The pickup directory: imports messages from files through the same path as messages submitted by
 //! clients.
 //!
-//! A file is removed once the queue has committed its message. The message id is derived from the
-//! file's metadata, so the queue detects the duplicate after a crash between those two steps. A
-//! problem with one file does not affect the others. While the queue cannot store anything, files
-//! stay in place.
+//! A file is removed once the queue has committed its message. If the node crashes between the
+//! commit and the removal, the file is imported again. The message id is derived from the file, so
+//! the queue then detects the duplicate. A problem with one file does not affect the others. While
+//! the queue cannot store anything, files stay in place.
 
 mod bsmtp;
 mod disk;
@@ -43,8 +43,8 @@ use crate::submission::{Reception, SubmitChannel};
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum back-off between scans while nothing can be stored.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// Maximum number of files imported concurrently. This is also how many may be in doubt after a
-/// crash.
+/// Maximum number of files imported concurrently. After a crash, up to this many files may still be
+/// in the directory although their messages are stored.
 const MAX_CONCURRENT_FILES: usize = 32;
 /// Retry delay for a file that cannot be imported or moved.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -101,9 +101,10 @@ fn pickup_source_settings(config: &Config) -> Arc<SourceSettings> {
     Arc::new(source)
 }
 
-/// Partially imported files by name, each with the id of its first message and the messages stored
-/// so far. This is needed because the queue forgets ids after ten minutes, and the remaining
-/// messages may wait longer.
+/// The progress of files of which only some per-recipient messages are stored, keyed by file name.
+/// Each value holds the id of the file's first message and records which messages are stored. The
+/// queue's own duplicate detection is not enough here: it forgets ids after ten minutes, and the
+/// retry of the file may come later than that.
 type PartialImports = Mutex<HashMap<OsString, (MessageId, Progress)>>;
 
 /// Scans the pickup directory periodically.
@@ -282,8 +283,8 @@ impl Importer {
         }
         let max = self.config.server.max_bytes_in_flight;
         let mut lease = self.shared.admission.lease();
-        // Cap the lease at the limit: a larger file could never get one, and is rejected when it is
-        // read.
+        // Request no more than `max` bytes. A larger lease would never be granted, so an oversized
+        // file would be retried forever instead of being rejected when it is read.
         if !lease.resize(file.stamp.size_bytes.min(max), max) {
             // Memory will be freed as other messages are stored, so retry soon.
             return Err(ImportError::RetrySoon);
@@ -364,8 +365,9 @@ impl Importer {
         let incoming = match posting {
             MessageOrBatch::Whole(whole) => *whole,
             MessageOrBatch::Each(batch) => {
-                // Avoid the id that the file would have as a single message, since that id stands
-                // for all recipients.
+                // Start at `id + 1`. `id` itself is what the file gets when it is stored as one
+                // message for all recipients, and the queue must not mistake that message and the
+                // first recipient's message for duplicates.
                 let first = MessageId::new(id.time(), id.0.wrapping_add(1));
                 return Ok(Content::Each(batch, first));
             }

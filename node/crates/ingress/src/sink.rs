@@ -159,8 +159,9 @@ impl Service {
         Some(permit.with_descriptor(descriptors::try_lease(Consumer::Dummy)?))
     }
 
-    /// If clients are configured to wait for a connection slot, waits for one. No connection is
-    /// accepted in the meantime.
+    /// If the sink is configured to make clients wait for a free connection slot, waits for one and
+    /// returns it. Otherwise returns `None`. The sink accepts no further connection during the
+    /// wait.
     async fn wait_for_slot(&self) -> Option<ConnectionPermit> {
         while self.options().settings.awaits_slot {
             if let Some(slot) = self.try_slot() {
@@ -376,7 +377,8 @@ impl Session {
     /// Waits for input or the timeout.
     async fn read_input(&mut self, stream: &mut TcpStream) -> io::Result<()> {
         let gone = || io::Error::from(ErrorKind::UnexpectedEof);
-        // The client's timeout starts only when it gets the delayed reply.
+        // Extend the deadline by the simulated latency, because the client receives each reply that
+        // much later and must not lose that time.
         let latency = self.service.options().settings.latency;
         let deadline = self.server.deadline().ok_or_else(gone)? + latency;
         self.input.reserve(READ_BYTES);

@@ -71,7 +71,7 @@ pub(crate) struct ConnectionInfo {
 pub(crate) struct Reception<'a> {
     pub(crate) config: &'a Config,
     pub(crate) round_robin: &'a PoolRoundRobin,
-    /// Maps domains to rollup queues by their MX records.
+    /// The MX cache, used to group domains with common MX hosts into shared (rollup) queues.
     pub(crate) exchangers: Option<&'a MxCache>,
     pub(crate) channel: SubmitChannel,
     pub(crate) client: IpAddr,
@@ -122,8 +122,8 @@ impl Reception<'_> {
         envelope.dkim = dkim_options(settings, &headers).map(Box::new);
         envelope.dated_when_sent = settings.dates_when_sent && adds_date(settings, &headers);
         let reported = self.report_records(&incoming.greeting.name, &reports);
-        // For a report that a processor has consumed, only the header needs to be stored until the
-        // message is dropped.
+        // If a bounce or FBL processor discards the message for all recipients and there is no
+        // `bcc` copy, the body is never delivered, so only the header is stored.
         let goes_nowhere = reports.discards_all(incoming.recipients.len());
         let body = if goes_nowhere && incoming.settings.bcc.is_none() {
             Bytes::from(section)
@@ -133,8 +133,8 @@ impl Reception<'_> {
         envelope.size_bytes = body.len() as u64;
         let mut records = self.records(&envelope, &shown);
         records.extend(reported);
-        // Suppress last, so that the receipt rows show the queues that the recipients would
-        // otherwise have had.
+        // Apply the suppression lists last, because that moves recipients to a pseudo-queue. The
+        // receipt rows, which are already built, thus show the recipients' regular queues.
         self.suppress(&incoming.settings, &mut envelope);
         Ok(Submission { envelope, body, records })
     }
@@ -214,9 +214,10 @@ impl Reception<'_> {
             kept = auth_results::strip_forged(kept, &findings.own_names);
         }
         section.extend_from_slice(&kept);
-        // Add a blank line if the message starts with its body, to separate it from the added
-        // fields. Also add one if the header ends at a malformed line, so that the text after that
-        // line cannot pass for this server's `Authentication-Results`.
+        // Besides keeping the message's own blank line, add one in two cases. If the message has no
+        // header, the blank line separates the added fields from the body. If sender checks are
+        // enabled and the header ends at a malformed line, it keeps the text after that line from
+        // being read as this server's `Authentication-Results`.
         let has_blank_line = headers.body_offset() > headers.section().len();
         let needs_one = if self.findings.is_some() {
             !headers.is_complete()
@@ -481,8 +482,8 @@ fn replace_header(mut bytes: BytesMut, body_offset: usize, section: &[u8]) -> By
         if bytes.capacity() / 2 <= bytes.len() {
             return bytes.freeze();
         }
-        // The buffer was allocated for a much larger message. Copy, so that the unused capacity is
-        // not retained as long as the message.
+        // The message fills less than half of its buffer. Copy it, so that the unused capacity is
+        // freed now and not only when the message is dropped.
         return Bytes::copy_from_slice(&bytes);
     }
     let mut copy = BytesMut::with_capacity(section.len() + bytes.len() - body_offset);

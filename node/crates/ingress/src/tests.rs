@@ -31,7 +31,8 @@ struct FakeQueue {
     stored: Mutex<Vec<Submission>>,
     results: Mutex<Vec<SubmitError>>,
     pressure: Mutex<Pressure>,
-    /// Gains a permit for each submission that has reached `gate`.
+    /// A permit is added for each submission that reaches `gate`, so that a test can wait for a
+    /// submission to arrive.
     arrived: Semaphore,
     gate: Semaphore,
     ended: Semaphore,
@@ -500,7 +501,8 @@ fn a_message_whose_reply_was_lost_is_not_stored_twice() {
         let mut client = site.greeted().await;
         client.message(WITH_MESSAGE_ID, "250").await;
         assert_eq!(site.store.count(), 1, "the duplicate was stored");
-        // The client continued after the reply, so the next copy is intentional.
+        // The client sent further commands after the reply, which shows that it received the reply.
+        // The next identical message therefore counts as a new one.
         client.message(WITH_MESSAGE_ID, "250").await;
         assert_eq!(site.store.count(), 2, "an intentional second copy was dropped");
         client.command("QUIT", "221").await;

@@ -168,8 +168,8 @@ pub struct ClientCertResult {
     /// certificate.
     pub words: Option<&'static str>,
     /// Whether the certificate is within its validity period and passed any required revocation
-    /// check. It may then authenticate the user for whom it is configured, regardless of its
-    /// issuer.
+    /// check. If so, and if it is the certificate configured for an `<smtp-user>`, it authenticates
+    /// that user regardless of its issuer.
     pub in_force: bool,
 }
 
@@ -205,7 +205,8 @@ impl ClientCas {
         let roots = Roots::load(path)?;
         let revocations = tls.crl_file.as_deref().map(crl::load).transpose()?;
         let revocations = revocations.unwrap_or_default();
-        // The file may contain only pinned client certificates and no CA.
+        // The CA file may hold no CA at all, only client certificates that are trusted individually
+        // (pinned). No chain verifier is built in that case.
         if roots.store().is_empty() {
             return Ok(Self { roots: Some((roots, None)), revocations, required });
         }
@@ -276,7 +277,8 @@ impl ClientCas {
             Ok(_) => Ok(()),
             Err(_) if roots.pins(end_entity, now) => {
                 match crl::check(&self.revocations, end_entity, now) {
-                    // The certificate is pinned, so a CRL from its issuer is not required.
+                    // The certificate is pinned (listed in the CA file itself), so it is accepted
+                    // even if there is no CRL from its issuer.
                     Ok(()) | Err(CertificateError::UnknownRevocationStatus) => Ok(()),
                     Err(error) => Err(error.into()),
                 }
@@ -349,8 +351,9 @@ const fn words(error: &Error, fault: &CertError) -> &'static str {
 }
 
 /// A rustls verifier that requests a client certificate. Unless verification is mandatory, it
-/// accepts any certificate for which the client proves possession of the key, or for which that
-/// proof cannot be checked. `ClientCas::judge` treats the latter as untrusted.
+/// accepts any certificate if the client's handshake signature proves that it holds the private
+/// key. It then also accepts a certificate whose key is of a kind for which the signature cannot be
+/// checked; `ClientCas::judge` reports such a certificate as untrusted.
 #[derive(Debug)]
 struct RequestClientCert {
     algorithms: WebPkiSupportedAlgorithms,

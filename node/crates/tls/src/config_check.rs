@@ -30,7 +30,8 @@ const DIAGNOSTICS_MAX: usize = 200;
 /// The directives that enable the outbound TLS versions.
 const VERSIONS: [&str; 2] = ["smtp-tls-allow-tlsv1.2", "smtp-tls-allow-tlsv1.3"];
 
-/// Checks a file of HTTP headers. The HTTP client supplies it, because it is built on this crate.
+/// A function that checks a file of HTTP headers. The caller supplies it, because the header parser
+/// is in the HTTP client crate, which depends on this crate.
 pub type CheckHeaders = fn(&Path) -> Result<(), String>;
 
 /// Validates all TLS settings of a configuration. This reads files.
@@ -93,8 +94,9 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// Warns about parts of cipher lists that have no effect. A list that selects nothing is
-    /// reported where it is used.
+    /// Warns about parts of cipher lists that have no effect. A list that selects no suite at all
+    /// is skipped here: that error is reported when the listener or queue that uses the list is
+    /// checked.
     fn cipher_lists(&mut self) {
         for list in &self.config.cipher_positions {
             let selection = if list.directive.ends_with("suites") {
@@ -209,8 +211,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Loads and checks one certificate file. This also reports load errors that an earlier error
-    /// may have masked.
+    /// Loads and checks one certificate file. Loading a whole TLS configuration stops at the first
+    /// error, so loading each file separately here also reports the errors that the first one hid.
     fn certificate(
         &mut self,
         file: &CertificateFile,
@@ -270,8 +272,8 @@ impl Checker<'_> {
         self.report(Severity::Error, path, error.to_string());
     }
 
-    /// Reports a cipher error at every directive that gives the list. A list without a position
-    /// comes from a default.
+    /// Reports a cipher error at every directive that contains the faulty list. If no directive
+    /// does, the list is a default, and the error is reported without a position.
     fn cipher_error(&mut self, error: &cipher::CipherError) {
         let lists = self.config.cipher_positions.iter().filter(|list| list.list == error.text());
         let places: Vec<_> = lists.map(|list| list.position.clone()).collect();

@@ -100,8 +100,9 @@ impl Connector {
             }
             None => builder.with_no_client_auth(),
         };
-        // A resumed session is not verified again, so resumption is enabled only per handshake,
-        // through the session cache.
+        // Disable rustls's own resumption, because a resumed session is not verified again. Each
+        // handshake enables resumption for itself through the session cache, which keeps the
+        // original verification result.
         base.resumption = Resumption::disabled();
         let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         Ok(Self { base, roots, number, sessions: Arc::default() })

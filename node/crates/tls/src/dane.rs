@@ -166,9 +166,10 @@ impl Check {
     }
 }
 
-/// The trust anchors that a usage 2 record designates: matching certificates that the server sent
-/// after its own, a full certificate in the record, or a bare key as the issuer of the topmost
-/// certificate.
+/// The trust anchors that a usage 2 (DANE-TA) record designates. These are the issuer certificates
+/// sent by the server that match the record. If none matches and the record holds a full
+/// certificate or public key, that is the anchor; a bare key is treated as the issuer of the
+/// topmost certificate of the chain.
 fn anchors(
     record: &Tlsa,
     end_entity: &CertificateDer<'_>,

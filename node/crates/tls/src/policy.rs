@@ -115,8 +115,8 @@ pub struct PolicyInput {
     pub sound_route: bool,
     /// When opportunistic TLS falls back to plaintext.
     pub fallback: TlsFallback,
-    /// Whether the queue has waited out its first back-off interval since its last successful
-    /// delivery.
+    /// Whether the queue has already waited through a back-off interval since its last successful
+    /// delivery. `TlsFallback::AfterDelay` then allows the fallback to plaintext.
     pub waited: bool,
     /// Whether the host is known to fail TLS handshakes.
     pub broken: bool,
@@ -226,9 +226,12 @@ impl PolicyInput {
         }
     }
 
-    /// The policy to record in the accounting row of a message with this TLS requirement, sent over
-    /// a session that was opened with these inputs. A session opened for `TLS-Required: no`
-    /// bypasses a policy that blocked other messages, and does not look it up again.
+    /// The policy to record in a message's accounting row. `self` holds the inputs with which the
+    /// session was opened, and `message` is the message's own TLS requirement.
+    ///
+    /// A session opened for `TLS-Required: no` always yields `SetAside`. Such a session exists to
+    /// bypass a domain policy that blocked other messages, and it does not look that policy up
+    /// again.
     #[must_use]
     pub const fn applied_to(&self, message: RequireTls) -> AppliedPolicy {
         match self.require {
@@ -351,7 +354,8 @@ impl PolicyInput {
         };
         let clear = Step::ClearOnNewConnection(PlaintextReason::Unverified);
         let leave = self.required_or(defer(5, reason));
-        // If TLS is mandatory, the verification failure needs no further explanation.
+        // The text normally explains why there is no fallback to plaintext. If TLS is mandatory,
+        // that explanation is unnecessary and is omitted.
         let held =
             if matches!(rule.tls, TlsMode::Needed) { "" } else { self.no_fallback_reason(rule) };
         self.failed(rule, clear, leave.held(held), cause.result())
@@ -359,8 +363,9 @@ impl PolicyInput {
 
     const fn secured(&self, rule: TlsRequirement, seen: HandshakeResult) -> Decision {
         match (rule.demand, seen) {
-            // The verifier aborts such a handshake itself. This is a safeguard that sends nothing
-            // if it did not.
+            // The verifier should already have aborted a handshake that failed the required
+            // verification. As a safeguard, treat it as a failure here too, so that no mail is sent
+            // over this connection.
             (RequiredVerification::Tlsa, HandshakeResult::Verified) => {
                 return self.unverified(rule, VerifyFailure::Tlsa);
             }
@@ -429,7 +434,8 @@ impl PolicyInput {
         }
     }
 
-    /// With REQUIRETLS, a failure bounces the message instead of deferring it (RFC 8689 4.2.1).
+    /// Returns `leave` unchanged unless the sender requested REQUIRETLS. In that case the failure
+    /// bounces the message instead of deferring it (RFC 8689 4.2.1).
     const fn required_or(&self, leave: SkipHost) -> SkipHost {
         match self.require {
             RequireTls::Required => bounce(leave.reason),

@@ -2,9 +2,9 @@
 //! received.
 //!
 //! The allocator keeps freed pages for ten seconds, because reusing a page is much cheaper than
-//! mapping a new one. Large messages turn over so quickly that this would double memory usage.
-//! Returning all pages immediately costs 50% more CPU time, so it is done only when usage
-//! approaches `max-bytes-in-flight`.
+//! mapping a new one. Large messages are allocated and freed so quickly that the retained pages
+//! would double memory usage. Always returning pages immediately costs 50% more CPU time, so pages
+//! are purged only when usage approaches `max-bytes-in-flight`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::memory::resident_bytes;
 use crate::context::IngressContext;
 
-/// Interval between checks. About 20 MiB can arrive in this time.
+/// Interval between checks of memory usage. About 20 MiB of message data can arrive in this time.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Checks memory usage periodically while large messages are being throttled, and purges if it is
@@ -35,9 +35,9 @@ pub(crate) async fn watch(shared: Arc<IngressContext>) {
     }
 }
 
-/// Purges the free pages of all arenas by briefly setting `arena.<i>.dirty_decay_ms` to zero (see
-/// jemalloc(3)), since `arena.<i>.purge` cannot be called from safe code. Returns false if no arena
-/// was purged. Blocks.
+/// Purges the free pages of all jemalloc arenas by briefly setting `arena.<i>.dirty_decay_ms` to
+/// zero (see jemalloc(3)), since `arena.<i>.purge` cannot be called from safe code. Returns false
+/// if no arena was purged. This call blocks the thread.
 fn purge() -> bool {
     let mut has_worked = false;
     for arena in 0..arenas::narenas::read().unwrap_or_default() {

@@ -27,8 +27,8 @@ const RESERVED_FIELDS: [&str; 9] = [
     "content-type",
     "content-transfer-encoding",
 ];
-/// Header fields that must be ASCII, because a non-ASCII display name could not be encoded
-/// separately from the addresses around it.
+/// Address header fields that must be ASCII. Their values are not parsed here, so a non-ASCII
+/// display name could not be encoded without also encoding the addresses around it.
 const ADDRESS_FIELDS: [&str; 2] = ["cc", "sender"];
 /// Maximum octets of a line, excluding CRLF (RFC 5322 2.1.1).
 const MAX_LINE_BYTES: usize = 998;
@@ -62,8 +62,8 @@ pub(super) fn build_message(content: &Content, seed: &str) -> Result<Vec<u8>, Ap
     }
     text.extend_from_slice(b"MIME-Version: 1.0\r\n");
     body(content, seed)?.write_part(&mut text);
-    // Body lines are encoded before they reach the limit, but a long word in a header field cannot
-    // be folded.
+    // Only a header field can exceed the line limit: long body lines are encoded and wrapped, but a
+    // long word in a header field cannot be folded.
     if text.split(|byte| *byte == b'\n').any(|line| line.len() > MAX_LINE_BYTES + "\r".len()) {
         return Err(ApiError::invalid(format!(
             "a header field contains a word of over {MAX_LINE_BYTES} bytes"
@@ -89,8 +89,8 @@ fn write_field(text: &mut Vec<u8>, name: &str, value: &impl Header) {
     value.write_header(text, name.len() + ": ".len());
 }
 
-/// Leaves ASCII values unencoded, since encoded words would destroy the structure of a structured
-/// field.
+/// Encodes a header value only if it is not ASCII, because RFC 2047 encoded words would break the
+/// syntax of a structured field.
 fn value(line: &str) -> HeaderType<'_> {
     if line.is_ascii() { Raw::new(line).into() } else { Text::new(line).into() }
 }

@@ -10,7 +10,8 @@ use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 /// Maximum number of recipients per request (the same as for SMTP), and of items in any other list.
-/// A short item takes many times its JSON size in memory.
+/// The count is limited because a short item, once parsed, takes many times its JSON size in
+/// memory.
 pub(super) const MAX_ITEMS: usize = 10_000;
 
 /// A transmission request: a message and its recipients.

@@ -55,7 +55,8 @@ struct ValidRecipient {
     to: String,
 }
 
-/// Message data, preceded by headroom for trace fields.
+/// Message data, preceded by `HEADROOM_BYTES` of free space into which trace fields are written
+/// later.
 struct MessageData {
     body: BytesMut,
     /// Whether the message was built from fields, and so still needs a `To` field.
@@ -168,8 +169,8 @@ impl RequestParser {
         let is_same = !letter.is_built || readers.iter().all(|reader| reader.to == readers[0].to);
         let has_paths = readers.iter().any(|reader| reader.sender.is_some());
         let is_apart = has_paths || self.settings.verp_default && readers.len() > 1;
-        // A message without a Message-ID is stored as a batch, because duplicates are detected for
-        // batches even without one.
+        // A message with one recipient and no Message-ID also becomes a batch, because
+        // deduplication recognises a retried batch even if it has no Message-ID.
         if !is_same || is_apart || readers.len() == 1 && !is_named {
             return self.build_batch(mail, readers, &choices, letter, is_same);
         }
@@ -237,14 +238,16 @@ impl RequestParser {
 }
 
 impl MessageData {
-    /// Whether a generated header has non-ASCII addresses. All other non-ASCII text in it is
-    /// encoded.
+    /// Whether the message was built from request fields and has non-ASCII addresses in its header.
+    /// The builder encodes all other header text as ASCII, so any non-ASCII byte belongs to an
+    /// address.
     fn has_utf8_addresses(&self) -> bool {
         self.is_built && !Headers::parse(&self.body[HEADROOM_BYTES..]).section().is_ascii()
     }
 
-    /// Returns the message with a `To` field prepended. If the field is a merge variable, brackets
-    /// in the rest of the message are escaped.
+    /// Returns the message with a `To` field prepended. If `has_names` is set, `to` is a merge
+    /// variable and the result is a mail merge template. Every `[` in the rest of the message is
+    /// then escaped, so that it does not start a variable.
     fn with_to_field(&self, to: &str, has_names: bool) -> BytesMut {
         let text = &self.body[HEADROOM_BYTES..];
         let mut body = BytesMut::with_capacity(self.body.len() + to.len() + 64);
@@ -325,7 +328,8 @@ fn normalize_lines(text: &[u8]) -> Result<BytesMut, ApiError> {
     Ok(body)
 }
 
-/// Derives the MIME boundary seed from the request's hash, which the request itself cannot contain.
+/// Derives the seed of the MIME boundaries from the request's hash. A request cannot contain its
+/// own hash, so the boundaries do not occur in its content.
 fn seed(json: &[u8]) -> String {
     HEXLOWER.encode(&Sha256::digest(json)[..SEED_BYTES])
 }

@@ -38,7 +38,8 @@ pub(super) fn read(
     };
     let mut server = Server::new(reading.now, setup);
     server.greet(reading.now);
-    // A file may omit `EHLO`. If it has one, that is processed as well.
+    // Send an `EHLO` first, because the file may omit it. If the file has its own `EHLO`, that one
+    // is processed as well.
     let mut found = feed_line(&mut server, reading, b"EHLO pickup\r\n")?;
     let mut rest = &lines[..];
     while found.is_none() && !rest.is_empty() {

@@ -17,7 +17,8 @@ use rustix::fs::{Access, Mode, OFlags, access};
 
 use super::watch::FileStamp;
 
-/// The mode of a copied file. It is private because it may contain any user's mail.
+/// The permissions of a file that is copied to the bad directory. Only the owner has access,
+/// because the file may contain any user's mail.
 const PRIVATE_MODE: u32 = 0o600;
 /// The sticky bit: only the owner of a file or of its directory may remove the file.
 const STICKY: u32 = 0o1000;
@@ -46,7 +47,8 @@ impl FileStamp {
     }
 }
 
-/// Creates the pickup directory and the bad directory if they are missing.
+/// Creates the pickup directory and the bad directory, to which invalid files are moved, if they
+/// are missing.
 pub(super) fn prepare(pickup: &Pickup) -> io::Result<()> {
     fs::create_dir_all(&pickup.directory)?;
     fs::create_dir_all(&pickup.bad_directory)

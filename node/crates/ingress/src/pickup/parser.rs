@@ -20,8 +20,9 @@ use super::bsmtp;
 /// Maximum recipients per file, the same as for SMTP.
 const MAX_RECEIVERS: usize = 10_000;
 
-/// A header field whose address takes precedence over `x-sender`. It exists for software that sets
-/// the sender itself but lets users add header fields.
+/// A header field whose address takes precedence over `x-sender`. With software that writes
+/// `x-sender` itself but lets users add header fields, this field lets a user choose the envelope
+/// sender.
 pub(super) const SENDER_OVERRIDE: &str = "x-sender-override";
 
 /// Why a file does not contain an acceptable message.

@@ -50,8 +50,8 @@ struct TrackedFile {
 }
 
 impl TrackedFile {
-    /// Whether the file is unchanged. Permission changes on a stored file are ignored, since an
-    /// operator may make them to allow its removal.
+    /// Whether the file is unchanged. Once the file's message is stored, permission changes are
+    /// ignored, since an operator may change the permissions so that the file can be removed.
     fn matches(&self, stamp: FileStamp) -> bool {
         self.stamp == stamp || (self.stored && self.stamp.has_content_of(stamp))
     }
@@ -73,8 +73,8 @@ impl FileTracker {
         stamp: impl Fn(&OsStr) -> Option<FileStamp>,
     ) -> Vec<ReadyFile> {
         let mut before = std::mem::take(&mut self.seen);
-        // While an imported file cannot be removed, import no others: they might also stay, and be
-        // imported again after a restart.
+        // While an imported file cannot be removed, import no other files. Their removal might fail
+        // too, and every file that is left behind would be imported again after a restart.
         let stuck = before.values().any(|file| file.stored);
         let mut found = Vec::new();
         for name in names.take(MAX_TRACKED_FILES) {

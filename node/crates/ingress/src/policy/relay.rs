@@ -1,4 +1,6 @@
-//! Relay control: the recipients to which clients without relay permission may send.
+//! Relay control: decides to which recipients a client without relay permission may send. The SMTP
+//! server's `RCPT` handling, in `server/commands.rs` of `convoy_smtp`, rejects the other
+//! recipients.
 
 use std::sync::Arc;
 

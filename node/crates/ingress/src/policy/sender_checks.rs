@@ -27,7 +27,8 @@ use self::dns::TracingResolver;
 use crate::admission::per_client_semaphore::FairSemaphore;
 
 /// Maximum concurrent checks; further checks wait. Each check has one DNS query in flight at a
-/// time, which leaves half of the resolver's concurrency for delivery.
+/// time, so the checks use at most half of the resolver's concurrent queries and leave the rest for
+/// delivery.
 const MAX_CHECKS: usize = 128;
 /// Maximum concurrent checks per client, so that a client whose DNS lookups hang delays only
 /// itself.
@@ -51,8 +52,8 @@ pub(crate) struct SenderChecks {
 /// The results of the checks for one message.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CheckResults {
-    /// The host names of this server and its cluster. Incoming `Authentication-Results` fields
-    /// under these names are forged and are removed.
+    /// The host names of this server and its cluster. An incoming `Authentication-Results` field
+    /// that claims to come from one of these hosts is forged and is removed.
     pub(crate) own_names: Vec<String>,
     results: Vec<MethodResult>,
     /// The DNS queries of each check for which tracing is enabled.
@@ -159,7 +160,8 @@ impl SenderChecks {
         client: IpAddr,
         message: &mut BytesMut,
     ) -> CheckResults {
-        // A message with a longer header is about to be rejected anyway.
+        // If the header exceeds `MAX_HEADER_BYTES`, no signatures are checked, because the message
+        // is about to be rejected anyway.
         let headers = Headers::within(&message[HEADROOM_BYTES..], MAX_HEADER_BYTES);
         let signatures = headers.map(|headers| dkim::signatures(&headers)).unwrap_or_default();
         let mut look = TracingResolver::new(&*self.resolver, check.traces);

@@ -44,20 +44,21 @@ use crate::policy::sender_checks::CheckResults;
 
 /// The connection is closed if the client does not read its replies for this long.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum time that reading a message is throttled in favour of other messages. Clients wait three
-/// minutes for a write to complete (RFC 5321 4.5.3.2.5).
+/// Maximum time for which reading a message is paused so that other messages can complete. This is
+/// well below the three minutes that clients wait for a write to complete (RFC 5321 4.5.3.2.5).
 const MAX_THROTTLE: Duration = Duration::from_secs(30);
 /// Maximum input that has been read but not yet consumed by the state machine.
 pub(crate) const MAX_BUFFERED_BYTES: usize = 32 * 1024;
 /// Bytes requested per read.
 pub(crate) const READ_BYTES: usize = 16 * 1024;
-/// Size of the socket read buffer below TLS. The TLS library reads 4 KiB at a time, which would
-/// take several system calls for most messages and a thousand for a large one.
+/// Size of the read buffer between the socket and the TLS layer. The TLS library reads 4 KiB at a
+/// time, so without a buffer most messages would take several system calls, and a large one a
+/// thousand.
 const RECORD_BYTES: usize = 32 * 1024;
 /// Buffered replies are flushed when they reach this size.
 pub(crate) const MAX_UNSENT_BYTES: usize = 16 * 1024;
-/// Limits on the time and bytes spent discarding input after the last reply. The input is read so
-/// that a TCP reset does not destroy the reply.
+/// Limits on the time and bytes spent discarding input after the last reply. Closing a socket with
+/// unread data causes a TCP reset, which could make the client lose that reply.
 const LINGER: Duration = Duration::from_secs(1);
 const MAX_LINGER_BYTES: usize = 256 * 1024;
 
@@ -127,7 +128,8 @@ pub(crate) async fn serve(shared: Arc<IngressContext>, accepted: AcceptedConnect
     let Some(ends) = endpoints(&mut stream, peer, &listener).await else { return };
     if ends.proxy.is_some() && !shared.admit_to_group(&listener.settings, ends.client, &mut permit)
     {
-        // Best effort: a client that expects TLS or reads late just sees the connection close.
+        // The refusal is sent on a best-effort basis. A client that expects TLS, or that reads too
+        // late, just sees the connection close.
         let _ = stream.try_write(&refusal(TOO_MANY_CONNECTIONS));
         return;
     }
@@ -237,7 +239,8 @@ impl Connection {
         has_spoken: bool,
     ) -> SessionEnd {
         self.input.reserve(READ_BYTES);
-        // With TLS, data that arrived with the handshake is readable immediately.
+        // Also try a read without waiting: with TLS, premature data may have arrived together with
+        // the handshake, and is then readable immediately.
         match stream.read_buf(&mut self.input).now_or_never() {
             None if has_spoken => {}
             None => self.server.greet(monotonic()),
@@ -520,8 +523,9 @@ fn setup(config: &Arc<Config>, listener: &ListenerState, client: IpAddr) -> Setu
 }
 
 impl Connection {
-    /// Switches to the current configuration, unless a message is in progress. Otherwise mail could
-    /// be accepted for a virtual MTA that no longer exists, and would bounce.
+    /// Switches the connection to the current configuration, unless a message is in progress. A
+    /// connection that kept its old configuration could accept mail for a virtual MTA that no
+    /// longer exists, and that mail would bounce.
     fn apply_reload(&mut self) {
         let generation = self.shared.generation();
         if generation == self.generation || !self.server.is_between_messages() {
@@ -531,8 +535,8 @@ impl Connection {
             (self.shared.config.load_full(), self.current_listener.load_full());
         let identify = |identity: &Identity| {
             let user = config.users.get(&identity.user)?;
-            // A password is typically changed because it leaked, so the change invalidates existing
-            // logins.
+            // The client stays authenticated only if the user's credentials are unchanged, because
+            // a password is typically changed after it has leaked.
             let is_proved = self.config.users.get(&identity.user)?.method == user.method;
             let source = listener.settings.source.as_deref();
             is_proved.then(|| auth::identity(&config, self.client, source, user))

@@ -207,7 +207,7 @@ impl Acceptor {
             }
             let permit = permit.and_then(|mut permit| {
                 // Behind a proxy, the client address is not known until the PROXY header has been
-                // read.
+                // read, so the `<source-group>` limit is checked later, by the connection.
                 let is_known = settings.proxies.is_none();
                 let client = peer.ip().to_canonical();
                 let has_place =
@@ -267,8 +267,9 @@ pub(crate) fn refusal(why: &'static str) -> bytes::BytesMut {
     line
 }
 
-/// Sends a `421` refusal and shuts the socket down. The send buffer of a new socket accepts the
-/// line at once; if it does not, the client sees the connection close, which has the same meaning.
+/// Sends a `421` refusal and shuts the socket down. The line normally fits in the empty send buffer
+/// of a new socket. If the write fails anyway, the client sees the connection close, which it
+/// treats like a `421`.
 pub(crate) fn refuse(mut stream: &std::net::TcpStream, why: &'static str) {
     let _ = std::io::Write::write(&mut stream, &refusal(why));
     let _ = stream.shutdown(std::net::Shutdown::Write);

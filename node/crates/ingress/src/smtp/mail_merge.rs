@@ -67,13 +67,14 @@ impl IngressContext {
             merge.first = token.id;
         }
         let id = merge.first;
-        // From here on, a client that retries on any node resumes this merge.
+        // Record the id before storing anything. A client that retries on any node then gets the
+        // same message ids, so that only the missing messages are stored.
         self.record_submission(fingerprint, DedupEntry { id, fate: CommitState::Stored });
         if let Err(reply) = merge.store(&plan, &mut Progress::default()).await {
             return Submitted::Refused(reply);
         }
-        // The entry is gone if the client has meanwhile retried on another node and got its reply
-        // there.
+        // The deduplication entry no longer exists if the client has meanwhile retried on another
+        // node and received its reply there.
         let is_known = self.dedup.resolve(&fingerprint, id, Some(CommitState::Stored));
         let is_named = merge.has_message_id();
         let unconfirmed = Unconfirmed { fingerprint, id, repeated: true, has_message_id: is_named };
@@ -227,8 +228,8 @@ impl Merge<'_> {
     async fn store_one(&self, number: usize, plan: &MergePlan) -> Result<usize, Reply> {
         let (shared, size_bytes) = (self.shared, plan.sizes[number]);
         let mut lease = shared.admission.lease();
-        // Exclude the template from the limit, or a large template would block the messages built
-        // from it.
+        // Raise the limit by the size of the template, whose lease also counts towards the total.
+        // Otherwise a large template would leave no space for the messages built from it.
         let max = self.memory_limit().saturating_add(self.text.held_bytes());
         let has_room = lease.resize(size_bytes, max);
         if !has_room || shared.inbox.pressure() != Pressure::Normal {
@@ -266,8 +267,8 @@ impl Merge<'_> {
             client: self.client,
             local: self.local,
             findings: self.findings,
-            // The timestamp in the id stays the same, and therefore so does the partition that
-            // deduplicates the message.
+            // Every message keeps the timestamp of the first id. The partition that detects
+            // duplicates of a message depends on that timestamp, so it stays the same too.
             id: MessageId::new(self.first.time(), self.first.0.wrapping_add(number as u128)),
             at: self.at,
         }

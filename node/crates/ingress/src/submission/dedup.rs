@@ -53,8 +53,8 @@ pub trait DedupPeers: Send + Sync + 'static {
 pub(crate) struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
-    /// Builds the update for other nodes. A pending or unknown outcome is reported as forgotten,
-    /// because they could not resolve it if this node failed.
+    /// Builds the update to send to the other nodes. A pending or unknown outcome is sent as
+    /// `Forgotten`, because the other nodes could never learn the real outcome if this node failed.
     pub(crate) const fn to_update(self, id: MessageId, fate: Option<CommitState>) -> DedupUpdate {
         let fate = match fate {
             Some(CommitState::Stored) => DedupStatus::Stored,
@@ -63,8 +63,9 @@ impl Fingerprint {
         DedupUpdate { fingerprint: self.0, id, fate }
     }
 
-    /// Returns the fingerprint of a message, and whether it has a `Message-ID`. Without one, a
-    /// retry cannot be distinguished from a new message, unless the client was asked to retry.
+    /// Returns the fingerprint of a message, and whether the message has a `Message-ID`. Without a
+    /// `Message-ID`, an identical message may be either a retry or a new message, unless this
+    /// server asked the client to retry with a temporary error.
     pub(crate) fn of(client: IpAddr, incoming: &Incoming) -> (Self, bool) {
         let text = &incoming.body[HEADROOM_BYTES..];
         let start = &text[..text.len().min(MAX_HEADER_BYTES)];
@@ -85,8 +86,9 @@ impl Fingerprint {
 }
 
 impl Fingerprint {
-    /// The fingerprint of a merge, covering its parts and all recipients with their variables. A
-    /// merge without a `Message-ID` is remembered only while its client certainly has no reply.
+    /// The fingerprint of a mail merge, covering its parts and all recipients with their variables.
+    /// A merge without a `Message-ID` stays in the deduplication cache only as long as it is
+    /// certain that the client has not received the success reply.
     pub(crate) fn of_merge(client: IpAddr, batch: &Batch) -> Self {
         let mut hash = Sha256::new();
         add_to(&mut hash, b"merge");
@@ -132,7 +134,8 @@ pub(crate) enum CommitState {
     Pending,
     /// The message is stored on a quorum.
     Stored,
-    /// The message may have been stored. Resubmitting it under the same id resolves this safely.
+    /// The message may or may not have been stored. It is safe to submit it again under the same
+    /// id, because the queue ignores an id that it already has.
     Unknown,
 }
 
@@ -152,7 +155,8 @@ pub(crate) struct DedupCache {
 #[derive(Default)]
 struct Inner {
     entries: HashMap<Fingerprint, (Instant, DedupEntry)>,
-    /// Entries in insertion order, for expiry. Those removed or replaced since are skipped.
+    /// The insertion time and fingerprint of each entry, oldest first, used for expiry. Eviction
+    /// skips items whose entry has since been removed or replaced.
     ages: VecDeque<(Instant, Fingerprint)>,
 }
 
@@ -257,8 +261,8 @@ mod tests {
             tokens.take(now, &test_fingerprint(2)).is_some(),
             "an update for a different id removed the entry"
         );
-        // A forgotten submission is removed, and so is one whose outcome only the other node could
-        // resolve.
+        // An update removes the entry if the other node has forgotten the submission, and also if
+        // its outcome there is pending or unknown.
         for (n, fate) in
             [(3, None), (4, Some(CommitState::Pending)), (5, Some(CommitState::Unknown))]
         {
@@ -284,8 +288,9 @@ mod tests {
     /// retries after about ten minutes would be stored twice.
     #[test]
     fn the_queue_remembers_ids_longer_than_the_cache() {
-        // A message may be stored well before its entry is recorded, while the commit reply is
-        // awaited. The retry may be delayed in the same way.
+        // Allow a margin of 20 seconds for each of two delays. The cache entry may be recorded well
+        // after the queue stored the message, because the reply to the commit is awaited first. The
+        // client's retry may be delayed in the same way.
         let waits = Duration::from_secs(2 * 20);
         assert!(convoy_state::model::DEDUP_WINDOW > LIFETIME + waits);
     }

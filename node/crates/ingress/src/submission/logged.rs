@@ -9,14 +9,15 @@ use convoy_state::model::SubmitError;
 
 use crate::context::refusal;
 
-/// Maximum total bytes of logged headers in the `d`, `b` or `t` rows of one message. These rows can
-/// be split across log entries, but they fill the disk, and a leader change before the last entry
-/// is committed causes the message to be sent again.
+/// Maximum total bytes of logged header fields in the delivery (`d`), bounce (`b`) or transient
+/// failure (`t`) rows of one message. These rows can be split across Raft log entries, so the entry
+/// size does not limit them. But large rows fill the disk, and if the leader changes before the
+/// last entry is committed, the message is sent again.
 const MAX_RESULT_BYTES: usize = 64 << 20;
 
 /// Rejects a message whose accounting rows would be too large, before any row is built. `receipt`
-/// holds the headers for its `r` rows, which are stored in the same log entry as the message.
-/// `section` is the header section with which it is queued.
+/// holds the header fields for the receipt (`r`) rows, which must fit in the same Raft log entry as
+/// the message. `section` is the header section with which the message is queued.
 pub(super) fn check(
     config: &Config,
     receipt: &[(String, String)],

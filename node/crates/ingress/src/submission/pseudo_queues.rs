@@ -1,5 +1,5 @@
-//! Pseudo-queues for suppressed recipients and scheduled messages. The queue name marks mail that
-//! must not be sent, or not yet.
+//! Pseudo-queues for suppressed recipients and scheduled messages. A pseudo-queue is a queue from
+//! which nothing is delivered: its special name marks mail that must not be sent, or not yet.
 
 use convoy_base::clock::Timestamp;
 use convoy_config::model::pseudo_queues::{PseudoQueue, sends_nothing};

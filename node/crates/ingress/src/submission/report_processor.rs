@@ -1,10 +1,10 @@
-//! Bounce and FBL complaint processing. Mail to a processor's addresses is parsed as a report and
-//! logged in accounting rows, then delivered, forwarded or discarded as the processor is
-//! configured.
+//! Processing of bounces and feedback loop (FBL) complaints. Mail to the addresses of a bounce or
+//! FBL processor is parsed as a report and logged in accounting rows. It is then delivered,
+//! forwarded or discarded, as the processor is configured.
 //!
-//! The rows are stored in the same log entry as the message. A discarded message is stored too, in
-//! a pseudo-queue that drops it, so that a client's retry creates no duplicate rows and every
-//! accepted message is accounted for.
+//! The rows are stored in the same Raft log entry as the message. A discarded message is stored
+//! too, in a special queue (pseudo-queue) that drops it, so that a client's retry creates no
+//! duplicate rows and every accepted message is accounted for.
 
 use std::cell::OnceCell;
 
@@ -34,7 +34,8 @@ pub(crate) enum Disposition<'a> {
 /// disposition.
 #[derive(Debug)]
 pub(crate) struct ProcessedReport<'a> {
-    /// The dispositions in recipient order, up to the last recipient handled by a processor.
+    /// The dispositions in recipient order. The list ends at the last recipient that a processor
+    /// handles; later recipients are delivered normally.
     dispositions: Vec<Disposition<'a>>,
     /// The parsed report, and the recipient address at which it arrived.
     found: Option<(ParsedReport, Address)>,
@@ -78,15 +79,16 @@ impl<'a> ProcessedReport<'a> {
         self.dispositions.get(number).copied().unwrap_or(Disposition::Deliver)
     }
 
-    /// Whether the message is discarded for all of its `recipients` recipients.
+    /// Whether the message is discarded for every recipient. `recipients` is the number of
+    /// recipients of the message.
     pub(crate) fn discards_all(&self, recipients: usize) -> bool {
         self.dispositions.len() == recipients
             && self.dispositions.iter().all(|way| matches!(way, Disposition::Discard(_)))
     }
 }
 
-/// Matches custom patterns against a message that is not a standard report, and tracks which
-/// processors have tried.
+/// Matches the processors' custom patterns against a message that is not a standard report. Tracks
+/// the processors whose patterns have been tried, so that none is tried twice.
 struct PatternMatcher<'a> {
     message: &'a [u8],
     words: OnceCell<ReportText<'a>>,
@@ -130,8 +132,8 @@ const fn processor_kind(reading: &ParsedReport) -> Option<ProcessorKind> {
     }
 }
 
-/// The disposition of a report that matches its processor. A malformed report is never discarded,
-/// since no accounting row records it.
+/// The disposition of a report whose kind (bounce or complaint) is the one that the processor
+/// handles. A malformed report is never discarded, since no accounting row records it.
 fn matched<'a>(processor: &'a Processor, reading: &ParsedReport) -> Disposition<'a> {
     let is_broken = matches!(reading, ParsedReport::Broken(..));
     match (is_broken, processor.forward_errors_to.as_slice()) {

@@ -143,8 +143,9 @@ impl PoolRoundRobin {
         member
     }
 
-    /// Whether a virtual MTA has a usable source address. One without configured addresses uses the
-    /// system's default, and one behind a proxy can send from any node.
+    /// Whether a virtual MTA has a usable source address. A virtual MTA without configured
+    /// addresses always does, because it uses the system's default address. So does one that sends
+    /// through a proxy, because any node can use the proxy.
     fn can_send(&self, config: &Config, vmta: &str) -> bool {
         let own = config.vmtas.get(vmta).map_or(&[][..], |vmta| &vmta.source_hosts);
         let of_server = vmta == DEFAULT_VMTA && own.is_empty();

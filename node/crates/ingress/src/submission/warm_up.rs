@@ -1,13 +1,13 @@
 //! IP warm-up: the first messages of each day to a domain are sent through a cold virtual MTA,
-//! whose source addresses receivers do not know yet.
+//! whose source addresses receivers do not know yet. The rest use the regular (warm) virtual MTA.
 //!
 //! The decision is made once, on reception. The message then stays in the cold virtual MTA's queue
 //! like any other: it is retried from the same address, as greylisting requires, and is not counted
 //! again. Deciding at delivery time would require all nodes to agree before each attempt, and a
 //! queue would no longer determine the source address.
 //!
-//! The meta group counts the messages diverted each day across the cluster. [`DailyQuota`] holds
-//! the share granted to this node.
+//! The meta group, the Raft group that holds cluster-wide state, counts the messages diverted each
+//! day. [`DailyQuota`] holds the share of the quota that it has granted to this node.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub struct WarmUpDeps {
     pub meta: Arc<dyn Meta>,
     /// Used to skip cold virtual MTAs that cannot send.
     pub is_free: CanQueueSend,
-    /// Maps domains to rollup queues by their MX records.
+    /// The MX cache, used to group domains with common MX hosts into shared (rollup) queues.
     pub exchangers: Arc<MxCache>,
 }
 
@@ -54,7 +54,8 @@ type PendingClaim = Shared<BoxFuture<'static, ()>>;
 #[derive(Default)]
 struct PairQuota {
     left: u64,
-    /// The warm-up schedule under which today's quota is known to be exhausted.
+    /// Set when the meta group has no more quota to grant today. Holds the warm-up schedule that
+    /// was in effect then, so that quota is requested again if the schedule changes.
     spent: Option<Arc<[u64]>>,
     /// The number of recipients waiting for a quota grant.
     waiting: u64,
@@ -70,7 +71,8 @@ struct DailyQuota {
     /// The round-robin position among the cold virtual MTAs, for each warm queue.
     round_robin: HashMap<QueueName, usize>,
     backoff_until: Option<Instant>,
-    /// Whether today's warning about uncounted domains has been logged.
+    /// Whether the warning that the meta group refused to count a domain, which is then not warmed
+    /// up, has been logged today.
     has_warned: bool,
 }
 
@@ -104,8 +106,8 @@ impl DailyQuota {
         })
     }
 
-    /// Records the response to a quota request for `day`. Each waiting task then takes its own
-    /// share.
+    /// Records the meta group's response to a quota request for `day`. Granted quota is added to
+    /// this node's remaining quota, from which each waiting task then takes what it needs.
     fn record_grant(
         &mut self,
         day: u32,
@@ -214,8 +216,9 @@ impl WarmUp {
         }
     }
 
-    /// Returns the recipients of one queue that are diverted, each with its new queue. Recipients
-    /// stay together as long as the quota covers all of them.
+    /// Chooses which recipients of one queue to divert, and returns the index and new queue of
+    /// each. All go to the same cold virtual MTA if its quota covers them; any that are left over
+    /// are offered to the next one.
     async fn choose(
         &self,
         choice: DivertInput<'_>,
@@ -223,8 +226,9 @@ impl WarmUp {
     ) -> Vec<(usize, QueueName)> {
         let mut chosen = Vec::new();
         let Some((cold, schedule)) = choice.config.warm_up_by(choice.queue) else { return chosen };
-        // Do not divert until the domain's rollup is known, or a member of a rollup would get a
-        // quota of its own.
+        // Do not divert until it is known whether the domain belongs to a rollup (a group of
+        // domains that share a queue). Otherwise a domain in a rollup would get its own quota in
+        // addition to the rollup's.
         let QueueName { domain, vmta } = choice.queue;
         if !choice.exchangers.is_settled(choice.config, domain, vmta) {
             return chosen;

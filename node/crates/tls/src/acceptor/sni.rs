@@ -117,7 +117,8 @@ impl ClientCapabilities<'_> {
         let offers = |rows: &'static [openssl_names::SuiteName], word: &str| {
             rows.iter().any(|row| row.name.contains(word) && self.suites.contains(&row.suite))
         };
-        // In TLS 1.2, the cipher suite also determines the key type.
+        // A TLS 1.2 cipher suite works with only one key type, which appears in the suite's name.
+        // TLS 1.3 suites work with any key.
         let word = match key.algorithm() {
             SignatureAlgorithm::RSA => "-RSA-",
             _ => "-ECDSA-",

@@ -418,7 +418,8 @@ async fn the_post_quantum_hybrid_is_used_if_the_client_sends_its_key_share() {
     };
     check(&[X25519MLKEM768], rustls::NamedGroup::X25519MLKEM768).await;
     check(&[X25519MLKEM768, X25519], rustls::NamedGroup::X25519MLKEM768).await;
-    // The server does not spend an extra round trip to get the hybrid.
+    // If the client's first choice is plain X25519, the server accepts it rather than spend an
+    // extra round trip to switch to the post-quantum hybrid `X25519MLKEM768`.
     check(&[X25519, X25519MLKEM768], rustls::NamedGroup::X25519).await;
     check(&[X25519], rustls::NamedGroup::X25519).await;
     check(&[SECP384R1, SECP256R1], rustls::NamedGroup::secp384r1).await;

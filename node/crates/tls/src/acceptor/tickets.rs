@@ -2,8 +2,9 @@
 //!
 //! All nodes share the same secrets and derive the same keys from them: one for each six-hour epoch
 //! and each client certificate configuration. A resumed session skips verification of the client
-//! certificate, so the key also depends on the trusted CAs. A listener cannot decrypt a ticket from
-//! one that trusts other CAs, or that only requests a certificate where it requires one.
+//! certificate, so the key also depends on the trusted CAs. A listener therefore cannot decrypt a
+//! ticket from a listener that trusts other CAs. Likewise, a listener that requires a client
+//! certificate cannot decrypt a ticket from one that only requests it.
 //!
 //! A ticket consists of the key name (4 bytes), a nonce (12 bytes), and the session encrypted with
 //! AES-256-GCM, with the key name as additional data.
@@ -67,7 +68,8 @@ impl TicketSecrets {
     }
 
     /// Derives the key of an epoch from the newest secret that was in use when the epoch began.
-    /// Nodes that have not received a newer secret yet therefore still agree on the earlier epochs.
+    /// Adding a secret thus does not change the keys of epochs that have already begun, so nodes
+    /// agree on those keys even if some have not received the new secret yet.
     fn key(&self, epoch: u64, binding: &TicketBinding) -> Option<Key> {
         let known = self.known.load();
         let began = Timestamp(epoch.saturating_mul(EPOCH_MS));

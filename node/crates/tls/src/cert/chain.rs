@@ -1,9 +1,9 @@
 //! Sanity checks for a configured certificate chain: order, signatures, validity dates,
 //! completeness and names.
 //!
-//! This module reads no files. A problem is fatal only if every verifying client would reject the
-//! chain and it does not depend on the time. All others are warnings, because a node must be able
-//! to start with an expired certificate.
+//! This module reads no files. A problem is fatal only if it makes every verifying client reject
+//! the chain, whatever the current date. All other problems are warnings, because a node must be
+//! able to start with an expired certificate.
 
 use convoy_base::clock::Timestamp;
 use rustls::crypto::aws_lc_rs;
@@ -150,7 +150,7 @@ impl CertPurpose {
 }
 
 impl ChainProblem {
-    /// Whether no client can verify the chain, at any time.
+    /// Whether this problem makes every client fail to verify the chain, whatever the current date.
     #[must_use]
     pub const fn is_fatal(&self) -> bool {
         matches!(self, Self::Signature { .. })
@@ -197,8 +197,8 @@ pub(crate) fn chain_problems(
     flaws
 }
 
-/// Checks each link of the chain. Returns the length of the linked prefix, in which every
-/// certificate is followed by its issuer's.
+/// Checks that each certificate is followed by its issuer's certificate. Returns the number of
+/// certificates at the start of the chain that are linked in this way.
 fn links(chain: &[X509Certificate<'_>], flaws: &mut Vec<ChainProblem>) -> usize {
     for (n, pair) in chain.windows(2).enumerate() {
         let [subject, issuer] = pair else { continue };
@@ -228,16 +228,16 @@ fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
     certificate.subject().as_raw() == certificate.issuer().as_raw()
 }
 
-/// Whether `one` is an issuer certificate for `of`. A second certificate for the same issuer offers
-/// an alternative verification path.
+/// Whether `one` is a different certificate from `of` and its subject is the issuer named in `of`.
+/// A chain may hold several such certificates, each offering an alternative verification path.
 fn is_issuer(one: &X509Certificate<'_>, of: &X509Certificate<'_>) -> bool {
     one.tbs_certificate.as_ref() != of.tbs_certificate.as_ref()
         && one.subject().as_raw() == of.issuer().as_raw()
 }
 
-/// The reason why rustls, which is as strict as the strictest clients, cannot parse the
-/// certificate. X.509 version 1, which `openssl x509 -req` creates, is not reported, because that
-/// limitation is specific to rustls.
+/// The reason why rustls cannot parse the certificate. rustls is as strict as the strictest
+/// clients, so some of them would reject it too. X.509 version 1, which `openssl x509 -req`
+/// creates, is not reported, because that limitation is specific to rustls.
 fn unusable(der: &CertificateDer<'_>) -> Option<String> {
     let is_old = parse(der).is_some_and(|parsed| parsed.version() == X509Version::V1);
     let error = ParsedCertificate::try_from(der).err().filter(|_| !is_old)?;
@@ -274,8 +274,8 @@ pub(crate) fn is_signed_by(
     let key = issuer.public_key();
     let (public, signature) = (&key.subject_public_key.data, &subject.signature_value.data);
     let all = aws_lc_rs::default_provider().signature_verification_algorithms.all;
-    // The algorithm identifier, including its parameters, comes after the version and the serial
-    // number.
+    // Find the signature algorithm by searching the start of the signed data for its identifier and
+    // parameters, which follow the version and the serial number.
     let mut matching = all
         .iter()
         .filter(|known| contains_near_start(message, known.signature_alg_id().as_ref(), 40))

@@ -113,8 +113,8 @@ mod tests {
         let polls: Vec<bool> =
             [1, 2, 3, 3, 3, 3, 4, 4, 3, 1, 1].into_iter().map(|now| files.look(now)).collect();
         let read: Vec<usize> = (0..polls.len()).filter(|n| polls[*n]).collect();
-        // A rejected state is not retried until it changes again. Reverting to an earlier state
-        // counts as a change.
+        // Each settled state triggers one reload, even if that reload fails. Reverting to an
+        // earlier state counts as a change.
         assert_eq!(read, [3, 7, 10]);
     }
 

@@ -74,7 +74,8 @@ impl CertInfo {
         })
     }
 
-    /// Given all certificates of one listener, adds a warning to the first if none covers `host`.
+    /// Checks that at least one of a listener's certificates, `set`, covers `host`. If none does,
+    /// adds a warning to the first certificate.
     pub fn compare(set: &mut [Self], host: &str) {
         let problem = chain::wrong_name(set.iter().map(|facts| &facts.der), host);
         if let (Some(problem), Some(first)) = (problem, set.first_mut()) {

@@ -59,7 +59,8 @@ impl Roots {
         }
         let mut store = RootCertStore::empty();
         let (added, skipped) = store.add_parsable_certificates(found.certs);
-        // Pinning is not supported for the system store, which may hold thousands of CAs.
+        // Keep no copies of the certificates: they are needed for pinning, which is not supported
+        // for the system store because it may hold thousands of CAs.
         let certificates = Vec::new();
         (added > 0).then(|| Self { store: Arc::new(store), certificates, skipped })
     }
@@ -87,9 +88,10 @@ impl Roots {
         &self.certificates
     }
 
-    /// Whether this exact certificate is in the file and within its validity period. webpki rejects
-    /// a CA certificate as an end entity, but a plain `openssl req -x509` creates one. Listing a
-    /// server's own certificate in the file pins it as trusted.
+    /// Whether the certificate is pinned, which means that this exact certificate is in the file,
+    /// and is within its validity period. Pinning lets an operator trust a server by listing its
+    /// own certificate. Normal verification would not always work for that: a plain `openssl req
+    /// -x509` creates a CA certificate, and webpki rejects a CA certificate as an end entity.
     pub(crate) fn pins(&self, end_entity: &CertificateDer<'_>, now: UnixTime) -> bool {
         self.certificates.iter().any(|known| known.as_ref() == end_entity.as_ref())
             && ParsedCertificate::try_from(end_entity).is_ok()

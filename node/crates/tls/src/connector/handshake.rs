@@ -63,8 +63,9 @@ impl Handshake {
         Self { config, name, verifier, keeper: Some(keeper), verified_at }
     }
 
-    /// The offered session, if any. A failure of a connection that offered one does not prove that
-    /// the server's TLS is broken.
+    /// The cached session that this handshake offers for resumption, if any. If such a connection
+    /// fails, the session may be the cause, so the failure does not prove that the server's TLS is
+    /// broken.
     #[must_use]
     pub fn offered(&self) -> Option<OfferedSession> {
         self.verified_at.and(self.keeper.clone()).map(OfferedSession)

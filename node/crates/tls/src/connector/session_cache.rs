@@ -1,9 +1,9 @@
 //! Client-side TLS session cache for resumption.
 //!
-//! A resumed session is not verified again, so each session is stored with the verifier that holds
-//! the result of its full handshake, and taking the session also takes the verifier. Concurrent
-//! handshakes never share a verifier, because a connection stores at most one session, and only
-//! after its own handshake has finished.
+//! A resumed session is not verified again. Each session is therefore stored with the verifier that
+//! holds the result of its full handshake, and a connection that resumes the session takes over
+//! that verifier. Concurrent handshakes never share a verifier, because a connection stores at most
+//! one session, and only after its own handshake has finished.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -185,8 +185,9 @@ impl ConnectionSessionStore {
         &self.verifier
     }
 
-    /// Marks the handshake as finished and its result as read. From now on, other connections may
-    /// take the session.
+    /// Records that the handshake has finished and that the caller has read the verification
+    /// result. From now on, other connections may take this connection's session from the cache,
+    /// together with its verifier.
     pub(super) fn handshake_finished(&self, full_at: Instant) {
         let mut state = self.state.lock();
         state.full_at = Some(full_at);

@@ -1,10 +1,10 @@
 //! The server certificate verifier. It always records the verification result, but enforces it only
 //! if the policy requires that.
 //!
-//! If any certificate is acceptable, a man in the middle could present its own anyway. So a
-//! signature that cannot be checked (X.509 version 1, a 1024-bit RSA key, SHA-1) is no reason to
-//! fall back to plaintext: it is recorded and tolerated. If verification is required, nothing is
-//! tolerated.
+//! When the policy accepts any certificate, a signature that cannot be checked (X.509 version 1, a
+//! 1024-bit RSA key, SHA-1) is recorded and tolerated. Failing the handshake would only cause a
+//! fallback to plaintext and gain no security, since a man in the middle could present its own
+//! certificate anyway. When the policy requires verification, nothing is tolerated.
 //!
 //! A server is authenticated either by a chain to a trusted CA together with its host name, or by a
 //! TLSA record.

@@ -117,8 +117,10 @@ impl Search<'_> {
         if security == Security::Secure && !named {
             return Err(format!("{host} is not among the exchangers of {domain}"));
         }
-        // Without MX records, only the domain itself is a valid host. An attacker could otherwise
-        // name a host in one forged answer and deny all MX records in the next.
+        // The host name is trustworthy if the MX answer is signed, or if there are no MX records
+        // and the host is the domain itself. An unsigned empty answer alone is not enough: an
+        // attacker could name its own host in one forged answer and deny all MX records in the
+        // next.
         self.found.sound_route = security == Security::Secure || (records.is_empty() && named);
         Ok(security == Security::Secure)
     }
@@ -132,7 +134,8 @@ impl Search<'_> {
         let SignedHost { addresses, canonical } = answer.map_err(query_failed(&host, kind))?;
         let Signed { records, security } = addresses;
         self.trace(format!("{host} {kind}: {} ({security})", count(records.len())));
-        // An empty answer is also an error, since an attacker could forge one to prevent the TLSA
+        // The address being connected to must appear in a signed answer. An empty answer is an
+        // error even if it is unsigned, since an attacker could forge one to prevent the TLSA
         // query.
         let must_be_there = security == Security::Secure || records.is_empty();
         if must_be_there && !records.contains(&self.target.address) {

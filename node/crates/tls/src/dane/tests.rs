@@ -158,7 +158,8 @@ fn only_the_strongest_digest_per_usage_and_selector_is_used() {
     let records = [weak.clone(), strong_of_another.clone()];
     assert_eq!(ours.passes(&records, 3), Err(CertError::NoTlsaRecord));
     assert_eq!(select(&records), std::slice::from_ref(&strong_of_another));
-    // Records with another selector or usage, and full-match records, do not compete with a digest.
+    // A weak digest is ignored only in favour of a stronger digest with the same usage and
+    // selector. Records with another selector or usage, and full-match records, do not displace it.
     let other_selector = theirs.record(3, 0, 2, 0);
     assert_eq!(ours.passes(&[weak.clone(), other_selector], 3), Ok(()));
     assert_eq!(ours.passes(&[weak, theirs.record(2, 1, 2, 1)], 3), Ok(()));

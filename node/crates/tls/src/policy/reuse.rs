@@ -51,8 +51,8 @@ impl ConnectionSecurity {
 pub enum ServerAuthentication {
     /// The connection is in plaintext.
     Clear,
-    /// The connection is encrypted, but the server was not authenticated beyond what the policy
-    /// required.
+    /// The connection is encrypted, but the server's certificate was not verified, which the
+    /// connection's policy allowed.
     Encrypted,
     /// The certificate's chain and name were verified.
     Chain,
@@ -61,8 +61,9 @@ pub enum ServerAuthentication {
 }
 
 impl PolicyInput {
-    /// Whether a connection that was opened for another domain, with the same host and settings,
-    /// satisfies these inputs.
+    /// Whether an open connection that was made for another domain, with the same host and
+    /// settings, also satisfies this policy. `proof` is how that connection's server was
+    /// authenticated.
     #[must_use]
     pub const fn accepts(&self, proof: ServerAuthentication) -> bool {
         let Ok(rule) = self.admits() else { return false };
@@ -72,8 +73,9 @@ impl PolicyInput {
                 matches!(proof, ServerAuthentication::Chain)
             }
             AppliedPolicy::DaneUnusable if matches!(proof, ServerAuthentication::Clear) => false,
-            // The configured level was already enforced when the connection was opened, unless DANE
-            // replaced PKIX verification.
+            // These policies depend on the configured level, which was already enforced when the
+            // connection was opened. The exception is a connection authenticated by DANE: it
+            // skipped PKIX verification, so it cannot be reused where PKIX is required.
             AppliedPolicy::None
             | AppliedPolicy::May
             | AppliedPolicy::MayVerify

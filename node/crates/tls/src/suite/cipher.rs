@@ -1,10 +1,10 @@
 //! OpenSSL cipher strings, evaluated with OpenSSL's exact semantics over the suites that rustls
 //! supports.
 //!
-//! A string selects and orders the six TLS 1.2 suites. Restricting OpenSSL's 160 suites to these
-//! six gives exact results, because every operation of the language acts on each suite
-//! independently and preserves relative order. As in OpenSSL, the string does not affect TLS 1.3
-//! suites, which have their own list.
+//! A string selects and orders the six TLS 1.2 suites of rustls. Evaluating it over only these six
+//! gives the same result as evaluating it over OpenSSL's 160 suites and then discarding the others,
+//! because every operation of the language acts on each suite independently and preserves relative
+//! order. As in OpenSSL, the string does not affect TLS 1.3 suites, which have their own list.
 
 mod atom;
 mod list;

@@ -29,7 +29,8 @@ fn incompatible(why: &PeerIncompatible) -> String {
         PeerIncompatible::ServerDoesNotSupportTls12Or13
         | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig
         | PeerIncompatible::SupportedVersionsExtensionRequired
-        // TLS 1.1 clients do not send this extension.
+        // TLS 1.1 clients do not send the `signature_algorithms` extension, so its absence
+        // indicates an old protocol version.
         | PeerIncompatible::SignatureAlgorithmsExtensionRequired
         | PeerIncompatible::Tls12NotOffered
         | PeerIncompatible::Tls12NotOfferedOrEnabled => "no version of TLS in common".to_owned(),

@@ -116,7 +116,8 @@ async fn key_exchange_groups_are_named() {
 async fn check_unverifiable(files: &Files, server: &str) {
     let mut settings = client();
     settings.ca_file = Some(files.path("crt.pem"));
-    // Such a certificate may not even load as a trust anchor.
+    // The certificate may be so unusual that it cannot be loaded as a trust anchor. In that case,
+    // connect without a CA file.
     let tolerant = match Connector::new(&settings, None) {
         Ok(_) => try_handshake(files, server, &settings, false).await,
         Err(_) => try_handshake(files, server, &client(), false).await,

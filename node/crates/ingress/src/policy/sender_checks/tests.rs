@@ -188,7 +188,8 @@ async fn a_dkim_key_lookup_timeout_is_a_temporary_error() {
             "DKIM-Signature: v=1; a=rsa-sha256; d=b.example; s={selector}; h=from; bh=AAAA; b=AAAA\r\n"
         ));
     }
-    // The first lookup hangs and uses up the timeout for all three.
+    // The key lookup for the first signature hangs and uses up the timeout that all three
+    // signatures share.
     let mut message = BytesMut::zeroed(HEADROOM_BYTES);
     message.extend_from_slice(format!("{text}From: a@b.example\r\n\r\n").as_bytes());
     let findings =

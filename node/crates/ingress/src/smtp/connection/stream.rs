@@ -22,9 +22,10 @@ pub(super) trait ClientStream: AsyncRead + AsyncWrite + Unpin {
         !matches!(seen, Err(error) if error.kind() == ErrorKind::WouldBlock)
     }
 
-    /// Sends the TCP ACK for received data immediately. The kernel otherwise delays it by 40 ms to
-    /// piggyback it on a reply, and Nagle's algorithm on the client holds back a separately written
-    /// end of message for that long.
+    /// Sends the TCP ACK for received data immediately. The kernel would otherwise delay the ACK by
+    /// 40 ms, to send it together with a reply. If the client writes the final dot of a message
+    /// separately, Nagle's algorithm holds that write back until the ACK arrives, which would delay
+    /// the message by 40 ms.
     fn quick_ack(&self) {
         // If this fails the socket still works, only more slowly.
         let _ = SockRef::from(self.socket()).set_tcp_quickack(true);

@@ -21,7 +21,8 @@ use crate::submission::{ConnectionInfo, SubmitChannel, qualify_address};
 
 /// Maximum bytes of a message logged under `log-data`.
 const MAX_LOGGED_BYTES: usize = 64 * 1024;
-/// How long to wait for data that has reached the socket, which may be an incomplete TLS record.
+/// Timeout for reading data that is already pending on the socket. The read can still block if that
+/// data is an incomplete TLS record.
 const PEEK_TIMEOUT: Duration = Duration::from_millis(1);
 
 impl Connection {
@@ -43,8 +44,9 @@ impl Connection {
             return None;
         }
         let found = std::mem::take(&mut self.findings);
-        // A client that has authenticated since the last check may have started this message
-        // unchecked, so stale results are dropped.
+        // If the current settings have no sender checks, drop the saved results. They belong to an
+        // earlier message: the client may have authenticated since then and switched to settings
+        // without these checks.
         let mut findings = if checks.of_senders() { found } else { CheckResults::default() };
         findings.own_names = self.shared.own_names(&self.config);
         Some(findings)
@@ -129,8 +131,9 @@ impl Connection {
         std::mem::replace(&mut self.lease, fresh)
     }
 
-    /// Passes the result to the state machine, and checks as far as possible whether the reply will
-    /// reach the client.
+    /// Passes the result of a submission to the state machine. For a stored message, also checks
+    /// whether the client is still connected, to decide whether a resubmission should count as a
+    /// duplicate.
     async fn report_result<S: ClientStream>(&mut self, stream: &mut S, submitted: Submitted) {
         let result = match submitted {
             Submitted::Stored { id, unconfirmed } => {
@@ -142,14 +145,15 @@ impl Connection {
         self.server.submitted(monotonic(), result);
         let Some(known) = self.unconfirmed else { return };
         if self.has_hung_up(stream).await {
-            // A pipelined QUIT does not show that the client received the reply, so treat a
-            // resubmission as a duplicate. The reply is still sent, since a client that only
-            // half-closed can read it.
+            // The client hung up before the reply was sent, so treat a resubmission as a duplicate.
+            // Even a pipelined QUIT does not show that the client received the reply. The reply is
+            // still sent, since a client that only half-closed the connection can read it.
             self.unconfirmed = None;
             self.shared.remember(known);
         } else if !known.has_message_id {
-            // Many clients disconnect right after the reply and may deliberately send the same
-            // content again. Without a `Message-ID` that cannot be distinguished from a duplicate.
+            // The client is still connected, so assume that the reply arrives. Many clients
+            // disconnect right after the reply and may deliberately send the same content again.
+            // Without a `Message-ID`, that new message would be mistaken for a duplicate.
             self.unconfirmed = None;
             self.shared.confirm(known);
         }

@@ -148,8 +148,9 @@ fn a_route_that_contradicts_the_dns_answers_is_bogus() {
     }
 }
 
-/// A host from a forged MX record must not count as the domain's own host when a later answer
-/// denies that record. Mail under `REQUIRETLS` would be sent to it.
+/// A forged MX answer names an attacker's host, and a later unsigned answer says that there are no
+/// MX records. The host must not count as authentic, or mail under `REQUIRETLS` would be sent to
+/// it.
 #[test]
 fn an_unsigned_empty_mx_answer_does_not_authenticate_another_host() {
     let mut zone = Zone::signed();

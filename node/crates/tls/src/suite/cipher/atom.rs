@@ -8,7 +8,8 @@ const HIGH: u8 = 1;
 const FIPS: u8 = 2;
 const MEDIUM: u8 = 4;
 const LOW: u8 = 8;
-/// Mask of all strength classes. Combined keywords that name different classes match nothing.
+/// Mask of all strength classes. Keywords joined with `+` match nothing if they name different
+/// classes.
 pub(super) const STRENGTH_MASK: u8 = HIGH | FIPS | MEDIUM | LOW;
 
 /// The suites that a keyword matches.

@@ -40,7 +40,8 @@ struct Entry {
     active: bool,
 }
 
-/// OpenSSL's working list: all suites, active or inactive, that `!` has not removed.
+/// The working list to which the rules of a cipher string are applied, as in OpenSSL. It holds
+/// every suite that `!` has not permanently removed, each marked as active (selected) or inactive.
 pub(super) struct List {
     entries: Vec<Entry>,
     notes: Vec<CipherWarning>,

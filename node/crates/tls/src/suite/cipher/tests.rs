@@ -137,7 +137,8 @@ fn vocabulary() -> Vec<&'static str> {
     let selecting = ["HIGH", "FIPS", "AES", "AES128", "AES256", "CHACHA20", "aRSA", "aECDSA"];
     let ours: Vec<_> = openssl_names::TLS12.iter().map(|row| row.name).chain(selecting).collect();
     let known = atom::names().filter(|word| {
-        // An OpenSSL quirk: within an intersection, this keyword acts as a separate mask bit.
+        // Leave this keyword out because of an OpenSSL quirk: when joined to other keywords with
+        // `+`, it acts as a separate mask bit.
         *word != "COMPLEMENTOFDEFAULT"
     });
     let mut words: Vec<_> = known.chain(["DEFAULT", "nonsense", "high"]).collect();
