@@ -15,8 +15,8 @@ const SYNTAX_HINT: &str = "write 1h for an hour ago, or a date: 2026-01-31, '202
 pub(crate) enum Moment {
     /// A Unix timestamp in seconds.
     Second(i64),
-    /// A prefix of a date in the format of accounting files. It covers all times that start with
-    /// it.
+    /// The beginning of a date in the format of accounting files, such as `2026-01`. It matches
+    /// every time that starts with this text.
     Date(String),
 }
 
@@ -64,8 +64,8 @@ pub(crate) fn day(text: &str) -> Result<Date, String> {
     day.map_err(|_| SYNTAX_HINT.to_owned())
 }
 
-/// Parses a time from an accounting file into a Unix timestamp. It is a date with a zone, or
-/// already a timestamp with `iso-times no`.
+/// Parses a time from an accounting file into a Unix timestamp. The text is a date with a time zone
+/// or, with `iso-times no`, already a timestamp.
 pub(crate) fn second(text: &str) -> Option<i64> {
     if let Ok(second) = text.parse() {
         return Some(second);

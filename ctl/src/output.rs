@@ -138,8 +138,8 @@ fn format_output(form: OutputFormat, answer: &CommandOutput, fault: Option<&str>
     }
 }
 
-/// The data of a result, with the success message added as a field because PowerMTA's formats have
-/// no other place for it.
+/// Returns the result's data with the success message added as a `message` field, because
+/// PowerMTA's formats have no other place for the message.
 fn data_with_message(answer: &CommandOutput, fault: Option<&str>) -> Value {
     let mut data = if answer.data.is_null() { json!({}) } else { answer.data.clone() };
     if fault.is_none()

@@ -119,8 +119,8 @@ fn files(replicas: &[AcctReplica]) -> Table {
     table
 }
 
-/// Renders the webhook table, or nothing if no webhook is configured. It is a separate table
-/// because only one node posts.
+/// Renders the webhook table, or nothing if no webhook is configured. Webhooks get a table of their
+/// own because only one node, the accounting collector, posts to them.
 fn webhooks(replicas: &[AcctReplica]) -> String {
     let mut table = Table::new(&[
         ("node", Align::Left),

@@ -143,7 +143,8 @@ fn summary(reply: &RestoreReply) -> Result<String, String> {
     }
 }
 
-/// A heading and a line for each kind that has items; nothing when there are none.
+/// Renders `heading` and one line for each non-zero count. Returns an empty string if all counts
+/// are zero.
 fn lines(heading: &str, counts: &[Count]) -> String {
     let line = |count: &Count| format!("{:>8}  {}\n", count.items, plain(&count.name));
     let lines: String = counts.iter().filter(|count| count.items > 0).map(line).collect();
@@ -183,14 +184,15 @@ fn replaceable(path: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// After a crash or an error, the absolute `path` holds either its old content or all of `bytes`.
+/// Writes `bytes` to `path`, which must be absolute. After a crash or an error, the file holds
+/// either its old content or all of `bytes`.
 fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{}.tmp", jiff::Timestamp::now().as_nanosecond()));
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
     if let Err(error) = written.and_then(|()| fs::rename(&temporary, path)) {
-        // The first error is the one to report.
+        // A failure to clean up is ignored, so that the caller sees the original error.
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }

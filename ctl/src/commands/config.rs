@@ -79,8 +79,8 @@ pub(super) async fn check(
     print_diagnostics(output, &reply.diagnostics, verdict)
 }
 
-/// Chooses what to send: standard input as text, or a file as a path, so that the node reads it and
-/// resolves its includes.
+/// Builds the configuration source for a check request. Standard input is sent as text. A file is
+/// sent as a path, so that the node reads the file itself and can resolve its includes.
 fn source(file: Option<PathBuf>) -> Result<What, Error> {
     let Some(file) = file else { return Ok(What::Path(String::new())) };
     let local = |error: std::io::Error| Error::Local(format!("{}: {error}", file.display()));

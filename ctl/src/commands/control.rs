@@ -32,8 +32,9 @@ pub(super) async fn reset(mut client: Client, output: &Output, what: Reset) -> C
     missing::print_result(output, CommandOutput::message("Traffic counters reset."), &reply.missing)
 }
 
-/// How long `drain` waits for the other nodes to catch up. Kubernetes drains the next node as soon
-/// as the previous one accepts mail again, when it may still lag.
+/// How long `drain` waits for the other nodes to catch up. The wait is needed in a rolling restart:
+/// Kubernetes drains the next node as soon as the previous one accepts mail again, and at that
+/// point the previous one may still lag.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) async fn drain(mut client: Client, output: &Output) -> CommandStatus {

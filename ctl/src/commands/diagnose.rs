@@ -35,8 +35,8 @@ pub(super) async fn trace(mut client: Client, output: &Output, options: Trace) -
     Ok(())
 }
 
-/// The hint shown while waiting. The queue may never connect if it is empty or the mail uses
-/// another virtual MTA.
+/// The hint shown while `trace` waits for a connection. The queue may never open one, if it is
+/// empty or the mail uses another virtual MTA.
 fn waiting_hint(queue: &str) -> String {
     let (domain, vmta) = split_queue(queue);
     let vmta = if vmta.is_empty() { "{default}" } else { &vmta };

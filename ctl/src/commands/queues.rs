@@ -26,7 +26,8 @@ use crate::table::{Align, Table};
 
 /// Number of rows shown without `--maxitems`.
 pub(super) const DEFAULT_MAX_ROWS: u32 = 20;
-/// Events less than this many milliseconds apart may stem from the same SMTP reply.
+/// Two events with matching text are treated as the same SMTP reply if they are less than this many
+/// milliseconds apart.
 const DUPLICATE_WINDOW_MS: u64 = 2000;
 /// The default `queue-priority`, which is not printed.
 const DEFAULT_PRIORITY: u32 = 50;
@@ -146,7 +147,8 @@ pub(super) fn distinct_events(row: &QueueRow) -> Vec<&QueueEvent> {
         let what = match event.kind() {
             EventKind::RecipientEvent => event.text.split_once(": ").map(|(_, what)| what),
             EventKind::Unspecified | EventKind::QueueEvent => None,
-            // Mode events are requested explicitly, so all of them are kept.
+            // Mode changes are never dropped as duplicates, because they appear only on explicit
+            // request.
             EventKind::ModeEvent => {
                 news.push(event);
                 continue;

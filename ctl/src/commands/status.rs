@@ -94,7 +94,8 @@ fn text(reply: &StatusReply) -> String {
     text + &nodes_text(reply) + &damage_text(&reply.damage)
 }
 
-/// An empty line and a line per damaged file; nothing when there is none.
+/// Renders a blank line followed by one line per damaged file. Returns an empty string if no file
+/// is damaged.
 pub(super) fn damage_text(files: &[DamagedFile]) -> String {
     let lines: String =
         files.iter().map(|file| format!("\n{}", plain(&damaged_file(file)))).collect();
@@ -115,8 +116,9 @@ fn nodes_text(reply: &StatusReply) -> String {
         ("out/min", Align::Right),
         ("conn in", Align::Right),
         ("conn out", Align::Right),
-        // Tunnels to the owner of a source address: connections made for other nodes, and via other
-        // nodes.
+        // These columns count connections that are tunnelled through the node that owns their
+        // source address: `for` those that the node makes for other nodes, `via` those that other
+        // nodes make for it.
         ("for", Align::Right),
         ("via", Align::Right),
         ("#rcpt", Align::Right),

@@ -58,8 +58,9 @@ fn broken(reply: &BrokenTlsReply) -> CommandOutput {
             time(host.at_ms),
             time(host.until_ms),
             if host.only_node == 0 { "all".to_owned() } else { format!("n{}", host.only_node) },
-            // Records are kept per policy, because unverified TLS is of no use to a policy that
-            // requires verification.
+            // Broken TLS is recorded separately for each TLS policy, because a handshake that works
+            // only without certificate verification is of no use to a policy that requires
+            // verification.
             if host.verifies { "may-verify" } else { "may" }.to_owned(),
             host.reason.clone(),
         ]);

@@ -195,8 +195,8 @@ fn read_file(
         .from_reader(BufReader::new(input));
     let mut values = ByteRecord::new();
     let mut header: Option<Header> = None;
-    // The last row of a file that is being written may be incomplete, so a row counts as damaged
-    // only if another row follows it.
+    // The last row of a file that is still being written may be incomplete. A malformed row
+    // therefore counts as damaged only if another row follows it.
     let mut malformed_line: Option<u64> = None;
     let mut line_offset = 0;
     while rows.read_byte_record(&mut values).map_err(|error| ReadError::File(error.to_string()))? {
@@ -253,7 +253,8 @@ fn in_time(which: &RowFilter, logged: &str) -> bool {
     fits(&which.since, Ordering::Less) && fits(&which.until, Ordering::Greater)
 }
 
-/// Compares a row's time with a given one. Dates are compared as text, which their format allows.
+/// Compares the time logged in a row with a time from the command line. Dates are compared as
+/// strings, because their format sorts chronologically.
 fn compare(logged: &str, given: &Moment) -> Option<Ordering> {
     match given {
         Moment::Second(given) => Some(second(logged)?.cmp(given)),

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 /// Maximum number of characters kept of a reply.
 const MAX_CHARS: usize = 200;
-/// A word of letters and digits of at least this length is taken to be an id or the name of one of
-/// many hosts.
+/// A word that mixes letters and digits and has at least this length is masked: it is probably an
+/// id, or the name of one host in a large pool.
 const MIN_ID_WORD_LEN: usize = 10;
 /// A number with at least this many digits is taken to be an id. Status codes and the like are
 /// shorter.

@@ -19,7 +19,8 @@ use crate::table::{Align, Table};
 const MAX_GROUPS: usize = 100_000;
 /// Name of the group that combines all groups beyond the maximum.
 const OTHERS: &str = "(others)";
-/// Separates the values in the key of a group by several columns. It does not occur in any text.
+/// Joins the column values in a group's key when rows are grouped by several columns. This control
+/// character does not occur in the values.
 const SEPARATOR: &str = "\u{1f}";
 
 /// The counters of one group.
@@ -32,8 +33,8 @@ struct StatsCounters {
     /// Asynchronous bounces, which came back by mail.
     async_bounces: u64,
     complaints: u64,
-    /// Total seconds from receipt to delivery, over the `timed` deliveries for which both times are
-    /// known.
+    /// The sum of the seconds from receipt to delivery. It covers only the deliveries for which
+    /// both times are known, and `timed` counts those.
     seconds: u64,
     timed: u64,
 }

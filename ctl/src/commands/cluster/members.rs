@@ -301,7 +301,8 @@ async fn remove(mut client: Client, output: &Output, node: u64, yes: bool) -> Co
 }
 
 fn text(reply: &ClusterStatusReply) -> String {
-    // With `--local`, a node reports only its own groups, as input for another node to merge.
+    // With `--local`, the reply has no members. It holds only the node's own Raft groups, and is
+    // meant to be merged with the replies of the other nodes.
     if reply.members.is_empty() {
         return "The cluster status needs replies from all nodes: leave out --local.\n".to_owned();
     }
@@ -326,8 +327,8 @@ fn text(reply: &ClusterStatusReply) -> String {
     )
 }
 
-/// Advice for each member that is down. Given only while the meta group has a leader, which is
-/// needed to admit a replacement.
+/// Advises the operator what to do about each member that is down. There is no advice while the
+/// meta group has no leader, because a replacement node could not be admitted then.
 fn next_step(reply: &ClusterStatusReply) -> String {
     let is_led = reply.groups.iter().any(|group| group.name == "meta" && group.leader != 0);
     let is_down = |member: &&ClusterMember| {
@@ -378,7 +379,8 @@ fn fault_tolerance(reply: &ClusterStatusReply) -> String {
 fn member_state(member: &ClusterMember) -> &'static str {
     match member.standing() {
         MemberStanding::Unspecified => "unknown",
-        // The node drained itself, which lasts until it restarts.
+        // `leaving` means that `mtactl drain` was run on the node itself. Such a drain lasts until
+        // the node restarts.
         MemberStanding::MemberActive if member.leaving && member.reachable => "leaving",
         MemberStanding::MemberActive if member.leaving => "stopped",
         MemberStanding::MemberActive => "active",

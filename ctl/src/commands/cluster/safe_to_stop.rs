@@ -1,4 +1,5 @@
-//! Safe-to-stop check: waits until the cluster keeps its quorums without a drained node.
+//! The safe-to-stop check: waits until every Raft group would keep its quorum if a drained node
+//! were stopped.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;

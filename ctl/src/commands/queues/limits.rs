@@ -74,7 +74,8 @@ pub(crate) fn amount(row: &LimitRow, units: u64) -> String {
     }
 }
 
-/// Formats bytes in the largest unit that leaves at least two digits or divides them exactly.
+/// Formats a byte count in the largest unit (K, M, G or T) in which the number is at least 10 or is
+/// exact.
 fn size(bytes: u64) -> String {
     let units = [("T", 40), ("G", 30), ("M", 20), ("K", 10)];
     let fits = |shift: u32| bytes >> shift >= 10 || (bytes > 0 && bytes.trailing_zeros() >= shift);

@@ -69,8 +69,8 @@ pub(crate) async fn set(mut client: Client, output: &Output, what: Set) -> Comma
     Ok(())
 }
 
-/// Returns PowerMTA's confirmation text, and names the affected queue if the pattern is a bare
-/// domain.
+/// Returns `said`, which is PowerMTA's confirmation text. If `pattern` is a bare domain, adds a
+/// sentence that says that only the domain's `{default}` queue is affected.
 pub(crate) fn confirmation(said: &str, pattern: &str) -> String {
     match pattern.contains('/') {
         true => said.to_owned(),
@@ -78,8 +78,9 @@ pub(crate) fn confirmation(said: &str, pattern: &str) -> String {
     }
 }
 
-/// On a terminal, points out queues that the command missed because a bare domain means only its
-/// `{default}` queue. `others` is the request that finds them, and `state` describes them.
+/// On a terminal, prints a hint about the domain's queues on other virtual MTAs. The command missed
+/// them if `pattern` is a bare domain, which selects only the `{default}` queue. `others` is the
+/// request that finds these queues, and `state` describes them in the hint.
 pub(crate) async fn suggest_other_vmtas(
     client: &mut Client,
     pattern: &str,

@@ -100,7 +100,8 @@ struct RowPrinter<'a> {
     waiting: Vec<ListRow>,
     /// The writer for machine-readable output.
     items: ListWriter,
-    /// Whether to print the table of attempts with an unknown result.
+    /// Whether the rows are printed as the table of `list --unknown`, which shows delivery attempts
+    /// whose result is unknown.
     unknown: bool,
 }
 
@@ -193,8 +194,8 @@ fn text(rows: &[ListRow]) -> String {
     table.text()
 }
 
-/// The time of a recipient's next attempt. A recipient that is already due is sent as soon as its
-/// queue is.
+/// Formats the time of a recipient's next attempt. A recipient that is already due has no time of
+/// its own: it is sent when its queue is next tried.
 fn next(row: &ListRow, now_ms: u64) -> String {
     let is_due = (1..=now_ms).contains(&row.due_ms) && !row.held;
     if is_due { "with its queue".to_owned() } else { time(row.due_ms) }

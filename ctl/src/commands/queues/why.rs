@@ -177,8 +177,9 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     text
 }
 
-/// The queue name to pass to `resolve`. A rollup queue serves many domains, each with its own MX
-/// hosts, so its name is replaced by the requested domain.
+/// The queue name to suggest for `mtactl resolve`. A rollup queue serves many domains, each with
+/// its own MX hosts, so the domain `asked` takes the place of the rollup name. Returns `None` if
+/// the result is not a single domain.
 fn resolvable(queue: &str, asked: &str) -> Option<String> {
     let (domain, vmta) = queue.split_once('/')?;
     let domain = if domain.ends_with(shared_queue::ROLLUP) { asked } else { domain };
@@ -200,7 +201,8 @@ fn pattern_matches(pattern: &str, queue: &str) -> bool {
     parts.is_some_and(|((domain, vmta), (of, by))| matches(domain, of) && matches(vmta, by))
 }
 
-/// The queue's limits of which a node has used all its connections or has no share at all.
+/// The queue's limits that are exhausted on some node, because that node either uses all the
+/// connections it was granted or was granted no share of the limit.
 fn exhausted_limits<'a>(
     row: &QueueRow,
     found: &'a QueueDetails,

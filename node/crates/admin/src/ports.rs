@@ -160,9 +160,9 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// Results of delivery attempts since startup. Never decreases.
     fn attempts(&self) -> Attempts;
 
-    /// Results of recipients within the last [`convoy_message::attempt_stats::RECENT_WINDOW`], by
-    /// queue. If there are too many queues, the remaining ones of a virtual MTA are counted as
-    /// `*/VMTA`.
+    /// Delivery results per queue, counted in recipients, over the last
+    /// [`convoy_message::attempt_stats::RECENT_WINDOW`]. If there are too many queues to track, the
+    /// excess queues of each virtual MTA are combined under `*/VMTA`.
     fn lately(&self) -> Vec<(QueueName, Outcomes)>;
 
     /// Outbound connections.
@@ -174,8 +174,8 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// The delivery activity of each queue that has any.
     fn activity(&self) -> HashMap<QueueName, Activity>;
 
-    /// Whether no recipient of the queue is due, now or later, because all are held or their job is
-    /// paused.
+    /// Whether the queue has no recipient that is due now or scheduled for later. Any recipients in
+    /// it are then on hold or belong to a paused job.
     fn is_on_hold(&self, queue: &QueueName) -> bool;
 
     /// Streams the SMTP transcript of the queue's next connection, from start to end. The channel
@@ -206,9 +206,9 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// The cluster-wide limits in use on this node, by name.
     fn limits(&self) -> Vec<LimitUsage>;
 
-    /// The queue that actually holds the mail for `queue`. Domains can share a queue through
-    /// `queue-to` or their MX hosts. While DNS is unavailable, the result uses only what is known
-    /// without it.
+    /// The queue that actually holds the mail for `queue`. Domains can share a queue, either
+    /// through `queue-to` or because of their MX hosts. If DNS is unavailable, the result is based
+    /// only on what is known without a lookup.
     fn home(&self, queue: QueueName) -> BoxFuture<'_, QueueName>;
 
     /// Reroutes these recipients to the virtual MTAs in `to`, round-robin. Recipients in flight are
@@ -395,8 +395,8 @@ pub trait HealthPort: Send + Sync + 'static {
     /// The certificates that this node presents to its peers.
     fn certificates(&self) -> Vec<CertificateExpiry>;
 
-    /// Recipients marked on this node since startup because the result of their last attempt is
-    /// unknown.
+    /// The number of recipients whose last delivery attempt this node has marked as having an
+    /// unknown result, counted since startup.
     fn marked_unknown(&self) -> u64;
 }
 
@@ -407,7 +407,8 @@ pub trait HealthPort: Send + Sync + 'static {
 pub struct LocalAcctStatus {
     /// The node that collects rows, if one is known.
     pub collector: Option<NodeId>,
-    /// This node's replica. Its lag is not set, because that needs the other nodes' status.
+    /// The status of this node's replica. Its lag is left unset, because computing the lag needs
+    /// the status of the other nodes.
     pub here: proto::AcctReplica,
 }
 

@@ -741,7 +741,7 @@ impl Resolve for Dns {
 pub(crate) struct FakeMetaGroup {
     cluster: watch::Sender<Arc<Cluster>>,
     versions: Mutex<Vec<Configuration>>,
-    /// Makes a concurrent push win against the next one.
+    /// If set, the next push fails as if a concurrent push had been committed first.
     pub(crate) overtaken: Mutex<bool>,
     /// Makes the reply to the next push get lost, before the push is applied (`false`) or after
     /// (`true`).

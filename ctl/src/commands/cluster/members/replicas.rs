@@ -44,14 +44,15 @@ pub(super) async fn set(mut client: Client, output: &Output, factor: u32) -> Com
     Ok(output.answer(&CommandOutput { text: String::new(), data, message })?)
 }
 
-/// The configured factor. An older node does not send it, and supports only 3.
+/// The configured replication factor. A node on an older version does not send this field and
+/// supports only a factor of 3, so 3 is the minimum.
 pub(super) fn configured(reply: &ClusterStatusReply) -> u32 {
     reply.configured_replication_factor.max(3)
 }
 
-/// The replication factor line of `cluster status`: the smallest number of voters in any group,
-/// plus the configured factor until the groups have reached it. A cluster of one or two nodes with
-/// the default factor shows only its voters.
+/// The replication factor line of `cluster status`. It shows the actual factor, which is the
+/// smallest number of voters in any group. The configured factor is added while the groups have not
+/// reached it, except in a cluster of one or two nodes that uses the default factor.
 pub(super) fn line(reply: &ClusterStatusReply) -> String {
     let (actual, configured) = (reply.replication_factor, configured(reply));
     let has_more = reply.groups.iter().any(|group| group.voters.len() > configured as usize);

@@ -44,7 +44,8 @@ pub(crate) async fn find_local_rows(ports: &Ports, id: MessageId) -> proto::Mess
     }
 }
 
-/// A suffix for the error message that says why rows may have been missed.
+/// Returns a suffix for the "message not found" error that explains why the search of the
+/// accounting files may have missed rows.
 pub(crate) fn why_no_row(filed: &proto::MessageReply) -> &'static str {
     match (filed.unnamed, filed.cut) {
         (true, _) => "; add messageId to their record-fields so that this command can find rows",

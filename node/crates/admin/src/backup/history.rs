@@ -1,8 +1,9 @@
 //! Restoring the configuration history: which versions are added, and under which numbers.
 //!
-//! The backup's active version is added first, with a number that leaves room for the saved history
-//! below it. The history is then filled in without ever becoming active, so no mail is handled
-//! under an old version. A cluster that has no configuration yet keeps the saved numbers.
+//! The version that was active in the backup is added and activated first. Its number is chosen
+//! high enough for the older saved versions to fit below it. These are then added to the history
+//! without ever becoming active, so no mail is handled under an old version. A cluster that has no
+//! configuration yet keeps the version numbers from the backup.
 
 use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change::{Kind, Restore};

@@ -196,8 +196,8 @@ impl RestorePlan {
         });
     }
 
-    /// Plans the TLS report counts. They are never added to existing counts, because a second
-    /// restore would count the same sessions again.
+    /// Plans the TLS report counts. A day and domain that already has counts is skipped: adding to
+    /// them would count the same sessions again if the restore were repeated.
     fn tls_days(&mut self, saved: &Backup, current: &Backup, today: u32) {
         let key = |row: &proto::TlsDay| (row.day, row.domain.clone());
         let has = by_key(&current.tls_days, key);
@@ -232,7 +232,8 @@ impl RestorePlan {
         self.counts.insert(Kind::Operators, self.changes.len() - before);
     }
 
-    /// Adds the commands that carry `rows`, split by bytes and by number.
+    /// Adds the commands that restore `rows` to the plan. The rows are split into batches that are
+    /// limited both in bytes and in number of items.
     fn add<M: Message>(&mut self, kind: Kind, rows: Vec<M>, command: impl Fn(Vec<M>) -> Command) {
         self.counts.insert(kind, rows.len());
         let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -252,7 +253,8 @@ impl RestorePlan {
 }
 
 /// Returns the back-off and source settings in the order in which they were made. A setting that
-/// lifts a restriction is kept only if it is an exception to an earlier pattern.
+/// lifts a restriction is kept only if it makes an exception to an earlier restriction with a
+/// wildcard pattern.
 fn effective_throttles(all: &[proto::Restraint]) -> Vec<proto::Restraint> {
     let pattern = |row: &proto::Restraint| QueuePattern::parse(&row.queues).ok();
     let holding = all.iter().filter(|row| row.holds).filter_map(|row| Some((row, pattern(row)?)));

@@ -83,7 +83,8 @@ impl Service {
             return Ok(reply);
         }
         tracing::info!("{who} restores a backup");
-        // Pauses and limits come first: a new cluster accepts mail as soon as it has a configuration.
+        // Restore pauses and limits before the configuration. A new cluster accepts mail as soon as
+        // it has a configuration, so they must be in place by then.
         for switch in plan.switches {
             self.queue.switch(switch).await.map_err(not_recorded)?;
         }
@@ -94,7 +95,8 @@ impl Service {
         if let Some(factor) = plan.replication_factor {
             reply.replication_factor_refused = self.set_factor(factor).await?.unwrap_or_default();
         }
-        // The state machine drops what exceeds its limits, so the result is read back.
+        // The state machine drops items that exceed its limits. Planning the restore again shows
+        // which items are still missing.
         let left = self.plan(&saved).await?.counts;
         let done = |(kind, planned): (_, usize)| {
             (kind, planned.saturating_sub(left.get(&kind).copied().unwrap_or_default()))

@@ -22,11 +22,13 @@ use crate::service::Ports;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Additional time for a replica to reach the audit's log index.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
-/// How many entries ahead of the log the audit index is placed on successive attempts. A busier
-/// partition needs a larger distance.
+/// All replicas are audited at one future log index. These are its distances from the end of the
+/// log, in entries, on successive attempts. If a replica of a busy partition has already passed the
+/// index, the next attempt uses a larger distance.
 const INDEX_LEADS: [u64; 4] = [16, 128, 1024, 16_384];
 
-/// Audits all partitions, or only the local replica of one if the request has an audit point.
+/// Audits all partitions. If the request names a partition and log index in `point`, audits only
+/// this node's replica of that partition.
 pub(crate) async fn audit(
     ports: &Ports,
     scope: Scope,
@@ -105,8 +107,9 @@ async fn compare(
     merge_results(group, leader, results)
 }
 
-/// The last log index of a partition that this node knows of. The local view is included because
-/// the other nodes' views have aged while earlier partitions were audited.
+/// The highest log index of a partition that this node knows of. `replicas` was collected before
+/// the earlier partitions were audited and may be stale, so this node's current view, `own`, is
+/// considered too.
 fn last_index(
     own: &[RaftGroupStatus],
     group: GroupId,
@@ -263,8 +266,9 @@ fn check_marks(partition: &mut proto::AuditedPartition, marks: &BTreeMap<GroupId
     }
 }
 
-/// Builds this node's reply for a partition. The accounting high-water marks are read after the
-/// scan, because rows are acknowledged continuously.
+/// Builds this node's reply for a partition, including how far the accounting group has received
+/// each partition's rows. These marks must be read after the scan: rows are acknowledged
+/// continuously, so earlier marks could be behind what the scan saw.
 fn with_marks(ports: &Ports, one: proto::AuditedPartition) -> proto::AuditReply {
     proto::AuditReply { partitions: vec![one], marks: marks(ports), ..Default::default() }
 }

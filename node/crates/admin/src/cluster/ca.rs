@@ -9,7 +9,8 @@ use super::members::known_cluster;
 use crate::ports::CaRotationStep;
 use crate::service::Ports;
 
-/// How long `replace` waits for the nodes to adopt the new CA. Reachable nodes need less.
+/// How long `cluster authority replace` waits for the nodes to adopt the new CA. If all nodes are
+/// reachable, they finish sooner.
 const ROTATION_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 /// Interval between polls of the rotation's progress.
 const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
@@ -60,8 +61,8 @@ fn show(cluster: &Cluster) -> Option<proto::ClusterAuthorityReply> {
         Some(next) if next.key_pem.is_some() => (next.since.0, 0),
         Some(former) => (0, former.since.0),
     };
-    // Removing the previous CA invalidates the credentials it issued. Operators who also have newer
-    // credentials are not affected.
+    // List the operators who would lose access if the previous CA were removed: those whose valid
+    // credentials were all issued by that CA.
     let now = Timestamp::now();
     let passes = cluster.passes.values();
     let good = passes.filter(|pass| pass.expires_at > now && pass.revoked_at.is_none());

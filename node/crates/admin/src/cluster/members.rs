@@ -44,8 +44,8 @@ pub(crate) async fn collect_reports(ports: &Ports, scope: Scope) -> NodeReports 
     let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
         Ok(peer.cluster_status(proto::ClusterStatusRequest {}).await?.into_inner())
     });
-    // Take the local view before waiting, so that an unresponsive node does not make the other
-    // views look stale.
+    // Take the local view before waiting for the other nodes. If it were taken after an
+    // unresponsive node had timed out, the views that arrived earlier would seem to lag behind it.
     let me = ports.cluster.me();
     let mut views = Views::from([(me, ports.cluster.groups())]);
     let (others, missing) = others.await;
@@ -156,9 +156,9 @@ fn is_behind(leading: &RaftGroupStatus, replica: &RaftGroupStatus) -> bool {
 
 /// The replicas that count towards fault tolerance. Empty while the group has no leader.
 ///
-/// The leader's in-sync set is checked against each replica's own report, which is the first to
-/// show that a replica has lost entries. A leader on an older version reports no such set, so only
-/// the lag decides then.
+/// A replica must be in the leader's in-sync set, and its own report must confirm that: when a
+/// replica loses entries, its own report shows it before the leader knows. A leader on an older
+/// version reports no in-sync set, in which case only the replica's lag is checked.
 fn in_sync(leading: &RaftGroupStatus, of: &BTreeMap<NodeId, &RaftGroupStatus>) -> BTreeSet<NodeId> {
     if leader(of).is_none() {
         return BTreeSet::new();
@@ -292,8 +292,8 @@ pub(crate) async fn set_standing(
     Ok(proto::SetStandingReply::default())
 }
 
-/// Also ends a drain that was started on the node itself with `mtactl drain`. An unreachable node
-/// is ignored, because a restart ends that drain anyway.
+/// Ends a drain that was started on `node` itself with `mtactl drain`. If the node is unreachable,
+/// the error is ignored, because a restart ends such a drain anyway.
 async fn undrain(ports: &Ports, node: NodeId) {
     if node == ports.cluster.me() {
         return ports.runtime.undrain();

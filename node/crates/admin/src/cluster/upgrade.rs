@@ -110,8 +110,8 @@ pub(crate) async fn upgrade(
     Ok(reply)
 }
 
-/// Waits until the cluster state records that all members read `format`. After a timeout, raising
-/// the level will be rejected.
+/// Waits until the cluster state records that all members can read `format`. If the wait times out,
+/// the caller's attempt to raise the cluster's format version will be rejected.
 async fn await_format_support(ports: &Ports, format: u32) {
     let until = clock::monotonic() + VERSION_RECORD_TIMEOUT;
     while ports.cluster.cluster().members.values().any(|member| member.level < format)

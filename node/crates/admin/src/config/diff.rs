@@ -36,8 +36,8 @@ impl Side {
     }
 }
 
-/// Returns the unified diff, which is empty if the sides are equal. Secrets are compared, but
-/// masked unless `secrets` is set.
+/// Returns the unified diff, which is empty if the sides are equal. A changed secret counts as a
+/// difference, but its value is masked unless `secrets` is true.
 pub(crate) fn unified(old: &Side, new: &Side, secrets: bool) -> String {
     let mut text = String::new();
     for (was, is) in old.names(new) {

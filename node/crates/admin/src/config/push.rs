@@ -27,8 +27,7 @@ const VERIFY_DEADLINE: Duration = Duration::from_secs(10);
 const ACTIVATE_DEADLINE: Duration = Duration::from_secs(20);
 /// Additional time for another node's reply to arrive.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
-/// How long a proposal is retried while there is no leader. The next constant is the retry
-/// interval.
+/// How long a proposal is retried, every `PROPOSE_RETRY_INTERVAL`, while there is no leader.
 const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
 const PROPOSE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum length of a comment, in bytes.
@@ -188,8 +187,8 @@ async fn execute(ports: &Ports, plan: PushPlan) -> Result<proto::ConfigPushReply
 }
 
 /// Commits the configuration and returns its version, or `None` if another version became active
-/// first. The proposal is retried during a leader election; the expected version ensures that it
-/// takes effect at most once.
+/// first. The proposal is retried during a leader election. It applies only while `expected` is the
+/// active version, so a retry cannot take effect a second time.
 async fn propose(ports: &Ports, expected: u64, plan: PushPlan) -> Result<Option<u64>, Status> {
     let configuration = Configuration {
         version: expected + 1,

@@ -121,7 +121,8 @@ async fn listed(dns: &dyn Resolve, list: &str, address: IpAddr) -> Option<String
     let found = match ask(address).await {
         Ok(found) => found,
         Err(DnsError::Temporary(why)) => return Some(format!("{list} does not answer: {why}")),
-        // A mistyped zone lists no address, so check that the test entry exists.
+        // The address is not listed. A mistyped blocklist zone would give the same answer, so check
+        // that the zone has the standard test entry.
         Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {
             let test = ask(ALWAYS_LISTED).await;
             let is_none = matches!(test, Err(DnsError::NoSuchDomain | DnsError::NoRecords));

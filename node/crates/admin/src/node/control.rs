@@ -73,8 +73,9 @@ async fn reload_here(ports: &Ports) -> Result<proto::ReloadReply, Status> {
     Ok(proto::ReloadReply { applied, diagnostics, ..proto::ReloadReply::default() })
 }
 
-/// Requires the admin role for checking a file on the node, or a text, which can include such
-/// files.
+/// Checks that the caller may make this `config check` request. Checking the running configuration
+/// needs no further permission. Checking another file on the node needs the admin role, and so does
+/// checking a text, because the text can include such files.
 pub(crate) fn may_check(request: &Request<proto::ConfigCheckRequest>) -> Result<(), Status> {
     let running = proto::config_check_request::What::Path(String::new());
     match &request.get_ref().what {

@@ -28,7 +28,8 @@ pub(crate) struct MetricsSnapshot {
     /// Whether each group's log is stalled, for the groups where this node can tell.
     pub(crate) stalls: Vec<(GroupId, bool)>,
     pub(crate) certificates: Vec<CertificateExpiry>,
-    /// Recipients marked since startup because the result of their last attempt is unknown.
+    /// Recipients whose last delivery attempt was marked as having an unknown result, counted since
+    /// startup.
     pub(crate) unknown: u64,
     /// Non-empty queues in the partitions that this node leads. The next two fields are their
     /// totals.
@@ -314,8 +315,9 @@ fn client_tls(page: &mut MetricsWriter, tally: &TlsStats) {
     );
 }
 
-/// Exports tunnel metrics. The side `for` counts connections that this node makes for other nodes
-/// because it owns the source address; `through` counts its connections via other nodes.
+/// Exports metrics of connections that are tunnelled through the node that owns their source
+/// address. The label `side="for"` counts those that this node makes for other nodes, and
+/// `side="through"` those that other nodes make for this one.
 fn tunnels(page: &mut MetricsWriter, t: proto::Tunnels) {
     let sides = |here: u64, through: u64| {
         [("for", here), ("through", through)].map(|(side, n)| (label("side", side), n))

@@ -134,8 +134,8 @@ impl HealthSite {
     }
 }
 
-/// Whether each group's log is stalled. A follower in contact with its leader cannot tell, so it
-/// omits the group.
+/// Whether each group's log is stalled. A group is omitted if this node is a follower in contact
+/// with the leader, because such a follower cannot detect a stall.
 fn stalls(ports: &Ports) -> Vec<(GroupId, bool)> {
     let (me, groups) = (ports.cluster.me(), ports.cluster.groups().into_iter());
     let known =

@@ -18,7 +18,8 @@ pub fn open_descriptors() -> Option<u32> {
     u32::try_from(entries.saturating_sub(1)).ok()
 }
 
-/// The metrics in the text format. A value that cannot be read is left out. Blocks.
+/// Renders the process metrics in the Prometheus text format, leaving out any value that cannot be
+/// read. This function blocks, because it reads files.
 pub(crate) fn metrics() -> String {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     let (stat, status) = (read("/proc/self/stat"), read("/proc/self/status"));
@@ -63,8 +64,9 @@ fn head(name: &str, help: &str) -> String {
     format!("# HELP {name} {help}\n# TYPE {name} {kind}\n")
 }
 
-/// A time in `/proc/self/stat`, by the number of its field in proc(5). The second field is the name of
-/// the program, which can contain spaces and parentheses.
+/// Reads a time, in seconds, from the contents of `/proc/self/stat`. `field` is the field's number
+/// in proc(5). Fields are counted from the last `)`, because the second field, the program's name,
+/// can contain spaces and parentheses.
 fn seconds(stat: &str, field: usize) -> Option<f64> {
     let ticks: u64 = stat.rsplit_once(')')?.1.split_whitespace().nth(field - 3)?.parse().ok()?;
     Some(ticks as f64 / TICKS_PER_SECOND)

@@ -20,8 +20,8 @@ pub(crate) fn version() -> proto::VersionReply {
     }
 }
 
-/// Maximum number of domain hashes that a node sends for the cluster-wide count. Beyond it, that
-/// count is approximate.
+/// Maximum number of domain hashes that a node sends so that distinct domains can be counted across
+/// the cluster. If a node has more domains, the count is approximate.
 const DOMAINS_MAX: usize = 1 << 18;
 
 /// The status, summed over the nodes in `scope`.
@@ -87,7 +87,8 @@ fn damaged_files(node: &NodeSnapshot) -> Vec<proto::DamagedFile> {
     files.collect()
 }
 
-/// Sums the nodes' status replies. The first is this node's, and supplies the name and the times.
+/// Sums the nodes' status replies. The first reply must be this node's: the result takes its name
+/// and its times from that reply.
 fn total(mut nodes: Vec<proto::StatusReply>, missing: Vec<proto::Missing>) -> proto::StatusReply {
     let mut sum = nodes.first().cloned().unwrap_or_default();
     let (mut smtp, mut other) = (BTreeSet::new(), BTreeSet::new());

@@ -11,7 +11,7 @@ pub struct CertificateStatus {
     pub certificates: Vec<proto::Certificate>,
     /// When the files were last loaded.
     pub loaded_at: Timestamp,
-    /// The time and the reason, if files that changed since then were rejected.
+    /// If the files have changed since `loaded_at` and the new ones were rejected: when, and why.
     pub refused: Option<(Timestamp, String)>,
 }
 

@@ -3,7 +3,8 @@
 /// Why the node is not ready to accept mail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unready {
-    /// The shared cluster configuration has not arrived yet. Clients would be rejected permanently.
+    /// The shared cluster configuration has not arrived yet. If the node served clients without it,
+    /// it would reject their mail permanently.
     #[error("no configuration yet: mtactl config push gives it, or this node has to join")]
     Starting,
     /// The node has transferred its work to other nodes.

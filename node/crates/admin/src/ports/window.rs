@@ -122,8 +122,9 @@ impl Default for Meter {
 }
 
 impl Meter {
-    /// Records the counter's value `seconds` after the last sample. The increase is attributed to
-    /// the last of these seconds. If `seconds` is 0, it is left for the next sample.
+    /// Records the counter's value, read `seconds` after the previous sample. The whole increase is
+    /// attributed to the last of these seconds. If `seconds` is 0, nothing is recorded and the next
+    /// sample picks up the increase.
     pub fn sample(&mut self, seconds: u64, counter: Tally) {
         if seconds == 0 {
             return;

@@ -59,7 +59,8 @@ impl Modes {
     /// Maps `usual`, the name of a limit's directive in normal mode, to the directive that applies
     /// in the queue's current mode.
     pub(crate) fn directive<'n>(&self, queue: &QueueName, usual: &'n str) -> &'n str {
-        // A limit on a whole virtual MTA has no mode.
+        // Back-off mode applies to single queues, so it never affects a limit on a whole virtual
+        // MTA.
         let has_mode = queue.domain != "*" && self.backoff(queue).is_some();
         if has_mode { self.config.limit_in_backoff(queue, usual) } else { usual }
     }

@@ -47,7 +47,8 @@ pub(crate) async fn limits(
 }
 
 /// The limits in use on this node, each named after the directive that sets it in its queue's
-/// current mode. Delivery uses one name for both modes, so that the count survives a mode change.
+/// current mode (normal or back-off). The delivery engine itself uses the same name in both modes,
+/// so that a limit's usage count survives a mode change.
 pub(crate) fn in_force(ports: &Ports) -> Vec<LimitUsage> {
     let modes = Modes::new(ports);
     let mut limits = ports.delivery.limits();

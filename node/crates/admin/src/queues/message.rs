@@ -23,8 +23,9 @@ use crate::service::Ports;
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Returns a message with all its recipients, as reported by the leader of its partition or,
-/// without a leader, by any replica. With `with_past`, its history is added from the accounting
-/// files. Only the node that the operator asked does that, once for all nodes.
+/// without a leader, by any replica. With `with_past`, the message's history is added from the
+/// accounting files. That flag is set only on the node that the operator contacted, so the history
+/// is fetched once rather than by every node.
 pub(crate) async fn message(
     ports: &Ports,
     scope: Scope,

@@ -1,5 +1,6 @@
-//! Age of the oldest message in each queue. It is not tracked: the store is scanned on request,
-//! only for the queues shown, and only partly for a long queue.
+//! The age of the oldest message in each queue. The age is not kept up to date; it is found on
+//! request by scanning the store. Only the queues that are shown are scanned, and a long queue is
+//! scanned only in part.
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
@@ -21,8 +22,9 @@ pub(crate) async fn add(ports: &Ports, scope: Scope, listed: &mut Listed<proto::
         async move { Ok(peer.oldest_mail(request).await?.into_inner()) }
     });
     let ((others, gone), own) = tokio::join!(others, here(ports, &request));
-    // A node that listed its queues but did not report ages may have older mail. Nodes that did
-    // neither are already listed as missing.
+    // If a node listed its queues but then failed to report ages, it may hold older mail, so the
+    // ages are only lower bounds. Nodes that answered neither request are already listed as
+    // missing.
     let known = &listed.end.missing;
     let is_partial = gone.iter().any(|gone| known.iter().all(|known| known.node != gone.node));
     let replies = others.into_iter().map(|(_, reply)| reply).chain([own]);
@@ -37,7 +39,7 @@ pub(crate) async fn add(ports: &Ports, scope: Scope, listed: &mut Listed<proto::
 }
 
 /// Finds the age of the oldest message in each requested queue on this node. Queues are scanned one
-/// at a time, because delivery also reads the store.
+/// at a time, to limit the load on the store, which delivery also reads.
 pub(crate) async fn here(
     ports: &Ports,
     request: &proto::OldestMailRequest,

@@ -37,7 +37,8 @@ async fn change(
             "the limit of {MAX_PAUSE_RULES} patterns is reached: use one with * instead of many"
         )));
     }
-    // The local state is updated a moment later, so apply the change to a copy.
+    // This node's pause rules may not reflect the change yet, so apply it to a copy to find the
+    // patterns that still hold the queues.
     change.apply(&mut known);
     let still_held_by = change.still_held_by(&known);
     Ok(proto::SwitchReply { changed: switched == PauseOutcome::Changed, still_held_by })
@@ -138,7 +139,8 @@ async fn schedule_here(
     for name in &matching {
         ports.delivery.wake(name.clone());
     }
-    // A queue may have received mail since the queues were listed.
+    // A scheduled queue is missing from `matching` if it received its mail after the queues were
+    // listed, so add it.
     matching.extend(scheduled.iter().cloned());
     let names = |queues: &BTreeSet<QueueName>| queues.iter().map(ToString::to_string).collect();
     Ok(proto::ScheduleReply {

@@ -69,7 +69,8 @@ async fn list_there(
     items: &Items<proto::ListItem>,
 ) -> Result<(), Status> {
     let left = request.max_items.saturating_sub(done.recipients);
-    // The limit is reached, so only probe whether this node has more matches.
+    // If `max_items` has already been reached, only ask the other node whether it has any further
+    // match.
     let probes = request.max_items > 0 && left == 0;
     let passed = match probes {
         true => proto::ListRequest {
@@ -307,8 +308,9 @@ async fn delete_here(
                     ..deletion(ports, &stored.envelope, waiting, now)
                 });
                 targets.push(target(stored, waiting, record));
-                // Every row repeats the headers, so the rows of a whole page might not fit into
-                // memory.
+                // Each accounting record holds its own copy of the logged headers, so the records
+                // of a whole page might not fit into memory. Delete in smaller batches when the
+                // headers add up.
                 logged_bytes += headers.iter().map(|(_, value)| value.len()).sum::<usize>();
                 if logged_bytes >= SPLIT_BYTES {
                     let targets = std::mem::take(&mut targets);

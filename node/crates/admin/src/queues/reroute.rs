@@ -83,8 +83,8 @@ fn recipients(
     (!selected.is_empty()).then_some((stored.locator, selected))
 }
 
-/// Whether `by` contains a virtual MTA other than the queue's own. Mail in a pseudo-queue that
-/// sends nothing is never rerouted.
+/// Whether mail in `queue` can be rerouted to the virtual MTAs in `by`: at least one of them must
+/// differ from the queue's own. Mail in a pseudo-queue, which is never sent, cannot be rerouted.
 fn can_reroute(queue: &QueueName, by: &[String]) -> bool {
     !sends_nothing(&queue.domain) && by.iter().any(|vmta| *vmta != queue.vmta)
 }

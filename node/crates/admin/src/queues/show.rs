@@ -30,7 +30,8 @@ struct QueueSummary {
     is_on_hold: bool,
 }
 
-/// Number of events shown per queue, unless a node keeps more.
+/// Number of events kept per queue when the nodes' rows are merged. If a single node reports more
+/// events, its number is used instead.
 const MAX_EVENTS: usize = 10;
 
 /// The matching queues, summed over the nodes in `scope` and sorted by name, and the nodes that did
@@ -109,8 +110,8 @@ fn of_row(row: proto::QueueRow) -> QueueSummary {
 }
 
 impl QueueSummary {
-    /// Whether no recipient is due. A node without recipients counts as true, so that it does not
-    /// affect the merged value.
+    /// Whether no recipient is due. This is also true for a node that has none of the queue's
+    /// recipients, so that such a node does not change the result when summaries are merged.
     const fn has_none_due(&self) -> bool {
         self.is_on_hold || self.figures.recipients == 0
     }
@@ -132,7 +133,7 @@ impl QueueSummary {
         let most = MAX_EVENTS.max(own.events.len()).max(other.events.len());
         own.events.extend(other.events);
         own.events.sort_by_key(|event| event.at);
-        // Every node reports the same mode change.
+        // Every node reports each mode change, so remove the duplicates.
         own.events.dedup_by(|one, other| one.kind == EventKind::Mode && one == other);
         let surplus = own.events.len().saturating_sub(most);
         own.events.drain(..surplus);
@@ -156,7 +157,7 @@ fn local_summaries(ports: &Ports, wanted: impl Fn(&QueueName) -> bool) -> Vec<Qu
         .map(|(name, mut figures)| {
             let activity = activity.remove(&name).unwrap_or_default();
             // The store's due time may belong to a recipient that has since been tried, so prefer
-            // delivery's.
+            // the due time from the delivery engine.
             if figures.recipients > 0 {
                 figures.next_due = activity.next_due.or(figures.next_due);
             }
@@ -271,7 +272,8 @@ pub(crate) async fn list_queues(
         for (is_here, row) in &mut listed.rows {
             let Ok(name) = row.name.parse::<QueueName>();
             let settings = config.queue(&name.domain, &name.vmta);
-            // Limits exhausted on this node do not delay recipients on other nodes.
+            // A limit that is exhausted on this node explains the delay only if this node holds
+            // some of the queue's recipients.
             let spent =
                 is_here.then(|| all_spent.waiting_for(&name, row.connections > 0)).flatten();
             let (paused_by, spent) = (held.paused_by(&name), spent.as_deref());

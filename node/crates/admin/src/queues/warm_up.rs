@@ -46,7 +46,8 @@ fn is_selected(pattern: &QueuePattern, one: &WarmUp) -> bool {
 }
 
 fn row(one: WarmUp, today: u32) -> proto::WarmUpRow {
-    // If another node has already started the next day, that day applies to all nodes.
+    // If another node has already moved the warm-up on to the next day, that day counts as today on
+    // all nodes.
     let today = today.max(one.day);
     proto::WarmUpRow {
         day: today.saturating_sub(one.first_day).saturating_add(1),

@@ -15,8 +15,8 @@ use crate::service::Ports;
 const ON_CONNECTING: &[&str] =
     &["max-connect-rate", "backoff-max-connect-rate", "smtp-out-rampup-interval"];
 
-/// The limits that are currently exhausted on this node: its own, and its shares of cluster-wide
-/// ones. A queue's own connection limit is not included.
+/// The limits that are currently exhausted on this node: both node-local limits and this node's
+/// shares of cluster-wide limits. A queue's own connection limit is not included.
 pub(crate) struct ExhaustedLimits {
     /// The exhausted limits, by the queue that they apply to.
     limits: HashMap<QueueName, Vec<LimitUsage>>,
@@ -45,8 +45,8 @@ impl ExhaustedLimits {
         Self { limits, total }
     }
 
-    /// Describes the exhausted limit that a queue is waiting for, if any. Limits on connecting
-    /// count only if it has no connection.
+    /// Describes the exhausted limit that a queue is waiting for, if any. Limits on opening
+    /// connections are considered only if the queue has no open connection.
     pub(crate) fn waiting_for(&self, queue: &QueueName, is_connected: bool) -> Option<String> {
         let of_vmta = QueueName { domain: "*".to_owned(), vmta: queue.vmta.clone() };
         let names = [queue, &of_vmta].into_iter();
@@ -113,8 +113,8 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> S
              list --queue {queue} --release"
         );
     }
-    // Recipients due later were deferred individually, so they need a different command than a
-    // queue retry.
+    // If the next recipient is due in the future, it was deferred individually. Retrying the queue
+    // would not send it, so the suggested command needs `--retry-recipients`.
     if row.next_due_ms > now.as_millis() {
         let due = Timestamp(row.next_due_ms);
         return format!(

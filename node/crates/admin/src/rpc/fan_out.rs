@@ -44,8 +44,9 @@ impl Scope {
     }
 }
 
-/// An interceptor that restricts a call to its receiver. It sends no protocol version: during an
-/// upgrade the other node may be older, and then rejects only the calls that it does not know.
+/// An interceptor that restricts a call to the node that receives it. It sends no protocol version,
+/// because during an upgrade that node may be older. Without a version, an older node rejects only
+/// the calls that it does not know, rather than all calls.
 type LocalInterceptor = fn(Request<()>) -> Result<Request<()>, Status>;
 
 /// A client of another node's admin service.
@@ -135,7 +136,8 @@ pub(crate) fn timed_out(deadline: Duration) -> Status {
 /// A short reason why a node did not respond, taken from the innermost cause, which is the most
 /// specific.
 pub(crate) fn reason(status: &Status) -> String {
-    // A joining member serves other nodes before its admin service is up.
+    // A member that is joining answers other nodes before its admin service is up, and returns
+    // `Unimplemented` until then.
     if status.code() == Code::Unimplemented {
         return "it is still starting, or its version is too old for this".to_owned();
     }

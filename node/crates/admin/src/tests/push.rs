@@ -102,7 +102,8 @@ async fn serve(
     tokio::spawn(router.serve_with_incoming(UnixListenerStream::new(listener)));
 }
 
-/// Simulates a node that activates each new version at once, unless it has any diagnostic by then.
+/// Simulates a node that activates each new configuration version at once. If the fake runtime has
+/// any diagnostic at that moment, the node refuses the version.
 async fn follow(runtime: Arc<Runtime>, board: Arc<FakeMetaGroup>, me: NodeId) {
     use convoy_state::api::Meta as _;
     let mut cluster = MetaHandle { me, board }.cluster();

@@ -962,7 +962,7 @@ async fn a_limit_is_named_after_the_directive_of_the_current_mode() {
         let rows = node.client.limits(request).await.unwrap().into_inner().rows;
         let mut names: Vec<_> = rows.iter().map(|row| (&*row.queue, &*row.name)).collect();
         names.sort_unstable();
-        // A limit on a whole virtual MTA has no mode.
+        // Back-off mode does not affect a limit on a whole virtual MTA.
         assert_eq!(names, [("*/vm1", "max-smtp-out"), ("yahoo.com/vm1", name)]);
         let request = proto::QueuesRequest { pattern, ..proto::QueuesRequest::default() };
         let items = all(node.client.queues(request).await.unwrap().into_inner()).await;

@@ -44,7 +44,8 @@ fn here(ports: &Ports, pattern: &str) -> RecentTlsStats {
     let mut lately = ports.delivery.tls();
     if !pattern.is_empty() {
         lately.domains.retain(|domain, _| matches(pattern, domain));
-        // The `others` total cannot be filtered, because its domains are not recorded.
+        // Drop the `others` total: its domains are not recorded, so the pattern cannot be applied
+        // to it.
         lately.others = TlsStats::default();
     }
     lately
@@ -157,8 +158,9 @@ fn host_row(host: &BrokenHost, only_node: u64) -> proto::BrokenTlsHost {
     }
 }
 
-/// Handles `tls forget`. Every node first clears its local records, and only then are the shared
-/// ones cleared, so that a record that was being replicated cannot reappear.
+/// Handles `tls forget`. Every node first clears its local records, and only then are the
+/// replicated records cleared. In the opposite order, a local record that was just being replicated
+/// could reappear.
 pub(crate) async fn forget(
     ports: &Ports,
     scope: Scope,

@@ -1,8 +1,8 @@
 //! The web monitor's XML and JSON API: the data of `mtactl --json`, in the layout of PowerMTA's
 //! monitor.
 //!
-//! In JSON, a list has a plural name and comes with totals over all rows. In XML, the rows have no
-//! sibling elements, because clients treat every child as a row.
+//! In JSON, a list has a plural name and is accompanied by totals over all rows. In XML, the parent
+//! element contains only the rows, because clients treat each of its children as a row.
 
 use convoy_proto::admin::ListEnd;
 use convoy_proto::{tree, xml};

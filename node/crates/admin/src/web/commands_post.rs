@@ -1,10 +1,11 @@
 //! Handles commands posted by browsers and API clients: authorisation, CSRF protection and the
 //! response.
 //!
-//! Another web site can make a browser post from its user's address, so a command needs a secret:
-//! an API key, or the CSRF token from the monitor's pages. With DNS rebinding, such a site could
-//! read those pages. So both the page and the command require HTTPS, or a `Host` that is the node's
-//! own name or address.
+//! A malicious web site can make a browser post a command from its user's IP address. A command
+//! therefore needs a secret: an API key, or the CSRF token embedded in the monitor's pages. With
+//! DNS rebinding, such a site could read those pages and obtain the token. To prevent that, the
+//! token is shown and accepted only over HTTPS, or if the `Host` header is the node's own name or
+//! address.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use crate::http::{HttpRequest, HttpResponse, reply};
 /// How long the response waits for a command. The command keeps running after that.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Whether `path` accepts commands. Browsers post to the one below `/ui`.
+/// Whether `path` accepts commands. Browsers post to `/ui/command`, and API clients to `/command`.
 pub(super) fn is_command_path(path: &str) -> bool {
     ["/command", "/ui/command"].contains(&path)
 }
@@ -63,8 +64,9 @@ impl CommandForm {
 }
 
 impl Pages {
-    /// The CSRF token for a page. It is empty if another web site might read the page through DNS
-    /// rebinding, and then post the token to this node's address.
+    /// The CSRF token to embed in a page. It is empty if the request is not safe from DNS
+    /// rebinding, because another web site could then read the token and use it to post commands to
+    /// this node.
     pub(super) fn token_for(&self, asked: &HttpRequest, server: &Server) -> Arc<str> {
         match is_rebinding_safe(asked, &server.host_name) {
             true => Arc::clone(&self.token),

@@ -85,7 +85,8 @@ fn header(html: &mut Html, frame: &Frame<'_>) {
     let ask = frame.ask;
     html.markup("<header><strong>").text(frame.host_name).markup("</strong><span>");
     html.text(format_args!("n{}, Convoy {}", frame.node, convoy_base::VERSION)).markup("</span>");
-    // The cluster page always covers all nodes, so it needs no switch.
+    // The cluster page always covers all nodes, so it has no link to switch between this node and
+    // all nodes.
     if frame.nodes > 1 && ask.topic != Topic::Cluster {
         let other = Link::again(&PageRequest { everywhere: !ask.everywhere, ..ask.clone() });
         let (shown, label) = match ask.everywhere {

@@ -46,8 +46,8 @@ impl Topic {
         }
     }
 
-    /// Whether the page is also available as XML and JSON. For the others, scripts use `mtactl
-    /// --json` or the metrics.
+    /// Whether the page is also available as XML and JSON. For the data of the other pages, scripts
+    /// use `mtactl --json` or the metrics.
     const fn has_api(self) -> bool {
         match self {
             Self::Status
@@ -135,8 +135,9 @@ pub(super) enum Route {
     BadRequest(String),
 }
 
-/// Routes a request. HTML pages are below `/ui`. The same path without `/ui` is the API if it has a
-/// `format` parameter; otherwise it is an older page URL and is redirected.
+/// Routes a request. HTML pages are below `/ui`. The same path without `/ui` is an API request if
+/// the query has a `format` parameter. Without that parameter, it is a legacy page URL and is
+/// redirected to `/ui`.
 pub(super) fn route(path: &str, query: &str) -> Route {
     let form = match parameters(query).find(|(name, _)| name == "format") {
         None => ResponseFormat::Html,

@@ -32,8 +32,8 @@ pub(super) fn fault_tolerance(
     ZoneTolerance { any: !zones.is_empty() && single.len() == zones.len(), single }
 }
 
-/// Warns if `cluster-zone` has no effect yet or is missing on some members. `configured` has the
-/// nodes that report a zone.
+/// Warns if `cluster-zone` has no effect yet or is missing on some members. `configured` holds the
+/// zone of each node that reports one.
 pub(super) fn warning(cluster: &Cluster, configured: &BTreeMap<NodeId, String>) -> Option<String> {
     if !cluster.supports_topology() {
         return (!configured.is_empty()).then(|| {
@@ -56,7 +56,8 @@ mod tests {
 
     use super::*;
 
-    /// One member for each letter, in the zone of that name; `-` is no zone.
+    /// Builds a cluster with one member per character of `zones`. The character is the name of the
+    /// member's zone, or `-` for a member without a zone.
     fn cluster(zones: &str) -> Cluster {
         let member = |zone: char| Member {
             zone: (zone != '-').then(|| zone.to_string()),

@@ -9,7 +9,8 @@ use crate::node::process_metrics;
 /// The source files that export metrics.
 const SOURCES: [&str; 2] = [include_str!("../metrics.rs"), include_str!("../process_metrics.rs")];
 
-/// The labels whose values are all exported at all times, so that the page can list them.
+/// The labels for which every possible value is always exported, so that the reference page can
+/// list the values.
 const FIXED_LABELS: &[&str] = &[
     "about",
     "by",

@@ -267,7 +267,7 @@ async fn leadership_is_transferred_by_the_current_leader() {
     let members = (1..=4).map(|n| (NodeId(n), Member::default())).collect();
     let cluster = Arc::new(Cluster { identity: Some(identity), members, ..Cluster::default() });
     let group = convoy_base::id::GroupId::partition(0);
-    // Node 1 does not know the leader from a replica of its own.
+    // Node 1's own view of the group has no leader, so it must learn the leader from node 2.
     for (node, leader) in [(&one, None), (&two, Some(NodeId(2)))] {
         *node.others.cluster.lock() = Arc::clone(&cluster);
         *node.others.groups.lock() = vec![RaftGroupStatus {
