@@ -29,7 +29,8 @@ use crate::model::{
     UnknownAttempt,
 };
 
-/// From this format on, possible duplicates are counted and flagged in accounting rows.
+/// The first format version in which possible duplicate deliveries are counted, and flagged in
+/// accounting rows.
 pub const DUPLICATES_FORMAT: u32 = 2;
 
 /// A decoding error: the stored value is not one that this version could have written.
@@ -45,7 +46,7 @@ fn present<T>(value: Option<T>, what: &'static str) -> Result<T> {
 
 // ---- Names ----
 
-/// Encodes a locator as a position, omitting its group.
+/// Encodes a locator as a position (log index and slot), omitting its group.
 #[must_use]
 pub fn position(locator: Locator) -> proto::Position {
     proto::Position { index: locator.index, slot: locator.slot.into() }
@@ -88,8 +89,8 @@ fn recipient_number(number: u32) -> Result<u16> {
 
 // ---- Envelope ----
 
-/// Returns an address in the form that every version can read, plus its original form if that
-/// differs.
+/// Returns an address in strict RFC 5321 syntax, which every version can read, plus its original
+/// form if that differs.
 fn address(address: &Address) -> (String, Option<String>) {
     match address.standard() {
         Cow::Borrowed(text) => (text.to_owned(), None),

@@ -178,8 +178,9 @@ impl Draft {
                         | ClusterKind::SetReplicationFactor(_)
                 )
             ),
-            // Repeating a result would count the attempt twice, repeating a record would duplicate
-            // the row, and a chunk is identified by the index of its first entry.
+            // These commands are not idempotent. A repeated result would count the attempt twice, a
+            // repeated record would duplicate the row, and a repeated chunk would be a second
+            // chunk, because chunks are identified by the log index of their entry.
             Some(Kind::Report(_) | Kind::Records(_) | Kind::Chunk(_)) | None => false,
         }
     }
@@ -200,8 +201,8 @@ fn place_body(
 }
 
 /// Encodes several commands as one entry. The entry uses `format`, or a draft's format if that is
-/// newer: the node that created the draft may have learned of a format upgrade before this one. The
-/// drafts remain usable afterwards.
+/// newer, because the node that created the draft may have learned of a format upgrade before this
+/// node did. The drafts remain usable afterwards.
 pub fn entry<'a>(
     format: u32,
     proposed_at: Timestamp,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use convoy_base::clock::Timestamp;
 use parking_lot::Mutex;
 
-/// The most records that are kept. Beyond that, the oldest repaired one is dropped first.
+/// The maximum number of records. Beyond it, the oldest record of a repaired file is dropped first.
 const MAX_RECORDS: usize = 100;
 /// How long a record is shown after its repair.
 const SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
@@ -26,7 +26,7 @@ pub enum FileKind {
     Blob,
     /// A file that lists the files of the store, or records how far the store was written.
     Manifest,
-    /// An accounting file, or the checkpoint of these files.
+    /// An accounting file, or the checkpoint file that belongs to the accounting files.
     Accounting,
     /// The identity, certificate or key of the node.
     Identity,

@@ -58,8 +58,8 @@ fn advice(found: u32, reads: Formats) -> &'static str {
 }
 
 impl Formats {
-    /// Checks that `found`, the format of `what`, is in this range. Data written before formats
-    /// were recorded has 0, which means 1.
+    /// Checks that `found`, the format of `what`, is in this range. A `found` of 0 is treated as
+    /// format 1: it occurs in data written before formats were recorded.
     ///
     /// # Errors
     ///
@@ -72,8 +72,8 @@ impl Formats {
         Err(UnknownFormat { what: what(), found, reads: self })
     }
 
-    /// The format to write in a cluster of this level. A node that does not know the level yet uses
-    /// its oldest format.
+    /// The format to write in a cluster whose agreed format version is `level`. A node that does
+    /// not know the level yet uses its oldest format.
     pub fn to_write(self, level: u32) -> u32 {
         level.clamp(self.oldest, self.newest)
     }

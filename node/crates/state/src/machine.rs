@@ -12,15 +12,15 @@ use convoy_base::id::{GroupId, Locator};
 
 use crate::format::UnknownFormat;
 
-/// A table in a group's state. The state machine chooses the keys; the store prefixes them with
-/// group and epoch.
+/// A table in a group's state. The state machine chooses the keys; the store prefixes them with the
+/// group id and the epoch, a number that changes when a snapshot replaces the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Table {
     /// Small records, such as counters, positions and pause rules.
     State,
     /// Messages, without their bodies.
     Message,
-    /// Open recipients.
+    /// Open recipients: those not yet delivered, bounced or deleted.
     Recipient,
     /// The due index: recipients by queue and due time.
     Due,
@@ -81,8 +81,9 @@ pub trait View {
         limit: usize,
     ) -> Result<Vec<Row>, MachineError>;
 
-    /// Like [`View::scan`], for tables with long rows: a view on the store ends the page with the
-    /// row at which keys and values reach `max_bytes`. A view in memory need not.
+    /// Like [`View::scan`], with a size limit for tables with long rows. A view of the store stops
+    /// after the row with which the total size of keys and values reaches `max_bytes`. An in-memory
+    /// view may ignore `max_bytes`.
     fn page(
         &self,
         table: Table,
@@ -187,16 +188,17 @@ pub trait StateMachine: Send + 'static {
         false
     }
 
-    /// Called before changes are written or the log is purged, after which the entries so far are
-    /// never applied again. The state machine's own files must be on stable storage when it
-    /// returns.
+    /// Called before changes are written to the database or the log is purged. From then on the
+    /// entries applied so far are never applied again, so the state machine's own files must be on
+    /// stable storage when this method returns.
     fn settle(&mut self) -> Result<(), MachineError> {
         Ok(())
     }
 
-    /// Called when the changes of all entries applied since the last call are readable, and written
-    /// unless they may be buffered. They are not synced: a crash may lose them, and the entries are
-    /// then applied again. Proposers are notified only after this call.
+    /// Called once the changes of all entries applied since the last call are visible to readers.
+    /// The changes have also been written to the database, unless `may_wait` allows them to be
+    /// buffered. They are not synced: a crash may lose them, and the entries are then applied
+    /// again. Proposers are notified only after this call.
     fn written(&mut self) -> Result<(), MachineError>;
 
     /// Returns the function with which the store finds the bodies that the state still needs.
@@ -229,8 +231,9 @@ pub struct FilePart {
 /// Snapshot access to a state machine's own files. The methods block, and are called from other
 /// threads while the state machine keeps running.
 pub trait Files: Send + Sync + 'static {
-    /// Captures the files in their current state. They contain at least all entries of any state
-    /// written earlier, though not necessarily on stable storage.
+    /// Captures the files in their current state for an outgoing snapshot. The captured files
+    /// include the effects of every entry whose state changes were written before this call, though
+    /// that data need not be on stable storage yet.
     fn hold(&self) -> Result<Box<dyn HeldFiles>, MachineError>;
 
     /// Starts receiving files alongside the current ones. Leftovers of an earlier snapshot are

@@ -75,7 +75,8 @@ pub enum Pressure {
     LowMemory,
 }
 
-/// Nodes whose disks are full, in a number that puts a quorum at risk.
+/// The nodes whose disks are full, when there are enough of them to put the quorum of a group at
+/// risk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FullNodes(pub BTreeSet<NodeId>);
 
@@ -147,12 +148,13 @@ pub struct UnknownAttempt {
     pub term: u64,
     /// When the final dot was sent.
     pub at: Timestamp,
-    /// How many such attempts the recipient has had; 0 at cluster level 1, which keeps no count.
+    /// How many attempts with an unknown result the recipient has had; always 0 at cluster format
+    /// version 1, which keeps no count.
     pub count: u32,
 }
 
-/// An SMTP transaction at its final dot. From then until the result is committed, only the sending
-/// node knows whether the server accepted the message.
+/// An SMTP transaction whose final dot (the end of the message data) is being sent. From then until
+/// the result is committed, only the sending node knows whether the server accepted the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FinalDot {
     /// The message.
@@ -199,14 +201,15 @@ pub enum BodyFault {
 pub struct AttemptReport {
     /// The message.
     pub locator: Locator,
-    /// The result for each recipient. A recipient that is already finished is skipped together with
-    /// its accounting record, so repeating a final result changes nothing.
+    /// The result for each recipient. The result for a recipient that is already finished is
+    /// skipped, together with its accounting record, so repeating a final result changes nothing.
     pub results: Vec<RecipientResult>,
     /// The DSN that these results cause. It is stored in the same entry, unless every result was
     /// skipped.
     pub notice: Option<Submission>,
-    /// A copy of the delivered message. It takes the DSN's place in the entry, and the DSN is
-    /// stored beforehand; a DSN that is submitted twice is deduplicated by its id.
+    /// A copy of the delivered message. An entry stores only one message with the results, so if
+    /// there is a copy, the DSN is submitted separately beforehand. A DSN that is submitted twice
+    /// is deduplicated by its id.
     pub copy: Option<Submission>,
 }
 
@@ -230,7 +233,8 @@ impl AttemptReport {
         self.copy.as_ref().or(self.notice.as_ref())
     }
 
-    /// The DSN that must be stored before the results, if a copy takes its place in the entry.
+    /// The DSN that must be submitted separately before the results, because the entry with the
+    /// results already stores a copy of the message.
     #[must_use]
     pub fn before_results(&self) -> Option<&Submission> {
         self.notice.as_ref().filter(|_| self.copy.is_some())
@@ -242,7 +246,8 @@ impl AttemptReport {
 pub struct RecipientResult {
     /// Number of the recipient in the envelope, from 0.
     pub recipient: u16,
-    /// What happened. `Class::Deferred` keeps the recipient, the other classes finish it.
+    /// What happened. With `Class::Deferred` the recipient stays queued; the other classes finish
+    /// it.
     pub outcome: Outcome,
     /// For a deferred recipient: when to retry.
     pub next_due: Timestamp,
@@ -364,17 +369,17 @@ pub struct RaftGroupStatus {
     pub joint: Vec<BTreeSet<NodeId>>,
     /// On the leader: the replicas that keep up with its log.
     pub in_sync: Option<InSync>,
-    /// Whether the log has not committed for several seconds, with entries pending or without a
-    /// quorum.
+    /// Whether the group has been unable to commit for several seconds: either entries are waiting
+    /// to be committed, or there is no quorum.
     pub stalled: bool,
 }
 
 /// The replicas that answer their leader and are at most a few seconds behind it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InSync {
-    /// A replica must have the log up to this index.
+    /// The index up to which a replica must have the log to count as in sync.
     pub index: u64,
-    /// The replicas that do, including the leader's own.
+    /// The replicas that are in sync, including the leader's own.
     pub nodes: BTreeSet<NodeId>,
 }
 
@@ -400,15 +405,17 @@ impl RaftGroupStatus {
         }
     }
 
-    /// Whether the group has a live leader with a quorum, as far as the local node `me` knows. Raft
-    /// by itself reports the last leader until a new one is elected.
+    /// Whether the group has a live leader with a quorum, as far as the local node `me` knows. The
+    /// `leader` field is not enough, because Raft keeps reporting a dead leader until a new one is
+    /// elected.
     #[must_use]
     pub fn is_led(&self, me: NodeId) -> bool {
         let hears = |leader: NodeId| leader == me || self.hears(leader, Self::SILENCE);
         self.leader.is_some_and(hears) && self.is_at_work(me, Self::SILENCE)
     }
 
-    /// The sets of voters that must each have a majority: two while the voters change.
+    /// The sets of voters in each of which a majority is needed: two during joint consensus,
+    /// otherwise one.
     #[must_use]
     pub fn voter_sets(&self) -> &[BTreeSet<NodeId>] {
         if self.joint.is_empty() { std::slice::from_ref(&self.voters) } else { &self.joint }
@@ -462,7 +469,8 @@ pub struct Wake {
     pub due: Timestamp,
     /// Whether the work includes recipients that were not in the queue before.
     pub is_new: bool,
-    /// The complete list of new work, if it consists of only a few new recipients.
+    /// The complete list of new work, if it consists of only a few new recipients. With `None`,
+    /// delivery must read the due recipients from the store.
     pub arrivals: Option<Arrivals>,
 }
 
@@ -496,7 +504,7 @@ pub struct OutboxPosition {
 }
 
 /// The deduplication window: the minimum time for which a message id is remembered. It is also how
-/// long an unclaimed chunk of a large body is kept.
+/// long a chunk of a large body is kept if no message refers to it.
 pub const DEDUP_WINDOW: Duration = Duration::from_secs(720);
 
 #[cfg(test)]

@@ -2,10 +2,10 @@
 //! entries.
 //!
 //! Commands accumulate while earlier entries are in flight; up to 64 of them, or a megabyte, then
-//! form one entry. Only one entry is in flight at a time, plus a few more if they are full. An
-//! entry counts as in flight until it is applied, so a lagging state machine exerts backpressure.
-//! The waiting commands are bounded in number and in bytes. If commits are slow, an entry may
-//! [`linger`] to wait for clients.
+//! form one entry. Normally only one entry is in flight at a time, but a few additional entries are
+//! allowed if they are full. An entry counts as in flight until it is applied, so a lagging state
+//! machine exerts backpressure. The waiting commands are bounded in number and in bytes. If commits
+//! are slow, an entry may [`linger`] to wait for clients.
 
 pub(crate) mod linger;
 
@@ -197,8 +197,8 @@ async fn run(
     let full_flights = Arc::new(Semaphore::new(FULL_IN_FLIGHT as usize));
     let mut carried = None;
     loop {
-        // Acquire the permit first, so that commands arriving in the meantime do not wake this
-        // task.
+        // Acquire the permit before receiving a command, so that commands that arrive while an
+        // entry is in flight do not wake this task.
         let Ok(flight) = flights.clone().acquire_owned().await else { break };
         let first = match carried.take() {
             Some(item) => item,
@@ -366,8 +366,8 @@ fn retain_retryable(batch: Vec<PendingCommand>, error: ProposeError) -> Vec<Pend
             continue;
         }
         if error == ProposeError::Discarded {
-            // The first attempt may have been committed; only the state machine can tell which
-            // attempt took effect.
+            // The first attempt may have been committed. Wait until the retry is applied, because
+            // only the state machine can tell which attempt took effect.
             (item.when, item.in_doubt) = (AckWhen::Applied, true);
         }
         left.push(item);
@@ -391,8 +391,9 @@ mod tests {
 
     use super::*;
 
-    /// An entry can come back in the next leader's snapshot. Reporting it as not stored would store
-    /// the message in a second partition.
+    /// A discarded entry may have been committed after all, and return in the next leader's
+    /// snapshot. If it were reported as not stored, the caller would store the message again in a
+    /// second partition.
     #[tokio::test]
     async fn a_possibly_committed_command_is_never_reported_as_not_stored() {
         for (errors, expected) in [

@@ -44,8 +44,9 @@ use crate::repair::{bodies, rebuild, scrub};
 
 /// The number of CPU cores that it takes to saturate one partition with new messages.
 const CORES_PER_PARTITION: usize = 4;
-/// The maximum number of large bodies stored into one group concurrently. If all were interleaved,
-/// each would stay in the store until all were complete, which is too long for the write buffer.
+/// The maximum number of large bodies stored into one group concurrently. If the chunks of all
+/// bodies were interleaved, no body would be complete until nearly all were. Each would then stay
+/// in the store too long to be deleted before the write buffer is flushed.
 const MAX_CONCURRENT_LARGE_BODIES: usize = 2;
 /// How long startup may take to recover the previously committed entries.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -138,7 +139,8 @@ impl QueueError {
     pub(crate) fn opening(error: StoreError) -> Self {
         match error {
             StoreError::Busy => Self::InUse,
-            // An earlier version holds only RocksDB's own lock.
+            // An older version does not lock the store's directory, so its use of the store shows
+            // only as a failure to take RocksDB's own lock.
             StoreError::Database { message, .. } if message.contains("While lock file") => {
                 Self::InUse
             }

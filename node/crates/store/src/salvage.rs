@@ -30,8 +30,9 @@ use crate::open::LAYOUT;
 use crate::queue::QueueError;
 use crate::repair::rebuild::{Remedy, is_rebuilding, kept_copy, remedy, remove_dir};
 
-/// A salvaged partition skips this many log indexes. Accounting accepts the rows of each index only
-/// once, and may already have seen entries that are lost here.
+/// The number of log indexes that a salvaged partition skips. Accounting may already have received
+/// the rows of entries that are lost here. It accepts the rows of each index only once, so it would
+/// drop the rows of a new entry that reused such an index.
 const SKIPPED_ENTRIES: u64 = 1_000_000;
 
 /// What was recovered, and what was not.
@@ -57,7 +58,8 @@ pub struct Salvaged {
     pub others: Vec<NodeId>,
     /// The directory of the node's store.
     store: PathBuf,
-    /// The damaged store is the one that a rebuild has set aside.
+    /// Whether the damaged store is the copy that a rebuild has set aside, rather than the one in
+    /// `store`.
     is_aside: bool,
     _lock: fs::File,
 }
@@ -184,9 +186,9 @@ struct Replica<'a> {
     group: GroupId,
     node: NodeId,
     epoch: u16,
-    /// The last entry that its state is known to include.
+    /// The last entry that the group's state is known to include.
     applied: Option<u64>,
-    /// The last entry that was purged from its log.
+    /// The last entry that was purged from the group's log.
     purged: Option<u64>,
     /// The terms of the log's entries, by index.
     terms: BTreeMap<u64, u64>,
@@ -237,7 +239,7 @@ impl<'a> Replica<'a> {
         self.terms.keys().next_back().copied().max(self.applied).unwrap_or(0)
     }
 
-    /// The number of entries from `first` to the last one that the log lacks.
+    /// The number of entries that are missing from the log between `first` and the last entry.
     fn holes_from(&self, first: u64) -> u64 {
         (self.last_index() + 1).saturating_sub(first) - self.terms.range(first..).count() as u64
     }
@@ -273,8 +275,9 @@ impl<'a> Replica<'a> {
         }))
     }
 
-    /// Declares the state applied up to `applied`, keeps the log after that with blank entries in its
-    /// holes, and appends the entry that makes this node the only member.
+    /// Completes the salvage of the group. Records the state as applied up to `applied`, keeps the
+    /// later log entries and fills the gaps between them with blank entries, and appends the entry
+    /// that makes this node the only member.
     fn finish(&self, applied: u64) -> Result<(), StoreError> {
         let (group, me) = (self.group, self.node.0);
         let members = proto::Membership {
@@ -365,8 +368,8 @@ fn salvage_meta(
     Ok(members.into_iter().filter(|member| *member != replica.node).collect())
 }
 
-/// Salvages the accounting group. The node applies the rest of its log later, because that writes
-/// to the CSV files.
+/// Salvages the accounting group. The rest of its log is not replayed here but by the running node,
+/// because applying those entries writes to the CSV files.
 fn salvage_accounting(replica: &Replica<'_>, report: &mut SalvageReport) -> Result<(), StoreError> {
     let first = replica.first_unapplied().max(1);
     let holes = replica.holes_from(first);

@@ -34,8 +34,8 @@ pub trait DeliverySource: Send + Sync + 'static {
 
     /// Waits until some queues have new work, then removes and returns the list of wake-ups.
     /// Wake-ups for the same queue are merged, so the list is bounded by the number of queues. When
-    /// this node becomes leader of a partition, all non-empty queues of that partition are in the
-    /// list.
+    /// this node becomes leader of a partition, every non-empty queue of that partition gets a
+    /// wake-up.
     fn wakes(&self) -> BoxFuture<'_, Vec<Wake>>;
 
     /// Returns up to `limit` recipients of `queue` that are due between `from` and `now` inclusive,
@@ -64,7 +64,8 @@ pub trait DeliverySource: Send + Sync + 'static {
     /// When the oldest message of a partition was received, across all queues.
     fn first_received(&self, group: GroupId) -> BoxFuture<'_, Option<Timestamp>>;
 
-    /// Loads a message without its body; `None` if it is finished.
+    /// Loads a message without its body; `None` if the message is finished, that is, none of its
+    /// recipients is still queued.
     fn load(&self, locator: Locator) -> BoxFuture<'_, Option<Stored>>;
 
     /// Loads the body of a message; `None` if it is finished.
@@ -105,8 +106,9 @@ pub trait DeliverySource: Send + Sync + 'static {
         report: &'a AttemptReport,
     ) -> BoxFuture<'a, Result<(), ReportError>>;
 
-    /// Puts the recipients of `report` on hold until an operator releases them. Its results, which
-    /// must be deferrals without accounting rows or attached mail, are recorded as the reason.
+    /// Puts the recipients of `report` on hold until an operator releases them. The results in
+    /// `report` are recorded as the reason for the hold. They must be deferrals, without accounting
+    /// rows or attached mail.
     fn hold<'a>(
         &'a self,
         term: u64,
@@ -124,7 +126,7 @@ pub trait DeliverySource: Send + Sync + 'static {
     fn switches(&self) -> tokio::sync::watch::Receiver<PauseRules>;
 
     /// Watches the cluster metadata, which holds the back-off modes and disabled source addresses.
-    /// The default implementation has none.
+    /// The default implementation returns empty metadata that never changes.
     fn restraints(&self) -> tokio::sync::watch::Receiver<Arc<Cluster>> {
         tokio::sync::watch::channel(Arc::default()).1
     }
@@ -134,8 +136,8 @@ pub trait DeliverySource: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InDoubtHandle(pub u64);
 
-/// Tracks SMTP transactions between the final dot and the commit of their result, during which
-/// their outcome is in doubt. All methods take microseconds.
+/// Tracks SMTP transactions from the final dot (the end of the message data) until their result is
+/// committed. During that time their outcome is in doubt. All methods return within microseconds.
 pub trait TrackInDoubt: Send + Sync + 'static {
     /// Registers a transaction just before its final dot is sent.
     fn begin(&self, dot: FinalDot) -> InDoubtHandle;
@@ -144,8 +146,9 @@ pub trait TrackInDoubt: Send + Sync + 'static {
     /// the server may or may not have the message, and the recipients are marked accordingly.
     fn end(&self, ticket: InDoubtHandle, known: bool);
 
-    /// Whether this node, as the leader in `term`, may still be about to mark an earlier attempt
-    /// for `message` as unknown.
+    /// Whether an earlier attempt for `message` may still have to be marked as having an unknown
+    /// result by this node, the leader in `term`. Delivery waits for such a mark before it records
+    /// a result, so that the accounting row is flagged as a possible duplicate.
     fn awaits_mark(&self, _message: Locator, _term: u64) -> bool {
         false
     }
@@ -153,9 +156,10 @@ pub trait TrackInDoubt: Send + Sync + 'static {
 
 /// The interface for recording attempts whose results are unknown.
 pub trait MarkUnknown: Send + Sync + 'static {
-    /// Marks the attempts in `dots`, which `node` made for recipients in `group`, as unknown. A
-    /// recipient that has had a result since is not changed, but is counted if a later leader
-    /// finished it. Resolves when applied, with the number of recipients marked or counted.
+    /// Marks the attempts in `dots`, which `node` made for recipients in `group`, as having unknown
+    /// results. A recipient for which a result has been recorded since is not marked, but it is
+    /// counted as a possible duplicate if a later leader finished it. Resolves when the command is
+    /// applied, with the number of recipients marked or counted.
     fn mark_unknown(
         &self,
         node: NodeId,

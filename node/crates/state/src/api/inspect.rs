@@ -17,7 +17,7 @@ pub trait Inspect: Send + Sync + 'static {
     /// Statistics of every non-empty queue, over all partitions that this node leads.
     fn queues(&self) -> Vec<(QueueName, QueueStats)>;
 
-    /// Open recipients per job id.
+    /// Statistics of the open (still queued) recipients, per job id.
     fn jobs(&self) -> Vec<(String, QueueStats)>;
 
     /// The oldest message of a queue that is waiting for an attempt, over all partitions that this

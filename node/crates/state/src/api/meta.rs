@@ -65,8 +65,9 @@ pub trait RaftGroups: Send + Sync + 'static {
         placement: Placement,
     ) -> BoxFuture<'_, Result<MoveProgress, String>>;
 
-    /// Stops taking new work from `group` before a leadership transfer. Returns false if no work
-    /// had been taken: this node is not the leader, or was only just elected.
+    /// Stops taking new work from `group` before a leadership transfer. Returns false if this node
+    /// was not taking work from the group anyway, because it is not the leader or was only just
+    /// elected.
     fn retire(&self, group: GroupId) -> bool;
 
     /// Resumes taking work from `group`, if this node still leads it.

@@ -1,4 +1,5 @@
-//! What accounting needs from the queue: the outbox of each partition, and proposals to its own group.
+//! What accounting needs from the queue: the outbox of each partition (accounting rows that the
+//! collector has not stored yet), and proposals to the accounting Raft group.
 
 use bytes::Bytes;
 use convoy_base::id::GroupId;
@@ -15,8 +16,8 @@ pub trait Outbox: Send + Sync + 'static {
     /// Waits until any outbox has new rows.
     fn changed(&self) -> BoxFuture<'_, ()>;
 
-    /// Returns up to `limit` rows after `after`, in order. The page ends early with the row that
-    /// brings it to 256 KiB.
+    /// Returns up to `limit` rows after `after`, in order. Fewer are returned if their total size
+    /// reaches 256 KiB; the row that reaches that size is the last one.
     fn rows(
         &self,
         group: GroupId,

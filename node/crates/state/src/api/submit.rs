@@ -13,9 +13,10 @@ pub trait Inbox: Send + Sync + 'static {
     fn submit(&self, submission: Submission) -> BoxFuture<'_, Result<Accepted, SubmitError>>;
 
     /// Like `submit`, for a message whose id is derived from its source and is therefore the same
-    /// when it is submitted again, even after a restart. The id determines the partition, which
-    /// detects the duplicate for ten minutes, and regardless of age during the first minute after
-    /// startup. The default implementation does not deduplicate.
+    /// when it is submitted again, even after a restart. The id determines the partition, so that
+    /// partition can recognise a repeated submission. It remembers an id for ten minutes; during
+    /// the first minute after startup it also recognises older ids. The default implementation does
+    /// not deduplicate.
     fn submit_once(&self, submission: Submission) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
         self.submit(submission)
     }

@@ -18,7 +18,8 @@ pub const MAX_ENTRY_BYTES: usize = MESSAGE_BYTES / 4;
 pub const SPLIT_BYTES: usize = 1 << 20;
 /// The size limit of one outbox read; the row that reaches the limit is the last one returned.
 pub const OUTBOX_PAGE_BYTES: usize = 256 << 10;
-/// Upper bound for the tags, lengths and numbers around one item of a command.
+/// An upper bound for the protobuf overhead of one item of a command: its tags, lengths and numeric
+/// fields.
 pub const ITEM_OVERHEAD_BYTES: usize = 96;
 
 /// Splits `items` into consecutive runs of at most [`SPLIT_BYTES`] and `max_items`. An item that is
@@ -52,8 +53,8 @@ pub fn result_bytes(result: &RecipientResult) -> usize {
 }
 
 /// Splits delivery results by size. Results that come with a DSN or a copy of the message are not
-/// split, because that mail must be in the same entry as the results; delivery keeps those within
-/// the limit.
+/// split, because that mail must be in the same entry as the results. Delivery is responsible for
+/// keeping such a report within the entry size limit.
 pub fn split_report(report: AttemptReport) -> Vec<AttemptReport> {
     if report.with_results().is_some() {
         return vec![report];

@@ -94,7 +94,8 @@ pub fn encode_record(r: Record) -> Bytes {
     fields.encode_to_vec().into()
 }
 
-/// An encoded record with `possible_duplicate` set. Concatenated protocol buffers are merged.
+/// Returns the encoded record with `possible_duplicate` set. The flag is simply appended, because
+/// protobuf merges concatenated messages when it decodes them.
 pub(crate) fn flag_possible_duplicate(record: &[u8]) -> Vec<u8> {
     let flag = proto::Record { possible_duplicate: true, ..proto::Record::default() };
     [record, &flag.encode_to_vec()].concat()

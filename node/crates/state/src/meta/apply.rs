@@ -158,8 +158,8 @@ fn open(view: &dyn View, cluster: &mut Cluster) -> Result<(), MachineError> {
     Ok(())
 }
 
-/// Sets the replication factor. At level 1 this is refused, to match older versions that do not
-/// know the command.
+/// Sets the replication factor. At cluster format version 1 the command is refused, so that the
+/// result is the same as on older versions that do not know the command.
 fn set_factor(cluster: &mut Cluster, voters: u64, changes: &mut dyn Changes) -> CommandResult {
     let factor = ReplicationFactor::new(voters).filter(|_| cluster.supports_topology());
     let Some(factor) = factor else { return CommandResult::Refused };

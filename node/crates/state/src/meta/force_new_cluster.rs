@@ -1,4 +1,5 @@
-//! The metadata changes of a forced new cluster, in which one node goes on without the others.
+//! The metadata changes that force a new cluster (unsafe recovery), in which one node continues
+//! without the others.
 
 use convoy_base::id::{GroupId, NodeId};
 

@@ -54,7 +54,8 @@ pub struct Cluster {
     pub history: Vec<ConfigVersionInfo>,
     /// Secrets for TLS session tickets, newest last.
     pub ticket_secrets: Vec<TicketSecret>,
-    /// Hosts whose TLS is broken, by address and by whether certificates had to verify.
+    /// Hosts whose TLS is broken, keyed by address and by whether certificate verification was
+    /// required.
     pub broken_tls: BTreeMap<(SocketAddr, bool), BrokenHost>,
     /// Unexpired operator certificates, by serial number.
     pub passes: BTreeMap<Serial, OperatorCertRecord>,
@@ -128,8 +129,8 @@ pub struct Member {
     pub admitted_at: Timestamp,
     /// The member that this one replaces.
     pub replaces: Option<NodeId>,
-    /// The claim with which the member joined, used to recognise a repeated join request; `None`
-    /// for the first node.
+    /// A value that only the joining node could produce, by which a repeated join request is
+    /// recognised; `None` for the first node.
     pub claim: Option<[u8; 32]>,
     /// Whether the member is shutting down. It leads no group until it restarts.
     pub leaving: bool,
@@ -517,7 +518,8 @@ impl Cluster {
         self.level >= TOPOLOGY_LEVEL
     }
 
-    /// The zone that the cluster stores for a node that is configured with `zone`.
+    /// The zone that the cluster stores for a node that is configured with `zone`; `None` if `zone`
+    /// is empty or the cluster format version does not support zones.
     #[must_use]
     pub fn storable_zone(&self, zone: Option<String>) -> Option<String> {
         zone.filter(|zone| !zone.is_empty() && self.supports_topology())
@@ -531,7 +533,8 @@ impl Change {
         change(Kind::SetReplicationFactor(SetReplicationFactor { voters: factor.voters() as u64 }))
     }
 
-    /// Adds the zone of the new member to [`Change::admit`], so that its first placement is final.
+    /// Adds the zone of the new member to a [`Change::admit`], so that the first placement of
+    /// replicas already takes the zone into account and need not be revised.
     #[must_use]
     pub fn in_zone(mut self, zone: Option<String>) -> Self {
         if let Some(Kind::Admit(admit)) = &mut self.0.kind {

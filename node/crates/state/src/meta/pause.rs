@@ -6,8 +6,8 @@
 use super::queue_pattern::QueuePattern;
 use crate::model::PauseRules;
 
-/// The maximum number of paused patterns, and of paused jobs. They are replicated, and searched for
-/// every queue.
+/// The maximum number of paused patterns, and of paused jobs. The rules are limited because they
+/// are replicated, and searched for every queue.
 pub const MAX_PAUSE_RULES: usize = 1000;
 
 /// The kind of a pause rule.
@@ -81,7 +81,8 @@ impl PauseChange {
         if list.len() == before { PauseOutcome::Unchanged } else { PauseOutcome::Changed }
     }
 
-    /// After a resume, the patterns that still pause some of the queues that were to be resumed.
+    /// If this change is a resume: returns the remaining patterns that still pause some of the
+    /// queues that the operator wanted to resume.
     #[must_use]
     pub fn still_held_by(&self, switches: &PauseRules) -> Vec<String> {
         let list = match (self.turn, self.switch) {

@@ -85,7 +85,7 @@ impl std::fmt::Display for QueuePattern {
 /// Whether any string matches both patterns. Uses dynamic programming, with one table row per
 /// character of `a`.
 fn overlap(a: &[u8], b: &[u8]) -> bool {
-    // `row[j]`: some text matches the part of `a` seen so far and `b[..j]`.
+    // `row[j]` is true if some string matches both the prefix of `a` processed so far and `b[..j]`.
     let mut row = vec![false; b.len() + 1];
     for i in 0..=a.len() {
         let mut next = vec![false; b.len() + 1];

@@ -120,7 +120,8 @@ impl Throttles {
     /// Whether any setting concerns a source address.
     #[must_use]
     pub fn names_sources(&self) -> bool {
-        // Targets without an address sort first, so only the last keys need checking.
+        // Targets without an address sort first, so if any target has an address, the last key of
+        // its map has one.
         let last = [self.queues.keys().next_back(), self.patterns.keys().next_back()];
         last.into_iter().flatten().any(|subject| subject.source.is_some())
     }
@@ -175,7 +176,8 @@ impl Throttles {
         let Ok(name) = subject.queues.parse::<QueueName>();
         if let Some(expected) = instead_of {
             let last = self.last_word(&name, subject.source);
-            // An identical setting is a retry after a lost reply.
+            // If the latest setting is identical to this one, the proposer is retrying after a lost
+            // reply: report success and change nothing.
             let said = |last: &&ThrottleSetting| {
                 ThrottleSetting { index: word.index, ..(*last).clone() } == word
             };
@@ -215,8 +217,8 @@ impl Throttles {
         self.drop_where(|other, _| covered(other))
     }
 
-    /// Removes old settings that lift a restriction and are not needed as an exception to a
-    /// pattern.
+    /// Removes old settings that lift a restriction, except those that are still needed to exempt
+    /// their queues from a pattern that imposes it.
     fn forget_old(&mut self, now: Timestamp) -> Vec<ThrottleTarget> {
         let held: Vec<(Option<IpAddr>, QueuePattern)> = self
             .patterns

@@ -379,7 +379,8 @@ impl AuditRun<'_> {
         };
         pair("open recipients", c.queued_recipients, found.queued_recipients);
         pair("open messages", c.queued_messages, found.queued_messages);
-        // The row counters are valid only once this version has applied an entry to the state.
+        // The counters of accounting rows are valid only if `since` is set. Older versions did not
+        // maintain them, so it is 0 until this version has applied an entry.
         if counters.since != 0 {
             pair("waiting accounting rows", c.rows_waiting, found.rows_waiting);
         }

@@ -23,8 +23,8 @@ use crate::model::{Arrivals, Due, QueueStats, Wake};
 
 /// The number of recipient rows read per page when the index is rebuilt.
 const PAGE: usize = 4096;
-/// The maximum number of new recipients listed in one wake-up, equal to a full entry. With more,
-/// delivery reads them from the store.
+/// The maximum number of new recipients listed in one wake-up, equal to the number of commands in a
+/// full entry. If there are more, delivery reads them from the store.
 const ARRIVALS_MAX: usize = ENTRY_COMMANDS;
 
 /// An effect of an applied entry on the index.
@@ -197,7 +197,8 @@ impl Index {
 
     /// Resumes taking work from a group whose leadership transfer did not happen.
     pub fn resume(&self, group: GroupId) {
-        // Check and update under one lock, so that a group lost at this moment is not restored.
+        // Check and update under one lock. Otherwise leadership could be lost between the two
+        // steps, and the group would be recorded as led again.
         let mut inner = self.inner.lock();
         if let Some(term) = inner.retired.get(&group).copied() {
             self.lead(&mut inner, group, term);
@@ -271,8 +272,8 @@ impl Index {
         sums.into_iter().collect()
     }
 
-    /// Corrects a queue's next due time after its rows were read. Applied entries only ever move
-    /// that time earlier.
+    /// Sets a queue's next due time to the one found by reading its rows. This correction is needed
+    /// because applying entries only ever moves the time earlier, never later.
     pub fn saw_due(&self, group: GroupId, queue: &QueueName, due: Timestamp) {
         let mut inner = self.inner.lock();
         if let Some(figures) = inner.groups.get_mut(&group).and_then(|g| g.queues.get_mut(queue)) {

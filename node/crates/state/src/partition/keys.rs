@@ -189,7 +189,8 @@ pub fn open_id(id: &[u8]) -> Vec<u8> {
     [&[OPEN_BY_ID], id].concat()
 }
 
-/// The key that indexes a deduplication key by its age.
+/// The age index key of a deduplication key. The age index orders deduplication keys by time, for
+/// expiry.
 pub(crate) fn token_at(at: u64, id: &[u8]) -> Vec<u8> {
     [[TOKEN_BY_TIME].as_slice(), &at.to_be_bytes(), id].concat()
 }

@@ -17,10 +17,10 @@ use parking_lot::Mutex;
 use crate::codec::{self, Unreadable};
 use crate::model::{OpenRecipient, Stored};
 
-/// The capacity of the cache in bytes, as counted by `size`.
+/// The capacity of the cache in bytes, as estimated by `CachedMessage::size`.
 const BYTES_MAX: usize = 32 << 20;
-/// A message still cached after this long is evidently delayed. It is evicted, and read from the
-/// store when its turn comes.
+/// A message that is still cached after this long is not being sent promptly. It is evicted, and
+/// read from the store when it is attempted.
 const AGE_MAX: Duration = Duration::from_secs(10);
 
 /// A cached message, none of whose recipients has been attempted yet.
@@ -70,7 +70,8 @@ pub(crate) enum CacheUpdate {
 #[derive(Debug, Default)]
 pub struct RecentCache {
     kept: Mutex<CacheEntries>,
-    /// Large bodies whose chunks are stored and whose messages are about to be stored.
+    /// Large bodies that submitters have lent to the cache: their chunks are already stored, and
+    /// their messages are about to be.
     lent: Mutex<HashMap<ChunkKey, Bytes>>,
 }
 
@@ -99,8 +100,8 @@ struct CacheEntries {
 }
 
 impl RecentCache {
-    /// Makes a body whose chunks are stored available to the cache, so that it need not be
-    /// reassembled from the store.
+    /// Makes a large body, whose chunks are already stored, available to the cache until the
+    /// returned guard is dropped. The cache then need not reassemble the body from the store.
     pub fn lend(&self, group: GroupId, first: &proto::BodyRef, body: Bytes) -> LentBody<'_> {
         let first = (group, first.index, first.part);
         self.lent.lock().insert(first, body);

@@ -18,8 +18,9 @@ use crate::db::{StoreError, keys};
 use crate::proposer::AckWhen;
 use crate::queue::Queue;
 
-/// How long the leader waits before advancing the log to the audit point, so that the other
-/// replicas can register for it.
+/// How long the leader waits before advancing the log to the audit point (the log index at which
+/// all replicas are audited), so that the other replicas have time to request their snapshots at
+/// that index.
 const REPLICA_REGISTER_DELAY: Duration = Duration::from_millis(300);
 /// How long a replica waits to reach the audit point.
 const REACH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -61,8 +62,8 @@ impl AuditPartitions for Queue {
 }
 
 impl Queue {
-    /// If this node is the leader, advances the log to `index` with no-op commands; on an idle
-    /// cluster it would never get there otherwise.
+    /// If this node is the leader, advances the log to `index` with no-op commands. On an idle
+    /// cluster the log would otherwise never reach that index.
     async fn reach(&self, group: GroupId, index: u64) {
         for _ in 0..MAX_NOOP_ENTRIES {
             if !self.index.led().iter().any(|(led, _)| *led == group) {

@@ -147,7 +147,8 @@ impl DeliverySource for Queue {
             let read = self.read(locator.group, move |state| state.whole(locator, max_bytes));
             let mut whole = read.await?;
             if whole.body.is_none() && whole.stored.envelope.size_bytes <= max_bytes {
-                // The body is damaged: this waits for its repair, and records the fault.
+                // The body is damaged. `read_body` waits for its repair, and records the fault if
+                // the body stays unreadable.
                 whole.body = self.read_body(locator).await;
             }
             Some(whole)
@@ -188,7 +189,8 @@ impl DeliverySource for Queue {
                 None => None,
             };
             let draft = Draft::report(report, pieces).in_term(term);
-            // Wait until it is applied, so that a later read cannot find the recipient due again.
+            // Wait until the result is applied, not just committed, so that a later read cannot
+            // find the recipient still due.
             let result = self.propose(group, draft, AckWhen::Applied).await;
             result.map(drop).map_err(report_error)
         })
@@ -203,7 +205,8 @@ impl DeliverySource for Queue {
             let locator = report.locator;
             let target = |recipient| Target { locator, recipient, record: None };
             let targets = report.results.iter().map(|result| target(result.recipient)).collect();
-            // The hold comes first: if only that is committed, the message is not sent again.
+            // Propose the hold before the results, so that the message is not sent again even if
+            // only the first command is committed.
             let hold = Draft::operation(&Operation::Hold { targets, held: true });
             for draft in [hold, Draft::report(report, None)] {
                 let told = self.propose(locator.group, draft.in_term(term), AckWhen::Applied).await;

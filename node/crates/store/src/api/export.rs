@@ -17,7 +17,8 @@ use crate::queue::Queue;
 impl Export for Queue {
     fn catch_up(&self) -> BoxFuture<'_, Result<(), ReportError>> {
         Box::pin(async {
-            // An empty change is one that every released version can read.
+            // Use an empty throttle change as a no-op entry, because every released version can
+            // read it.
             let draft = Draft::cluster(&Change::restrain(&[]));
             let proposed = self.propose(GroupId::META, draft, AckWhen::Applied).await;
             let index = proposed.map_err(report_error)?.at.index;

@@ -94,8 +94,8 @@ impl Inspect for Queue {
                 if located.stored.is_some() {
                     return Some(located);
                 }
-                // This replica may be lagging, so keep searching: another partition may still have
-                // the message queued.
+                // The message is finished in this replica, but the replica may be lagging and
+                // another partition may still have the message queued, so keep searching.
                 finished = finished.or(Some(located));
             }
             finished
@@ -148,9 +148,9 @@ const PAGE: usize = 64;
 const OLDEST_SCAN_LIMIT: usize = 1000;
 
 impl Queue {
-    /// When the oldest message of a partition was received. Skipping deleted rows is slow after a
-    /// busy day, so the log index of the first open message is cached; no message can appear before
-    /// it.
+    /// When the oldest message of a partition was received. A scan from the start would have to
+    /// skip many deleted rows after a busy day. So the log index of the first open message is
+    /// cached and the next scan starts there; new messages always have higher indexes.
     pub(crate) async fn first(&self, group: GroupId) -> Option<Timestamp> {
         let member = self.members.get(&group)?;
         let applied = member.group.figures().applied;

@@ -84,8 +84,8 @@ impl<'a> StateReader<'a> {
         found.iter().map(|row| read(&row.key)).collect()
     }
 
-    /// Looks up a message by its id. Also returns whether the id index covers messages of that age,
-    /// which makes a miss conclusive.
+    /// Looks up a message by its id. The second value is true if the id index covers messages of
+    /// that age, in which case `None` means that the partition does not have the message.
     pub(crate) fn locate(&self, id: MessageId) -> Result<(Option<Locator>, bool)> {
         let bytes = codec::message_id(id);
         for key in [keys::token(&bytes), keys::open_id(&bytes)] {
@@ -130,8 +130,8 @@ impl<'a> StateReader<'a> {
     /// moved.
     fn waiting(&self, at: Locator, envelope: &mut Envelope) -> Result<Vec<OpenRecipient>> {
         let found = if envelope.recipients.len() == 1 {
-            // A scan opens every SST file, whereas Bloom filters let a point lookup skip most of
-            // them.
+            // Use a point lookup for a single recipient: a scan opens every SST file, whereas Bloom
+            // filters let a point lookup skip most of them.
             let key = keys::recipient(at, 0);
             Vec::from_iter(self.view.get(Table::Recipient, &key)?.map(|value| Row { key, value }))
         } else {
@@ -197,8 +197,8 @@ impl<'a> StateReader<'a> {
         })
     }
 
-    /// One scrub step: reads the bodies of the messages after `after`. Returns the bytes read and
-    /// the last message checked, if any.
+    /// One step of the scrub (the background integrity check): reads the bodies of the messages
+    /// after `after`. Returns the bytes read and the last message checked, if any.
     pub(crate) fn verify_bodies(&self, after: Option<Locator>) -> Result<(usize, Option<Locator>)> {
         let from = after.map_or_else(|| keys::messages_from(0), keys::message_after);
         let (mut size, mut last) = (0, None);
@@ -219,7 +219,8 @@ impl<'a> StateReader<'a> {
     pub(crate) fn page(&self, after: Option<Locator>, limit: usize) -> Result<Vec<Stored>> {
         let from = after.map_or_else(|| keys::messages_from(0), keys::message_after);
         let end = [u8::MAX; 12];
-        // Half of the rows may be counts of open recipients.
+        // Read twice as many rows as messages, because each message may have a second row with its
+        // count of open recipients.
         let found = self.view.scan(Table::Message, &from, &end, limit.saturating_mul(2))?;
         let messages = found
             .iter()

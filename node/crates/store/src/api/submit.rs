@@ -66,8 +66,8 @@ impl InDoubtIds {
     }
 }
 
-/// Records the id as in doubt on drop, unless the outcome has become known. This also covers a
-/// cancelled future.
+/// A guard that records the message id as in doubt when it is dropped, unless the outcome has
+/// become known. This also works when the submitting future is cancelled.
 struct InDoubtGuard {
     uncertain: Arc<InDoubtIds>,
     id: MessageId,
@@ -141,15 +141,16 @@ impl Queue {
 
     /// Chooses a partition round-robin, preferring those that this node leads over those led
     /// elsewhere. A partition without a quorum is skipped, since in a large cluster the others keep
-    /// working. `tries`, the number of attempts that stored nothing, advances the choice.
+    /// working. `tries` is the number of earlier attempts that stored nothing; each one moves the
+    /// choice on to the next partition.
     fn partition_for(&self, id: MessageId, tries: u64) -> Option<GroupId> {
         let mut led = self.index.led();
         led.retain(|(group, _)| group.is_partition());
         let works = |(group, term): &(GroupId, u64)| {
             self.members.get(group).is_some_and(|member| member.group.may_send(*term))
         };
-        // An entry costs about the same for one message as for many, so concurrent messages go to
-        // the fewest partitions that keep the CPUs busy.
+        // An entry costs about the same for one message as for many, so concurrent messages are
+        // spread over only as many partitions as are needed to keep the CPUs busy.
         let turn = id.time().as_millis() / ROTATION_MS
             + rand::random_range(0..self.concurrent_partitions)
             + tries;
@@ -179,8 +180,8 @@ impl Queue {
         mut maybe_at: Option<GroupId>,
     ) -> Result<Accepted, SubmitError> {
         let id = submission.envelope.id;
-        // Having a fixed partition (`maybe_at`) does not by itself put the message in doubt: such a
-        // message is always retried under the same id.
+        // A partition given in `maybe_at` does not by itself put the message in doubt. Such a
+        // message is always resubmitted under the same id, so a refusal cannot cause a duplicate.
         let mut in_doubt = self.uncertain.group_of(id).is_some();
         let until = clock::monotonic() + QUORUM_TIMEOUT;
         let mut tries = 0;
@@ -244,8 +245,8 @@ impl Queue {
         let member = self.members.get(&group).ok_or(ProposalFailure::NotLeader)?;
         match self.leader_of(group) {
             Some(node) if node != self.node => self.propose_at(node, group, &draft, when).await,
-            // The chunks are already stored, so wait for room: refusing now would make the client
-            // send the whole body again.
+            // The chunks are already stored, so wait for room in the proposer's queue: refusing now
+            // would make the client send the whole body again.
             Some(_) | None if has_pieces => member.proposer.propose(draft, when).await,
             Some(_) | None => {
                 let answer = member.proposer.offer(draft, when)?;
@@ -274,8 +275,8 @@ impl Queue {
                 let size_bytes = piece.len() as u64;
                 let mut draft = Draft::chunk(id, piece);
                 draft.term = term;
-                // Wait until it is applied, because the result gives the chunk's part number within
-                // the entry.
+                // Wait until the chunk is applied, because only the state machine's result gives
+                // its part number within the entry.
                 let receipt = self.propose(group, draft, AckWhen::Applied).await?;
                 match receipt.answer {
                     Some(CommandResult::Piece(part)) => {

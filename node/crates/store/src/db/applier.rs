@@ -1,10 +1,10 @@
 //! The applier thread, which applies the committed entries of one group to its state machine.
 //!
-//! Changes, applied index and membership are written in one batch without fsync: the log is synced,
-//! and its last entries are applied again after a crash. If the state machine allows it, the
-//! changes of many entries are briefly held in a write-back cache and written together, after the
-//! state machine has synced its own files. The thread also deletes bodies that are no longer
-//! needed, which is when their message is finished and their log entry is purged.
+//! Changes, applied index and membership are written in one batch without fsync. That is safe
+//! because the log is synced, and its last entries are applied again after a crash. If the state
+//! machine allows it, the changes of many entries are briefly held in a write-back cache and
+//! written together, after the state machine has synced its own files. The thread also sweeps
+//! bodies: it deletes each body whose message is finished and whose log entry is purged.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
@@ -157,7 +157,8 @@ impl Applier {
         self.shared.applied.lock().clone()
     }
 
-    /// The epoch of the state, for readers.
+    /// The epoch of the state, which readers need for their key prefix. It is incremented whenever
+    /// a snapshot replaces the state.
     pub(crate) fn epoch(&self) -> Arc<AtomicU16> {
         self.shared.epoch.clone()
     }
@@ -180,7 +181,8 @@ impl Applier {
         rx.await.unwrap_or(Err(StoreError::Closed))
     }
 
-    /// Stages a whole snapshot under the next epoch. This function blocks.
+    /// Stages a whole snapshot: writes it alongside the current state, under the next epoch. This
+    /// function blocks.
     pub fn stage(
         &self,
         database: &Database,
@@ -440,8 +442,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Deletes the replica atomically, in one synced write. Only its last log position and its vote
-    /// are kept.
+    /// Deletes the replica atomically, in one synced write. Only the replica's last log position
+    /// and its vote are kept.
     fn clear(&mut self) -> Result<(), MachineError> {
         let left = self.log.left().max(self.log.extent().last);
         // Sync the state machine's files first: without the log, data lost in a crash could not be

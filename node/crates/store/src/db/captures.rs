@@ -68,8 +68,8 @@ impl Captures {
         wanted.filter(|index| *index <= last).min()
     }
 
-    /// Signals the requesters of entry `index` and of earlier entries to take their snapshots, and
-    /// blocks until they have.
+    /// Signals the audits that wait for entry `index` or an earlier entry to take their snapshots,
+    /// and blocks until they have.
     pub(crate) fn reached(&self, group: GroupId, index: u64) {
         let mut ready = Vec::new();
         {

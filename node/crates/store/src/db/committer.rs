@@ -29,8 +29,9 @@ const BATCH_BYTES: usize = 4 << 20;
 /// The maximum number of writes in one batch.
 const BATCH_WRITES: usize = 1024;
 
-/// A check of the log sizes is triggered after this many bytes are written. Bodies that are purged
-/// before their write buffer fills up are never written a second time.
+/// A check of the log sizes is triggered after this many bytes are written. Prompt purging saves
+/// disk writes: a body that is deleted before its write buffer fills up is written only to the
+/// write-ahead log, never to a blob file.
 const GROWN_BYTES: usize = 16 << 20;
 
 /// Called on the committer's thread when the write is on stable storage, or has failed.
@@ -43,9 +44,11 @@ pub(crate) enum Write {
     Append(Vec<LogEntry>),
     /// Replaces the vote.
     Vote(proto::Vote),
-    /// Records the entry that this replica must have before it may lead, and optionally a vote.
+    /// Records the floor (the entry that this replica must have before it may lead), and optionally
+    /// a vote.
     Floor(LogId, Option<proto::Vote>),
-    /// Removes these entries with their bodies. Bodies beyond them may belong to a snapshot.
+    /// Removes these entries with their bodies. Bodies at higher indexes are kept, because they may
+    /// belong to an incoming snapshot.
     Truncate(std::ops::Range<u64>),
     /// Purges the log records up to this entry. Their bodies are kept, because the state may need
     /// them.
@@ -79,8 +82,8 @@ enum CommitterMessage {
     Stop,
 }
 
-/// A handle for sending writes to the committer thread. The queue is bounded only by what the
-/// groups have in flight.
+/// A handle for sending writes to the committer thread. The channel is unbounded; its length is
+/// limited only by the number of writes that the groups have in flight.
 #[derive(Clone)]
 pub struct Committer {
     tx: Sender<CommitterMessage>,

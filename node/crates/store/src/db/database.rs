@@ -73,8 +73,9 @@ impl Family {
 /// The memory, disk and file descriptor budgets of the database.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
-    /// The size of a write buffer (memtable) for bodies; there are up to four. Bodies that are
-    /// finished and purged from the log before it fills up are never written a second time.
+    /// The size of a write buffer (memtable) for bodies; there are up to four such buffers. A body
+    /// whose message is finished and whose log entry is purged before the buffer fills up is
+    /// written only to the write-ahead log, never to a blob file.
     pub body_buffer_bytes: usize,
     /// The size of a write buffer (memtable) for log records; there are up to two.
     pub log_buffer_bytes: usize,
@@ -82,9 +83,9 @@ pub struct Sizes {
     pub cache_bytes: usize,
     /// The size of the most recent entries of each log that are kept in memory.
     pub tail_bytes: usize,
-    /// The disk space that the applied entries of all logs may use, including their bodies. They
-    /// are kept so that a member that was down briefly needs no snapshot. The limit may be exceeded
-    /// while a member catches up.
+    /// The disk space that the applied entries of all logs may use, including their bodies. Applied
+    /// entries are kept so that a member that was down briefly needs no snapshot. The limit may be
+    /// exceeded while a member catches up.
     pub log_bytes: u64,
     /// File descriptors that RocksDB may keep open for table and blob files; -1 sets no limit.
     pub max_open_files: i32,
@@ -109,8 +110,9 @@ pub struct Database {
     /// Reused for point lookups, because creating the options takes longer than many lookups do.
     read_options: ReadOptions,
     /// The body write buffer is flushed at the next log purge once it reaches this size. With a
-    /// lower threshold, more of its bodies would still be live; with a higher one, this buffer and
-    /// the next would take most of a node's memory.
+    /// lower threshold, a larger share of its bodies would still be needed and would have to be
+    /// written. With a higher threshold, this buffer and the next would take most of a node's
+    /// memory.
     body_flush_bytes: u64,
     /// Whether blob garbage collection is enabled, so that compactions move bodies out of old
     /// files.
@@ -126,7 +128,8 @@ pub struct Database {
     watermark: Watermark,
     /// The block cache, and its capacity.
     cache: (Cache, usize),
-    /// The locked directory; released after the database is closed.
+    /// The handle that holds the lock on the store's directory. The lock is released after the
+    /// database is closed.
     _lock: File,
 }
 
@@ -246,8 +249,8 @@ impl Database {
         }
     }
 
-    /// Writes a batch. With `sync` it is on stable storage afterwards, and with it all that was
-    /// written before: there is one write-ahead log.
+    /// Writes a batch. With `sync`, the batch is on stable storage afterwards. So is every earlier
+    /// write, because all writes share one write-ahead log.
     pub(crate) fn write(&self, batch: Batch<'_>, sync: bool) -> Result<(), StoreError> {
         let options = WriteOptions::default();
         self.db.write_opt(batch.batch, &options).map_err(self.failed("writing"))?;
@@ -316,8 +319,8 @@ impl Database {
     }
 
     /// Reclaims disk space: flushes the write buffers, so that the WAL can be deleted, and drops
-    /// blob files without live bodies. Live bodies are moved only if the last garbage check found
-    /// enough space for that.
+    /// blob files without live bodies. Live bodies are copied out of old files only if the last
+    /// `update_blob_gc` found enough free space for the copies.
     pub(crate) fn reclaim(&self) -> Result<(), StoreError> {
         self.write_buffers()?;
         self.db.compact_range_cf(self.family(Family::Body), None::<&[u8]>, None::<&[u8]>);
@@ -420,7 +423,8 @@ impl DbSnapshot<'_> {
         &self.database.suspects
     }
 
-    /// Rows with `from <= key < to`, at most `limit` of them and little more than `bytes`.
+    /// Rows with `from <= key < to`: at most `limit` of them, with a total size that may exceed
+    /// `bytes` only slightly.
     pub(crate) fn scan(
         &self,
         family: Family,

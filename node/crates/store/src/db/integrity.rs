@@ -26,9 +26,10 @@ const CURRENT: &str = "CURRENT";
 /// The result of a check of the WAL files.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Logs {
-    /// They hold every synced write that is not in a table file.
+    /// The WAL files hold every synced write that is not in a table file.
     Complete,
-    /// They end before this sequence number. That is damage unless the table files reach it.
+    /// The WAL files end before this sequence number. That is damage, unless the table files
+    /// contain all writes up to that number.
     EndBefore(u64, Finding),
     /// A synced write is unreadable.
     Damaged(Finding),
@@ -107,14 +108,15 @@ fn readable_bytes(path: &Path) -> io::Result<u64> {
 /// The first unreadable position in the WAL files.
 struct Flaw {
     finding: Finding,
-    /// The sequence number of the last write before it in the same file.
+    /// The sequence number of the last write before the unreadable position, in the same file.
     before: Option<u64>,
-    /// The sequence number of the first readable write after it.
+    /// The sequence number of the first readable write after the unreadable position.
     after: Option<u64>,
 }
 
-/// Checks that the WAL files hold all writes up to the watermark. Without a current watermark,
-/// which an earlier version does not write, the last readable write takes its place.
+/// Checks that the WAL files hold all writes up to the watermark. Older versions do not update the
+/// watermark; if it is out of date (`is_current` is false), all writes up to the last readable one
+/// are also taken to be synced.
 pub(crate) fn check_logs(dir: &Path, mark: Option<&Mark>, is_current: bool) -> io::Result<Logs> {
     let (last, flaw) = read_logs(dir)?;
     let marked = mark.map_or(0, |mark| mark.sequence);
@@ -146,7 +148,7 @@ fn read_logs(dir: &Path) -> io::Result<(u64, Option<Flaw>)> {
     let (mut last, mut flaw) = (0, None::<Flaw>);
     for (_, path) in numbered(dir, "log")? {
         let file = match File::open(&path) {
-            // A running store has deleted it since it was listed.
+            // A running store has deleted the file since it was listed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             opened => opened?,
         };

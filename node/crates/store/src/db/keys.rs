@@ -54,8 +54,8 @@ pub(crate) fn body(group: GroupId, part: BodyPart) -> [u8; 14] {
     key
 }
 
-/// The pseudo-group under which bodies of an incoming snapshot are staged while the log uses their
-/// final keys.
+/// The pseudo-group under which bodies of an incoming snapshot are staged, if the local log may
+/// still use their final keys.
 pub(crate) const fn staging_group(group: GroupId) -> GroupId {
     GroupId(group.0 | 1 << 31)
 }
@@ -80,7 +80,8 @@ pub(crate) enum Meta {
     Staging,
     /// The position up to which the state of the given epoch is applied.
     Applied(u16),
-    /// The last entry of a replica that was removed.
+    /// The last entry that an earlier replica on this node may have acknowledged before it was
+    /// removed or lost.
     Left,
 }
 

@@ -28,10 +28,12 @@ use super::{StoreError, keys};
 /// If the state machine lags, perhaps for lack of disk space, the tail may grow to this multiple of
 /// its size limit.
 const SHARES_MAX: usize = 4;
-/// The log size at which entries that all members have are purged. Purging early pays off, because
-/// recent entries are still only in write buffers and need not be written a second time.
+/// The minimum log size for purging entries that all members already have. Purging early pays off:
+/// recent entries are still only in write buffers, and once purged they are never flushed to a
+/// file.
 const MIN_PURGE_BYTES: u64 = 1 << 20;
-/// A log may use this multiple of its disk share while a responsive member is catching up.
+/// A log may grow to this multiple of its share of the disk space while a responsive member is
+/// catching up.
 const CATCH_UP_SHARES: u64 = 8;
 /// The maximum number of attempts to get a consistent read of memory and database while the log is
 /// changing.
@@ -86,11 +88,14 @@ struct Tail {
     size: LogSize,
     /// The last entry that an earlier replica on this node may have acknowledged.
     left: Option<LogId>,
-    /// The earlier replica was lost, and its vote and last entry are not known yet.
+    /// Whether an earlier replica on this node was lost, and its vote and last entry are not known
+    /// yet.
     is_rejoining: bool,
-    /// No entry beyond this one has been in the log since it was opened.
+    /// The highest index that has been in the log since it was opened, including entries that were
+    /// truncated later.
     highest: u64,
-    /// Counts appends and removals of the whole log.
+    /// A counter that is incremented for each appended entry, and whenever the whole log is
+    /// deleted.
     changes: u64,
 }
 
@@ -158,7 +163,8 @@ impl GroupLog {
     }
 
     /// The last entry that an earlier, removed replica on this node may have acknowledged. Other
-    /// members may have relied on it, so this node votes for no candidate whose log ends before it.
+    /// members may have relied on that acknowledgement, so this node votes for no candidate whose
+    /// log ends before this entry.
     pub(crate) fn left(&self) -> Option<LogId> {
         self.tail.lock().left
     }
@@ -257,9 +263,9 @@ impl GroupLog {
         self.tail.lock().removed
     }
 
-    /// The index up to which the log can be purged: all members have those entries, or the rest
-    /// already takes `limit_bytes`. `None` if a purge is not worthwhile, or none of those entries
-    /// is applied.
+    /// The index up to which the log can be purged. An applied entry can be purged if all members
+    /// have it, or if the entries after it already take `limit_bytes`. `None` if there is no such
+    /// entry or a purge is not worthwhile.
     pub(crate) fn purgeable(&self, limit_bytes: u64) -> Option<u64> {
         self.tail.lock().purgeable(limit_bytes)
     }
@@ -391,7 +397,8 @@ impl Tail {
         }
     }
 
-    /// Returns the index after the last entry that the log had.
+    /// Removes the entries from index `from` on, and returns the index after the last entry that
+    /// the log had before.
     fn truncate(&mut self, from: u64, last: Option<LogId>) -> u64 {
         let end = self.extent.last.map_or(0, |l| l.index + 1);
         while self.entries.back().is_some_and(|e| e.id.index >= from) {
@@ -424,9 +431,9 @@ impl Tail {
         (upto >= self.first).then_some(upto)
     }
 
-    /// The index up to which the log exceeds its size limit. Entries that a responsive member lacks
-    /// are kept longer: the log keeps growing while a snapshot is sent, and without those entries
-    /// the member would need one snapshot after another.
+    /// The index up to which the log must be purged to fit into `limit_bytes`. Entries that a
+    /// responsive member lacks are kept longer: the log keeps growing while a snapshot is sent, and
+    /// without those entries the member would need one snapshot after another.
     fn beyond(&self, limit_bytes: u64) -> Option<u64> {
         let upto = self.size.beyond(limit_bytes)?;
         let Some(lacking) = self.lacking else { return Some(upto) };
@@ -461,13 +468,14 @@ impl Tail {
 // repairs that write alongside the log.
 
 impl GroupLog {
-    /// Marks the log of a store that replaces a lost one. A log that has a vote has rejoined already.
+    /// Marks the replica as rejoining, because its store replaces a lost one. Does nothing if the
+    /// log has a vote, since the replica has then rejoined already.
     pub(crate) fn begin_rejoining(&self) {
         let mut tail = self.tail.lock();
         tail.is_rejoining = tail.vote.is_none();
     }
 
-    /// True while the replica must take no part in its group.
+    /// True while the replica is rejoining after data loss, and must not take part in its group.
     pub(crate) fn is_rejoining(&self) -> bool {
         self.tail.lock().is_rejoining
     }
@@ -478,7 +486,7 @@ impl GroupLog {
     }
 
     /// Records that this node may have acknowledged entries up to `floor`, and optionally a vote.
-    /// The floor holds at once, and is on stable storage afterwards.
+    /// The floor takes effect immediately, and is on stable storage when the call completes.
     pub(crate) async fn raise_floor(
         &self,
         floor: LogId,
@@ -500,7 +508,8 @@ impl GroupLog {
         self.truncating.read().await
     }
 
-    /// The highest index whose keys the log may use, and a number that grows with each append.
+    /// Returns the highest index whose keys the log may use, and a change counter that grows with
+    /// each append.
     pub(crate) fn footprint(&self) -> (u64, u64) {
         let tail = self.tail.lock();
         (tail.highest, tail.changes)

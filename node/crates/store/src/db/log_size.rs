@@ -9,12 +9,12 @@ use convoy_proto::storage as proto;
 use super::database::{Database, Family, decode};
 use super::{StoreError, keys};
 
-/// The number of entries between two marks.
+/// The number of entries between two marks (recorded running totals).
 const STEP: u64 = 16;
 /// The number of records sampled at startup to estimate the size of the existing log.
 const SAMPLES: u64 = 64;
 
-/// The size of a log, stored as a running total at every few entries to keep it small.
+/// The size of a log. To save memory, a running total is recorded only every few entries.
 #[derive(Default)]
 pub(super) struct LogSize {
     /// Each mark holds the total size of the entries before its `index`, counted from an arbitrary

@@ -74,7 +74,7 @@ impl SnapshotSource {
                     Err(error) => (Err(error), None),
                 };
                 let taken = applied.is_ok();
-                // Dropping the source ends both channels and thereby the thread.
+                // Dropping the `SnapshotSource` closes both channels, which ends this thread.
                 if applied_tx.send(applied).is_err() || !taken || go_rx.recv().is_err() {
                     return;
                 }
@@ -94,12 +94,14 @@ impl SnapshotSource {
 
     /// Returns the next chunk; `None` after the last. This function blocks.
     pub(crate) fn next_chunk(&self) -> Option<ChunkResult> {
-        // Start the thread's reading. The channel is full if it was started before.
+        // Signal the thread to start reading. Ignore a failure: the channel is full if the thread
+        // was signalled before.
         let _ = self.go.try_send(());
         match self.chunks.recv() {
             Ok(chunk) => Some(chunk),
             Err(_) if self.complete.load(Ordering::Acquire) => None,
-            // A thread that has panicked must not look like one that is done.
+            // The thread ended before the last chunk, for example in a panic. Report an error, so
+            // that the snapshot is not taken for complete.
             Err(_) => Some(Err(StoreError::Closed)),
         }
     }
@@ -217,7 +219,8 @@ fn send_bodies(
     let (mut bodies, mut size) = (Vec::new(), 0);
     for part in parts {
         let Some(bytes) = frozen.body(group, *part)? else {
-            // The next snapshot has the repaired body, or its tombstone.
+            // Request a repair and fail this snapshot. The next snapshot will have the repaired
+            // body, or a tombstone if the body is lost.
             frozen.suspects().add((group, *part), None);
             let what =
                 format!("part {} of entry {} of {group} is under repair", part.part, part.index);

@@ -1,11 +1,13 @@
 //! Snapshot staging: an incoming snapshot is written alongside the current state, so that
 //! installing it takes one small write.
 //!
-//! Rows are written under the next epoch. Bodies have no epoch: their key is the index of their
-//! entry. Up to the applied index both nodes have the same bodies, and beyond the end of the local
-//! log no key is in use, so those bodies go to their final keys. In between, the local log may hold
-//! entries that were never committed; those bodies are staged under other keys and moved when the
-//! snapshot is installed.
+//! Rows are written under the next epoch. Bodies have no epoch, because their key is the index of
+//! their entry. Where a body is written depends on that index:
+//!
+//! - Up to the applied index, both nodes have the same bodies, so the final key is used.
+//! - Beyond the end of the local log, no key is in use, so the final key is used too.
+//! - In between, the local log may hold entries that were never committed. These bodies are staged
+//!   under other keys, and moved when the snapshot is installed.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -22,7 +24,7 @@ use super::log::GroupLog;
 use super::snapshot::{Chunk, SnapshotSource, of_files};
 use super::{StoreError, keys};
 
-/// Only one snapshot at a time is written to the next epoch of a group.
+/// A lock that lets only one snapshot at a time be written to the next epoch of a group.
 #[derive(Clone, Default)]
 pub(crate) struct StagingLock(Arc<AtomicBool>);
 
@@ -48,11 +50,12 @@ pub struct Staged {
     /// The newest format in the snapshot.
     format: u32,
     log: Arc<GroupLog>,
-    /// The count of the log's changes when the snapshot began.
+    /// The log's change counter when staging began, used to detect entries appended since.
     log_changes: u64,
     /// The indexes at which the log's bodies may differ from the snapshot's.
     contested: RangeInclusive<u64>,
-    /// Dropped before the guard: the next snapshot writes to the same place.
+    /// The incoming files of the state machine. They must be dropped before `_guard` releases the
+    /// staging lock, because the next snapshot writes to the same place.
     files: Option<Mutex<Box<dyn ReceivedFiles>>>,
     _guard: StagingGuard,
 }
@@ -153,7 +156,8 @@ impl Staged {
         let key = keys::meta(group, keys::Meta::Applied(self.epoch));
         batch.put(Family::Meta, &key, &applied.encode_to_vec());
         batch.put_number(group, keys::Meta::Epoch, self.epoch.into());
-        // Bodies of the old state that the new one does not need are found by the next sweep.
+        // Restart the sweep from index 0, so that it deletes the bodies of the old state that the
+        // new state does not need.
         batch.put_number(group, keys::Meta::Swept, 0);
         batch.delete(Family::Meta, &keys::meta(group, keys::Meta::Staging));
         database.write(batch, true)?;

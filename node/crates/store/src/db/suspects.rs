@@ -1,9 +1,9 @@
 //! A registry of suspect bodies (those that could not be read), and of the blob files that are
 //! under repair.
 //!
-//! Any reader may add a suspect. The repair task confirms it first, because a body is also absent
-//! when its message has just been finished. A body that no replica has any more is replaced by an
-//! empty value, its tombstone, which is replicated in log entries and snapshots like a body.
+//! Any reader may add a suspect. The repair task first confirms the damage, because a body is also
+//! absent when its message has just been finished. A body that no replica has any more is replaced
+//! by an empty value, its tombstone, which is replicated in log entries and snapshots like a body.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,8 @@ use convoy_state::machine::BodyPart;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-/// The maximum number of suspects. Any beyond that are added when they are next read.
+/// The maximum number of suspects. A damaged body that does not fit is added when a later read of
+/// it fails.
 const MAX_SUSPECTS: usize = 65_536;
 
 /// A part of a body in a group.

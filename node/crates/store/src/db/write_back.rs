@@ -2,8 +2,9 @@
 //!
 //! Most rows are short-lived: a message that is sent immediately lives for a few hundredths of a
 //! second, and its accounting rows for a few tenths. Changes are held long enough that most rows
-//! never have to be written. Readers see them through the overlay. After a crash they are recreated
-//! from the log, which is purged only of entries whose changes are written.
+//! never have to be written. Readers see the cached changes through the overlay. After a crash the
+//! changes are recreated from the log; an entry is purged from the log only after its changes are
+//! written.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! A cache of the leaders of groups that have no replica on this node.
 //!
 //! With more than three nodes, no node has a replica of every group, and a leader contacts only its
-//! own replicas. Other nodes poll those replicas, because every node needs to know which node leads
-//! the accounting group, which one leases out a limit, and where to store a message when it leads
-//! no partition itself.
+//! own replicas. The other nodes poll those replicas, because every node needs to know which node
+//! leads the accounting group, which node grants the leases for a cluster-wide limit, and where to
+//! store a message when it leads no partition itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -29,9 +29,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a cached leader stays valid without being confirmed.
 const CACHE_TTL: Duration = Duration::from_secs(5);
-/// The number of consecutive refusals after which this node concludes that it was removed from the
-/// cluster. A node that wrongly forced a new cluster refuses it too, but then the others soon elect
-/// a leader, and that node is no longer asked.
+/// The number of consecutive polls with a refusal after which this node logs that it was removed
+/// from the cluster. One refusal is not enough: a peer that wrongly forced a new cluster also
+/// refuses this node, but the remaining nodes soon elect a leader, and that peer is then no longer
+/// asked.
 const REFUSALS_UNTIL_REMOVED: u32 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +105,8 @@ impl Queue {
     fn leaders_to_ask(&self) -> BTreeMap<NodeId, BTreeSet<GroupId>> {
         let cluster = Arc::clone(&self.meta.cluster.borrow());
         if cluster.members.is_empty() {
-            // A new member that no node has contacted yet may have to make its address known.
+            // This node is a new member that has no cluster metadata yet. Query every known peer,
+            // because the others may not know this node's address until it contacts them.
             let others = self.peers.known().into_iter().filter(|node| *node != self.node);
             return others.map(|node| (node, BTreeSet::from([GroupId::META]))).collect();
         }

@@ -171,8 +171,8 @@ fn reply(told: Result<ProposalReceipt, ProposalFailure>) -> peer::ProposeReply {
         }),
         Err(failure) => Kind::Failure(
             match failure {
-                // Only older versions forward an oversized command, and they do not know a
-                // `TooLarge` failure.
+                // Report an oversized command as `Busy`. Only older versions forward such a
+                // command, and they do not know a `TooLarge` failure.
                 ProposalFailure::Busy | ProposalFailure::TooLarge => peer::Failure::Busy,
                 ProposalFailure::NotLeader => peer::Failure::NotLeader,
                 ProposalFailure::Unknown => peer::Failure::Unknown,

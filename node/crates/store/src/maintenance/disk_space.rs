@@ -28,7 +28,8 @@ pub(crate) struct DiskBudget {
     min_free_bytes: u64,
     max_recipients: Option<u64>,
     left: AtomicI64,
-    /// The bytes reserved for messages in flight, which a measurement may or may not include.
+    /// The bytes reserved for messages that are being stored. A measurement of the free space may
+    /// or may not include these messages yet.
     pending: AtomicI64,
 }
 
@@ -81,7 +82,8 @@ impl Drop for Reservation<'_> {
 
 /// Returns the nodes with full disks, if their failure would cost any group its quorum. A node that
 /// cannot write stops, and with it all its replicas. `is_lost` identifies nodes that are already
-/// down. `me` is known to have space, even if its own last report says otherwise.
+/// down. The local node `me` is known to have space, even if the cluster metadata still lists its
+/// disk as full.
 pub(crate) fn quorum_at_risk(
     cluster: &Cluster,
     me: NodeId,

@@ -2,10 +2,11 @@
 //! permanently lost.
 //!
 //! Every group has lost its quorum, without which its membership cannot be changed. So entries that
-//! make this node the only member are appended directly to each local log, as if it had been the
-//! leader, and the other members are removed from the cluster. Should one of them return, this node
-//! ignores it, and that node's log stays unchanged. Entries that only the others had stored are
-//! lost; local entries that were not committed yet become committed at the next startup.
+//! make this node the only member are appended directly to each local log, as if this node had been
+//! the leader, and the other members are removed from the cluster. If a removed member returns,
+//! this node ignores it, and the returning member's log stays unchanged. Entries that only the
+//! others had stored are lost; local entries that were not committed yet become committed at the
+//! next startup.
 
 use std::iter::repeat_n;
 use std::sync::Arc;
@@ -32,9 +33,10 @@ use crate::queue::{QueueError, QueueOptions};
 
 /// A node that is alive accepts a connection within this time.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The number of blank entries appended first. The other nodes may have had this many entries
-/// beyond the end of the local log, and accounting, which accepts the rows of each index only once,
-/// may have seen them.
+/// The number of blank entries appended first, in order to skip log indexes. The lost nodes may
+/// have had this many entries beyond the end of the local log, and accounting may have received
+/// their rows. Accounting accepts the rows of each index only once, so it would drop the rows of a
+/// new entry that reused such an index.
 const SKIPPED_ENTRIES: usize = 10_000;
 
 type Groups = [(GroupId, Arc<GroupLog>, Applier)];
@@ -103,7 +105,8 @@ fn in_one_entry(changes: &[Change], level: u32) -> Proposal {
     command::entry(FORMATS.to_write(level), Timestamp::now(), drafts.iter_mut())
 }
 
-/// Makes `me` the only member of a group, and appends `then` for its state machine.
+/// Makes `me` the only member of a group. If `then` is given, it is appended after the membership
+/// change, as a proposal for the state machine.
 async fn force_single_member(
     me: NodeId,
     log: &GroupLog,

@@ -22,8 +22,9 @@ impl Queue {
         Ok(())
     }
 
-    /// A group's only voter is elected in a new term at every start, so it leads in the first term
-    /// only during the start that bootstrapped the group.
+    /// Whether the store was created during this startup. A group's only voter is elected in a new
+    /// term at every start, so it leads in term 1 only during the start that bootstrapped the
+    /// group.
     fn is_new(&self) -> bool {
         self.groups.get(&GroupId::META).map(|meta| meta.figures()).is_some_and(|meta| {
             meta.term == 1 && meta.leader == Some(self.node) && meta.voters.len() == 1

@@ -32,8 +32,8 @@ const EXPIRE_STEP: usize = 500;
 const BOUND_EVERY: Duration = Duration::from_secs(1);
 /// The interval between checks of how much of the blob files belongs to finished messages.
 const DROP_EVERY: Duration = Duration::from_secs(20);
-/// The extra pause between purges while the disk is full, because each purge then does much more
-/// work.
+/// The extra pause between purges while the disk is full, because each purge then also reclaims
+/// disk space, which is much more work.
 const RECLAIM_PAUSE: Duration = Duration::from_secs(9);
 /// Spawns the task that updates the backpressure state and reports the free space to the store.
 pub(crate) fn watch_pressure(
@@ -125,7 +125,7 @@ pub(crate) fn space(dir: &std::path::Path) -> Result<DiskSpace, StoreError> {
 
 /// Spawns the task that expires old deduplication keys and unclaimed chunks in the partitions that
 /// this node leads. The first run is delayed, because submissions interrupted by a crash are
-/// retried right after startup.
+/// retried right after startup and their keys must still exist then.
 pub(crate) fn expire(queue: Weak<Queue>) -> JoinHandle<()> {
     tokio::spawn(async move {
         let mut every = tokio::time::interval(EXPIRE_EVERY);
@@ -149,7 +149,8 @@ pub(crate) async fn expire_partition(queue: &Queue, group: GroupId, before: Time
     loop {
         let times = queue.read(group, move |state| state.token_times(before, EXPIRE_STEP)).await;
         let began = monotonic();
-        // If this fails, the next run on the then leader continues the work.
+        // If this fails, the next expiry run continues the work, on whichever node is the leader
+        // then.
         let result = queue
             .propose(group, Draft::expire(next_cutoff(&times, before)), AckWhen::Applied)
             .await;
@@ -162,8 +163,10 @@ pub(crate) async fn expire_partition(queue: &Queue, group: GroupId, before: Time
     }
 }
 
-/// Returns the cut-off time of the next expiry command, given the `times` of the oldest keys. If
-/// small batches have fallen behind, the command expires as many keys as it is allowed to.
+/// Returns the cut-off time of the next expiry command, given the `times` of the oldest keys.
+/// Normally the cut-off covers about `EXPIRE_STEP` keys. If fewer keys are left, or expiry has
+/// fallen behind, the cut-off is `before`, so that the command expires as many keys as it is
+/// allowed to.
 fn next_cutoff(times: &[Timestamp], before: Timestamp) -> Timestamp {
     match times.get(EXPIRE_STEP - 1) {
         Some(last) if times[0] + 3 * EXPIRE_EVERY > before => Timestamp(last.0 + 1),

@@ -28,8 +28,8 @@ async fn run(queue: Weak<Queue>) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(queue) = queue.upgrade() else { return };
         for group in queue.moved_away() {
-            // Ask once before stopping the replica, because the leader has usually not released it
-            // yet.
+            // Ask the leader before stopping the replica: the leader has usually not released it
+            // yet, and it would be stopped for nothing.
             if queue.is_released(group).await {
                 queue.leave(group).await;
             }

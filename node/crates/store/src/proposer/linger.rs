@@ -6,9 +6,9 @@
 //! own, and each entry serves only half of the clients. If commits are slow, it is better to wait
 //! for them, as file system journals do.
 //!
-//! The delay pays off if the clients do return and few others arrive while their entry is in
-//! flight. Mail that arrives at its own rate would only be held up, so useless delays cause an
-//! exponential back-off.
+//! The delay pays off if those clients do send again, and few other messages arrive while their
+//! entry is in flight. Mail whose arrival does not depend on acknowledgements would only be held
+//! up, so after useless delays the proposer backs off exponentially.
 
 use std::time::Duration;
 
@@ -17,20 +17,23 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
-/// There is no delay if commits are faster than this. The CPUs have enough work for the duration of
-/// such a commit, so a delay would only leave them idle.
+/// If commits take less time than this, no delay is used. The CPUs have enough other work for the
+/// duration of such a commit, so a delay would only leave them idle.
 const MIN_COMMIT_TIME: Duration = Duration::from_micros(1500);
-/// Clients are awaited for the duration of one commit plus this margin, which busy CPUs need to
-/// serve them all.
+/// The delay is the duration of one commit plus this margin, which gives busy CPUs time to serve
+/// all the returning clients.
 const RETURN_MARGIN: Duration = Duration::from_millis(3);
-/// The margin does not extend the delay beyond this. A longer delay would also gather sessions that
-/// have idle time; with no late arrivals left, they would be mistaken for saturated sessions.
+/// `RETURN_MARGIN` does not extend the delay beyond this. A longer delay would also gather the
+/// sessions that pause between messages. No message would then arrive late, so those sessions would
+/// be mistaken for sessions that send as fast as they can, and the delay for a success.
 const MARGIN_CAP: Duration = Duration::from_millis(6);
 /// The maximum delay.
 const MAX_DELAY: Duration = Duration::from_millis(20);
-/// One in this many clients is not awaited, because some are always busy with something else.
+/// The delay does not wait for one in this many clients, because some are always busy with
+/// something else.
 const STRAGGLER_RATIO: usize = 8;
-/// A delay counts as a miss if more than one in this many messages arrived too late for the entry.
+/// A delay counts as useless (a miss) if the messages that arrived too late for the entry exceed
+/// the number of messages in the entry divided by this number.
 const LATE_RATIO: usize = 4;
 
 /// The group commit delay of one proposer.
@@ -48,7 +51,8 @@ impl Linger {
         self.clients.lock().answered(monotonic(), clients, took);
     }
 
-    /// Records that a client has submitted a message.
+    /// Records that a client has submitted a message. An awaited client that does so has
+    /// "returned".
     pub(super) fn record_arrival(&self) {
         if self.clients.lock().record_arrival() {
             self.back.notify_waiters();

@@ -1,9 +1,9 @@
 //! Clock skew detection, from the timestamps in heartbeats.
 //!
-//! State in the meta group starts and expires for all nodes by the timestamps of its entries. If a
-//! leader's clock were a year ahead, revocations would be deleted while the revoked certificates
-//! were still valid, and daily counters and weekly rotations would stall for a year. A leader with
-//! such a clock therefore uses the time of the majority of nodes.
+//! The timestamps of the meta group's entries determine, for all nodes, when shared state takes
+//! effect and expires. If a leader's clock were a year ahead, revocations would be deleted while
+//! the revoked certificates were still valid, and daily counters and weekly rotations would stall
+//! for a year. A leader with such a clock therefore uses the time of the majority of nodes.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

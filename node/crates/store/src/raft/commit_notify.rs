@@ -34,8 +34,8 @@ pub(super) fn throttle_commits<S>(input: S) -> impl Stream<Item = Request> + Sen
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
-    // The input may end while an update is held back, and is then polled again after that update
-    // was sent.
+    // Fuse the input: it may end while an update is held back, and would then be polled again after
+    // that update was sent.
     let input = input.fuse();
     let throttle = CommitThrottle { input, sent_commit: None, next: Instant::now(), pending: None };
     stream::unfold(throttle, |mut throttle| async move {

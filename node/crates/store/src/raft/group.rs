@@ -171,8 +171,9 @@ impl Group {
         *self.heard.lock()
     }
 
-    /// True while a leader may still rely on an answer that this node gave before Raft started here.
-    /// openraft forgets that lease at a restart, and would vote for another node at once.
+    /// True while a leader's lease may still rely on a reply that this node sent before its Raft
+    /// core started. openraft forgets that lease at a restart, and would vote for another node
+    /// immediately.
     pub(super) fn may_owe_lease(&self) -> bool {
         self.parts.log.vote().is_some()
             && self.core.read().started.elapsed() + LEASE_MARGIN < self.lease
@@ -246,7 +247,8 @@ impl Group {
         let raft = self.raft();
         let node = self.parts.node.0;
         if !self.parts.log.is_whole() {
-            // While it replays the log, it may see a membership in which it was the only voter.
+            // This replica has lost entries. While its log is being refilled, it may see an old
+            // membership in which it was the only voter, and must not elect itself.
             return Ok(false);
         }
         let voters = raft
@@ -277,8 +279,9 @@ impl Group {
         recovered.map(drop).map_err(|e| format!("group {}: {e}", self.id()))
     }
 
-    /// Whether this node is the leader in `term` and holds a valid lease, so that no other node
-    /// could be leader yet even if this one were cut off. Called twice for each message sent.
+    /// Whether this node is the leader in `term` and holds a valid lease. During the lease no other
+    /// node can become leader, even if this node is cut off from the others. Called twice for each
+    /// message sent.
     pub(crate) fn may_send(&self, term: u64) -> bool {
         let (core, me) = (self.core.read(), self.parts.node.0);
         let metrics = core.metrics.borrow_watched();
@@ -332,8 +335,8 @@ impl Group {
         let wait = raft.wait(Some(SNAPSHOT_TIMEOUT));
         let snapshot = wait.metrics(|m| covered(m.snapshot.map(|id| id.index())), "a snapshot");
         let _ = snapshot.await;
-        // Raft would keep entries that are in flight to a replica indefinitely, so release them
-        // explicitly.
+        // openraft does not purge entries that are in flight to a replica, however long that takes,
+        // so release them explicitly.
         self.parts.log.give_up(upto);
         trigger.purge_log(upto).await.ok().map(|()| upto)
     }
@@ -356,8 +359,9 @@ impl Group {
         if let Err(error) = self.raft().shutdown().await {
             tracing::error!("group {} did not stop cleanly: {error}", self.id());
         }
-        // Close the watch only after the shutdown: a node that was leader at its last stop keeps
-        // trying to confirm its leadership until a peer answers or the core has stopped.
+        // Close the leadership watch only after Raft has shut down. On a node that was leader at
+        // its last stop, the watch keeps trying to confirm that leadership until a peer answers or
+        // the core has stopped.
         if let Some(mut watch) = self.take_watch() {
             watch.close().await;
         }
@@ -438,9 +442,9 @@ fn config(group: GroupId, timing: Timing) -> Config {
 //
 // Other members rely on what this replica has acknowledged. So Raft is first stopped locally; then
 // the group's leader, which knows the committed membership, is asked for permission; and only then
-// is the data deleted. If the group later returns to this node, it finds an empty replica, as on a
-// new node, with one exception: members with an old configuration may still count the deleted
-// replica's votes and acknowledgements. Its last log position is therefore kept
+// is the data deleted. If the group later returns to this node, the replica starts empty, as on a
+// new node. The one difference is that members with an old membership may still count the deleted
+// replica's votes and acknowledgements. The deleted replica's last log position is therefore kept
 // (`GroupLog::left`).
 
 impl Group {

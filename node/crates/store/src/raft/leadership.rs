@@ -57,8 +57,9 @@ async fn confirmed(raft: &GroupRaft, term: u64) -> bool {
     }
 }
 
-/// True once an entry of this term is applied. The leader's first entry follows all earlier
-/// entries, which a restarted node may not know to be committed until then.
+/// True once an entry of `term` is applied. The leader's first entry comes after all entries of
+/// earlier terms, so those are applied too by then. Before that, a restarted node may not know that
+/// they are committed.
 fn has_applied_own_term(raft: &GroupRaft, term: u64) -> bool {
     let metrics = raft.metrics();
     let applied = metrics.borrow_watched().last_applied;

@@ -59,7 +59,8 @@ impl LogAdapter {
         self.log.vote().as_ref().map(raft_vote)
     }
 
-    /// Fails if `leader` is no longer the committed leader, because the log may then be truncated.
+    /// Fails unless the stored vote is a committed vote for `leader`. Under another leader the log
+    /// may be truncated.
     fn check_leader(
         &self,
         leader: LeaderIdOf<TypeConfig>,
@@ -100,7 +101,8 @@ impl RaftLogReader<TypeConfig> for LogAdapter {
         };
         let range = if first.is_some() { 0..0 } else { self.range(&range) };
         let rest = self.pieces(range).flat_map(move |piece| {
-            // Checked after reading: what was read before a truncation is still consistent.
+            // Check the leader after the read: if it is unchanged, no truncation can have affected
+            // the entries that were read.
             let items = match (piece, log.check_leader(leader)) {
                 (Ok(entries), Ok(())) => entries.into_iter().map(Ok).collect(),
                 (Ok(_), Err(error)) => vec![Err(error)],

@@ -64,14 +64,15 @@ pub(crate) fn successors(me: NodeId, figures: &RaftGroupStatus) -> Vec<NodeId> {
     figures.voters.iter().filter(fit).copied().collect()
 }
 
-/// The replicas that must catch up before `wanted` may become the voters. Every new voter must
-/// have the log, and so must a majority of `wanted`: the change could never commit without one, and
-/// would block a group that works.
+/// The replicas that must catch up before the voter set may change to `wanted`. Every new voter
+/// must be up to date, and so must a majority of `wanted`. Without that majority the change could
+/// never commit, and would block a group that currently works.
 fn awaited(me: NodeId, figures: &RaftGroupStatus, wanted: &BTreeSet<u64>) -> BTreeSet<u64> {
     let behind = |id: &u64| *id != me.0 && !keeps_up(figures, NodeId(*id));
     let mut late: BTreeSet<u64> = wanted.iter().copied().filter(behind).collect();
     let has_majority = 2 * late.len() < wanted.len();
-    // A change that has begun must be finished in any case.
+    // Wait only for new voters if a majority is up to date, or if joint consensus has begun: such a
+    // change must be finished in any case.
     if has_majority || !figures.joint.is_empty() {
         late.retain(|id| !figures.voters.contains(&NodeId(*id)));
     }
@@ -186,9 +187,9 @@ impl Group {
         }
         let (mut wanted, learners) = (numbers(&placement.voters), numbers(&placement.learners));
         let every: BTreeSet<u64> = wanted.union(&learners).copied().collect();
-        // A leader demoted to non-voter would keep leading without any node being notified. So it
-        // stays a voter until the caller has transferred leadership, which happens after its SMTP
-        // sessions have ended.
+        // A leader that demoted itself to non-voter would keep leading, and no node would be
+        // notified. So the leader stays a voter until the caller has transferred leadership, which
+        // happens after the leader's SMTP sessions have ended.
         let leaves = !wanted.contains(&self.parts.node.0);
         let heir =
             successors(self.parts.node, figures).into_iter().find(|node| wanted.contains(&node.0));
@@ -246,7 +247,8 @@ mod tests {
 
     #[test]
     fn voters_change_only_to_a_set_that_can_commit() {
-        // Voters, nodes that are down, wanted voters, and the nodes that the change waits for.
+        // Each case has the number of voters, the nodes that are down, the wanted voters, and the
+        // nodes that the change waits for.
         for (voters, down, wanted, expected) in [
             (3, &[][..], &[1, 2, 3, 4, 5][..], &[][..]),
             (3, &[5], &[1, 2, 3, 4, 5], &[5]),

@@ -159,9 +159,9 @@ impl Client {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let group = self.factory.group;
-        // Raft applies its back-off when the first request is polled. A connection that fails would
-        // never poll it, so poll it here; otherwise a node that is down would be retried without a
-        // pause.
+        // Raft applies its back-off when the first request is polled. If connecting fails, the
+        // transport never polls the request stream, so poll it here; otherwise a node that is down
+        // would be retried without a pause.
         let Some(first) = input.next().await else {
             return Err(unreachable(group, "nothing to append").into());
         };
@@ -188,7 +188,8 @@ impl Client {
             let reply = reply.map_err(|status| unreachable(group, status.message()))?;
             wire::read_append_reply(&reply).map_err(|e| unreachable(group, e).into())
         });
-        // With an error Raft backs off before it reads the entry again.
+        // If the stream was cut at an entry with a damaged body, end it with an error, so that Raft
+        // backs off before it reads that entry again.
         let held_back = stream::once(async move {
             is_cut.load(Ordering::Acquire).then(|| Err(unreachable(group, UNDER_REPAIR).into()))
         });

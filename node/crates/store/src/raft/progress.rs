@@ -80,8 +80,8 @@ impl History {
     }
 }
 
-/// The replicas that have the log up to `index`. A leader's record of a silent node proves nothing:
-/// the node may have lost its store since it last answered.
+/// The responsive replicas that have the log up to `index`. A silent node is left out whatever the
+/// leader has recorded for it, because it may have lost its store since it last answered.
 fn in_sync(me: NodeId, figures: &RaftGroupStatus, index: u64) -> BTreeSet<NodeId> {
     let answers = |node: NodeId| node == me || figures.hears(node, RaftGroupStatus::SILENCE);
     let matched = figures.matched.iter();
@@ -104,7 +104,8 @@ fn is_blocked(me: NodeId, figures: &RaftGroupStatus) -> bool {
 impl Queue {
     /// The status of a group, including the fields that depend on its history.
     pub(crate) fn tracked_figures(&self, group: &Group) -> RaftGroupStatus {
-        // Read under the lock, so that samples are recorded in order.
+        // Read the status while holding the lock on the histories, so that concurrent callers
+        // record their samples in the order in which they took them.
         let mut histories = self.progress.0.lock();
         let mut figures = group.figures();
         histories.entry(figures.group).or_default().annotate(self.node, &mut figures, monotonic());

@@ -1,11 +1,13 @@
 //! Safe rejoin of a replica that has lost data, without violating its earlier Raft promises.
 //!
-//! Such a replica has cast votes and acknowledged entries that it no longer knows. It answers no
-//! request until it has queried enough voters. Every quorum that it was part of contains one of
-//! those voters, so their highest term and highest entry bound everything that it promised. It then
-//! votes in no term up to that one, votes for no candidate whose log ends before that entry (its
-//! floor), and does not campaign before its own log has reached the floor. The leader refills the
-//! log as for a new replica.
+//! Such a replica has cast votes and acknowledged entries that it no longer remembers. It answers
+//! no request until it has queried enough voters that every quorum it was part of contains one of
+//! them. The highest term and the highest entry among those voters are then upper bounds for
+//! everything that it promised. That entry is called the floor.
+//!
+//! From then on, the replica votes in no term up to that highest term, votes for no candidate whose
+//! log ends before the floor, and does not campaign before its own log has reached the floor. The
+//! leader refills the log as for a new replica.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +35,8 @@ fn bound(replies: &BTreeMap<NodeId, PositionReply>) -> Option<(u64, LogId)> {
     let last = |reply: &&PositionReply| reply.last.map(LogId::from);
     let newest = replies.values().max_by_key(last)?;
     let floor = last(&newest)?;
-    // A peer that has lost entries itself knows of a log that is longer than all of these.
+    // A peer that has itself lost entries reports its own floor. If that is beyond the end of every
+    // reported log, a longer log exists, so these replies give no upper bound.
     if replies.values().any(|reply| reply.floor.map(LogId::from) > Some(floor)) {
         return None;
     }
@@ -75,7 +78,8 @@ impl Group {
             return Ok(());
         };
         let text = |error: StoreError| format!("group {}: {error}", self.id());
-        // A vote for itself refuses every other candidate of the term, and accepts its leader.
+        // By recording a vote for itself, this node refuses every other candidate in the term, but
+        // still accepts the term's elected leader.
         let vote = proto::Vote { term, node_id: self.parts.node.0, committed: false };
         self.end_core().await.map_err(text)?;
         self.parts.log.raise_floor(floor, Some(vote)).await.map_err(text)?;

@@ -125,7 +125,8 @@ impl RaftService {
         let result = replies.next().await.ok_or_else(|| stopped("the group has stopped"))?;
         let result = result.map_err(stopped)?;
         record_leader_contact(group, &result);
-        // A heartbeat names the last entry that this node has acknowledged to its leader.
+        // A heartbeat names the last entry that this node has acknowledged to its leader, so a
+        // conflict means that the node has lost that entry.
         if let (Err(StreamAppendError::Conflict(_)), Some(acknowledged)) = (&result, acknowledged) {
             group.note_lost_entries(acknowledged).await.map_err(stopped)?;
         }

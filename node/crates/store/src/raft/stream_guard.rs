@@ -1,9 +1,10 @@
 //! A guard that ties the lifetime of a gRPC request stream to its reply stream.
 //!
-//! Dropping the replies of a call does not end its requests: the transport keeps polling them while
-//! the peer reads, and holds on to them when it does not. Raft's request stream must not outlive
-//! its replication session, because it holds the log position of the next request and would read on
-//! after the log has been purged.
+//! Dropping the reply stream of a call does not end its request stream: the transport keeps polling
+//! the requests while the peer reads them, and keeps the stream alive when the peer does not.
+//! Raft's request stream must not outlive its replication session, because the stream holds the log
+//! position of the next request and would continue to read from there after the log has been
+//! purged.
 
 use std::pin::Pin;
 use std::sync::Arc;

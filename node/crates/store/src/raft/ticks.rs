@@ -65,10 +65,12 @@ fn is_late(heard: Option<Instant>, now: Instant, timing: Timing) -> bool {
     heard.is_none_or(|heard| now.saturating_duration_since(heard) >= threshold)
 }
 
-/// When the follower with rank `place` campaigns, after the leader has died.
+/// When the follower with rank `place` starts an election, after the leader has died. `heard` is
+/// when the follower last heard from the leader.
 fn campaign_at(heard: Instant, place: u32, timing: Timing) -> Instant {
     let lease = Duration::from_millis(timing.election_max_ms);
-    // An election takes less time than the gap between two candidates.
+    // Stagger the candidates by one heartbeat interval each, which is longer than an election
+    // takes.
     heard + lease + Duration::from_millis(timing.heartbeat_ms) * TICKS_PER_HEARTBEAT * place
 }
 
@@ -97,8 +99,8 @@ impl Group {
         };
         raft.runtime_config().tick(must_tick);
         if must_tick && !leads && may_lead && self.is_next(timing) {
-            // This is harmless: a node that still hears the leader grants no vote. If the core's
-            // channel is full, the next tick retries.
+            // A needless election attempt is harmless, because a node that still hears the leader
+            // grants no vote. If the core's channel is full, the next tick retries.
             let _ = tokio::task::unconstrained(raft.trigger().elect(true)).now_or_never();
         }
     }

@@ -120,7 +120,8 @@ fn confirm(
     }
     let view = Overlay::new(database, group, database.epoch(group)?);
     let is_live = live_bodies(&view, part.index.saturating_sub(1), part.index)?.contains(&part);
-    // The entry and its bodies may have been purged since the first check.
+    // Look up the log entry again, because it and its bodies may have been purged since the first
+    // check.
     let expected = expected_part(database, group, part)?;
     Ok((is_live || expected.is_some()).then_some(Needed { expected }))
 }
@@ -224,7 +225,8 @@ impl Queue {
             expected: need.expected,
         };
         let figures = group.figures();
-        // A replica that is being filled may not know all members yet.
+        // A replica that is still being refilled may not know all members yet, so it must not
+        // conclude that the body is lost.
         let is_sure = group.log().is_whole() && !figures.voters.is_empty();
         let mut outcome = if is_sure { Fetched::Lost } else { Fetched::Unavailable };
         for node in figures.voters.union(&figures.learners).filter(|node| **node != self.node) {
@@ -275,7 +277,8 @@ fn copy_of(
         }
         (Some(bytes), None) if is_applied => return Ok((PeerCopy::Intact, bytes)),
         (Some(_), Some(_)) => PeerCopy::Missing,
-        // An uncommitted entry may differ from the peer's entry at the same index.
+        // The local entry may be uncommitted, and so may differ from the peer's entry at the same
+        // index.
         (Some(_), None) => PeerCopy::Undecided,
         (None, _) if database.has_body(group, part) => {
             database.suspects.add((group, part), None);

@@ -1,8 +1,8 @@
 //! Replaces a damaged store with an empty one, which the other nodes of the cluster fill.
 //!
-//! The damaged store is kept beside the new one until that is complete, in case the other nodes turn
-//! out to be damaged as well. The new store has the marker `REBUILD` until then, so that a restart
-//! continues the rebuild.
+//! The damaged store is kept beside the new one until the rebuild is complete, in case the other
+//! nodes turn out to be damaged as well. Until then the new store contains the marker file
+//! `REBUILD`, so that a restart continues the rebuild.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -31,7 +31,7 @@ const TICKS_PER_WARNING: u32 = 120;
 /// The recovery action for a store that has stopped because of damage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Remedy {
-    /// A compaction met a damaged body. The store repairs that when it is opened again.
+    /// A compaction read a damaged body. The store repairs the body when it is opened again.
     Reopen,
     /// A log, table or manifest is damaged, as the text describes: the store must be rebuilt or
     /// salvaged.

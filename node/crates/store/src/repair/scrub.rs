@@ -28,7 +28,8 @@ const FIRST_AFTER: Duration = Duration::from_secs(3);
 const RATE: f64 = (16 << 20) as f64;
 /// The read rate in bytes per second while a blob file is known to be damaged.
 const REPAIR_RATE: f64 = (256 << 20) as f64;
-/// The pause after a pass is this many times as long as the pass, within the next two bounds.
+/// The pause after a scrub pass is the duration of the pass times this factor, but at least
+/// `MIN_PAUSE` and at most `MAX_PAUSE`.
 const PAUSE_FACTOR: u32 = 20;
 const MIN_PAUSE: Duration = Duration::from_secs(30);
 const MAX_PAUSE: Duration = Duration::from_secs(24 * 3600);
@@ -70,7 +71,8 @@ pub(crate) fn spawn_checkpoints(reader: Reader) -> JoinHandle<()> {
 async fn run(queue: Weak<Queue>, suspects: Arc<Suspects>) {
     let (mut pause, mut checksums) = (FIRST_AFTER, Checksums::new());
     loop {
-        // A damaged blob file ends the pause: it may hold more damaged bodies.
+        // A newly found damaged blob file ends the pause early, because the file may hold more
+        // damaged bodies.
         let _ = timeout(pause, suspects.file_added.notified()).await;
         let Some(queue) = queue.upgrade() else { return };
         let began = monotonic();

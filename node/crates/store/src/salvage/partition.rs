@@ -31,10 +31,12 @@ type Result<T> = std::result::Result<T, MachineError>;
 const PAGE: usize = 1024;
 /// A key above all keys of a table.
 const END: [u8; 16] = [u8::MAX; 16];
-/// Added to the counts of open messages during a replay, which may finish a message twice.
+/// The value to which the counters of open messages and open recipients are set before a replay. A
+/// replay may finish a message twice, so the real counts could underflow. `balance` sets the
+/// correct values afterwards.
 const SLACK: u64 = 1 << 40;
 
-/// What a partition holds after its rows were made consistent.
+/// Counts of what a partition holds after its rows were made consistent.
 #[derive(Default)]
 struct Census {
     messages: u64,
@@ -113,8 +115,9 @@ fn balance(replica: &Replica<'_>, census: &Census) -> Result<()> {
     write_counters(replica, new)
 }
 
-/// Applies the readable entries of `range`. With `is_repeated` the state may include them already:
-/// their messages are stored again, and their accounting rows only where these are missing.
+/// Applies the readable entries of `range`. If `is_repeated` is true, the state may already include
+/// these entries. Their messages are then stored again, but an entry's accounting rows are
+/// recreated only if they are neither in the outbox nor acknowledged.
 fn replay(replica: &Replica<'_>, range: std::ops::Range<u64>, is_repeated: bool) -> Result<()> {
     let counted = counters(replica)?;
     let slack = proto::Counters { open_messages: SLACK, open_recipients: SLACK, ..counted };
@@ -169,7 +172,8 @@ fn reconcile(replica: &Replica<'_>, wreck: &DamagedDatabase) -> Result<Census> {
     })?;
     let mut state = replica.state();
     state.delete_range(Table::Due, &[], &END);
-    // The deduplication key of a lost message would make its client's retry look like a duplicate.
+    // Delete all deduplication keys: the key of a lost message would make its client's retry look
+    // like a duplicate.
     state.delete_range(Table::Token, &[], &END);
     for kind in [partition_keys::HELD, partition_keys::UNCLAIMED] {
         state.delete_range(Table::State, &[kind], &[kind + 1]);
@@ -204,7 +208,8 @@ struct Reconciling<'a> {
 impl Reconciling<'_> {
     fn message(&mut self, row: &Row, state: &mut Overlay<'_>) -> Result<()> {
         let Some(at) = partition_keys::read_message(self.replica.group, &row.key) else {
-            // A count of open recipients, which follows the row of its message.
+            // This row is a message's count of open recipients. Delete it if the message's main row
+            // is missing.
             let message = [&row.key[..row.key.len() - 1], &[0]].concat();
             if state.get(Table::Message, &message)?.is_none() {
                 state.delete(Table::Message, &row.key);
@@ -251,7 +256,8 @@ impl Reconciling<'_> {
         let all = || (0..).zip(&envelope.recipients);
         let is_known =
             |number: u16| present.contains(&number) || self.queued.contains(&(at, number));
-        // Without a body and without recipients, it is the outdated row of a finished message.
+        // If no recipient is known to be open, reopen all of them, but only if the body exists. A
+        // message row with neither a body nor open recipients is a stale row of a finished message.
         let reopens_all = has_body && !all().any(|(number, _)| is_known(number));
         let missing = all().filter(|(n, _)| !present.contains(n) && (reopens_all || is_known(*n)));
         let mut open = u32::try_from(present.len()).unwrap_or(u32::MAX);
@@ -274,7 +280,8 @@ impl Reconciling<'_> {
         Ok(open)
     }
 
-    /// Copies a part of a body from the damaged store, or writes its tombstone. True if it is intact.
+    /// Copies a part of a body from the damaged store, or writes a tombstone (an empty value) if
+    /// the part is unreadable. Returns whether the part is intact.
     fn copy_body(&self, piece: &proto::BodyRef) -> Result<bool> {
         let Replica { database, group, .. } = *self.replica;
         let part = part_of(piece);

@@ -203,8 +203,8 @@ async fn a_damaged_manifest_is_refused_and_salvage_loses_nothing() {
     }
 }
 
-/// The Raft log still holds every message, so it can replace any other table, and the other tables
-/// can replace the log.
+/// The Raft log still holds every message, so salvage can rebuild any other table from the log, and
+/// needs no log if the other tables are intact.
 #[tokio::test(flavor = "multi_thread")]
 async fn any_one_damaged_table_is_named_and_salvage_loses_nothing() {
     let tables = Spool::filled(false).await.files("sst").len();
@@ -212,7 +212,7 @@ async fn any_one_damaged_table_is_named_and_salvage_loses_nothing() {
         let spool = Spool::filled(false).await;
         let table = &spool.files("sst")[place];
         if matches!(fault, Fault::BitFlip) {
-            // The first block holds rows.
+            // Damage the first block of the file, which holds rows.
             OpenOptions::new()
                 .write(true)
                 .open(table)

@@ -70,7 +70,8 @@ pub(super) fn tls_mark(node: NodeId) -> Vec<u8> {
 
 /// The key prefix of warm-up counters.
 pub(super) const WARM_UPS: &[u8] = b"cluster/warm-up/";
-/// The key of the summary of all warm-up counters: their number and the day of the last expiry.
+/// The key of the summary of all warm-up counters: how many there are, and the day on which unused
+/// counters were last deleted.
 pub(super) const WARM_UP_TALLY: &[u8] = b"cluster/warm-up-tally";
 
 /// The key of the warm-up counter for a domain and a cold virtual MTA. A domain contains no slash,

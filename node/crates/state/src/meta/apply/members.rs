@@ -30,7 +30,8 @@ const MAX_JOIN_TOKENS: usize = 256;
 const MAX_BROKEN_HOSTS: usize = 4096;
 /// The number of ticket secrets kept: the current one, and two for tickets that are still in use.
 const TICKET_SECRETS: usize = 3;
-/// How error messages refer to data in the format of the cluster level.
+/// The name that error messages use for the cluster's data when this version cannot read the
+/// cluster format version.
 const CLUSTER_DATA: &str = "the cluster's data";
 
 impl From<BadRow> for MachineError {
@@ -196,7 +197,8 @@ impl ClusterState {
             // notified.
             Kind::ClaimWarmUp(claim) => return warm_up::claim(at, &claim, changes),
         };
-        // Publish even after a refused change, because it may have expired join tokens.
+        // Publish the metadata even after a refused change, because applying it may have removed
+        // expired join tokens.
         self.cluster.index = at.index;
         self.changed = true;
         Ok(answer)
@@ -311,8 +313,8 @@ impl ClusterState {
         let Some(known) = self.cluster.members.get(&node) else {
             return Ok(CommandResult::Refused);
         };
-        // Without an address the member would be unreachable, and could not even be notified of
-        // that.
+        // A member without an address would be unreachable, and no node could even notify it of the
+        // problem.
         if describe.address.is_empty() {
             return Ok(CommandResult::Refused);
         }
@@ -379,7 +381,7 @@ impl ClusterState {
         if placement.voters.is_empty() || !all.all(known) {
             return CommandResult::Refused;
         }
-        // If only the preferred leader changes, the placement remains reached.
+        // If only the preferred leader changes, no replica has to move, so `reached` stays true.
         let set = |p: &Placement| (sorted(&p.voters), sorted(&p.learners));
         let known = self.cluster.placement.get(&group);
         let reached = known.is_some_and(|known| known.reached && set(known) == set(&placement));

@@ -31,8 +31,9 @@ pub(super) fn apply(
     Ok(CommandResult::Done)
 }
 
-/// Stores a configuration under its own number. A number above that of the active version makes it
-/// active; a lower one only adds it to the history.
+/// Stores a configuration under the version number that it has in the backup. If that number is
+/// above the active version's, the configuration becomes active; otherwise it is only added to the
+/// history.
 fn add_version(
     cluster: &mut Cluster,
     expected: u64,

@@ -21,7 +21,8 @@ pub(super) fn open(view: &dyn View, cluster: &mut Cluster) -> Result<(), Machine
     })
 }
 
-/// Applies the acceptable settings of a change and returns their number.
+/// Applies the throttle settings of a change, skipping those that are rejected, and returns how
+/// many were accepted.
 pub(super) fn restrain(
     cluster: &mut Cluster,
     at: EntryInfo,

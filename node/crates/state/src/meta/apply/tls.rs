@@ -21,7 +21,8 @@ const MAX_POLICIES: usize = 10_000;
 const MAX_POLICY_BYTES: usize = 16 << 20;
 /// The maximum number of (day, domain) pairs with counters; further pairs are not counted.
 const MAX_DOMAIN_DAYS: usize = 20_000;
-/// How many days a day's counters are kept after it ends, whether or not its report was sent.
+/// How many days the TLS report counters of a day are kept after that day ends, whether or not the
+/// report was sent.
 const KEEP_DAYS: u32 = 4;
 
 /// Loads the MTA-STS policies and TLS report states from the state.

@@ -1,4 +1,5 @@
-//! Applying warm-up quota claims: grants nodes shares of the daily limits of cold virtual MTAs.
+//! Applying warm-up quota claims: grants nodes shares of the daily limits of cold virtual MTAs
+//! (those whose IP addresses are still being warmed up).
 
 use convoy_base::DAYS_MAX;
 use convoy_base::clock::Timestamp;
@@ -15,8 +16,8 @@ use crate::meta::model::warm_up::grant;
 /// The maximum number of (cold virtual MTA, domain) pairs with counters. Mail to further domains
 /// does not use the cold virtual MTA.
 const MAX_PAIRS: u32 = 100_000;
-/// A pair unused for this many days restarts its warm-up, because receivers will have forgotten the
-/// address.
+/// A (cold virtual MTA, domain) pair that is unused for this many days restarts its warm-up,
+/// because receivers will have forgotten the IP address.
 const KEEP_DAYS: u32 = 30;
 /// The maximum combined length of the domain and the virtual MTA name.
 const MAX_NAMES_BYTES: usize = 1000;
@@ -27,8 +28,8 @@ pub(super) fn claim(
     claim: &ClaimWarmUp,
     changes: &mut dyn Changes,
 ) -> Result<CommandResult, MachineError> {
-    // The node's time zone may put it a day earlier or later. A larger difference means that its
-    // clock is wrong.
+    // The claim's day is in the node's time zone, so it may differ from the UTC day by one. A
+    // larger difference means that the node's clock is wrong.
     let in_time = claim.day.abs_diff(day_of(Timestamp(at.proposed_at))) <= 1;
     let has_schedule = (1..=DAYS_MAX).contains(&claim.schedule.len());
     if !in_time || !has_schedule || claim.domain.len() + claim.vmta.len() > MAX_NAMES_BYTES {
@@ -50,7 +51,7 @@ pub(super) fn claim(
     Ok(CommandResult::Number(part))
 }
 
-/// Whether the pair was used recently enough to be kept on `today`.
+/// Whether the warm-up counter in `row` was used recently enough to be kept on `today`.
 pub const fn is_kept(row: &WarmUp, today: u32) -> bool {
     row.day.saturating_add(KEEP_DAYS) >= today
 }
@@ -75,8 +76,8 @@ pub(super) fn restore(saved: WarmUp, changes: &mut dyn Changes) -> Result<(), Ma
     Ok(())
 }
 
-/// Merges two rows of the same pair: takes the earlier start, and the count of the later day (the
-/// higher count if the days are equal).
+/// Merges two warm-up counters of the same virtual MTA and domain. The result has the earlier first
+/// day, and the count of the later day (the higher count if the days are equal).
 pub fn merged(known: &WarmUp, saved: &WarmUp) -> WarmUp {
     let later = if (saved.day, saved.given) > (known.day, known.given) { saved } else { known };
     WarmUp { first_day: known.first_day.min(saved.first_day), ..later.clone() }

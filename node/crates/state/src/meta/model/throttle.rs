@@ -15,8 +15,9 @@ pub struct ThrottleProposal {
     pub subject: ThrottleTarget,
     /// The setting. Its index is assigned when the log entry is applied.
     pub word: ThrottleSetting,
-    /// Makes the change conditional: it applies only if the queue's latest setting has this index
-    /// (0 if there is none). An operator's change has `None` and always applies.
+    /// Makes the change conditional (compare-and-set): it applies only if the queue's latest
+    /// setting has this log position, where 0 means that there is no setting. An operator's change
+    /// has `None` and always applies.
     pub instead_of: Option<u64>,
 }
 
@@ -68,11 +69,11 @@ pub fn read(row: proto::Restraint) -> Result<(ThrottleTarget, ThrottleSetting), 
     ))
 }
 
-/// The number of low bits of a setting's index that distinguish the settings of one log entry.
+/// The number of low bits of a setting's index that number the settings within one log entry.
 const IN_ENTRY_BITS: u32 = 16;
 
-/// Applies the acceptable settings of the log entry with index `entry`, calls `changed` for each
-/// setting added or removed, and returns how many were accepted.
+/// Applies the settings of the log entry with index `entry`, skipping those that are rejected.
+/// Calls `changed` for each setting added or removed, and returns how many settings were accepted.
 pub fn restrain(
     restraints: &mut Throttles,
     entry: u64,

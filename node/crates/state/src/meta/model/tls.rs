@@ -137,8 +137,9 @@ pub fn add(day: &mut TlsDay, more: Vec<TlsPolicyCounts>) {
     }
 }
 
-/// Merges failures into the entry with the same details. Once the limit on distinct details is
-/// reached, they are merged into an entry that has only the result type.
+/// Adds the failures in `more` to the entry of `known` that has the same details. Once the limit on
+/// distinct details is reached, failures with new details are added to a fallback entry that
+/// records only the result type.
 fn add_detail(known: &mut Vec<TlsFailure>, mut more: TlsFailure, kinds: &mut usize) {
     if more.detail.len() > DETAIL_CHARS {
         more.detail = more.detail.chars().take(DETAIL_CHARS).collect();

@@ -1,19 +1,22 @@
-//! IP warm-up: the daily quota of each cold virtual MTA for each domain.
+//! IP warm-up: the daily quota of each cold virtual MTA (one whose IP addresses are still being
+//! warmed up) for each domain.
 //!
-//! All nodes share the quota. Instead of asking for each message, a node is granted a small share
-//! of the remainder, which is lost if the node goes away. A day may therefore end below its quota,
-//! but never above it.
+//! All nodes share the quota. So that a node need not ask for each message, it is granted a small
+//! share of the remaining quota at a time. The unused part of a share is lost if the node stops.
+//! The mail sent in a day may therefore stay below the quota, but never exceeds it.
 
 pub use convoy_proto::storage::WarmUp;
 
 use super::{Change, change, proto};
 use proto::cluster_change::{ClaimWarmUp, Kind};
 
-/// A grant is at least the daily limit divided by this number, and larger if more recipients are
-/// waiting. A limit below this number is granted message by message.
+/// Sets the minimum size of a grant: 1/50 of the daily limit, or what is left of the day's quota if
+/// that is less. A grant is larger if more recipients are waiting. With a daily limit below 50,
+/// each grant covers only the waiting recipients.
 const GRANTS_PER_DAY: u64 = 50;
 
-/// How many recipients may get mail on a day. The last value of the schedule repeats.
+/// The warm-up limit for `day`: how many recipients may get mail. After the end of the schedule,
+/// its last value applies to every day.
 #[must_use]
 pub fn limit_on(row: &WarmUp, day: u32) -> u64 {
     let passed = usize::try_from(day.saturating_sub(row.first_day)).unwrap_or(usize::MAX);

@@ -20,7 +20,8 @@ fn queue(name: &str) -> QueueName {
 
 #[test]
 fn the_latest_setting_for_a_queue_wins() {
-    // The settings in order, then the queues that end up in back-off mode and those that do not.
+    // Each case has the settings in the order in which they are applied, the queues that end up in
+    // back-off mode, and the queues that do not.
     for (said, held, free) in [
         (&[("a.com/v", true)][..], &["a.com/v", "a.com/V"][..], &["a.com/w", "b.com/v"][..]),
         (&[("a.com/v", true), ("a.com/v", false)], &[], &["a.com/v"]),

@@ -4,11 +4,12 @@
 //! The `MarkUnknown` command normally arrives while the recipient is still queued. The recipient
 //! then keeps a count of such attempts, and all its later accounting rows are flagged.
 //!
-//! If the old leader had no time to report an attempt to its peers, the mark arrives only when that
-//! node restarts, and the new leader may have finished the recipient by then. A tombstone
-//! distinguishes this case from one in which the old leader recorded the result itself. Each term
-//! leaves tombstones for the first inherited recipients that it finishes: interrupted attempts are
-//! due first, so they are among them.
+//! If the old leader had no time to report an attempt to its peers, the command arrives only when
+//! that node restarts, and the recipient may be finished by then. That is a possible duplicate if
+//! the new leader finished the recipient, but not if the old leader recorded the result itself. To
+//! tell the two apart, a new leader leaves a tombstone when it finishes a recipient that was queued
+//! before its term. Only the first such recipients of each term get one. That is enough, because
+//! recipients with interrupted attempts are due first.
 
 use convoy_base::id::Locator;
 use convoy_proto::storage as proto;
@@ -29,7 +30,8 @@ impl ApplyContext<'_> {
         self.format >= codec::DUPLICATES_FORMAT
     }
 
-    /// Records the first entry of each term.
+    /// If this is the first entry of a new term, records its index and the number of tombstones
+    /// written so far.
     pub(super) fn note_term(&mut self, term: u64) {
         if self.tracks_duplicates() && self.counters.term != term {
             self.counters.term = term;
@@ -38,8 +40,8 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Counts `attempt` in its recipient's row, unless the row already records this attempt or a
-    /// later one.
+    /// Increments the recipient's count of attempts with unknown results, unless `row` already
+    /// records `attempt` or a later one.
     pub(super) fn count_unknown(
         &mut self,
         row: &mut proto::RecipientRow,

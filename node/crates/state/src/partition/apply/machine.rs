@@ -229,7 +229,8 @@ impl ApplyContext<'_> {
         }
         let from = self.changes.get(Table::State, keys::ACKNOWLEDGED)?.unwrap_or_default();
         self.counters.rows_made = self.count_rows(from, &keys::outbox_end())?;
-        // For a new state, the counters cover its whole history.
+        // No message has been accepted yet in a new state, so its counters cover its whole history,
+        // which `since` = 1 expresses.
         let is_new = self.counters.accepted_messages == 0;
         self.counters.since = if is_new { 1 } else { self.proposed_at.max(1) };
         Ok(())

@@ -123,7 +123,7 @@ impl ApplyContext<'_> {
     fn check_own_part(&self, piece: &proto::BodyRef) -> Result<(), MachineError> {
         let number = usize::try_from(piece.part).unwrap_or(usize::MAX);
         let size = self.bodies.get(number).map(|body| body.len() as u64);
-        // An empty part stands for a body that is damaged or lost.
+        // Accept an empty part too: it is the placeholder for a body that is damaged or lost.
         ensure(size == Some(piece.size_bytes) || size == Some(0), || {
             format!("entry {} has no part {number} of {} bytes", self.index, piece.size_bytes)
         })

@@ -16,13 +16,13 @@ use convoy_base::id::GroupId;
 
 use crate::proposer::linger::LingerBackoff;
 
-/// There is no delay if syncs are faster than this, because they finish before a group could
-/// return.
+/// If syncs take less time than this, no delay is used: such a sync finishes before a busy group
+/// could submit its next write.
 const MIN_SYNC_TIME: Duration = Duration::from_micros(1500);
-/// The maximum delay. Below it, the delay is half the duration of a sync.
+/// The upper limit of the delay, which is otherwise half the duration of a sync.
 const MAX_DELAY: Duration = Duration::from_micros(1500);
 
-/// Tracks the groups that are expected to write again soon.
+/// Decides whether to delay a sync, by tracking the groups that are expected to write again soon.
 #[derive(Debug, Default)]
 pub(super) struct SyncLinger {
     /// The expected groups that have not written yet.

@@ -1,11 +1,11 @@
 //! Blob garbage collection: decides when the disk space of finished bodies is reclaimed.
 //!
 //! A blob file is deleted when a compaction finds all its bodies finished. New mail triggers
-//! compactions; after a backlog there may be none, so one is forced when half of the bodies in
-//! files are finished.
+//! compactions. After a backlog has been delivered there may be no new mail, so a compaction is
+//! forced when half of the bodies in files are finished.
 //!
 //! A few queued bodies keep their whole file alive, unless RocksDB's blob garbage collection is
-//! enabled. But then every compaction copies the older half of all bodies, whether or not it
+//! enabled. But then every compaction copies the older half of all bodies, whether or not that half
 //! contains garbage, so a growing backlog would be rewritten again and again. Collection is
 //! therefore enabled only while it frees more than it copies, or frees a large share of the
 //! remaining disk space.
@@ -44,9 +44,9 @@ impl Database {
             .map_or(Ok(()), |mut collects| self.set_blob_gc(&mut collects, enable))
     }
 
-    /// Compacts away the files of finished bodies, if at least half of all bodies are finished.
-    /// This takes about a second per million bodies. No body is copied, because a stopping node
-    /// would have to wait for that.
+    /// If at least half of all bodies are finished, runs a compaction that deletes the blob files
+    /// holding only finished bodies. This takes about a second per million bodies. No live body is
+    /// copied, because a stopping node would have to wait for the copying.
     pub(crate) fn drop_finished(&self) -> Result<(), StoreError> {
         if self.body_property("rocksdb.live-blob-file-size")? >= MIN_GARBAGE_BYTES
             && self.is_half_finished()?
@@ -58,8 +58,8 @@ impl Database {
         Ok(())
     }
 
-    /// Drops the replaced versions of bodies without reading them, so that garbage collection cannot
-    /// meet a damaged one later.
+    /// Compacts away the old, damaged versions of bodies that were repaired, without reading them.
+    /// Otherwise garbage collection could later read a damaged version and fail.
     pub(crate) fn drop_replaced(&self) -> Result<(), StoreError> {
         let mut collects = self.gc_enabled.lock();
         self.set_blob_gc(&mut collects, false)?;
@@ -172,7 +172,7 @@ mod tests {
         let backlog = compacted(&database, u64::MAX);
         assert_eq!(compacted(&database, u64::MAX), backlog, "all bodies are still live");
 
-        // One body each stays in the first two files.
+        // Delete all bodies except one in each of the first two files.
         let mut batch = database.batch();
         batch.delete_range(Family::Body, &[0, 2], &[20]);
         database.write(batch, false).unwrap();

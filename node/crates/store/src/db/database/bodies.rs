@@ -16,7 +16,8 @@ use crate::db::integrity::file_path;
 use crate::db::integrity::finding::Finding;
 use crate::db::{StoreError, keys};
 
-/// RocksDB numbers the families in the order of their creation, after its default family.
+/// RocksDB's id of the body column family. RocksDB numbers the families in the order of their
+/// creation, after its default family.
 const BODY_FAMILY_ID: u32 = 3;
 
 impl Database {
@@ -59,9 +60,11 @@ impl Database {
         self.suspects.add_file(path);
     }
 
-    /// Restores and reports the blob files whose length, header or footer is wrong.
+    /// Finds the blob files whose length, header or footer is wrong, repairs those parts, and
+    /// reports the files as damaged.
     pub(crate) fn restore_blob_frames(&self) -> Result<(), StoreError> {
-        // A compaction must not delete a listed file, which would then seem to be missing.
+        // Suspend file deletions: if a compaction deleted a file after it was listed, the file
+        // would be reported as missing.
         let _one_at_a_time = self.suspects.restoring.lock();
         self.db.disable_file_deletions().map_err(self.failed("pinning files"))?;
         let restore = |file: &LiveFile| {
@@ -82,7 +85,8 @@ impl Database {
         wanted: &BTreeSet<Key>,
     ) -> Result<BTreeMap<Key, PathBuf>, StoreError> {
         let mut located = BTreeMap::new();
-        // A record after a corrupt header, or with a corrupt key, is not listed under its key.
+        // A record that follows a corrupt header, or has a corrupt key, cannot be found by its key.
+        // Remember a file with such corruption, and attribute the bodies that are not found to it.
         let mut broken = None;
         for live in self.blob_files()? {
             let Ok(file) = File::open(&live.path) else { continue };
@@ -107,7 +111,8 @@ impl Database {
     }
 
     fn blob_files(&self) -> Result<Vec<LiveFile>, StoreError> {
-        // The binding offers no other list of blob files.
+        // Parse this property, because the Rust binding of RocksDB has no other way to list blob
+        // files.
         let text = self.db.property_value_cf(self.family(Family::Body), "rocksdb.sstables");
         let text = text.map_err(self.failed("listing files"))?.unwrap_or_default();
         let file = |line: &str| {

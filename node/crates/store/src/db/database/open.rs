@@ -41,7 +41,8 @@ fn families_with(sizes: &Sizes, cache: &Cache) -> [ColumnFamilyDescriptor; 9] {
 /// Records damage with which the store cannot run, and returns the error for it.
 pub(super) fn mark_damaged(dir: &Path, damage: &DamageLog, finding: &Finding) -> StoreError {
     damage.found(finding.kind, &finding.path, &finding.problem);
-    // Do not overwrite the marker, unless it only records a damaged body, which is less serious.
+    // Keep an existing `DAMAGED` marker file, unless it only records a damaged blob file, which is
+    // less serious.
     let is_first = Finding::read(dir, DAMAGED).is_none_or(|known| known.kind == FileKind::Blob);
     if is_first && let Err(error) = finding.write(dir, DAMAGED) {
         tracing::error!("cannot write {}: {error}", dir.join(DAMAGED).display());
@@ -83,7 +84,8 @@ fn check(dir: &Path, sizes: &Sizes, damage: &DamageLog) -> Result<(), StoreError
     if let Some(finding) = integrity::check_manifest(dir, mark).map_err(StoreError::file(dir))? {
         return Err(mark_damaged(dir, damage, &finding));
     }
-    // Every start makes a new manifest, also the start of a version that keeps no watermark.
+    // Every start creates a new manifest. So if the watermark names another manifest, it is out of
+    // date: for example, a version that keeps no watermark has opened the store since.
     let manifest = integrity::manifest(dir).map_err(StoreError::file(dir))?;
     let is_current = mark.map(|mark| mark.manifest) == manifest.map(|(number, _)| number);
     match integrity::check_logs(dir, mark, is_current).map_err(StoreError::file(dir))? {
@@ -108,7 +110,8 @@ impl Database {
         sizes: &Sizes,
         damage: &DamageLog,
     ) -> Result<Self, StoreError> {
-        // The permissions of another owner's directory are that owner's decision.
+        // Ignore a failure: if another user owns the directory, its permissions are that user's
+        // decision.
         let _not_ours = fs::set_permissions(dir, Permissions::from_mode(0o700));
         let lock = lock(dir)?;
         let earlier = Finding::read(dir, DAMAGED);
@@ -132,7 +135,8 @@ impl Database {
             _lock: lock,
         };
         damage.repaired(&dir.join(watermark::NAME));
-        // With a limit on open files, RocksDB opens a table only when it is read.
+        // Check the table files explicitly: with a limit on open files, RocksDB opens a table only
+        // when it is read, and would not notice a missing one now.
         database.verify_files()?;
         earlier.map_or(Ok(()), |finding| database.check_again(&finding))?;
         Ok(database)
@@ -143,7 +147,8 @@ impl Database {
         Self::open_reporting(dir, sizes, &DamageLog::default())
     }
 
-    /// Verifies a store that stopped because of damage: an operator may have restored the file.
+    /// Checks a store that last stopped because of damage, since an operator may have restored the
+    /// file. Removes the `DAMAGED` marker file if the store can run.
     fn check_again(&self, finding: &Finding) -> Result<(), StoreError> {
         if finding.kind == FileKind::Blob {
             self.report_blob_file(&finding.path, &finding.problem);
@@ -162,9 +167,9 @@ impl Database {
         self.watermark.checkpoint().map_err(StoreError::file(self.dir()))
     }
 
-    /// Flushes all buffers to table files, so that nothing depends on the WAL. The new WAL then gets
-    /// one row: its sequence number shows the next start, without a second opening of the database,
-    /// that the watermark is reached.
+    /// Flushes all buffers to table files, so that nothing depends on the WAL. One row is then
+    /// written to the new WAL. From that row's sequence number the next startup can see that no
+    /// write up to the watermark is missing, without opening the database a second time.
     pub(crate) fn flush_for_stop(&self) -> Result<(), StoreError> {
         self.write_buffers()?;
         let mut batch = self.batch();

@@ -32,11 +32,13 @@ pub(super) fn database_options(sizes: &Sizes) -> Options {
     options.set_stats_dump_period_sec(3600);
     options.set_paranoid_checks(true);
     options.set_max_open_files(sizes.max_open_files);
-    // Each of the 64 shards of the table cache rounds its capacity up, which a small limit cannot afford.
+    // Use a single shard for a small limit. Each of the table cache's 64 default shards rounds its
+    // capacity up, so together they could exceed the limit.
     if (0..4096).contains(&sizes.max_open_files) {
         options.set_table_cache_num_shard_bits(0);
     }
-    // RocksDB then notices a closed WAL file that is missing or short; `integrity` checks the open one.
+    // With this option RocksDB notices a closed WAL file that is missing or truncated. The
+    // `integrity` module checks the WAL file that was still open.
     options.set_track_and_verify_wals_in_manifest(true);
     // What was recovered after a crash must be a prefix of what was written: a later row is
     // never kept without an earlier one.
@@ -65,7 +67,7 @@ pub(super) fn family_options(family: Family, sizes: &Sizes, cache: &Cache) -> Op
             options.set_blob_file_size(256 << 20);
             options.set_blob_compression_type(DBCompressionType::None);
             // While garbage collection is enabled, it works on the older half of the blob files,
-            // and starts immediately when half of that is garbage.
+            // and starts immediately when half of the data in those files is garbage.
             options.set_blob_gc_age_cutoff(0.5);
             options.set_blob_gc_force_threshold(0.5);
             options.set_blob_compaction_readahead_size(1 << 20);
@@ -92,8 +94,8 @@ pub(super) fn family_options(family: Family, sizes: &Sizes, cache: &Cache) -> Op
 }
 
 /// The size of the level into which new table files are merged, for families with per-message rows
-/// that live for minutes or days. The cost of a merge depends on the number of rows; each of these
-/// sizes holds 50,000 to 100,000.
+/// that live for minutes or days. The cost of a merge depends on the number of rows, so each size
+/// is chosen to hold 50,000 to 100,000 rows.
 const fn first_level_bytes(family: Family) -> Option<u64> {
     match family {
         Family::Body | Family::Table(Table::Message | Table::Token) => Some(2 << 20),
@@ -103,10 +105,10 @@ const fn first_level_bytes(family: Family) -> Option<u64> {
 }
 
 /// Tunes compaction for low write amplification. Every group appends after its own last key, so
-/// each new file spans nearly the whole key range. By default all rows would be rewritten every few
-/// files until they total 256 MiB, which is millions of rows. Instead, new files are merged with a
-/// small level only and split there by group. The resulting files overlap nothing and move down
-/// without being rewritten.
+/// each new file spans nearly the whole key range. With RocksDB's defaults, all rows would be
+/// rewritten after every few new files until they total 256 MiB, which is millions of rows.
+/// Instead, new files are merged only with a small level, where they are split by group. The
+/// resulting files overlap no others, and move to lower levels without being rewritten.
 fn compacted_in_place(options: &Options, first_level_bytes: u64) -> Options {
     // The 7-byte prefix is the group, the epoch and, in the token table, the kind of row.
     let cut = "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=7}";
@@ -156,7 +158,7 @@ mod tests {
             let files = database.db.live_files().unwrap();
             seen.extend(files.into_iter().map(|file| (file.name, file.num_entries)));
         }
-        // With RocksDB's defaults it is more than seven times.
+        // With RocksDB's default options, each row is written more than seven times.
         let times = seen.values().sum::<u64>() as f64 / (BUFFERS * ROWS) as f64;
         assert!(times < 3.5, "rows were written {times} times");
     }

@@ -1,8 +1,9 @@
 //! Page cache eviction for the write-ahead logs.
 //!
-//! They are read only after a crash, but the kernel caches written pages until memory is short.
-//! Each write would then get cold pages, which costs more than the write itself, and much more in a
-//! virtual machine. The logs would also push out data that is actually read.
+//! The logs are read only after a crash, but the kernel caches written pages until memory is short.
+//! Without eviction, each write would need pages that have not been used recently, and obtaining
+//! those costs more than the write itself, much more in a virtual machine. The logs would also
+//! displace cached data that is actually read.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,7 +15,8 @@ use rustix::fs::{Advice, fadvise};
 use super::Database;
 use crate::db::StoreError;
 
-/// The end of a log stays cached, because a write to an evicted page would have to read it first.
+/// The number of bytes at the end of a log that stay cached, because a write to an evicted page
+/// would have to read the page first.
 const END_BYTES: u64 = 2 << 20;
 
 impl Database {

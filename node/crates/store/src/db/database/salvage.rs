@@ -1,9 +1,10 @@
-//! Salvage copy: copies what can be read of a damaged database into a new one. The damaged one is
-//! only read.
+//! Salvage copy: copies what can be read of a damaged database into a new one. The damaged database
+//! is not modified.
 //!
-//! Rows come from the table files, through the manifest if that still opens them. If it does not,
-//! and for the keys of a corrupt block, they come from a second view that RocksDB's repair builds
-//! from the intact table files. The readable records of the WAL are then written on top.
+//! Rows come from the table files, which are opened in two views. The first view uses the manifest.
+//! The second is built by RocksDB's repair from the intact table files; it is used if the first
+//! cannot be opened, and for the keys of a corrupt block. The readable records of the WAL are then
+//! written on top of the copied rows.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -25,7 +26,8 @@ use crate::db::{StoreError, keys};
 
 /// Bytes of rows that are written at a time.
 const BATCH_BYTES: usize = 1 << 20;
-/// Keys are treated as numbers of this length when a corrupt block is skipped.
+/// The length to which keys are padded, so that the search for the end of a corrupt block can treat
+/// them as big-endian numbers.
 const KEY_BYTES: usize = 640;
 
 /// A key range: the start, and the exclusive end or `None` for no end.
@@ -34,9 +36,9 @@ type Span = (Vec<u8>, Option<Vec<u8>>);
 /// A damaged database, opened for reading.
 pub(crate) struct DamagedDatabase {
     dir: PathBuf,
-    /// The table files as the manifest describes them.
+    /// The first view: the table files as the manifest lists them.
     listed: Option<DB>,
-    /// The table files that are intact.
+    /// The second view: the intact table files, as found by RocksDB's repair.
     intact: Option<DB>,
     /// The records of all blob files, each with the index of its file in `blob_files`.
     blobs: HashMap<Key, Vec<(usize, Record)>>,
@@ -46,7 +48,8 @@ pub(crate) struct DamagedDatabase {
 }
 
 impl DamagedDatabase {
-    /// Opens the database in `dir`. The two views are hard links in the new directory `scratch`.
+    /// Opens the database in `dir`. Both views (`listed` and `intact`) are built from hard links in
+    /// the new directory `scratch`.
     pub(crate) fn open(dir: &Path, scratch: &Path) -> Result<Self, StoreError> {
         Self::try_open(dir, scratch).map_err(StoreError::file(dir))
     }
@@ -118,7 +121,8 @@ impl DamagedDatabase {
             let read = |(place, record): &(usize, Record)| {
                 record.read(&File::open(&self.blob_files[*place]).ok()?)
             };
-            // A discarded log entry may have used the same key: never guess between two bodies.
+            // A discarded log entry may have stored a different body under the same key. Return a
+            // body only if all copies are identical, instead of guessing.
             let mut copies = records.map(read);
             let first = copies.next()??;
             copies.all(|other| other.as_ref() == Some(&first)).then_some(first)
@@ -136,7 +140,8 @@ fn link(dir: &Path, view: &Path, extensions: &[&str]) -> io::Result<()> {
     Ok(())
 }
 
-/// Opens the table files by the manifest, without the WAL. The inner error says why that fails.
+/// Opens the table files that the manifest lists, without the WAL. The inner error says why RocksDB
+/// could not open them.
 fn open_listed(dir: &Path, view: &Path) -> io::Result<Result<DB, String>> {
     link(dir, view, &["sst", "blob"])?;
     let (number, manifest) = integrity::manifest(dir)?.ok_or(io::ErrorKind::InvalidData)?;
@@ -158,7 +163,8 @@ fn open_intact(dir: &Path, view: &Path, unreadable: &mut Vec<String>) -> io::Res
     }
     link(dir, view, &["sst"])?;
     let mut options = Options::default();
-    // The repair leaves all files in level 0, in any order.
+    // Turn off RocksDB's consistency checks, because the repair leaves all files in level 0, in any
+    // order.
     options.set_paranoid_checks(false);
     DB::repair(&options, view).map_err(io::Error::other)?;
     for (number, path) in tables {
@@ -218,7 +224,8 @@ fn first_readable(source: &DB, family: &ColumnFamily, from: &[u8]) -> Option<Vec
         failing = plus_power_of_two(&failing, bit).filter(fails).unwrap_or(failing);
     }
     let mut readable = plus_power_of_two(&failing, 0)?;
-    // A row's own key has no padding, and would sort before the padded one.
+    // Strip the zero padding. A real key has none, so it would sort before the padded key and its
+    // row would be skipped.
     let length = readable.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     readable.truncate(length);
     Some(readable)

@@ -1,4 +1,5 @@
-//! Verification reads: the steps of the scrub for table, WAL and manifest files.
+//! Verification reads for the scrub (the background integrity check): the steps that check table,
+//! WAL and manifest files.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -17,7 +18,8 @@ use crate::db::integrity::{self, Logs};
 
 /// Bytes that one step of the scrub reads.
 pub(crate) const STEP_BYTES: usize = 256 << 10;
-/// The cost charged per row in addition to its length, so that the rate limit also bounds CPU time.
+/// The number of bytes that each row counts for in addition to its length, so that the scrub's rate
+/// limit also bounds CPU time.
 pub(crate) const ROW_BYTES: usize = 128;
 /// A file of this age is dropped from the page cache before it is scrubbed.
 const COLD_AFTER: Duration = Duration::from_secs(3600);
@@ -67,7 +69,8 @@ impl Database {
     /// Checks the manifest, and that every table file is there in full. RocksDB would not notice a
     /// deleted file before its next start, because it keeps files open.
     pub(crate) fn verify_files(&self) -> Result<(), StoreError> {
-        // A compaction may delete a file between the listing and the check.
+        // A compaction may delete a file between the listing and the check, so a first failure is
+        // not conclusive.
         let wrong = self.wrong_files()?;
         if wrong.is_empty() {
             return Ok(());
@@ -98,9 +101,9 @@ impl Database {
         Ok(files.iter().map(|file| self.dir().join(file.name.trim_start_matches('/'))).collect())
     }
 
-    /// Returns the checksum and the size of a whole table file, and fails if the checksum is not the
-    /// `known` one. This covers what a scan of the rows does not read: indexes, filters, and deleted
-    /// rows. `None` if a compaction has deleted the file.
+    /// Returns the checksum and the size of a whole table file, or `None` if a compaction has
+    /// deleted the file. Fails if the checksum differs from `known`. The checksum covers what a
+    /// scan of the rows does not read: indexes, filters, and deleted rows.
     pub(crate) fn verify_table_file(
         &self,
         path: &Path,
@@ -122,8 +125,8 @@ impl Database {
         Err(mark_damaged(self.dir(), &self.damage, &Finding::new(FileKind::Table, path, &problem)))
     }
 
-    /// Checks the WAL, and returns its size. Everything in it is also in memory, so a flush repairs
-    /// it.
+    /// Checks the WAL, and returns its size. All data in the WAL is also in the write buffers, so
+    /// flushing them repairs a damaged WAL.
     pub(crate) fn verify_logs(&self) -> Result<u64, StoreError> {
         let (dir, mark) = (self.dir(), self.watermark.mark());
         let logs = || integrity::numbered(dir, "log").map_err(StoreError::file(dir));

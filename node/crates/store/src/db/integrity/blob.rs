@@ -1,7 +1,8 @@
 //! RocksDB's blob files, read without RocksDB (`db/blob/blob_log_format.h`).
 //!
 //! RocksDB does not name the blob file in which a checksum fails, and it refuses all bodies of a
-//! file whose header or footer is damaged. This module finds the file, and rewrites these two parts.
+//! file whose header or footer is damaged. This module finds the damaged file, and rewrites a
+//! damaged header or footer.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufReader, Read as _};

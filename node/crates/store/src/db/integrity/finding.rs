@@ -8,9 +8,10 @@ use rocksdb::ErrorKind;
 
 use super::file_path;
 
-/// The marker of a store that has stopped because of damage.
+/// The name of the marker file in a store that has stopped because of damage.
 pub(crate) const DAMAGED: &str = "DAMAGED";
-/// The marker of a store that replaces a damaged one and is being filled by its peers.
+/// The name of the marker file in a store that replaces a damaged one and is being filled by its
+/// peers.
 pub(crate) const REBUILD: &str = "REBUILD";
 
 /// A damaged file.
@@ -42,7 +43,8 @@ impl Finding {
         is_damage.then(|| Self::in_text(dir, text))
     }
 
-    /// RocksDB names the file only in the text of an error, if at all.
+    /// Identifies the damaged file from the text of an error, which is the only place where RocksDB
+    /// names the file, if it does at all.
     fn in_text(dir: &Path, text: &str) -> Self {
         let kinds = [("sst", FileKind::Table), ("blob", FileKind::Blob), ("log", FileKind::Log)];
         let named = kinds.into_iter().find_map(|(extension, kind)| {

@@ -1,8 +1,8 @@
-//! The file `WATERMARK`: how far the store is known to be on stable storage.
+//! The file `WATERMARK`, which records how far the store is known to be on stable storage.
 //!
-//! It is written after every sync of the WAL and before that write is acknowledged, so it is exact
-//! after a crash of the process. It is synced only once a second, so after a power failure it may be
-//! that much too low. It is never too high.
+//! The file is updated after every sync of the WAL, before the synced writes are acknowledged, so
+//! it is exact after a crash of the process. The file itself is synced only once a second (a
+//! checkpoint), so after a power failure it may be up to a second behind. It is never ahead.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -62,7 +62,7 @@ pub(crate) struct Watermark {
     dir: PathBuf,
     file: File,
     mark: Mutex<Mark>,
-    /// The mark at the last checkpoint. Held during a checkpoint.
+    /// The mark at the last checkpoint. This lock is held for the duration of a checkpoint.
     synced: Mutex<Mark>,
 }
 
@@ -103,7 +103,8 @@ impl Watermark {
         let file = File::open(&path)?;
         let mut manifest_bytes = file.metadata()?.len();
         if (manifest, manifest_bytes) != (synced.manifest, synced.manifest_bytes) {
-            // RocksDB may be in the middle of a record, and may not have synced the last one.
+            // RocksDB may be in the middle of writing a manifest record, and may not have synced
+            // the last one. So count only complete records, and sync the manifest here.
             manifest_bytes = super::readable_bytes(&path)?;
             file.sync_data()?;
         }

@@ -46,7 +46,7 @@ fn read_entry(
     let index = index_of(group, key)?;
     LogEntry::from_record(index, decode(value)?, |part, expected| {
         let part = BodyPart { index, part };
-        // An empty value is the tombstone of a body that is lost.
+        // Accept an empty value too: it is the tombstone that replaces a lost body.
         let is_intact = |bytes: &Vec<u8>| bytes.is_empty() || body_part(bytes) == *expected;
         let bytes = database.body(group, part)?.filter(is_intact);
         if bytes.is_none() {

@@ -83,7 +83,8 @@ async fn a_snapshot_carries_the_format_of_its_state() {
     }
     let source = from.applier.snapshot(&from.reader).await.unwrap();
     assert_eq!(source.applied.format, FORMAT);
-    // The metadata that openraft passes back does not include the format.
+    // Clear the format, because the snapshot metadata that openraft passes back does not include
+    // it.
     let applied = proto::Applied { format: 0, ..source.applied.clone() };
     let receiver = to.applier.clone();
     let staged = to.reader.read(move |db| receiver.stage(db, &source)).await.unwrap();

@@ -277,8 +277,8 @@ impl Run {
         assert_eq!(found, expected);
     }
 
-    /// Checks that the incrementally updated statistics equal those rebuilt from the rows at
-    /// startup.
+    /// Checks that the incrementally updated statistics equal those that a restart would rebuild
+    /// from the rows.
     fn check_index(&self) {
         let rebuilt = Index::default();
         rebuilt.rebuild(GROUP, &self.partition.state).unwrap();
