@@ -134,8 +134,8 @@ fn serve(opening: LocalConfig, join: Option<JoinWith>, log: &Arc<Log>) -> Result
             Err(_) if is_repairable()? => return Ok(StopReason::Repairing),
             opened => opened?,
         };
-        // From here on mail may be in flight, so signals are handled only once the node has started
-        // and can shut down cleanly.
+        // From here on mail may be in flight, so startup is no longer interruptible. A signal is
+        // handled only once the node has started and can shut down cleanly.
         let node = Node::start(opened, Arc::clone(log), &threads).await?;
         node.announce();
         let ended = signals.wait(|| node.reload_in_background()).await;

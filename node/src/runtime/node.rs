@@ -78,7 +78,8 @@ pub(super) struct Node {
     services: Services,
     /// The `health-listener`. It stays open during shutdown, so that probes see the node stopping.
     probes: Option<Probes>,
-    /// Signals that readiness may be reported, which must follow the output of [`Self::announce`].
+    /// Notified once [`Self::announce`] has printed its output. The node does not report readiness
+    /// before that.
     announced: Arc<Notify>,
 }
 
@@ -128,7 +129,8 @@ impl Node {
         }
         controls.certificates.read(files);
         controls.certificates.loaded(&components.config.load());
-        // Like SMTP clients, the pickup directory is served until the node has stopped.
+        // Keep importing from the pickup directory during shutdown, for as long as SMTP clients are
+        // served.
         tasks.until_drained.push(components.runtime.spawn(components.ingress.pick_up()));
         let ports = Arc::new(admin_ports(&components, &controls));
         tasks.until_shutdown.extend(spawn_background_tasks(&components, &controls, &ports));
@@ -209,7 +211,8 @@ impl Node {
     pub(super) async fn stop(self, ended: StopReason) {
         let failed = ended != StopReason::Requested;
         info!("mtad stopping");
-        // systemd would kill a process that reports that it is stopping and then keeps running.
+        // Do not notify systemd before a restart for repair: it would kill a process that reports
+        // that it is stopping and then keeps running.
         if ended != StopReason::Repairing {
             health::notify_systemd(NotifyState::Stopping);
         }
@@ -461,8 +464,8 @@ async fn finish_sessions(
     is_stuck
 }
 
-/// Spawns the task that admits clients as soon as mail can be stored, and reports readiness. It
-/// starts when the returned signal is notified.
+/// Spawns the task that admits clients as soon as mail can be stored, and reports readiness. The
+/// task does nothing until the caller notifies the returned `Notify`.
 fn spawn_readiness(
     components: &Components,
     admission: &Arc<Admission>,

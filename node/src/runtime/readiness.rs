@@ -2,9 +2,9 @@
 //! to standard output, the log and the service manager.
 //!
 //! A node starts with its listeners on hold, so clients can connect but get no greeting. The hold
-//! ends when a partition has a leader and the node has caught up with the `meta` group, whose old
-//! entries could otherwise make it drop clients that it has already greeted. If there is no leader
-//! after `HOLD_TIMEOUT`, clients get `421`.
+//! ends when a partition has a leader and the node has caught up with the `meta` group. Catching up
+//! must come first, because replaying old `meta` entries could make the node drop clients that it
+//! has already greeted. If there is no leader after `HOLD_TIMEOUT`, clients get `421`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +41,9 @@ pub(super) async fn open(queue: Arc<Queue>, ingress: Arc<Ingress>, admission: Ar
             sleep(WAITING_STEP).await;
         }
     };
-    // Partitions can store mail even while the `meta` group has no quorum.
+    // After a timeout, reject clients only if no partition has a leader. Failing to catch up with
+    // the `meta` group is no reason to, because partitions can store mail even while that group has
+    // no quorum.
     if timeout(HOLD_TIMEOUT, starting).await.is_err() && !health::has_leader(&queue) {
         ingress.end_hold(true);
         wait_for_leader(&queue, WAITING_STEP).await;

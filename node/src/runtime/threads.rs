@@ -13,13 +13,15 @@ use tokio::runtime::{Handle, Runtime};
 /// How long shutdown waits for tasks to reach a point where they can be dropped.
 const TASKS_GRACE: Duration = Duration::from_secs(5);
 
-/// CPU cores per worker thread of the runtime. It runs many small tasks, so with one thread per
-/// core, most of its CPU time would go into threads waking each other.
+/// Number of CPU cores for each worker thread of the multi-thread runtime. The runtime runs many
+/// small tasks, so with one thread per core, most of its CPU time would go into threads waking each
+/// other.
 const CORES_PER_WORKER: usize = 2;
 
-/// Period of a dummy timer on each arbiter. Setting a timer that expires before all others costs a
-/// system call to wake the thread, even if it is already awake. With this timer always pending, the
-/// timeouts of commands and messages are never the earliest.
+/// Period of a dummy timer on each arbiter, which saves system calls. Setting a timer that expires
+/// before all others costs a system call to wake the thread, even if it is already awake. With this
+/// short timer always pending, the timeouts of SMTP commands and messages are never the earliest,
+/// so setting them avoids that call.
 const TICK: Duration = Duration::from_millis(100);
 
 /// All threads of the node except those of the store.

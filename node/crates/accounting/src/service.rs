@@ -22,8 +22,8 @@ pub use crate::wire::accounting_collector_server::AccountingCollectorServer;
 const MAX_IN_FLIGHT: usize = 64;
 /// Maximum number of rows in a batch.
 const BATCH_ROWS_MAX: usize = 4096;
-/// Maximum size of a batch. The rest of a log entry is reserved for preceding batches and the
-/// layout.
+/// Maximum size of a batch in bytes: half a log entry. The other half is reserved for batches
+/// already added to the same entry and for the file layout.
 const BATCH_BYTES_MAX: usize = MAX_ENTRY_BYTES / 2;
 /// Maximum length of the file name in a rotate request.
 const NAME_BYTES_MAX: usize = 4096;
@@ -84,9 +84,9 @@ impl wire::accounting_collector_server::AccountingCollector for CollectorService
 }
 
 impl CollectorService {
-    /// Reads the requests of one stream. A slot is queued for each response before its result is
-    /// known, which keeps responses in order and applies backpressure to the sender when too many
-    /// are pending.
+    /// Reads the requests of one stream. A placeholder for each response is queued before its
+    /// result is known. This keeps the responses in order, and applies backpressure to the sender
+    /// when too many are pending.
     async fn read(
         mut self,
         mut requests: Streaming<wire::CollectRequest>,

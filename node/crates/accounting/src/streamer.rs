@@ -40,8 +40,8 @@ const BATCH_ROWS: usize = 256;
 const BATCH_BYTES: usize = OUTBOX_PAGE_BYTES;
 /// Maximum number of rows in flight per partition.
 const WINDOW_ROWS: usize = 2048;
-/// Maximum number of batches in flight per partition; low enough that responses never fill the
-/// connection.
+/// Maximum number of batches in flight per partition. It is low enough that their responses can
+/// never fill the connection's buffers.
 const WINDOW_BATCHES: usize = 16;
 /// Capacity of the request channel between this task and the connection.
 const REQUEST_BUFFER: usize = 64;
@@ -50,7 +50,8 @@ const REQUEST_BUFFER: usize = 64;
 const BATCH_DELAY: Duration = Duration::from_millis(200);
 /// How often acknowledged rows are dropped and newly led partitions are picked up.
 const TICK: Duration = Duration::from_millis(250);
-/// Number of acknowledged rows at which they are dropped without waiting for the next tick.
+/// Once this many rows are acknowledged, they are dropped from the outbox without waiting for the
+/// next tick.
 const ACKNOWLEDGE_ROWS: usize = 1000;
 /// Timeout for dropping acknowledged rows: a partition without a quorum must not block the others.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -123,8 +124,8 @@ enum Phase {
     Querying,
     /// Rows up to this position have been sent.
     Sending(OutboxPosition),
-    /// A batch was rejected, and those after it will be too. Sending resumes once all responses
-    /// have arrived.
+    /// The collector rejected a batch and will also reject those sent after it. Once all their
+    /// responses have arrived, sending resumes from the collector's high-water mark.
     Rewinding,
 }
 
@@ -163,7 +164,8 @@ impl PartitionStream {
         match self.phase {
             Phase::Querying => {
                 self.phase = Phase::Sending(upto);
-                // The outbox may still hold rows that an earlier stream delivered.
+                // The outbox may still hold rows that an earlier stream delivered. A nonzero
+                // `to_drop` triggers a request to drop them.
                 self.to_drop = usize::from(upto > OutboxPosition::default());
             }
             Phase::Sending(_) | Phase::Rewinding => {
@@ -273,7 +275,8 @@ struct Session {
     /// Pending requests to drop acknowledged rows. They run concurrently, so that a partition
     /// without a quorum does not block the others.
     drops: FuturesUnordered<BoxFuture<'static, Dropped>>,
-    /// When the last response arrived, or the last time that none was outstanding.
+    /// The start of the response timeout: the later of when the last response arrived and when the
+    /// streamer last saw that no response was outstanding.
     last_response: Instant,
 }
 
@@ -381,8 +384,9 @@ impl Session {
             let rows = self.outbox.rows(group, sent, BATCH_ROWS).await;
             let batch = batch(group, sent, &rows);
             let Some(partition_stream) = self.partitions.get_mut(&group) else { break };
-            // The outbox's page limit includes its keys, so the records of a full page total
-            // somewhat less than the limit.
+            // Guess whether the page was full. The outbox counts keys towards its page limit, so
+            // the records of a full page total somewhat less than `BATCH_BYTES`; treat half the
+            // limit as full.
             let bytes: usize = rows.iter().map(|row| row.record.len()).sum();
             partition_stream.has_more = rows.len() == BATCH_ROWS || bytes >= BATCH_BYTES / 2;
             let Some(last) = batch.rows.last().map(|row| row.position) else { break };
@@ -431,7 +435,8 @@ impl Session {
     fn dropped(&mut self, dropped: &Dropped) {
         if let Some(partition_stream) = self.partitions.get_mut(&dropped.group) {
             partition_stream.is_dropping = false;
-            // After a failure, the next tick or the next leader drops the rows.
+            // If dropping failed, the rows are dropped at the next tick or by the partition's next
+            // leader.
             partition_stream.to_drop =
                 partition_stream.to_drop.saturating_sub(dropped.rows.unwrap_or(0));
         }

@@ -53,8 +53,9 @@ const TUNNELS_MAX: usize = 2048;
 const SCAN_INTERVAL: Duration = Duration::from_secs(30);
 /// Minimum interval between scans triggered by failed connections.
 const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// How often nodes with source addresses are probed. This node picks pool members for the mail it
-/// accepts, so it needs to know their liveness even if it has no tunnel through them.
+/// How often nodes with source addresses are probed. When this node accepts mail, it picks a member
+/// of the virtual MTA pool, so it must know which addresses are usable even if it has no tunnel
+/// through their nodes.
 const LIVENESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How often unresponsive nodes are probed.
 const DOWN_PROBE_INTERVAL: Duration = Duration::from_secs(1);

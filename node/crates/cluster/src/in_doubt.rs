@@ -5,9 +5,9 @@
 //!   survives the process.
 //! - The publisher sends the journal's changes to the other nodes.
 //! - The service receives those updates and stores them as peer state.
-//! - The marker marks the affected recipients as unknown in their partitions: for this node's
-//!   transactions after a restart or a loss of leadership, and for another node's when this node
-//!   takes over its partitions.
+//! - The marker records in the queue partitions that the affected recipients have an unknown
+//!   outcome. It does so for this node's transactions after a restart or a loss of leadership, and
+//!   for another node's transactions when this node takes over its partitions.
 //!
 //! This is best effort by design: the file is not synced, and a node's last update may be lost when
 //! it fails. A missing mark hides a duplicate from `list --unknown`, accounting and `audit`, but

@@ -105,8 +105,8 @@ async fn heartbeats_of_all_groups_are_coalesced() {
     tokio::time::sleep(WATCHED).await;
     let beats = world.calls("/Beat") - beats;
     assert_eq!(terms(), before, "no election may take place");
-    // Coalescing sends five heartbeats per second to each of two peers; ten separate groups would
-    // send a hundred.
+    // With coalescing, each node sends five heartbeat calls per second to each of its two peers.
+    // Without it, the ten groups would send a hundred.
     let ways = 3 * 2;
     let together = ways * 5 * WATCHED.as_secs();
     assert!(beats > together / 4, "{beats} heartbeat calls are too few to keep the leaders");
@@ -284,8 +284,9 @@ async fn drained_node_leads_nothing_and_removed_node_leaves_the_membership() {
     wait_until_stored(&world, &BTreeSet::from([1, 101, 103, 104])).await;
 }
 
-/// The replacement must take its replicas from the lost node and not from live nodes, or groups
-/// stay one failure away from losing their quorum (chaos run `replace`).
+/// A replacement node must take over the replicas of the lost node, not those of live nodes.
+/// Otherwise groups would stay one failure away from losing their quorum (see the chaos scenario
+/// `replace`).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_node_takes_the_replicas_of_a_lost_one() {
     let mut world = TestCluster::of(3, 2).await;
@@ -308,10 +309,10 @@ async fn a_new_node_takes_the_replicas_of_a_lost_one() {
     wait_until_stored(&world, &BTreeSet::from([1])).await;
 }
 
-/// A node that does not know a group's leader cannot send accounting rows or lease limits (chaos
-/// run `change-parted`, seed 6). Intermittent failures have also exposed a removed replica that
-/// still considered itself the leader, and a meta leader that kept leading after it became a
-/// learner.
+/// Every node must know each group's leader, or it cannot send accounting rows or lease limits (see
+/// the chaos scenario `change-parted`, seed 6). An intermittent failure of this test can also mean
+/// that a removed replica still considers itself the leader, or that the meta group's leader keeps
+/// leading after it has become a learner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_without_a_replica_still_knows_the_leader() {
     let mut world = TestCluster::of(4, 4).await;
@@ -339,8 +340,9 @@ async fn node_without_a_replica_still_knows_the_leader() {
         .await;
 }
 
-/// With five or more nodes, two failures can cost some partitions their quorum. Their leaders must
-/// store new mail in working partitions instead of letting it wait and be rejected.
+/// With five or more nodes, two failures can leave some partitions without a quorum. The nodes that
+/// lead those partitions must store new mail in working partitions, instead of making the client
+/// wait and then rejecting the mail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mail_goes_to_other_partitions_while_one_has_no_quorum() {
     let mut world = TestCluster::of(5, 3).await;
@@ -354,8 +356,8 @@ async fn mail_goes_to_other_partitions_while_one_has_no_quorum() {
     let left = world.ids();
     let is_known = |node: NodeId, group: &RaftGroupStatus| {
         let answering = group.voters.iter().filter(|voter| left.contains(voter)).count();
-        // A learner of the meta group still receives heartbeats from a leader that has lost its
-        // voters.
+        // Exempt learners of the meta group, which still receive heartbeats from a leader that has
+        // lost its quorum.
         answering * 2 > group.voters.len() || group.learners.contains(&node) || !group.is_led(node)
     };
     world

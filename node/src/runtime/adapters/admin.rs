@@ -312,8 +312,9 @@ fn file_and_line(at: &config::Position) -> String {
     format!("{}:{}", at.file().display(), at.line())
 }
 
-/// The effective settings of a virtual MTA itself. It may have thousands of DKIM keys, so they are
-/// listed only if the request is not for a specific domain.
+/// The effective settings of a virtual MTA itself, as opposed to those of a domain. A virtual MTA
+/// may have thousands of DKIM keys, so the keys are listed only if the request is not for a
+/// specific domain.
 fn vmta_settings(config: &Config, domain: &str, vmta: &str) -> Vec<proto::Setting> {
     let Some(vmta) = config.vmtas.get(vmta) else { return Vec::new() };
     let setting = |name: &str, value: String| proto::Setting {

@@ -19,7 +19,7 @@ pub(crate) struct Admission {
     queue: Arc<Queue>,
     ingress: Arc<Ingress>,
     run_state: Arc<RunStateCell>,
-    /// Whether startup is complete, which requires that a partition has had a leader.
+    /// Whether startup is complete, which requires that at least one partition has had a leader.
     is_open: Mutex<bool>,
 }
 

@@ -56,7 +56,8 @@ async fn tell(peers: &dyn Peers, node: NodeId, submissions: Vec<proto::Submissio
     let Ok(channel) = peers.channel(node) else { return };
     let mut client = RepeatsClient::new(channel);
     let announcement = client.tell(proto::TellRequest { submissions });
-    // Best effort: the client may retry at this node, or not at all.
+    // Ignore failures: an announcement matters only if the client retries at another node, and it
+    // may retry at this node or not at all.
     let _ = tokio::time::timeout(CALL_TIMEOUT, announcement).await;
 }
 

@@ -53,7 +53,8 @@ impl Describer {
         }
     }
 
-    /// Whether this node has a `cluster-zone` that the cluster's level cannot store.
+    /// Whether `cluster-zone` is set on this node but ignored, because the cluster's format version
+    /// is too old to store it.
     fn is_zone_ignored(&self) -> bool {
         self.config.load().server.cluster_zone.is_some()
             && !self.queue.cluster().borrow().supports_topology()

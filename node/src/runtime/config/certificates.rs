@@ -53,9 +53,9 @@ struct LoadState {
 }
 
 impl CertificateState {
-    /// Records that all files named in `config` are now in use. Reads the client and user
-    /// certificates, and loads the server certificates again for the web monitor, which shares them
-    /// with SMTP.
+    /// Records that all certificate files named in `config` are now in use. Also reads the client
+    /// and user certificates, and builds the web monitor's TLS configuration from the server
+    /// certificates that it shares with SMTP.
     pub(crate) fn loaded(&self, config: &Config) {
         let now = Timestamp::now();
         let others = client_and_user_certificates(config, now);
@@ -74,8 +74,9 @@ impl CertificateState {
         *load_state = LoadState { loaded_at: now, refused: None, others, browsers, files };
     }
 
-    /// Records that the files have been read and any problems reported. The caller must have taken
-    /// the snapshot `files` before reading them.
+    /// Records that the certificate files have been read and any problems reported, so that only
+    /// later changes trigger a reload. `files` is their metadata, which the caller must have
+    /// captured before reading them.
     pub(crate) fn read(&self, files: FileSnapshot) {
         self.0.lock().files = Debouncer::new(files);
     }
@@ -128,8 +129,8 @@ impl CertificateWatcher {
                 reminded = monotonic();
                 self.warn_about_expiry();
             }
-            // Without the lock, files that a reload is about to read would be read and reported
-            // twice.
+            // Hold the reload lock while polling. Otherwise changed files that a concurrent reload
+            // is about to read would be read, and their problems reported, twice.
             let _one_at_a_time = self.reload_lock.lock().await;
             let polled = Arc::clone(&self.state);
             let look = move || polled.is_outdated();

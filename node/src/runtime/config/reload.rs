@@ -58,8 +58,8 @@ impl Reloader {
             let tried = || self.in_force.borrow().tried;
             if active > tried() {
                 let _one_at_a_time = self.reload_lock.lock().await;
-                // Check again, since a manual reload may have got there first. The diagnostics are
-                // logged.
+                // Check again now that the lock is held, because a manual reload may have tried
+                // this version in the meantime. The reload logs its own diagnostics.
                 if active > tried()
                     && let Err(failed) = self.reload_locked().await
                 {
@@ -92,8 +92,8 @@ impl Reloader {
         };
         let old = self.config.load_full();
         let waiting = restart_needed(&self.started_with, &config);
-        // Log these too: an operator who pushes a configuration or sends SIGHUP sees them only in
-        // the log.
+        // Log the restart warnings as well as returning them: an operator who pushes a
+        // configuration or sends SIGHUP sees them only in the log.
         waiting.iter().for_each(|finding| info!("{}", finding.text));
         findings.extend(waiting);
         findings

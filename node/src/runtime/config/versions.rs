@@ -1,8 +1,8 @@
 //! Selection of the shared configuration's version at startup.
 //!
-//! The shared configuration is in the store, but the store's location is in the node's own file. So
-//! that file is first read alone. If it is valid, or at least its node-local settings are, the
-//! store is opened and then the complete configuration is loaded.
+//! The shared configuration is kept in the store, but the store's location is set in the node's own
+//! file. Startup therefore first reads that file on its own. If the file is valid, or at least its
+//! node-local settings are, startup opens the store and then loads the complete configuration.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -45,8 +45,9 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) fn open(path: &Path, joining: bool) -> Option<LocalConfig> {
     let alone = check::read(path, None);
     let local = alone.config.clone().or_else(|| {
-        // The missing settings may be in the shared configuration, which is unknown until the store
-        // is open.
+        // The file is not valid on its own, but the missing settings may be in the shared
+        // configuration, which is unknown until the store is open. That is possible only if the
+        // node is joining, or already has a store or cluster files.
         let possible = |config: &Config| {
             let exists = |name| config.server.spool.join(name).is_dir();
             joining || exists("store") || exists("cluster")
@@ -151,7 +152,8 @@ async fn announce_address(local: &Config, credentials: &Credentials, queue: &Que
     };
     let description = bootstrap::description(&local.server.host_name, address);
     loop {
-        // This succeeds once a member has told this node which node is the leader.
+        // Ignore a failure and retry: the change succeeds once this node has learnt from a member
+        // which node is the leader.
         let _later = queue.change(Change::describe(queue.me(), &description)).await;
         tokio::time::sleep(ANNOUNCE_INTERVAL).await;
     }

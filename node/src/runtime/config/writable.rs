@@ -45,8 +45,8 @@ pub(crate) fn check_pickup(pickup: &Pickup, unwritable: Severity) -> Vec<Diagnos
     problems.map(|fault| diagnostic("pickup", fault)).collect()
 }
 
-/// Builds the diagnostic for the directive `name`. A warning gets a note that it would be an error
-/// for a node run by the same user.
+/// Builds the diagnostic for the directive `name`. If it is only a warning, a note explains that a
+/// node started by the current user would reject the configuration.
 fn diagnostic(name: &str, (severity, fault): (Severity, String)) -> Diagnostic {
     let help = "a node started by this user would reject the configuration".to_owned();
     let help = (severity == Severity::Warning).then_some(help);

@@ -49,9 +49,10 @@ const STREAM_WINDOW: u32 = 4 << 20;
 const CONNECTION_WINDOW: u32 = 16 << 20;
 /// Maximum number of concurrent streams per connection.
 const MAX_STREAMS: u32 = 4096;
-/// Maximum number of streams that the peer has reset before this node accepted them. On a busy
-/// machine, many such resets are not an attack: the peer is a member, and the connection carries
-/// the heartbeats of every Raft group.
+/// Maximum number of HTTP/2 streams that the peer has reset before this node accepted them; beyond
+/// it, the connection is closed. The limit is high because the peer is a member, so on a busy
+/// machine many such resets are not an attack, and because the connection carries the heartbeats of
+/// every Raft group.
 const MAX_PENDING_RESETS: usize = 4096;
 
 /// The state of the cluster listener.

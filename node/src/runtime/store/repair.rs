@@ -1,7 +1,7 @@
 //! Automatic repair of a damaged or missing store. The node rebuilds the store from its peers, or
 //! else refuses to run and refers the operator to `mtad --salvage`.
 //!
-//! A damaged store cannot be asked for the peers, so they are also listed in `SPOOL/peers.json`.
+//! The list of peers cannot be read from a damaged store, so it is also kept in `SPOOL/peers.json`.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt as _;
@@ -97,7 +97,8 @@ pub(crate) fn prepare(spool: &Path, credentials: &Credentials, damage: &DamageLo
     let dir = store_dir(spool);
     let card = credentials.card();
     let is_gone = !dir.join("CURRENT").exists() && !rebuild::is_rebuilding(&dir);
-    // Every node that has run before has created the `in-doubt` file.
+    // Every node that has run before has created the `in-doubt` file, so that file distinguishes a
+    // lost store from a first start.
     if card.is_none() && !dir.exists() && spool.join("in-doubt").exists() {
         damage.found(FileKind::Manifest, &dir, "the store is missing; the queue starts empty");
         damage.lost(&dir);

@@ -1,8 +1,10 @@
-//! Rewind detection: handles a store that was rolled back, as `mtad --salvage` does.
+//! Rewind detection: handles a store that was rolled back to an earlier state (a rewind), as `mtad
+//! --salvage` does.
 //!
-//! The files are then ahead of the store. New entries reuse log indexes that the checkpoint counts
-//! as applied. Partitions resend rows that are already in the files, and also reuse their positions
-//! for new rows. Timestamps distinguish the cases: anything new was created after the last entry in
+//! The accounting files are then ahead of the store, which causes two ambiguities. New log entries
+//! reuse indexes that the checkpoint counts as already applied. Partitions resend rows that are
+//! already in the files, but also reuse the outbox positions of those rows for new rows. Timestamps
+//! resolve both: an entry or row is new if it was created after the last entry that was written to
 //! the files.
 
 use convoy_base::clock::Timestamp;

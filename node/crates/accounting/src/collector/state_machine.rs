@@ -25,7 +25,8 @@ const LAYOUT_KEY: &[u8] = b"layout";
 const LOG_ID_KEY: &[u8] = b"founding";
 const MARK_PREFIX: &[u8] = b"mark/";
 const MARKS_END: &[u8] = b"mark0";
-/// Scan limit for high-water marks, above the partition count of any cluster.
+/// Maximum number of high-water marks to read from the store. There is one mark per partition, and
+/// no cluster has this many partitions.
 const MARKS_MAX: usize = 1 << 16;
 
 /// The state machine of [`GroupId::ACCOUNTING`].
@@ -85,7 +86,8 @@ pub(crate) struct CollectorCore<D: Disk> {
     founding: Option<u64>,
     layout: Arc<wire::Layout>,
     marks: Marks,
-    /// The pipes of the layout. `pipe_rows` buffers their rows until the entry has been written.
+    /// The command and row format of each configured pipe. `pipe_rows` buffers the rows for the
+    /// pipes until the log entry has been written.
     pipes: Vec<(Vec<String>, Format)>,
     pipe_rows: Vec<(Vec<String>, Vec<u8>)>,
 }
@@ -175,8 +177,9 @@ impl<D: Disk> CollectorCore<D> {
         Ok(Vec::new())
     }
 
-    /// Appends the new rows of a batch to `rows`. A batch that starts beyond the high-water mark
-    /// would leave a gap, so it is ignored entirely and its sender restarts from the mark.
+    /// Appends the new rows of a batch to `rows`. A batch that starts beyond its partition's
+    /// high-water mark would leave a gap in the rows, so it is ignored entirely and the sender
+    /// resends from the mark.
     fn accept_batch(
         &mut self,
         batch: &wire::Batch,

@@ -35,7 +35,8 @@ pub(crate) struct SharedState {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AppliedState {
     pub founding: Option<u64>,
-    /// Index of the last entry written to the files. `now` is the latest timestamp of any entry.
+    /// Index of the last entry written to the files. The next field, `now`, is the latest timestamp
+    /// of any entry.
     pub applied: u64,
     pub now: Timestamp,
     pub layout: Arc<wire::Layout>,

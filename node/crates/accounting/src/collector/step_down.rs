@@ -53,8 +53,8 @@ impl StepDown {
         let group = GroupId::ACCOUNTING;
         let stats = self.groups.figures();
         let of_group = |f: &&RaftGroupStatus| f.group == group;
-        // Use Raft's own view: a leader that cannot apply entries is not reported as leader to
-        // other components.
+        // Read the leader from Raft's own status, because the view that other components use omits
+        // a leader that cannot apply entries.
         if stats.iter().find(of_group).and_then(|f| f.leader) != Some(self.me) {
             return;
         }

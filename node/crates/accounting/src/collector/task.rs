@@ -5,9 +5,10 @@
 //! next one. Batching thus adds no delay beyond the commit time, and an idle collector responds
 //! immediately.
 //!
-//! The leader decides nothing from its own view, because it may already have been replaced. The
-//! entry carries the leader's clock and time zone. The replicated state machine then decides which
-//! rows are new and which log ID is valid, and keeps time from running backwards.
+//! The leader makes no decisions from its local state, because another node may already have
+//! replaced it. It only puts its clock and time zone into the entry. The replicated state machine
+//! then decides which rows are new and which log ID (the random ID of the accounting log) is valid,
+//! and keeps time from running backwards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -199,8 +200,8 @@ impl Collector {
         }
     }
 
-    /// Responds to the requests of an applied entry. The published high-water marks show the
-    /// outcome of each batch.
+    /// Responds to the requests of an applied entry. The outcome of each batch is read from the
+    /// high-water marks that the state machine has published.
     fn respond(&self, gathered: EntryRequests, rotated: Option<Result<wire::Rotated, Status>>) {
         let state = self.shared.applied_state();
         for (batch, reply) in gathered.batches {
@@ -216,8 +217,8 @@ impl Collector {
     }
 }
 
-/// Builds the response for a sender that has sent rows up to `last`: the partition's high-water
-/// mark, and whether the sender must rewind to it.
+/// Builds the response for a sender that has sent rows up to `last`. It contains the partition's
+/// high-water mark, and whether the sender must go back and resend from that mark.
 pub(crate) fn progress_response(
     state: &AppliedState,
     partition: u32,

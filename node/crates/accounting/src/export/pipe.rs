@@ -34,7 +34,8 @@ pub(crate) struct Pipes {
 #[derive(Debug)]
 struct PipeHandle {
     definition: wire::AcctFile,
-    /// Bounded by `waiting_bytes`.
+    /// The rows waiting for the program. The channel itself is unbounded; `waiting_bytes` is used
+    /// to limit how much it holds.
     rows: mpsc::UnboundedSender<Vec<u8>>,
     waiting_bytes: Arc<AtomicUsize>,
     lost: Arc<AtomicU64>,

@@ -1,9 +1,10 @@
 //! Accounting webhooks: the collector posts batches of records to web servers.
 //!
-//! A batch is a finished file on every replica, so it survives the loss of the collector. Once the
-//! web server has accepted it, an entry in the group's log removes it everywhere. If the collector
-//! fails before that entry, the next collector posts the batch again. A slow web server delays only
-//! its own batches. The HTTP client is implemented elsewhere.
+//! Each batch is stored as a finished accounting file on every replica, so it survives the loss of
+//! the collector. Once the web server has accepted a batch, an entry in the group's log removes the
+//! file on all replicas. If the collector fails before that entry is committed, the next collector
+//! posts the batch again. A slow web server delays only its own batches. The HTTP client is
+//! implemented elsewhere.
 
 mod backlog;
 mod poster;

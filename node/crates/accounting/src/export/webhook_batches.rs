@@ -1,9 +1,10 @@
-//! Pending webhook batches: the finished files of a series that have not been posted yet.
+//! Pending webhook batches: the finished files that have not been posted yet. The dated files
+//! written for one configured path are called a series.
 //!
-//! They are the files in the directory between the first batch and the open one. The checkpoint
-//! records only those two names and the checksums of the newest batches, so its size stays bounded
-//! while the web server is down. Once a batch is posted, an entry in the group's log removes it on
-//! every replica.
+//! The pending batches are all files of the series from its first batch up to, but excluding, the
+//! open file. The checkpoint records only those two names and the checksums of the newest batches,
+//! so its size stays bounded while the web server is down. Once a batch is posted, an entry in the
+//! group's log removes it on every replica.
 
 use std::collections::HashMap;
 use std::io;

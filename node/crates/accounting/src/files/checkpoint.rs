@@ -41,7 +41,8 @@ impl CheckpointSlots {
     pub(crate) fn store(&mut self, disk: &mut impl Disk, ledger: &wire::Ledger) -> io::Result<()> {
         let sequence = self.sequence + 1;
         let bytes = encode(sequence, ledger);
-        // Older releases write only the first of these two slots.
+        // Write the slot `sequence % 2` first, because older releases write each checkpoint to that
+        // slot only.
         for slot in [sequence % 2, self.sequence % 2] {
             write_slot(disk, &self.directory.join(slot_name(slot)), &bytes)?;
         }
@@ -63,7 +64,7 @@ impl CheckpointSlots {
             }
             match read_slot(disk, &path) {
                 Ok(Ok((sequence, _))) if sequence < self.sequence => {}
-                // The second slot need not exist before the second write.
+                // After the very first checkpoint, one slot may not exist yet, which is not damage.
                 Ok(Err(_)) if self.sequence == 1 => {}
                 Ok(Err(problem)) => damage.found(FileKind::Accounting, &path, problem),
                 Ok(Ok(_)) | Err(_) => continue,

@@ -113,7 +113,8 @@ impl Disk for SystemDisk {
 
     fn is_sole_writer(&self, claim: &File) -> io::Result<bool> {
         let alone = claim.try_lock().is_ok();
-        // The attempt released the shared lock whether or not it succeeded, so take it again.
+        // `try_lock` releases the shared lock whether or not it obtains the exclusive one, so take
+        // the shared lock again.
         claim.try_lock_shared()?;
         Ok(alone)
     }
@@ -158,8 +159,8 @@ impl Disk for SystemDisk {
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        // Checked first, so that `NotFound` refers to the source file and not to the target
-        // directory.
+        // Check that the source exists first, so that a `NotFound` error refers to the source file
+        // and not to the target directory.
         fs::metadata(from)?;
         fs::create_dir_all(parent(to))?;
         fs::rename(from, to)?;

@@ -115,8 +115,8 @@ pub(crate) fn format_counts(counts: &[wire::TypeCount]) -> String {
 }
 
 /// Whether both definitions produce the same header and rows for the same consumer (webhook or
-/// plain file). Row counting must match too, because a file is counted from its first row or not at
-/// all.
+/// plain file). The `count-moved-records` setting must match too, because row counting cannot start
+/// or stop in the middle of a file.
 pub(crate) fn same_format(old: &wire::AcctFile, new: &wire::AcctFile) -> bool {
     let posts = |file: &wire::AcctFile| file.post_interval_s.is_some();
     old.records == new.records

@@ -8,7 +8,8 @@ use convoy_base::clock::Timestamp;
 use super::naming;
 use crate::wire;
 
-/// Maximum number of rotated, unmoved files per series that are tracked and included in a snapshot.
+/// Maximum number of rotated files per series that the checkpoint tracks, and a snapshot includes,
+/// when the files stay in their directory instead of being moved.
 const CLOSED_MAX: usize = 8;
 /// Maximum number of pending webhook batches whose checksums are kept.
 const BATCHES_MAX: usize = 2048;
@@ -55,10 +56,11 @@ pub(crate) fn is_due(
     day_is_over || was_wrong || posts || (moves && age_s >= file.move_interval_s)
 }
 
-/// The effective time of the next entry, given the clock of the collector that created it. Node
-/// clocks differ slightly, so time is kept from running backwards when the collector changes.
-/// However, a previous time more than a day ahead is treated as a clock error, so that it does not
-/// suspend rotation until that date.
+/// The effective time of the next log entry. `last` is the time of the previous entry, and `next`
+/// is the clock of the collector that created the new one. Node clocks differ slightly, so the
+/// later of the two is used, which keeps time from running backwards when the collector changes.
+/// However, if `last` is more than a day ahead of `next`, it is treated as a clock error and `next`
+/// is used; otherwise rotation would be suspended until that date.
 pub(crate) fn time_after(last: Timestamp, next: Timestamp) -> Timestamp {
     if is_clock_error(last, next) { next } else { last.max(next) }
 }
@@ -103,7 +105,8 @@ pub(crate) fn is_used_by_other_series(ledger: &wire::Ledger, path: &str, name: &
     })
 }
 
-/// Limits the list of rotated files that stay in place by dropping its oldest entries.
+/// Drops the oldest entries from the checkpoint's list of rotated files that stay in their
+/// directory, so that the list stays within its limit.
 pub(crate) fn forget_old(series: &mut wire::Series) {
     let limit = if series.posts_from.is_empty() { CLOSED_MAX } else { BATCHES_MAX };
     let excess = series.closed.len().saturating_sub(limit);

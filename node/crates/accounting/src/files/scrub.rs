@@ -153,7 +153,8 @@ impl Scrub {
         let integrity = &self.verifier.integrity;
         let file = match integrity.file(&reported.path) {
             Some(listed) if listed.length_bytes >= reported.length_bytes => listed,
-            // The entry during which the damage was found is still being applied.
+            // The published checkpoint has a shorter length than the report, because the log entry
+            // during which the damage was found is still being applied. Use the reported length.
             Some(_) => reported.clone(),
             None => ListedFile { is_open: false, ..reported.clone() },
         };

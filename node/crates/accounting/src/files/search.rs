@@ -15,7 +15,8 @@ use crate::format::fields::MESSAGE_ID;
 const MAX_BYTES: u64 = 256 << 20;
 /// Maximum number of rows that a search returns.
 const MAX_ROWS: usize = 1000;
-/// Margin for selecting files by date, to allow for time zones and clock skew.
+/// A search selects files by the date in their names, with this margin for time zones and clock
+/// skew.
 const SLACK_MS: u64 = 86_400_000;
 
 /// A row found for a message. A value is empty if the file lacks that column.

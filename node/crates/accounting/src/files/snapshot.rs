@@ -130,8 +130,8 @@ pub(crate) fn load(disk: &impl Disk, dirs: &AccountingDirs) -> io::Result<Option
 
 /// Removes received files that were not installed.
 pub(crate) fn discard(disk: &mut impl Disk, dirs: &AccountingDirs) -> io::Result<()> {
-    // If the checkpoint is incomplete, there is no file to remove: it is written before any of
-    // them.
+    // If the received checkpoint is incomplete, there are no files to remove, because it is stored
+    // before any of the files that it lists.
     for item in load(disk, dirs)?.iter().flat_map(|ledger| listed_files(ledger, &dirs.base)) {
         disk.remove(&item.staged)?;
     }
@@ -183,7 +183,9 @@ impl<D: Disk> SnapshotFiles<D> {
             {
                 complete = false;
                 open.withheld = true;
-                // Without a checksum, the receiver could not verify a copy from another replica.
+                // The receiver will have to fetch the withheld file from another replica. If the
+                // file has no checksum, that copy could not be verified, so remove the file from
+                // the snapshot's checkpoint.
                 one.open.take_if(|open| open.checksum.is_none());
             }
             let posts = !one.posts_from.is_empty();
@@ -232,9 +234,9 @@ impl<D: Disk> Files for SnapshotFiles<D> {
             tries += 1;
             let ledger = self.integrity.ledger.lock().clone();
             let (outgoing, complete) = self.open_files(ledger.clone()).map_err(io_error)?;
-            // If a listed file is missing, either it has just been rotated and moved, in which case
-            // the checkpoint has changed and a retry helps, or another process removed it, and rows
-            // will soon go to a new file.
+            // A listed file can be missing for two reasons. If it has just been rotated and moved,
+            // the checkpoint has changed, so try again. If the checkpoint is unchanged, another
+            // process removed the file and a retry would not help; rows will soon go to a new file.
             if complete || tries == MAX_OPEN_ATTEMPTS || *self.integrity.ledger.lock() == ledger {
                 return Ok(Box::new(outgoing));
             }

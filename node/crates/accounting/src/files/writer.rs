@@ -75,8 +75,8 @@ pub(crate) struct FileWriter<D: Disk> {
     ledger: wire::Ledger,
     /// Holds the checkpoint as published to other threads, its slots on disk, and the damage log.
     integrity: Arc<Integrity>,
-    /// Whether the checkpoint on disk matches the one in memory, except for files that were moved
-    /// since.
+    /// Whether the checkpoint on disk matches the one in memory. Moving a finished file does not
+    /// count as a difference.
     synced: bool,
     unsynced: BTreeMap<PathBuf, Unsynced>,
     /// Whether crash recovery has made the files consistent with the checkpoint.
@@ -224,8 +224,9 @@ impl<D: Disk> FileWriter<D> {
         for series_entry in &mut next.series {
             series_entry.begun.clear();
             series_entry.abandoned.clear();
-            // Check before rotating: a file that is missing after rotation is assumed to have been
-            // removed by the operator.
+            // Check that the open file is intact before rotating it. A file that is missing after
+            // rotation is not reported as damaged, because the operator is assumed to have removed
+            // it.
             self.keep_open(series_entry)?;
         }
         if let Some(before) = before {
@@ -356,8 +357,8 @@ impl<D: Disk> FileWriter<D> {
     }
 
     /// Creates a file with the day's next free number. The name is recorded in the checkpoint
-    /// before the file exists, so a file with a name that the checkpoint does not list was not
-    /// created by this writer.
+    /// before the file is created. Any file that the checkpoint does not list therefore cannot have
+    /// been created by this writer.
     fn create_file(&mut self, writer: &mut RowBuffer<'_>, rows: &[u8]) -> Result<(), MachineError> {
         let OutFile { definition, format, naming } = writer.file;
         let series = &mut *writer.series;
@@ -536,8 +537,8 @@ impl<D: Disk> FileWriter<D> {
 // Removal of posted webhook batches, either because a log entry marks them as posted or because a
 // snapshot no longer contains them.
 //
-// The checkpoint first lists them among the files to remove at startup, so a crash cannot leave a
-// batch behind that would be posted again.
+// Before a batch is deleted, it is added to the checkpoint's list of files to remove at startup. A
+// crash therefore cannot leave a batch behind that would be posted again.
 
 impl<D: Disk> FileWriter<D> {
     /// Removes posted batches from the checkpoint `next`. Returns the files to delete once that
@@ -575,10 +576,11 @@ impl<D: Disk> FileWriter<D> {
         Ok(snapshot::listed_files(&ledger, &base).into_iter().map(|item| item.path).collect())
     }
 
-    /// Handles local batches that a snapshot does not contain: they were posted while this node was
-    /// away. Returns the files to delete once the snapshot's checkpoint `next` has been written.
-    /// Batches of another log, or of a previous incarnation of this node, are renamed instead, so
-    /// that their records are kept.
+    /// Handles local webhook batches that a received snapshot does not contain, which means that
+    /// they were posted while this node was out of contact. Returns the files to delete once the
+    /// snapshot's checkpoint `next` has been written. If `same_log` is false, the batches come from
+    /// another accounting log or from before this node lost its store; they are then renamed
+    /// instead of deleted, so that their records are kept.
     fn forget_missing(
         &mut self,
         items: &[ListedFile],

@@ -167,8 +167,8 @@ pub(crate) const FIELDS: &[Field] = &[
     field(MESSAGE_ID, DBT_R, |r, _| {
         r.message.map_or(Cow::Borrowed(""), |id| Cow::Owned(id.to_string()))
     }),
-    // Empty rather than `no` when unset, to match the files of a node whose version lacks this
-    // field.
+    // Write an empty value rather than `no`, so that the row is identical to that written by a node
+    // whose version lacks this field.
     field("possibleDuplicate", DBT, |r, _| {
         Cow::Borrowed(if r.possible_duplicate { "yes" } else { "" })
     }),

@@ -168,8 +168,8 @@ impl Redactor<'_> {
         format!("{code}{}", long.fold(words.to_owned(), hide))
     }
 
-    /// Replaces each occurrence of a local part for which `fits` accepts the lower-case text before
-    /// and after it.
+    /// Redacts occurrences of the local part `local` in `text`. For each occurrence, `fits`
+    /// receives the lower-case text before and after it, and decides whether to redact it.
     fn replace(&self, text: &str, local: &str, fits: impl Fn(&str, &str) -> bool) -> String {
         let lower = text.to_ascii_lowercase();
         let (mut redacted, mut done) = (String::with_capacity(text.len()), 0);

@@ -63,8 +63,8 @@ struct Shared {
     send_window: Mutex<SendWindow>,
     granted: Notify,
     last_activity: Mutex<Instant>,
-    /// Whether a write has failed. The operating system reports a reset only once; after that it
-    /// looks like a clean close.
+    /// Whether a write to the server has failed. The operating system reports a connection reset
+    /// only once, so after a write has seen it, a read would mistake it for a clean close.
     is_broken: AtomicBool,
     count: Arc<ByteCounters>,
 }
@@ -96,7 +96,8 @@ pub(super) async fn relay(
     let (queue, waiting) = mpsc::channel(MAX_QUEUED_FRAMES);
     let (read, write) = stream.split();
     let both = async {
-        // After a write error, reading continues. A read error ends the tunnel.
+        // A write error must not end the tunnel, because the server's remaining data still has to
+        // be read. Wrap it in `Ok`, so that only a read error ends `try_join!`.
         let writing = async {
             let wrote = to_server(&shared, write, waiting, outgoing).await;
             shared.is_broken.store(wrote.is_err(), Ordering::Relaxed);

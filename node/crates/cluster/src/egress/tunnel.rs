@@ -29,7 +29,8 @@ use super::wire::{self, frame};
 
 /// A node that takes longer than this to accept a call is considered down.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// The owner enforces the connect timeout. Its response may take this much longer.
+/// Extra time that the leader waits for the owner's response, beyond the connect timeout that the
+/// owner itself enforces.
 const MARGIN: Duration = Duration::from_secs(2);
 /// Number of frames buffered for the connection between the nodes.
 const FRAME_BUFFER: usize = 4;
@@ -85,7 +86,8 @@ impl Owner {
         Ok(Tunnel { local, stream: Box::new(end), leaving })
     }
 
-    /// Marks the owner as down, for a failure of the node rather than of the server.
+    /// Marks the owner as down. Use it when the owner node itself has failed, not when it could not
+    /// reach the SMTP server.
     fn mark_down(&self, why: &str) -> OpenTunnelError {
         self.address_map.mark_down(self.node);
         OpenTunnelError::Node(why.to_owned())
@@ -136,8 +138,8 @@ struct End {
     send_window: SendWindow,
     has_ended: bool,
     leaving: watch::Sender<bool>,
-    /// Wakers of the reader and the writer. Both wait for frames on one stream, so either may be
-    /// woken in place of the other.
+    /// Wakers of the reader and the writer. Both wait for frames on the same incoming stream, so a
+    /// frame meant for one may wake only the other.
     reader: Option<Waker>,
     writer: Option<Waker>,
 }

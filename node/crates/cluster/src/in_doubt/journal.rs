@@ -4,8 +4,8 @@
 //! The journal is kept in memory and in a file that is never synced, so it survives a process crash
 //! but not a loss of unsynced disk data. It costs one short write per transaction: end records are
 //! written together with the next begin record, or when no transaction is open. An end record may
-//! therefore be missing after a crash. In that case the result is already committed, and marking it
-//! has no effect.
+//! therefore be missing after a crash. That is harmless: the transaction's result is already
+//! committed, so marking it as in doubt has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
@@ -21,8 +21,8 @@ use tokio::sync::Notify;
 
 use super::record;
 
-/// The file is compacted when it exceeds both this size and twice the size of the open
-/// transactions.
+/// The file is compacted when it is larger than this and also more than twice as large as the
+/// records of the open transactions.
 const COMPACT_BYTES: u64 = 1 << 20;
 /// Maximum number of recipients in open transactions; further transactions are not tracked.
 const MAX_OPEN_RECIPIENTS: usize = 1 << 18;
@@ -51,8 +51,8 @@ struct State {
     /// leadership required for that.
     in_doubt: BTreeSet<u64>,
     changes: Changes,
-    /// For each partition, the term in which this node marked the transactions that earlier leaders
-    /// left open.
+    /// For each partition, the Raft term in which this node took it over and marked the
+    /// transactions that earlier leaders left open.
     taken_over: BTreeMap<GroupId, u64>,
     /// Whether the last write failed, so that a failure is logged only once.
     failed: bool,
@@ -74,7 +74,8 @@ impl Changes {
     }
 
     fn end(&mut self, ticket: u64) {
-        // If the begin has not been published yet, the end need not be either.
+        // If the other nodes have not yet been sent the start of this transaction, they need not be
+        // sent its end either.
         if !self.begun.remove(&ticket) {
             self.ended.push(ticket);
         }
@@ -230,7 +231,8 @@ impl Drop for State {
         // A failure is harmless: the results of ended transactions are already committed.
         let _written = self.file.write_all(&self.unwritten);
         if self.open.is_empty() {
-            // Empty the file, or damage to obsolete records would be reported as a loss.
+            // Empty the file. Otherwise, if its obsolete records were damaged, the next startup
+            // would report lost data.
             let _emptied = self.file.set_len(0);
         }
     }

@@ -13,8 +13,9 @@ use super::{Journal, PeerTransactions};
 
 /// Retry interval while a partition has no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// How often to check which partitions this node leads. It is short because a new leader's first
-/// results wait for its marks.
+/// How often to check which partitions this node leads. The interval is short because a new leader
+/// holds back its first delivery results until it has marked the transactions that earlier leaders
+/// left open.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The task that marks this node's own in-doubt transactions.

@@ -39,8 +39,8 @@ impl PeerTransactions {
             return true;
         }
         if request.whole {
-            // Transactions left open by an earlier run can be dropped: the sender has them in its
-            // own journal.
+            // Replace all state for this node. Transactions left open by its earlier run can be
+            // dropped too, because the sender still has them in its own journal.
             *peer = PeerState::default();
         }
         (peer.run, peer.number) = (request.run, request.number);

@@ -112,8 +112,8 @@ impl Subscriber {
     }
 }
 
-/// Builds the update for a node. New transactions are limited to the groups of which it has a
-/// replica.
+/// Builds the update for `node`. Newly begun transactions are included only if `node` has a replica
+/// of their partition.
 fn message(
     cluster: &Cluster,
     node: NodeId,

@@ -18,8 +18,8 @@ use super::safe_share;
 
 /// Maximum number of limits that are leased at a time. Further limits stay at their safe shares.
 const ENTRIES_MAX: usize = 16_384;
-/// Number of response times remembered per node. A node always acknowledges one of the most recent
-/// responses.
+/// Number of responses per node whose send time is remembered. Older ones are not needed, because a
+/// node always acknowledges one of the most recent responses.
 const ANSWERS_MAX: usize = 32;
 
 /// What the coordinator knows about a node that has sent a request.
@@ -30,7 +30,8 @@ pub(super) struct Contact {
     last: Instant,
     members: Vec<NodeId>,
     entitlement: Option<Vec<NodeId>>,
-    /// The number of each unacknowledged request, and when it was answered.
+    /// For each response that the node has not acknowledged yet: the sequence number of its
+    /// request, and when the response was sent.
     answered: Vec<(u64, Instant)>,
     /// When the latest response that the node has acknowledged was sent.
     acknowledged_at: Option<Instant>,
@@ -81,8 +82,8 @@ impl DivisionContext<'_> {
         self.contacts.get(&node).is_none_or(|contact| contact.entitlement.is_some())
     }
 
-    /// The most that a node may use of a limit for which it has no lease. `limit` is the hash of
-    /// the limit's key.
+    /// The safe share of `node`: the most that it may use of the limit `bound` without a lease.
+    /// `limit` is the hash of the limit's key.
     pub(super) fn safe(&self, bound: &LimitSpec, limit: u64, node: NodeId) -> u64 {
         if let Some(contact) = self.contacts.get(&node) {
             let right = contact
@@ -239,8 +240,9 @@ impl Coordinator {
         now < self.started + LEASE_RESERVED && !nodes.all(|node| self.contacts.contains_key(node))
     }
 
-    /// Whether the node may compute its safe shares from the current membership. That is allowed
-    /// once no node uses more than its share under that membership.
+    /// Whether the requesting node may switch to the safe shares of the current membership. After a
+    /// membership change, that is allowed only once no node can still be using more than its share
+    /// under the new membership.
     fn is_settled(&self, request: &LeaseRequest, learning: bool, now: Instant) -> bool {
         let former = self.former.iter().flat_map(|(members, _)| members);
         let known = |node: &NodeId| match self.contacts.get(node) {

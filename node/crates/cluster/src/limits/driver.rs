@@ -36,9 +36,10 @@ const LEASED_INTERVAL: Duration = Duration::from_millis(500);
 const SHORTAGE_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum interval between requests.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
-/// Minimum request interval per lease held, up to a total of [`LEASED_INTERVAL`]. Every request
-/// renews all of a node's leases. Without this, a node that sends to tens of thousands of queues,
-/// one of which always needs more, would do little else.
+/// The interval between requests is at least this long for each lease that the node holds, capped
+/// at [`LEASED_INTERVAL`]. Every request renews all of a node's leases, so its cost grows with
+/// their number. Without this minimum, a node that sends to tens of thousands of queues, of which
+/// at least one always needs a larger share, would spend most of its time on lease requests.
 const PER_LEASE: Duration = Duration::from_micros(25);
 /// Timeout for a coordinator's response.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -263,9 +264,10 @@ impl Driver {
         }
     }
 
-    /// The term in which this node coordinates a group. It keeps coordinating during a leadership
-    /// transfer, because that waits for SMTP replies while leases expire within seconds. A node
-    /// that has reported to the next coordinator accepts nothing more from this one.
+    /// The Raft term in which this node coordinates the limits of `group`, or `None` if it does
+    /// not. The node keeps coordinating during a leadership transfer, because the transfer waits
+    /// for SMTP replies, whereas leases expire within seconds. This is safe: a node that has
+    /// reported to the next coordinator accepts no further responses from the old one.
     fn term(&self, group: GroupId) -> Option<u64> {
         let work = &self.deps.work;
         let led = work.led().into_iter().find(|(led, _)| *led == group);
@@ -280,8 +282,8 @@ impl Driver {
         let term = self.term(group)?;
         let members = members(self.deps.meta.me(), &self.deps.meta.cluster().borrow());
         let mut leading = self.leading.lock();
-        // Check with the lock held, so that every grant is made under the leader's quorum lease,
-        // before another node can have become leader.
+        // Check the leader's quorum lease while holding the lock. This ensures that every grant is
+        // made before another node can have become leader.
         if !self.deps.work.may_send(group, term) {
             return None;
         }

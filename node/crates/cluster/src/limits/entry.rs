@@ -12,13 +12,13 @@ use super::coordinator::DivisionContext;
 use super::protocol::{Grant, Item, LEASE_RESERVED};
 use super::{max_min, safe_share};
 
-/// If there is less than one unit for each node that wants some, the units rotate among the nodes
-/// in time slices of this length.
+/// If a limit is too small to give every node with demand a usable share, the nodes take turns,
+/// each for a time slice of this length.
 const TIME_SLICE: Duration = Duration::from_secs(15);
 /// A limit stops being leased when no node has wanted more than its safe share for this long.
 const UNCONTENDED_FOR: Duration = Duration::from_secs(10);
 
-/// A grant that may be in use.
+/// A grant that the node may still be using.
 #[derive(Clone, Copy, Debug)]
 struct Granted {
     serial: u64,
@@ -30,11 +30,12 @@ struct Granted {
 /// The coordinator's state for one node's lease.
 #[derive(Clone, Debug, Default)]
 struct NodeLease {
-    /// The grants in the order in which they were made. The first is the one that the node is known
-    /// to use, and the last is the one that it will use.
+    /// The grants in the order in which they were made. The first is the latest one that the node
+    /// is known to use, and the last is the one that it will use once it receives the newest
+    /// response.
     grants: Vec<Granted>,
-    /// The amount that the node reported. `None` if it did not list the limit, in which case it has
-    /// its safe share.
+    /// The amount that the node last reported it may use. `None` if its request did not list this
+    /// limit, in which case it is using its safe share.
     reported: Option<u64>,
     /// The lease replaces the node's safe share until this time.
     bound_until: Option<Instant>,
@@ -60,7 +61,7 @@ pub(super) struct Entry {
     bound: LimitSpec,
     /// The hash of the limit's key.
     hash: u64,
-    /// Whether the current request lists this limit.
+    /// Whether the lease request that is being processed lists this limit.
     listed: bool,
     leases: BTreeMap<NodeId, NodeLease>,
     /// During the learning phase: the amount that each node had at its first request.
@@ -78,7 +79,8 @@ impl Entry {
             listed: false,
             leases: BTreeMap::new(),
             initial_amounts: BTreeMap::new(),
-            // A node may have used up the rate before this coordinator started.
+            // Another node may have used up the rate under the previous coordinator, so wait until
+            // its lease has expired and the gap between two events has passed.
             free_at: context.started + LEASE_RESERVED + gap(bound),
             uncontended_since: None,
         }
@@ -113,12 +115,14 @@ impl Entry {
         match known {
             Some(serial) => {
                 lease.grants.retain(|granted| granted.serial >= serial);
-                // The node has acknowledged this grant, so it is bound by it.
+                // The node has acknowledged this grant, so it now uses the lease instead of its
+                // safe share.
                 let heard = context.acknowledged_at(node).map(|at| at + LEASE_RESERVED);
                 lease.bound_until = lease.bound_until.max(heard);
             }
-            // The grant came from another coordinator, or from an earlier period in which this
-            // limit was leased.
+            // The node uses no grant that this entry knows: any grant it has came from another
+            // coordinator, or from an earlier period in which this limit was leased. Reserve the
+            // amount that it reports, under serial number 0.
             None => {
                 lease.grants.retain(|granted| granted.serial > 0);
                 let until = context.now + LEASE_RESERVED;
@@ -189,8 +193,9 @@ impl Entry {
         let current = self.reserved(node, context);
         let target = self.targets(node, context, all, least).get(&node).copied().unwrap_or(0);
         let (free, keep) = self.free(context, all);
-        // A reserved amount is not necessarily available. While the reservations exceed the limit,
-        // or are not fully known, a node starts from no more than it reported.
+        // The amount reserved for a node is only an upper bound on what it has. If the reservations
+        // exceed the limit, or the coordinator is still learning them, base the grant on no more
+        // than the node reported.
         let has = if keep && !context.learning {
             current
         } else {
@@ -224,15 +229,16 @@ impl Entry {
             }
         }
         if !context.may_use_safe_share(node) {
-            // Any response that entitles the node to safe shares also contains this lease.
+            // The node is not entitled to safe shares, so the lease binds it without an
+            // acknowledgement: any response that restores its entitlement also contains this lease.
             lease.bound_until = lease.bound_until.max(Some(until));
         }
         let serial = lease.grants.last().map_or(0, |granted| granted.serial);
         Grant { bound: self.bound.clone(), serial, amount: Some(amount), keep, wait }
     }
 
-    /// Returns the number of unreserved units, and whether the reservations fit within the limit.
-    /// Grants above a node's target are renewed only if they do.
+    /// Returns the number of unreserved units, and whether all reservations together fit within the
+    /// limit. Grants above a node's target amount are renewed only if the reservations fit.
     fn free(&self, context: &DivisionContext<'_>, all: u64) -> (u64, bool) {
         let used: u64 =
             context.nodes.iter().copied().map(|node| self.reserved(node, context)).sum();
@@ -254,8 +260,9 @@ impl Entry {
         !bound && context.safe(&self.bound, self.hash, node) > 0
     }
 
-    /// The target amounts for `asking` and for every node that is bound by a lease. What the other
-    /// nodes may use stays reserved.
+    /// The amount that each node should eventually have. The limit is divided among the requesting
+    /// node (`asking`) and the live nodes that cannot fall back on a safe share, for example
+    /// because a lease replaces it. Whatever the other nodes may be using stays reserved for them.
     fn targets(
         &mut self,
         asking: NodeId,
@@ -291,8 +298,8 @@ impl Entry {
         max_min::divide(all, least, &wants)
     }
 
-    /// The safe shares of the live nodes, if no node wants more than that and enough capacity is
-    /// available.
+    /// Returns the safe shares of the live nodes if the limit is uncontended: no node wants more
+    /// than its safe share, and those shares fit beside the amounts reserved for silent nodes.
     fn uncontended_shares(
         &mut self,
         live: &[NodeId],
@@ -314,7 +321,8 @@ impl Entry {
         Some(safe)
     }
 
-    /// Chooses the nodes that get a time slice when there is only enough for `places` of them.
+    /// Chooses the nodes that get a time slice, when the limit is large enough for only `places`
+    /// nodes at a time.
     fn assign_time_slices(
         &mut self,
         context: &DivisionContext<'_>,

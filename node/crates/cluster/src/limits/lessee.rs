@@ -23,8 +23,8 @@ const FORGET_AFTER: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entitlement {
     members: Vec<NodeId>,
-    /// Other memberships that the node has seen since. Its safe share is the smallest under any of
-    /// them.
+    /// Other memberships that the node has seen since it was entitled under `members`. Its safe
+    /// share is the smallest that any of these memberships gives it.
     also: Vec<Vec<NodeId>>,
     /// When the entitlement expires; `None` while this is the only member.
     until: Option<Instant>,
@@ -78,7 +78,7 @@ struct Record {
     /// The demand reported in the last request.
     asked: u64,
     last_used: Instant,
-    /// Whether the share was below the usable minimum at the last check.
+    /// Whether this node's share was too small to use (see `bound_step`) at the last check.
     low: bool,
     /// For a rate: the earliest time of the first event after the share became usable.
     ready_at: Option<Instant>,
@@ -97,8 +97,9 @@ impl Record {
     }
 }
 
-/// What a node may use at a given moment: `open` is the limit for new use, and `held` the limit for
-/// use that already exists.
+/// How much of a limit a node may use at a given moment. `open` applies when starting something
+/// new, such as opening a connection; `held` applies to what is already in use, and is higher while
+/// a reduction is pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Allowed {
     open: u64,
@@ -259,7 +260,8 @@ impl Lessee {
 
     fn allowed(&self, record: &Record, now: Instant) -> Allowed {
         let Allowed { open, held } = self.leased(record, now);
-        // The lease may predate a configuration change that lowered the limit.
+        // Cap at the configured limit, because the lease may predate a configuration change that
+        // lowered it.
         Allowed { open: open.min(record.bound.units), held }
     }
 
@@ -294,7 +296,8 @@ impl Lessee {
         if record.low && !low {
             record.ready_at = Some(now + gap);
         }
-        // With a larger share, the allowance for the first step accumulates sooner.
+        // If the share has grown, the node earns the allowance for its first event sooner, so move
+        // `ready_at` earlier.
         record.ready_at = record.ready_at.map(|at| if low { at } else { at.min(now + gap) });
         record.low = low;
         let over = |lease: Lease| lease.safe_share_at <= now && lease.until <= now;
@@ -451,7 +454,8 @@ impl Lessee {
                 Some(lease) if !grant.keep => lease.until,
                 Some(_) | None => until,
             };
-            // The new lease is acknowledged only once usage has dropped to its amount.
+            // Usage exceeds the new lease, so keep reporting the old lease's epoch and serial
+            // number. The new lease is acknowledged only once usage has dropped to its amount.
             record.lease = Some(Lease {
                 epoch: old.map_or(0, |lease| lease.epoch),
                 serial: old.map_or(0, |lease| lease.serial),
@@ -495,8 +499,8 @@ const fn bound_step(bound: &LimitSpec) -> u64 {
     }
 }
 
-/// How long a node that starts with `share` units of a rate must wait for its first event. It
-/// starts without any saved allowance.
+/// How long a node that has just obtained `share` units of a rate must wait for its first event. It
+/// has to wait because it starts without any accumulated allowance.
 fn first_gap(bound: &LimitSpec, share: u64) -> Duration {
     match (bound.sustained_rate(share), bound.measure) {
         (Some(pace), LimitKind::Events { step, .. }) => {

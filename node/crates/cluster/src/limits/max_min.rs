@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use convoy_base::id::NodeId;
 
-/// Nodes without demand keep a minimal share, as long as these total at most `1 /
-/// IDLE_RESERVE_DIVISOR` of the limit. They can then start immediately when they take over from a
-/// failed node, whose lease is still reserved.
+/// Nodes without demand keep a minimal share, as long as those shares total at most `1 /
+/// IDLE_RESERVE_DIVISOR` of the limit. Such a node can then start sending immediately when it takes
+/// over from a failed node, even though the failed node's lease is still reserved.
 const IDLE_RESERVE_DIVISOR: u64 = 5;
 
-/// Divides `all` units. Every node with demand gets at least `least`; the caller must ensure that
-/// there is enough for that. Surplus units are distributed too, so that a node already has them
-/// when its demand grows.
+/// Divides `all` units among the nodes in `wants`. Every node with demand gets at least `least`
+/// units; the caller must ensure that `all` is large enough for that. Surplus units are distributed
+/// too, so that a node already has them when its demand grows.
 pub(super) fn divide(all: u64, least: u64, wants: &BTreeMap<NodeId, u64>) -> BTreeMap<NodeId, u64> {
     let nodes = wants.len() as u64;
     if nodes == 0 {

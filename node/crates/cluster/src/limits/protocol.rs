@@ -10,13 +10,13 @@ use convoy_delivery::limits::LimitSpec;
 
 /// How long a lease may be used, counted from when its request was sent.
 pub const LEASE: Duration = Duration::from_secs(3);
-/// How long the coordinator reserves a lease after the request. The difference gives connections
-/// time to close after the lease expires, even on a busy machine.
+/// How long the coordinator reserves a lease after the request. It is longer than `LEASE`, which
+/// gives connections time to close after the lease expires, even on a busy machine.
 pub const LEASE_RESERVED: Duration = Duration::from_secs(5);
-/// Time after the last response at which a node whose lease was below its safe share regains the
-/// safe share. By then everything granted to others from that share has expired: the coordinator
-/// relies on the lease for [`LEASE_RESERVED`], and what it grants in that time is reserved for as
-/// long again.
+/// How long after the last response a node whose lease was below its safe share regains the full
+/// safe share. The coordinator may have granted the difference to other nodes. It can keep doing so
+/// for [`LEASE_RESERVED`], and each such grant stays reserved for that long again, so this period
+/// exceeds twice that time.
 pub const SAFE_SHARE_RETURN: Duration = Duration::from_secs(11);
 /// How long safe shares may be used after the last request that was answered.
 pub const ENTITLEMENT: Duration = Duration::from_secs(60);
@@ -52,9 +52,10 @@ pub struct LeaseRequest {
     pub incarnation: u64,
     /// The request's sequence number, starting at 1.
     pub number: u64,
-    /// The number of the last request that was answered in `epoch`, or 0 if there is none.
+    /// The sequence number of the last request to which the node received a response in `epoch`, or
+    /// 0 if there is none. This acknowledges that response.
     pub heard: u64,
-    /// The epoch of the last response.
+    /// The epoch (the coordinator's Raft term) of the last response that the node received.
     pub epoch: u64,
     /// The membership as the node knows it.
     pub members: Vec<NodeId>,
@@ -74,11 +75,11 @@ pub struct Grant {
     pub serial: u64,
     /// The granted units. `None` leaves the lease unchanged.
     pub amount: Option<u64>,
-    /// Whether an earlier, larger grant is extended along with this one, to cover what is already
-    /// in use.
+    /// Whether the node's earlier, larger grant is renewed as well, so that the node may keep what
+    /// it is already using above `amount`.
     pub keep: bool,
-    /// The delay before the first event of a new lease, or `None` if the lease's own rate
-    /// determines it.
+    /// For a rate: how long the node must wait before its first event under a new lease. `None`
+    /// means that the node computes the delay from the leased rate.
     pub wait: Option<Duration>,
 }
 
@@ -91,9 +92,11 @@ pub struct LeaseResponse {
     pub epoch: u64,
     /// Whether the coordinator is still learning what earlier coordinators granted.
     pub learning: bool,
-    /// Whether `right` supersedes all memberships that the node used before.
+    /// Whether the node may compute its safe shares from the membership in `right` alone, and
+    /// forget the other memberships that it has seen.
     pub settled: bool,
-    /// Entitles the node to the safe shares of this membership, for [`ENTITLEMENT`].
+    /// If set, entitles the node to the safe shares computed from this membership, for the duration
+    /// [`ENTITLEMENT`].
     pub right: Option<Vec<NodeId>>,
     /// A grant for every leased limit, in every response. Listing a limit renews its lease, and
     /// omitting it ends the lease, so lost responses do not matter.

@@ -7,11 +7,13 @@
 use convoy_base::id::NodeId;
 use convoy_delivery::limits::{LimitKind, LimitSpec};
 
-/// A rate with fewer events per member than this is held by one node at a time.
+/// A rate limit that allows fewer than this many events per member and period is too small to
+/// divide, so one node at a time holds all of it.
 const EVENTS_EACH: u64 = 10;
 
-/// The units that may be distributed among `nodes` nodes. For a rate, one unit per additional node
-/// is held back, because a node may exceed its share by one event in a period in which shares move.
+/// The number of units of a limit that may be distributed among `nodes` nodes. For a rate that is
+/// divided, `nodes - 1` units are held back, because a node may exceed its share by one event in a
+/// period in which the shares change.
 pub(super) fn units(bound: &LimitSpec, nodes: usize) -> u64 {
     match bound.measure {
         LimitKind::Places => bound.units,
@@ -54,7 +56,8 @@ pub(super) fn safe(bound: &LimitSpec, limit: u64, members: &[NodeId], node: Node
     if share < least(bound, nodes) { 0 } else { share }
 }
 
-/// The sort key of a node in the order for the limit with this hash. It is unique per node.
+/// The sort key of `node` in the pseudo-random order of members for the limit whose hash is
+/// `limit`. No two nodes have the same key.
 const fn weight(limit: u64, node: NodeId) -> (u64, NodeId) {
     (mixed(limit ^ mixed(node.0)), node)
 }

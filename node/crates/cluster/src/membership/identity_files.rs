@@ -35,8 +35,8 @@ pub struct NodeIdentity {
     pub node: NodeId,
     /// How many partitions the queue has.
     pub partitions: u32,
-    /// Whether this node bootstrapped the cluster, so that its groups have a leader from the start.
-    /// Other nodes wait to be added to the groups.
+    /// Whether this node bootstrapped the cluster. Such a node leads its Raft groups from the
+    /// start, whereas other nodes wait to be added to them.
     pub founder: bool,
     /// Whether the node has already run with this ID, in which case its queue must exist at
     /// startup.
@@ -99,9 +99,9 @@ pub fn write(directory: &Path, kept: &IdentityFiles) -> Result<(), IdentityFiles
     let failed = |source| IdentityFilesError::Io { path: directory.to_owned(), source };
     create_directory(directory)?;
     replace(directory, copy::COPY, &copy::copy_text(kept, true))?;
-    // The order matters. After a crash in between, the outdated CA file makes the node renew again.
-    // In the opposite order, it would keep a certificate from a CA that the other nodes are about
-    // to stop trusting.
+    // Write the node's certificate before the CA file. After a crash in between, the outdated CA
+    // file makes the node renew its certificate again. In the opposite order, the node would keep a
+    // certificate from a CA that the other nodes are about to stop trusting.
     replace(directory, NODE_PEM, &kept.own_pem)?;
     replace(directory, CA_PEM, &kept.authority_pem)?;
     replace(directory, IDENTITY, &copy::identity_text(kept))?;

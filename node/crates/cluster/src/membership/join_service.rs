@@ -83,8 +83,8 @@ impl JoinService {
                 Status::unavailable(format!("{me} cannot reach the new node at {address}: {why}"))
             })?;
         }
-        // Issue a trial certificate first, so that a request that cannot be certified does not use
-        // up the token.
+        // Issue a trial certificate before admitting the node, so that the token is not used up by
+        // a request for which no certificate can be issued.
         let certify = |node| {
             ca.node(node, &host, &request.public_key, Timestamp::now())
                 .map_err(|error| Status::failed_precondition(error.to_string()))

@@ -27,7 +27,8 @@ pub fn changes(cluster: &Cluster, groups: &[GroupId]) -> Vec<(GroupId, Placement
     changed
 }
 
-/// Computes the placement of one group, and counts its preferred leader in `leads`.
+/// Computes the placement of one group. `leads` counts the groups for which each node is the
+/// preferred leader, and is updated for this group.
 fn place(
     cluster: &Cluster,
     group: GroupId,
@@ -49,8 +50,8 @@ fn place(
     (!nodes.is_empty()).then_some(Placement { voters: nodes, learners, reached: false })
 }
 
-/// Removes the voters from `ranked`, each time picking the first node whose zone has the fewest
-/// voters so far. A node without a zone counts as a zone of its own.
+/// Selects a group's voters and removes them from `ranked`. Each step picks the first node whose
+/// zone has the fewest voters so far. A node without a zone counts as a zone of its own.
 fn take_voters(cluster: &Cluster, ranked: &mut Vec<NodeId>) -> Vec<NodeId> {
     let zone = |node: &NodeId| cluster.members.get(node)?.zone.as_deref();
     let mut voters: Vec<NodeId> = Vec::new();

@@ -62,7 +62,8 @@ pub(crate) async fn reach(address: &str, expected: &[u8]) -> Result<(), String> 
     };
     match tokio::time::timeout(CHECK_TIMEOUT, heard).await {
         Ok(heard) => heard,
-        // If an existing member listens there, it stays silent and waits for a TLS handshake.
+        // A timeout may also mean that an existing member listens at this address: it would send
+        // nothing and wait for a TLS handshake.
         Err(_) => Err(format!("no answer, or {SOMEBODY_ELSE}")),
     }
 }

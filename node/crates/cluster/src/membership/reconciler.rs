@@ -187,8 +187,8 @@ impl Reconciler {
     }
 
     /// Publishes this node's description if the cluster has a different one. It is also published
-    /// once after every start, because an unreachable node does not receive the cluster's current
-    /// state.
+    /// once after every start even if it seems unchanged, because the local copy of the cluster's
+    /// state is stale if other nodes cannot reach this one.
     async fn describe(&self, cluster: &Cluster, state: &mut PassState) {
         let Some(description) = self.storable_description() else { return };
         let Some(known) = cluster.members.get(&self.meta.me()) else { return };
@@ -254,7 +254,8 @@ impl Reconciler {
             && stats.joint.is_empty()
             && stats.voters == placement.voters.iter().copied().collect()
             && stats.learners == placement.learners.iter().copied().collect();
-        // The accounting collector steps down by itself if it cannot write its files.
+        // Skip stall detection for the accounting group, because the collector steps down by itself
+        // if it cannot write its files.
         let may_hang = group != GroupId::ACCOUNTING;
         let drains = cluster.members.get(&me).is_some_and(|m| !m.is_active())
             || may_hang && state.stall_detector.is_stalled(stats, monotonic());
@@ -264,7 +265,8 @@ impl Reconciler {
                 Ok(Err(reason)) => debug!("{reason}"),
                 Err(_) => debug!("{group}: the membership change timed out, will retry"),
             }
-            // A draining node does not wait for a new replica, which may never come up.
+            // A draining node goes on to transfer leadership without waiting for the membership
+            // change, because a new replica may never come up.
             if !drains {
                 return;
             }
@@ -343,10 +345,10 @@ impl Reconciler {
         matches!(handed, Ok(Ok(())))
     }
 
-    /// Transfers leadership of a group to `next`. New transactions are stopped, those in flight are
-    /// finished and recorded, and then the other node takes over. The transfer continues if the
-    /// caller goes away, because an operator may not wait for it and no node sends while it is half
-    /// done.
+    /// Transfers leadership of a group to `next`. This node stops starting SMTP transactions,
+    /// finishes and records those in flight, and then lets `next` take over. The transfer continues
+    /// even if the caller is dropped (an operator may not wait for it), because no node delivers
+    /// the group's mail while a transfer is half done.
     ///
     /// # Errors
     ///
@@ -376,8 +378,9 @@ impl Reconciler {
             return Err(LeaderTransferError::UnderWay(group));
         }
         let _handing = TransferGuard(self, group);
-        // A newly elected leader starts sending shortly afterwards. Wait until it can be retired,
-        // so that it does not start during the transfer.
+        // `retire` stops this node from taking new work from the group, but fails on a newly
+        // elected leader that has not started sending yet. Retry until it succeeds, or that leader
+        // would start sending during the transfer.
         let retired = async {
             while !self.groups.retire(group) && group.is_partition() {
                 tokio::time::sleep(TAKE_OVER_POLL).await;

@@ -176,7 +176,8 @@ impl ClusterCa {
             .map_err(|error| CaError::Unusable(error.to_string()))?;
         let key = KeyPair::from_pem(&identity.authority_key_pem)
             .map_err(|error| CaError::Unusable(error.to_string()))?;
-        // An issuer consists of a name and a key. Both must be the same as when the CA was created.
+        // An issuer consists of a name and a key, so rebuild the name exactly as it was when the CA
+        // was created.
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name = distinguished_name(&ca_name(&identity.id));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign];

@@ -29,8 +29,8 @@ pub const PROTOCOL: &[u8] = b"h2";
 /// The ALPN protocol that a joining node offers. Such a node has no certificate yet.
 pub const JOIN_PROTOCOL: &[u8] = b"convoy-join/1";
 
-/// How many of the stored CA certificates, counted from the first, are trust anchors. Any further
-/// one is a cross-certificate between them.
+/// The stored CA certificates begin with at most this many trust anchors. Any further certificate
+/// is a cross-certificate between those CAs.
 const MAX_TRUST_ANCHORS: usize = 2;
 /// How often a running node verifies its identity files.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(10);
@@ -114,8 +114,8 @@ impl Credentials {
         Ok(credentials)
     }
 
-    /// Reports that the store belongs to a cluster while there are no identity files. Only n1 gets
-    /// this far without them, and its first renewal recreates them.
+    /// Reports damage if there are no identity files although the store belongs to a cluster. Only
+    /// node 1 can start without them, and its first certificate renewal recreates them.
     pub fn report_if_missing(&self) {
         if self.loaded().is_none() {
             let path = self.directory.join(identity_files::IDENTITY);

@@ -94,8 +94,8 @@ impl Peers for Transport {
 
     fn learn(&self, addresses: &BTreeMap<NodeId, String>) {
         if addresses.is_empty() {
-            // A new member has no membership yet, so keep the addresses that it received when it
-            // joined.
+            // A new member has not received the cluster's member list yet, so keep the addresses
+            // that it was given when it joined.
             return;
         }
         let mut known = self.known.lock();

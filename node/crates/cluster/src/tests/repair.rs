@@ -60,7 +60,8 @@ async fn damage_body(world: &mut TestCluster, node: NodeId, id: u128) {
 async fn a_lost_store_is_rebuilt_and_can_then_replace_another_node() {
     let mut world = TestCluster::of(3, 1).await;
     let at = submit(&world, NodeId(1), 1).await;
-    // The first node's log starts with a membership in which it is the only voter.
+    // Rebuild node 1, which is a special case: its log starts with a membership in which it is the
+    // only voter.
     world.kill(NodeId(1)).await;
     rebuild::begin(&world.store(NodeId(1))).unwrap();
     world.start(NodeId(1)).await;

@@ -34,8 +34,8 @@ use tracing::{debug, info, warn};
 
 /// Timeout for the DNS lookup of a domain's MTA-STS record.
 const DNS_TIMEOUT: Duration = Duration::from_secs(10);
-/// The shorter DNS timeout for a domain with a cached policy, which applies if the lookup times
-/// out.
+/// The shorter DNS timeout used when the domain has a cached policy. If the lookup times out, the
+/// cached policy applies.
 const DNS_TIMEOUT_CACHED: Duration = Duration::from_secs(2);
 /// How long a failed fetch is cached before it is retried.
 const FAILURE_TTL: Duration = Duration::from_secs(300);
@@ -156,7 +156,8 @@ impl StsCache {
             return Err(StsFetchError { result: ResultType::StsPolicyFetchError, detail });
         };
         let fetched = fetching.await;
-        // A fetch task that ended abnormally has not removed its own entry.
+        // The fetch task normally removes its own entry; remove it here too, in case the task ended
+        // abnormally.
         self.fetching.lock().remove(domain);
         self.record_outcome(domain, &fetched);
         fetched

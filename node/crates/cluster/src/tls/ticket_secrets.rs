@@ -14,7 +14,8 @@ use tracing::{debug, info};
 const SECRET_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
 /// A secret is published this long before its first use, so that all nodes have it in time.
 const LEAD_TIME: Duration = Duration::from_secs(6 * 3600);
-/// Interval between checks. The shorter one applies until the first secret exists.
+/// How often to check whether a new secret is due. `INITIAL_CHECK_INTERVAL` applies instead until
+/// the first secret exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const INITIAL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout for a proposal, which is then retried later.
@@ -25,7 +26,7 @@ pub async fn run(meta: Arc<dyn Meta>) {
     let mut cluster = meta.cluster();
     loop {
         let newest = cluster.borrow_and_update().ticket_secrets.last().map(|secret| secret.from);
-        // Call this on followers too, because it logs a warning if the clock is wrong.
+        // Call `now` on followers too, because it logs a warning if the local clock is wrong.
         let now = meta.now();
         let leads = meta.leader(GroupId::META) == Some(meta.me());
         if leads && let Some(from) = due(now, newest) {

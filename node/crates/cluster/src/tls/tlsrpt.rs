@@ -11,5 +11,6 @@ pub mod counter;
 pub mod sender;
 mod transport;
 
-/// Interval between flushes of the counts to the meta group. A crash loses at most this much.
+/// Interval between flushes of the counts to the meta group. A crash loses the counts of at most
+/// one interval.
 pub const FLUSH_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);

@@ -100,7 +100,8 @@ impl Replica {
                 break;
             }
         }
-        // The next write syncs the state that survived the restart, so older states cannot return.
+        // Sometimes simulate a write after the restart. It makes the surviving state durable, so a
+        // later crash cannot roll back to an older state.
         if random.random_bool(0.5) {
             self.past.drain(..self.past.len() - 1);
         }
@@ -265,8 +266,8 @@ impl Simulation {
     }
 
     fn apply_with_restarts(&mut self) {
-        // A failed operation that can be retried later returns no error, so also ask the disk
-        // whether the power failed.
+        // The writer does not return the error of an operation that it can retry later, so
+        // `catch_up` may succeed despite a power failure. Ask the disk as well.
         while !self.replica.catch_up(&self.log) || self.replica.disk.is_powered_off() {
             self.crashes += 1;
             self.replica.restart(&mut self.random);

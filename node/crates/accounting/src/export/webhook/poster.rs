@@ -83,7 +83,8 @@ impl Poster {
         }
     }
 
-    /// Lists the batches again if their range has changed.
+    /// Reloads `backlog` from the directory if the range of pending batches differs from `listed`,
+    /// the range at the previous listing.
     async fn refresh_backlog(&self, listed: &mut Option<PendingBatches>, backlog: &mut Backlog) {
         let pending = self.pending_batches();
         if pending != *listed {
@@ -151,14 +152,14 @@ impl Poster {
         stats.posted_at = Some(Timestamp::now());
     }
 
-    /// Removes a batch on all replicas through a log entry. It is not posted again while this node
-    /// is the collector.
+    /// Removes a posted batch on all replicas by committing a log entry. This node does not post
+    /// the batch again while it remains the collector.
     async fn remove(&self, name: &str, backlog: &mut Backlog) {
         loop {
             let posted = wire::Posted { path: self.path.clone(), name: name.to_owned() };
             let (answer, answered) = oneshot::channel();
-            // Either step fails only if this node has stopped being the collector, which also
-            // aborts this task.
+            // Sending the request or awaiting its response fails only if this node has stopped
+            // being the collector, in which case this task is aborted too.
             if self.asks.send(CollectorRequest::Posted(posted, answer)).await.is_ok()
                 && matches!(answered.await, Ok(Ok(())))
             {

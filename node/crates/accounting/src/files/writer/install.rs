@@ -74,9 +74,9 @@ impl<D: Disk> FileWriter<D> {
     }
 }
 
-/// Handles an existing file that this log's checkpoint does not list. If it starts like the
-/// received file, it is from a previous incarnation of this node and may be overwritten. Otherwise
-/// it is renamed, to preserve its content.
+/// Handles a file that already exists at the path of a received file but is not in this log's
+/// checkpoint. If it starts with the same bytes as the received file, this node wrote it before
+/// losing its store, and it may be overwritten. Otherwise it is renamed, to preserve its content.
 fn set_aside_if_foreign(disk: &mut impl Disk, item: &ListedFile) -> io::Result<()> {
     let (Some(there), Some(received)) =
         (disk.open_for_reading(&item.path)?, disk.open_for_reading(&item.staged)?)
@@ -122,9 +122,9 @@ fn put_in_place(disk: &mut impl Disk, item: &ListedFile) -> io::Result<()> {
     }
 }
 
-/// Merges node-local information into the received checkpoint: finished files that this node could
-/// not move yet, and files that will stay incomplete because the snapshot's sender has already
-/// moved them.
+/// Merges two lists from this node's own checkpoint into the received one: the finished files that
+/// this node could not move yet, and the local files that will stay incomplete because the sender
+/// had already moved its copies and so left them out of the snapshot.
 fn merged(own: &wire::Ledger, received: wire::Ledger, same_log: bool) -> wire::Ledger {
     let mut next = received;
     next.series.iter_mut().for_each(forget_old);

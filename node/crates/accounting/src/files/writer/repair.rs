@@ -1,6 +1,6 @@
 //! Crash recovery: makes the files consistent with the checkpoint at startup. Leftovers of a crash
-//! are removed, except for rows at the end of a file: they are about to be replayed, and a process
-//! tailing the file has already read them.
+//! are removed, but rows beyond a file's recorded length are kept: the log replay is about to write
+//! the same rows again, and a process tailing the file has already read them.
 
 use std::io;
 use std::path::Path;
@@ -18,8 +18,9 @@ use crate::files::snapshot;
 use crate::wire;
 
 impl<D: Disk> FileWriter<D> {
-    /// Attempts crash recovery once. An unusable directory must not block the node's startup; it
-    /// only blocks rows once there are any.
+    /// Attempts crash recovery once, without retrying, because an unusable directory must not block
+    /// the node's startup. Such a directory only blocks the writer later, when there are rows to
+    /// write.
     pub(super) fn try_repair(&mut self) {
         let Self { disk, dirs, ledger, integrity, .. } = self;
         let result = repair(disk, &dirs.base, ledger, integrity);

@@ -19,7 +19,8 @@ impl<D: Disk> FileWriter<D> {
         if self.directory_locks.contains_key(directory) {
             return;
         }
-        // If the lock cannot be taken, existing files are never renamed.
+        // A failure to lock is safe to ignore: without the lock, this node never renames existing
+        // files in the directory.
         if let Ok(Some(claim)) = self.disk.lock_directory(directory) {
             self.directory_locks.insert(directory.to_owned(), claim);
         }
@@ -30,9 +31,9 @@ impl<D: Disk> FileWriter<D> {
         claim.is_some_and(|claim| self.disk.is_sole_writer(claim).unwrap_or(false))
     }
 
-    /// Whether another file already has this name. A file that begins with `start` (the header and
-    /// first rows of the new file) was written by a previous incarnation of this node; it is
-    /// renamed, which frees the name.
+    /// Whether a file already exists at `path`. If the existing file begins with `start` (the
+    /// header and first rows of the new file), this node wrote it before losing its store; that
+    /// file is renamed, which frees the name.
     pub(super) fn is_taken(
         &mut self,
         path: &Path,

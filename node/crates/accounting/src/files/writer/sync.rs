@@ -1,11 +1,13 @@
 //! Deferred fsync of the accounting files and the checkpoint.
 //!
-//! Rows are written immediately, so that other processes can tail a file, but synced later, because
-//! every fsync delays those of the store, on which mail waits. The store announces when it is about
-//! to write its state. Earlier entries are not replayed after that, so the files are synced at that
-//! point, followed by the checkpoint. A crash before then loses nothing: the entries are replayed
-//! and their rows are written at the same offsets. When a file is created, closed or about to be
-//! removed, the sync is immediate.
+//! Rows are written immediately, so that other processes can tail a file. They are synced later,
+//! because every fsync here delays the store's own fsyncs, which mail has to wait for.
+//!
+//! The store notifies the writer when it is about to persist the group's state. The log entries
+//! that this state covers will not be replayed afterwards, so the writer syncs the files at that
+//! point, and then the checkpoint. A crash before that point loses nothing: the entries are
+//! replayed and their rows are written at the same offsets. When a file is created, closed or about
+//! to be removed, the sync is immediate.
 
 use std::sync::Arc;
 
@@ -44,7 +46,8 @@ impl<D: Disk> FileWriter<D> {
     pub(super) fn commit(&mut self, ledger: wire::Ledger) -> Result<(), MachineError> {
         self.sync_files()?;
         let integrity = Arc::clone(&self.integrity);
-        // Check first: the write would hide damage that the scrub has not detected yet.
+        // Verify the old checkpoint first, because overwriting it would hide damage that the scrub
+        // has not detected yet.
         integrity.verify_checkpoint(&mut self.disk);
         self.retry("write the accounting checkpoint", |disk| {
             let mut slots = integrity.slots.lock();

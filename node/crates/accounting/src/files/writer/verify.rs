@@ -51,8 +51,8 @@ impl<D: Disk> FileWriter<D> {
         let mut files = snapshot::listed_files(&self.ledger, &self.dirs.base);
         files.retain(|file| !file.is_open && names.contains(&file.name));
         for file in &files {
-            // A failed move is retried at every entry, so leave the verification of that file to
-            // the scrub.
+            // Skip files whose move has failed. The move is retried at every log entry, which would
+            // read the whole file each time; the scrub verifies them instead.
             if !self.failed_moves.contains(&file.name)
                 && !self.integrity.is_damaged(&file.path)
                 && let Ok(Some(problem)) = integrity::verify_file(&self.disk, file, |_| Ok(()))
@@ -80,9 +80,9 @@ impl<D: Disk> FileWriter<D> {
         added
     }
 
-    /// Recovers if the checkpoint is older than the group's state, which means that its newest
-    /// version was lost. The files then contain more than it records, so none of them is continued
-    /// or removed. Returns true if recovery was needed.
+    /// Recovers if the checkpoint is older than the group's state, which means that the newest
+    /// checkpoint was lost. The files then contain more than the checkpoint records, so the writer
+    /// neither appends to nor removes any of them. Returns true if recovery was needed.
     pub(super) fn recover_if_behind(&mut self, marks: &Marks) -> bool {
         if marks.iter().all(|(group, upto)| self.mark(*group) >= *upto) {
             return false;

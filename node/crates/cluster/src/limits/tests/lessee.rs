@@ -35,8 +35,8 @@ fn many_leases_are_applied_before_they_expire() {
     };
     let began = monotonic();
     assert!(lessee.answer(group, &answer, start, start));
-    // Deliveries wait while a response is applied. A quadratic algorithm would take far longer than
-    // this.
+    // Applying a response must be fast, because deliveries wait for it. A quadratic algorithm would
+    // take far longer than `LEASE`.
     let took = began.elapsed();
     assert!(took < LEASE, "{took:?}");
     let sights = lessee.sights(start);

@@ -71,7 +71,8 @@ struct Node {
     limits: Vec<u32>,
     lines: Vec<LimitUse>,
     paused_until_ms: u64,
-    /// Connections that stayed open through a pause are not counted until this time.
+    /// Until this time, connections that stayed open while the node was paused do not count against
+    /// the limit.
     excused_until_ms: u64,
     next_ask_ms: u64,
     /// The number and send time of the request in flight.
@@ -665,8 +666,9 @@ fn limits_are_fully_used_after_a_fault_free_period() {
         set_demand(&mut world, seed);
         world.run(100, 0);
         let used = world.average(60);
-        // Some time is lost at each handover when units rotate or one node holds the whole rate. Of
-        // seven connections, one is reserved for failover.
+        // The minimum utilisation of each limit. It is below 1 because time is lost at each
+        // handover when nodes take turns or one node holds the whole rate. For the limit of seven
+        // connections, one connection is also reserved for failover.
         let expected = [0.88, 0.78, 0.75, 0.9, 0.85, 0.5, 0.85];
         for (i, (used, expected)) in used.iter().zip(expected).enumerate() {
             assert!(*used >= expected, "seed {seed}: limit {i}: {used}\n{}", world.describe(i));
@@ -731,8 +733,9 @@ fn leases_survive_the_failure_of_their_coordinator() {
     }
 }
 
-/// If a failed node had leased all of a small connection limit (below 20), the other nodes would
-/// have no share and its mail would wait eight seconds after failover.
+/// Part of even a small connection limit (below 20) must be kept for idle nodes. If one node could
+/// lease all of it and then failed, the other nodes would have no share, and the failed node's mail
+/// would wait eight seconds after failover.
 #[test]
 fn successor_of_a_node_that_used_the_whole_limit_starts_immediately() {
     for seed in 0..seeds() {
@@ -759,8 +762,8 @@ fn successor_of_a_node_that_used_the_whole_limit_starts_immediately() {
             world.used[2], 1,
             "seed {seed}: one of five connections is reserved for failover"
         );
-        // By then the dead node's lease has expired, but its safe share stays reserved for another
-        // minute.
+        // After nine seconds the dead node's lease has expired, but its safe share stays reserved
+        // for another minute.
         world.run(9, 0);
         assert!(world.used[2] >= 3, "seed {seed}: {} of five", world.used[2]);
     }

@@ -97,8 +97,9 @@ pub(crate) fn inspect(
     let has_no_copy = is_missing(&copy);
     if has_no_copy && is_missing(&files.identity) {
         let is_empty = is_missing(&files.own) && is_missing(&files.authority);
-        // An older release writes `identity.json` last, so a pending key means that its join was
-        // interrupted.
+        // The node belongs to no cluster if there are no files, or if its join was interrupted. An
+        // older release writes `identity.json` last, so the other files may exist; the pending key
+        // shows that the join did not finish.
         if is_empty || directory.join(PENDING).exists() {
             return Ok(None);
         }
@@ -112,7 +113,8 @@ pub(crate) fn inspect(
     decided.map(Some).map_err(|(original, copy)| beyond_repair(directory, &original, &copy))
 }
 
-/// The error holds the damage of an original file and that of the copy.
+/// The usable identity, or, if neither the original files nor the copy can be used, the damage
+/// found in each.
 type Decision = Result<Inspection, (FileDamage, FileDamage)>;
 
 fn decide(files: &Originals, copy: Result<SecondCopy, FileDamage>) -> Decision {
@@ -165,8 +167,9 @@ struct Originals {
 }
 
 impl Originals {
-    /// Whether an older release wrote the files. This is safe to test by content, because damage
-    /// cannot turn a file with checksums into the exact text of one without.
+    /// Whether an older release, which stores no checksums, wrote the files. It is safe to decide
+    /// this from the content of `identity.json`, because damage cannot turn a file with checksums
+    /// into the exact text of one without.
     fn is_of_older_release(&self, has_no_copy: bool) -> bool {
         let Ok(text) = &self.identity else { return false };
         let Ok(card) = parse(text) else { return false };

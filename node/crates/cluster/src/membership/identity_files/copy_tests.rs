@@ -153,7 +153,8 @@ fn a_member_of_an_older_release_without_its_identity_is_not_a_new_node() {
     fs::remove_file(member.path(COPY)).unwrap();
     fs::remove_file(member.path(IDENTITY)).unwrap();
     assert!(member.start().unwrap_err().contains("identity.json: the file is missing"));
-    // It does count as a new node if its join was interrupted.
+    // The same files are no error if a pending key shows that a join was interrupted: the node then
+    // counts as new.
     fs::write(member.path(PENDING), "key").unwrap();
     assert!(read(&member.directory()).unwrap().is_none());
 }

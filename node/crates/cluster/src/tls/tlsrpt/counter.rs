@@ -107,7 +107,8 @@ impl Counter {
                 Ok(Ok(ChangeOutcome::Number(last))) if last == sequence => {
                     flush_state.batch.clear()
                 }
-                // The clock has gone backwards since an earlier batch, so retry with a higher
+                // The meta group has seen a higher sequence number from this node. Numbers derive
+                // from the clock, which must have gone backwards, so retry with the next higher
                 // number.
                 Ok(Ok(ChangeOutcome::Number(last))) => flush_state.sequence = last + 1,
                 Ok(Ok(ChangeOutcome::Refused) | Err(_)) | Err(_) => {

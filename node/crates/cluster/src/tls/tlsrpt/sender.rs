@@ -1,10 +1,12 @@
 //! The TLSRPT sender: sends one report per domain and completed day.
 //!
-//! It is active only on the leader of the meta group. Before sending a report, the leader claims it
-//! under the ID of the message that will carry it, and a successor checks for that message before
-//! sending the report again. A web server cannot be asked whether it has a report. If it may have
-//! it, because the node failed after posting or the response was lost, the report is posted at most
-//! once more, with the same report ID.
+//! It is active only on the leader of the meta group. Before sending a report, the leader records a
+//! claim on it in the meta group, with the ID of the mail message that will carry the report. A
+//! later leader looks for that message in the queue before sending the report again.
+//!
+//! No such check is possible for a report posted over HTTPS. If the web server may already have the
+//! report, because the node failed after posting or the response was lost, the report is posted at
+//! most once more, with the same report ID.
 
 use std::sync::Arc;
 use std::time::Duration;
