@@ -75,7 +75,8 @@ pub enum NodeSelector {
     Follower,
     /// The leader of the accounting group.
     Collector,
-    /// The leader of a partition that grants shares of cluster-wide limits.
+    /// The leader of a partition, in its role of granting the nodes their shares of cluster-wide
+    /// limits.
     Granting,
     /// The leader of the meta group.
     Meta,
@@ -88,7 +89,8 @@ pub enum Step {
     Wait(u64),
     /// Waits until the cluster is healthy.
     Healthy,
-    /// Makes this node the leader of all partitions, so that it uses the whole of every limit.
+    /// Makes this node the leader of all partitions, so that it alone uses up every cluster-wide
+    /// limit.
     Gather(NodeSelector),
     /// Sends `kill -9`, and measures how long it takes until the node's mail is delivered again.
     Kill(NodeSelector),

@@ -152,7 +152,8 @@ impl Cluster {
             };
             let running = self.all_running();
             let partitions = status.groups.iter().filter(|group| group.name.starts_with('p'));
-            // With fewer partitions, some nodes may lead none.
+            // Expect every node to lead a partition only if there are at least two partitions per
+            // node. With fewer, some nodes may lead none.
             let enough = partitions.count() >= 2 * running.len();
             let idle: Vec<u8> = running.into_iter().filter(|n| enough && !leads(n)).collect();
             if idle.is_empty() {

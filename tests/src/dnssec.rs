@@ -107,7 +107,8 @@ impl SignedZones {
     }
 }
 
-/// A response that a man in the middle between a node and its name server forges.
+/// The kinds of forged response that a man in the middle can send between a node and its name
+/// server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forgery {
     /// Claims that there are no TLSA records.
@@ -118,9 +119,9 @@ pub enum Forgery {
     NoDomain,
 }
 
-/// Starts a proxy between a node and `server` that forges responses. To make them look legitimately
-/// unsigned, it adds the SOA record of the unsigned zone `unsigned`. Returns the proxy's address;
-/// it runs for as long as the runtime lives.
+/// Starts a proxy between a node and `server` that forges responses. Each forged response carries
+/// the SOA record of the unsigned zone `unsigned`, so that its lack of signatures looks legitimate.
+/// Returns the proxy's address; the proxy runs for as long as the runtime lives.
 ///
 /// # Errors
 ///

@@ -123,8 +123,9 @@ pub struct Transaction {
     pub replied: Option<At>,
     /// Whether the reply was, or would have been, `250`.
     pub accepted: bool,
-    /// When the second message after this one ended on the same connection. By then this result is
-    /// committed, because a session has at most two uncommitted results.
+    /// A time by which the node has certainly committed this transaction's result: the final dot of
+    /// the second following message on the same connection. A session has at most two uncommitted
+    /// results, so it cannot get that far earlier.
     pub recorded: Option<At>,
     /// Whether the body is the one that was sent.
     pub intact: bool,
@@ -154,8 +155,8 @@ pub struct Fault {
     pub from: At,
     /// When its effects on connections to receivers ended.
     pub until: At,
-    /// Whether the node is paused. It cannot close its connections then, so they no longer count
-    /// toward limits.
+    /// Whether the node is paused with SIGSTOP. A paused node cannot close its connections, so they
+    /// no longer count toward limits.
     pub frozen: bool,
 }
 

@@ -84,11 +84,11 @@ impl fmt::Display for Violation {
 #[derive(Clone, Copy, Debug)]
 pub struct Tolerance {
     /// The time after a reply within which a node is assumed to have committed the result. It
-    /// matters only for sessions that send little afterwards, because further messages prove the
-    /// commit sooner.
+    /// matters only for sessions that send fewer than two further messages, because otherwise those
+    /// messages prove the commit sooner.
     pub settle: At,
-    /// The timing error of a receiver. It may see a connection end this long after the next one
-    /// starts, and two events this much closer together than they were.
+    /// The error in a receiver's timestamps. A receiver may see a connection end this long after
+    /// the next one starts, and may see two events this much closer together than they really were.
     pub skew: At,
 }
 
@@ -111,8 +111,8 @@ pub struct RunCounts {
     pub queued: usize,
     /// Accepted recipients that were not delivered, bounced or queued.
     pub lost: usize,
-    /// Recipients lost with the damaged store of a single node, where `mtad --salvage` reported a
-    /// loss.
+    /// Recipients that were lost because the store of a single node was damaged, in a run in which
+    /// `mtad --salvage` reported a loss.
     pub lost_and_reported: usize,
     /// Recipients whose final dot got no reply or a `4xx` reply.
     pub in_doubt: usize,
@@ -157,9 +157,9 @@ pub fn check_invariants(history: &History, tolerance: Tolerance) -> CheckResult 
 /// Whether the sending node may not yet have committed this transaction's result when the fault
 /// occurred.
 ///
-/// A session has at most two uncommitted results, so if the second message after this one ended
-/// before the fault, this result was committed. A session that sends less is assumed to have
-/// committed it within the tolerance.
+/// A session has at most two uncommitted results. So this result was committed if the second
+/// following message on the connection ended before the fault. Otherwise, the result is assumed to
+/// have been committed within `tolerance.settle` of the reply.
 #[must_use]
 pub fn is_in_flight(transaction: &Transaction, fault: &Fault, tolerance: Tolerance) -> bool {
     let concerned = fault.node.is_none() || transaction.node.is_none();

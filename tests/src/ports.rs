@@ -17,7 +17,8 @@ use anyhow::{Context, Result};
 const PORTS: Range<u16> = 10_000..32_768;
 const MAX_TRIES: usize = 1000;
 
-/// One abstract Unix socket per reserved port. The kernel releases it when the process ends.
+/// One abstract Unix socket per reserved port, which acts as a lock between test processes. The
+/// kernel releases it when the process ends.
 static RESERVATIONS: Mutex<Vec<UnixDatagram>> = Mutex::new(Vec::new());
 
 /// Reserves, until this process exits, a port that is free on `address` for both TCP and UDP.

@@ -53,7 +53,8 @@ impl RelaySoftware {
     pub const fn refusal(self) -> &'static str {
         match self {
             Self::Postfix | Self::Exim | Self::OpenSmtpd => "certificate verification failed",
-            // These log nothing; they report the failure to their client immediately.
+            // These servers log nothing, so the text never matches. They report the failure to
+            // their client immediately instead.
             Self::Aiosmtpd | Self::Nodemailer => "never",
         }
     }

@@ -34,8 +34,9 @@ pub struct Compared {
     pub files: usize,
     /// Bytes that at least two nodes have.
     pub bytes: u64,
-    /// Files that a node lacks although it has a later one of the series, as `NODE: NAME`. A node
-    /// that joined from a snapshot lacks the files that were moved before.
+    /// Files that a node lacks although it has a later one of the series, as `NODE: NAME`. This is
+    /// expected of a node that joined from a snapshot: it lacks the files that had already been
+    /// moved by then.
     pub absent: Vec<String>,
 }
 

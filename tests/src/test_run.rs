@@ -26,8 +26,8 @@ use crate::{rows, test_message};
 const SLACK: Duration = Duration::from_millis(500);
 /// The interval between checks for completion.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// Mail that a node accepted within this time before it was killed is assumed to have been that
-/// node's to deliver.
+/// If a node accepted a message within this time before it was killed, that node is assumed to have
+/// been responsible for delivering it.
 const RECENT: Duration = Duration::from_millis(1500);
 /// How long another node may take to take over.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -241,7 +241,8 @@ impl TestRun {
         killed: At,
     ) -> Result<Option<Duration>> {
         let done = self.receiver_log.answered(killed);
-        // Mail accepted earlier may have moved to another leader in the meantime.
+        // Consider only recently accepted mail, because older mail may have moved to another leader
+        // before the kill.
         let recent = killed.saturating_sub(RECENT)..killed;
         let by_victim = |sent: &&Sent| {
             let last = sent.attempts.last();

@@ -77,7 +77,8 @@ impl Topology {
     ///
     /// Fails if no port is free.
     pub fn free_port(&self, node: u8) -> Result<SocketAddr> {
-        // The host cannot bind a namespace's address, but all ports are free there anyway.
+        // The host cannot bind a namespace's address to test a port, so test it on localhost. All
+        // ports are free inside a new namespace anyway.
         let probed = match self {
             Self::Loopback(_) => self.address(node),
             Self::Namespaces(_) => Ipv4Addr::LOCALHOST.into(),

@@ -39,7 +39,8 @@ async fn idle_clients_on_all_listeners_do_not_block_mail() -> Result<()> {
         sink.address.port()
     );
     std::fs::write(directory.path().join("config"), config)?;
-    // A node's threads use several descriptors per core.
+    // The descriptor limit grows with the number of cores, because a node's threads use several
+    // descriptors per core.
     let limit = 160 + 8 * std::thread::available_parallelism()?.get();
     let before =
         ["sh", "-c", &format!("ulimit -n {limit} && exec \"$@\""), "sh"].map(str::to_owned);

@@ -146,7 +146,8 @@ async fn trace_shows_the_smtp_transcript_of_the_next_connection() -> Result<()> 
     node.submit("user@a.example", "").await?;
     let tracing = node.mtactl(&["trace", "a.example"]);
     let going = async {
-        // The trace waits for a connection, so the queue may be resumed at any time.
+        // The trace waits for the queue's next connection, so it does not matter whether the queue
+        // is resumed before or after the trace starts.
         node.mtactl(&["resume", "queue", "a.example"]).await
     };
     let (traced, resumed) = tokio::join!(tracing, going);

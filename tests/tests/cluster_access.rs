@@ -107,7 +107,7 @@ async fn a_node_joins_with_a_single_use_token() -> Result<()> {
     // An existing member starts normally, even if its token is no longer valid.
     second.stop().await?;
     let second = Node::restart_with(two.path(), &join).await?;
-    // Any two of the nodes may form a group's quorum.
+    // Any two of the nodes may form a group's quorum, so stop the nodes only at the end.
     third.stop().await?;
     second.stop().await?;
     first.stop().await
@@ -192,7 +192,8 @@ async fn remote_operators_are_limited_by_their_role() -> Result<()> {
     std::fs::write(&gone, node.mtactl(&short).await?)?;
     let refused = eventually("credentials to expire", async || {
         let (done, text) = remote(address, &gone, &["status"]).await.ok()?;
-        // A connection that is open at expiry is closed; only the next one is rejected.
+        // A connection that is open when the credentials expire is merely closed. Retry until a new
+        // connection is rejected.
         (!done && !text.contains("the connection to mtad broke")).then_some(text)
     })
     .await?;

@@ -50,7 +50,8 @@ async fn a_node_that_lost_its_disk_defers_clients_until_it_is_configured() -> Re
     // The source that this listener refers to is defined in the shared configuration.
     let listener = "<smtp-listener 127.0.0.1:0>\n source customers\n</smtp-listener>\n";
     std::fs::write(path.join("config"), local_config(path, local(free_port()?)) + listener)?;
-    // A standalone node without relay rules, as a member would be after losing its spool.
+    // The node starts standalone and without relay rules, as a cluster member would after losing
+    // its spool.
     let node = Node::restart(path).await?;
     ensure!(
         reply_to_recipient(&node).await? == 421,
@@ -58,7 +59,7 @@ async fn a_node_that_lost_its_disk_defers_clients_until_it_is_configured() -> Re
     );
     let health = node.get_health("/health/ready").await?;
     ensure!(health.contains("503") && health.contains("no configuration yet"), "{health}");
-    // A new cluster starts from the same state.
+    // The first node of a new cluster is in the same state: it has no shared configuration yet.
     node.mtactl(&["cluster", "init"]).await?;
     node.mtactl(&["reload"]).await?;
     ensure!(reply_to_recipient(&node).await? == 421, "there is still no configuration");
@@ -105,8 +106,8 @@ async fn a_node_that_the_others_cannot_reach_cannot_join() -> Result<()> {
     let printed = format!("{refused:#}");
     ensure!(printed.contains(&format!("did not join: cluster-listener {first_at}")), "{printed}");
 
-    // An advertised address that leads to another node. It might start working soon, so the node
-    // waits and logs the reason.
+    // The second node advertises an address that leads to another node. Such an address might start
+    // working soon, so the node waits and logs the reason instead of exiting.
     let elsewhere = format!("{}cluster-address {first_at}\n", local_config(two.path(), second_at));
     std::fs::write(two.path().join("config"), elsewhere)?;
     let mut waiting = spawn_node(two.path(), &join)?;
@@ -126,8 +127,8 @@ async fn a_node_that_the_others_cannot_reach_cannot_join() -> Result<()> {
     let second = Node::restart_with(two.path(), &join).await?;
     let status = second.mtactl(&["cluster", "status"]).await?;
     ensure!(status.contains("\nn2 ") && !status.contains("\nn3 "), "{status}");
-    // The first node still remembers the old leader, but must report that it is not ready, because
-    // no node could store its mail.
+    // Make the second node the leader and kill it. The first node still remembers that leader, but
+    // must report that it is not ready, because no node could store its mail.
     eventually("the second node to become leader", async || {
         first.mtactl(&["cluster", "transfer", "p0", "n2"]).await.ok()
     })

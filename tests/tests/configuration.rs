@@ -59,7 +59,8 @@ async fn a_failed_reload_keeps_the_old_configuration_and_a_good_one_takes_effect
     let node = Node::start(directory.path(), good).await?;
     let settings = ["show", "settings", "x.example"];
     let setting = |text: &str| {
-        // The output lists the virtual MTA's limit first and the queue's limit last.
+        // `max-smtp-out` appears twice in the output, first for the virtual MTA and then for the
+        // queue. Take the last one.
         let line = text.lines().rfind(|line| line.trim_start().starts_with("max-smtp-out "));
         line.unwrap_or_default().trim().to_owned()
     };

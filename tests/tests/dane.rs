@@ -170,8 +170,9 @@ async fn forged(forgery: Forgery) -> Result<(Site, Sink)> {
     Ok((site, clear))
 }
 
-/// A forged denial of TLSA records must not be trusted because it carries the SOA record of an
-/// unrelated unsigned zone. Mail would be sent in plaintext.
+/// A forged denial of TLSA records carries the SOA record of an unrelated unsigned zone, to make
+/// its lack of signatures look legitimate. The node must not trust it, or mail would be sent in
+/// plaintext.
 #[tokio::test(flavor = "multi_thread")]
 async fn hiding_tlsa_records_does_not_downgrade_to_plaintext() -> Result<()> {
     for forgery in [Forgery::NoTlsa, Forgery::OtherTlsa] {
@@ -190,8 +191,8 @@ async fn hiding_tlsa_records_does_not_downgrade_to_plaintext() -> Result<()> {
     Ok(())
 }
 
-/// A forged NXDOMAIN must not be trusted because it carries the SOA record of an unrelated unsigned
-/// zone. Mail under `use-dane` would bounce.
+/// A forged NXDOMAIN carries the SOA record of an unrelated unsigned zone, to make its lack of
+/// signatures look legitimate. The node must not trust it, or mail under `use-dane` would bounce.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forged_nxdomain_does_not_bounce_mail_for_a_signed_domain() -> Result<()> {
     let (site, clear) = forged(Forgery::NoDomain).await?;

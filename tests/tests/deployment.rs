@@ -153,19 +153,20 @@ async fn licence_notices_cover_all_libraries() -> Result<()> {
     Ok(())
 }
 
-/// The relocations that only BOLT needs make up half of a binary, so they are stripped. The dynamic
-/// ones must remain.
+/// Relocations that only the BOLT optimizer needs make up half of a binary's size, so they are
+/// stripped even if BOLT is skipped. The dynamic relocations must remain.
 #[tokio::test]
 async fn a_binary_that_bolt_skips_keeps_only_its_dynamic_relocations() -> Result<()> {
     let directory = TempDir::new()?;
     let at = |name: &str| path_text(&directory.path().join(name));
-    // The table must be relocated at program start.
+    // This program needs a dynamic relocation: `table` holds a function address that is filled in
+    // at program start.
     let source = "static int zero(void) { return 0; }\nint (*volatile table[])(void) = {zero};\n\
         int main(void) { return table[0](); }\n";
     std::fs::write(at("main.c"), source)?;
     let (source, linked) = (at("main.c"), at("linked"));
     run("gcc", &["-fPIE", "-pie", "-Wl,--emit-relocs", &source, "-o", &linked]).await?;
-    // No recorded layout exists for this compiler version.
+    // Fake a compiler version for which no layout has been recorded, so that the script skips BOLT.
     write_script(&directory.path().join("rustc"), "#!/bin/sh\necho rustc 1.0.0\n")?;
     let output = Command::new(deploy().join("profile/arrange"))
         .args([linked, at("program")])
@@ -301,7 +302,8 @@ async fn a_joining_node_waits_until_the_cluster_exists() -> Result<()> {
     let container = Container::new()?;
     let starting = container.start("node", "good1:2526", "no");
     let bootstrapping = async {
-        // The result is the same whether or not the node is already waiting.
+        // The result must be the same whether the credentials appear before or after the node has
+        // started to wait for them.
         tokio::task::yield_now().await;
         container.write_credentials()
     };
@@ -450,8 +452,8 @@ async fn the_scripts_make_a_cluster_that_survives_restarts_and_an_empty_disk() -
     ensure!(numbers[0] == 1, "the bootstrap node has id {}", numbers[0]);
     numbers.sort_unstable();
     ensure!(numbers == [1, 2, 3], "{numbers:?}");
-    // Bootstrapping again changes nothing, even without the credentials: a configuration pushed
-    // since then is kept.
+    // Bootstrapping a second time must change nothing, even if the credentials file is missing. In
+    // particular, a configuration pushed after the first bootstrap is kept.
     let (mtactl, later) = (path_text(&program("mtactl")), path_text(&site.at("later.conf")));
     let socket = path_text(&site.at(HOSTS[0]).join("mtad.sock"));
     std::fs::write(&later, "<domain *>\n max-smtp-out 9\n</domain>\n")?;

@@ -90,7 +90,8 @@ async fn the_sink_listens_before_queued_mail_is_delivered_at_startup() -> Result
     let before = std::fs::read_to_string(&path)?;
     std::fs::write(&path, format!("{before}dummy-smtp-port {port}\n"))?;
     let node = Node::restart(directory.path()).await?;
-    // If the first connection were refused, the message would wait for ten minutes.
+    // The sink must be listening before delivery starts. If the first connection were refused, the
+    // message would wait ten minutes for its retry.
     node.row("d", "ann@b.example").await?;
     node.stop().await
 }

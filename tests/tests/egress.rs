@@ -219,7 +219,8 @@ async fn check_pool_failover(site: &mut Site) -> Result<()> {
         (said(&waiting) && said(&of_queue)).then_some(())
     })
     .await?;
-    // The pool's other messages were assigned to the surviving address from the start.
+    // Only the messages that had been assigned to the dead node's address are moved. The pool's
+    // other messages used the surviving address from the start.
     let moved: Vec<String> = site.rows("t", "pool.example")?.iter().map(diag).collect();
     assert_eq!(moved.len() as u64, began, "{moved:?}");
     ensure!(moved.iter().all(|diag| diag.ends_with("spare of its pool takes over")), "{moved:?}");

@@ -62,7 +62,7 @@ fn fuzz_mta_sts_policies() {
         assert_eq!(Policy::parse(&written).as_ref(), Ok(&policy), "{written}");
         for pattern in &policy.mx {
             let host = pattern.to_string().replacen("*.", "host.", 1);
-            // A name may already be too long for another label.
+            // Replacing the wildcard with a label can make the name too long to be valid.
             assert!(policy.matches(&host) || host.len() > 253, "{host} in {written}");
             assert!(!pattern.matches(&format!("a.b.{host}")), "{host} in {written}");
         }
@@ -238,7 +238,8 @@ fn fuzz_spf_policies() {
         let text = String::from_utf8_lossy(input).into_owned();
         let facts = SpfInput::new([192, 0, 2, 1].into(), "helo.example", &mail.path);
         let (mut check, mut step) = SpfCheck::begin(facts, 2);
-        // The query limit: ten terms with ten hosts each, plus the policy itself.
+        // The evaluation must end within SPF's query limit: ten terms with ten hosts each, plus the
+        // query for the policy itself.
         for _ in 0..=120 {
             let answer = match step {
                 Step::Done(_) => return,
@@ -454,7 +455,8 @@ fn fuzz_cipher_lists() {
     feed("ciphers", Corpus { valid: &good, words: &words }, |input| {
         let text = String::from_utf8_lossy(input);
         for selection in [cipher::select(&text), cipher::select_tls13(Some(&text))] {
-            // A list that selects no cipher must be rejected, or it would fall back to a wider set.
+            // A cipher list that selects nothing must be rejected, because an empty selection would
+            // fall back to a wider set of ciphers.
             assert!(selection.is_err() || !selection.unwrap().suites.is_empty(), "{text:?}");
         }
     });

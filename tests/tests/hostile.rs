@@ -15,7 +15,8 @@ use tokio::net::TcpStream;
 const SESSIONS: usize = 10_000;
 const WARM_UP: usize = 1_500;
 const PARALLEL: usize = 32;
-/// Growth allowed after the warm-up; a leak of 8 KiB per session would be 68 MiB.
+/// The memory growth allowed after the warm-up. For comparison, a leak of 8 KiB per session would
+/// add 68 MiB.
 const GROWTH_MAX_BYTES: u64 = 48 * 1024 * 1024;
 
 /// A small deterministic xorshift generator, so that every run has the same sessions.

@@ -202,7 +202,7 @@ async fn plaintext_commands_injected_after_starttls_are_not_executed() -> Result
         let (ready, refused) =
             (said.starts_with("220 2.0.0 ready"), said.starts_with("501 5.5.2 STARTTLS must be"));
         ensure!(ready || refused, "cut at {at}: {said:?}");
-        // At most a TLS alert may follow.
+        // After the reply to STARTTLS, the server may send nothing but a TLS alert.
         let (_, rest) = said.split_once("\r\n").with_context(|| said.clone())?;
         ensure!(rest.is_empty() || rest.starts_with('\u{15}'), "cut at {at}: {said:?}");
         ensure!(!said.contains("250 "), "cut at {at}: {said:?}");

@@ -51,7 +51,7 @@ fn configuration(work: &Path, relay: Ports, sink: u16) -> String {
         domain("encrypt", insists, "require-starttls yes"),
         domain("certificate", demands, &format!("require-starttls yes; {certificate}")),
         domain("mutual", demands, &format!("require-starttls yes; {certificate}; {ours}")),
-        // These two must fail.
+        // Delivery to these two domains must fail.
         domain("nothing", demands, "require-starttls yes"),
         domain("wrong", offers, &format!("require-starttls yes; {wrong}")),
     ];

@@ -105,7 +105,8 @@ async fn a_merge_resubmitted_after_a_lost_reply_is_not_sent_twice() -> Result<()
     let node = start(directory.path(), &sink).await?;
     let mut client = begin(&node).await?;
     client.raw(LAST_PART).await?;
-    // By now some messages are stored, but the client cannot know whether all are.
+    // Disconnect when some messages are already stored. The client cannot know whether all of them
+    // are, so it submits the merge again.
     sink.wait_for(1).await;
     drop(client);
     let mut client = begin(&node).await?;

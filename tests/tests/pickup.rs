@@ -94,7 +94,8 @@ async fn kills_during_pickup_lose_and_duplicate_no_message() -> Result<()> {
     }
     let mut node = Node::start(root, &config(root, &to_sink(&sink))).await?;
     for left in [1300, 900, 500] {
-        // At any moment, some files are committed but not yet removed.
+        // Kill the node in the middle of the pickup. At any such moment, some files are committed
+        // to the queue but not yet removed from the directory.
         let waiting = async {
             while names(&root.join("in")).len() > left {
                 tokio::time::sleep(Duration::from_millis(1)).await;

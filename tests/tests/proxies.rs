@@ -122,8 +122,8 @@ async fn proxies_fail_over_and_mail_waits_when_all_are_down() -> Result<()> {
     let port = sink.address.port();
     let directory = TempDir::new()?;
     let (first, second) = (front()?, front()?);
-    // No node has the configured source address for connecting to the proxies, so any local address
-    // is used.
+    // No node has the configured source address 192.0.2.99, so connections to the proxies are made
+    // from any local address.
     let config = format!(
         "{BASE}smtp-source-host 192.0.2.99 node.example\nuse-proxy first,second\n\
          <proxy first>\n server {first}\n client 127.0.0.5 one.example\n</proxy>\n\
@@ -156,7 +156,7 @@ async fn proxies_fail_over_and_mail_waits_when_all_are_down() -> Result<()> {
         let reason = format!("proxy {proxy} cannot be reached: connection refused");
         ensure!(row["dsnDiag"].contains(&reason), "{row:?}");
     }
-    // Mail submitted later also gets a `t` row.
+    // Mail submitted later is also deferred, and gets its own `t` (transient failure) row.
     node.submit("c@one.example", "").await?;
     node.row("t", "c@one.example").await?;
     ensure!(recorder.peers().len() == 2, "{:?}", recorder.peers());

@@ -24,10 +24,12 @@ use convoy_tests::topology::Topology;
 use convoy_tests::{rows, test_message};
 use tempfile::TempDir;
 
-/// The path is relative to the crate's directory, in which tests run.
+/// The archived spool of the released version. The path is relative to the crate's directory, in
+/// which tests run.
 const FIXTURE: &str = "fixtures/spool-ad9c135.tar.xz";
-/// The wall clock of the node that wrote the fixture: 2024-01-01. Its certificate has already
-/// expired and its mail is already years old, so the test's behaviour does not change over time.
+/// The time to which the wall clock is set on the node that writes the fixture: 2024-01-01. With a
+/// date so far in the past, the fixture's certificate has already expired and its mail is already
+/// years old, so the test's behaviour does not change over time.
 const WRITTEN_AT_MS: i64 = 1_704_067_200_000;
 /// The number of messages in the fixture. The first half is in table and blob files, the rest in
 /// the write-ahead log.
@@ -151,8 +153,8 @@ async fn write_the_released_spool() -> Result<()> {
     ask(&["resume", "queue", "held.example/*"]).await?;
     wait_for_rows(&node, "d", &recipients(&[MessageState::Delivered])).await?;
     wait_for_rows(&node, "t", &recipients(&[MessageState::Deferred])).await?;
-    // Unless paused, these queues would later connect to a port that the test reading the fixture
-    // does not own.
+    // Pause these queues in the fixture. Otherwise, a test that opens the fixture later would
+    // connect to the old receiver's port, which that test does not own.
     for queue in ["deferred.example/*", "job.example/*"] {
         ask(&["pause", "queue", queue]).await?;
     }

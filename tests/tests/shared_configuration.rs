@@ -31,7 +31,8 @@ async fn node(directory: &TempDir) -> Result<Node> {
 
 async fn in_force(node: &Node) -> Result<String> {
     let settings = node.mtactl(&["show", "settings", "x.example"]).await?;
-    // The output lists the virtual MTA's limit first and the queue's limit last.
+    // `max-smtp-out` appears twice in the output, first for the virtual MTA and then for the queue.
+    // Take the last one.
     let limit = |line: &&str| line.trim_start().starts_with("max-smtp-out ");
     let line = settings.lines().rfind(limit).unwrap_or_default();
     Ok(line.split_whitespace().collect::<Vec<_>>().join(" "))
@@ -68,7 +69,8 @@ async fn a_pushed_configuration_applies_at_once_and_after_a_restart() -> Result<
     ensure!(limit_now.contains("max-smtp-out 7"), "{limit_now}");
     ensure!(limit_now.contains("cluster@1/conf.d/limits.conf:2"), "{limit_now}");
 
-    // The rest of the node's file would not be a valid configuration by itself.
+    // Reduce the node's file to its local part, which would not be a valid configuration without
+    // the shared one.
     let own = format!("{}{LISTENER}", base_config(directory.path()));
     std::fs::write(directory.path().join("config"), own)?;
     let said = node.mtactl(&["reload"]).await?;

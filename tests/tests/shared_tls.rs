@@ -41,7 +41,8 @@ async fn resumes(node: SocketAddr, words: &[&str], directory: &Path) -> Result<b
         .spawn()
         .context("this test needs the program openssl")?;
     let mut input = child.stdin.take().context("no standard input")?;
-    // TLS 1.3 tickets arrive together with the replies.
+    // Send commands before closing, because TLS 1.3 session tickets arrive only together with the
+    // server's replies.
     input.write_all(b"EHLO client.example\nQUIT\n").await?;
     let output = tokio::time::timeout(std::time::Duration::from_secs(30), child.wait_with_output());
     let output = output.await.context("s_client timed out")??;
@@ -149,7 +150,8 @@ async fn all_nodes_skip_tls_for_a_broken_host_until_it_is_forgotten() -> Result<
 
     let lately = cluster.json(2, &["show", "tls", "broken.example"]).await?;
     let domain = &lately["domain"][0];
-    // At least five, because an extra session may have found nothing left to send.
+    // There may be more than five sessions, because the node can open an extra one that finds
+    // nothing left to send.
     ensure!(domain["sessions"].as_u64() >= Some(5), "{lately}");
     assert_eq!((&domain["encrypted"], &domain["clear"]), (&Value::from(0), &domain["sessions"]));
     assert_eq!(domain["inClear"]["handshake failed"], 2, "{lately}");

@@ -139,7 +139,7 @@ fn pure_crates_do_no_input_or_output() {
     let mut wrong = Vec::new();
     for (file, text) in sources() {
         let is_pure = PURE.iter().any(|name| file.starts_with(&format!("node/crates/{name}/")));
-        // This file reads the configuration from disk, behind a trait.
+        // This file is exempt: it reads the configuration from disk, behind a trait.
         let reads = file == "node/crates/config/src/source.rs";
         if !is_pure || reads || is_test_code(&file) {
             continue;
@@ -157,7 +157,8 @@ fn pure_crates_do_no_input_or_output() {
 fn lines_and_files_stay_readable() {
     let mut wrong = Vec::new();
     for (file, text) in sources() {
-        // Tests may show tables as they are printed.
+        // Inline tests are not checked, because they may contain long lines that show tables as
+        // they are printed.
         for (n, line) in code(&text).enumerate() {
             // A literal that cannot be broken may be longer.
             if line.chars().count() > LINE_MAX && !line.contains('"') {

@@ -15,9 +15,10 @@ use convoy_tests::sink::{Behaviour, Received, Sink, Tls};
 use convoy_tlsrpt::carry;
 use tempfile::TempDir;
 
-/// One day, plus the hours after its end within which reports are sent.
+/// How far the clock is advanced: one day, plus the hours after the end of a day within which its
+/// reports are sent.
 const LATER_MS: i64 = (24 * 60 + 4 * 60 + 20) * 60_000;
-/// Nodes check for due reports once a minute.
+/// How long to wait for the report. Nodes check for due reports only once a minute.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(150);
 
 async fn bootstrap(directory: &TempDir, sink: &Sink, key: &str) -> Result<Cluster> {

@@ -25,8 +25,8 @@ use tokio_rustls::TlsConnector;
 const PARALLEL: usize = 4;
 /// The timeout for a reply. Replies to failed authentications are delayed for seconds.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The number of attempts for `@early`. The server reads before it greets, and the client's bytes
-/// must have arrived by then.
+/// The number of attempts for an `@early` step. The step is a race: the server checks for input
+/// before it sends its greeting, and the client's bytes must have arrived by then.
 const EARLY_ATTEMPTS: usize = 200;
 const ACCEPTED: &str = "250 2.6.0 message received";
 
@@ -273,8 +273,8 @@ impl Session {
     }
 }
 
-/// Whether a transcript has many failed authentications. Their replies are delayed, so it is run
-/// only once.
+/// Whether a transcript has many failed authentications. The server delays each of these replies,
+/// so such a transcript is run only once.
 fn is_held_back(transcript: &Transcript) -> bool {
     let failed = |step: &Step| matches!(step, Step::Server(text) if text.starts_with("535 "));
     transcript.steps.iter().filter(|(_, step)| failed(step)).count() > 3

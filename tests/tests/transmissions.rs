@@ -87,8 +87,8 @@ async fn a_message_from_curl_is_delivered_and_a_resubmission_is_recognised() -> 
     let line = "POST /api/v1/transmissions 200";
     eventually("the log", async || node.log().contains(line).then_some(())).await?;
 
-    // The node notices a disconnect slightly late, and the second request may arrive first, so
-    // retry.
+    // The second request counts as a duplicate only once the node has noticed that the first client
+    // disconnected. That can happen slightly later, so retry with new messages.
     let mut number = 0;
     eventually("a duplicate submission to be recognised", async || {
         number += 1;

@@ -96,7 +96,8 @@ async fn the_data_volume_limit_of_a_domain_holds_across_all_nodes() -> Result<()
     let bytes: usize = seen.arrived.iter().map(|(_, bytes)| bytes).sum();
     let [(first, _), .., (last, _)] = seen.arrived[..] else { bail!("too little mail") };
     let took = last - first;
-    // From the provider's point of view, one period's allowance may arrive as a single burst.
+    // The first period's allowance may arrive in a single burst, so it is left out of the minimum
+    // duration.
     let least = Duration::from_secs(1).mul_f64((bytes - RATE) as f64 / RATE as f64);
     ensure!(bytes > 4 * RATE && took >= least, "{bytes} bytes in {took:?}");
     let limits = cluster.mtactl(0, &["show", "limits", "x.example/*"]).await?;

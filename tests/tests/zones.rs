@@ -93,7 +93,8 @@ async fn six_nodes_in_three_zones_survive_the_loss_of_a_zone() -> Result<()> {
     trial.kill(1).await?;
     status_says(&trial.cluster, &["Can lose: no zone"]).await?;
     mail_flows(&trial, &source).await?;
-    // Accounting rows and a write to the meta group show that those groups also work.
+    // Show that the other Raft groups work too: accounting rows need the accounting group, and a
+    // pause needs the meta group.
     settle(&trial, source).await?;
     trial.cluster.mtactl_any(&["pause", "queue", "other.example/*"]).await?;
 

@@ -78,17 +78,18 @@ pub async fn backlog(stage: &mut Testbed<'_>, workload: &Workload) -> Result<Sam
     Ok(sample)
 }
 
-/// Sends the last tenth of the backlog, interleaved with a first tenth to a second, empty server,
-/// and compares the two. The real first tenth was sent minutes ago, when the machine's speed may
-/// have been different.
+/// Measures how much a large backlog slows the server down. Sends the last tenth of the backlog to
+/// `full`, in alternation with the same amount of mail to a second, empty server, and compares the
+/// two. The original first tenth is not used as the baseline, because it was sent minutes ago, when
+/// the machine's speed may have been different.
 async fn last_tenth(full: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
     let play = async |empty: &mut Testbed<'_>| {
         let stages = [&*empty, full];
         let loads = [empty.load(workload)?, full.load(workload)?];
         empty.warm_up(&loads[0]).await?;
         empty.target.set_closed(true);
-        // Measure CPU time over all rounds, so that a server's background work while the other one
-        // receives mail is included.
+        // Measure CPU time across all rounds rather than per round. This includes the background
+        // work that one server does while the other is receiving mail.
         let before = stages.map(|stage| Usage::of(&stage.running.processes));
         let (mut times, mut messages) = ([Duration::ZERO; 2], [0.0; 2]);
         for at in [0, 1, 1, 0].into_iter().cycle().take(20) {

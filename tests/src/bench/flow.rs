@@ -73,9 +73,9 @@ pub async fn domains(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample>
     Ok(sample)
 }
 
-/// Measures the workload with its number of sessions per node, so that Raft entries are batched
-/// equally well in large and small clusters. Also extrapolates the rate for nodes on separate
-/// machines.
+/// Measures the workload with its number of sessions multiplied by the number of nodes. Each node
+/// then has the same number of sessions, so Raft entries are batched equally well in large and
+/// small clusters. Also extrapolates the rate that the nodes would reach on separate machines.
 ///
 /// # Errors
 ///
@@ -94,7 +94,8 @@ pub async fn nodes(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
     Ok(sample)
 }
 
-/// Sends more data concurrently than a server may hold in memory, without a warm-up.
+/// The overload test: sends more message data concurrently than a server is allowed to hold in
+/// memory. There is no warm-up.
 ///
 /// # Errors
 ///
@@ -132,7 +133,8 @@ struct Costs {
 impl Costs {
     fn now(running: &Running) -> Self {
         let system = Usage::of(&running.processes);
-        // The system's processes are children of this process, so subtract their usage.
+        // The processes of the system under test are children of this process, so its usage
+        // includes theirs. Subtract it to get the benchmark's own usage.
         let bench = Usage::of(&[std::process::id()]).since(system);
         Self { system, bench, processors: CpuTimes::now() }
     }
@@ -186,7 +188,7 @@ pub(super) fn ms(sorted: &[u32], part: f64) -> f64 {
     f64::from(quantile(sorted, part)) / 1e3
 }
 
-/// The percentiles of a latency distribution that are plotted.
+/// The points of a latency plot: selected percentiles of the sorted durations.
 pub(super) fn curve(sorted: &[u32]) -> Vec<(f64, f64)> {
     let parts = (0..20).map(|n| f64::from(n) * 5.0).chain([96.0, 97.0, 98.0, 99.0, 99.5, 99.9]);
     parts.map(|percent| (percent, ms(sorted, percent / 100.0))).collect()

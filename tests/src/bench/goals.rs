@@ -72,13 +72,14 @@ const GOALS: &[(&str, &[Row])] = &[
         "crowd",
         &[
             ("messages deferred", Convoy, Absolute(Metric::Deferred), AtMost(0.0)),
-            // `max-bytes-in-flight`, applied to the memory of the whole process.
+            // The bound is the value of `max-bytes-in-flight`, but the goal applies it to the
+            // memory of the whole process.
             ("peak, MiB", Convoy, Absolute(Metric::PeakMemory), AtMost(256.0)),
         ],
     ),
     ("backlog", BACKLOG),
     ("backlog-single", BACKLOG),
-    // Twice `max-bytes-in-delivery`.
+    // The bound is twice the value of `max-bytes-in-delivery`.
     ("backlog-5m", &[("draining, MiB", Convoy, Absolute(Metric::DrainMemory), AtMost(512.0))]),
 ];
 

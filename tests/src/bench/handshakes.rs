@@ -1,5 +1,5 @@
 //! The TLS handshake benchmark: how many full handshakes per second a server completes. The
-//! baseline is a server that only handshakes and sends one line.
+//! baseline is a minimal server that only performs the handshake and sends one line.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

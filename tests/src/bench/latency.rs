@@ -69,9 +69,9 @@ fn sync(directory: &Path) -> Result<f64> {
     Ok(f64::from(quantile(&times, 0.5).max(1)) / 1e3)
 }
 
-/// Runs a bare write-ahead log: one thread that only writes all due messages and syncs. This is
-/// close to a lower bound for any server. Returns, sorted, the microseconds from each message's due
-/// time until it was on disk.
+/// Runs a bare write-ahead log: a single thread that writes all messages that are due, syncs, and
+/// does nothing else. Its latency is close to a lower bound for any server. Returns the sorted
+/// latencies, in microseconds, from each message's due time until it was on disk.
 fn bare_log(directory: &Path, sizes: &[usize], rate: f64) -> Result<Vec<u32>> {
     let path = directory.join("bare-log");
     let mut file = File::create(&path)?;
@@ -86,7 +86,8 @@ fn bare_log(directory: &Path, sizes: &[usize], rate: f64) -> Result<Vec<u32>> {
         let wait = due(times.len(), rate).saturating_sub(began.elapsed());
         if !wait.is_zero() {
             thread::sleep(wait);
-            // As in the load source, timer lateness is not counted as latency.
+            // If the timer wakes this thread late, that delay is not counted as latency. The load
+            // generator does the same.
             awake = began.elapsed();
         }
         let batch = ready(times.len()..sizes.len(), rate, began.elapsed());
@@ -109,7 +110,7 @@ fn due(number: usize, rate: f64) -> Duration {
     Duration::from_secs_f64(number as f64 / rate)
 }
 
-/// The leading messages of `rest` that are due at `now`.
+/// The numbers of the messages at the start of `rest` that are due at `now`.
 fn ready(rest: Range<usize>, rate: f64, now: Duration) -> Range<usize> {
     let start = rest.start;
     start..start + rest.take_while(|&number| due(number, rate) <= now).count()

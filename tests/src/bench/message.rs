@@ -10,8 +10,8 @@ use rand::{RngExt as _, SeedableRng as _};
 /// Characters per body line, as in a base64 attachment.
 const WIDTH: usize = 76;
 const LINE: usize = WIDTH + 2;
-/// The number of different start lines in the pool. Bodies start at different lines, so that
-/// messages stored together are not identical.
+/// The number of lines in the pool at which a body can start. Bodies start at different lines, so
+/// that messages stored together are not identical.
 const SHIFT: usize = 4096;
 /// Bodies longer than this are written straight from the pool, without copying.
 const LONG: usize = 48 << 10;
@@ -71,8 +71,8 @@ impl MessageGenerator {
         out.extend_from_slice(b"DATA\r\n");
     }
 
-    /// Returns the message data with its final dot, as pieces to write in order; `out` is scratch
-    /// space. The middle piece is empty unless the message is long.
+    /// Returns the message data, including its final dot, as three pieces to write in order. `out`
+    /// is scratch space. The middle piece is empty unless the message is long.
     pub fn text<'a>(&'a self, to: Range<u32>, out: &'a mut Vec<u8>) -> [&'a [u8]; 3] {
         let domain = self.domain(&to);
         let Range { start, end } = to;

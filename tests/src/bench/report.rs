@@ -41,7 +41,8 @@ pub struct Report {
 
 /// The server that the others are compared with.
 const PEER: System = System::Postfix;
-/// The upper bound for this machine: the source sending directly to the target.
+/// The baseline that gives the highest possible result on this machine: the source sending directly
+/// to the target.
 const LIMIT: System = System::Straight;
 /// The report warns if CPU steal time reaches this percentage.
 const STOLEN_PERCENT: f64 = 5.0;

@@ -105,8 +105,8 @@ pub async fn send(load: Load, tally: &Arc<RecipientCounters>) -> Result<Sent> {
     let addresses: Vec<_> = load.to.iter().copied().cycle().take(load.sessions as usize).collect();
     let mut open = Vec::new();
     if load.rate.is_some() && load.per_connection.is_none() {
-        // Connect in advance, or the messages due during the handshakes would dominate the tail
-        // latency.
+        // Open the connections before the measurement starts. Otherwise the messages that become
+        // due during the handshakes would dominate the tail latency.
         for address in &addresses {
             open.push(timeout(STEP_TIMEOUT, connect(&load, *address)).await??);
         }
@@ -152,11 +152,12 @@ impl Shared {
         let Some(rate) = self.load.rate else { return Some(PendingMessage { to, due: now }) };
         let due = self.began + Duration::from_secs_f64(f64::from(number) / rate);
         if due <= now {
-            // All sessions were busy at the due time. That wait counts as latency.
+            // The message is overdue because all sessions were busy. Keep its original due time, so
+            // that the wait counts as latency.
             return Some(PendingMessage { to, due });
         }
         sleep_until(due).await;
-        // Timer lateness does not count as latency.
+        // Use the current time as the due time, so that a late timer does not count as latency.
         Some(PendingMessage { to, due: Instant::now() })
     }
 }

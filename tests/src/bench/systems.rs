@@ -22,8 +22,9 @@ use crate::programs::Postfix;
 /// A system under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, clap::ValueEnum)]
 pub enum System {
-    /// No server: the source sends directly to the target, which gives the benchmark's upper bound.
-    /// In the handshake scenario, a minimal server that only replies to one line.
+    /// No server: the source sends directly to the target, which shows the highest rate that the
+    /// benchmark can measure. In the handshake scenario, this is a minimal server that only replies
+    /// to one line.
     Straight,
     /// A single Convoy node.
     Convoy,

@@ -220,7 +220,8 @@ fn command(
         if happens(policy.defer_recipients) {
             return (b"452 4.2.2 not now\r\n", Next::Command);
         }
-        // An unknown address is detected later, when the message data arrives.
+        // An address that cannot be parsed is accepted here, and detected later, when the message
+        // data arrives.
         recipients.push(recipient(&line[b"RCPT TO:".len()..]).unwrap_or(u32::MAX));
         return (b"250 2.1.5 ok\r\n", Next::Command);
     }

@@ -54,7 +54,8 @@ impl CpuTimes {
     }
 
     fn of(stat: &str) -> Option<Self> {
-        // See proc_stat(5). The columns after the eighth are already included in earlier ones.
+        // See proc_stat(5). Only the first eight columns are read, because the later ones count
+        // time that these already include.
         let columns = stat.strip_prefix("cpu ")?.split_whitespace().take(8);
         let ticks: Vec<u64> = columns.map_while(|ticks| ticks.parse().ok()).collect();
         let [_, _, _, idle, disk, _, _, stolen] = ticks[..] else { return None };
@@ -77,7 +78,8 @@ impl CpuTimes {
         100.0 * self.idle as f64 / self.all.max(1) as f64
     }
 
-    /// The percentage of time that the CPUs were busy, excluding `own`.
+    /// The percentage of time that the CPUs were busy with other processes. `own` is the CPU time
+    /// to leave out.
     #[must_use]
     pub fn others_percent(self, own: Duration) -> f64 {
         let own = own.as_secs_f64() * rustix::param::clock_ticks_per_second() as f64;
@@ -141,7 +143,8 @@ fn stat(process: u32) -> Option<Stat> {
 
 /// Reads a line of `/proc/PID/stat`.
 fn parse(line: &str) -> Option<Stat> {
-    // The command name may contain any character, but no later field contains a parenthesis.
+    // The command name, in parentheses, may contain any character. No later field contains a
+    // parenthesis, so split at the last one.
     let fields: Vec<&str> = line.rsplit_once(") ")?.1.split(' ').collect();
     // Fields 14 to 17 in proc(5): the CPU time of the process and of its exited children.
     let ticks: u64 = fields.get(11..15)?.iter().filter_map(|field| field.parse::<u64>().ok()).sum();

@@ -112,7 +112,8 @@ fn targets() -> Vec<Target> {
     };
     let flaky = ReceiverPolicy { defer_recipients: 0.05, defer_messages: 0.05, ..manner(5, 20) };
     vec![
-        // Slow, so that every node always has a message between the final dot and the reply.
+        // This receiver is slow, so that every node always has a message that is waiting for the
+        // reply to its final dot.
         target("slow.example", String::new(), false, manner(300, 600)),
         target("limited.example", format!(" max-smtp-out {CONNECTIONS}"), false, manner(150, 350)),
         target("tls.example", String::new(), true, flaky),
@@ -270,8 +271,8 @@ impl Engine<'_> {
         let node = match who {
             NodeSelector::Collector => cluster.wait_leader("accounting").await?,
             NodeSelector::Meta => cluster.wait_leader("meta").await?,
-            // Partition leaders grant the shares of limits, and the leader of the first partition
-            // grants as many as any other.
+            // Shares of limits are granted by partition leaders. The leader of `p0` grants as many
+            // as any other, so it is a suitable choice.
             NodeSelector::Granting => cluster.wait_leader("p0").await?,
             NodeSelector::Leader | NodeSelector::Follower => {
                 let status = cluster.status().await?;
@@ -400,7 +401,8 @@ impl Engine<'_> {
             _ => others.iter().try_for_each(|other| network.cut(node, *other))?,
         }
         self.since = self.trial.now();
-        // Any partition can change leadership, so results may go unrecorded on any node.
+        // The cut can change the leader of any Raft group, so delivery results may be lost on any
+        // node. The fault is therefore not tied to one node.
         self.trial.begin_fault("cut", None, false);
         self.selected = if matches!(step, Step::Isolate(_)) { vec![node] } else { Vec::new() };
         Ok(())

@@ -11,7 +11,8 @@ use crate::invariants::{CheckResult, Invariant, RunCounts};
 /// The target for the median time from killing a leader until its mail is delivered again.
 const TAKEOVER_P50: Duration = Duration::from_millis(1500);
 const TAKEOVER_P99: Duration = Duration::from_secs(3);
-/// The target for the duration of a drain, provided that no single transaction takes longer.
+/// The target for the duration of a drain. It applies only if no single SMTP transaction takes
+/// longer than this.
 const DRAIN: Duration = Duration::from_secs(5);
 /// The target for the time from starting a node with a damaged store until the cluster is fully
 /// redundant again.

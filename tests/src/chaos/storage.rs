@@ -1,6 +1,7 @@
 //! The storage fault matrix: damaged files and interrupted snapshots.
 //!
-//! Each cell of the matrix fills a paused queue, injects one fault, and then delivers the queue.
+//! Each test case, called a cell of the matrix, fills a paused queue, injects one fault, and then
+//! delivers the queue.
 
 mod files;
 mod replicated;

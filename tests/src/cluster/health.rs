@@ -54,7 +54,8 @@ impl Cluster {
     }
 
     /// Waits until the cluster is healthy, every voter has applied everything that its leader has,
-    /// and `cluster status` reports that any node can be lost. This rarely happens under load.
+    /// and `cluster status` reports that any node can be lost. Under load, these conditions rarely
+    /// hold at the same time.
     ///
     /// # Errors
     ///

@@ -20,7 +20,8 @@ pub(super) fn check(history: &History, counts: &mut RunCounts) -> Vec<Violation>
     found
 }
 
-/// Finds accepted recipients without a row, allowing for the number that are still queued.
+/// Finds accepted recipients without an accounting row. Queued recipients have no row yet, so it is
+/// a violation only if more rows are missing than recipients are queued.
 fn missing(
     history: &History,
     rows: &HashMap<Recipient, Vec<bool>>,

@@ -10,8 +10,9 @@ use super::{Running, SystemSetup};
 use crate::programs::{free_port, run};
 use crate::shim::ALWAYS_SLOW;
 
-/// The user that the package is built for, which only a real installation creates. Exim sees this
-/// entry in a private mount namespace that ends with the process.
+/// The `/etc/passwd` entry for the user that Debian's Exim is built to run as. Only a real
+/// installation creates this user, so Exim sees the entry in a private mount namespace that ends
+/// with the process.
 const USER: &str = "Debian-exim:x:64999:64999::/nonexistent:/usr/sbin/nologin";
 const GROUP: &str = "Debian-exim:x:64999:";
 

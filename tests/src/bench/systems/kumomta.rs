@@ -22,10 +22,10 @@ pub(super) async fn start(setting: &SystemSetup, installed: &Path) -> Result<Run
     Running::of_program(command, directory, listener).await
 }
 
-/// KumoMTA's policy. An fsync blocks the session's thread, so there are many threads; the default
-/// of one thread on two CPUs halves the throughput. The ready queue is large enough for all mail,
-/// because overflow would wait for up to a minute. Like Convoy, it logs only deliveries and
-/// bounces.
+/// KumoMTA's policy. It uses many threads, because an fsync blocks the session's thread; the
+/// default, one thread on two CPUs, halves the throughput. The ready queue is large enough for all
+/// mail, because messages that do not fit into it would wait for up to a minute. Like Convoy,
+/// KumoMTA logs only deliveries and bounces.
 fn policy(setting: &SystemSetup, port: u16) -> String {
     let (certificate, target) = (setting.certificate.display(), setting.target);
     format!(

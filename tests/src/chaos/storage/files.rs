@@ -48,7 +48,8 @@ impl File {
         Self::Authority,
     ];
 
-    /// The file's part of a cell's name. It starts with the file kind that the node reports.
+    /// The name of this file type within a cell's name. The part before any hyphen is the file kind
+    /// that the node uses when it reports damage.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Log => "log",
@@ -161,8 +162,8 @@ impl Corruption {
         }
     }
 
-    /// The bytes that become unreadable in a file of this length. A truncated file has lost its
-    /// footer, so all of it counts.
+    /// The range of bytes that becomes unreadable when a file of `length` bytes is damaged at
+    /// `offset`. A truncated file has lost its footer, so the whole file counts as unreadable.
     fn extent(self, offset: usize, length: usize) -> Range<usize> {
         let page = offset - offset % PAGE_BYTES;
         match self {
@@ -203,8 +204,9 @@ impl Damaged {
     }
 }
 
-/// Damages a file of the stopped node in the directory `node`. In a log or blob file, the fault
-/// hits a message that is still queued, so that it always matters.
+/// Damages a file of the stopped node in the directory `node`. In a write-ahead log or blob file,
+/// the damage is placed in a message that is still queued, so that it always affects data that is
+/// needed.
 pub(super) fn damage(
     node: &Path,
     (file, fault): (File, Corruption),
@@ -241,7 +243,9 @@ pub(super) fn message_offsets(content: &[u8]) -> Vec<(usize, u32)> {
     memchr::memmem::find_iter(content, FIELD).filter_map(number).collect()
 }
 
-/// The messages that may overlap `extent`. A message lies between the offsets of its neighbours.
+/// The numbers of the messages that may overlap `extent`. Only the offset of each `Message-ID`
+/// header is known, so a message is assumed to extend from the previous message's offset to the
+/// next one's.
 fn touched(texts: &[(usize, u32)], extent: &Range<usize>) -> BTreeSet<u32> {
     let first = texts.partition_point(|(offset, _)| *offset <= extent.start).saturating_sub(1);
     let last = texts.partition_point(|(offset, _)| *offset < extent.end);

@@ -11,7 +11,8 @@ use super::{Corruption, File};
 use crate::invariants::CheckResult;
 use crate::node::eventually;
 
-/// Longer than the recovery target, so that a slow repair is still measured instead of timing out.
+/// The timeout for a repair. It is longer than the recovery target, so that a slow repair is still
+/// measured instead of timing out.
 const REPAIR_TIME: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(200);
 

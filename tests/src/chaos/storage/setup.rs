@@ -23,7 +23,8 @@ pub(super) const QUEUED_DOMAIN: &str = "queued.example";
 /// Mail to this domain is delivered at once, and fills the accounting file.
 const DELIVERED_DOMAIN: &str = "delivered.example";
 const QUEUES: &str = "queued.example/*";
-/// Bodies below 1 KiB are stored in tables, the others in blob files.
+/// Body sizes that cover both kinds of storage: bodies below 1 KiB are stored in table files,
+/// larger ones in blob files.
 const SIZES: [usize; 3] = [200, 2_000, 20_000];
 /// The timeout for delivering a queue: this base plus an amount per message.
 const DELIVERY_TIME: Duration = Duration::from_secs(60);
@@ -106,8 +107,9 @@ impl CellFixture {
         Ok(())
     }
 
-    /// Stops a node and damages one of its files. Only a killed node still has mail in its
-    /// write-ahead log, and only a cleanly stopped one is sure to have it in table and blob files.
+    /// Stops a node and damages one of its files. To damage the write-ahead log, the node is
+    /// killed, because only then does that log still hold mail. Otherwise it is stopped cleanly,
+    /// which ensures that the mail is in table and blob files.
     pub(super) async fn damage(
         &mut self,
         node: u8,
@@ -165,8 +167,9 @@ impl CellFixture {
         Ok(())
     }
 
-    /// Verifies the replicas on `repaired`. Another node is killed, so that nothing can commit
-    /// without `repaired`, which then leads every partition and delivers the queue.
+    /// Verifies the replicas on the node `repaired`. Another node is killed, so that nothing can
+    /// commit without `repaired`. Then `repaired` is made the leader of every partition and must
+    /// deliver the queue.
     pub(super) async fn deliver_from(&mut self, repaired: u8) -> Result<CheckResult> {
         let known = self.trial.cluster.damage_reports(repaired).len();
         let other = (repaired + 1) % 3;

@@ -17,7 +17,8 @@ use crate::node::{EarlyExit, eventually, program};
 use crate::{programs, test_message};
 
 const NODE: u8 = 0;
-/// A damaged page loses the rest of its 32 KiB log block, and the writes that span that block.
+/// The maximum number of messages that one damaged page may cost. The rest of the page's 32 KiB
+/// block in the write-ahead log is lost too, and so are the writes that span that block.
 const MAX_LOST_BY_A_PAGE: usize = 25;
 /// How long accounting rows may take to get from the queue into the file.
 const ROWS_TIME: Duration = Duration::from_secs(30);
@@ -39,10 +40,12 @@ pub(super) async fn run(
         ensure!(needs_salvage || lacks_blob, "the node exited: {}", stderr(&directory));
         check_refusal(stage, &damaged, status)?;
         let lists_losses = salvage(&directory, &damaged).await?;
-        // The contents of a file's missing part cannot be known, so the report only names the file.
+        // The salvage cannot know what the missing part of a file contained, so its report names
+        // the file but lists no losses. That still counts as a reported loss.
         let lacks_rows = is_cut && matches!(file, File::Log | File::Table);
         reported_loss = needs_salvage && (lists_losses || lacks_rows);
-        // Results may be lost too, so any earlier delivery may be repeated.
+        // The salvage may also have lost delivery results, so any earlier delivery may be repeated.
+        // Record a fault that covers the whole run, to allow these duplicates.
         stage.trial.record_fault("salvage", None, At::ZERO);
         stage.trial.cluster.restart(NODE).await.context("after the salvage")?;
     } else {
@@ -117,7 +120,8 @@ async fn deliver(stage: &mut CellFixture, earlier_rows: &[Row], is_lossy: bool) 
     let is_empty = async || (cluster.queued().await.ok()? == 0).then_some(());
     eventually("an empty queue", is_empty).await.with_context(|| format!("resume: {resumed:?}"))?;
     if let Err(error) = cluster.mtactl_any(&["audit"]).await {
-        // This error means that the audit's totals match, but a file has no intact copy.
+        // Only this audit error is acceptable. It means that the totals match, but that there is no
+        // intact copy from which to repair a file.
         ensure!(error.to_string().contains("damaged file(s) are not repaired"), error);
     }
     if !is_lossy {
@@ -152,7 +156,8 @@ fn readable_rows(directory: &Path, earlier: &[Row]) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-/// Only a message whose body was damaged may bounce, unless the salvage reported a loss.
+/// Reports a violation if a message bounced although its body was not damaged. If the salvage
+/// reported a loss, any bounce is allowed.
 fn needless_bounces(
     history: &History,
     damaged: &Damaged,

@@ -20,13 +20,15 @@ use crate::proxy::LinkConditions;
 use crate::shim::Control;
 use crate::test_message::{self, Kind};
 
-/// The number of messages in the snapshot. There must be many log entries, because a purge keeps
-/// the last 16.
+/// The number of messages in the snapshot. A purge keeps the last 16 Raft log entries, so there
+/// must be many more than that for a snapshot to be needed.
 const MESSAGES: u32 = 120;
 const MESSAGE_BYTES: usize = 200_000;
-/// More than the connection for heartbeats carries, and less than a snapshot's first chunk.
+/// The byte count after which the proxy stalls a connection at the start of a snapshot. It is more
+/// than the heartbeat connection carries, and less than a snapshot's first chunk.
 const BULK_BYTES: u64 = 256 << 10;
-/// Limits a proxy to 1 MiB in this time, so that a snapshot cannot complete before it is stalled.
+/// The delay that throttles a proxy: it forwards at most 1 MiB in this time, so a snapshot cannot
+/// complete before the test stalls it.
 const THROTTLE: Duration = Duration::from_millis(50);
 /// The messages that exist only in the former leader's log.
 const UNCOMMITTED: std::ops::Range<u32> = MESSAGES..MESSAGES + 5;
@@ -59,7 +61,7 @@ pub enum Role {
 /// The progress of the snapshot when the signal is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Its head has arrived, and little or no data.
+    /// The snapshot's header has arrived, but little or none of its data.
     Start,
     /// Half of the data has arrived.
     Transfer,
@@ -177,7 +179,8 @@ async fn leave_behind(stage: &mut CellFixture, role: Role) -> Result<u8> {
         // Space the messages out, because those that arrive together would share one Raft entry.
         sleep(Duration::from_millis(40)).await;
     }
-    // The next leader's first entry has no body, so one uncommitted entry would not be enough.
+    // Wait for at least two uncommitted messages in the leader's log. One would not be enough,
+    // because the next leader's first entry, which takes its place, has no body.
     let directory = &cluster.member(leader).directory;
     eventually("uncommitted entries in the leader's log", async || {
         let log = std::fs::read(File::Log.list(directory).ok()?.first()?).ok()?;
@@ -219,9 +222,10 @@ async fn send_all_but_the_dot(cluster: &Cluster, node: u8, id: u32) -> Result<Cl
 async fn purge_logs(cluster: &mut Cluster, nodes: [u8; 2]) -> Result<()> {
     restart_with(cluster, nodes, |config| format!("{config}{DISK_FULL}")).await?;
     cluster.wait_leader("p0").await?;
-    // A node with a full disk flushes its buffers after each request for a purge, about every 10 s,
-    // and only RocksDB logs that. The first request may come before the election, and a leader
-    // postpones a purge while it sends entries, so this waits for the second round.
+    // Wait until each node has purged its log. A node with a full disk requests a purge about every
+    // 10 s and then flushes its buffers; that flush, in RocksDB's log, is the only visible sign.
+    // The first request may have no effect, because it can precede the election and because a
+    // leader postpones a purge while it sends entries. So wait for the second round.
     for node in nodes {
         let path = cluster.member(node).directory.join("spool/store/LOG");
         let has_two_rounds = async || {
@@ -270,8 +274,9 @@ impl Transfer {
             stalled_after_bytes: Some(bytes),
             ..LinkConditions::default()
         };
-        // The leader first probes the receiver's log with entries of unpredictable size, so the
-        // start of the snapshot has no known offset in the connection.
+        // The proxy cannot stall at the start of the snapshot by byte count alone, because the
+        // leader first probes the receiver's log with entries of unpredictable size. For that
+        // phase, throttle the link and stall it once the receiver logs the snapshot's arrival.
         let throttled = LinkConditions { delay: THROTTLE, ..LinkConditions::default() };
         let is_start = phase == Phase::Start;
         cluster.proxy(receiver)?.set(if is_start { throttled } else { stall_after(half) });
