@@ -132,7 +132,10 @@ fn the_tests_cited_for_tls_claims_exist() {
     };
     let cited: Vec<&str> = code_spans(&text).filter(is_citation).collect();
     assert!(cited.len() > 40, "only {} tests were found in the text", cited.len());
-    let missing: Vec<_> = cited.into_iter().filter(|name| !is_a_test(name)).collect();
+    let tests = cited.into_iter().filter(|name| !is_a_test(name));
+    let files =
+        code_spans(&text).filter(|path| path.ends_with(".rs") && !root().join(path).exists());
+    let missing: Vec<_> = tests.chain(files).collect();
     assert!(missing.is_empty(), "these do not exist: {missing:?}");
 }
 

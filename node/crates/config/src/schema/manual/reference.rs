@@ -9,6 +9,12 @@ use crate::schema::table;
 use crate::syntax::parser::place;
 use crate::syntax::value::syntax;
 
+/// The release that introduced a directive. A bare number is a version of PowerMTA.
+fn release(since: &str) -> String {
+    let is_number = since.starts_with(|c: char| c.is_ascii_digit());
+    if is_number { format!("PowerMTA {since}") } else { since.to_owned() }
+}
+
 #[test]
 fn directives_reference_is_current() {
     let mut page = Page::new(
@@ -82,7 +88,7 @@ fn section(page: &mut Page, scope: Scope) {
             let mut facts = vec![format!("Syntax: {}", code(&opening_tag(scope)))];
             facts.push(format!("Allowed {}.", places(outer)));
             facts.extend(support(section.support).map(|state| text(&state)));
-            facts.push(format!("Since {}. {}", section.since, text(home(scope.home()))));
+            facts.push(format!("Since {}. {}", release(section.since), text(home(scope.home()))));
             facts.push(format!("Example: {}", code(section.example)));
             page.list(facts);
         }
@@ -131,7 +137,10 @@ fn facts(row: &Directive, scope: Scope) -> Vec<String> {
         Applies::Restart => "a restart",
     };
     let home = text(home(row.home_in(scope)));
-    facts.push(format!("Since {}. A change takes effect with {applies}. {home}", row.since));
+    facts.push(format!(
+        "Since {}. A change takes effect with {applies}. {home}",
+        release(row.since)
+    ));
     facts.push(format!("Example: {}", code(row.example)));
     facts
 }
