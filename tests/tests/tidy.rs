@@ -71,6 +71,7 @@ fn is_test_code(file: &str) -> bool {
     file.split(['/', '.']).any(|part| part == "testing" || part.ends_with("tests"))
         && !file.starts_with("tests/src/")
         || file.ends_with("/tests.rs")
+        || file.ends_with("/reference.rs")
 }
 
 /// The names of the crates under `node/crates`.
