@@ -24,12 +24,10 @@ use crate::test_message::{self, Kind};
 /// must be many more than that for a snapshot to be needed.
 const MESSAGES: u32 = 120;
 const MESSAGE_BYTES: usize = 200_000;
-/// The byte count after which the proxy stalls a connection at the start of a snapshot. It is more
-/// than the heartbeat connection carries, and less than a snapshot's first chunk.
-const BULK_BYTES: u64 = 256 << 10;
-/// The delay that throttles a proxy: it forwards at most 1 MiB in this time, so a snapshot cannot
-/// complete before the test stalls it.
-const THROTTLE: Duration = Duration::from_millis(50);
+/// By how much the proxy's byte limit rises at a time until a snapshot begins, and how long each
+/// step waits for the receiver to log its arrival.
+const STEP_BYTES: u64 = 1 << 20;
+const STEP_WAIT: Duration = Duration::from_secs(1);
 /// The messages that exist only in the former leader's log.
 const UNCOMMITTED: std::ops::Range<u32> = MESSAGES..MESSAGES + 5;
 const UNCOMMITTED_BYTES: usize = 600_000;
@@ -274,19 +272,26 @@ impl Transfer {
             stalled_after_bytes: Some(bytes),
             ..LinkConditions::default()
         };
-        // The proxy cannot stall at the start of the snapshot by byte count alone, because the
-        // leader first probes the receiver's log with entries of unpredictable size. For that
-        // phase, throttle the link and stall it once the receiver logs the snapshot's arrival.
-        let throttled = LinkConditions { delay: THROTTLE, ..LinkConditions::default() };
-        let is_start = phase == Phase::Start;
-        cluster.proxy(receiver)?.set(if is_start { throttled } else { stall_after(half) });
+        let mut limit = if phase == Phase::Start { STEP_BYTES } else { half };
+        cluster.proxy(receiver)?.set(stall_after(limit));
         let transfer = Self { receiver, log_starts: [0, 1, 2].map(|n| cluster.log(n).len()) };
         cluster.restart(receiver).await?;
+        // The leader first probes the receiver's log with entries of unpredictable size, so the
+        // snapshot begins at no known offset in the connection.
+        let deadline = Instant::now() + LOG_TIMEOUT;
+        while limit < half && Instant::now() < deadline {
+            sleep(STEP_WAIT).await;
+            if transfer.has_logged(cluster, ARRIVES) {
+                break;
+            }
+            if cluster.proxy(receiver)?.has_stalled() {
+                limit += STEP_BYTES;
+                cluster.proxy(receiver)?.set(stall_after(limit));
+            }
+        }
         transfer.wait_logged(cluster, ARRIVES).await?;
         let proxy = cluster.proxy(receiver)?;
-        if is_start {
-            proxy.set(stall_after(BULK_BYTES));
-        }
+
         eventually("the snapshot to stall", async || proxy.has_stalled().then_some(())).await?;
         Ok(transfer)
     }
