@@ -142,7 +142,7 @@ async fn only_the_configured_client_certificate_authenticates_its_user() -> Resu
     run("swaks", &[&base[..], &[&good, "--tls-key", &good]].concat()).await?;
     site.received(1).await?;
 
-    let untrusted = site.file("stranger.pem");
+    let untrusted = site.file("unknown.pem");
     site.authority.issue(&["client.example"])?.write(untrusted.as_ref())?;
     let (accepted, said) =
         try_run("swaks", &[&base[..], &[&untrusted, "--tls-key", &untrusted]].concat()).await?;

@@ -254,7 +254,7 @@ fn starttls_authenticates_a_user_by_client_certificate() {
         let at = |name: &str| files.path().join(name);
         write_certificate(&at("server.pem"), "mx.example");
         write_certificate(&at("robot.pem"), "robot.example");
-        write_certificate(&at("stranger.pem"), "robot.example");
+        write_certificate(&at("unknown.pem"), "robot.example");
         let config = format!(
             "{LISTENER}smtp-server-tls-certificate {here}/server.pem\n\
              <source 127.0.0.1>\n require-auth yes\n</source>\n\
@@ -264,7 +264,7 @@ fn starttls_authenticates_a_user_by_client_certificate() {
             here = files.path().display()
         );
         let site = Fixture::start(&config);
-        for (certificate, reply) in [("stranger.pem", "530 5.7.0"), ("robot.pem", "250 2.1.0")] {
+        for (certificate, reply) in [("unknown.pem", "530 5.7.0"), ("robot.pem", "250 2.1.0")] {
             let mut client = site.greeted().await;
             client.command("STARTTLS", "220").await;
             let mut client = encrypt(client.0.into_inner(), Some(&at(certificate))).await;

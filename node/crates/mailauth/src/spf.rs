@@ -149,7 +149,7 @@ enum PendingQuery {
     Existence,
     Exchangers(Prefixes),
     /// The addresses of one MX host, with the hosts that remain to be tried.
-    Exchanger(Prefixes, IntoIter<String>),
+    MxHost(Prefixes, IntoIter<String>),
     /// The client's PTR names. Only those within this domain count.
     Names(String),
     /// The addresses of one PTR name, to forward-confirm it, with the names that remain to be
@@ -213,7 +213,7 @@ impl SpfCheck {
                 }
                 return self.next_mx_host(prefixes, hosts.into_iter());
             }
-            PendingQuery::Exchanger(prefixes, rest) => {
+            PendingQuery::MxHost(prefixes, rest) => {
                 let found = self.addresses(answer)?;
                 if !self.is_among(&found, prefixes) {
                     return self.next_mx_host(prefixes, rest);
@@ -252,7 +252,7 @@ impl SpfCheck {
     fn next_mx_host(&mut self, prefixes: Prefixes, mut rest: IntoIter<String>) -> StepResult {
         match rest.next() {
             Some(host) => {
-                self.waiting = PendingQuery::Exchanger(prefixes, rest);
+                self.waiting = PendingQuery::MxHost(prefixes, rest);
                 Ok(Step::Ask(self.addresses_of(host)))
             }
             None => self.decide(false),

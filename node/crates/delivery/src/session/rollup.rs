@@ -398,8 +398,8 @@ async fn is_served(
         return true;
     }
     let (name, address) = (link.host_name.clone(), link.host);
-    let exchanger = as_mx_candidate(session, &name, address, domain).await;
-    let Some(candidate) = exchanger else { return false };
+    let candidate = as_mx_candidate(session, &name, address, domain).await;
+    let Some(candidate) = candidate else { return false };
     if require == RequireTls::NotRequired {
         return true;
     }

@@ -60,11 +60,11 @@ fn configuration(sink: &Sink, rest: &str) -> Config {
 
 impl Harness {
     fn start(sink: &Sink, policies: FakePolicies, rest: &str) -> Self {
-        let exchanger = |host: &str| Ok(vec![Mx { preference: 10, host: host.to_owned() }]);
+        let mx_answer = |host: &str| Ok(vec![Mx { preference: 10, host: host.to_owned() }]);
         let here = vec![IpAddr::from([127, 0, 0, 1])];
         let lives = |(_, host): &&(&str, &str)| !host.starts_with("dead");
         let silent = ("mail.rollup".to_owned(), Err(DnsError::Temporary("no answer".to_owned())));
-        let known = MX_HOSTS.iter().map(|(of, host)| ((*of).to_owned(), exchanger(host)));
+        let known = MX_HOSTS.iter().map(|(of, host)| ((*of).to_owned(), mx_answer(host)));
         let table = Arc::new(FakeResolver {
             mx: known.chain([silent]).collect(),
             hosts: MX_HOSTS

@@ -94,8 +94,8 @@ async fn an_untrusted_certificate_causes_a_deferral_or_a_plaintext_fallback() {
     let directory = tempfile::tempdir().unwrap();
     let roots = directory.path().join("roots.pem");
     let key = rcgen::KeyPair::generate().unwrap();
-    let stranger = rcgen::CertificateParams::new(vec![]).unwrap().self_signed(&key).unwrap();
-    std::fs::write(&roots, stranger.pem()).unwrap();
+    let unrelated_ca = rcgen::CertificateParams::new(vec![]).unwrap().self_signed(&key).unwrap();
+    std::fs::write(&roots, unrelated_ca.pem()).unwrap();
     let sink = sink_with(Tls::Offered(acceptor(directory.path()))).await;
     let ca = format!("smtp-tls-ca-file {}", roots.display());
     let required =
