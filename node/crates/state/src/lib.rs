@@ -10,5 +10,6 @@ pub mod machine;
 pub mod meta;
 pub mod model;
 pub mod partition;
+pub mod sharing;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -3,6 +3,7 @@
 use futures_util::future::BoxFuture;
 
 use crate::model::{Accepted, Pressure, Submission, SubmitError};
+use crate::sharing::Sharing;
 
 /// The interface through which ingress submits messages.
 pub trait Inbox: Send + Sync + 'static {
@@ -19,6 +20,18 @@ pub trait Inbox: Send + Sync + 'static {
     /// not deduplicate.
     fn submit_once(&self, submission: Submission) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
         self.submit(submission)
+    }
+
+    /// Like `submit`, or like `submit_once` if `once` is set, but the store may keep the body as a
+    /// difference from text that it shares with other bodies of the same owner. Readers get the
+    /// submitted bytes either way. The default implementation shares nothing.
+    fn submit_shared(
+        &self,
+        submission: Submission,
+        _sharing: Sharing,
+        once: bool,
+    ) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
+        if once { self.submit_once(submission) } else { self.submit(submission) }
     }
 
     /// How full the store is. Cheap: reads a value that a background task refreshes.

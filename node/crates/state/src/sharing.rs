@@ -1,0 +1,37 @@
+//! What a submitter tells the store about the text that a body may share with other bodies.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+/// The submitter of a body. Bodies share stored text only if their owners are equal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct BodyOwner(pub [u8; 16]);
+
+/// Permission to store a body as a difference from text that is stored once.
+#[derive(Clone, Debug)]
+pub struct Sharing {
+    /// Who submitted the body.
+    pub owner: BodyOwner,
+    /// How the body was made, if it is one message of a mail merge.
+    pub merge: Option<MergedBody>,
+}
+
+/// A body as the template of a mail merge and one recipient's values.
+#[derive(Clone, Debug)]
+pub struct MergedBody {
+    /// The text that all messages of the merge are made from.
+    pub template: Bytes,
+    /// The body, in order.
+    pub segments: Vec<Segment>,
+}
+
+/// A part of a merged body.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Segment {
+    /// These bytes of the template.
+    Template(Range<usize>),
+    /// This many bytes that only this message has, such as a value or a trace header. They are the
+    /// next bytes of the submitted body.
+    Own(usize),
+}
