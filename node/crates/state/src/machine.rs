@@ -172,6 +172,17 @@ pub trait StateMachine: Send + 'static {
     /// data and brings the state machine's own files in line with the state.
     fn opened(&mut self, view: &dyn View) -> Result<(), MachineError>;
 
+    /// Whether `opened` has left part of its work to `continue_opening`.
+    fn is_opening(&self) -> bool {
+        false
+    }
+
+    /// Does a few milliseconds of the work that `opened` has left. Called repeatedly while
+    /// `is_opening` is true, but never between `apply` and `written`.
+    fn continue_opening(&mut self, _view: &dyn View) -> Result<(), MachineError> {
+        Ok(())
+    }
+
     /// Applies one entry and returns one result per command, in order; a state machine without
     /// commands returns none. It must be deterministic: the same entry on the same state makes the
     /// same changes on every replica. After a crash, the last entries are applied again to the

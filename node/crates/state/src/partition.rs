@@ -2,6 +2,7 @@
 
 pub mod apply;
 pub mod audit;
+mod count;
 pub mod index;
 pub mod keys;
 pub mod recent_cache;

@@ -4,4 +4,5 @@ pub(crate) mod disk_space;
 pub(crate) mod force_new_cluster;
 mod format_level;
 pub(crate) mod housekeeping;
+pub(crate) mod replay_limit;
 pub(crate) mod replica_gc;

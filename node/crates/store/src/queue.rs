@@ -33,7 +33,7 @@ use crate::db::threads::Threads;
 use crate::db::{FatalHook, StoreError};
 use crate::forward::leader_cache::{self, LeaderCache};
 use crate::maintenance::disk_space::DiskBudget;
-use crate::maintenance::{housekeeping, replica_gc};
+use crate::maintenance::{housekeeping, replay_limit, replica_gc};
 use crate::open::{LAYOUT, open_store};
 use crate::proposer::{AckWhen, ProposalFailure, ProposalReceipt, Proposer};
 use crate::raft::group::{Group, GroupDeps, Timing};
@@ -292,6 +292,7 @@ impl Queue {
             housekeeping::expire(Arc::downgrade(self)),
             housekeeping::bound_logs(Arc::downgrade(self), self.threads.committer.grown()),
             housekeeping::drop_finished(self.reader.clone()),
+            replay_limit::spawn(self.reader.clone()),
             meta::follow_addresses(self),
             ticks::spawn(Arc::clone(&self.groups), timing),
             leader_cache::spawn(self),

@@ -3,6 +3,7 @@
 mod crash;
 mod damage;
 mod entry_size;
+mod restart;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;

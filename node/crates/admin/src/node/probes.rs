@@ -97,6 +97,7 @@ impl HealthSite {
 
     async fn snapshot(&self) -> MetricsSnapshot {
         let ports = &self.ports;
+        ports.queue.counted().await;
         let queues = ports.queue.queues();
         let sum = |of: fn(&QueueStats) -> u64| queues.iter().map(|(_, figures)| of(figures)).sum();
         let oldest = ports.queue.oldest_of_all().await;

@@ -31,6 +31,7 @@ pub(crate) async fn status(ports: &Ports, scope: Scope) -> proto::StatusReply {
         Ok(peer.status(proto::StatusRequest {}).await?.into_inner())
     });
     let (others, missing) = others.await;
+    ports.queue.counted().await;
     let mut own = here(ports);
     if others.is_empty() && missing.is_empty() {
         return match scope {

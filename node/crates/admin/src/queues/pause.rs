@@ -184,6 +184,7 @@ async fn schedule_here(
     request: &proto::ScheduleRequest,
 ) -> Result<proto::ScheduleReply, Status> {
     let pattern = QueuePattern::parse_idn(&request.pattern).map_err(refused)?;
+    ports.queue.counted().await;
     let now = Timestamp::now();
     let mut matching: BTreeSet<QueueName> =
         ports.queue.queues().into_iter().map(|(name, _)| name).collect();

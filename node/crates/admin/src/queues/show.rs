@@ -54,6 +54,7 @@ async fn summaries(
         let request = request.clone();
         async move { fan_out::collect(peer.queues(request).await?.into_inner()).await }
     });
+    ports.queue.counted().await;
     let own = local_summaries(ports, &wanted);
     let (others, missing) = others.await;
     if others.is_empty() {
@@ -475,6 +476,7 @@ pub(crate) async fn list_jobs(
     use proto::job_item::Item;
     let held = PauseMatcher::new(&ports.queue.switches());
     let mut figures: BTreeMap<String, QueueStats> = BTreeMap::new();
+    ports.queue.counted().await;
     for (id, more) in ports.queue.jobs() {
         add(figures.entry(id).or_default(), more);
     }

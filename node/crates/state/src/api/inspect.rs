@@ -14,6 +14,12 @@ use crate::partition::audit::PartitionAudit;
 
 /// The interface through which the admin service inspects and changes queues for operators.
 pub trait Inspect: Send + Sync + 'static {
+    /// Waits until the recipients of the partitions that this node leads are counted, which takes
+    /// time after startup and after a snapshot. Until then, `queues` and `jobs` omit partitions.
+    fn counted(&self) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
     /// Statistics of every non-empty queue, over all partitions that this node leads.
     fn queues(&self) -> Vec<(QueueName, QueueStats)>;
 

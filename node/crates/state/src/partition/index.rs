@@ -2,27 +2,21 @@
 //! new work.
 //!
 //! Everything here is derived from the rows. It is rebuilt at startup and after a snapshot by
-//! reading all open recipients once, and then updated from the effects of each entry. Memory grows
-//! with the number of queues and jobs, not with the number of messages.
+//! counting all open recipients once (see `count`), and updated from the effects of each entry.
+//! Memory grows with the number of queues and jobs, not with the number of messages.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::AtomicU64;
 
-use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
-use convoy_proto::storage as proto;
 use parking_lot::Mutex;
-use prost::Message;
 use tokio::sync::Notify;
 
-use crate::codec;
 use crate::command::ENTRY_COMMANDS;
-use crate::machine::{MachineError, Table, View};
+use crate::machine::MachineError;
 use crate::model::{Arrivals, Due, QueueStats, Wake};
 
-/// The number of recipient rows read per page when the index is rebuilt.
-const PAGE: usize = 4096;
 /// The maximum number of new recipients listed in one wake-up, equal to the number of commands in a
 /// full entry. If there are more, delivery reads them from the store.
 const ARRIVALS_MAX: usize = ENTRY_COMMANDS;
@@ -76,6 +70,9 @@ impl PendingWake {
 #[derive(Default)]
 struct Inner {
     groups: BTreeMap<GroupId, GroupStats>,
+    /// Groups whose statistics are incomplete, with their numbers of open recipients according to
+    /// the replicated counters.
+    counting: BTreeMap<GroupId, u64>,
     led: BTreeMap<GroupId, u64>,
     /// Groups that this node leads but is about to transfer. No new work is taken from them.
     retired: BTreeMap<GroupId, u64>,
@@ -88,34 +85,68 @@ pub struct Index {
     inner: Mutex<Inner>,
     woken: Notify,
     outbox: Notify,
+    /// Notified when a count ends, or when its group stops being led.
+    count_ended: Notify,
     /// The number of recipients marked since startup as having an attempt with an unknown result.
     pub unknown: AtomicU64,
 }
 
 impl Index {
-    /// Rebuilds a group's statistics from its rows.
-    pub(crate) fn rebuild(&self, group: GroupId, view: &dyn View) -> Result<(), MachineError> {
-        let mut count = StatsBuilder::default();
-        let mut from = Vec::new();
-        // Recipient keys are twelve bytes long, so this sorts after all of them.
-        let end = [u8::MAX; 13];
-        loop {
-            let rows = view.scan(Table::Recipient, &from, &end, PAGE)?;
-            let Some(last) = rows.last() else { break };
-            from.clone_from(&last.key);
-            from.push(0);
-            for row in &rows {
-                count.add(&row.value)?;
-            }
-        }
-        let figures = count.figures()?;
+    /// Discards a group's statistics, because its `recipients` rows are about to be counted.
+    pub(crate) fn begin_count(&self, group: GroupId, recipients: u64) {
         let mut inner = self.inner.lock();
-        inner.groups.insert(group, figures);
+        inner.groups.remove(&group);
+        inner.counting.insert(group, recipients);
+    }
+
+    /// Updates the number of open recipients of a group that is being counted.
+    pub(crate) fn set_recipients(&self, group: GroupId, recipients: u64) {
+        self.inner.lock().counting.entry(group).and_modify(|known| *known = recipients);
+    }
+
+    /// Adds the statistics of a page of rows. Wakes the queues that are due earlier than was known,
+    /// so that their mail does not wait for the end of the count.
+    pub(crate) fn add_page(&self, group: GroupId, page: GroupStats) {
+        let mut inner = self.inner.lock();
+        let Inner { groups, led, wakes, .. } = &mut *inner;
+        let figures = groups.entry(group).or_default();
+        for (queue, part) in page.queues {
+            let known = figures.queues.get(&queue).and_then(|known| known.next_due);
+            if let Some(due) = part.next_due.filter(|due| known.is_none_or(|known| *due < known))
+                && let Some(term) = led.get(&group)
+            {
+                let reason = wakes.entry((group, queue.clone()));
+                reason.or_insert_with(|| PendingWake::new(*term)).add(due, None);
+                self.woken.notify_one();
+            }
+            add(figures.queues.entry(queue).or_default(), part);
+        }
+        for (job, part) in page.jobs {
+            add(figures.jobs.entry(job).or_default(), part);
+        }
+    }
+
+    /// Records that all rows of a group are counted.
+    pub(crate) fn end_count(&self, group: GroupId) {
+        let mut inner = self.inner.lock();
+        inner.counting.remove(&group);
         if inner.led.contains_key(&group) {
             inner.wake_all(group);
             self.woken.notify_one();
         }
-        Ok(())
+        self.count_ended.notify_waiters();
+    }
+
+    /// Waits until no group that this node leads is being counted.
+    pub async fn counted(&self) {
+        loop {
+            // Create the future before checking, so that no notification after the check is missed.
+            let ended = self.count_ended.notified();
+            if self.inner.lock().is_counted() {
+                return;
+            }
+            ended.await;
+        }
     }
 
     /// Applies the effects of entries to the statistics and wakes the waiting tasks.
@@ -182,6 +213,7 @@ impl Index {
         inner.led.remove(&group);
         inner.retired.remove(&group);
         inner.wakes.retain(|(of, _), _| *of != group);
+        self.count_ended.notify_waiters();
     }
 
     /// Stops taking new work from a group. Returns false if this node does not lead it, or has not
@@ -191,6 +223,7 @@ impl Index {
         if let Some(term) = inner.led.remove(&group) {
             inner.retired.insert(group, term);
             inner.wakes.retain(|(of, _), _| *of != group);
+            self.count_ended.notify_waiters();
         }
         inner.retired.contains_key(&group)
     }
@@ -233,19 +266,21 @@ impl Index {
         self.outbox.notified().await;
     }
 
-    /// Open recipients in all replicas of this node.
+    /// Open recipients in all replicas of this node. The number is exact even during a count.
     pub fn recipients(&self) -> u64 {
         let inner = self.inner.lock();
-        let queues = inner.groups.values().flat_map(|figures| figures.queues.values());
-        queues.map(|figures| figures.recipients).sum()
+        let complete = inner.groups.keys().filter_map(|group| inner.complete(*group));
+        let queues = complete.flat_map(|figures| figures.queues.values());
+        queues.map(|figures| figures.recipients).chain(inner.counting.values().copied()).sum()
     }
 
-    /// Statistics per queue, summed over the groups that this node leads and sorted by name.
+    /// Statistics per queue, summed over the groups that this node leads and sorted by name. A
+    /// group that is being counted is left out, so call [`Self::counted`] first.
     pub fn queues(&self) -> Vec<(QueueName, QueueStats)> {
         self.sum(|figures| &figures.queues)
     }
 
-    /// Statistics per job, summed over the groups that this node leads and sorted by name.
+    /// Statistics per job, otherwise like [`Self::queues`].
     pub fn jobs(&self) -> Vec<(String, QueueStats)> {
         self.sum(|figures| &figures.jobs)
     }
@@ -261,12 +296,9 @@ impl Index {
         let mut sums: BTreeMap<K, QueueStats> = BTreeMap::new();
         for (group, _) in self.led() {
             // The lock blocks the recording of applied entries, so hold it for one group at a time.
-            let parts = self.inner.lock().groups.get(&group).map(copy).unwrap_or_default();
+            let parts = self.inner.lock().complete(group).map(copy).unwrap_or_default();
             for (key, part) in parts {
-                let sum = sums.entry(key).or_default();
-                sum.recipients += part.recipients;
-                sum.bytes += part.bytes;
-                sum.next_due = earlier(sum.next_due, part.next_due);
+                add(sums.entry(key).or_default(), part);
             }
         }
         sums.into_iter().collect()
@@ -288,6 +320,15 @@ impl Index {
 }
 
 impl Inner {
+    /// The statistics of a group, unless it is being counted.
+    fn complete(&self, group: GroupId) -> Option<&GroupStats> {
+        self.groups.get(&group).filter(|_| !self.counting.contains_key(&group))
+    }
+
+    fn is_counted(&self) -> bool {
+        !self.counting.keys().any(|group| self.led.contains_key(group))
+    }
+
     /// Wakes every non-empty queue of a group.
     fn wake_all(&mut self, group: GroupId) {
         let Some(figures) = self.groups.get(&group) else { return };
@@ -300,50 +341,18 @@ impl Inner {
     }
 }
 
+fn add(sum: &mut QueueStats, part: QueueStats) {
+    sum.recipients += part.recipients;
+    sum.bytes += part.bytes;
+    sum.next_due = earlier(sum.next_due, part.next_due);
+}
+
 fn earlier(a: Option<Timestamp>, b: Option<Timestamp>) -> Option<Timestamp> {
     match (a, b) {
         (Some(a), Some(b)) => Some(a.min(b)),
         (Some(one), None) | (None, Some(one)) => Some(one),
         (None, None) => None,
     }
-}
-
-/// Accumulates statistics during a rebuild. Names stay encoded, so that each is decoded only once.
-#[derive(Default)]
-struct StatsBuilder {
-    queues: HashMap<Bytes, QueueStats>,
-    jobs: HashMap<Bytes, QueueStats>,
-}
-
-impl StatsBuilder {
-    fn add(&mut self, row: &[u8]) -> Result<(), MachineError> {
-        let row = proto::RecipientFigures::decode(row).map_err(unreadable)?;
-        let due = (!row.held).then_some(Timestamp(row.due));
-        open(&mut self.queues, row.queue, row.size_bytes, due);
-        if !row.job.is_empty() {
-            open(&mut self.jobs, row.job, row.size_bytes, due);
-        }
-        Ok(())
-    }
-
-    fn figures(self) -> Result<GroupStats, MachineError> {
-        let queue = |(name, figures): (Bytes, _)| {
-            let name = proto::QueueName::decode(name).map_err(unreadable)?;
-            Ok((codec::read_queue_name(Some(name))?, figures))
-        };
-        let job = |(name, figures): (Bytes, _)| {
-            let name = std::str::from_utf8(&name).map_err(unreadable)?;
-            Ok((name.to_owned(), figures))
-        };
-        Ok(GroupStats {
-            queues: self.queues.into_iter().map(queue).collect::<Result<_, MachineError>>()?,
-            jobs: self.jobs.into_iter().map(job).collect::<Result<_, MachineError>>()?,
-        })
-    }
-}
-
-fn unreadable(error: impl std::fmt::Display) -> MachineError {
-    MachineError::Inconsistent(format!("malformed recipient row: {error}"))
 }
 
 impl GroupStats {
@@ -376,7 +385,7 @@ impl GroupStats {
     }
 }
 
-fn open<K: std::hash::Hash + Eq>(
+pub(super) fn open<K: std::hash::Hash + Eq>(
     all: &mut HashMap<K, QueueStats>,
     key: K,
     bytes: u64,

@@ -22,6 +22,10 @@ use crate::queue::Queue;
 const MAX_TARGETS: usize = 500;
 
 impl Inspect for Queue {
+    fn counted(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.index.counted())
+    }
+
     fn queues(&self) -> Vec<(QueueName, QueueStats)> {
         self.index.queues()
     }

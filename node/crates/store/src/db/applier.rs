@@ -6,6 +6,8 @@
 //! written together, after the state machine has synced its own files. The thread also sweeps
 //! bodies: it deletes each body whose message is finished and whose log entry is purged.
 
+mod opening;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -315,6 +317,9 @@ impl Worker {
 
     /// Waits for the next job, flushing the write-back cache whenever it is due.
     fn next(&mut self, rx: &Receiver<Job>) -> Option<Job> {
+        if let Some(job) = self.continue_opening(rx) {
+            return Some(job);
+        }
         while !self.failed
             && let Some(due) = self.recent.due()
         {

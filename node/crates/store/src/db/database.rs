@@ -5,6 +5,7 @@ mod bodies;
 mod open;
 mod options;
 mod page_cache;
+mod replay;
 pub(crate) mod salvage;
 pub(crate) mod verify;
 

@@ -169,6 +169,7 @@ async fn check(dir: &Path, reported: &BTreeMap<u128, (Locator, Reported)>) {
     }
     // An unacknowledged message is stored either completely or not at all.
     assert!(rows.values().all(|(receipts, _)| *receipts == 1));
+    queue.counted().await;
     let open: u64 = Inspect::queues(&*queue).iter().map(|(_, figures)| figures.recipients).sum();
     let finished = rows.values().filter(|(_, deliveries)| *deliveries == 1).count();
     assert_eq!(open + finished as u64, rows.len() as u64);

@@ -14,6 +14,7 @@ use crate::machine::{
     Table, View,
 };
 use crate::model::OutboxPosition;
+use crate::partition::count::Uncounted;
 use crate::partition::index::{Effect, Index};
 use crate::partition::keys;
 use crate::partition::recent_cache::{CacheUpdate, RecentCache};
@@ -46,13 +47,25 @@ pub struct PartitionMachine {
     fresh: Arc<RecentCache>,
     effects: Vec<Effect>,
     cache_updates: Vec<CacheUpdate>,
+    /// The rows that are not in the index yet.
+    uncounted: Option<Uncounted>,
+    /// The number of open recipients after the last entry.
+    recipients: u64,
 }
 
 impl PartitionMachine {
     /// Creates a state machine that keeps the partition's statistics in `index` and caches messages
     /// that are about to be sent in `fresh`.
     pub const fn new(group: GroupId, index: Arc<Index>, fresh: Arc<RecentCache>) -> Self {
-        Self { group, index, fresh, effects: Vec::new(), cache_updates: Vec::new() }
+        Self {
+            group,
+            index,
+            fresh,
+            effects: Vec::new(),
+            cache_updates: Vec::new(),
+            uncounted: None,
+            recipients: 0,
+        }
     }
 }
 
@@ -61,7 +74,25 @@ impl StateMachine for PartitionMachine {
         self.effects.clear();
         self.cache_updates.clear();
         self.fresh.forget(self.group);
-        self.index.rebuild(self.group, view)
+        self.recipients = read_counters(view)?.open_recipients;
+        self.index.begin_count(self.group, self.recipients);
+        self.uncounted = Some(Uncounted::all());
+        self.continue_opening(view)
+    }
+
+    fn is_opening(&self) -> bool {
+        self.uncounted.is_some()
+    }
+
+    fn continue_opening(&mut self, view: &dyn View) -> Result<(), MachineError> {
+        let Some(uncounted) = self.uncounted.take() else { return Ok(()) };
+        let (page, left) = uncounted.next_page(view)?;
+        self.index.add_page(self.group, page);
+        if left.is_none() {
+            self.index.end_count(self.group);
+        }
+        self.uncounted = left;
+        Ok(())
     }
 
     fn apply(
@@ -71,6 +102,9 @@ impl StateMachine for PartitionMachine {
     ) -> Result<Vec<CommandResult>, MachineError> {
         // Fields that stay encoded are slices of the payload, not copies.
         let read: proto::Entry = decode(entry.payload.clone())?;
+        if let Some(uncounted) = &mut self.uncounted {
+            uncounted.end_before(entry.index);
+        }
         let mut run = ApplyContext {
             group: self.group,
             index: entry.index,
@@ -82,6 +116,7 @@ impl StateMachine for PartitionMachine {
             fresh: &self.fresh,
             effects: &mut self.effects,
             cache_updates: &mut self.cache_updates,
+            uncounted: self.uncounted.as_ref(),
             rows: 0,
         };
         run.begin_counting()?;
@@ -90,6 +125,7 @@ impl StateMachine for PartitionMachine {
         for (slot, command) in (0..).zip(read.commands) {
             answers.push(run.command(slot, command)?);
         }
+        self.recipients = run.counters.open_recipients;
         let counters = run.counters.encode_to_vec();
         changes.put(Table::State, keys::COUNTERS, &counters);
         Ok(answers)
@@ -103,6 +139,9 @@ impl StateMachine for PartitionMachine {
         // Update the cache first, because updating the index wakes tasks that read the cache.
         let led = self.index.term(self.group).is_some();
         self.fresh.record(led, self.cache_updates.drain(..));
+        if self.is_opening() {
+            self.index.set_recipients(self.group, self.recipients);
+        }
         self.index.record(self.group, self.effects.drain(..))
     }
 
@@ -171,6 +210,7 @@ pub(super) struct ApplyContext<'a> {
     pub(super) fresh: &'a RecentCache,
     pub(super) effects: &'a mut Vec<Effect>,
     pub(super) cache_updates: &'a mut Vec<CacheUpdate>,
+    uncounted: Option<&'a Uncounted>,
     /// The number of outbox rows that this entry has created so far.
     rows: u16,
 }
@@ -264,6 +304,12 @@ impl ApplyContext<'_> {
             self.changes.put(Table::State, keys::ACKNOWLEDGED, &upto);
         }
         Ok(CommandResult::Done)
+    }
+
+    /// Whether the index includes this recipient. If not, the count will read its row as it is
+    /// then, and no `Opened` or `Closed` effect may be recorded for it.
+    pub(super) fn is_counted(&self, at: Locator, number: u16) -> bool {
+        self.uncounted.is_none_or(|uncounted| !uncounted.contains(at, number))
     }
 
     /// Reads the row of a recipient; `None` if the recipient is not open.

@@ -109,6 +109,11 @@ impl ApplyContext<'_> {
         if !new.held {
             self.changes.put(Table::Due, &due, &[]);
         }
+        if !self.is_counted(at, number) {
+            let due = Timestamp(new.due);
+            self.effects.extend((!new.held).then_some(Effect::Due { queue, due }));
+            return Ok(());
+        }
         self.effects.push(Effect::Closed {
             queue: codec::read_queue_name(old.queue.clone())?,
             job: old.job.clone(),
@@ -164,11 +169,13 @@ impl ApplyContext<'_> {
         if let Some(record) = record {
             self.recipient_record(row, record)?;
         }
-        self.effects.push(Effect::Closed {
-            queue: codec::read_queue_name(row.queue.clone())?,
-            job: row.job.clone(),
-            bytes: row.size_bytes,
-        });
+        if self.is_counted(at, number) {
+            self.effects.push(Effect::Closed {
+                queue: codec::read_queue_name(row.queue.clone())?,
+                job: row.job.clone(),
+                bytes: row.size_bytes,
+            });
+        }
         ensure(self.counters.open_recipients > 0, || "no recipient is open".to_owned())?;
         self.counters.open_recipients -= 1;
         let count = keys::open_count(at);

@@ -1,5 +1,6 @@
 //! Tests of the partition state machine.
 
+mod count;
 mod duplicates;
 mod model;
 mod table;

@@ -280,8 +280,7 @@ impl Run {
     /// Checks that the incrementally updated statistics equal those that a restart would rebuild
     /// from the rows.
     fn check_index(&self) {
-        let rebuilt = Index::default();
-        rebuilt.rebuild(GROUP, &self.partition.state).unwrap();
+        let rebuilt = super::count::recount(&self.partition.state);
         let sizes = |index: &Index| {
             let figures = index.figures(GROUP);
             let queues: BTreeMap<_, _> =
