@@ -20,6 +20,7 @@ mod commands;
 mod data_reader;
 mod leniency;
 mod limits;
+mod line_scan;
 mod merge;
 mod replies;
 mod state;

@@ -13,6 +13,9 @@ use bytes::BytesMut;
 /// the message.
 pub const HEADROOM_BYTES: usize = 2048;
 
+/// The least space that is allocated for message data.
+const MIN_BYTES: usize = 4096;
+
 /// The size of one block. A message up to this size is stored contiguously. However large a size
 /// the client announces, at most one block is allocated at first.
 const BLOCK_BYTES: usize = 64 * 1024;
@@ -37,7 +40,9 @@ impl Buffer {
     /// Creates a buffer for a message with an announced size of up to `text_bytes`, or 0 if no size
     /// was announced.
     pub(super) fn new(text_bytes: usize) -> Self {
-        let reserved = text_bytes.clamp(4096, BLOCK_BYTES);
+        // A message that exceeds a block starts small, so that the buffer fills up early and little
+        // data has to move when the announced size is allocated.
+        let reserved = if text_bytes > BLOCK_BYTES { MIN_BYTES } else { text_bytes.max(MIN_BYTES) };
         let mut last = BytesMut::with_capacity(HEADROOM_BYTES + reserved);
         last.resize(HEADROOM_BYTES, 0);
         let announced_bytes = text_bytes.saturating_add(HEADROOM_BYTES);
@@ -122,6 +127,15 @@ mod tests {
         (0..90).for_each(|_| buffer.push(&READ));
         let place = buffer.last.as_ptr();
         (90..320).for_each(|_| buffer.push(&READ));
+        assert_eq!(buffer.into_whole().as_ptr(), place);
+    }
+
+    #[test]
+    fn a_message_a_little_larger_than_a_block_moves_at_most_its_first_read() {
+        let mut buffer = Buffer::new(5 * READ.len());
+        (0..2).for_each(|_| buffer.push(&READ));
+        let place = buffer.last.as_ptr();
+        (2..5).for_each(|_| buffer.push(&READ));
         assert_eq!(buffer.into_whole().as_ptr(), place);
     }
 

@@ -321,7 +321,8 @@ impl Server {
             return self.await_command(now, transaction.after_refusal());
         }
         self.send(&Reply::plain(354, "send message"));
-        let body = Body::new(self.max_message_bytes(), transaction.mail.size_bytes);
+        let expected_bytes = transaction.mail.size_bytes.or(self.session.expected_bytes);
+        let body = Body::new(self.max_message_bytes(), expected_bytes);
         let transfer = Transfer::start(now);
         let reader = DataReader::new(body, self.bare_line_ends());
         self.state = State::Data { transaction, reader, transfer };

@@ -4,9 +4,10 @@
 //! arrangement of CR, LF and dot is content. Content with a bare CR or LF is either converted or
 //! rejected. It is rejected only after its end has arrived, so that client and server stay in sync.
 
-use memchr::{memchr, memchr2};
+use memchr::memchr;
 
 use super::buffer::{Buffer, HEADROOM_BYTES};
+use super::line_scan::{LeadingDots, well_formed_end};
 
 /// Why message data was discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -128,18 +129,11 @@ impl DataReader {
     /// Fast path: copies well-formed lines in bulk, up to a line ending that is malformed or
     /// followed by a dot. Returns the number of octets consumed.
     fn take_lines(&mut self, text: &[u8]) -> usize {
-        let mut line = 0;
-        let end = loop {
-            let Some(run) = memchr2(b'\r', b'\n', &text[line..]) else { break text.len() };
-            let next = line + run + 2;
-            if !text[line + run..].starts_with(b"\r\n") || text.get(next) == Some(&b'.') {
-                break line + run;
-            }
-            line = next;
-        };
+        let end = well_formed_end(text, LeadingDots::Stop);
         if end > 0 {
             self.body.push(&text[..end]);
-            self.at = if end == line { LinePosition::LineStart } else { LinePosition::Line };
+            let ends_line = text[end - 1] == b'\n';
+            self.at = if ends_line { LinePosition::LineStart } else { LinePosition::Line };
         }
         end
     }
@@ -220,7 +214,7 @@ impl ChunkReader {
                 b'\n' => (b"\r\n", 1),
                 _ if self.after_cr => (b" ", 0),
                 _ => {
-                    let end = well_formed_end(input);
+                    let end = well_formed_end(input, LeadingDots::Ignore);
                     (&input[..end], end)
                 }
             };
@@ -233,23 +227,11 @@ impl ChunkReader {
 
     /// Whether every CR so far is followed by LF, and every LF is preceded by CR.
     fn has_valid_line_endings(&self, input: &[u8]) -> bool {
-        let mut after_cr = self.after_cr;
-        let mut rest = input;
-        loop {
-            if after_cr {
-                match rest.first() {
-                    Some(b'\n') => rest = &rest[1..],
-                    Some(_) => return false,
-                    None => return true,
-                }
-            }
-            match memchr2(b'\r', b'\n', rest) {
-                Some(n) if rest[n] == b'\r' => rest = &rest[n + 1..],
-                Some(_) => return false,
-                None => return true,
-            }
-            after_cr = true;
-        }
+        let rest = if self.after_cr { input.strip_prefix(b"\n") } else { Some(input) };
+        // The LF of a final CR may come with the next input.
+        rest.is_some_and(|rest| {
+            matches!(rest[well_formed_end(rest, LeadingDots::Ignore)..], [] | [b'\r'])
+        })
     }
 
     /// Completes the message after the last chunk, adding a final CRLF if it is missing.
@@ -261,18 +243,6 @@ impl ChunkReader {
         }
         self.body
     }
-}
-
-/// The position of the first CR or LF that is not part of a CRLF, or else the length of `text`.
-fn well_formed_end(text: &[u8]) -> usize {
-    let mut line = 0;
-    while let Some(run) = memchr2(b'\r', b'\n', &text[line..]) {
-        if !text[line + run..].starts_with(b"\r\n") {
-            return line + run;
-        }
-        line += run + 2;
-    }
-    text.len()
 }
 
 /// The result of searching for a command line at the front of the input.

@@ -25,6 +25,9 @@ pub(super) struct Session {
     pub(super) waiting_since: Instant,
     /// When the session started or last accepted a message.
     pub(super) mail_since: Instant,
+    /// The size to allocate for a message that comes without `SIZE`. It is that of the previous
+    /// message, because the messages of a campaign differ little in size.
+    pub(super) expected_bytes: Option<u64>,
 }
 
 /// How the client has authenticated.
@@ -166,6 +169,7 @@ impl Session {
             exchanges: 0,
             waiting_since: now,
             mail_since: now,
+            expected_bytes: None,
         }
     }
 

@@ -6,9 +6,14 @@ use convoy_base::clock::Instant;
 
 use super::Server;
 use super::action::{Action, Incoming, MessageOverrides};
+use super::buffer::HEADROOM_BYTES;
 use super::data_reader::{Body, DataError, DataReader};
 use super::state::{ChunkTarget, MailState, State, Transaction, Transfer};
 use crate::reply::Reply;
+
+/// The largest message whose size is expected of the next message in the session. This bounds the
+/// memory that a wrong guess takes.
+const MAX_EXPECTED_BYTES: u64 = 256 * 1024;
 
 impl Server {
     pub(super) fn receive_data(
@@ -76,6 +81,8 @@ impl Server {
                 return self.await_command(now, MailState::Idle(transaction.greeting));
             }
         };
+        let text_bytes = (bytes.len() - HEADROOM_BYTES) as u64;
+        self.session.expected_bytes = (text_bytes <= MAX_EXPECTED_BYTES).then_some(text_bytes);
         self.state = State::AwaitSubmit(transaction.greeting.clone());
         self.next = Some(Action::Submit(Box::new(Incoming {
             greeting: transaction.greeting,
