@@ -8,6 +8,7 @@
 mod batch;
 mod command;
 mod limits;
+mod scanned;
 mod template;
 mod variables;
 mod verp;
@@ -16,5 +17,6 @@ pub(crate) use self::batch::verp_address;
 pub use self::batch::{Batch, ExpandOptions, MergeRecipient};
 pub use self::command::MergeCommand;
 pub use self::limits::SizeCheck;
+pub use self::scanned::{CopiedText, ScannedTemplate};
 pub use self::variables::Variables;
 pub use self::verp::{MessageOrBatch, apply_verp};

@@ -168,14 +168,14 @@ impl Batch {
         self.incoming(personal, body)
     }
 
-    fn headroom(&self, text_bytes: u64) -> BytesMut {
+    pub(super) fn headroom(&self, text_bytes: u64) -> BytesMut {
         let text_bytes = usize::try_from(text_bytes).unwrap_or_default();
         let mut body = BytesMut::with_capacity(HEADROOM_BYTES + text_bytes);
         body.resize(HEADROOM_BYTES, 0);
         body
     }
 
-    fn incoming(&self, personal: &MergeRecipient, body: BytesMut) -> Incoming {
+    pub(super) fn incoming(&self, personal: &MergeRecipient, body: BytesMut) -> Incoming {
         let given = |name| personal.variables.get(name).filter(|value| !value.is_empty());
         let given = |name| given(name).map(str::to_owned);
         // If VERP changed the return path, keep the original sender as well.

@@ -10,7 +10,7 @@ use crate::reply::Reply;
 /// Maximum variable references in one message. A part counts each time that it is selected.
 const MAX_REFERENCES: u64 = 10_000;
 /// Maximum variable references in all parts of a template.
-const MAX_TEMPLATE_REFERENCES: u64 = 100_000;
+pub(super) const MAX_TEMPLATE_REFERENCES: u64 = 100_000;
 /// Maximum total size of the messages that are expanded from one template, in GiB.
 const MAX_TOTAL_GIB: u64 = 32;
 

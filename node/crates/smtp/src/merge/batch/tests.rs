@@ -1,10 +1,11 @@
 //! Tests of the messages that a merge expands to.
 
 use convoy_config::settings::Config;
+use proptest::prelude::*;
 
 use super::*;
 use crate::command::Command;
-use crate::merge::{MergeCommand, SizeCheck};
+use crate::merge::{MergeCommand, ScannedTemplate, SizeCheck};
 
 fn mail(line: &str) -> MailFrom {
     match MergeCommand::parse(line.as_bytes()) {
@@ -158,4 +159,50 @@ fn an_international_domain_does_not_make_a_header_or_return_path_utf8() {
     let message = batch.message(&batch.recipients[0], &terms(true), 0);
     assert_eq!(message.mail.path.to_string(), "n-ann=xn--bcher-kva.example@b.example");
     assert_eq!(&message.body[HEADROOM_BYTES..], b"To: ann@xn--bcher-kva.example\r\n");
+}
+
+/// A pattern for parts with variables, escapes and stray brackets.
+const PART: &str = r"(\[a\]|\[B\]|\[c\]|\[\*to\]|\[\[\]|[\[\]ax]|\r\n){0,20}";
+
+proptest! {
+    #[test]
+    fn a_scanned_template_builds_the_same_message_and_locates_its_text(
+        parts in prop::collection::vec(PART, 1..4),
+        variables in r"a=[\[\]ax]{0,5} b=y( \*parts=1(,1)?)?",
+        has_names: bool,
+        expands_undefined: bool,
+    ) {
+        let parts: Vec<(u16, &str)> = (1..).zip(parts.iter().map(String::as_str)).collect();
+        let batch = Batch { has_names, ..batch(BEGIN, &variables, &parts) };
+        let (ann, terms) = (&batch.recipients[0], terms(expands_undefined));
+        let template = ScannedTemplate::new(&batch).unwrap();
+        let (message, copied) = template.message(ann, &terms, 0);
+        prop_assert_eq!(&message.body, &batch.message(ann, &terms, 0).body);
+        for piece in copied {
+            let before = &message.body[..message.body.len() - piece.bytes_after];
+            prop_assert!(before.ends_with(&template.text()[piece.source]));
+        }
+    }
+}
+
+#[test]
+fn a_template_with_too_many_references_in_unselected_parts_is_not_scanned() {
+    let unselected = "[a]".repeat(100_001);
+    let batch = batch(BEGIN, "*parts=1", &[(1, "x\r\n"), (2, &unselected)]);
+    assert_eq!(refusal(&batch, 100, 1), None);
+    assert!(ScannedTemplate::new(&batch).is_none());
+}
+
+/// The template has 50 KB, with 24 references and 480 brackets that are literal text.
+#[test]
+fn building_a_message_does_not_scan_the_template() {
+    let section = format!("{}[link]", format!("<!--[if mso]>{}\r\n", "x".repeat(89)).repeat(20));
+    let batch = batch(BEGIN, "link=0123456789abcdef", &[(1, &section.repeat(24))]);
+    let (ann, terms) = (&batch.recipients[0], terms(true));
+    let (template, bytes) = (ScannedTemplate::new(&batch).unwrap(), batch.text_bytes(ann, &terms));
+    convoy_base::testing::instruction_budget::check(
+        concat!(module_path!(), "::building_a_message_does_not_scan_the_template"),
+        65_000,
+        || assert_eq!(template.message(ann, &terms, bytes).1.len(), 25),
+    );
 }
