@@ -6,6 +6,7 @@
 
 pub(crate) mod allocator_purge;
 pub(crate) mod memory;
+pub(crate) mod merge_budget;
 pub(crate) mod per_client_semaphore;
 
 use std::collections::HashMap;
@@ -21,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
 
+use self::merge_budget::MergeBudget;
 use self::per_client_semaphore::FairSemaphore;
 use crate::metrics::Counters;
 
@@ -57,6 +59,7 @@ pub(crate) struct Admission {
     grouped: Arc<GroupCounts>,
     in_flight: Arc<InFlight>,
     pub(crate) handshakes: FairSemaphore,
+    pub(crate) merges: MergeBudget,
 }
 
 impl Admission {
@@ -70,6 +73,7 @@ impl Admission {
                 contended: Notify::new(),
             }),
             handshakes: FairSemaphore::new(MAX_HANDSHAKES, MAX_HANDSHAKES_PER_CLIENT),
+            merges: MergeBudget::default(),
         }
     }
 

@@ -16,6 +16,7 @@ use convoy_smtp::server::{Conditions, Incoming};
 use convoy_state::api::Inbox;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::{Pressure, Submission, SubmitError};
+use convoy_state::sharing::{BodyOwner, Sharing};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, warn};
@@ -221,7 +222,7 @@ impl IngressContext {
         findings: Option<&CheckResults>,
     ) -> Submitted {
         let now = monotonic();
-        let ConnectionInfo { channel: entrance, client, local } = passage;
+        let ConnectionInfo { channel: entrance, client, local, owner } = passage;
         let (fingerprint, is_named) = Fingerprint::of(client, &incoming);
         let known = self.dedup.take(now, &fingerprint);
         let id = match known {
@@ -255,7 +256,7 @@ impl IngressContext {
         };
         self.finalize_queues(config, &mut submission).await;
         // Store in a separate task, so that a client disconnect does not cancel the commit halfway.
-        let store = actix_rt::spawn(Arc::clone(self).store(submission, fingerprint, lease));
+        let store = actix_rt::spawn(Arc::clone(self).store(submission, owner, fingerprint, lease));
         match self.await_commit(store, fingerprint, is_named, id).await {
             Ok(()) => {
                 let repeated = known.is_some();
@@ -339,13 +340,15 @@ impl IngressContext {
     async fn store(
         self: Arc<Self>,
         submission: Submission,
+        owner: BodyOwner,
         fingerprint: Fingerprint,
         _lease: ByteLease,
     ) -> Result<(), SubmitError> {
         let id = submission.envelope.id;
         let (recipients, size_bytes) =
             (submission.envelope.recipients.len(), submission.envelope.size_bytes);
-        let result = self.inbox.submit(submission).await;
+        let result =
+            self.inbox.submit_shared(submission, Sharing { owner, merge: None }, false).await;
         let fate = match &result {
             Ok(_) => Some(CommitState::Stored),
             Err(SubmitError::Unknown) => Some(CommitState::Unknown),

@@ -25,6 +25,7 @@ use convoy_smtp::merge::MessageOrBatch;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{Greeting, Tls};
 use convoy_state::model::SubmitError;
+use convoy_state::sharing::BodyOwner;
 use convoy_tls::connector::verify::Verdict;
 use convoy_tls::suite::openssl_names::Negotiated;
 use http_body_util::{BodyExt as _, Full};
@@ -52,6 +53,7 @@ use crate::policy::auth::FAILURE_DELAY;
 use crate::smtp::connection::AcceptedConnection;
 use crate::smtp::listener::ListenerState;
 use crate::smtp::tls_handshake;
+use crate::submission::sharing::Submitter;
 use crate::submission::{ConnectionInfo, SubmitChannel};
 
 /// The URL path to which transmissions are posted.
@@ -236,7 +238,7 @@ impl ApiConnection {
         body: &mut Incoming,
     ) -> Result<ApiResponse, ApiResponse> {
         let settings = api_source_settings(config, self.client);
-        self.authorize(config, &settings, head.headers.get(AUTHORIZATION)).await?;
+        let owner = self.authorize(config, &settings, head.headers.get(AUTHORIZATION)).await?;
         let no = |status, message, description: &str| {
             let code = StatusCode::as_u16(&status);
             ApiResponse::refused(
@@ -269,23 +271,23 @@ impl ApiConnection {
         // Adjust the lease from the size of the request to that of the built message. If the lease
         // cannot grow that far, it keeps its size and the message is submitted anyway.
         lease.resize(held_bytes(&posting), config.server.max_bytes_in_flight);
-        let id = self.submit(config, posting, lease).await;
+        let id = self.submit(config, posting, owner, lease).await;
         let id = id.map_err(|reply| ApiResponse::from_reply(&reply))?;
         Ok(ApiResponse::stored(id, accepted, &rejected))
     }
 
-    /// Checks the client's API key. A failure is answered after a delay, and a client with too many
-    /// failures is locked out.
+    /// Checks the client's API key and returns the owner of its messages. A failure is answered
+    /// after a delay, and a client with too many failures is locked out.
     async fn authorize(
         &self,
         config: &Config,
         settings: &SourceSettings,
         key: Option<&HeaderValue>,
-    ) -> Result<(), ApiResponse> {
+    ) -> Result<BodyOwner, ApiResponse> {
         let (failures, rate) = (&self.shared.auth_failures, settings.max_auth_failure_rate);
         let is_locked = failures.is_locked_out(monotonic(), self.client, rate);
-        if !is_locked && key.is_some_and(|key| config.api.admits(key.as_bytes())) {
-            return Ok(());
+        if let Some(key) = key.filter(|key| !is_locked && config.api.admits(key.as_bytes())) {
+            return Ok(Submitter::ApiKey(key.as_bytes()).body_owner());
         }
         if !is_locked {
             failures.record(monotonic(), self.client, rate);
@@ -331,11 +333,12 @@ impl ApiConnection {
         &self,
         config: &Arc<Config>,
         posting: MessageOrBatch,
+        owner: BodyOwner,
         lease: ByteLease,
     ) -> Result<MessageId, Reply> {
         let (shared, config) = (Arc::clone(&self.shared), Arc::clone(config));
-        let passage =
-            ConnectionInfo { channel: SubmitChannel::Api, client: self.client, local: self.local };
+        let (client, local) = (self.client, self.local);
+        let passage = ConnectionInfo { channel: SubmitChannel::Api, client, local, owner };
         let storing = actix_rt::spawn(async move {
             let submitted = match posting {
                 MessageOrBatch::Whole(one) => {

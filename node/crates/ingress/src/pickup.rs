@@ -26,6 +26,7 @@ use convoy_base::id::MessageId;
 use convoy_config::settings::{Config, InboundChecks, Pickup, SourceSettings};
 use convoy_smtp::merge::{Batch, MessageOrBatch, apply_verp};
 use convoy_state::model::{Pressure, Submission, SubmitError};
+use convoy_state::sharing::{BodyOwner, Sharing};
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
@@ -38,6 +39,7 @@ use self::watch::{FileStamp, FileTracker, MAX_FILES_PER_SCAN, ReadyFile};
 use crate::admission::ByteLease;
 use crate::context::{IngressContext, Phase};
 use crate::smtp::mail_merge::{BatchError, Progress};
+use crate::submission::sharing::Submitter;
 use crate::submission::{Reception, SubmitChannel};
 
 /// Interval between scans of an idle directory.
@@ -300,7 +302,8 @@ impl Importer {
         self.shared.finalize_queues(&self.config, &mut submission).await;
         let (id, recipients) = (submission.envelope.id, submission.envelope.recipients.len());
         let size_bytes = submission.envelope.size_bytes;
-        let accepted = self.shared.inbox.submit_once(submission).await;
+        let sharing = Sharing { owner: self.body_owner(), merge: None };
+        let accepted = self.shared.inbox.submit_shared(submission, sharing, true).await;
         let accepted = accepted.map_err(|error| match error {
             SubmitError::TooLarge => ImportError::Invalid(error.to_string()),
             _ => ImportError::AllBlocked(error.to_string()),
@@ -327,7 +330,9 @@ impl Importer {
     ) -> Result<(), ImportError> {
         let before = self.partial.lock().remove(&file.name).filter(|(id, _)| *id == first);
         let mut progress = before.map(|(_, progress)| progress).unwrap_or_default();
-        let stored = self.shared.submit_file(&self.config, batch, text, first, &mut progress).await;
+        let (config, owner) = (&self.config, self.body_owner());
+        let stored =
+            self.shared.submit_file(config, owner, batch, text, first, &mut progress).await;
         if matches!(stored, Err(BatchError::Failed(_))) {
             self.partial.lock().insert(file.name.clone(), (first, progress));
         }
@@ -340,6 +345,10 @@ impl Importer {
             info!("pickup: {} stored as {all} messages starting at {first}", path.display());
         }
         Ok(())
+    }
+
+    fn body_owner(&self) -> BodyOwner {
+        Submitter::Pickup(&self.pickup.directory).body_owner()
     }
 
     fn path(&self, file: &ReadyFile) -> PathBuf {

@@ -7,6 +7,7 @@ mod header_options;
 mod logged;
 pub(crate) mod pseudo_queues;
 mod report_processor;
+pub(crate) mod sharing;
 pub(crate) mod vmta;
 pub(crate) mod warm_up;
 
@@ -32,6 +33,7 @@ use convoy_smtp::command::RcptTo;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, Tls};
 use convoy_state::model::Submission;
+use convoy_state::sharing::BodyOwner;
 
 use self::alias::expand_aliases;
 use self::header_options::{dkim_options, require_tls};
@@ -59,13 +61,15 @@ pub(crate) enum SubmitChannel {
     Pickup,
 }
 
-/// The submission channel and the addresses of the connection.
+/// The submission channel, the addresses of the connection and the submitter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionInfo {
     pub(crate) channel: SubmitChannel,
     pub(crate) client: IpAddr,
     /// The address that the client connected to.
     pub(crate) local: IpAddr,
+    /// The submitter, whose messages may share stored text.
+    pub(crate) owner: BodyOwner,
 }
 
 /// The context in which one message is received.

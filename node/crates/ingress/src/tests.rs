@@ -1,5 +1,6 @@
 //! Tests of listeners and connections over real sockets, with a fake queue.
 
+mod sharing;
 mod submitters;
 
 use std::future::Future;
@@ -12,6 +13,7 @@ use convoy_message::Origin;
 use convoy_smtp::command::Command;
 use convoy_smtp::server::{Greeting, HEADROOM_BYTES, Incoming, MessageOverrides};
 use convoy_state::model::{Accepted, Pressure, Submission, SubmitError};
+use convoy_state::sharing::{BodyOwner, Sharing};
 use convoy_tls::connector::Connector;
 use convoy_tls::connector::verify::VerifyMode;
 use convoy_tls::testing::web_server::LocalhostResolver;
@@ -31,6 +33,8 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// returns the next scripted result.
 struct FakeQueue {
     stored: Mutex<Vec<Submission>>,
+    /// The body, sharing and `once` flag of each submission, in order of arrival.
+    shared: Mutex<Vec<(bytes::Bytes, Sharing, bool)>>,
     results: Mutex<Vec<SubmitError>>,
     pressure: Mutex<Pressure>,
     /// A permit is added for each submission that reaches `gate`, so that a test can wait for a
@@ -44,6 +48,7 @@ impl FakeQueue {
     fn new(open: bool) -> Arc<Self> {
         Arc::new(Self {
             stored: Mutex::default(),
+            shared: Mutex::default(),
             results: Mutex::default(),
             pressure: Mutex::new(Pressure::Normal),
             arrived: Semaphore::new(0),
@@ -75,6 +80,16 @@ impl Inbox for FakeQueue {
             }
         }
         .boxed()
+    }
+
+    fn submit_shared(
+        &self,
+        submission: Submission,
+        sharing: Sharing,
+        once: bool,
+    ) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
+        self.shared.lock().push((submission.body.clone(), sharing, once));
+        self.submit(submission)
     }
 
     fn pressure(&self) -> Pressure {
@@ -597,8 +612,8 @@ fn a_late_commit_is_recognised_on_retry() {
         let shared = Arc::new(IngressContext::new(swap, inbox, watched, patience, deps));
         let submit = async || {
             let (here, lease) = ([127, 0, 0, 1].into(), shared.admission.lease());
-            let passage =
-                ConnectionInfo { channel: SubmitChannel::Smtp, client: here, local: here };
+            let (channel, owner) = (SubmitChannel::Smtp, BodyOwner([0; 16]));
+            let passage = ConnectionInfo { channel, client: here, local: here, owner };
             match shared.submit(&config, passage, incoming(&config), lease, None).await {
                 Submitted::Stored { .. } => 250,
                 Submitted::Refused(reply) => reply.code(),

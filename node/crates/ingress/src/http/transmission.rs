@@ -68,7 +68,9 @@ impl RequestParser {
     /// Parses a complete request body.
     pub(super) fn parse(&self, json: impl AsRef<[u8]>) -> Result<Transmission, Vec<ApiError>> {
         let request = read_request(json.as_ref()).map_err(|why| vec![ApiError::invalid(why)])?;
-        let seed = seed(json.as_ref());
+        // A complete message needs no boundaries, and hashing costs more than parsing.
+        let is_built = request.content.email_rfc822.is_none();
+        let seed = if is_built { seed(json.as_ref()) } else { String::new() };
         // Free the JSON early: the parsed request is a second copy of the content, and the message
         // will be a third.
         drop(json);
@@ -79,8 +81,7 @@ impl RequestParser {
         if recipients.len() > most {
             return Err(vec![ApiError::invalid(format!("there are more than {most} recipients"))]);
         }
-        let (readers, rejected) =
-            validate_recipients(&self.settings, &recipients, content.email_rfc822.is_none());
+        let (readers, rejected) = validate_recipients(&self.settings, &recipients, is_built);
         if readers.is_empty() {
             let none = ApiError::missing("at least one valid recipient");
             return Err(std::iter::once(none).chain(rejected).collect());
@@ -260,12 +261,13 @@ impl MessageData {
             body.extend_from_slice(text);
             return body;
         }
-        for (number, part) in text.split(|byte| *byte == b'[').enumerate() {
-            if number > 0 {
-                body.extend_from_slice(b"[[]");
-            }
-            body.extend_from_slice(part);
+        let mut start = 0;
+        for bracket in memchr::memchr_iter(b'[', text) {
+            body.extend_from_slice(&text[start..bracket]);
+            body.extend_from_slice(b"[[]");
+            start = bracket + 1;
         }
+        body.extend_from_slice(&text[start..]);
         body
     }
 }

@@ -49,7 +49,7 @@ pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_THROTTLE: Duration = Duration::from_secs(30);
 /// Maximum input that has been read but not yet consumed by the state machine.
 pub(crate) const MAX_BUFFERED_BYTES: usize = 32 * 1024;
-/// Bytes requested per read.
+/// Bytes requested per read, except in the middle of message data.
 pub(crate) const READ_BYTES: usize = 16 * 1024;
 /// Size of the read buffer between the socket and the TLS layer. The TLS library reads 4 KiB at a
 /// time, so without a buffer most messages would take several system calls, and a large one a
@@ -345,10 +345,11 @@ impl Connection {
 
     /// Waits for input, the timeout, or a shutdown of the node.
     async fn wait<S: ClientStream>(&mut self, stream: &mut S) -> Step {
-        self.input.reserve(READ_BYTES);
         let room = MAX_BUFFERED_BYTES - self.input.len();
         let deadline = self.server.deadline();
         let is_amid_text = self.server.is_amid_text();
+        // Only a message that takes several reads gets the full buffer, which halves their number.
+        self.input.reserve(if is_amid_text { room } else { READ_BYTES });
         let settings = self.server.settings();
         let max = settings.share_of(self.config.server.max_bytes_in_flight);
         // Throttling must end before it makes the client exceed the data timeout.

@@ -5,28 +5,33 @@
 //! merge. The messages then get the same ids, which lets the queue skip those that it already has.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::MessageId;
 use convoy_config::settings::Config;
 use convoy_message::headers::Headers;
 use convoy_message::received;
-use convoy_smtp::merge::{Batch, ExpandOptions, SizeCheck};
+use convoy_smtp::merge::{Batch, CopiedText, ExpandOptions, ScannedTemplate, SizeCheck};
 use convoy_smtp::reply::Reply;
-use convoy_smtp::server::HEADROOM_BYTES;
+use convoy_smtp::server::{HEADROOM_BYTES, Incoming};
 use convoy_state::model::{Pressure, SubmitError};
+use convoy_state::sharing::{BodyOwner, Sharing};
 use futures_util::future::join_all;
 use tracing::warn;
 
-use crate::admission::ByteLease;
+use crate::admission::{ByteLease, merge_budget};
 use crate::context::{IngressContext, Submitted, Unconfirmed, commit_timeout_reply, refusal};
 use crate::policy::sender_checks::CheckResults;
-use crate::submission::dedup::{CommitState, DedupEntry, Fingerprint};
+use crate::submission::dedup::{CommitState, DedupEntry, Fingerprint, MergeHasher};
+use crate::submission::sharing::merged_body;
 use crate::submission::{ConnectionInfo, Reception, SubmitChannel};
 
-/// Maximum number and total size of messages built at a time. A larger message is processed alone.
+/// Maximum number of messages built at a time.
 const MAX_GROUP_MESSAGES: usize = 128;
-const MAX_GROUP_BYTES: u64 = 8 * 1024 * 1024;
+/// The number and total size of the messages that are checked before other connections get to run.
+const CHECKED_MESSAGES: u64 = 16;
+const CHECKED_BYTES: u64 = 1024 * 1024;
 
 impl IngressContext {
     /// Stores one message per recipient. `text` is the memory lease of the template.
@@ -44,25 +49,13 @@ impl IngressContext {
             expands_undefined: config.server.mailmerge_expands_undefined,
         };
         let first = MessageId::generate();
-        let (shared, ConnectionInfo { channel: entrance, client, local }) = (self, passage);
-        let mut merge = Merge {
-            shared,
-            config,
-            entrance,
-            client,
-            local,
-            batch,
-            text,
-            findings,
-            terms,
-            first,
-            at,
-        };
+        let mut merge =
+            Merge { shared: self, config, passage, batch, text, findings, terms, first, at };
         let plan = match merge.check().await {
             Ok(plan) => plan,
             Err(reply) => return Submitted::Refused(reply),
         };
-        let fingerprint = Fingerprint::of_merge(client, batch);
+        let fingerprint = merge.fingerprint().await;
         if let Some(token) = self.dedup.take(monotonic(), &fingerprint) {
             merge.first = token.id;
         }
@@ -88,6 +81,7 @@ impl IngressContext {
     pub(crate) async fn submit_file(
         &self,
         config: &Config,
+        owner: BodyOwner,
         batch: &Batch,
         text: &ByteLease,
         first: MessageId,
@@ -99,21 +93,10 @@ impl IngressContext {
             expands_undefined: config.server.mailmerge_expands_undefined,
         };
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        let (entrance, client, local) = (SubmitChannel::Pickup, here, here);
+        let passage =
+            ConnectionInfo { channel: SubmitChannel::Pickup, client: here, local: here, owner };
         let (shared, findings) = (self, None);
-        let merge = Merge {
-            shared,
-            config,
-            entrance,
-            client,
-            local,
-            batch,
-            text,
-            findings,
-            terms,
-            first,
-            at,
-        };
+        let merge = Merge { shared, config, passage, batch, text, findings, terms, first, at };
         let plan = merge.check().await.map_err(BatchError::Refused)?;
         merge.store(&plan, progress).await.map_err(BatchError::Failed)
     }
@@ -141,9 +124,7 @@ pub(crate) struct Progress {
 struct Merge<'a> {
     shared: &'a IngressContext,
     config: &'a Config,
-    entrance: SubmitChannel,
-    client: IpAddr,
-    local: IpAddr,
+    passage: ConnectionInfo,
     batch: &'a Batch,
     /// The memory lease held for the batch.
     text: &'a ByteLease,
@@ -162,17 +143,41 @@ struct MergePlan {
     copies: Vec<usize>,
 }
 
+/// The template that the messages of a merge share in the store, and the lease for its text.
+struct SharedTemplate<'a> {
+    scanned: ScannedTemplate<'a>,
+    lease: ByteLease,
+}
+
+/// Lets other connections on this thread run while a merge is checked. Yielding after every message
+/// would cost more than the check, because the runtime polls its sockets each time.
+#[derive(Default)]
+struct Pacer {
+    bytes: u64,
+}
+
+impl Pacer {
+    async fn count(&mut self, message_bytes: u64) {
+        self.bytes += message_bytes.max(CHECKED_BYTES / CHECKED_MESSAGES);
+        if self.bytes >= CHECKED_BYTES {
+            self.bytes = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
 impl Merge<'_> {
     /// Checks that every message is acceptable, and computes their sizes.
     async fn check(&self) -> Result<MergePlan, Reply> {
         let max = self.memory_limit();
         let max = self.batch.settings.max_message_size_bytes.map_or(max, |own| own.min(max));
-        let mut plan = MergePlan::default();
+        let (mut plan, mut pacer) = (MergePlan::default(), Pacer::default());
         // The sizes come first, so that nothing of an oversized merge is expanded.
         let mut sizes = SizeCheck::new(self.batch, &self.terms, max);
         for personal in &self.batch.recipients {
-            plan.sizes.push(sizes.add(personal)?);
-            tokio::task::yield_now().await;
+            let size_bytes = sizes.add(personal)?;
+            plan.sizes.push(size_bytes);
+            pacer.count(size_bytes).await;
         }
         for (number, personal) in self.batch.recipients.iter().enumerate() {
             let reception = self.reception(number);
@@ -181,12 +186,19 @@ impl Merge<'_> {
             if reception.needs_separate_copy(header) {
                 plan.copies.push(number);
             }
-            // Messages may be large, so let other connections on this thread run.
-            tokio::task::yield_now().await;
+            pacer.count(plan.sizes[number]).await;
         }
         let copied: Vec<u64> = plan.copies.iter().map(|copy| plan.sizes[*copy]).collect();
         plan.sizes.extend(copied);
         Ok(plan)
+    }
+
+    async fn fingerprint(&self) -> Fingerprint {
+        let (mut hasher, mut pacer) = (MergeHasher::new(self.passage.client), Pacer::default());
+        for personal in &self.batch.recipients {
+            pacer.count(hasher.add(personal)).await;
+        }
+        hasher.finish(self.batch)
     }
 
     /// Whether the template has a `Message-ID`.
@@ -195,17 +207,30 @@ impl Merge<'_> {
         Headers::first(&header.body[HEADROOM_BYTES..], "message-id").is_some()
     }
 
+    /// Scans the template, unless storing it once would save nothing or there is no memory for its
+    /// text. Without it, the store treats the messages like any others.
+    fn shared_template(&self, plan: &MergePlan) -> Option<SharedTemplate<'_>> {
+        let template_bytes: u64 = self.batch.parts.values().map(|part| part.len() as u64).sum();
+        if plan.sizes.len() < 2 || plan.sizes.iter().sum::<u64>() <= template_bytes {
+            return None;
+        }
+        let mut lease = self.shared.admission.lease();
+        if !lease.resize(ScannedTemplate::copied_bytes(self.batch) as u64, self.memory_limit()) {
+            return None;
+        }
+        Some(SharedTemplate { scanned: ScannedTemplate::new(self.batch)?, lease })
+    }
+
     /// Stores the messages that are still missing, and records them in `progress`.
     async fn store(&self, plan: &MergePlan, progress: &mut Progress) -> Result<(), Reply> {
-        let sizes = &plan.sizes;
+        let (sizes, template) = (&plan.sizes, self.shared_template(plan));
+        let max_bytes = merge_budget::max_group_bytes(self.memory_limit());
         while progress.from < sizes.len() {
-            let end = progress.from + group_len(&sizes[progress.from..]);
+            let end = progress.from + group_len(&sizes[progress.from..], max_bytes);
             let mut missing: Vec<usize> = (progress.from..end).collect();
             missing.retain(|number| !progress.others.contains(number));
-            let group = missing.into_iter().map(|number| self.store_one(number, plan));
             let mut failure = None;
-            // Wait for all results, because some messages may be stored even if others fail.
-            for stored in join_all(group).await {
+            for stored in self.store_group(&missing, plan, template.as_ref()).await {
                 match stored {
                     Ok(number) => progress.others.push(number),
                     Err(reply) => failure = failure.or(Some(reply)),
@@ -225,34 +250,82 @@ impl Merge<'_> {
         Ok(())
     }
 
+    /// Submits messages together, so that they share log entries. Waits for all results, because
+    /// some messages may be stored even if others fail.
+    async fn store_group(
+        &self,
+        numbers: &[usize],
+        plan: &MergePlan,
+        template: Option<&SharedTemplate<'_>>,
+    ) -> Vec<Result<usize, Reply>> {
+        let bytes = numbers.iter().map(|number| plan.sizes[*number]).sum();
+        let reserving = self.shared.admission.merges.reserve(bytes, self.memory_limit());
+        let Ok(_share) = tokio::time::timeout(self.patience(), reserving).await else {
+            return vec![Err(refusal(&SubmitError::Busy))];
+        };
+        join_all(numbers.iter().map(|number| self.store_one(*number, plan, template))).await
+    }
+
+    /// Builds a message, and lists the pieces of it that come from the template.
+    fn expand(
+        &self,
+        number: usize,
+        plan: &MergePlan,
+        template: Option<&SharedTemplate<'_>>,
+    ) -> (Incoming, Vec<CopiedText>) {
+        let copy = number.checked_sub(self.batch.recipients.len());
+        let recipient = copy.map_or(number, |copy| plan.copies[copy]);
+        let (personal, size_bytes) = (&self.batch.recipients[recipient], plan.sizes[number]);
+        let (mut incoming, copied) = match template {
+            Some(template) => template.scanned.message(personal, &self.terms, size_bytes),
+            None => (self.batch.message(personal, &self.terms, size_bytes), Vec::new()),
+        };
+        incoming.choices.is_copy = copy.is_some();
+        (incoming, copied)
+    }
+
     /// Stores one message and returns its index.
-    async fn store_one(&self, number: usize, plan: &MergePlan) -> Result<usize, Reply> {
-        let (shared, size_bytes) = (self.shared, plan.sizes[number]);
+    async fn store_one(
+        &self,
+        number: usize,
+        plan: &MergePlan,
+        template: Option<&SharedTemplate<'_>>,
+    ) -> Result<usize, Reply> {
+        let shared = self.shared;
         let mut lease = shared.admission.lease();
-        // Raise the limit by the size of the template, whose lease also counts towards the total.
+        // Raise the limit by the size of the template, whose leases also count towards the total.
         // Otherwise a large template would leave no space for the messages built from it.
-        let max = self.memory_limit().saturating_add(self.text.held_bytes());
-        let has_room = lease.resize(size_bytes, max);
+        let held = self.text.held_bytes() + template.map_or(0, |one| one.lease.held_bytes());
+        let max = self.memory_limit().saturating_add(held);
+        let has_room = lease.resize(plan.sizes[number], max);
         if !has_room || shared.inbox.pressure() != Pressure::Normal {
             return Err(refusal(&SubmitError::Busy));
         }
-        let copy = number.checked_sub(self.batch.recipients.len());
-        let recipient = copy.map_or(number, |copy| plan.copies[copy]);
-        let personal = &self.batch.recipients[recipient];
-        let mut incoming = self.batch.message(personal, &self.terms, size_bytes);
-        incoming.choices.is_copy = copy.is_some();
+        let (incoming, copied) = self.expand(number, plan, template);
         let mut submission = self.reception(number).compose(incoming)?;
+        let merge =
+            template.and_then(|one| merged_body(one.scanned.text(), copied, &submission.body));
+        // The segments count as message bytes. A message can be stored without them.
+        let merge = merge.filter(|merge| {
+            lease.resize(plan.sizes[number] + size_of_val(&*merge.segments) as u64, max)
+        });
         shared.finalize_queues(self.config, &mut submission).await;
         let (recipients, size_bytes) =
             (submission.envelope.recipients.len(), submission.envelope.size_bytes);
-        let patience = shared.commit_timeouts.slow + shared.commit_timeouts.give_up;
-        let storing = tokio::time::timeout(patience, shared.inbox.submit_once(submission));
+        let sharing = Sharing { owner: self.passage.owner, merge };
+        let storing = shared.inbox.submit_shared(submission, sharing, true);
+        let storing = tokio::time::timeout(self.patience(), storing);
         let accepted =
             storing.await.map_err(|_| commit_timeout_reply())?.map_err(|error| refusal(&error))?;
         if !accepted.repeated {
             shared.counters.record_message(recipients, size_bytes);
         }
         Ok(number)
+    }
+
+    /// How long a group may wait for memory, and a message for its commit.
+    fn patience(&self) -> Duration {
+        self.shared.commit_timeouts.slow + self.shared.commit_timeouts.give_up
     }
 
     fn memory_limit(&self) -> u64 {
@@ -264,9 +337,9 @@ impl Merge<'_> {
             config: self.config,
             round_robin: &self.shared.round_robin,
             exchangers: self.shared.exchangers.as_deref(),
-            channel: self.entrance,
-            client: self.client,
-            local: self.local,
+            channel: self.passage.channel,
+            client: self.passage.client,
+            local: self.passage.local,
             findings: self.findings,
             // Every message keeps the timestamp of the first id. The partition that detects
             // duplicates of a message depends on that timestamp, so it stays the same too.
@@ -277,11 +350,11 @@ impl Merge<'_> {
 }
 
 /// How many messages to build in the next group. Always at least one.
-fn group_len(sizes: &[u64]) -> usize {
+fn group_len(sizes: &[u64], max_bytes: u64) -> usize {
     let mut sum = 0_u64;
     let fits = sizes.iter().take(MAX_GROUP_MESSAGES).take_while(|size| {
         sum = sum.saturating_add(**size);
-        sum <= MAX_GROUP_BYTES
+        sum <= max_bytes
     });
     fits.count().max(1)
 }
@@ -292,6 +365,8 @@ mod tests {
 
     #[test]
     fn groups_are_bounded_by_number_and_size() {
+        const MAX_GROUP_BYTES: u64 = 1000;
+        let group_len = |sizes: &[u64]| group_len(sizes, MAX_GROUP_BYTES);
         assert_eq!(group_len(&[1; 1000]), MAX_GROUP_MESSAGES);
         assert_eq!(group_len(&[1; 3]), 3);
         assert_eq!(group_len(&[MAX_GROUP_BYTES / 2, MAX_GROUP_BYTES / 2, 1]), 2);

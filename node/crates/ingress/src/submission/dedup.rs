@@ -12,7 +12,7 @@ use std::time::Duration;
 use convoy_base::clock::Instant;
 use convoy_base::id::MessageId;
 use convoy_message::headers::Headers;
-use convoy_smtp::merge::Batch;
+use convoy_smtp::merge::{Batch, MergeRecipient};
 use convoy_smtp::server::{HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -85,31 +85,46 @@ impl Fingerprint {
     }
 }
 
-impl Fingerprint {
-    /// The fingerprint of a mail merge, covering its parts and all recipients with their variables.
-    /// A merge without a `Message-ID` stays in the deduplication cache only as long as it is
-    /// certain that the client has not received the success reply.
-    pub(crate) fn of_merge(client: IpAddr, batch: &Batch) -> Self {
+/// Computes the fingerprint of a mail merge, covering its parts and all recipients with their
+/// variables. It takes one recipient at a time, so that the caller can let other tasks run.
+///
+/// A merge without a `Message-ID` stays in the deduplication cache only as long as it is certain
+/// that the client has not received the success reply.
+pub(crate) struct MergeHasher(Sha256);
+
+impl MergeHasher {
+    pub(crate) fn new(client: IpAddr) -> Self {
         let mut hash = Sha256::new();
         add_to(&mut hash, b"merge");
         add_address(&mut hash, client);
-        let mut add = |part: &[u8]| add_to(&mut hash, part);
-        for one in &batch.recipients {
-            add(one.rcpt.address.to_string().as_bytes());
-            add(one.sender.to_string().as_bytes());
-            for (name, value) in one.variables.iter() {
-                add(name.as_bytes());
-                add(value.as_bytes());
-            }
-            // An empty field separates the recipients.
-            add(b"");
+        Self(hash)
+    }
+
+    /// Adds the next recipient, and returns the number of bytes in its values.
+    pub(crate) fn add(&mut self, one: &MergeRecipient) -> u64 {
+        let mut add = |part: &[u8]| add_to(&mut self.0, part);
+        add(one.rcpt.address.to_string().as_bytes());
+        add(one.sender.to_string().as_bytes());
+        let mut bytes = 0;
+        for (name, value) in one.variables.iter() {
+            add(name.as_bytes());
+            add(value.as_bytes());
+            bytes += value.len() as u64;
         }
+        // An empty field separates the recipients.
+        add(b"");
+        bytes
+    }
+
+    /// Adds the parts of the template.
+    pub(crate) fn finish(mut self, batch: &Batch) -> Fingerprint {
+        let mut add = |part: &[u8]| add_to(&mut self.0, part);
         for (number, part) in &batch.parts {
             add(&number.to_be_bytes());
             add(&part.len().to_be_bytes());
             add(&crc32fast::hash(part).to_be_bytes());
         }
-        Self(hash.finalize().into())
+        Fingerprint(self.0.finalize().into())
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::BufMut as _;
 use convoy_base::clock::monotonic;
-use convoy_config::settings::InboundChecks;
+use convoy_config::settings::{InboundChecks, SourceSettings};
 use convoy_message::address::ReversePath;
 use convoy_smtp::merge::{Batch, MessageOrBatch, apply_verp};
 use convoy_smtp::reply::Reply;
@@ -17,6 +17,7 @@ use super::{Connection, MAX_BUFFERED_BYTES, READ_BYTES};
 use crate::admission::ByteLease;
 use crate::context::Submitted;
 use crate::policy::sender_checks::CheckResults;
+use crate::submission::sharing::Submitter;
 use crate::submission::{ConnectionInfo, SubmitChannel, qualify_address};
 
 /// Maximum bytes of a message logged under `log-data`.
@@ -77,7 +78,8 @@ impl Connection {
             MessageOrBatch::Each(batch) => return self.submit_each(stream, &batch, findings).await,
         };
         let lease = self.take_lease();
-        let (shared, passage, findings) = (&self.shared, self.connection_info(), findings.as_ref());
+        let passage = self.connection_info(incoming.user.as_deref(), &incoming.settings);
+        let (shared, findings) = (&self.shared, findings.as_ref());
         let submitted = shared.submit(&self.config, passage, incoming, lease, findings).await;
         self.report_result(stream, submitted).await;
     }
@@ -98,14 +100,17 @@ impl Connection {
         findings: Option<CheckResults>,
     ) {
         let text = self.take_lease();
-        let (shared, passage, findings) = (&self.shared, self.connection_info(), findings.as_ref());
+        let passage = self.connection_info(batch.user.as_deref(), &batch.settings);
+        let (shared, findings) = (&self.shared, findings.as_ref());
         let submitted = shared.submit_merge(&self.config, passage, batch, &text, findings).await;
         self.report_result(stream, submitted).await;
     }
 
-    fn connection_info(&self) -> ConnectionInfo {
+    fn connection_info(&self, user: Option<&str>, settings: &SourceSettings) -> ConnectionInfo {
+        let anonymous = Submitter::Anonymous { source: &settings.name, client: self.client };
+        let owner = user.map_or(anonymous, Submitter::User).body_owner();
         let local = self.local.ip().to_canonical();
-        ConnectionInfo { channel: SubmitChannel::Smtp, client: self.client, local }
+        ConnectionInfo { channel: SubmitChannel::Smtp, client: self.client, local, owner }
     }
 
     /// Whether the client disconnected while its mail was being stored. The end of the stream comes
