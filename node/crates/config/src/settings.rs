@@ -777,6 +777,7 @@ pub struct DomainSettings {
     pub smtp_data_termination_timeout: Duration,
     pub smtp_multiple_line_response_timeout: Duration,
     pub connection_idle_timeout: Duration,
+    pub share_connections: bool,
     pub ignore_8bitmime: bool,
     pub convert_to_7bit: bool,
     pub ignore_chunking: bool,

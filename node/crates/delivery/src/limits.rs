@@ -2,7 +2,8 @@
 //!
 //! `total-max-smtp-out` applies to this node alone. All other limits are cluster-wide:
 //! `LimitAllocator` determines this node's share, and the usage table enforces it. When queues wait
-//! for a connection, the one with the highest priority gets the next slot.
+//! for a connection, the one with the highest priority gets the next slot, and the connection that
+//! has been idle longest is closed to free it.
 
 mod allocator;
 mod key;
@@ -14,36 +15,85 @@ mod volume;
 mod wait_queue;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::descriptors::{self, Consumer, Lease};
 use convoy_config::Config;
 use convoy_config::settings::Priority;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 pub use self::allocator::{LimitAllocator, LocalAllocator, Share, Usage};
 pub(crate) use self::key::to_f64;
 pub use self::key::{LimitKey, LimitKind, LimitSpec};
 pub(crate) use self::preempt::PreemptStage;
-use self::preempt::Preemption;
+use self::preempt::{Predecessor, Preemption};
 pub(crate) use self::settings::{QueueLimits, RemoteHostLimits, SourceLimits};
 use self::usage::{Slot, UsageTable};
 pub(crate) use self::volume::{REFUND_POLL, VolumeCharge};
-
-/// Connection slots count as scarce for this long after a request found none free.
-const SCARCE_FOR: Duration = Duration::from_secs(10);
 
 /// The permission to hold one connection. Released on drop.
 #[derive(Debug)]
 pub(crate) struct Permit {
     preemption: Arc<Preemption>,
     slots: Mutex<Vec<Slot>>,
-    _total: Vec<Slot>,
-    _socket: Lease,
+    total: Vec<Slot>,
+    socket: Mutex<Option<Lease>>,
+}
+
+/// Marks a permit's connection as idle, and so as one to evict, until it is dropped.
+pub(crate) struct IdleMark<'a>(&'a Permit);
+
+impl Drop for IdleMark<'_> {
+    fn drop(&mut self) {
+        self.0.set_idle(false);
+    }
 }
 
 impl Permit {
+    pub(crate) fn mark_idle(&self) -> IdleMark<'_> {
+        self.set_idle(true);
+        IdleMark(self)
+    }
+
+    fn set_idle(&self, is_idle: bool) {
+        self.slots.lock().iter().chain(&self.total).for_each(|slot| slot.set_idle(is_idle));
+    }
+
+    /// Grants the slot from which this connection was evicted to the next waiter, whose
+    /// [`Self::predecessor`] becomes `offer`. The waiter must use or close this connection before
+    /// it opens one. The result resolves if the waiter drops its permit, and is `None` if no slot
+    /// was passed on.
+    pub(crate) fn pass_on(&self, offer: u64) -> Option<oneshot::Receiver<()>> {
+        let (_wanted, abandoned) = oneshot::channel();
+        let (mut predecessor, now) = (Some(Predecessor { offer, _wanted }), monotonic());
+        // The waiter needs the descriptor lease too, and opens no socket while this one is open.
+        let socket = self.socket.lock().take();
+        let slots = self.slots.lock();
+        if slots.iter().chain(&self.total).any(|slot| slot.pass_on(&mut predecessor, now)) {
+            return Some(abandoned);
+        }
+        *self.socket.lock() = socket;
+        None
+    }
+
+    /// The offer of the connection that passed a slot on to this permit.
+    pub(crate) fn predecessor(&self) -> Option<u64> {
+        self.preemption.predecessor.lock().as_ref().map(|predecessor| predecessor.offer)
+    }
+
+    /// Moves the slots under `bounds` to the permit that takes over the connection.
+    pub(crate) fn move_slots(&self, bounds: &[LimitSpec], to: &Self) {
+        let mut moved = self.remove_slots(bounds);
+        moved.iter_mut().for_each(|slot| slot.move_to(&to.preemption));
+        to.slots.lock().extend(moved);
+    }
+
+    fn remove_slots(&self, bounds: &[LimitSpec]) -> Vec<Slot> {
+        let of_bounds = |place: &Slot| bounds.iter().any(|bound| place.is_of(&bound.key));
+        self.slots.lock().extract_if(.., |place| of_bounds(place)).collect()
+    }
+
     /// Resolves when the connection must close after its current message.
     pub(crate) async fn preempted(&self) {
         self.preemption.raised(PreemptStage::Finish).await;
@@ -87,8 +137,6 @@ pub(crate) struct Limits {
     /// nodes.
     local_usage: Arc<UsageTable>,
     total: Mutex<LimitSpec>,
-    /// Connection slots count as scarce until this time.
-    scarce_until: Mutex<Option<Instant>>,
 }
 
 impl Limits {
@@ -97,18 +145,13 @@ impl Limits {
             shared_usage: Arc::new(UsageTable::new(shared)),
             local_usage: Arc::new(UsageTable::new(Arc::new(LocalAllocator::default()))),
             total: Mutex::new(total(config)),
-            scarce_until: Mutex::default(),
         }
     }
 
-    /// Whether a request recently found no free slot, in which case idle connections should close
-    /// sooner.
-    pub(crate) fn are_scarce(&self) -> bool {
-        self.scarce_until.lock().is_some_and(|until| monotonic() < until)
-    }
-
-    fn note_scarcity(&self) {
-        *self.scarce_until.lock() = Some(monotonic() + SCARCE_FOR);
+    /// Whether a request is waiting for a slot.
+    #[cfg(test)]
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.shared_usage.has_waiters() || self.local_usage.has_waiters()
     }
 
     /// Applies the node's limit from a new configuration; excess connections close after their
@@ -153,7 +196,7 @@ impl Limits {
                 // start over.
                 () = recall.raised(PreemptStage::Finish) => continue,
             };
-            let _socket = tokio::select! {
+            let socket = tokio::select! {
                 biased;
                 socket = self.socket() => socket,
                 () = recall.raised(PreemptStage::Finish) => continue,
@@ -162,19 +205,20 @@ impl Limits {
                 return Permit {
                     preemption: recall,
                     slots: Mutex::new(places),
-                    _total: total,
-                    _socket,
+                    total,
+                    socket: Mutex::new(Some(socket)),
                 };
             }
         }
     }
 
-    /// Waits for a file descriptor. Idle connections close sooner during the wait.
+    /// Waits for a file descriptor. If none is free, evicts an idle connection.
     async fn socket(&self) -> Lease {
         if let Some(lease) = descriptors::try_lease(Consumer::Outbound) {
             return lease;
         }
-        self.note_scarcity();
+        let total = self.total.lock().key.clone();
+        self.local_usage.evict_one(&total);
         descriptors::lease(Consumer::Outbound).await
     }
 
@@ -190,10 +234,7 @@ impl Limits {
         loop {
             match table.take(bounds, held, recall, more, monotonic()) {
                 Ok(places) => return places,
-                Err(wait) => {
-                    self.note_scarcity();
-                    held = wait.granted().await;
-                }
+                Err(wait) => held = wait.granted().await,
             }
         }
     }
@@ -203,7 +244,6 @@ impl Limits {
     pub(crate) fn extend(&self, permit: &Permit, bounds: &[LimitSpec]) -> bool {
         let Some(places) = self.shared_usage.try_take(bounds, &permit.preemption, monotonic())
         else {
-            self.note_scarcity();
             return false;
         };
         permit.slots.lock().extend(places);
@@ -212,10 +252,8 @@ impl Limits {
 
     /// Releases a permit's slots under `bounds`, after a connection attempt has failed.
     pub(crate) fn release_slots(&self, permit: &Permit, bounds: &[LimitSpec]) {
-        let of_bounds = |place: &Slot| bounds.iter().any(|bound| place.is_of(&bound.key));
-        let gone: Vec<Slot> = permit.slots.lock().extract_if(.., |p| of_bounds(p)).collect();
         // Drop the slots outside the lock, because releasing a slot re-evaluates its limit.
-        drop(gone);
+        drop(permit.remove_slots(bounds));
     }
 
     /// Charges `events` to each of `bounds`, or returns the time to try again.

@@ -13,6 +13,7 @@ pub(crate) mod tables;
 pub(crate) mod tls_blocked;
 pub(crate) mod tls_optional_search;
 
+use std::cell::LazyCell;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -158,6 +159,23 @@ impl Scheduler {
         live.is_some_and(|live| live.wake(wake.group, wake.due, wake.arrivals.clone()))
     }
 
+    /// Starts the destinations of empty queues that have new mail, so that it can be forwarded to
+    /// them and need not be read from the store. Most mail for small domains arrives this way.
+    fn start_empty(&mut self, wakes: &[Wake], now: Timestamp, ctx: &Context<Self>) {
+        let shared = Arc::clone(&self.shared);
+        let held = LazyCell::new(|| PauseMatcher::new(&shared.store.pause_rules.borrow()));
+        for Wake { queue, due, arrivals, .. } in wakes.iter().take(START_MAX) {
+            if arrivals.is_some()
+                && *due <= now
+                && !self.live.contains_key(queue)
+                && held.paused_by(queue).is_none()
+                && shared.schedule.due_queues.lock().take_new(queue)
+            {
+                self.start(queue, QueueSchedule::default(), ctx);
+            }
+        }
+    }
+
     fn start(&mut self, queue: &QueueName, rest: QueueSchedule, ctx: &Context<Self>) {
         if self.shared.runtime.is_stopping() {
             return;
@@ -232,6 +250,7 @@ impl Handler<NewWork> for Scheduler {
 
     fn handle(&mut self, NewWork(wakes): NewWork, ctx: &mut Self::Context) {
         let now = Timestamp::now();
+        self.start_empty(&wakes, now, ctx);
         let others: Vec<&Wake> = wakes.iter().filter(|wake| !self.forward(wake, now)).collect();
         if others.is_empty() && !self.must_refresh {
             return;

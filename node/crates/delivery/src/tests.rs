@@ -12,6 +12,7 @@ mod rollup;
 mod route_faults;
 mod schedule;
 mod server_limits;
+mod sharing;
 mod smart_host;
 mod source_limits;
 mod starttls;
@@ -67,9 +68,12 @@ impl Harness {
     }
 
     pub(crate) fn with_resolver(text: &str, table: FakeResolver) -> Self {
+        Self::on_threads(text, table, vec![actix_rt::Arbiter::current()])
+    }
+
+    fn on_threads(text: &str, table: FakeResolver, arbiters: Vec<ArbiterHandle>) -> Self {
         let queue = FakeQueue::new();
         let config = Arc::new(ArcSwap::from_pointee(configuration(text)));
-        let arbiters = vec![actix_rt::Arbiter::current()];
         let work = Arc::clone(&queue);
         let doubts = Arc::clone(&queue);
         let (config_of, table) = (Arc::clone(&config), Arc::new(table));

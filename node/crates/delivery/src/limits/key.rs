@@ -49,6 +49,11 @@ impl LimitKey {
         Self(text.into())
     }
 
+    /// Whether several queues compete for the limit, which is so unless the key names one queue.
+    pub(super) fn spans_queues(&self) -> bool {
+        self.0.split(' ').nth(1).is_none_or(|of| of.starts_with("*/") || of.ends_with("/*"))
+    }
+
     /// The key as text: the directive, followed by the object that it applies to.
     #[must_use]
     pub fn as_str(&self) -> &str {
@@ -155,5 +160,10 @@ mod tests {
         let key =
             LimitKey::of_host("mx-connection-limit", "mx.example", "10.0.0.1".parse().unwrap());
         assert_eq!(key.as_str(), "mx-connection-limit mx.example/* 10.0.0.1");
+        let of_source = LimitKey::of_source("k", &queue, "10.0.0.1".parse().unwrap());
+        let of_queue = LimitKey::of_queue("k", &queue);
+        let keys =
+            [key, LimitKey::of_vmta("k", "v"), LimitKey::from_text("k"), of_source, of_queue];
+        assert_eq!(keys.map(|key| key.spans_queues()), [true, true, true, false, false]);
     }
 }

@@ -1,7 +1,8 @@
 //! Preemption: signals to a connection that it must give up its slot.
 
 use convoy_config::settings::Priority;
-use tokio::sync::watch;
+use parking_lot::Mutex;
+use tokio::sync::{oneshot, watch};
 
 /// What the holder of a connection slot must do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,17 +16,28 @@ pub(crate) enum PreemptStage {
     Stop,
 }
 
+/// An idle connection that has passed on its slot and is still open.
+#[derive(Debug)]
+pub(super) struct Predecessor {
+    /// The number under which the connection is offered to other queues.
+    pub(super) offer: u64,
+    /// Dropped with the successor's permit, which makes the connection close.
+    pub(super) _wanted: oneshot::Sender<()>,
+}
+
 /// The preemption signal for the holder of a permit.
 #[derive(Debug, Default)]
 pub(super) struct Preemption {
     stage: watch::Sender<PreemptStage>,
     /// The priority of the holder's queue.
     pub(super) priority: Priority,
+    /// The connection from which the holder received a slot.
+    pub(super) predecessor: Mutex<Option<Predecessor>>,
 }
 
 impl Preemption {
     pub(super) fn new(priority: Priority) -> Self {
-        Self { stage: watch::Sender::default(), priority }
+        Self { stage: watch::Sender::default(), priority, predecessor: Mutex::default() }
     }
 
     pub(super) fn raise(&self, stage: PreemptStage) {

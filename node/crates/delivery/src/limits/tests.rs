@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use convoy_base::id::QueueName;
 use futures_util::FutureExt as _;
 
@@ -56,14 +58,34 @@ fn a_lower_limit_takes_effect_as_connections_end() {
 }
 
 #[test]
-fn slots_are_scarce_after_a_request_finds_none_free() {
-    for (total, vmta) in [(1, 2), (2, 1)] {
+fn each_waiter_evicts_the_connection_that_has_been_idle_longest() {
+    for (total, vmta) in [(4, 9), (9, 4)] {
         let config = config(total, vmta);
-        let limits = limits(&config);
-        let _held = now(&limits, &config, "v").unwrap();
-        assert!(!limits.are_scarce(), "no request has had to wait");
-        assert!(now(&limits, &config, "v").is_none());
-        assert!(limits.are_scarce(), "{total} {vmta}");
+        let (limits, bounds) = (limits(&config), bounds(&config, "v"));
+        let held = [(); 4].map(|()| now(&limits, &config, "v").unwrap());
+        let evicted = || held.each_ref().map(Permit::is_preempted);
+        drop(held[3].mark_idle());
+        let _marks = [2, 0, 1].map(|i| held[i].mark_idle());
+        let mut waiters = Vec::new();
+        for expected in [
+            [false, false, true, false],
+            [true, false, true, false],
+            [true, true, true, false],
+            [true, true, true, false],
+        ] {
+            let mut waiter = Box::pin(limits.acquire(&bounds, 1, Priority::default()));
+            assert!(waiter.as_mut().now_or_never().is_none());
+            waiters.push(waiter);
+            limits.rebalance();
+            assert_eq!(evicted(), expected, "{total} {vmta}");
+        }
+        assert!(held[3].pass_on(6).is_none(), "a busy connection keeps its slot");
+        let mut abandoned = held[2].pass_on(7).unwrap();
+        let successor = waiters.remove(0).now_or_never().unwrap();
+        assert_eq!(successor.predecessor(), Some(7));
+        assert!((&mut abandoned).now_or_never().is_none());
+        drop(successor);
+        assert!(abandoned.now_or_never().is_some());
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::allocator::{DEMAND_TTL, LimitAllocator, Share, Usage};
 use super::key::{LimitKey, LimitSpec};
-use super::preempt::Preemption;
+use super::preempt::{Predecessor, Preemption};
 use super::rate_limiter::RateLimiter;
 use super::wait_queue::WaitQueue;
 
@@ -49,7 +49,8 @@ struct ConnectionLimit {
     /// How many more connections the waiting queue could use.
     more: u64,
     /// Set when a request found no free slot and did not wait. The caller is expected to retry
-    /// before this time, so its demand counts until then.
+    /// before this time, so its demand counts until then. An eviction sets it too, because a larger
+    /// share would have spared the connection.
     refused_until: Option<Instant>,
 }
 
@@ -85,6 +86,9 @@ impl ConnectionLimit {
         if self.queue.rebalance(share.units, share.held, now) {
             // Slots were granted, so report the higher usage to the allocator.
             self.share(shared, now);
+        }
+        if self.queue.is_evicting() && share.units < self.bound.units {
+            self.refused_until = Some(now + DEMAND_TTL);
         }
         share.units > self.queue.taken()
     }
@@ -333,6 +337,18 @@ impl UsageTable {
         lines.rates.retain(|_, paced| in_use(paced));
     }
 
+    /// Asks the connection that has been idle longest under a limit to close.
+    pub(super) fn evict_one(&self, key: &LimitKey) {
+        if let Some(places) = self.state.lock().connections.get_mut(key) {
+            places.queue.evict_one();
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn has_waiters(&self) -> bool {
+        self.state.lock().connections.values().any(|places| places.queue.waiting() > 0)
+    }
+
     /// Re-evaluates one connection limit.
     pub(super) fn recheck(&self, key: &LimitKey, now: Instant) {
         if let Some(places) = self.state.lock().connections.get_mut(key) {
@@ -345,6 +361,43 @@ impl Slot {
     /// Re-evaluates this slot's limit, preempting any connections that now exceed it.
     pub(super) fn recheck(&self, now: Instant) {
         self.table.recheck(&self.key, now);
+    }
+
+    /// Records whether the connection is idle. A queue's own limits are not told, since a queue
+    /// uses its idle connections before it asks for a slot.
+    pub(super) fn set_idle(&self, is_idle: bool) {
+        if !self.key.spans_queues() {
+            return;
+        }
+        let mut lines = self.table.state.lock();
+        let Some(places) = lines.connections.get_mut(&self.key) else { return };
+        places.queue.set_idle(self.number, self.priority, is_idle);
+        if is_idle && places.queue.waiting() > 0 {
+            places.rebalance(&*self.table.shared, convoy_base::clock::monotonic());
+        }
+    }
+
+    /// If the connection was evicted from this slot, grants the slot and `predecessor` to the next
+    /// waiter. Returns whether it did.
+    pub(super) fn pass_on(&self, predecessor: &mut Option<Predecessor>, now: Instant) -> bool {
+        let (mut lines, shared) = (self.table.state.lock(), &*self.table.shared);
+        let Some(places) = lines.connections.get_mut(&self.key) else { return false };
+        // A slot beyond this node's share would go to no waiter.
+        let is_passed = places.queue.taken() <= places.share(shared, now).units
+            && places.queue.pass_on(self.number, self.priority, predecessor);
+        if is_passed {
+            places.rebalance(shared, now);
+        }
+        is_passed
+    }
+
+    /// Makes `recall` the holder of the slot, which is not free in between.
+    pub(super) fn move_to(&mut self, recall: &Arc<Preemption>) {
+        if let Some(places) = self.table.state.lock().connections.get_mut(&self.key) {
+            places.queue.leave(self.number, self.priority);
+            places.queue.enter(self.number, recall);
+            self.priority = recall.priority;
+        }
     }
 
     pub(super) fn is_of(&self, key: &LimitKey) -> bool {
@@ -382,10 +435,11 @@ impl UsageState {
     }
 
     /// Records demand from a caller that will retry soon. Without that, no other node would give up
-    /// part of its share.
+    /// part of its share. Also evicts an idle connection, so that the retry finds a slot.
     fn record_demand(&mut self, bound: &LimitSpec, shared: &dyn LimitAllocator, now: Instant) {
         let places = self.connections(bound);
         places.refused_until = Some(now + DEMAND_TTL);
+        places.queue.evict_one();
         places.share(shared, now);
     }
 

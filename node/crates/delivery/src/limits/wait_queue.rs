@@ -2,10 +2,11 @@
 //! which holder is preempted.
 //!
 //! A free slot goes to the waiter with the highest priority, in FIFO order among equals. Each
-//! waiter preempts one interruptible holder of lower priority.
+//! waiter evicts the holder that has been idle longest or, if none is idle, preempts one
+//! interruptible holder of lower priority.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat_n;
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use convoy_base::clock::Instant;
 use convoy_config::settings::{Interruption, Priority};
 use tokio::sync::oneshot;
 
-use super::preempt::{PreemptStage, Preemption};
+use super::preempt::{Predecessor, PreemptStage, Preemption};
 
 /// Sort key for preemption: interruptible holders first, then the lowest priority, then the newest
 /// connection.
@@ -46,11 +47,23 @@ impl Waiter {
     }
 }
 
+#[derive(Debug)]
+struct Holder {
+    recall: Arc<Preemption>,
+    /// The holder's latest key in `WaitQueue::idle`. Keys are not reused, and start at 1.
+    idle_key: u64,
+}
+
 /// The holders and waiters of one limit. Each has a sequence number that increases in order of
 /// arrival.
 #[derive(Debug, Default)]
 pub(super) struct WaitQueue {
-    taken: BTreeMap<PreemptOrder, Arc<Preemption>>,
+    taken: BTreeMap<PreemptOrder, Holder>,
+    /// The idle holders, least recently used first.
+    idle: BTreeMap<u64, PreemptOrder>,
+    last_idle_key: u64,
+    /// The holders that were idle and have been asked to close.
+    evicted: BTreeSet<PreemptOrder>,
     waiting: BTreeMap<GrantOrder, Waiter>,
 }
 
@@ -67,7 +80,48 @@ impl WaitQueue {
 
     /// Takes a slot, which must be free.
     pub(super) fn enter(&mut self, number: u64, recall: &Arc<Preemption>) {
-        self.taken.insert(preempt_order(number, recall.priority), Arc::clone(recall));
+        let holder = Holder { recall: Arc::clone(recall), idle_key: 0 };
+        self.taken.insert(preempt_order(number, recall.priority), holder);
+    }
+
+    /// Records whether a holder is idle.
+    pub(super) fn set_idle(&mut self, number: u64, priority: Priority, is_idle: bool) {
+        let order = preempt_order(number, priority);
+        let Some(holder) = self.taken.get_mut(&order) else { return };
+        self.idle.remove(&holder.idle_key);
+        if is_idle {
+            self.last_idle_key += 1;
+            holder.idle_key = self.last_idle_key;
+            self.idle.insert(holder.idle_key, order);
+        }
+    }
+
+    /// Asks the holder that has been idle longest to close. Returns false if none is idle.
+    pub(super) fn evict_one(&mut self) -> bool {
+        let Some((_, order)) = self.idle.pop_first() else { return false };
+        self.taken[&order].recall.raise(PreemptStage::Finish);
+        self.evicted.insert(order);
+        true
+    }
+
+    /// Whether an idle holder has been asked to close and has not done so yet.
+    pub(super) fn is_evicting(&self) -> bool {
+        !self.evicted.is_empty()
+    }
+
+    /// If the holder was evicted and there is a waiter, releases its slot and gives `predecessor`
+    /// to the waiter that is served next. Returns whether it did.
+    pub(super) fn pass_on(
+        &mut self,
+        number: u64,
+        priority: Priority,
+        predecessor: &mut Option<Predecessor>,
+    ) -> bool {
+        let is_evicted = self.evicted.contains(&preempt_order(number, priority));
+        let Some(next) = self.waiting.values().next().filter(|_| is_evicted) else { return false };
+        *next.recall.predecessor.lock() = predecessor.take();
+        self.leave(number, priority);
+        true
     }
 
     /// Joins the wait queue. The returned receiver resolves when the slot is granted.
@@ -85,7 +139,11 @@ impl WaitQueue {
 
     /// Releases a slot, or cancels the wait for one.
     pub(super) fn leave(&mut self, number: u64, priority: Priority) {
-        if self.taken.remove(&preempt_order(number, priority)).is_none() {
+        let order = preempt_order(number, priority);
+        if let Some(holder) = self.taken.remove(&order) {
+            self.idle.remove(&holder.idle_key);
+            self.evicted.remove(&order);
+        } else {
             self.waiting.remove(&grant_order(number, priority));
         }
     }
@@ -97,9 +155,10 @@ impl WaitQueue {
         for (count, stage) in
             [(surplus, PreemptStage::Finish), (self.beyond(held), PreemptStage::Stop)]
         {
-            self.taken.values().take(count).for_each(|recall| recall.raise(stage));
+            self.taken.values().take(count).for_each(|holder| holder.recall.raise(stage));
         }
         let was_given = self.grant(units);
+        while self.evicted.len() < self.waiting.len() && self.evict_one() {}
         self.preempt(surplus, now);
         was_given
     }
@@ -123,13 +182,16 @@ impl WaitQueue {
 
     /// Preempts holders in favour of higher-priority waiters. Holders are always picked in the same
     /// order, so repeated calls preempt no more than needed. The first `surplus` holders are
-    /// skipped: they already exceed the limit, so closing them frees no slot for a waiter.
+    /// skipped: they already exceed the limit, so closing them frees no slot for a waiter. Each
+    /// evicted holder takes the place of one preemption.
     fn preempt(&self, surplus: usize, now: Instant) {
         let wanted = self.waiting.iter();
         let wanted =
             wanted.flat_map(|((level, _), waiter)| repeat_n(level.0, waiter.preempt_count(now)));
         let holders = self.taken.iter().skip(surplus);
-        for (level, ((is_uninterruptible, own, _), recall)) in wanted.zip(holders) {
+        let holders = holders.filter(|(order, _)| !self.evicted.contains(order));
+        let pairs = wanted.skip(self.evicted.len()).zip(holders);
+        for (level, ((is_uninterruptible, own, _), Holder { recall, .. })) in pairs {
             if *is_uninterruptible || *own >= level {
                 break;
             }

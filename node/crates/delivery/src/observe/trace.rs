@@ -99,7 +99,12 @@ impl Transcript {
 
     /// Whether the log or a subscriber needs commands and replies.
     pub(crate) fn wants_commands(&self) -> bool {
-        self.commands || !self.readers.lock().is_empty()
+        self.commands || self.has_readers()
+    }
+
+    /// Whether an operator is tracing the connection.
+    pub(crate) fn has_readers(&self) -> bool {
+        !self.readers.lock().is_empty()
     }
 
     /// Writes a command or reply. As in PowerMTA, `>>>` marks received lines and `<<<` sent ones.

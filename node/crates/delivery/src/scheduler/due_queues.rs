@@ -118,6 +118,16 @@ impl DueQueues {
         due
     }
 
+    /// Checks out a queue that has no recorded work. Returns false if the queue is in the index.
+    pub(crate) fn take_new(&mut self, queue: &QueueName) -> bool {
+        let is_new = !self.queues.contains_key(queue);
+        if is_new {
+            self.queues.insert(queue.clone(), QueueSchedule::default());
+            self.taken.insert(queue.clone());
+        }
+        is_new
+    }
+
     /// When the next queue becomes due.
     pub(crate) fn next(&self) -> Option<Timestamp> {
         self.times.first().map(|(at, _)| *at)

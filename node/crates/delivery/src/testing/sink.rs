@@ -58,6 +58,8 @@ pub(crate) struct Behaviour {
     pub(crate) drops_after: Option<&'static str>,
     /// The reply to the first RCPT of each pair of client name and recipient.
     pub(crate) greylists: Option<&'static str>,
+    /// The reply to RCPT for a domain other than the first one on the connection.
+    pub(crate) other_domain: Option<&'static str>,
 }
 
 impl Default for Behaviour {
@@ -78,6 +80,7 @@ impl Default for Behaviour {
             replies: &[],
             drops_after: None,
             greylists: None,
+            other_domain: None,
         }
     }
 }
@@ -309,6 +312,7 @@ struct Session {
     /// The parameters of the last MAIL command.
     mail: String,
     is_sender_refused: bool,
+    first_domain: Option<String>,
     recipients: Vec<String>,
     /// The number of messages received.
     count: usize,
@@ -322,6 +326,9 @@ impl Session {
             let too_many = behaviour.too_many.filter(|(most, _)| self.recipients.len() >= *most);
             let refusal = self.is_sender_refused.then_some("503 5.5.1 MAIL first");
             let refusal = refusal.or(refused.map(|one| one.1)).or(too_many.map(|one| one.1));
+            let domain = path.rsplit('@').next().unwrap_or_default();
+            let is_other = self.first_domain.get_or_insert_with(|| domain.to_owned()) != domain;
+            let refusal = refusal.or(behaviour.other_domain.filter(|_| is_other));
             self.recipients.extend(refusal.is_none().then(|| path.trim_end_matches('>').into()));
             return refusal.unwrap_or("250 2.1.5 ok");
         }

@@ -20,7 +20,7 @@ use rustls_pki_types::ServerName;
 use super::verify::Verifier;
 
 /// Maximum number of servers with cached sessions.
-const SERVERS_MAX: usize = 1024;
+const SERVERS_MAX: usize = 8192;
 /// Maximum number of cached sessions per server.
 const SESSIONS_MAX: usize = 4;
 /// How long a verification result may be reused through resumption.
@@ -73,6 +73,16 @@ impl Server {
     }
 }
 
+/// Frees an eighth of a full cache, so that the scan is rare: expired entries first, then arbitrary
+/// sessions.
+fn make_room(servers: &mut HashMap<SessionKey, Server>) {
+    let now = monotonic();
+    servers.retain(|_, server| server.expire(now));
+    let excess = servers.len().saturating_sub(SERVERS_MAX - SERVERS_MAX / 8);
+    let sessions = servers.extract_if(|_, server| matches!(server, Server::Sessions(_)));
+    sessions.take(excess).for_each(drop);
+}
+
 /// The node's cache of outbound TLS sessions.
 #[derive(Default)]
 pub(super) struct SessionCache {
@@ -103,8 +113,7 @@ impl SessionCache {
     fn put(&self, key: &SessionKey, stored: CachedSession) {
         let mut servers = self.servers.lock();
         if servers.len() >= SERVERS_MAX && !servers.contains_key(key) {
-            let now = monotonic();
-            servers.retain(|_, server| server.expire(now));
+            make_room(&mut servers);
             if servers.len() >= SERVERS_MAX {
                 return;
             }

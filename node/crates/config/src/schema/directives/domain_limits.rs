@@ -176,8 +176,17 @@ pub(super) const TABLE: &[Directive] = &[
         .doc(
             "Keep a connection open for this long after its last message, in case more mail \
              arrives for the queue. The maximum is 10 minutes. Even if this directive is set to 0, \
-             an idle connection stays open for at least two seconds, or for at least 0.3 seconds \
-             while other queues are waiting for a connection slot.",
+             an idle connection stays open for at least two seconds. It ends earlier if another \
+             queue needs its connection slot or takes it over (see share-connections).",
+        ),
+    Directive::new("share-connections", DOMAIN, BOOLEAN)
+        .default("yes")
+        .since("convoy 0.2")
+        .example("share-connections no")
+        .doc(
+            "Let the queue take over an idle connection of another queue instead of opening one, \
+             and let other queues take over its idle connections. Both queues must use the same \
+             virtual MTA, source address, host name, host address, credentials and TLS policy.",
         ),
     Directive::new(
         "max-cold-virtual-mta-msg",

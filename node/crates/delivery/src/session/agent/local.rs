@@ -37,6 +37,7 @@ pub(crate) async fn next(
         () = session.shared.runtime.stopped() => None,
         () = session.permit.preempted() => None,
         batch = assignments.recv() => batch,
+        () = session.stay_idle() => None,
     }
 }
 

@@ -69,6 +69,10 @@ impl<'a> PendingCommits<'a> {
         self.in_flight.push_back(recording);
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.in_flight.is_empty()
+    }
+
     /// Drives all pending commits. Never resolves; for use in `select!`.
     pub(crate) async fn drive(&mut self) {
         poll_fn(|cx| {

@@ -34,6 +34,7 @@ use crate::session::connect::hosts::SmtpConnection;
 use crate::session::result::in_doubt::InDoubtTransaction;
 use crate::session::result::pending::{self, PendingCommits};
 pub(crate) use crate::session::result::record::report;
+use crate::session::sharing::trial;
 use crate::session::{SessionContext, rollup};
 
 /// How long a pipelined message may wait for the previous message's result to be committed.
@@ -209,6 +210,10 @@ async fn send<'a>(
         let lost = TransferResult { result: BatchEnd::Lost, after: NextStep::Closed };
         return ControlFlow::Break(lost);
     };
+    if trial::has_failed(session, link, &verdicts, doubt.is_some()) {
+        let again = TransferResult { result: BatchEnd::NotTried, after: NextStep::Quit };
+        return ControlFlow::Break(again);
+    }
     match &failure {
         Some(failure) => log_failure(session, link, failure),
         None => link.transfers += 1,
