@@ -19,6 +19,7 @@ use crate::route::Routing;
 use crate::route::egress::Egress;
 use crate::runtime::Runtime;
 use crate::scheduler::tables::ScheduleTables;
+use crate::session::Offers;
 use crate::store::QueueStore;
 use crate::tls::OutboundTls;
 
@@ -56,6 +57,7 @@ pub(crate) struct SharedContext {
     pub(crate) backoff: Arc<BackoffState>,
     pub(crate) limits: Arc<Limits>,
     pub(crate) routing: Arc<Routing>,
+    pub(crate) offers: Offers,
     pub(crate) tls: OutboundTls,
     pub(crate) content: MessageContent,
     pub(crate) observer: Observer,
@@ -78,6 +80,7 @@ impl SharedContext {
             backoff: Arc::new(backoff),
             limits: Arc::new(limits),
             routing: Arc::new(Routing::new(deps.resolver, deps.exchangers, deps.egress)),
+            offers: Offers::default(),
             tls: OutboundTls::new(deps.validator, deps.policies, deps.reports),
             content,
             observer,

@@ -12,6 +12,7 @@ pub(crate) mod claims;
 pub(crate) mod cursor;
 pub(crate) mod next_connection;
 mod pool;
+mod ramp_up;
 mod rate_budget;
 mod rollup;
 mod session_events;
@@ -30,17 +31,18 @@ use actix::{
 use actix_rt::Arbiter;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, QueueName};
-use convoy_config::settings::Priority;
+use convoy_config::settings::{DeliveryType, Priority};
 use convoy_config::{Config, DomainSettings};
 use convoy_state::activity::EventKind;
 use convoy_state::api::DeliverySource;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::Arrivals;
 use futures_util::future::join_all;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use self::cursor::{Batch, DuePageRequest, Page, QueueReader};
 use self::pool::SessionPool;
+use self::ramp_up::RampUp;
 use self::rollup::RollupStatus;
 use self::skipped_hosts::SkippedHosts;
 use crate::backoff::EffectiveSettings;
@@ -60,12 +62,8 @@ const CONNECT_HOLD_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 /// How often to check for sessions that ended without notifying the destination.
 const REAP_INTERVAL: Duration = Duration::from_secs(30);
-/// Minimum time that an idle session is kept open while connection slots are scarce. An active
-/// queue may get its next message at any moment, and opening a new connection with its handshakes
-/// would take longer than this wait.
-const MIN_IDLE_SCARCE: Duration = Duration::from_millis(300);
-/// Minimum time that an idle session is kept open while connection slots are plentiful. When mail
-/// is spread over many domains, each domain sees a message only occasionally.
+/// Minimum time that an idle session is kept open unless another queue needs its slot or its
+/// connection. When mail is spread over many domains, each domain sees a message only occasionally.
 const MIN_IDLE: Duration = Duration::from_secs(2);
 /// How long an idle session is kept open for work that is only delayed by a rate limit.
 const RATE_IDLE_MAX: Duration = Duration::from_secs(10);
@@ -123,6 +121,14 @@ pub(crate) struct Destination {
     limits: QueueLimits,
     /// No further connection is opened before this time.
     connect_hold: Option<Instant>,
+    ramp_up: RampUp,
+    /// The ready batches wait for the open connections until this time.
+    ramp_hold: Option<Instant>,
+    /// Tells the sessions whether more batches are coming, in which case they are not idle.
+    has_backlog: watch::Sender<bool>,
+    /// After its connection has gone to another queue, the actor runs until this time, so that the
+    /// next message does not have to start it again.
+    linger_until: Option<Instant>,
     /// No page is read before this time.
     read_hold: Option<Instant>,
     /// When to re-read the rows that were skipped because another task had claimed them.
@@ -134,7 +140,8 @@ pub(crate) struct Destination {
     reading: bool,
     sweeping: bool,
     acquiring: bool,
-    /// Notified when a pending request for a connection permit must be restarted with new limits.
+    /// Notified when a pending request for a connection permit must be restarted with new limits,
+    /// or is not needed.
     changed: Arc<Notify>,
     going_idle: bool,
     /// The pending timer and its deadline.
@@ -175,6 +182,10 @@ impl Destination {
             last_wake: 0,
             limits: QueueLimits::default(),
             connect_hold: None,
+            ramp_up: RampUp::default(),
+            ramp_hold: None,
+            has_backlog: watch::Sender::new(true),
+            linger_until: None,
             read_hold: None,
             reread_at: None,
             message_hold: None,
@@ -200,6 +211,8 @@ impl Destination {
         // Clear `message_hold`; it is recomputed below if a rate limit still applies. A deadline
         // left in the past would make the timer fire continuously.
         self.message_hold = None;
+        self.ramp_hold = None;
+        self.linger_until = self.linger_until.filter(|until| *until > monotonic());
         self.connect_hold = self.connect_hold.filter(|hold| *hold > monotonic());
         if self.reachability.until().is_some_and(|until| until <= Timestamp::now()) {
             self.reachability = Reachability::Probing;
@@ -285,7 +298,12 @@ impl Destination {
         };
         let enough =
             self.ready.len() <= self.sessions.available() || self.sessions.len() >= max_sessions;
-        let held = [self.connect_hold, self.message_hold].into_iter().flatten().any(|h| h > now);
+        let is_served = self.settings.delivery_type == DeliveryType::Smtp
+            && !self.ready.is_empty()
+            && self.sessions.working() > 0;
+        self.ramp_hold = self.ramp_up.hold(self.ready.len(), is_served, now).filter(|_| !enough);
+        let holds = [self.connect_hold, self.message_hold, self.ramp_hold];
+        let held = holds.into_iter().flatten().any(|hold| hold > now);
         if self.acquiring || enough || held || self.is_rate_limited(now) {
             return;
         }
@@ -324,7 +342,8 @@ impl Destination {
             skipped: self.skipped_hosts.skipped(monotonic()),
             connects: self.limits.connects.clone(),
             counted: self.limits.charged_upfront.clone(),
-            permit,
+            permit: Arc::new(permit),
+            has_backlog: self.has_backlog.subscribe(),
             liveness: presence,
             alive,
         };
@@ -347,14 +366,25 @@ impl Destination {
         }
         let idle_timeout = if stopping { Duration::ZERO } else { self.idle_timeout() };
         self.sessions.close_idle(idle_timeout, monotonic());
+        let has_backlog = self.has_due_mail() && self.may_work();
+        self.has_backlog.send_if_modified(|old| std::mem::replace(old, has_backlog) != has_backlog);
+        if self.acquiring && !has_backlog {
+            // A request that stayed in line would evict a connection for nothing.
+            self.changed.notify_waiters();
+        }
     }
 
     /// How long a session may stay idle before it is closed.
     fn idle_timeout(&self) -> Duration {
-        let lull = if self.shared.limits.are_scarce() { MIN_IDLE_SCARCE } else { MIN_IDLE };
-        let idle = self.settings.connection_idle_timeout.max(lull);
-        let soon = self.reading || self.reader.next().is_some_and(|at| at <= Timestamp::now());
-        if soon || !self.ready.is_empty() { idle.max(RATE_IDLE_MAX) } else { idle }
+        let idle = self.settings.connection_idle_timeout.max(MIN_IDLE);
+        if self.has_due_mail() { idle.max(RATE_IDLE_MAX) } else { idle }
+    }
+
+    /// Whether the queue has, or is about to read, due mail that is not assigned to a session.
+    fn has_due_mail(&self) -> bool {
+        !self.ready.is_empty()
+            || self.reading
+            || self.reader.next().is_some_and(|at| at <= Timestamp::now())
     }
 
     /// Notifies the scheduler when the destination has nothing to do, and stops the actor if the
@@ -369,6 +399,9 @@ impl Destination {
         // Another task, perhaps a session of this queue's previous destination actor, has claimed
         // some of the mail. Keep this actor running so that it re-reads those rows soon.
         if self.may_work() && self.reader.has_foreign_claims() {
+            return;
+        }
+        if self.may_work() && self.linger_until.is_some() {
             return;
         }
         self.reader.reread_claimed();
@@ -408,6 +441,8 @@ impl Destination {
             self.mode_until.map(until),
             self.connect_hold.filter(|_| !self.ready.is_empty()),
             self.message_hold,
+            self.ramp_hold,
+            self.linger_until,
             self.sessions.next_expiry(self.idle_timeout()),
             (self.sessions.len() > 0).then(|| now + REAP_INTERVAL),
         ];
@@ -440,7 +475,10 @@ impl Actor for Destination {
         // Each session has at most two messages pending; further senders wait for space in the
         // mailbox.
         ctx.set_mailbox_capacity(64);
-        self.pump(ctx);
+        // A destination that starts without work is about to receive `WorkAvailable`.
+        if self.reader.next().is_some() {
+            self.pump(ctx);
+        }
     }
 }
 
@@ -510,7 +548,7 @@ const REPORT_WAIT_AFTER: Duration = Duration::from_secs(60);
 impl Destination {
     /// Waits for a connection permit. `more` is how many connections the queue could use. Returns
     /// `None` if the queue's priority or limits change meanwhile, in which case the caller must ask
-    /// again.
+    /// again, or if the queue runs out of mail.
     fn acquire_permit(&self, more: u64) -> impl Future<Output = Option<Permit>> + use<> {
         let (shared, queue) = (Arc::clone(&self.shared), self.queue.clone());
         let (places, priority) = (self.limits.connections.clone(), self.settings.priority);

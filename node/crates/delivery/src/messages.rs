@@ -132,6 +132,8 @@ pub(crate) enum BatchEnd {
 pub(crate) enum SessionEnd {
     /// The session ended normally.
     Finished,
+    /// Another queue has taken over the idle connection.
+    PassedOn,
     /// The session failed before it could send a message.
     Failed {
         failure: QueueFailure,

@@ -14,7 +14,8 @@
 //!    crash.
 //! 6. Next batch (`send::prefetch`): reports to the destination, which hands over batches one at a
 //!    time, and continues with phase 3.
-//! 7. Close: sends QUIT, then waits for the remaining commits.
+//! 7. Close: sends QUIT, then waits for the remaining commits. An idle connection may instead go
+//!    to another queue (`sharing`), whose session then skips the handshakes of phases 1 and 2.
 //!
 //! [`run_smtp`] drives phases 1 and 2, and [`message_loop`] the others. A session of a rollup queue
 //! (`rollup`) gets its first batch before it connects. Other delivery types are in `agent`.
@@ -25,6 +26,7 @@ mod context;
 mod result;
 mod rollup;
 mod send;
+mod sharing;
 
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -44,6 +46,8 @@ use self::result::pending::PendingCommits;
 use self::send::prefetch::{MessageSource, NextMessage};
 use self::send::tls_optional;
 use self::send::transfer::{self, NextStep, TransferResult};
+pub(crate) use self::sharing::Offers;
+use self::sharing::{IdleSession, Request};
 use crate::destination::cursor::Batch;
 use crate::messages::{BatchEnd, SessionEnd, SessionEvent};
 use crate::observe::trace::LineKind;
@@ -162,6 +166,11 @@ async fn message_loop<'a>(
                 link.driver.quit().await;
                 break SessionEnd::Finished;
             }
+            SessionAction::PassOn(request) => {
+                batches.close();
+                Box::pin(sharing::give(session, link, request)).await;
+                return SessionEnd::PassedOn;
+            }
             // The server closed the idle connection.
             SessionAction::Closed(failure) => break closed(session, &link, &failure),
         };
@@ -181,6 +190,7 @@ async fn message_loop<'a>(
 enum SessionAction {
     Message(NextMessage),
     Leave,
+    PassOn(Request),
     Closed(Failure),
 }
 
@@ -193,11 +203,18 @@ async fn next_action(
     mut stopped: Pin<&mut impl Future<Output = ()>>,
     mut preempted: Pin<&mut impl Future<Output = ()>>,
 ) -> SessionAction {
+    let mut idle: Option<IdleSession<'_>> = None;
     loop {
+        let may_idle = idle.is_none() && commits.is_empty();
         return tokio::select! {
             biased;
             () = &mut stopped => SessionAction::Leave,
-            () = &mut preempted => SessionAction::Leave,
+            () = &mut preempted => {
+                batches.close();
+                let Some(idle) = idle else { return SessionAction::Leave };
+                let request = Box::pin(idle.preempted()).await;
+                request.map_or(SessionAction::Leave, SessionAction::PassOn)
+            }
             next = batches.wait() => next.map_or(SessionAction::Leave, SessionAction::Message),
             end = commits.next() => {
                 if end != BatchEnd::Lost {
@@ -209,6 +226,13 @@ async fn next_action(
                 SessionAction::Leave
             }
             event = link.event_or_leave() => event.map_or(SessionAction::Leave, idle_event),
+            request = IdleSession::requested(idle.as_mut()) => {
+                request.map_or(SessionAction::Leave, SessionAction::PassOn)
+            }
+            () = session.backlog_ended(), if may_idle => {
+                idle = Some(IdleSession::new(session, link));
+                continue;
+            }
         };
     }
 }

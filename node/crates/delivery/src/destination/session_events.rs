@@ -10,7 +10,7 @@ use convoy_message::Outcome;
 use convoy_state::model::DueCursor;
 
 use super::pool::AssignedBatch;
-use super::{CONNECT_HOLD_MAX, Destination, PAUSE, Reachability};
+use super::{CONNECT_HOLD_MAX, Destination, MIN_IDLE, PAUSE, Reachability};
 use crate::messages::{BatchEnd, SessionEnd};
 use crate::outcome::classify::QueueFailure;
 use crate::outcome::record::{self, DeliveryPath};
@@ -92,6 +92,7 @@ impl Destination {
         let has_waited = self.ready.is_empty() || self.message_hold.is_some();
         match end {
             SessionEnd::Finished => {}
+            SessionEnd::PassedOn => self.linger_until = Some(monotonic() + MIN_IDLE),
             // Not a failure: the server timed out an idle connection while there was nothing to
             // send.
             SessionEnd::Unused { .. } if has_waited && !had_batch => {}

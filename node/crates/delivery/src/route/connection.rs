@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes, BytesMut};
 use convoy_base::clock::lazy_timer::LazyTimer;
 use convoy_base::clock::{Instant, monotonic};
-use convoy_smtp::client::{Client, Event};
+use convoy_smtp::client::{Client, Event, Phase, RemoteReply};
 use convoy_tls as tls;
 use convoy_tls::connector::WatchedStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -324,6 +324,8 @@ pub(crate) struct Driver {
     cut: Option<Arc<AtomicBool>>,
     /// Matches the server's replies against the queue's patterns.
     pub(crate) matcher: Option<ReplyMatcher>,
+    /// The replies that are kept from the matcher, if any are to be.
+    withheld: Option<Vec<(Phase, RemoteReply)>>,
     alarm: LazyTimer,
     input: Box<[u8; READ_BYTES]>,
 }
@@ -341,6 +343,7 @@ impl Driver {
             cut: wire.cut(),
             stream: Stream::Plain(wire),
             matcher: None,
+            withheld: None,
             alarm: LazyTimer::default(),
             input: Box::new([0; READ_BYTES]),
         }
@@ -420,10 +423,29 @@ impl Driver {
     /// Passes new replies to the reply matcher.
     fn match_replies(&mut self) {
         while let Some((phase, answer)) = self.client.take_reply() {
-            if let Some(matcher) = &mut self.matcher {
+            if let Some(withheld) = &mut self.withheld {
+                withheld.push((phase, answer));
+            } else if let Some(matcher) = &mut self.matcher {
                 matcher.on_reply(phase, &answer);
             }
         }
+    }
+
+    /// Keeps replies from the reply matcher until [`Self::release_replies`].
+    pub(crate) fn withhold_replies(&mut self) {
+        self.withheld = Some(Vec::new());
+    }
+
+    pub(crate) const fn withholds_replies(&self) -> bool {
+        self.withheld.is_some()
+    }
+
+    /// Passes the withheld replies, and all later ones, to the reply matcher.
+    pub(crate) fn release_replies(&mut self) {
+        let (Some(withheld), Some(matcher)) = (self.withheld.take(), &mut self.matcher) else {
+            return;
+        };
+        withheld.iter().for_each(|(phase, answer)| matcher.on_reply(*phase, answer));
     }
 
     /// The action that a matched reply pattern requires of the session, if any.

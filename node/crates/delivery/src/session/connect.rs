@@ -5,7 +5,7 @@ mod host;
 pub(crate) mod hosts;
 mod late_hosts;
 mod login;
-mod origin;
+pub(crate) mod origin;
 pub(crate) mod source_ip;
 mod starttls;
 mod tls_skip;

@@ -1,6 +1,6 @@
 //! The parameters of one session, and its channel to the destination that started it.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use actix::Addr;
@@ -10,8 +10,9 @@ use convoy_base::id::QueueName;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Outcome, RequireTls};
 use convoy_state::meta::queue_pattern::PauseMatcher;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
+use crate::backoff::reply_matcher::ReplyMatcher;
 use crate::context::SharedContext;
 use crate::destination::Destination;
 use crate::limits::{LimitSpec, Permit};
@@ -43,7 +44,9 @@ pub(crate) struct SessionContext {
     /// The limits to which the destination has already charged the first connection.
     pub(crate) counted: Vec<LimitSpec>,
     /// The permit for the session's connection.
-    pub(crate) permit: Permit,
+    pub(crate) permit: Arc<Permit>,
+    /// Whether the queue has due mail that is not assigned to a session.
+    pub(crate) has_backlog: watch::Receiver<bool>,
     /// A liveness token. The destination holds a weak reference to it, and so can tell when the
     /// session's task has ended.
     pub(crate) liveness: Arc<()>,
@@ -68,6 +71,35 @@ impl SessionContext {
             require,
             waited: self.failures > 0,
         }
+    }
+
+    /// Creates the reply matcher for a connection, if the queue has reply patterns.
+    pub(super) fn reply_matcher(&self, source: Option<IpAddr>, mta: &str) -> Option<ReplyMatcher> {
+        let patterns = Arc::clone(self.config.patterns_of(&self.settings)?);
+        Some(ReplyMatcher {
+            backoff: Arc::clone(&self.shared.backoff),
+            config: Arc::clone(&self.shared.config),
+            settings: Arc::clone(&self.settings),
+            queue: self.queue.clone(),
+            patterns,
+            source,
+            mta: mta.to_owned(),
+            action: None,
+        })
+    }
+
+    /// Resolves when the queue has no more mail to assign.
+    pub(super) async fn backlog_ended(&self) {
+        // An error means that the destination has stopped, and so assigns nothing either.
+        drop(self.has_backlog.clone().wait_for(|has_backlog| !has_backlog).await);
+    }
+
+    /// Lets other queues evict the session once its queue has no more mail. Never resolves; for use
+    /// in `select!` while waiting for a batch.
+    pub(super) async fn stay_idle(&self) {
+        self.backlog_ended().await;
+        let _mark = self.permit.mark_idle();
+        std::future::pending().await
     }
 
     /// Whether the queue has entered back-off mode since the session started. The session then ends

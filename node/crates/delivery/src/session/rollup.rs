@@ -88,6 +88,7 @@ pub(super) async fn run(
             () = session.shared.runtime.stopped() => None,
             () = session.permit.preempted() => None,
             batch = assignments.recv() => batch,
+            () = session.stay_idle() => None,
         };
         let Some(batch) = batch else { return SessionEnd::Finished };
         match first(session, &batch, &mut is_counted).await {

@@ -26,7 +26,7 @@ fn site(newsletter: &Sink, reset: &Sink, rest: &str) -> Harness {
 
 /// Waits until a queue has found no free connection slot.
 async fn until_scarce(site: &Harness) {
-    while !site.delivery.shared.limits.are_scarce() {
+    while !site.delivery.shared.limits.has_waiters() {
         tokio::task::yield_now().await;
     }
 }

@@ -546,3 +546,34 @@ async fn a_probe_shows_each_step_and_the_resulting_decision() {
     }
     assert!(site.reported().is_empty() && sink.messages().is_empty());
 }
+
+/// `x.example` enforces MTA-STS, and the other domains have no policy.
+#[actix_rt::test]
+async fn only_domains_with_the_same_tls_policy_share_a_connection() {
+    let identity = Identity::new();
+    for (has_dane, connections) in [(false, [1, 2, 2]), (true, [1, 2, 3])] {
+        let sink = identity.sink("").await;
+        let mut table = table(&sink, Ok(if has_dane { identity.record(true) } else { Vec::new() }));
+        let domains = ["a.example", "x.example", "b.example"];
+        let mx = table.mx["x.example"].clone();
+        table.mx.extend(domains.map(|domain| (domain.to_owned(), mx.clone())));
+        let rest = format!(
+            "</domain>\n<domain *>\n default-smtp-port {}\n use-dane yes\n use-mta-sts yes\n{}",
+            sink.address.port(),
+            identity.trusted()
+        );
+        let site = Harness::start(&sink, table, policy(mta_sts::Mode::Enforce, HOST), &rest);
+        for (domain, connections) in domains.into_iter().zip(connections) {
+            site.queue.submit(Message { to: &[&format!("u@{domain}")], ..Message::default() });
+            site.queue.until_empty().await;
+            super::sharing::settle().await;
+            assert_eq!(sink.connections(), connections, "{domain}, DANE: {has_dane}");
+        }
+        let events = site.noted.0.lock().clone();
+        assert!(events.iter().all(|event| event.outcome == Outcome::Success));
+        assert_eq!(events.iter().map(|event| &event.domain).collect::<Vec<_>>(), domains);
+        let rows = site.queue.inspect(testing::State::rows);
+        assert_eq!(policy_and_result(&rows[2]), policy_and_result(&rows[0]));
+        assert_eq!(rows[2].dlv_tls_protocol, "TLSv1.3");
+    }
+}

@@ -9,7 +9,9 @@ use convoy_message::{Class, Outcome, Status};
 use convoy_smtp::client::{Client, Event, Failure, Phase, SmtpClientOptions};
 use convoy_state::activity::EventKind;
 use convoy_tls::connector::OfferedSession;
-use convoy_tls::policy::{self, ConnectionSecurity, ReuseError, ServerAuthentication};
+use convoy_tls::policy::{
+    self, ConnectionSecurity, ReuseError, ServerAuthentication, TlsRptResult,
+};
 use convoy_tls::tlsrpt_event::TlsEvent;
 use tokio::sync::watch;
 
@@ -17,7 +19,6 @@ use super::dial::{DialError, Dialed, dial};
 use super::hosts::{ConnectionScope, HostFailed, SmtpConnection, deferred, smtp_path};
 use super::login::LoginState;
 use super::source_ip::{NoSource, SourceSelector};
-use crate::backoff::reply_matcher::ReplyMatcher;
 use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::classify::{self, QueueFailure};
 use crate::outcome::record::DeliveryPath;
@@ -25,6 +26,7 @@ use crate::route::connection::Driver;
 use crate::route::plan;
 use crate::session::SessionContext;
 use crate::session::rollup::ServedDomains;
+use crate::session::sharing::{Shareable, Terms};
 use crate::tls::policy_lookup::HostTlsPolicy;
 use crate::tls::stats::TlsObservation;
 
@@ -71,6 +73,8 @@ pub(crate) struct HostAttempt<'a> {
     pub(crate) offered: Option<OfferedSession>,
     /// The TLS-RPT success event, to be reported once the server has replied inside TLS.
     pub(crate) success: Option<TlsEvent>,
+    /// The latest result for TLS reports, with its detail.
+    pub(crate) tls_result: (TlsRptResult, String),
     /// A description of the TLS failure, if there was one. The host is added to the list of hosts
     /// with broken TLS once a plaintext connection succeeds.
     pub(crate) broken: Option<String>,
@@ -100,6 +104,7 @@ impl<'a> HostAttempt<'a> {
             observed: TlsObservation::default(),
             offered: None,
             success: None,
+            tls_result: (TlsRptResult::Nothing, String::new()),
             broken: None,
             skips_ehlo: false,
             login: LoginState::default(),
@@ -319,7 +324,7 @@ impl<'a> HostAttempt<'a> {
         let mut profile = SmtpClientOptions::of(&session.settings, helo);
         profile.keeps_dialogue = transcript.wants_commands();
         self.local = local.map(|local| local.ip()).or(chosen);
-        let matcher = self.reply_matcher();
+        let matcher = self.session.reply_matcher(self.local, &self.mta());
         profile.keeps_replies = matcher.is_some();
         let mut client = Client::new(profile, monotonic());
         if self.skips_ehlo {
@@ -328,22 +333,6 @@ impl<'a> HostAttempt<'a> {
         let mut driver = Driver::new(client, wire, Arc::clone(self.transcript));
         driver.matcher = matcher;
         Ok(driver)
-    }
-
-    /// Creates the reply matcher, if the queue has reply patterns.
-    fn reply_matcher(&self) -> Option<ReplyMatcher> {
-        let SessionContext { shared, config, settings, queue, .. } = self.session;
-        let patterns = Arc::clone(config.patterns_of(settings)?);
-        Some(ReplyMatcher {
-            backoff: Arc::clone(&shared.backoff),
-            config: Arc::clone(&shared.config),
-            settings: Arc::clone(settings),
-            queue: queue.clone(),
-            patterns,
-            source: self.local,
-            mta: self.mta(),
-            action: None,
-        })
     }
 
     fn link(&self, driver: Driver, names: Vec<String>) -> SmtpConnection {
@@ -379,6 +368,13 @@ impl<'a> HostAttempt<'a> {
             errors: 0,
             leaving: self.leaving.clone(),
         }
+    }
+
+    /// What other queues must know to take over `link`, or `None` if they may not.
+    pub(crate) fn shareable(self, link: &SmtpConnection) -> Option<Shareable> {
+        let origin = self.sources.origin();
+        let terms = Terms::of(self.session, origin, &self.candidate, &self.tls_policy)?;
+        Shareable::new(link, terms, self.tls_result)
     }
 
     /// Adds the host's name to the outcome of a failure.

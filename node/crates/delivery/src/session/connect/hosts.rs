@@ -17,7 +17,8 @@ use tokio::sync::watch;
 
 use super::host::{HostAttempt, HostError};
 use super::late_hosts::LateHosts;
-use super::source_ip::{NoSource, SourceSelector, default_source};
+use super::origin::Origin;
+use super::source_ip::{self, NoSource, SourceSelector, default_source};
 use super::tls_skip::{check_policy, dnssec_failed};
 use crate::destination::next_connection::Preference;
 use crate::limits::{LimitSpec, RemoteHostLimits};
@@ -30,6 +31,7 @@ use crate::route::connection::Driver;
 use crate::route::plan;
 use crate::session::SessionContext;
 use crate::session::rollup::{self, ServedDomains};
+use crate::session::sharing::{self, Shareable, Terms};
 use crate::tls::policy_lookup::HostTlsPolicy;
 
 /// What a connection was opened for, and what it may still be used for.
@@ -47,6 +49,8 @@ pub(crate) struct ConnectionScope {
     pub(crate) domains: HashSet<String>,
     /// The OAuth token with which the session has authenticated.
     pub(crate) token: Option<Arc<AccessToken>>,
+    /// Set if other queues may take over the connection while it is idle.
+    pub(crate) shareable: Option<Shareable>,
 }
 
 /// An open SMTP connection that is ready to send messages.
@@ -166,6 +170,18 @@ impl Requirements<'_> {
     pub(crate) const fn messages(require: RequireTls) -> Self {
         Self { require, domain: None, is_counted: false, preference: None, tried: &[] }
     }
+
+    /// Whether another queue's connection will do: this is a session's first connection, and no
+    /// failure has set a preference for it.
+    const fn may_take_over(&self) -> bool {
+        self.is_counted && self.preference.is_none()
+    }
+
+    /// Whether the connection is like one that any other queue would open from its source address.
+    fn is_ordinary(&self) -> bool {
+        let is_plain = |wish: Preference| wish.avoided.is_none() && wish.max_recipients.is_none();
+        self.is_counted && self.preference.is_none_or(is_plain)
+    }
 }
 
 /// A locally generated temporary failure.
@@ -276,11 +292,20 @@ async fn try_hosts(
             }
             continue;
         }
+        let has_other_hosts =
+            usable > tried.hosts.len() + 1 || late.is_partial || candidates.len() > 0;
+        let origins = source_ip::origins(session, &sources, candidate.address, rotation);
+        let origin = origins.as_ref().ok().and_then(|origins| origins.front().copied());
+        let to = (&candidate, &tls_policy);
+        if let Some(mut link) = Box::pin(reuse(session, purpose, origin, to, transcript)).await {
+            link.scope.has_other_hosts = has_other_hosts;
+            return Ok((*link, tried.hosts));
+        }
         let of_host =
             RemoteHostLimits::new(&session.config, &candidate.host, candidate.address.ip());
         let limited = of_host.any().then_some(candidate.preference);
         let to = (candidate.address, of_host);
-        let choice = match SourceSelector::of(session, &sources, to, rotation, is_counted).await {
+        let choice = match SourceSelector::of(session, &sources, to, origins, is_counted).await {
             Ok(choice) => choice,
             Err(why) => {
                 tried.no_source_error(session, transcript, limited, why);
@@ -292,13 +317,7 @@ async fn try_hosts(
         let opened = host.open().await;
         session.shared.tls.stats.opened(&session.queue.domain, &host.observed, opened.is_ok());
         match opened {
-            Ok(mut link) => {
-                link.scope.preference = purpose.preference;
-                link.scope.has_other_hosts =
-                    usable > tried.hosts.len() + 1 || late.is_partial || candidates.len() > 0;
-                link.scope.is_failover = !purpose.tried.is_empty();
-                return Ok((link, tried.hosts));
-            }
+            Ok(link) => return Ok((with_scope(link, host, purpose, has_other_hosts), tried.hosts)),
             Err(HostError::NoSource(why)) => {
                 tried.no_source_error(session, transcript, limited, why)
             }
@@ -314,6 +333,40 @@ async fn try_hosts(
         tried.wait_for_others();
     }
     Err(give_up(session, tried, is_counted).await)
+}
+
+/// Records what a new connection was opened for, and what it may be used for.
+fn with_scope(
+    mut link: SmtpConnection,
+    host: HostAttempt<'_>,
+    purpose: Requirements<'_>,
+    has_other_hosts: bool,
+) -> SmtpConnection {
+    link.scope.preference = purpose.preference;
+    link.scope.has_other_hosts = has_other_hosts;
+    link.scope.is_failover = !purpose.tried.is_empty();
+    link.scope.shareable = host.shareable(&link).filter(|_| purpose.is_ordinary());
+    link
+}
+
+/// Takes over another queue's idle connection from `origin` to the host, if there is one. In either
+/// case, the connection whose slot this session has received does not stay open beside it.
+async fn reuse(
+    session: &SessionContext,
+    purpose: Requirements<'_>,
+    origin: Option<Origin<'_>>,
+    (candidate, tls_policy): (&Candidate, &HostTlsPolicy),
+    transcript: &Arc<Transcript>,
+) -> Option<Box<SmtpConnection>> {
+    let origin = origin.filter(|_| purpose.may_take_over());
+    let link = match origin.and_then(|origin| Terms::of(session, origin, candidate, tls_policy)) {
+        Some(terms) => {
+            sharing::take_over(session, &terms, (candidate, tls_policy), transcript).await
+        }
+        None => None,
+    };
+    sharing::close_predecessor(session).await;
+    link
 }
 
 /// Removes the hosts that are skipped, orders the others, and limits their number. Returns the

@@ -61,28 +61,16 @@ pub(crate) struct SourceSelector<'a> {
 }
 
 impl<'a> SourceSelector<'a> {
-    /// Selects the first available origin, in round-robin order, whose limits allow a connection to
-    /// `to`. The `preferred` address comes first. `counted` says whether the destination has
-    /// already charged the connection.
+    /// Selects the first of `origins` whose limits allow a connection to `to`. `counted` says
+    /// whether the destination has already charged the connection.
     pub(crate) async fn of(
         session: &'a SessionContext,
         sources: &'a [SourceHost],
         (to, of_host): (SocketAddr, RemoteHostLimits),
-        (rotation, preferred): (usize, Option<IpAddr>),
+        origins: Result<VecDeque<Origin<'a>>, NoSource>,
         counted: bool,
     ) -> Result<Self, NoSource> {
-        let routing = &session.shared.routing;
-        let left = origin::candidates(
-            sources,
-            to.ip(),
-            routing.egress.as_ref(),
-            &routing.proxies,
-            rotation,
-        );
-        let mut left = enabled(session, left.map_err(NoSource::Unavailable)?, to)?;
-        if let Some(position) = preferred.and_then(|address| origin::position(&left, address)) {
-            left.make_contiguous()[..=position].rotate_right(1);
-        }
+        let left = origins?;
         let counted = if counted { Counted::ByDestination } else { Counted::No };
         let now = admit_first(session, &left, (to, &of_host), counted).await;
         let now = now.map_err(NoSource::Throttled)?;
@@ -141,6 +129,24 @@ impl<'a> SourceSelector<'a> {
         let places = std::mem::take(&mut self.current.slot_limits);
         self.session.shared.limits.release_slots(&self.session.permit, &places);
     }
+}
+
+/// The available origins for a connection to `to`, in round-robin order. The `preferred` address
+/// comes first.
+pub(crate) fn origins<'a>(
+    session: &SessionContext,
+    sources: &'a [SourceHost],
+    to: SocketAddr,
+    (rotation, preferred): (usize, Option<IpAddr>),
+) -> Result<VecDeque<Origin<'a>>, NoSource> {
+    let routing = &session.shared.routing;
+    let all =
+        origin::candidates(sources, to.ip(), routing.egress.as_ref(), &routing.proxies, rotation);
+    let mut left = enabled(session, all.map_err(NoSource::Unavailable)?, to)?;
+    if let Some(position) = preferred.and_then(|address| origin::position(&left, address)) {
+        left.make_contiguous()[..=position].rotate_right(1);
+    }
+    Ok(left)
 }
 
 /// Whether the queue has a source address for connections to `to` that is not disabled.

@@ -106,6 +106,7 @@ impl HostAttempt<'_> {
     /// Records a TLS-RPT event for the domain's owner. A success is held back until the server has
     /// replied inside TLS.
     fn report_tls(&mut self, rpt_result: TlsRptResult, why: &str) {
+        self.tls_result = (rpt_result, why.to_owned());
         let to = self.candidate.address.ip();
         let reached = Some((to, self.path.source_ip.parse().ok()));
         let domain = &self.session.queue.domain;

@@ -1,0 +1,172 @@
+//! Passes idle connections between queues that have the same next hop.
+//!
+//! A session that has nothing to send lists its connection in [`Offers`] and keeps it, with all its
+//! slots. A new session of another queue plans its own route, selects its source address and looks
+//! up its TLS policy as usual. Just before it would connect, it asks for a listed connection with
+//! the same [`Terms`]. The session that gives up its connection ends.
+//!
+//! A connection is listed only when all its results are committed, so the bound on in-doubt
+//! messages per connection holds across queues.
+
+mod offers;
+mod terms;
+pub(crate) mod trial;
+
+use std::sync::Arc;
+use std::thread::{self, ThreadId};
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_dns::mx_route::Candidate;
+use convoy_tls::policy::TlsRptResult;
+use tokio::sync::oneshot;
+
+use self::offers::Offered;
+pub(crate) use self::offers::{Offers, Request};
+pub(crate) use self::terms::Terms;
+use super::SessionContext;
+use super::connect::hosts::SmtpConnection;
+use crate::limits::IdleMark;
+use crate::observe::trace::{LineKind, Transcript};
+use crate::tls::policy_lookup::HostTlsPolicy;
+
+/// A connection is not offered once it is this old. Without a bound, a trickle of mail would keep
+/// one connection, and the result of its certificate check, indefinitely.
+const AGE_MAX: Duration = Duration::from_secs(300);
+/// How long a connection that has passed on its slot waits for the queue that received the slot.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
+
+/// What is known about a connection that may be shared.
+pub(crate) struct Shareable {
+    terms: Arc<Terms>,
+    thread: ThreadId,
+    opened_at: Instant,
+    /// The connection's result for TLS reports, with its detail.
+    tls_result: (TlsRptResult, String),
+}
+
+impl Shareable {
+    /// Describes a connection that this thread has just opened. Returns `None` after a fallback to
+    /// plaintext, since the next queue may succeed with TLS, and if the server limits the number of
+    /// domains per connection.
+    pub(crate) fn new(
+        link: &SmtpConnection,
+        terms: Terms,
+        tls_result: (TlsRptResult, String),
+    ) -> Option<Self> {
+        let client = &link.driver.client;
+        let is_tls_unused = link.path.tls.is_none() && client.extensions().starttls;
+        let fell_back = client.skips_ehlo() || (is_tls_unused && terms.uses_starttls());
+        (!fell_back && client.limits().recipient_domains.is_none()).then(|| Self {
+            terms: Arc::new(terms),
+            thread: thread::current().id(),
+            opened_at: monotonic(),
+            tls_result,
+        })
+    }
+}
+
+/// The state of a session whose queue has nothing to send. While it exists, the session can lose
+/// its slot or its connection to another queue.
+pub(super) struct IdleSession<'a> {
+    session: &'a SessionContext,
+    offered: Option<Offered<'a>>,
+    _mark: IdleMark<'a>,
+}
+
+impl<'a> IdleSession<'a> {
+    pub(super) fn new(session: &'a SessionContext, link: &SmtpConnection) -> Self {
+        let is_proven = link.transfers > 0 && !link.scope.is_single_use;
+        let shareable = link.scope.shareable.as_ref();
+        let offered = shareable
+            .filter(|shareable| is_proven && monotonic() < shareable.opened_at + AGE_MAX)
+            .map(|shareable| session.shared.offers.add(&shareable.terms, shareable.thread));
+        Self { session, offered, _mark: session.permit.mark_idle() }
+    }
+
+    /// Waits until another session asks for the connection. This method is cancel safe.
+    pub(super) async fn requested(idle: Option<&mut Self>) -> Option<Request> {
+        match idle.and_then(|idle| idle.offered.as_mut()) {
+            Some(offered) => offered.requested().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Handles preemption. A queue that waits for a slot has not planned its route yet, so it gets
+    /// the slot first and then asks for the connection, to use it or to close it. Otherwise no
+    /// connection would be shared while queues are waiting.
+    pub(super) async fn preempted(mut self) -> Option<Request> {
+        let offered = self.offered.as_mut()?;
+        let abandoned = self.session.permit.pass_on(offered.number)?;
+        tokio::select! {
+            biased;
+            request = offered.requested() => request,
+            _ = abandoned => None,
+            () = tokio::time::sleep(SUCCESSOR_WAIT) => None,
+        }
+    }
+}
+
+/// Gives the connection to the session that asked for it, or closes it if that session has ended.
+pub(super) async fn give(session: &SessionContext, link: SmtpConnection, request: Request) {
+    session.permit.move_slots(&link.slot_limits, &request.permit);
+    let text = format!("done {}, passing on the connection to {}", session.queue, link.mta);
+    link.driver.transcript.write(LineKind::Connection, &text);
+    if let Err(mut link) = request.reply.send(Box::new(link)) {
+        link.quit().await;
+    }
+}
+
+async fn ask(
+    session: &SessionContext,
+    offer: oneshot::Sender<Request>,
+) -> Option<Box<SmtpConnection>> {
+    let (reply, link) = oneshot::channel();
+    offer.send(Request { permit: Arc::clone(&session.permit), reply }).ok()?;
+    link.await.ok()
+}
+
+/// Takes over an idle connection that was opened on `terms`, if there is one.
+pub(crate) async fn take_over(
+    session: &SessionContext,
+    terms: &Terms,
+    (candidate, tls): (&Candidate, &HostTlsPolicy),
+    transcript: &Arc<Transcript>,
+) -> Option<Box<SmtpConnection>> {
+    // An operator who traces the queue is shown a whole connection.
+    if transcript.has_readers() {
+        return None;
+    }
+    let predecessor = session.permit.predecessor();
+    if predecessor.is_some_and(|number| !session.shared.offers.fits(number, terms)) {
+        close_predecessor(session).await;
+    }
+    let mut link = loop {
+        let offer = session.shared.offers.take_fitting(terms, predecessor)?;
+        if let Some(link) = ask(session, offer).await {
+            break link;
+        }
+    };
+    transcript.write(LineKind::Connection, &format!("reusing a connection to {}", link.mta));
+    link.driver.transcript = Arc::clone(transcript);
+    link.driver.matcher = session.reply_matcher(link.local, &link.mta);
+    link.driver.withhold_replies();
+    link.scope.preference = None;
+    if let Some(Shareable { tls_result: (result, detail), .. }) = &link.scope.shareable {
+        let reached = Some((link.host.ip(), link.path.source_ip.parse().ok()));
+        let event = tls.event(candidate, &session.queue.domain, reached, *result, detail);
+        event.into_iter().for_each(|event| session.shared.tls.reports.note(event));
+    }
+    Some(link)
+}
+
+/// Closes the connection whose slot this session has received, unless a session has taken it over.
+pub(crate) async fn close_predecessor(session: &SessionContext) {
+    let number = session.permit.predecessor();
+    let Some(offer) = number.and_then(|number| session.shared.offers.take(number)) else { return };
+    if let Some(mut link) = ask(session, offer).await {
+        link.quit().await;
+        link.driver.transcript.write(LineKind::Connection, &format!("closed {}", link.mta));
+        session.shared.limits.release_slots(&session.permit, &link.slot_limits);
+    }
+}
