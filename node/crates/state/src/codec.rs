@@ -289,6 +289,7 @@ pub fn submit(s: &Submission, body: Vec<proto::BodyRef>) -> proto::Submit {
         envelope: envelope.encode_to_vec().into(),
         records: s.records.iter().map(record).collect(),
         body,
+        shared: None,
     }
 }
 

@@ -17,6 +17,7 @@ use crate::codec::entry_size::MAX_ENTRY_BYTES;
 use crate::meta::model::Change;
 use crate::meta::pause::PauseChange;
 use crate::model::{AttemptReport, FinalDot, Operation, OutboxPosition, Submission};
+use crate::sharing::SHARING_FORMAT;
 
 /// Bodies larger than this are replicated in chunks of this size.
 pub const CHUNK_BYTES: usize = 1 << 20;
@@ -38,7 +39,7 @@ pub struct Draft {
     pub rows: usize,
     /// If set, only the leader of this term may propose the command.
     pub term: Option<u64>,
-    /// The format version in which another node encoded the command; 0 if this node created it.
+    /// The format version that the command needs, or in which another node encoded it; otherwise 0.
     pub format: u32,
 }
 
@@ -84,6 +85,19 @@ impl Draft {
         let (body, bodies) = place_body(&submission.body, pieces);
         let submit = codec::submit(submission, body);
         Self::new(proto::command::Kind::Submit(submit), bodies, submission.records.len())
+    }
+
+    /// A command that stores a message with `recipe` in place of its body. The chunks of the base
+    /// must have been stored; the command is refused if the partition does not have them.
+    pub fn submit_shared(
+        submission: &Submission,
+        shared: proto::SharedBody,
+        recipe: &Bytes,
+    ) -> Self {
+        let (body, bodies) = place_body(recipe, None);
+        let submit = proto::Submit { shared: Some(shared), ..codec::submit(submission, body) };
+        let kind = proto::command::Kind::Submit(submit);
+        Self { format: SHARING_FORMAT, ..Self::new(kind, bodies, submission.records.len()) }
     }
 
     /// A command that stores one chunk of a large body.

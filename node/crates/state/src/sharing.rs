@@ -3,6 +3,21 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use convoy_proto::storage as proto;
+
+use crate::machine::BodyPart;
+
+/// The first format in which bodies can be shared.
+pub const SHARING_FORMAT: u32 = 2;
+/// A partition keeps a base for at least this many milliseconds after the last message that used it
+/// was stored. The state machine depends on this value, so changing it is a format change.
+pub const BASE_LEASE_MS: u64 = 60_000;
+
+/// The first of the chunks of a base, which identifies the base within its partition.
+pub fn first_part(chunks: &[proto::BodyRef]) -> Option<BodyPart> {
+    let first = chunks.first()?;
+    Some(BodyPart { index: first.index, part: u16::try_from(first.part).ok()? })
+}
 
 /// The submitter of a body. Bodies share stored text only if their owners are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

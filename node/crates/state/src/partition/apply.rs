@@ -4,6 +4,7 @@
 //! the same result on every replica. Inconsistent rows are an error that stops the node; they are
 //! never repaired silently.
 
+mod bases;
 mod duplicates;
 pub mod machine;
 mod operate;

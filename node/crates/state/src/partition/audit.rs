@@ -3,8 +3,10 @@
 //!
 //! The invariants are: accepted = delivered + bounced + deleted + queued; a recipient is in the due
 //! index exactly when it is open and not held; every open message has its body and its open
-//! recipients; accounting rows created = acknowledged + waiting.
+//! recipients; a base counts exactly the open messages that refer to it; accounting rows created =
+//! acknowledged + waiting.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use convoy_base::clock::Timestamp;
@@ -17,6 +19,7 @@ use super::keys;
 use crate::codec;
 use crate::machine::{BodyPart, MachineError, Row, Table, View};
 use crate::model::{Due, OutboxPosition};
+use crate::sharing::first_part;
 
 /// The maximum number of rows read per page.
 const PAGE: usize = 512;
@@ -115,7 +118,13 @@ pub struct AuditSource<'a> {
 
 /// Audits the whole state of a partition.
 pub fn audit(source: &AuditSource<'_>) -> Result<PartitionAudit> {
-    let mut work = AuditRun { source, found: AuditTotals::default(), findings: vec![], more: 0 };
+    let mut work = AuditRun {
+        source,
+        found: AuditTotals::default(),
+        findings: vec![],
+        more: 0,
+        references: BTreeMap::new(),
+    };
     let mut digest = Sha256::new();
     let counters: proto::Counters = match source.view.get(Table::State, keys::COUNTERS)? {
         Some(row) => decode(&row)?,
@@ -126,9 +135,8 @@ pub fn audit(source: &AuditSource<'_>) -> Result<PartitionAudit> {
     let expected = work.recipients(&mut digest)?;
     work.due(expected, &mut digest)?;
     work.outbox(acknowledged, &mut digest)?;
-    for table in [Table::State, Table::Token] {
-        work.each(table, &mut digest, |_, _| Ok(()))?;
-    }
+    work.bases(&mut digest)?;
+    work.each(Table::Token, &mut digest, |_, _| Ok(()))?;
     let counted = totals_from_counters(&counters);
     work.compare(&counters, &counted);
     Ok(PartitionAudit {
@@ -192,6 +200,8 @@ struct AuditRun<'a> {
     found: AuditTotals,
     findings: Vec<String>,
     more: u64,
+    /// The number of open messages that refer to each base, by the base's first chunk.
+    references: BTreeMap<BodyPart, u64>,
 }
 
 impl AuditRun<'_> {
@@ -256,19 +266,52 @@ impl AuditRun<'_> {
                  envelope has {of}"
             ));
         }
+        if let Some(first) = row.shared.and_then(|shared| first_part(&shared.base)) {
+            *self.references.entry(first).or_default() += 1;
+        }
+        self.parts(&row.body, format_args!("the body of {at}"))
+    }
+
+    /// Compares the bases with the messages that refer to them. Visits all rows of the state table.
+    fn bases(&mut self, digest: &mut Sha256) -> Result<()> {
+        self.each(Table::State, digest, |work, row| {
+            match keys::read_chunk(&row.key).filter(|_| row.key.first() == Some(&keys::BASE)) {
+                Some(first) => work.base(first, &decode(&row.value)?),
+                None => Ok(()),
+            }
+        })?;
+        for (BodyPart { index, .. }, count) in std::mem::take(&mut self.references) {
+            self.finding(format!("the base in entry {index} of {count} messages is missing"));
+        }
+        Ok(())
+    }
+
+    fn base(&mut self, first: BodyPart, row: &proto::BaseRow) -> Result<()> {
+        let name = format!("the base in entry {}", first.index);
+        let (counted, found) = (row.references, self.references.remove(&first).unwrap_or(0));
+        if counted != found {
+            self.finding(format!("{name} counts {counted} messages, but {found} were found"));
+        }
+        let lease = self.source.view.get(Table::State, &keys::chunk(keys::LEASE, first))?;
+        if counted == 0 && lease.is_none() {
+            self.finding(format!("{name} has neither messages nor a lease"));
+        }
+        self.parts(&row.chunks, format_args!("{name}"))
+    }
+
+    /// Checks that the parts of a body or base exist and have the right sizes.
+    fn parts(&mut self, parts: &[proto::BodyRef], of: std::fmt::Arguments<'_>) -> Result<()> {
         let Some(size_of) = self.source.body else { return Ok(()) };
-        for body in &row.body {
+        for body in parts {
             let number = u16::try_from(body.part).unwrap_or(u16::MAX);
             match size_of(BodyPart { index: body.index, part: number })? {
                 Some(size) if size == body.size_bytes => self.found.bodies += 1,
                 Some(size) => self.finding(format!(
-                    "a part of the body of {at} has {size} bytes instead of {}",
+                    "a part of {of} has {size} bytes instead of {}",
                     body.size_bytes
                 )),
-                None => self.finding(format!(
-                    "part {number} of entry {} of the body of {at} is missing",
-                    body.index
-                )),
+                None => self
+                    .finding(format!("part {number} of entry {} of {of} is missing", body.index)),
             }
         }
         Ok(())

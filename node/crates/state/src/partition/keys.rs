@@ -13,7 +13,9 @@
 //! | State | `c` | `Counters` |
 //! | State | `a` | position of the outbox's last acknowledgement |
 //! | State | `u`, index, part | `ChunkRow`: a body chunk that no message has claimed |
-//! | State | `h`, index, part | empty: a chunk that an open message of a later entry needs |
+//! | State | `h`, index, part | empty: a chunk that a base or an open message of a later entry needs |
+//! | State | `b`, index, part | `BaseRow` of the base that begins with this chunk (format 2) |
+//! | State | `l`, index, part | empty: the lease of that base has not ended (format 2) |
 //! | State | `f`, index, slot, recipient | `Tombstone` of a finished recipient (format 2) |
 //! | State | `g`, number | the key of the tombstone in this slot of the ring buffer (format 2) |
 
@@ -27,6 +29,8 @@ pub const COUNTERS: &[u8] = b"c";
 pub const ACKNOWLEDGED: &[u8] = b"a";
 pub const UNCLAIMED: u8 = b'u';
 pub const HELD: u8 = b'h';
+pub const BASE: u8 = b'b';
+pub const LEASE: u8 = b'l';
 const TOMBSTONE: u8 = b'f';
 const TOMBSTONE_PLACE: u8 = b'g';
 const TOKEN_BY_ID: u8 = b'i';
@@ -210,7 +214,7 @@ pub(crate) fn read_token_at(key: &[u8]) -> Option<&[u8]> {
     key.get(9..)
 }
 
-/// The key of a chunk of a large body; `kind` is [`UNCLAIMED`] or [`HELD`].
+/// The key of a row about a chunk; `kind` is [`UNCLAIMED`], [`HELD`], [`BASE`] or [`LEASE`].
 pub fn chunk(kind: u8, part: BodyPart) -> Vec<u8> {
     [[kind].as_slice(), &part.index.to_be_bytes(), &part.part.to_be_bytes()].concat()
 }

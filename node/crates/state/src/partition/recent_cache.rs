@@ -30,18 +30,27 @@ pub(crate) struct CachedMessage {
     pub(crate) envelope: Bytes,
     /// The due time of all recipients.
     pub(crate) due: Timestamp,
-    pub(crate) body: Bytes,
+    pub(crate) body: CachedBody,
+}
+
+/// The body of a cached message, as it is stored.
+#[derive(Debug)]
+pub struct CachedBody {
+    /// The body, or its recipe if `shared` is set.
+    pub bytes: Bytes,
+    /// The base and checksum of a shared body.
+    pub shared: Option<Box<proto::SharedBody>>,
 }
 
 impl CachedMessage {
     /// The approximate memory used by the message.
     fn size(&self) -> usize {
         const OVERHEAD: usize = 512;
-        OVERHEAD + self.envelope.len() + self.body.len()
+        OVERHEAD + self.envelope.len() + self.body.bytes.len()
     }
 
     /// Decodes the message into the form in which delivery would load it from the store.
-    fn read(self, locator: Locator) -> Result<(Stored, Bytes), Unreadable> {
+    fn read(self, locator: Locator) -> Result<(Stored, CachedBody), Unreadable> {
         let envelope = codec::read_envelope(&self.envelope)?;
         let waiting = |(recipient, _)| OpenRecipient {
             recipient,
@@ -129,7 +138,7 @@ impl RecentCache {
 
     /// Removes and returns a message, if it is cached and unchanged since it was stored. Later
     /// reads go to the store.
-    pub fn take(&self, locator: Locator) -> Option<Result<(Stored, Bytes), Unreadable>> {
+    pub fn take(&self, locator: Locator) -> Option<Result<(Stored, CachedBody), Unreadable>> {
         let message = self.kept.lock().remove(locator)?;
         Some(message.read(locator))
     }
@@ -187,7 +196,7 @@ mod tests {
     fn stored(index: u64, bytes: usize) -> CacheUpdate {
         let envelope = testing::envelope(index.into(), &["a@x.example", "b@y.example"]);
         let envelope = codec::envelope(&envelope).encode_to_vec().into();
-        let body = Bytes::from(vec![b'x'; bytes]);
+        let body = CachedBody { bytes: vec![b'x'; bytes].into(), shared: None };
         CacheUpdate::Stored(at(index), CachedMessage { envelope, due: Timestamp(7), body })
     }
 
@@ -198,7 +207,7 @@ mod tests {
         let (message, body) = fresh.take(at(1)).unwrap().unwrap();
         assert_eq!(message.envelope, testing::envelope(1, &["a@x.example", "b@y.example"]));
         let waiting: Vec<_> = message.waiting.iter().map(|w| (w.recipient, w.due.0)).collect();
-        assert_eq!((waiting, &body[..]), (vec![(0, 7), (1, 7)], &b"xxx"[..]));
+        assert_eq!((waiting, &body.bytes[..]), (vec![(0, 7), (1, 7)], &b"xxx"[..]));
         assert!(fresh.take(at(1)).is_none());
         assert_eq!(fresh.kept.lock().bytes, 0);
     }

@@ -158,7 +158,7 @@ fn read_counters(view: &dyn View) -> Result<proto::Counters, MachineError> {
 }
 
 /// Lists the body parts that are still referenced: the bodies of open messages, and chunks of large
-/// bodies that are claimed or can still be claimed.
+/// bodies and of bases that are claimed or can still be claimed.
 pub fn live_bodies(view: &dyn View, after: u64, upto: u64) -> Result<Vec<BodyPart>, MachineError> {
     let (from, to) = (keys::messages_from(after + 1), keys::messages_from(upto + 1));
     let mut parts = Vec::new();

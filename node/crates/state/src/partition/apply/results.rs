@@ -217,6 +217,9 @@ impl ApplyContext<'_> {
                 self.changes.delete(Table::State, &keys::chunk(keys::HELD, part));
             }
         }
+        if let Some(shared) = &belongings.shared {
+            self.release_base(shared)?;
+        }
         self.changes.delete(Table::Message, &key);
         ensure(self.counters.open_messages > 0, || "no message is open".to_owned())?;
         self.counters.open_messages -= 1;

@@ -13,7 +13,7 @@ use crate::machine::{BodyPart, CommandResult, MachineError, Table};
 use crate::model::Due;
 use crate::partition::index::Effect;
 use crate::partition::keys;
-use crate::partition::recent_cache::{CacheUpdate, CachedMessage};
+use crate::partition::recent_cache::{CacheUpdate, CachedBody, CachedMessage};
 
 /// The maximum number of deduplication keys, and of chunks, that one `Expire` command removes.
 const EXPIRE_ROWS: usize = 5000;
@@ -35,6 +35,11 @@ impl ApplyContext<'_> {
         if !self.claim(&mut submit.body, &envelope.id)? {
             return Ok(CommandResult::Refused);
         }
+        if let Some(shared) = &submit.shared
+            && !self.refer_to_base(shared)?
+        {
+            return Ok(CommandResult::Refused);
+        }
         let position = codec::position(at);
         let row = proto::TokenRow { message: Some(position) };
         self.changes.insert(Table::Token, token, row.encode_to_vec());
@@ -44,12 +49,18 @@ impl ApplyContext<'_> {
             self.outbox(record)?;
         }
         self.open_recipients(at, envelope)?;
-        let row = proto::MessageRow { envelope: submit.envelope, body: submit.body };
+        let proto::Submit { envelope, body, shared, .. } = submit;
+        let row = proto::MessageRow { envelope, body, shared };
         self.changes.insert(Table::Message, keys::message(at), row.encode_to_vec());
         if let Some(body) = self.body_in_memory(&row.body) {
             // Copy the envelope, so that the cache does not keep the whole entry in memory.
             let envelope = Bytes::copy_from_slice(&row.envelope);
             let due = Timestamp(self.proposed_at);
+            let shared = row.shared.map(|shared| {
+                let base_id = Bytes::copy_from_slice(&shared.base_id);
+                Box::new(proto::SharedBody { base_id, ..shared })
+            });
+            let body = CachedBody { bytes: body, shared };
             self.cache_updates.push(CacheUpdate::Stored(at, CachedMessage { envelope, due, body }));
         }
         self.counters.accepted_messages += 1;
@@ -101,7 +112,11 @@ impl ApplyContext<'_> {
 
     /// Validates the body references and claims the chunks that earlier entries stored. Returns
     /// false if a chunk is no longer available.
-    fn claim(&mut self, body: &mut [proto::BodyRef], id: &[u8]) -> Result<bool, MachineError> {
+    pub(super) fn claim(
+        &mut self,
+        body: &mut [proto::BodyRef],
+        id: &[u8],
+    ) -> Result<bool, MachineError> {
         for piece in body.iter_mut() {
             if piece.index == 0 {
                 piece.index = self.index;
@@ -180,7 +195,7 @@ impl ApplyContext<'_> {
     }
 
     /// Removes deduplication keys and unclaimed chunks older than `before`, at most a few thousand
-    /// per call, and returns their number.
+    /// per call, ends the leases of idle bases, and returns the number of all these.
     pub(super) fn expire(&mut self, before: u64) -> Result<CommandResult, MachineError> {
         let (from, to) = keys::tokens_before(before);
         let old = self.changes.scan(Table::Token, &from, &to, EXPIRE_ROWS)?;
@@ -196,7 +211,7 @@ impl ApplyContext<'_> {
             })?;
             self.expire_dedup_key(id)?;
         }
-        let mut forgotten = old.len() as u64;
+        let mut forgotten = old.len() as u64 + self.expire_leases()?;
         // Chunks are ordered by log index, and therefore roughly by age.
         let (from, to) = ([keys::UNCLAIMED], [keys::UNCLAIMED + 1]);
         for row in self.changes.scan(Table::State, &from, &to, EXPIRE_ROWS)? {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::clock::Timestamp;
-use convoy_base::id::Locator;
+use convoy_base::id::{Locator, MessageId};
 use convoy_message::Class;
 use convoy_proto::storage as proto;
 use proptest::prelude::*;
@@ -11,11 +11,13 @@ use prost::Message as _;
 
 use super::table::{GROUP, Partition};
 use crate::command::Draft;
-use crate::machine::{BodyPart, CommandResult, Table, View};
+use crate::machine::{BodyPart, Changes as _, CommandResult, Memory, Table, View};
 use crate::model::{Operation, Target};
+use crate::partition::audit::{AuditSource, audit};
 use crate::partition::index::Index;
 use crate::partition::keys;
-use crate::testing;
+use crate::sharing::BASE_LEASE_MS;
+use crate::{codec, testing};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -24,6 +26,15 @@ enum Step {
         id: u8,
         recipients: u8,
     },
+    /// Stores the chunk of a base.
+    Base,
+    /// Submits a message that refers to a base, which may be gone or may never have existed.
+    Share {
+        id: u8,
+        base: u8,
+    },
+    /// Lets half of a lease pass, and ends the leases that are over.
+    Expire,
     Report {
         message: u8,
         results: Vec<(u8, Class)>,
@@ -56,6 +67,9 @@ fn step() -> impl Strategy<Value = Step> {
     let message = 0..12u8;
     prop_oneof![
         5 => (0..30u8, 1..4u8).prop_map(|(id, recipients)| Step::Submit { id, recipients }),
+        1 => Just(Step::Base),
+        4 => (0..30u8, 0..3u8).prop_map(|(id, base)| Step::Share { id, base }),
+        2 => Just(Step::Expire),
         6 => (
             message.clone(),
             prop::collection::vec((0..4u8, class()), 1..4),
@@ -79,6 +93,15 @@ struct Open {
     due: u64,
 }
 
+/// A base that has not been deleted.
+#[derive(Default)]
+struct Base {
+    messages: BTreeSet<Locator>,
+    /// When the last message was stored; `None` while the chunk is unclaimed.
+    used_at: Option<u64>,
+    is_lease_over: bool,
+}
+
 /// The reference model: the state that the partition is expected to have.
 #[derive(Default)]
 struct Model {
@@ -90,6 +113,8 @@ struct Model {
     deleted: u64,
     outbox: usize,
     released: BTreeSet<BodyPart>,
+    /// By the log index of their chunk.
+    bases: BTreeMap<u64, Base>,
 }
 
 impl Model {
@@ -111,7 +136,38 @@ impl Model {
         if message.is_empty() {
             self.open.remove(&at);
             assert!(self.released.insert(BodyPart { index: at.index, part: 0 }));
+            self.bases.values_mut().for_each(|base| _ = base.messages.remove(&at));
+            self.delete_unused_bases();
         }
+    }
+
+    fn share(&mut self, id: u8, base: u64, at: Locator, now: u64) -> CommandResult {
+        if !self.ids.contains_key(&id) {
+            let Some(base) = self.bases.get_mut(&base) else { return CommandResult::Refused };
+            base.messages.insert(at);
+            base.used_at = Some(now);
+        }
+        self.submit(id, 1, at, now)
+    }
+
+    fn expire(&mut self, now: u64) -> CommandResult {
+        let mut ended = 0;
+        for base in self.bases.values_mut().filter(|base| !base.is_lease_over) {
+            base.is_lease_over = base.used_at.is_some_and(|at| now - at >= BASE_LEASE_MS);
+            ended += u64::from(base.is_lease_over);
+        }
+        self.delete_unused_bases();
+        CommandResult::Changed(ended)
+    }
+
+    fn delete_unused_bases(&mut self) {
+        self.bases.retain(|index, base| {
+            let is_unused = base.is_lease_over && base.messages.is_empty();
+            if is_unused {
+                self.released.insert(BodyPart { index: *index, part: 0 });
+            }
+            !is_unused
+        });
     }
 
     fn get(&mut self, at: Locator, number: u16) -> Option<&mut Open> {
@@ -146,6 +202,8 @@ struct Run {
     model: Model,
     /// The locators that steps choose from, including those of finished messages.
     known: Vec<Locator>,
+    /// The log indexes of all bases, including deleted ones.
+    bases: Vec<u64>,
     last: Option<Step>,
 }
 
@@ -155,15 +213,49 @@ impl Run {
         self.known.get(usize::from(number)).copied().unwrap_or(nowhere)
     }
 
-    fn step(&mut self, step: &Step) {
-        let target = |at, recipient: u8| Target {
-            locator: at,
-            recipient: u16::from(recipient),
-            record: None,
+    fn base(&mut self, index: u64) -> (Draft, CommandResult) {
+        self.bases.push(index);
+        self.model.bases.insert(index, Base::default());
+        let stored = CommandResult::Piece(BodyPart { index, part: 0 });
+        (Draft::chunk(MessageId(index.into()), "base".into()), stored)
+    }
+
+    fn share(&mut self, id: u8, base: u8, at: Locator) -> (Draft, CommandResult) {
+        let index = self.bases.get(usize::from(base)).copied().unwrap_or(1);
+        let shared = proto::SharedBody {
+            base_id: codec::message_id(MessageId(index.into())),
+            base: vec![proto::BodyRef { index, part: 0, size_bytes: 4 }],
+            ..proto::SharedBody::default()
         };
+        let submission = testing::submission(id.into(), &["a@x.example"], "text");
+        let draft = Draft::submit_shared(&submission, shared, &"recipe".into());
+        (draft, self.model.share(id, index, at, self.partition.now))
+    }
+
+    fn step(&mut self, step: &Step) {
+        match step {
+            Step::Repeat => return self.last.take().map_or((), |last| self.step(&last)),
+            Step::Tick => return self.partition.now += 1000,
+            Step::Expire => self.partition.now += BASE_LEASE_MS / 2,
+            _ => {}
+        }
         let next = Locator { group: GROUP, index: self.partition.last + 1, slot: 0 };
+        let (draft, expected) = self.command(step, next);
+        assert_eq!(self.partition.apply(&[draft]).unwrap(), [expected], "{step:?}");
+        if self.model.open.contains_key(&next) {
+            self.known.push(next);
+        }
+        self.last = Some(step.clone());
+    }
+
+    /// Applies a step to the model, and returns its command and the expected result.
+    fn command(&mut self, step: &Step, next: Locator) -> (Draft, CommandResult) {
+        let target = |locator, n: u8| Target { locator, recipient: n.into(), record: None };
         let now = self.partition.now;
-        let (draft, expected) = match step {
+        match step {
+            Step::Base => self.base(next.index),
+            Step::Share { id, base } => self.share(*id, *base, next),
+            Step::Expire => (Draft::expire(Timestamp(0)), self.model.expire(now)),
             Step::Submit { id, recipients } => {
                 let names = ["a@x.example", "b@y.example", "c@x.example"];
                 let to = &names[..usize::from(*recipients)];
@@ -214,22 +306,8 @@ impl Run {
                 let draft = Draft::operation(&Operation::Schedule { targets, at });
                 (draft, CommandResult::Changed(changed.into()))
             }
-            Step::Repeat => {
-                if let Some(last) = self.last.take() {
-                    self.step(&last);
-                }
-                return;
-            }
-            Step::Tick => {
-                self.partition.now += 1000;
-                return;
-            }
-        };
-        assert_eq!(self.partition.apply(&[draft]).unwrap(), [expected], "{step:?}");
-        if self.model.open.contains_key(&next) {
-            self.known.push(next);
+            Step::Repeat | Step::Tick => unreachable!("{step:?} is no command"),
         }
-        self.last = Some(step.clone());
     }
 
     fn check(&self) {
@@ -252,9 +330,29 @@ impl Run {
         let mut found = partition.state.released.clone();
         found.sort();
         assert_eq!(found, released);
-        let live: Vec<_> =
-            model.open.keys().map(|at| BodyPart { index: at.index, part: 0 }).collect();
-        assert_eq!(partition.live(partition.last), live);
+        let live = model.open.keys().map(|at| at.index).chain(model.bases.keys().copied());
+        let live: BTreeSet<_> = live.map(|index| BodyPart { index, part: 0 }).collect();
+        assert_eq!(partition.live(partition.last), Vec::from_iter(live));
+    }
+
+    /// Checks that the audit finds nothing, and that it notices a missing or miscounted base.
+    fn check_audit(&self) {
+        let findings = |view: &Memory| {
+            let expired = &|| false;
+            audit(&AuditSource { group: GROUP, applied: 0, view, body: None, expired })
+                .unwrap()
+                .findings
+        };
+        assert_eq!(findings(&self.partition.state), [""; 0]);
+        for (index, _) in self.model.bases.iter().filter(|(_, base)| !base.messages.is_empty()) {
+            let key = keys::chunk(keys::BASE, BodyPart { index: *index, part: 0 });
+            let mut state = self.partition.state.clone();
+            let row = proto::BaseRow { references: 99, ..proto::BaseRow::default() };
+            state.put(Table::State, &key, &row.encode_to_vec());
+            assert!(findings(&state)[0].contains("counts 99 messages"));
+            state.delete(Table::State, &key);
+            assert!(findings(&state)[0].ends_with("messages is missing"));
+        }
     }
 
     /// Checks that the due index holds exactly the recipients that are open and not held.
@@ -309,6 +407,7 @@ proptest! {
             partition: Partition::new(),
             model: Model::default(),
             known: Vec::new(),
+            bases: Vec::new(),
             last: None,
         };
         for step in &steps {
@@ -316,5 +415,6 @@ proptest! {
             run.check();
         }
         run.check_index();
+        run.check_audit();
     }
 }
