@@ -18,6 +18,7 @@ mod queue;
 pub mod raft;
 pub mod repair;
 pub mod salvage;
+mod sharing;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 

@@ -41,6 +41,8 @@ use crate::raft::heartbeat::HeartbeatBatcher;
 use crate::raft::progress::{self, Progress};
 use crate::raft::ticks;
 use crate::repair::{bodies, rebuild, scrub};
+use crate::sharing::base_cache::BaseCache;
+use crate::sharing::bases::RecentTexts;
 
 /// The number of CPU cores that it takes to saturate one partition with new messages.
 const CORES_PER_PARTITION: usize = 4;
@@ -168,6 +170,9 @@ pub struct Queue {
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) index: Arc<Index>,
     pub(crate) fresh: Arc<RecentCache>,
+    /// The texts against which new bodies are encoded.
+    pub(crate) texts: Arc<RecentTexts>,
+    pub(crate) base_cache: Arc<BaseCache>,
     pub(crate) reader: Reader,
     pub(crate) meta: MetaView,
     pub(crate) leaders: LeaderCache,
@@ -259,6 +264,8 @@ impl Queue {
             peers,
             index: opened.index,
             fresh: opened.fresh,
+            texts: Arc::default(),
+            base_cache: Arc::default(),
             reader: opened.reader,
             meta: opened.meta,
             leaders: LeaderCache::default(),

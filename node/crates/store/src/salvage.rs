@@ -4,6 +4,7 @@
 //! names this node as its only member. The new store takes the place of the damaged one in a single
 //! rename, and the damaged one is kept.
 
+mod bases;
 mod partition;
 
 use std::collections::BTreeMap;

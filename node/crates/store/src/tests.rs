@@ -4,6 +4,7 @@ mod crash;
 mod damage;
 mod entry_size;
 mod restart;
+mod sharing;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;

@@ -133,10 +133,9 @@ impl DeliverySource for Queue {
     fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<LoadedMessage>> {
         match self.fresh.take(locator) {
             Some(Ok((stored, body))) => {
-                return Box::pin(std::future::ready(Some(LoadedMessage {
-                    stored,
-                    body: Some(body),
-                })));
+                if let body @ Some(_) = self.base_cache.fresh_body(body, max_bytes) {
+                    return Box::pin(std::future::ready(Some(LoadedMessage { stored, body })));
+                }
             }
             Some(Err(error)) => {
                 return Box::pin(std::future::ready(self.read_failed(&error.into())));
@@ -144,7 +143,9 @@ impl DeliverySource for Queue {
             None => {}
         }
         Box::pin(async move {
-            let read = self.read(locator.group, move |state| state.whole(locator, max_bytes));
+            let bases = Arc::clone(&self.base_cache);
+            let read =
+                self.read(locator.group, move |state| state.whole(locator, max_bytes, &bases));
             let mut whole = read.await?;
             if whole.body.is_none() && whole.stored.envelope.size_bytes <= max_bytes {
                 // The body is damaged. `read_body` waits for its repair, and records the fault if

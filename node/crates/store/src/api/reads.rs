@@ -18,6 +18,8 @@ use prost::Message;
 use crate::db::database::Database;
 use crate::db::database::verify::{ROW_BYTES, STEP_BYTES};
 use crate::db::overlay::Overlay;
+use crate::sharing::base_cache::BaseCache;
+use crate::sharing::recipe;
 
 type Result<T> = std::result::Result<T, MachineError>;
 
@@ -153,7 +155,12 @@ impl<'a> StateReader<'a> {
 
     /// Reads a message with its open recipients, and its body unless that exceeds `max_bytes` or is
     /// damaged.
-    pub(crate) fn whole(&self, at: Locator, max_bytes: u64) -> Result<Option<LoadedMessage>> {
+    pub(crate) fn whole(
+        &self,
+        at: Locator,
+        max_bytes: u64,
+        bases: &BaseCache,
+    ) -> Result<Option<LoadedMessage>> {
         let Some(row) = self.view.get(Table::Message, &keys::message(at))? else {
             return Ok(None);
         };
@@ -161,27 +168,58 @@ impl<'a> StateReader<'a> {
         if stored.envelope.size_bytes > max_bytes {
             return Ok(Some(LoadedMessage { stored, body: None }));
         }
-        Ok(self.body_of(at, &row)?.map(|body| LoadedMessage { stored, body: body.ok() }))
+        Ok(self.body_of(at, &row, bases)?.map(|body| LoadedMessage { stored, body: body.ok() }))
     }
 
     /// Reads the body of a message, or the reason why it cannot be read.
-    pub(crate) fn body_or_fault(&self, at: Locator) -> Result<Option<Body>> {
+    pub(crate) fn body_or_fault(&self, at: Locator, bases: &BaseCache) -> Result<Option<Body>> {
         match self.view.get(Table::Message, &keys::message(at))? {
-            Some(row) => self.body_of(at, &row),
+            Some(row) => self.body_of(at, &row, bases),
             None => Ok(None),
         }
     }
 
-    fn body_of(&self, at: Locator, row: &[u8]) -> Result<Option<Body>> {
-        let pieces = decode::<proto::MessageBodies>(row)?.body;
-        let read: Vec<Body> =
-            pieces.iter().map(|piece| self.piece(piece)).collect::<Result<_>>()?;
-        let body = read.into_iter().collect::<std::result::Result<_, _>>().map(join);
+    fn body_of(&self, at: Locator, row: &[u8], bases: &BaseCache) -> Result<Option<Body>> {
+        let row: proto::MessageBodies = decode(row)?;
+        let body = match (self.pieces(&row.body)?, &row.shared) {
+            (Ok(recipe), Some(shared)) => self.expand(at, &recipe, shared, bases)?,
+            (body, _) => body,
+        };
         // Between the two reads the message may have been finished.
         if body.is_err() && self.view.get(Table::Message, &keys::message(at))?.is_none() {
             return Ok(None);
         }
         Ok(Some(body))
+    }
+
+    /// Builds a shared body from its recipe, and reads its base unless that is cached.
+    fn expand(
+        &self,
+        at: Locator,
+        recipe: &[u8],
+        shared: &proto::SharedBody,
+        bases: &BaseCache,
+    ) -> Result<Body> {
+        if let Some(body) = bases.expand(recipe, shared) {
+            return Ok(Ok(body));
+        }
+        Ok(self.pieces(&shared.base)?.and_then(|base| {
+            let Some(body) = recipe::expand(recipe, &base, shared.size_bytes, shared.crc32) else {
+                tracing::error!(
+                    "the shared body of message {at} does not match its checksum; the message \
+                     stays queued and is not sent from this node"
+                );
+                return Err(BodyFault::Unavailable);
+            };
+            bases.insert(&shared.base_id, base);
+            Ok(body)
+        }))
+    }
+
+    fn pieces(&self, pieces: &[proto::BodyRef]) -> Result<Body> {
+        let read: Vec<Body> =
+            pieces.iter().map(|piece| self.piece(piece)).collect::<Result<_>>()?;
+        Ok(read.into_iter().collect::<std::result::Result<_, _>>().map(join))
     }
 
     fn piece(&self, piece: &proto::BodyRef) -> Result<Body> {
@@ -208,6 +246,23 @@ impl<'a> StateReader<'a> {
                 size += self.piece(&piece)?.map_or(0, |bytes| bytes.len());
             }
             (size, last) = (size + ROW_BYTES + row.value.len(), Some(at));
+            if size >= STEP_BYTES {
+                break;
+            }
+        }
+        Ok((size, last))
+    }
+
+    /// One step of the scrub: reads the bases whose keys follow `after`. Returns the bytes read and
+    /// the last key checked, if any.
+    pub(crate) fn verify_bases(&self, after: &[u8]) -> Result<(usize, Option<Vec<u8>>)> {
+        let from = [after, &[0]].concat().max(vec![keys::BASE]);
+        let (mut size, mut last) = (0, None);
+        for row in self.view.scan(Table::State, &from, &[keys::BASE + 1], SCRUB_ROWS)? {
+            for chunk in decode::<proto::BaseRow>(&row.value)?.chunks {
+                size += self.piece(&chunk)?.map_or(0, |bytes| bytes.len());
+            }
+            last = Some(row.key);
             if size >= STEP_BYTES {
                 break;
             }

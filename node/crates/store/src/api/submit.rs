@@ -14,12 +14,14 @@ use convoy_state::api::Inbox;
 use convoy_state::command::{CHUNK_BYTES, Draft};
 use convoy_state::machine::CommandResult;
 use convoy_state::model::{Accepted, Pressure, Submission, SubmitError};
+use convoy_state::sharing::Sharing;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 
 use crate::proposer::{AckWhen, ProposalFailure, ProposalReceipt};
 use crate::queue::Queue;
+use crate::sharing::encode::Encoded;
 
 /// The maximum number of recipients of one message.
 const MAX_RECIPIENTS: usize = 50_000;
@@ -86,12 +88,23 @@ impl Drop for InDoubtGuard {
 impl Inbox for Queue {
     fn submit(&self, submission: Submission) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
         let maybe_at = self.uncertain.group_of(submission.envelope.id);
-        Box::pin(self.submit_to(submission, maybe_at))
+        Box::pin(self.submit_to(submission, None, maybe_at))
     }
 
     fn submit_once(&self, submission: Submission) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
         let home = self.home_of(submission.envelope.id);
-        Box::pin(self.submit_to(submission, home))
+        Box::pin(self.submit_to(submission, None, home))
+    }
+
+    fn submit_shared(
+        &self,
+        submission: Submission,
+        sharing: Sharing,
+        once: bool,
+    ) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
+        let id = submission.envelope.id;
+        let maybe_at = if once { self.home_of(id) } else { self.uncertain.group_of(id) };
+        Box::pin(self.submit_to(submission, Some(sharing), maybe_at))
     }
 
     fn pressure(&self) -> Pressure {
@@ -104,6 +117,7 @@ impl Queue {
     async fn submit_to(
         &self,
         submission: Submission,
+        sharing: Option<Sharing>,
         maybe_at: Option<GroupId>,
     ) -> Result<Accepted, SubmitError> {
         let count = submission.envelope.recipients.len();
@@ -119,8 +133,12 @@ impl Queue {
         let room = self.room.reserve(submission.body.len() + logged_bytes);
         let in_doubt = || self.uncertain.group_of(id).is_some();
         let _room = room.ok_or_else(|| final_error(SubmitError::Busy, in_doubt()))?;
+        let encoded = match sharing {
+            Some(sharing) => self.encode_body(&submission.body, sharing).await,
+            None => None,
+        };
         let mut guard = InDoubtGuard { uncertain: self.uncertain.clone(), id, group: None };
-        let stored = self.store_somewhere(&submission, &mut guard, maybe_at);
+        let stored = self.store_somewhere(&submission, encoded.as_ref(), &mut guard, maybe_at);
         let result = match tokio::time::timeout(self.commit_timeout, stored).await {
             Ok(result) => result,
             Err(_) => Err(SubmitError::Unknown),
@@ -176,6 +194,7 @@ impl Queue {
     async fn store_somewhere(
         &self,
         submission: &Submission,
+        encoded: Option<&Encoded>,
         guard: &mut InDoubtGuard,
         mut maybe_at: Option<GroupId>,
     ) -> Result<Accepted, SubmitError> {
@@ -192,7 +211,7 @@ impl Queue {
             let stored = match maybe_at.or_else(|| self.partition_for(id, tries)) {
                 Some(group) => {
                     guard.group = Some(group);
-                    let stored = self.store(group, submission, maybe_at.is_some()).await;
+                    let stored = self.store(group, submission, encoded, maybe_at.is_some()).await;
                     if matches!(stored, Err(ProposalFailure::Unknown)) {
                         (maybe_at, in_doubt) = (Some(group), true);
                     }
@@ -225,8 +244,15 @@ impl Queue {
         &self,
         group: GroupId,
         submission: &Submission,
+        encoded: Option<&Encoded>,
         repeated: bool,
     ) -> Result<ProposalReceipt, ProposalFailure> {
+        // The future is boxed so that the submission of a whole body does not have its size.
+        if let Some(encoded) = encoded
+            && let Some(result) = Box::pin(self.store_shared(group, submission, encoded)).await
+        {
+            return result;
+        }
         let id = submission.envelope.id;
         let pieces = self.store_pieces(group, id, &submission.body, None).await;
         let pieces = pieces.map_err(|failure| match failure {
@@ -241,7 +267,17 @@ impl Queue {
         let _lent = first.map(|first| self.fresh.lend(group, first, submission.body.clone()));
         let exact = has_pieces || repeated;
         let when = if exact { AckWhen::Applied } else { AckWhen::Committed };
-        let draft = Draft::submit(submission, pieces);
+        self.propose_submission(group, Draft::submit(submission, pieces), when, has_pieces).await
+    }
+
+    /// Proposes a submission once, here or at the partition's leader.
+    pub(crate) async fn propose_submission(
+        &self,
+        group: GroupId,
+        draft: Draft,
+        when: AckWhen,
+        has_pieces: bool,
+    ) -> Result<ProposalReceipt, ProposalFailure> {
         let member = self.members.get(&group).ok_or(ProposalFailure::NotLeader)?;
         match self.leader_of(group) {
             Some(node) if node != self.node => self.propose_at(node, group, &draft, when).await,
@@ -268,6 +304,17 @@ impl Queue {
         }
         let member = self.members.get(&group).ok_or(ProposalFailure::NotLeader)?;
         let _permit = member.long_bodies.acquire().await.map_err(|_| ProposalFailure::Stopping)?;
+        self.store_chunks(group, id, body, term).await.map(Some)
+    }
+
+    /// Stores text as chunks, which a message with this id, or with this base id, can claim.
+    pub(crate) async fn store_chunks(
+        &self,
+        group: GroupId,
+        id: MessageId,
+        body: &Bytes,
+        term: Option<u64>,
+    ) -> Result<Vec<proto::BodyRef>, ProposalFailure> {
         let starts = (0..body.len()).step_by(CHUNK_BYTES);
         let pieces = starts.map(|start| {
             let piece = body.slice(start..body.len().min(start + CHUNK_BYTES));
@@ -286,7 +333,7 @@ impl Queue {
                 }
             }
         });
-        stream::iter(pieces).buffered(CHUNKS_IN_FLIGHT).try_collect().await.map(Some)
+        stream::iter(pieces).buffered(CHUNKS_IN_FLIGHT).try_collect().await
     }
 }
 

@@ -123,9 +123,9 @@ pub(crate) fn space(dir: &std::path::Path) -> Result<DiskSpace, StoreError> {
     Ok(DiskSpace { free_bytes: bytes(stat.f_bavail), size_bytes: bytes(stat.f_blocks) })
 }
 
-/// Spawns the task that expires old deduplication keys and unclaimed chunks in the partitions that
-/// this node leads. The first run is delayed, because submissions interrupted by a crash are
-/// retried right after startup and their keys must still exist then.
+/// Spawns the task that expires old deduplication keys, unclaimed chunks and idle bases in the
+/// partitions that this node leads. The first run is delayed, because submissions interrupted by a
+/// crash are retried right after startup and their keys must still exist then.
 pub(crate) fn expire(queue: Weak<Queue>) -> JoinHandle<()> {
     tokio::spawn(async move {
         let mut every = tokio::time::interval(EXPIRE_EVERY);
@@ -134,6 +134,8 @@ pub(crate) fn expire(queue: Weak<Queue>) -> JoinHandle<()> {
         loop {
             every.tick().await;
             let Some(queue) = queue.upgrade() else { return };
+            queue.texts.expire(monotonic());
+            queue.base_cache.expire(monotonic());
             let before = Timestamp::now() - DEDUP_WINDOW;
             for (group, _) in queue.index.led() {
                 if group.is_partition() {

@@ -157,7 +157,10 @@ impl Queue {
     /// Reads the body of a message. If it is damaged, waits briefly for its repair; if it stays
     /// unreadable, the reason is recorded in [`Faults`].
     pub(crate) async fn read_body(&self, at: Locator) -> Option<Bytes> {
-        let read = || self.read(at.group, move |state| state.body_or_fault(at));
+        let read = || {
+            let bases = Arc::clone(&self.base_cache);
+            self.read(at.group, move |state| state.body_or_fault(at, &bases))
+        };
         let mut rounds = self.suspects.rounds.subscribe();
         let mut body = read().await;
         // Wait for up to two repair rounds, because the current one may have begun before the read.
@@ -177,6 +180,9 @@ impl Queue {
 
     async fn repair_bodies(&self) -> Result<(), MachineError> {
         let needed = self.reader.read(|database| triage(database)).await?;
+        if !needed.is_empty() {
+            self.texts.forget_bases();
+        }
         let suspects = self.suspects.all();
         let repairs = needed.into_iter().filter_map(|(place, need)| {
             Some(self.repair_body(place, need, suspects.get(&place)?.clone()))

@@ -145,6 +145,10 @@ impl Queue {
 
     async fn scrub_bodies(&self, group: GroupId) -> Result<(), MachineError> {
         self.in_steps(0, move |database, from| Ok(verify_entries(database, group, from)?)).await?;
+        self.in_steps(Vec::new(), move |database, after| {
+            StateReader::new(database, group, database.epoch(group)?).verify_bases(&after)
+        })
+        .await?;
         self.in_steps(None, move |database, after| {
             let state = StateReader::new(database, group, database.epoch(group)?);
             let (bytes, last) = state.verify_bodies(after)?;

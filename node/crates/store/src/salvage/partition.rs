@@ -19,6 +19,7 @@ use convoy_state::partition::apply::machine::PartitionMachine;
 use convoy_state::partition::keys as partition_keys;
 use prost::Message;
 
+use super::bases::{self, Bases};
 use super::{Replica, SKIPPED_ENTRIES, SalvageReport};
 use crate::db::database::salvage::DamagedDatabase;
 use crate::db::database::{Family, decode};
@@ -34,7 +35,7 @@ const END: [u8; 16] = [u8::MAX; 16];
 /// The value to which the counters of open messages and open recipients are set before a replay. A
 /// replay may finish a message twice, so the real counts could underflow. `balance` sets the
 /// correct values afterwards.
-const SLACK: u64 = 1 << 40;
+pub(super) const SLACK: u64 = 1 << 40;
 
 /// Counts of what a partition holds after its rows were made consistent.
 #[derive(Default)]
@@ -62,12 +63,12 @@ pub(super) fn salvage(
     let before = reconcile(replica, wreck)?;
     let mut found = (before.messages, before.recipients);
     if found != (counted.open_messages, counted.open_recipients) || before.reopened > 0 {
-        replay(replica, 0..first_unapplied, true)?;
+        replay(replica, wreck, 0..first_unapplied, true)?;
         let again = reconcile(replica, wreck)?;
         found = (again.messages, again.recipients);
     }
     write_counters(replica, counted)?;
-    replay(replica, first_unapplied..u64::MAX, false)?;
+    replay(replica, wreck, first_unapplied..u64::MAX, false)?;
     let after = reconcile(replica, wreck)?;
     balance(replica, &after)?;
     replica.finish(replica.last_index().max(after.highest) + SKIPPED_ENTRIES)?;
@@ -118,10 +119,16 @@ fn balance(replica: &Replica<'_>, census: &Census) -> Result<()> {
 /// Applies the readable entries of `range`. If `is_repeated` is true, the state may already include
 /// these entries. Their messages are then stored again, but an entry's accounting rows are
 /// recreated only if they are neither in the outbox nor acknowledged.
-fn replay(replica: &Replica<'_>, range: std::ops::Range<u64>, is_repeated: bool) -> Result<()> {
+fn replay(
+    replica: &Replica<'_>,
+    wreck: &DamagedDatabase,
+    range: std::ops::Range<u64>,
+    is_repeated: bool,
+) -> Result<()> {
     let counted = counters(replica)?;
     let slack = proto::Counters { open_messages: SLACK, open_recipients: SLACK, ..counted };
     write_counters(replica, slack)?;
+    let mut seen = Bases::default();
     for index in replica.terms.range(range).map(|(index, _)| *index) {
         let Some(entry) = replica.entry(index)? else { continue };
         let mut state = replica.state();
@@ -130,8 +137,12 @@ fn replay(replica: &Replica<'_>, range: std::ops::Range<u64>, is_repeated: bool)
         let waiting = state.scan(Table::Outbox, &from, &to, usize::MAX)?;
         let is_acknowledged =
             state.get(Table::State, partition_keys::ACKNOWLEDGED)?.is_some_and(|upto| upto > from);
+        let tokens = bases::admit(&entry, &mut state, |shared| {
+            seen.count(shared, |chunk| copy_body(replica, wreck, chunk))
+        })?;
         PartitionMachine::new(replica.group, Arc::default(), Arc::default())
             .apply(&entry, &mut state)?;
+        tokens.iter().for_each(|token| state.delete(Table::Token, token));
         if is_repeated && (is_acknowledged || !waiting.is_empty()) {
             for row in state.scan(Table::Outbox, &from, &to, usize::MAX)? {
                 state.delete(Table::Outbox, &row.key);
@@ -175,7 +186,12 @@ fn reconcile(replica: &Replica<'_>, wreck: &DamagedDatabase) -> Result<Census> {
     // Delete all deduplication keys: the key of a lost message would make its client's retry look
     // like a duplicate.
     state.delete_range(Table::Token, &[], &END);
-    for kind in [partition_keys::HELD, partition_keys::UNCLAIMED] {
+    for kind in [
+        partition_keys::HELD,
+        partition_keys::UNCLAIMED,
+        partition_keys::BASE,
+        partition_keys::LEASE,
+    ] {
         state.delete_range(Table::State, &[kind], &[kind + 1]);
     }
     let acknowledged = state.get(Table::State, partition_keys::ACKNOWLEDGED)?.unwrap_or_default();
@@ -183,10 +199,13 @@ fn reconcile(replica: &Replica<'_>, wreck: &DamagedDatabase) -> Result<Census> {
     state.write()?;
 
     let highest = partition_keys::read_outbox(&acknowledged).map_or(0, |at| at.index);
-    let mut work =
-        Reconciling { replica, wreck, queued, census: Census { highest, ..Census::default() } };
+    let census = Census { highest, ..Census::default() };
+    let mut work = Reconciling { replica, wreck, queued, census, bases: Bases::default() };
     each_row(replica, Table::Message, |row, state| work.message(row, state))?;
     each_row(replica, Table::Recipient, |row, state| work.recipient(row, state))?;
+    let mut state = replica.state();
+    work.bases.write(&mut state);
+    state.write()?;
     let mut census = work.census;
     each_row(replica, Table::Outbox, |row, _| {
         census.outbox_rows += 1;
@@ -203,6 +222,7 @@ struct Reconciling<'a> {
     /// The recipients that the due index listed.
     queued: HashSet<(Locator, u16)>,
     census: Census,
+    bases: Bases,
 }
 
 impl Reconciling<'_> {
@@ -220,12 +240,16 @@ impl Reconciling<'_> {
         let envelope: proto::EnvelopeOutline = decode(&message.envelope)?;
         let mut has_body = true;
         for piece in &message.body {
-            has_body &= self.copy_body(piece)?;
+            has_body &= copy_body(self.replica, self.wreck, piece)?;
         }
         let open = self.open_recipients(at, &envelope, has_body, state)?;
         if open == 0 {
             state.delete(Table::Message, &row.key);
             return Ok(());
+        }
+        if let Some(shared) = &message.shared {
+            has_body &=
+                self.bases.count(shared, |chunk| copy_body(self.replica, self.wreck, chunk))?;
         }
         if envelope.recipients.len() > 1 {
             state.put(Table::Message, &partition_keys::open_count(at), &open.to_be_bytes());
@@ -280,21 +304,6 @@ impl Reconciling<'_> {
         Ok(open)
     }
 
-    /// Copies a part of a body from the damaged store, or writes a tombstone (an empty value) if
-    /// the part is unreadable. Returns whether the part is intact.
-    fn copy_body(&self, piece: &proto::BodyRef) -> Result<bool> {
-        let Replica { database, group, .. } = *self.replica;
-        let part = part_of(piece);
-        if database.body(group, part)?.is_some_and(|bytes| bytes.len() as u64 == piece.size_bytes) {
-            return Ok(true);
-        }
-        let bytes = self.wreck.body(group, part, piece.size_bytes);
-        let mut batch = database.batch();
-        batch.put(Family::Body, &keys::body(group, part), bytes.as_deref().unwrap_or_default());
-        database.write(batch, false)?;
-        Ok(bytes.is_some())
-    }
-
     fn recipient(&mut self, row: &Row, state: &mut Overlay<'_>) -> Result<()> {
         let Some((at, number)) = partition_keys::read_recipient(self.replica.group, &row.key)
         else {
@@ -319,6 +328,25 @@ impl Reconciling<'_> {
     }
 }
 
-fn part_of(piece: &proto::BodyRef) -> BodyPart {
+/// Copies a part of a body from the damaged store, or writes a tombstone (an empty value) if
+/// the part is unreadable. Returns whether the part is intact.
+fn copy_body(
+    replica: &Replica<'_>,
+    wreck: &DamagedDatabase,
+    piece: &proto::BodyRef,
+) -> Result<bool> {
+    let Replica { database, group, .. } = *replica;
+    let part = part_of(piece);
+    if database.body(group, part)?.is_some_and(|bytes| bytes.len() as u64 == piece.size_bytes) {
+        return Ok(true);
+    }
+    let bytes = wreck.body(group, part, piece.size_bytes);
+    let mut batch = database.batch();
+    batch.put(Family::Body, &keys::body(group, part), bytes.as_deref().unwrap_or_default());
+    database.write(batch, false)?;
+    Ok(bytes.is_some())
+}
+
+pub(super) fn part_of(piece: &proto::BodyRef) -> BodyPart {
     BodyPart { index: piece.index, part: u16::try_from(piece.part).unwrap_or(u16::MAX) }
 }

@@ -9,6 +9,7 @@ use convoy_base::id::{GroupId, Locator};
 use convoy_message::{Class, Record, RecordType};
 use convoy_state::api::{DeliverySource, Inbox, Inspect, Outbox};
 use convoy_state::model::OutboxPosition;
+use convoy_state::sharing::{BodyOwner, Sharing};
 use convoy_state::{codec, testing};
 use tempfile::TempDir;
 
@@ -25,6 +26,10 @@ const PER_ROUND: u128 = 100_000;
 fn text(id: u128) -> String {
     // Some bodies are larger than one chunk.
     let length = if id % 25 == 24 { 1_300_000 } else { 200 + (id as usize % 5000) };
+    if id % 4 == 1 {
+        // These bodies are similar, and are stored as recipes.
+        return format!("{id}{}{id}", "a repeated paragraph\r\n".repeat(500));
+    }
     format!("{id}:").repeat(length / 8)
 }
 
@@ -33,6 +38,7 @@ fn text(id: u128) -> String {
 #[tokio::main]
 async fn child(dir: &Path, first: u128) {
     let queue = Queue::open(options(dir, 2)).await.unwrap();
+    queue.init_level().await.unwrap();
     let workers: Vec<_> = (0..8)
         .map(|worker| {
             let queue = queue.clone();
@@ -51,7 +57,8 @@ async fn child(dir: &Path, first: u128) {
 async fn submit_and_deliver(queue: &Queue, id: u128) {
     let mut message = testing::submission(id, &["a@x.example"], text(id));
     message.records[0].message = Some(message.envelope.id);
-    let at = queue.submit(message.clone()).await.unwrap().locator;
+    let sharing = Sharing { owner: BodyOwner([1; 16]), merge: None };
+    let at = queue.submit_shared(message.clone(), sharing, false).await.unwrap().locator;
     println!("stored {id} {} {} {}", at.group.0, at.index, at.slot);
     if !id.is_multiple_of(3) {
         return;

@@ -11,6 +11,7 @@ use convoy_message::outcome::Class;
 use convoy_state::api::{DeliverySource, Inbox as _};
 use convoy_state::damage::{DamageLog, FileKind, Repair};
 use convoy_state::model::BodyFault;
+use convoy_state::sharing::{BodyOwner, Sharing};
 use convoy_state::testing;
 use tempfile::TempDir;
 
@@ -18,10 +19,13 @@ use crate::db::FatalHook;
 use crate::db::integrity::{manifest, numbered};
 use crate::repair::scrub::Checksums;
 use crate::salvage::{SalvageReport, salvage};
+use crate::sharing::samples;
 use crate::testing::options;
 use crate::{Queue, QueueError, QueueOptions};
 
 const MESSAGES: u128 = 200;
+/// The messages with higher ids belong to a campaign.
+const SHARED_AFTER: u128 = 10_000;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -52,6 +56,9 @@ impl Fault {
 }
 
 fn text(id: u128) -> Bytes {
+    if id > SHARED_AFTER {
+        return samples::newsletter(1, id.try_into().unwrap(), 20_000);
+    }
     format!("message {id:04} ").repeat(200).into()
 }
 
@@ -64,13 +71,22 @@ struct Spool {
 
 impl Spool {
     async fn filled(crashes: bool) -> Self {
+        Self::filled_after(0, crashes).await
+    }
+
+    async fn filled_after(last_id: u128, crashes: bool) -> Self {
         let root = TempDir::new().unwrap();
         let (live, copy) = (root.path().join("live"), root.path().join("store"));
         let queue = Queue::open(options(&live, 1)).await.unwrap();
         let mut queued = Vec::new();
-        for id in 1..=MESSAGES {
+        if last_id >= SHARED_AFTER {
+            queue.init_level().await.unwrap();
+        }
+        for id in last_id + 1..=last_id + MESSAGES {
+            let sharing = Sharing { owner: BodyOwner([1; 16]), merge: None };
             let submission = testing::submission(id, &["a@one.example"], text(id));
-            queued.push((queue.submit_once(submission).await.unwrap().locator, id));
+            queued
+                .push((queue.submit_shared(submission, sharing, true).await.unwrap().locator, id));
         }
         if !crashes {
             queue.shutdown().await;
@@ -115,6 +131,8 @@ impl Spool {
         let report = salvaged.report.clone();
         assert!(salvaged.install().unwrap().join("DAMAGED").exists());
         let queue = self.open(&DamageLog::default()).await.unwrap();
+        let findings = super::sharing::findings(&queue).await;
+        assert!(!findings.iter().any(|finding| finding.contains("base")), "{findings:?}");
         let (intact, lost) = self.deliver(&queue).await;
         assert_eq!(report.messages, (intact + lost) as u64, "{report:?}");
         let new = testing::submission(1000, &["a@one.example"], text(1000));
@@ -226,6 +244,21 @@ async fn any_one_damaged_table_is_named_and_salvage_loses_nothing() {
         assert!(report.unreadable[0].contains(table.to_str().unwrap()), "{report:?}");
         assert_eq!(intact, 200, "{fault:?} of {table:?}: {report:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn salvage_rebuilds_the_bases_of_shared_bodies() {
+    let tables = Spool::filled_after(SHARED_AFTER, false).await.files("sst").len();
+    for place in 0..tables {
+        let spool = Spool::filled_after(SHARED_AFTER, false).await;
+        Fault::Deletion.inflict(&spool.files("sst")[place]);
+        let (report, intact, _) = spool.salvaged().await;
+        assert_eq!(intact, 200, "table {place}: {report:?}");
+    }
+    let spool = Spool::filled_after(SHARED_AFTER, true).await;
+    Fault::BitFlip.inflict(&spool.files("log")[0]);
+    let (report, intact, _) = spool.salvaged().await;
+    assert!(intact >= 190, "{report:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
