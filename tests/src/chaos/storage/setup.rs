@@ -24,8 +24,9 @@ pub(super) const QUEUED_DOMAIN: &str = "queued.example";
 const DELIVERED_DOMAIN: &str = "delivered.example";
 const QUEUES: &str = "queued.example/*";
 /// Body sizes that cover both kinds of storage: bodies below 1 KiB are stored in table files,
-/// larger ones in blob files.
-const SIZES: [usize; 3] = [200, 2_000, 20_000];
+/// larger ones in blob files. All are too small to be shared, so damage is attributed to messages
+/// by its offset.
+const SIZES: [usize; 3] = [200, 2_000, 7_000];
 /// The timeout for delivering a queue: this base plus an amount per message.
 const DELIVERY_TIME: Duration = Duration::from_secs(60);
 const TIME_PER_MESSAGE: Duration = Duration::from_millis(10);
