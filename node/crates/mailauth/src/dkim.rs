@@ -1,10 +1,10 @@
 //! DKIM signing and verification (RFC 6376, 8301, 8463).
 //!
 //! This module implements canonicalisation and the `DKIM-Signature` field. The caller decides
-//! whether to sign and with which key; keys and times are arguments. Signing has three steps, so
-//! that each can run on a different thread: [`BodyHash::of`] hashes the body once for all
-//! signatures with the same canonicalisation, [`draft`] writes the field up to the value of `b=`,
-//! and [`Draft::sign`] does the expensive private-key operation.
+//! whether to sign and with which key; keys and times are arguments. Signing has three steps:
+//! [`BodyHash::of`] hashes the body once for all signatures with the same canonicalisation,
+//! [`draft`] writes the field up to the value of `b=`, and [`Draft::sign`] does the expensive
+//! private-key operation.
 //!
 //! For inbound mail, [`signatures`] parses the signatures and [`verify`] checks them against the
 //! key records that the caller has looked up.

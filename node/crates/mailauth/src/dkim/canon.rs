@@ -1,7 +1,8 @@
 //! DKIM canonicalisation of header and body: the `simple` and `relaxed` algorithms (RFC 6376 3.4).
 
+pub(super) mod white_space;
+
 use aws_lc_rs::digest::{Context, SHA256};
-use memchr::memchr2;
 
 const LINE_END: &[u8] = b"\r\n";
 
@@ -35,7 +36,7 @@ pub struct BodyHash {
 }
 
 impl BodyHash {
-    /// Hashes a body without copying it. `body` starts after the blank line that ends the header.
+    /// Hashes a body in one pass. `body` starts after the blank line that ends the header.
     #[must_use]
     pub fn of(canon: Canon, body: &[u8]) -> Self {
         let mut context = Context::new(&SHA256);
@@ -66,33 +67,11 @@ pub(super) fn canonical_body(canon: Canon, body: &[u8], mut emit: impl FnMut(&[u
             // the body ends at the last character that is neither white space nor a line break.
             let last = body.iter().rposition(|byte| !is_blank(*byte) && !b"\r\n".contains(byte));
             if let Some(last) = last {
-                collapse_whitespace(&body[..=last], &mut emit);
+                white_space::collapse(&body[..=last], &mut emit);
                 emit(LINE_END);
             }
         }
     }
-}
-
-/// Emits `text` with each run of white space reduced to one space, or removed at the end of a line.
-/// `text` must not end in white space.
-fn collapse_whitespace(text: &[u8], emit: &mut impl FnMut(&[u8])) {
-    let (mut emitted, mut at) = (0, 0);
-    while let Some(found) = memchr2(b' ', b'\t', &text[at..]) {
-        let start = at + found;
-        at = start + text[start..].iter().take_while(|byte| is_blank(**byte)).count();
-        let ends_line = text[at..].starts_with(LINE_END);
-        if !ends_line && text[start..at] == *b" " {
-            // The common case: a single space needs no change, so it is emitted later together with
-            // the surrounding text.
-            continue;
-        }
-        emit(&text[emitted..start]);
-        if !ends_line {
-            emit(b" ");
-        }
-        emitted = at;
-    }
-    emit(&text[emitted..]);
 }
 
 /// Appends a canonicalised header field without its final CRLF. `whole` is the raw field, and

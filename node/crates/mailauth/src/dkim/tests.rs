@@ -8,6 +8,7 @@ use convoy_message::headers::Headers;
 use proptest::prelude::*;
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer};
 
+use super::canon::white_space::WINDOW_BYTES;
 use super::canon::{canonical_body, push_field};
 use super::*;
 use crate::auth_results::Verdict;
@@ -68,7 +69,7 @@ fn relaxed_by_lines(text: &str) -> String {
                 clean.push(c);
             }
         }
-        lines.push(clean.trim_end().to_owned());
+        lines.push(clean.trim_end_matches(' ').to_owned());
     }
     while lines.last().is_some_and(String::is_empty) {
         lines.pop();
@@ -83,6 +84,47 @@ proptest! {
         let text = parts.concat();
         prop_assert_eq!(body(Canon::Relaxed, &text), relaxed_by_lines(&text));
     }
+
+    #[test]
+    fn long_relaxed_bodies_match_the_reference_implementation(parts in prop::collection::vec(
+        (prop::sample::select(vec![" ", "\t", "a", "\0", "\u{a0}", "\r", "\n", "\r\n", " \r\n"]),
+        prop_oneof![60 => 1..3usize, 20 => 1..40usize, 1 => 4000..4200usize]), 0..120)) {
+        let text: String = parts.iter().map(|(part, count)| part.repeat(*count)).collect();
+        let text = text + "x";
+        prop_assert_eq!(body(Canon::Relaxed, &text), relaxed_by_lines(&text));
+    }
+}
+
+#[test]
+fn white_space_is_reduced_across_the_end_of_a_window() {
+    for before in WINDOW_BYTES - 20..WINDOW_BYTES + 3 {
+        for end in ["", "x", " x", "\t \tx", " \r\nx", "  \rx", " \t\r\n \r\n  0123456789abcdef"] {
+            for start in ["x", "\t"] {
+                let text = format!("{start}{}{end}", "x".repeat(before - 1));
+                assert!(body(Canon::Relaxed, &text) == relaxed_by_lines(&text), "{before} {end:?}");
+            }
+        }
+    }
+}
+
+const INDENTED_HTML: &str =
+    "      <td class=\"a\">  Some words of a newsletter.</td> \r\n\t\t<tr>\r\n";
+
+#[test]
+fn indented_html_reaches_the_hash_in_large_pieces() {
+    let (text, mut pieces) = (INDENTED_HTML.repeat(1000), 0);
+    canonical_body(Canon::Relaxed, text.as_bytes(), |_| pieces += 1);
+    assert_eq!(pieces, text.len().div_ceil(WINDOW_BYTES) + 1);
+}
+
+#[test]
+fn relaxed_canonicalisation_stays_within_its_instruction_budget() {
+    let text = INDENTED_HTML.repeat(128);
+    convoy_base::testing::instruction_budget::check(
+        concat!(module_path!(), "::relaxed_canonicalisation_stays_within_its_instruction_budget"),
+        900_000,
+        || canonical_body(Canon::Relaxed, text.as_bytes(), |_| {}),
+    );
 }
 
 #[test]
