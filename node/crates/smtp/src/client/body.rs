@@ -1,12 +1,19 @@
 //! Zero-copy output of message data: yields slices of the stored message, with dot-stuffing for
 //! DATA.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
-use memchr::memmem;
+use memchr::memmem::Finder;
 
 /// Maximum size of a slice of message data. The final part of a message, up to this size, is held
 /// back until the caller approves the end of the message.
 pub(super) const SLICE_BYTES: usize = 64 * 1024;
+
+/// A dot at the start of a line other than the first.
+const AT_LINE_START: &[u8] = b"\r\n.";
+/// Built once, because quoted-printable text and style sheets need many searches.
+static LEADING_DOT: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(AT_LINE_START));
 
 /// Yields the data of an outgoing message, excluding the end-of-data marker.
 #[derive(Debug)]
@@ -53,7 +60,7 @@ impl BodyWriter {
         let limit = rest.len().min(SLICE_BYTES);
         // Search two bytes beyond the limit, to find a CRLF and dot that span the slice boundary.
         let searched = &rest[..rest.len().min(limit + 2)];
-        let stuffed = if self.dot_stuffed { memmem::find(searched, b"\r\n.") } else { None };
+        let stuffed = if self.dot_stuffed { LEADING_DOT.find(searched) } else { None };
         let length = stuffed.map_or(limit, |at| at + 3);
         let slice = self.body.slice(self.at..self.at + length);
         // For dot-stuffing, advance one byte less: the dot that ends this slice then also starts
@@ -75,8 +82,7 @@ impl BodyWriter {
 /// Dot-stuffs the prepended header fields. Normal fields do not begin with a dot, so this rarely
 /// copies.
 fn stuffed(head: Bytes) -> Bytes {
-    const AT_LINE_START: &[u8] = b"\r\n.";
-    if !head.starts_with(b".") && memmem::find(&head, AT_LINE_START).is_none() {
+    if !head.starts_with(b".") && LEADING_DOT.find(&head).is_none() {
         return head;
     }
     let mut sent = Vec::with_capacity(head.len() + 16);
@@ -84,7 +90,7 @@ fn stuffed(head: Bytes) -> Bytes {
         sent.push(b'.');
     }
     let mut copied = 0;
-    for at in memmem::find_iter(&head, AT_LINE_START) {
+    for at in LEADING_DOT.find_iter(&head) {
         sent.extend_from_slice(&head[copied..at + AT_LINE_START.len()]);
         sent.push(b'.');
         copied = at + AT_LINE_START.len();

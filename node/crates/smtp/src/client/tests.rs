@@ -693,7 +693,7 @@ fn sending_a_message_costs_no_more_than_it_did() {
     let message = transaction(&["b@x.example"], &"0123456789abcdef0123456789abcde\r\n".repeat(128));
     convoy_base::testing::instruction_budget::check(
         concat!(module_path!(), "::sending_a_message_costs_no_more_than_it_did"),
-        215_000,
+        97_000,
         || {
             script.send(message.clone()).drain_output();
             script.raw("250 ok\r\n250 ok\r\n354 go\r\n").drain_output();

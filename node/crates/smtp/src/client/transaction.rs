@@ -433,11 +433,11 @@ fn mail_command(
     // fine. RFC 6152 requires such mail to be bounced or converted, but conversion would break
     // existing signatures.
     let eight_bit = extensions.eight_bit && !profile.ignore_eight_bit;
-    let declared = match transaction.body_type {
+    let is_8bit = || match transaction.body_type {
         BodyType::EightBitMime => true,
         BodyType::SevenBit => !transaction.is_ascii(),
     };
-    if eight_bit && declared {
+    if eight_bit && is_8bit() {
         line.push_str(" BODY=8BITMIME");
     }
     let wanted = transaction.smtputf8
