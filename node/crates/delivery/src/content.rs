@@ -1,22 +1,27 @@
-//! Outbound message data: the body cache, header rewriting, adaptation to the server, DKIM signing
-//! and the limit on file writers.
+//! Outbound message data: the body cache, header rewriting, adaptation to the server, DKIM
+//! signing, the threads for that work, and the limit on file writers.
 
 pub(crate) mod adapt;
 pub(crate) mod body_cache;
 pub(crate) mod dkim;
 pub(crate) mod file_writers;
 pub(crate) mod rewrite;
+pub(crate) mod workers;
+
+use std::sync::Arc;
 
 use convoy_config::Config;
 
 use self::body_cache::BodyCache;
 use self::dkim::Signer;
 use self::file_writers::FileWriters;
+use self::workers::Workers;
 
 /// The resources that sessions share to load, sign and write message data.
 pub(crate) struct MessageContent {
     pub(crate) bodies: BodyCache,
-    pub(crate) signer: Signer,
+    pub(crate) signer: Arc<Signer>,
+    pub(crate) workers: Workers,
     pub(crate) file_writers: FileWriters,
 }
 
@@ -24,7 +29,8 @@ impl MessageContent {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             bodies: BodyCache::new(config.server.max_bytes_in_delivery),
-            signer: Signer::default(),
+            signer: Arc::default(),
+            workers: Workers::default(),
             file_writers: FileWriters::default(),
         }
     }

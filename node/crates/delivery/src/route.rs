@@ -6,6 +6,7 @@ pub(crate) mod plan;
 pub(crate) mod probe;
 pub(crate) mod proxies;
 pub(crate) mod proxy_dial;
+mod write_buffer;
 
 use std::collections::HashMap;
 use std::sync::Arc;

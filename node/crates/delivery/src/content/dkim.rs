@@ -1,12 +1,12 @@
 //! DKIM signing of outbound messages.
 //!
 //! A message is signed for each attempt, with the keys, time and settings of that moment. Its body
-//! hash is cached, so the body is normally hashed once for all recipients and attempts. A 2048-bit
-//! RSA signature takes half a millisecond, no more than the rest of a transaction, so it is
-//! computed on the session's thread; slower work moves to a blocking thread.
+//! hash is cached, so the body is normally hashed once for all recipients and attempts. Signing
+//! takes half a millisecond or more, so sessions run it on the [workers](super::workers).
 
 mod choice;
 mod hashes;
+mod message_keys;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,27 +14,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
+use convoy_base::id::Locator;
 use convoy_config::settings::{Sign, SignatureSettings};
 use convoy_config::{Config, DomainSettings};
-use convoy_mailauth::dkim::{self, BodyHash, Canon, Draft, Key, SignError, SignatureOptions};
+use convoy_mailauth::dkim::{self, BodyHash, Canon, SignError, SignatureOptions};
 use convoy_message::headers::Headers;
-use convoy_message::{Envelope, Origin};
+use convoy_message::{MessageDkimOptions, Origin};
 use convoy_state::model::Stored;
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 
 use self::choice::{KeySelector, SelectedKey};
 use self::hashes::BodyHashCache;
+use self::message_keys::MessageKeyCache;
 use super::rewrite::HeaderSection;
 
-/// Bodies up to this size are hashed inline, which takes about as long as a typical signature.
-const INLINE_HASH_BYTES: usize = 256 * 1024;
-/// Keys up to this size are fast enough to sign with inline.
-const INLINE_KEY_BITS: usize = 2048;
 /// Maximum number of failure reasons remembered so that each is logged only once.
 const LOGGED_MAX: usize = 1_000;
 /// The header field that identifies a TLS report (RFC 8460 5.3).
 const REPORT_FIELD: &str = "tls-report-domain";
+/// The header field with which a message requests a signature.
+const OPTIONS_FIELD: &str = "x-dkim-options";
 
 /// The names of the causes of missing signatures in metrics, indexed by [`SigningFailure::cause`].
 const CAUSES: [&str; 5] = ["no-key", "no-from", "bad-key", "malformed-header", "signing-failed"];
@@ -64,20 +63,64 @@ impl SigningFailure {
     }
 }
 
-/// A message to be signed, with the settings that apply to it.
-pub(crate) struct SigningInput<'a> {
-    pub(crate) config: &'a Config,
+/// A message to be signed, with the settings that apply to it. It owns its data, so that it can
+/// move to another thread.
+pub(crate) struct SigningInput {
+    config: Arc<Config>,
     /// The settings of the message's queue.
-    pub(crate) settings: &'a DomainSettings,
-    pub(crate) vmta: &'a str,
-    pub(crate) stored: &'a Stored,
-    pub(crate) message: &'a Bytes,
-    /// The whole message as it is sent, if it was folded or converted for this attempt. It takes
-    /// the place of `section` and of the stored body, and its body hash is not cached.
-    pub(crate) adapted: Option<&'a Bytes>,
+    settings: Arc<DomainSettings>,
+    vmta: String,
+    locator: Locator,
+    options: Option<Box<MessageDkimOptions>>,
+    is_internal: bool,
+    has_null_sender: bool,
+    message: Bytes,
     /// The rewritten header section, if it differs from the stored one.
-    pub(crate) section: Option<&'a HeaderSection>,
-    pub(crate) now: Timestamp,
+    section: Option<HeaderSection>,
+}
+
+impl SigningInput {
+    /// Returns `None` if no signature is requested for the message.
+    pub(crate) fn if_requested(
+        (config, settings): (Arc<Config>, Arc<DomainSettings>),
+        vmta: &str,
+        stored: &Stored,
+        message: &Bytes,
+        section: Option<&HeaderSection>,
+    ) -> Option<Self> {
+        let envelope = &stored.envelope;
+        let is_internal = envelope.origin == Origin::Internal;
+        let has_field = |name: &str| Headers::parse(message).count(name) > 0;
+        let is_asked = || envelope.dkim.is_some() || has_field(OPTIONS_FIELD);
+        let is_requested = settings.signatures.iter().any(|s| is_wanted(s, is_asked))
+            || (is_internal && has_field(REPORT_FIELD));
+        is_requested.then(|| Self {
+            config,
+            settings,
+            vmta: vmta.to_owned(),
+            locator: stored.locator,
+            options: envelope.dkim.clone(),
+            is_internal,
+            has_null_sender: envelope.sender.address().is_none(),
+            message: message.clone(),
+            section: section.cloned(),
+        })
+    }
+}
+
+/// One attempt's form of a message that is being signed.
+struct Attempt<'a> {
+    input: &'a SigningInput,
+    /// The header as it is sent.
+    headers: &'a Headers<'a>,
+    /// The body as it is sent.
+    body: &'a [u8],
+    /// Whether the body was folded or converted. Its hash then applies to this attempt only.
+    is_adapted: bool,
+    /// The hash for the previous signature of this attempt.
+    hash: Option<(Canon, BodyHash)>,
+    is_report: bool,
+    now: Timestamp,
 }
 
 /// The signatures of a message.
@@ -92,8 +135,9 @@ pub(crate) struct Signatures {
 }
 
 /// Signs messages, caching their body hashes.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Signer {
+    message_keys: MessageKeyCache,
     hashes: Mutex<BodyHashCache>,
     logged: Mutex<HashSet<String>>,
     made: AtomicU64,
@@ -124,44 +168,48 @@ impl Signer {
         self.log_once(format!("mail is deferred for lack of a DKIM signature: {reason}"));
     }
 
-    /// Allows each failure reason to be logged again after a configuration reload.
+    /// Allows each failure reason to be logged again after a configuration reload, and forgets
+    /// the keys that messages have supplied.
     pub(crate) fn config_changed(&self) {
         self.logged.lock().clear();
+        self.message_keys.clear();
     }
 
-    /// Makes the signatures that the settings require.
-    pub(crate) async fn sign(&self, input: &SigningInput<'_>) -> Signatures {
-        let asked = &input.settings.signatures;
-        let envelope = &input.stored.envelope;
-        // Fast path: without signing configured, only locally generated mail needs to be parsed.
-        if envelope.origin != Origin::Internal && asked.iter().all(|s| s.sign == Sign::Never) {
-            return Signatures::default();
-        }
-        let stored = Headers::parse(input.message);
-        let is_report = envelope.origin == Origin::Internal && stored.count(REPORT_FIELD) > 0;
+    /// Makes the signatures that the settings require. `adapted` is the whole message as it is
+    /// sent, if it was folded or converted for this attempt.
+    pub(crate) fn sign(
+        &self,
+        input: &SigningInput,
+        adapted: Option<&Bytes>,
+        now: Timestamp,
+    ) -> Signatures {
+        let stored = Headers::parse(&input.message);
+        let is_report = input.is_internal && stored.count(REPORT_FIELD) > 0;
         // Ignore the rewritten header section if the stored one is malformed. Such a message must
         // not be signed, even if its rewritten section can be parsed.
-        let section = input.section.filter(|_| stored.is_complete()).map(|section| &section.text);
-        let sent = input.adapted.or(section).map(|text| Headers::parse(text));
+        let section = input.section.as_ref().filter(|_| stored.is_complete());
+        let sent = adapted.or(section.map(|s| &s.text)).map(|text| Headers::parse(text));
         let headers = sent.as_ref().unwrap_or(&stored);
-        let mut chooser = KeySelector::new(input, headers);
+        let body = match adapted {
+            Some(message) => &message[headers.body_offset()..],
+            None => &input.message[section.map_or(stored.body_offset(), |s| s.rest)..],
+        };
+        let is_adapted = adapted.is_some();
+        let mut attempt = Attempt { input, headers, body, is_adapted, hash: None, is_report, now };
+        let mut chooser = KeySelector::new(input, headers, &self.message_keys);
+        // Check the stored headers, since the field that requests a signature may have been removed
+        // for sending.
+        let is_asked = || input.options.is_some() || stored.count(OPTIONS_FIELD) > 0;
         let mut results = Vec::new();
-        for (n, settings) in asked.iter().enumerate() {
+        for (n, settings) in input.settings.signatures.iter().enumerate() {
             // Always sign TLS reports, because receivers ignore unsigned ones (RFC 8460 3).
-            let is_needed = is_report && n == 0;
-            // Check the stored headers, since the field that requests a signature may have been
-            // removed for sending.
-            if !is_needed && !is_wanted(settings, envelope, &stored) {
-                continue;
+            if (is_report && n == 0) || is_wanted(settings, is_asked) {
+                let choice = chooser.choose(settings, n == 0);
+                results.push(choice.and_then(|key| self.signature(&mut attempt, settings, &key)));
             }
-            results.push(match chooser.choose(settings, n == 0) {
-                Ok(choice) => self.signature(input, headers, settings, &choice, is_report).await,
-                Err(reason) => Err(reason),
-            });
         }
         // Generated mail is never held: no sender would learn that it has expired.
-        let is_generated = is_report
-            || (envelope.origin == Origin::Internal && envelope.sender.address().is_none());
+        let is_generated = is_report || (input.is_internal && input.has_null_sender);
         self.collect(results, input.settings.dkim_hold_unsigned && !is_generated)
     }
 
@@ -193,17 +241,13 @@ impl Signer {
     }
 
     /// Makes one signature. Returns its header field and its transcript line.
-    async fn signature(
+    fn signature(
         &self,
-        input: &SigningInput<'_>,
-        headers: &Headers<'_>,
+        attempt: &mut Attempt<'_>,
         settings: &SignatureSettings,
         choice: &SelectedKey,
-        is_report: bool,
     ) -> Result<(String, String), SigningFailure> {
-        let section = input.section.filter(|_| input.adapted.is_none());
-        let body_offset = section.map_or(headers.body_offset(), |section| section.rest);
-        let hash = self.hash(input, settings.body_canon, body_offset).await?;
+        let hash = self.hash(attempt, settings.body_canon);
         let terms = SignatureOptions {
             algorithm: choice.key.algorithm(),
             headers_canon: settings.headers_canon,
@@ -212,41 +256,30 @@ impl Signer {
             selector: &choice.selector,
             identity: choice.identity.as_deref(),
             query_method: choice.query_method.as_deref(),
-            at: settings.add_timestamp.then_some(input.now),
-            expires_at: settings.expire_after.map(|time| input.now + time),
+            at: settings.add_timestamp.then_some(attempt.now),
+            expires_at: settings.expire_after.map(|time| attempt.now + time),
             // TLS reports must not use the `l=` tag (RFC 8460 3).
-            limits_body: settings.add_body_limit && !is_report,
+            limits_body: settings.add_body_limit && !attempt.is_report,
             further_fields: &settings.headers,
             closed_fields: &settings.closed_headers,
         };
-        let field = finish(dkim::draft(&terms, &hash, headers)?, &choice.key).await?;
+        let field = dkim::draft(&terms, &hash, attempt.headers)?.sign(&choice.key)?;
         let (algorithm, domain) = (terms.algorithm.name(), terms.domain);
         Ok((field, format!("dkim:signed by d={domain} s={} ({algorithm})", terms.selector)))
     }
 
-    async fn hash(
-        &self,
-        input: &SigningInput<'_>,
-        canon: Canon,
-        body_offset: usize,
-    ) -> Result<BodyHash, SignError> {
-        let of = (input.stored.locator, canon);
-        if input.adapted.is_none()
-            && let Some(known) = self.hashes.lock().get(&of)
-        {
-            return Ok(known);
+    fn hash(&self, attempt: &mut Attempt<'_>, canon: Canon) -> BodyHash {
+        if let Some((_, hash)) = attempt.hash.filter(|(known, _)| *known == canon) {
+            return hash;
         }
-        let body = input.adapted.unwrap_or(input.message).slice(body_offset..);
-        let hash = if body.len() <= INLINE_HASH_BYTES {
-            BodyHash::of(canon, &body)
-        } else {
-            let hash = spawn_blocking(move || BodyHash::of(canon, &body));
-            hash.await.map_err(|_| SignError::Failed)?
-        };
-        if input.adapted.is_none() {
-            self.hashes.lock().put(of, hash);
+        let key = (!attempt.is_adapted).then_some((attempt.input.locator, canon));
+        let cached = key.and_then(|key| self.hashes.lock().get(&key));
+        let hash = cached.unwrap_or_else(|| BodyHash::of(canon, attempt.body));
+        if let (Some(key), None) = (key, cached) {
+            self.hashes.lock().put(key, hash);
         }
-        Ok(hash)
+        attempt.hash = Some((canon, hash));
+        hash
     }
 
     /// Counts a signature that could not be made, and logs each distinct reason once.
@@ -265,21 +298,13 @@ impl Signer {
     }
 }
 
-fn is_wanted(settings: &SignatureSettings, envelope: &Envelope, headers: &Headers<'_>) -> bool {
+/// Whether a signature is to be made. `is_asked` tells whether the message requests one.
+fn is_wanted(settings: &SignatureSettings, is_asked: impl FnOnce() -> bool) -> bool {
     match settings.sign {
         Sign::Never => false,
         Sign::Always => true,
-        Sign::WhenAsked => envelope.dkim.is_some() || headers.count("x-dkim-options") > 0,
+        Sign::WhenAsked => is_asked(),
     }
-}
-
-/// Computes the signature, on a blocking thread if the key is large.
-async fn finish(draft: Draft, key: &Arc<Key>) -> Result<String, SignError> {
-    if key.bits() <= INLINE_KEY_BITS {
-        return draft.sign(key);
-    }
-    let key = Arc::clone(key);
-    spawn_blocking(move || draft.sign(&key)).await.map_err(|_| SignError::Failed)?
 }
 
 #[cfg(test)]

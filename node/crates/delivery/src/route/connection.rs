@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf as _, Bytes, BytesMut};
 use convoy_base::clock::lazy_timer::LazyTimer;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_smtp::client::{Client, Event, Phase, RemoteReply};
@@ -21,12 +20,11 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::client::TlsStream;
 
 use super::egress::{self, Io};
+use super::write_buffer::{SLICES_MAX, TLS_BUFFER_BYTES, WriteBuffer};
 use crate::backoff::reply_matcher::{MatchedAction, ReplyMatcher};
 use crate::observe::trace::Transcript;
 
 const READ_BYTES: usize = 4096;
-/// Small buffers are coalesced up to this size, so that a group of pipelined commands is one write.
-const COALESCE_BYTES: usize = 16 * 1024;
 
 /// Why a connection could not be opened, with a short description.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -223,77 +221,25 @@ impl Stream {
         }
     }
 
+    fn poll_write_from(
+        &mut self,
+        cx: &mut Context<'_>,
+        unsent: &WriteBuffer,
+    ) -> Poll<io::Result<usize>> {
+        if let Some(bytes) = unsent.contiguous() {
+            return self.poll_write(cx, bytes);
+        }
+        let mut slices = [IoSlice::new(&[]); SLICES_MAX];
+        let count = unsent.fill(&mut slices);
+        self.poll_write_vectored(cx, &slices[..count])
+    }
+
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(stream) => Pin::new(stream).poll_flush(cx),
             Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
             Self::None => Poll::Ready(Ok(())),
         }
-    }
-}
-
-/// The bytes for one vectored write, in three parts: coalesced small buffers, at most one large
-/// buffer, which is not copied, and further coalesced small buffers.
-#[derive(Default)]
-struct WriteBuffer {
-    before: BytesMut,
-    large: Bytes,
-    /// Empty unless there is a large buffer.
-    after: BytesMut,
-}
-
-impl WriteBuffer {
-    fn is_empty(&self) -> bool {
-        self.before.is_empty() && self.large.is_empty()
-    }
-
-    /// Whether the next buffer can be added, whatever its size.
-    fn has_room(&self) -> bool {
-        self.large.is_empty() && self.before.len() < COALESCE_BYTES
-    }
-
-    /// Whether a small buffer can be added after the large one.
-    fn has_room_behind(&self) -> bool {
-        !self.large.is_empty() && self.after.len() < COALESCE_BYTES
-    }
-
-    fn push(&mut self, bytes: Bytes) {
-        if !self.large.is_empty() {
-            self.after.extend_from_slice(&bytes);
-        } else if bytes.len() < COALESCE_BYTES {
-            self.before.extend_from_slice(&bytes);
-        } else {
-            self.large = bytes;
-        }
-    }
-
-    fn slices(&self) -> [IoSlice<'_>; 3] {
-        [&self.before[..], &self.large[..], &self.after[..]].map(IoSlice::new)
-    }
-
-    /// Discards `count` bytes that have been written.
-    fn advance(&mut self, count: usize) {
-        let of_before = count.min(self.before.len());
-        let of_large = (count - of_before).min(self.large.len());
-        self.before.advance(of_before);
-        self.large.advance(of_large);
-        self.after.advance(count - of_before - of_large);
-        if of_large > 0 && self.large.is_empty() {
-            // Replace the empty slice, which would keep the whole message's allocation alive.
-            self.large = Bytes::new();
-            std::mem::swap(&mut self.before, &mut self.after);
-        }
-    }
-
-    fn poll_write(&mut self, cx: &mut Context<'_>, stream: &mut Stream) -> Poll<io::Result<usize>> {
-        let written = if self.large.is_empty() {
-            stream.poll_write(cx, &self.before)
-        } else {
-            stream.poll_write_vectored(cx, &self.slices())
-        };
-        let count = ready!(written)?;
-        self.advance(count);
-        Poll::Ready(Ok(count))
     }
 }
 
@@ -356,6 +302,9 @@ impl Driver {
 
     /// Tells the SMTP client that the handshake of STARTTLS or of implicit TLS is complete.
     pub(crate) fn tls_started(&mut self, is_implicit: bool) {
+        if let Stream::Tls(stream) = &mut self.stream {
+            stream.get_mut().1.set_buffer_limit(Some(TLS_BUFFER_BYTES));
+        }
         if is_implicit {
             self.client.implicit_tls_started(monotonic());
         } else {
@@ -402,13 +351,6 @@ impl Driver {
     fn gather(&mut self, now: Instant) {
         while self.unsent.has_room() {
             let Some(bytes) = self.client.transmit(now) else { return };
-            self.unsent.push(bytes);
-        }
-        // After a large buffer, also add short output such as the final dot and the next message's
-        // pipelined commands, so that it goes out in the same write.
-        while self.unsent.has_room_behind()
-            && let Some(bytes) = self.client.transmit_short(COALESCE_BYTES)
-        {
             self.unsent.push(bytes);
         }
     }
@@ -499,7 +441,8 @@ impl Driver {
     /// Writes and flushes pending output. Returns true if there was any.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         while !self.unsent.is_empty() {
-            let count = ready!(self.unsent.poll_write(cx, &mut self.stream))?;
+            let count = ready!(self.stream.poll_write_from(cx, &self.unsent))?;
+            self.unsent.advance(count);
             self.sent(count);
         }
         if !self.unflushed {
@@ -529,34 +472,5 @@ mod tests {
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let records = [&b"one"[..], b"two", b"three"].map(IoSlice::new);
         assert_eq!(RawStream::Direct(stream).write_vectored(&records).await.unwrap(), 11);
-    }
-
-    #[test]
-    fn small_buffers_are_written_with_a_large_one_in_order() {
-        let (large, dot) = (vec![b'x'; COALESCE_BYTES], b".\r\n".to_vec());
-        let expected = [&b"A: 1\r\n"[..], &large, &dot, b"MAIL", &large].concat();
-        for most in [999, COALESCE_BYTES, COALESCE_BYTES + 7, usize::MAX] {
-            let (mut unsent, mut sent) = (WriteBuffer::default(), Vec::new());
-            let all = |unsent: &WriteBuffer| unsent.slices().map(|slice| slice.to_vec()).concat();
-            let mut write = |unsent: &mut WriteBuffer| {
-                while !unsent.is_empty() {
-                    let all = all(unsent);
-                    let count = all.len().min(most);
-                    sent.extend_from_slice(&all[..count]);
-                    unsent.advance(count);
-                }
-            };
-            unsent.push(Bytes::from_static(b"A: 1\r\n"));
-            unsent.push(large.clone().into());
-            assert!(!unsent.has_room() && unsent.has_room_behind());
-            unsent.push(dot.clone().into());
-            assert_eq!(all(&unsent).len(), 6 + COALESCE_BYTES + 3, "everything fits in one write");
-            write(&mut unsent);
-            assert!(unsent.has_room() && !unsent.has_room_behind());
-            unsent.push(Bytes::from_static(b"MAIL"));
-            unsent.push(large.clone().into());
-            write(&mut unsent);
-            assert!(sent == expected, "writing {most} bytes at a time");
-        }
     }
 }

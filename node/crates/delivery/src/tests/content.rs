@@ -91,7 +91,6 @@ async fn only_servers_without_8bitmime_get_converted_mail_and_each_form_is_signe
         + &domain("z.example", &untouched, "dkim-sign yes");
     let site = Harness::start(&text);
     let record = add_key(&site, directory.path(), &text);
-    // Large enough to be converted on another thread.
     let body = format!("{FROM}\r\n{}", "K\u{f6}ln\r\n".repeat(10_000));
     site.send(Message { to: &["a@x.example", "a@y.example", "a@z.example"], ..message(&body) })
         .await;
@@ -150,4 +149,27 @@ async fn unsigned_mail_is_held_until_its_key_is_there() {
     let record = add_key(&site, directory.path(), &text);
     site.queue.until_empty().await;
     assert_signed(&sink.messages()[1].data, &record);
+}
+
+#[actix_rt::test]
+async fn indented_newsletters_with_leading_dots_arrive_unchanged_and_signed() {
+    let directory = TempDir::new().unwrap();
+    let sink = sink_with(directory.path(), "250-8BITMIME\r\n").await;
+    let rest = "dkim-sign yes\n dkim-body-canon relaxed\n max-smtp-out 1";
+    let text = domain("x.example", &sink, rest);
+    let site = Harness::start(&text);
+    let record = add_key(&site, directory.path(), &text);
+    let part = "    <td>  K\u{f6}ln</td>\t\r\n".repeat(100) + ".a {}\r\n.\r\n";
+    let bodies = [1, 26, 60, 150].map(|parts| format!("{FROM}\r\n{}", part.repeat(parts)));
+    for body in &bodies {
+        site.queue.submit(message(body));
+    }
+    site.queue.until_empty().await;
+    let mut received = sink.messages();
+    received.sort_by_key(|message| message.data.len());
+    assert_eq!(received.len(), bodies.len());
+    for (message, body) in received.iter().zip(&bodies) {
+        assert!(message.data.ends_with(body));
+        assert_signed(&message.data, &record);
+    }
 }

@@ -9,8 +9,8 @@ use convoy_mailauth::dkim::{self, Key};
 use convoy_message::address::Address;
 use convoy_message::headers::Headers;
 use convoy_message::{KeyText, MessageDkimOptions};
-use convoy_tls::cert::key::parse_dkim_key;
 
+use super::message_keys::MessageKeyCache;
 use super::{SigningFailure, SigningInput};
 
 /// Maximum length of an identity or query method from a message. Even fully escaped, such a tag
@@ -39,7 +39,8 @@ struct SigningIdentity {
 
 /// Selects the keys for the signatures of one message.
 pub(super) struct KeySelector<'a> {
-    input: &'a SigningInput<'a>,
+    input: &'a SigningInput,
+    message_keys: &'a MessageKeyCache,
     headers: &'a Headers<'a>,
     author: Option<Address>,
     /// The key used for the previous signature.
@@ -47,9 +48,14 @@ pub(super) struct KeySelector<'a> {
 }
 
 impl<'a> KeySelector<'a> {
-    pub(super) fn new(letter: &'a SigningInput<'a>, headers: &'a Headers<'a>) -> Self {
+    pub(super) fn new(
+        input: &'a SigningInput,
+        headers: &'a Headers<'a>,
+        message_keys: &'a MessageKeyCache,
+    ) -> Self {
         Self {
-            input: letter,
+            input,
+            message_keys,
             headers,
             author: dkim::responsible_address(headers),
             previous_key: None,
@@ -63,14 +69,14 @@ impl<'a> KeySelector<'a> {
         settings: &SignatureSettings,
         is_first: bool,
     ) -> Result<SelectedKey, SigningFailure> {
-        let options = self.input.stored.envelope.dkim.as_deref().filter(|_| is_first);
+        let options = self.input.options.as_deref().filter(|_| is_first);
         let options = options.cloned().unwrap_or_default();
         let who = match &options.identity {
             Some(identity) => Some(SigningIdentity::parse(identity)),
             None => self.resolve_identity(&settings.identity),
         };
         let mut choice = match &options.key {
-            Some(key) => message_key(key, &options, who.as_ref()),
+            Some(key) => message_key(self.message_keys, key, &options, who.as_ref()),
             None => self.matching_key(&options, who.as_ref()),
         };
         if let (Err(_), Some(fallback)) = (&choice, &settings.identity_fallback)
@@ -110,10 +116,10 @@ impl<'a> KeySelector<'a> {
         let domain = options.domain.as_deref().map(convoy_message::address::domain_key);
         let domain = domain.or_else(|| who.map(|who| who.domain.clone()));
         let domain = domain.filter(|domain| is_name(domain)).ok_or(SigningFailure::NoAuthor)?;
-        let config = self.input.config;
+        let config = &self.input.config;
         let fits = match &options.key_list {
             Some(list) => config.domain_keys.fitting_in(list, &domain),
-            None => config.domain_keys.fitting(self.input.vmta, &domain),
+            None => config.domain_keys.fitting(&self.input.vmta, &domain),
         };
         let is_strict = who.is_some_and(|who| who.is_strict);
         let wanted = |fit: &KeyMatch<'_>| {
@@ -135,19 +141,19 @@ impl<'a> KeySelector<'a> {
 
 /// Uses the private key supplied with the message.
 fn message_key(
+    keys: &MessageKeyCache,
     key: &KeyText,
     options: &MessageDkimOptions,
     who: Option<&SigningIdentity>,
 ) -> Result<SelectedKey, SigningFailure> {
-    let KeyText(text) = key;
-    let key = parse_dkim_key(text.as_bytes(), None);
+    let key = keys.get_or_parse(key);
     let key = key.map_err(|fault| SigningFailure::BadKey(fault.to_string()))?;
     let selector = options.selector.clone().filter(|selector| is_name(selector));
     let selector =
         selector.ok_or_else(|| SigningFailure::BadKey("no selector is given".to_owned()))?;
     let domain = options.domain.clone().or_else(|| who.map(|who| who.domain.clone()));
     let domain = domain.filter(|domain| is_name(domain)).ok_or(SigningFailure::NoAuthor)?;
-    Ok(choice(Arc::new(key), selector, domain, who))
+    Ok(choice(key, selector, domain, who))
 }
 
 /// Whether `text` is a plausible domain or selector. Names from the message are copied into the

@@ -1,6 +1,5 @@
 use std::path::Path;
 
-use convoy_base::id::Locator;
 use convoy_tls::cert::dkim_keys;
 use convoy_tlsrpt::{Report, mail};
 
@@ -8,7 +7,7 @@ use super::*;
 use crate::testing::{GROUP, Message};
 
 /// A configuration with a new key for `mta.example`, and with `lines` applied to all domains.
-fn config(directory: &Path, lines: &str) -> Config {
+fn config(directory: &Path, lines: &str) -> Arc<Config> {
     let path = directory.join("key.pem").display().to_string();
     let mut openssl = std::process::Command::new("openssl");
     let made = openssl.args(["genrsa", "-out", &path, "2048"]).output();
@@ -17,41 +16,34 @@ fn config(directory: &Path, lines: &str) -> Config {
 }
 
 /// A configuration with the existing key at `path`, and with `lines` applied to all domains.
-fn with_key(path: &str, lines: &str) -> Config {
+fn with_key(path: &str, lines: &str) -> Arc<Config> {
     let text = format!("domain-key s1,mta.example,{path}\n<domain *>\n{lines}</domain>\n");
     let mut config = Config::from_text(&text).unwrap();
     let (keys, warnings) = dkim_keys::load(&config);
     assert!(warnings.is_empty(), "{warnings:?}");
     config.signing_keys = keys;
-    config
+    Arc::new(config)
 }
 
 /// Signs a message stored at log position `index`.
-async fn sign(signer: &Signer, config: &Config, index: u64, text: &[u8], at: u64) -> Signatures {
-    sign_sent(signer, config, index, (text, None), at).await
+fn sign(signer: &Signer, config: &Arc<Config>, index: u64, text: &[u8], at: u64) -> Signatures {
+    sign_sent(signer, config, index, (text, None), at)
 }
 
 /// Signs a message that is sent with a rewritten header section.
-async fn sign_sent(
+fn sign_sent(
     signer: &Signer,
-    config: &Config,
+    config: &Arc<Config>,
     index: u64,
     (text, section): (&[u8], Option<&HeaderSection>),
     at: u64,
 ) -> Signatures {
     let locator = Locator { group: GROUP, index, slot: 0 };
     let stored = Message::default().stored(locator, Timestamp(at));
-    let input = SigningInput {
-        config,
-        settings: &config.queue("x.example", "v1"),
-        vmta: "v1",
-        stored: &stored,
-        message: &Bytes::copy_from_slice(text),
-        adapted: None,
-        section,
-        now: Timestamp(at),
-    };
-    signer.sign(&input).await
+    let settings = (Arc::clone(config), config.queue("x.example", "v1"));
+    let message = Bytes::copy_from_slice(text);
+    let input = SigningInput::if_requested(settings, "v1", &stored, &message, section);
+    input.map(|input| signer.sign(&input, None, Timestamp(at))).unwrap_or_default()
 }
 
 fn tag(fields: &str, name: &str) -> Option<String> {
@@ -60,18 +52,18 @@ fn tag(fields: &str, name: &str) -> Option<String> {
     plain.split(';').find_map(value)
 }
 
-#[tokio::test]
-async fn each_attempt_is_signed_again_but_the_body_is_hashed_once() {
+#[test]
+fn each_attempt_is_signed_again_but_the_body_is_hashed_once() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path(), "dkim-sign yes\ndkim-add-timestamp yes\n");
     let signer = Signer::default();
     let text = b"From: a@mta.example\r\n\r\nhello\r\n";
-    let first = sign(&signer, &config, 1, text, 5_000).await.fields;
+    let first = sign(&signer, &config, 1, text, 5_000).fields;
     // Stored bodies never change. Pass a different one here: an unchanged hash proves that the
     // cache was used.
     let other = b"From: a@mta.example\r\n\r\nolleh\r\n";
-    let second = sign(&signer, &config, 1, other, 9_000).await.fields;
-    let third = sign(&signer, &config, 2, other, 9_000).await.fields;
+    let second = sign(&signer, &config, 1, other, 9_000).fields;
+    let third = sign(&signer, &config, 2, other, 9_000).fields;
     let times = [&first, &second, &third].map(|fields| tag(fields, "t").unwrap());
     assert_eq!(times, ["5", "9", "9"]);
     let hashes = [&first, &second, &third].map(|fields| tag(fields, "bh").unwrap());
@@ -79,8 +71,8 @@ async fn each_attempt_is_signed_again_but_the_body_is_hashed_once() {
     assert_eq!(signer.counts(), (3, 0));
 }
 
-#[tokio::test]
-async fn the_signature_covers_the_rewritten_headers() {
+#[test]
+fn the_signature_covers_the_rewritten_headers() {
     let directory = tempfile::tempdir().unwrap();
     let always = config(directory.path(), "dkim-sign yes\n");
     let key = directory.path().join("key.pem").display().to_string();
@@ -92,18 +84,18 @@ async fn the_signature_covers_the_rewritten_headers() {
         text: Bytes::copy_from_slice(&sent[..sent.len() - 7]),
         rest: stored.len() - 7,
     };
-    let signed = sign_sent(&signer, &asked, 1, (stored, Some(&section)), 0).await.fields;
-    assert_eq!(signed, sign(&signer, &always, 2, sent, 0).await.fields);
+    let signed = sign_sent(&signer, &asked, 1, (stored, Some(&section)), 0).fields;
+    assert_eq!(signed, sign(&signer, &always, 2, sent, 0).fields);
     assert_eq!(tag(&signed, "d").as_deref(), Some("mta.example"));
 
     let broken = b"From: a@mta.example\r\nno field\r\n";
     let section = HeaderSection { text: Bytes::from_static(b"From: a@mta.example\r\n"), rest: 21 };
-    let unsigned = sign_sent(&signer, &always, 3, (broken, Some(&section)), 0).await;
+    let unsigned = sign_sent(&signer, &always, 3, (broken, Some(&section)), 0);
     assert_eq!(unsigned.fields, "", "{:?}", unsigned.lines);
 }
 
-#[tokio::test]
-async fn missing_signatures_are_counted_and_reported() {
+#[test]
+fn missing_signatures_are_counted_and_reported() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path(), "dkim-sign yes\n");
     let signer = Signer::default();
@@ -113,7 +105,7 @@ async fn missing_signatures_are_counted_and_reported() {
         (b"From: a@[192.0.2.1]\r\n\r\n", "neither Sender nor From has an address with a domain"),
         (b"Sender: a@mta.example\r\n\r\n", "the message has no From field"),
     ] {
-        let signatures = sign(&signer, &config, 1, text, 0).await;
+        let signatures = sign(&signer, &config, 1, text, 0);
         assert_eq!(signatures.fields, "");
         assert_eq!(signatures.lines, [format!("dkim:not signed: {reason}")]);
     }
@@ -121,8 +113,8 @@ async fn missing_signatures_are_counted_and_reported() {
     assert_eq!(signer.unsigned()[..3], [("no-key", 1, 0), ("no-from", 3, 0), ("bad-key", 0, 0)]);
 }
 
-#[tokio::test]
-async fn strict_from_requires_a_key_for_the_exact_from_domain() {
+#[test]
+fn strict_from_requires_a_key_for_the_exact_from_domain() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path(), "dkim-sign yes\ndkim-identity strict-from\n");
     let signer = Signer::default();
@@ -131,14 +123,14 @@ async fn strict_from_requires_a_key_for_the_exact_from_domain() {
         (b"Sender: a@mta.example\r\nFrom: a@x.example\r\n\r\n", None),
         (b"From: a@news.mta.example\r\n\r\n", None),
     ] {
-        let signatures = sign(&signer, &config, 1, text, 0).await;
+        let signatures = sign(&signer, &config, 1, text, 0);
         let signing = tag(&signatures.fields, "d");
         assert_eq!(signing.as_deref(), domain, "{:?}", signatures.lines);
     }
 }
 
-#[tokio::test]
-async fn tls_reports_are_always_signed_without_a_body_limit() {
+#[test]
+fn tls_reports_are_always_signed_without_a_body_limit() {
     let report = Report { id: "1@mta.example".to_owned(), ..Report::default() };
     let text = mail::compose(&mail::Letter {
         report: &report,
@@ -153,13 +145,32 @@ async fn tls_reports_are_always_signed_without_a_body_limit() {
     let directory = tempfile::tempdir().unwrap();
     let config = config(directory.path(), "dkim-add-body-limit yes\n");
     let signer = Signer::default();
-    let signatures = sign(&signer, &config, 1, &text, 0).await;
+    let signatures = sign(&signer, &config, 1, &text, 0);
     assert_eq!(tag(&signatures.fields, "d").as_deref(), Some("mta.example"));
     assert_eq!(tag(&signatures.fields, "l"), None);
     let covered = tag(&signatures.fields, "h").unwrap();
     for field in ["TLS-Report-Domain", "TLS-Report-Submitter", "From", "Subject"] {
         assert!(covered.split(':').any(|name| name == field), "{covered}");
     }
-    let other = sign(&signer, &config, 2, b"From: a@mta.example\r\n\r\n", 0).await;
+    let other = sign(&signer, &config, 2, b"From: a@mta.example\r\n\r\n", 0);
     assert_eq!(other.fields, "");
+}
+
+#[test]
+fn only_mail_that_gets_a_signature_needs_a_worker() {
+    let stored =
+        Message::default().stored(Locator { group: GROUP, index: 1, slot: 0 }, Timestamp(0));
+    for (line, field, expected) in [
+        ("dkim-sign no", "X-DKIM-Options", false),
+        ("dkim-sign yes", "Subject", true),
+        ("dkim-sign if-x-dkim-options-present", "Subject", false),
+        ("dkim-sign if-x-dkim-options-present", "X-DKIM-Options", true),
+    ] {
+        let config =
+            Arc::new(Config::from_text(&format!("<domain *>\n{line}\n</domain>\n")).unwrap());
+        let (settings, text) = (config.queue("x.example", "v1"), format!("{field}: s=1\r\n\r\n"));
+        let input =
+            SigningInput::if_requested((config, settings), "v1", &stored, &text.into(), None);
+        assert_eq!(input.is_some(), expected, "{line}, {field}");
+    }
 }

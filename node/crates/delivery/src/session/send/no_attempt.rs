@@ -81,7 +81,7 @@ pub(crate) async fn defer_unsendable(
             session.shared.content.signer.count_held(&reason);
             (Status(4, 7, 5), format!("not sent without a DKIM signature: {reason}"))
         }
-        Unsendable::NotAdapted => (Status(4, 3, 0), "the message could not be converted".into()),
+        Unsendable::NotAdapted => (Status(4, 3, 0), "the message could not be prepared".into()),
     };
     let outcome = classify::local_outcome(Class::Deferred, status, reason);
     let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), false)).collect();

@@ -276,20 +276,30 @@ pub(crate) fn transaction(loaded: &LoadedBatch) -> Transaction {
     }
 }
 
-/// Computes the message's DKIM signatures.
-async fn sign(session: &SessionContext, loaded: &LoadedBatch) -> Signatures {
+/// Folds, converts and signs a message as needed, in one job on a worker thread. Returns the
+/// adapted message, if it differs, and the signatures. Most unsigned mail needs no job.
+async fn run_job(
+    session: &SessionContext,
+    loaded: &LoadedBatch,
+    offers_8bit: bool,
+) -> Result<(Option<Bytes>, Signatures), Unsendable> {
     let (config, settings) = settings_now(session);
-    let input = SigningInput {
-        config: &config,
-        settings: &settings,
-        vmta: &session.queue.vmta,
-        stored: &loaded.stored,
-        message: &loaded.body,
-        adapted: loaded.adapted.as_ref(),
-        section: loaded.section.as_ref(),
-        now: Timestamp::now(),
-    };
-    session.shared.content.signer.sign(&input).await
+    let converts = !offers_8bit && settings.convert_to_7bit;
+    let width = if converts { Width::SevenBit } else { Width::EightBit };
+    let unfit = Some(loaded.pieces()).filter(|pieces| !adapt::fits(pieces, width));
+    let (vmta, section) = (&session.queue.vmta, loaded.section.as_ref());
+    let input =
+        SigningInput::if_requested((config, settings), vmta, &loaded.stored, &loaded.body, section);
+    if unfit.is_none() && input.is_none() {
+        return Ok((None, Signatures::default()));
+    }
+    let signer = Arc::clone(&session.shared.content.signer);
+    let job = session.shared.content.workers.run(loaded.body.len(), move || {
+        let adapted = unfit.map(|pieces| adapt::for_smtp(pieces, width));
+        let signatures = input.map(|input| signer.sign(&input, adapted.as_ref(), Timestamp::now()));
+        (adapted, signatures.unwrap_or_default())
+    });
+    job.await.map_err(|_| Unsendable::NotAdapted)
 }
 
 fn must_close(session: &SessionContext, link: &SmtpConnection) -> bool {
@@ -352,7 +362,7 @@ pub(crate) async fn prepare(
 pub(crate) enum Unsendable {
     /// A signature is missing, and `dkim-hold-unsigned` applies.
     Unsigned(SigningFailure),
-    /// The thread that folds or converts the message did not finish.
+    /// The job that folds, converts and signs the message did not finish.
     NotAdapted,
 }
 
@@ -363,16 +373,13 @@ async fn adapt_and_sign(
     loaded: &mut LoadedBatch,
 ) -> Result<(), Unsendable> {
     let offered = link.driver.client.extensions();
-    let converts = !offered.eight_bit && settings_now(session).1.convert_to_7bit;
-    let width = if converts { Width::SevenBit } else { Width::EightBit };
-    let adapted = adapt::for_smtp(loaded.pieces(), width).await;
-    loaded.adapted = adapted.map_err(|_| Unsendable::NotAdapted)?;
+    let (adapted, signatures) = run_job(session, loaded, offered.eight_bit).await?;
+    loaded.adapted = adapted;
     // Much mail has UTF-8 in its header although its sender did not ask for SMTPUTF8. Such mail is
     // also sent to servers that lack the extension, as Postfix does.
     let start = loaded.section.as_ref().map_or(&loaded.body, |section| &section.text);
     loaded.has_utf8_header =
         (offered.smtputf8 || loaded.stored.envelope.smtputf8) && transport::has_utf8_header(start);
-    let signatures = sign(session, loaded).await;
     if let Some(reason) = signatures.held {
         return Err(Unsendable::Unsigned(reason));
     }
