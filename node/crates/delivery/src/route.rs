@@ -1,6 +1,7 @@
 //! Routing: which hosts to try, from which source address or proxy, and the connection itself.
 
 pub mod connection;
+pub mod departures;
 pub mod egress;
 pub(crate) mod plan;
 pub(crate) mod probe;

@@ -15,6 +15,7 @@ use convoy_message::{
 };
 use convoy_state::api::{DeliverySource, InDoubtHandle, ReportError, TrackInDoubt};
 use convoy_state::codec;
+use convoy_state::excerpt::Excerpt;
 use convoy_state::model::{
     Arrivals, AttemptReport, BodyFault, Due, DueCursor, FinalDot, LoadedMessage, OpenRecipient,
     PauseRules, Stored, Wake,
@@ -132,7 +133,7 @@ impl FakeQueue {
         let now = Timestamp::now();
         state.next += 1;
         let locator = Locator { group: GROUP, index: state.next, slot: 0 };
-        let mut stored = message.stored(locator, now);
+        let mut stored = message.complete(locator, now);
         stored.envelope.recipients.iter_mut().for_each(change);
         let due = stored.envelope.received_at;
         let tells = *self.sends_arrivals.lock();
@@ -445,7 +446,11 @@ impl Default for Message<'_> {
 }
 
 impl Message<'_> {
-    pub(crate) fn stored(&self, locator: Locator, now: Timestamp) -> Stored {
+    pub(crate) fn stored(&self, locator: Locator, now: Timestamp) -> Excerpt {
+        self.complete(locator, now).into()
+    }
+
+    fn complete(&self, locator: Locator, now: Timestamp) -> Stored {
         let received_at = Timestamp(now.0 - self.age_s * 1000);
         let recipient = |to: &&str| {
             let address = Address::parse(to).unwrap();

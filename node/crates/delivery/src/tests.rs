@@ -4,6 +4,7 @@ mod egress;
 mod faults;
 mod http_delivery;
 mod local_delivery;
+mod many_domains;
 mod next_hops;
 mod patterns;
 mod priority;

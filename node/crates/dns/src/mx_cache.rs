@@ -2,7 +2,7 @@
 //! mail for a domain whose MX hosts match an `<mx-rollup-list>` entry goes into that rollup's
 //! queue.
 //!
-//! No lookups are made here unless a rollup list is configured.
+//! No lookups are made here unless a rollup list is configured or domain affinity asks for them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -195,7 +195,7 @@ impl MxCache {
 
     /// The cached records, however stale. Requests a background lookup if they are missing or
     /// stale.
-    fn cached_or_request(&self, domain: &str) -> Option<Arc<[Mx]>> {
+    pub fn cached_or_request(&self, domain: &str) -> Option<Arc<[Mx]>> {
         let now = monotonic();
         let mut all = self.entries.lock();
         let Some(known) = all.get_mut(domain) else {

@@ -2,6 +2,7 @@
 //! traits instead of `Queue`, so that their tests can use fakes.
 
 mod delivery;
+mod departures;
 mod export;
 mod inspect;
 mod meta;
@@ -10,6 +11,7 @@ mod peers;
 mod submit;
 
 pub use self::delivery::{DeliverySource, InDoubtHandle, MarkUnknown, ReportError, TrackInDoubt};
+pub use self::departures::{Departure, Departures};
 pub use self::export::Export;
 pub use self::inspect::{AuditError, AuditPartitions, AuditPoint, Inspect, Located};
 pub use self::meta::{Meta, RaftGroups};

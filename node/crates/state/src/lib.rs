@@ -5,6 +5,7 @@ pub mod api;
 pub mod codec;
 pub mod command;
 pub mod damage;
+pub mod excerpt;
 pub mod format;
 pub mod machine;
 pub mod meta;

@@ -2,6 +2,7 @@
 
 mod audit;
 mod dequeue;
+mod excerpts;
 mod export;
 mod in_doubt;
 mod inspect;

@@ -11,6 +11,7 @@ mod changes;
 pub mod committer;
 pub mod database;
 pub mod entry;
+pub(crate) mod envelopes;
 pub(crate) mod integrity;
 pub(crate) mod keys;
 pub mod log;

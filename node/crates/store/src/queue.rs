@@ -31,6 +31,7 @@ use crate::db::reader::Reader;
 use crate::db::suspects::Suspects;
 use crate::db::threads::Threads;
 use crate::db::{FatalHook, StoreError};
+use crate::forward::affinity::OptionalAffinity;
 use crate::forward::leader_cache::{self, LeaderCache};
 use crate::maintenance::disk_space::DiskBudget;
 use crate::maintenance::{housekeeping, replay_limit, replica_gc};
@@ -176,6 +177,7 @@ pub struct Queue {
     pub(crate) reader: Reader,
     pub(crate) meta: MetaView,
     pub(crate) leaders: LeaderCache,
+    pub(crate) affinity: OptionalAffinity,
     pub(crate) progress: Progress,
     pub(crate) node: NodeId,
     pub(crate) pressure: watch::Receiver<Pressure>,
@@ -269,6 +271,7 @@ impl Queue {
             reader: opened.reader,
             meta: opened.meta,
             leaders: LeaderCache::default(),
+            affinity: OptionalAffinity::new(),
             progress: Progress::default(),
             node,
             pressure,

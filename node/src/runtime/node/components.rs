@@ -12,6 +12,7 @@ use convoy_cluster::in_doubt::{Journal, PeerTransactions};
 use convoy_cluster::limits;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_config::Config;
+use convoy_delivery::route::departures::ConfiguredDepartures;
 use convoy_delivery::{Delivery, DeliveryDeps};
 use convoy_dns::Resolve;
 use convoy_http::post::HttpPoster;
@@ -79,6 +80,10 @@ impl Components {
         let (resolvers, lookup_task) = Resolvers::new(&started_with.server)?;
         let accounting = start_accounting(&accounting_setup, &queue, &config, &resolvers.default);
         drop(inside);
+        queue.enable_affinity(Arc::new(ConfiguredDepartures {
+            config: Arc::clone(&config),
+            mx_cache: Arc::clone(&resolvers.mx_cache),
+        }));
         let (limits, limiting) = start_limits(&queue, &peers, &runtime);
         let InDoubtTracking { journal, peer_transactions, tasks: mut until_drained } =
             start_in_doubt_tracking(&started_with.server.spool, &queue, &runtime).await?;

@@ -5,7 +5,8 @@ use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::model::rollups::is_rollup;
 use convoy_message::{Outcome, Status};
-use convoy_state::model::{OpenRecipient, Stored};
+use convoy_state::excerpt::Excerpt;
+use convoy_state::model::OpenRecipient;
 
 /// Whether a bounce follows from the DNS records of the queue's domain.
 pub(super) fn is_about_domain(outcome: &Outcome) -> bool {
@@ -17,10 +18,10 @@ pub(super) fn is_about_domain(outcome: &Outcome) -> bool {
 pub(super) fn home_elsewhere(
     config: &Config,
     queue: &QueueName,
-    stored: &Stored,
+    stored: &Excerpt,
     waiting: &OpenRecipient,
 ) -> Option<QueueName> {
-    let own = stored.envelope.recipients[usize::from(waiting.recipient)].address.domain_key();
+    let own = stored.recipient(waiting.recipient).address.domain_key();
     if own == queue.domain || is_rollup(&queue.domain) {
         return None;
     }

@@ -12,7 +12,8 @@ use convoy_config::Config;
 use convoy_message::Outcome;
 use convoy_state::api::ReportError;
 use convoy_state::codec::encode_record;
-use convoy_state::model::{Bounced, RecipientResult, Stored, Target};
+use convoy_state::excerpt::Excerpt;
+use convoy_state::model::{Bounced, RecipientResult, Target};
 use futures_util::{StreamExt as _, stream};
 
 use crate::content::rewrite;
@@ -66,7 +67,7 @@ impl Bouncer<'_> {
         let (free, in_flight): (Vec<_>, _) =
             targets.into_iter().partition(|one| claimed.binary_search(&one.recipient).is_ok());
         let mut done = Bounced { in_flight, ..Bounced::default() };
-        let Some(mut stored) = self.store.source.load(at).await else {
+        let Some(mut stored) = self.store.source.excerpt(at, &claimed).await else {
             return Ok(Bounced::default());
         };
         let sender = stored.envelope.sender.clone();
@@ -83,7 +84,7 @@ impl Bouncer<'_> {
     async fn commit(
         &self,
         term: u64,
-        stored: &Stored,
+        stored: &Excerpt,
         queue: &QueueName,
         targets: Vec<Target>,
     ) -> Result<u64, ReportError> {
@@ -120,11 +121,11 @@ impl Bouncer<'_> {
 }
 
 /// Groups the targets that are still queued by their queue, whose settings apply to the DSN.
-fn open_by_queue(stored: &Stored, targets: Vec<Target>) -> BTreeMap<QueueName, Vec<Target>> {
+fn open_by_queue(stored: &Excerpt, targets: Vec<Target>) -> BTreeMap<QueueName, Vec<Target>> {
     let mut targets: BTreeMap<_, _> = targets.into_iter().map(|one| (one.recipient, one)).collect();
     let mut queues: BTreeMap<QueueName, Vec<Target>> = BTreeMap::new();
     for target in stored.waiting.iter().filter_map(|waiting| targets.remove(&waiting.recipient)) {
-        let queue = &stored.envelope.recipients[usize::from(target.recipient)].queue;
+        let queue = &stored.recipient(target.recipient).queue;
         queues.entry(queue.clone()).or_default().push(target);
     }
     queues

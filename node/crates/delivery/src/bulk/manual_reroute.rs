@@ -41,11 +41,10 @@ async fn message(
     let led = store.source.led().into_iter().find(|(group, _)| *group == locator.group);
     let Some((_, term)) = led else { return 0 };
     let Some(claim) = store.claims.take(locator, recipients) else { return 0 };
-    let Some(stored) = store.source.load(locator).await else { return 0 };
+    let Some(stored) = store.source.excerpt(locator, &claim.recipients).await else { return 0 };
     let (config, now) = (config.load_full(), Timestamp::now());
-    let of = |waiting: &OpenRecipient| &stored.envelope.recipients[usize::from(waiting.recipient)];
-    let is_claimed = |waiting: &&OpenRecipient| claim.recipients.contains(&waiting.recipient);
-    let open = || stored.waiting.iter().filter(is_claimed);
+    let of = |waiting: &OpenRecipient| stored.recipient(waiting.recipient);
+    let open = || stored.waiting.iter();
     let queues: BTreeSet<&QueueName> = open().map(|waiting| &of(waiting).queue).collect();
     let mut reports = Vec::new();
     for from in queues {

@@ -18,8 +18,9 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Envelope, Outcome};
+use convoy_state::excerpt::Excerpt;
 use convoy_state::meta::queue_pattern::PauseMatcher;
-use convoy_state::model::{Due, OpenRecipient, RecipientResult, Stored, Wake};
+use convoy_state::model::{Due, OpenRecipient, RecipientResult, Wake};
 use futures_util::{StreamExt as _, stream};
 
 use super::scan::spread_index;
@@ -147,7 +148,10 @@ impl NoSourceScan {
     async fn message(&self, term: u64, locator: Locator, recipients: Vec<u16>) -> bool {
         // Skip a message that another task has claimed.
         let Some(claim) = self.shared.store.claims.take(locator, recipients) else { return true };
-        let Some(mut stored) = self.shared.store.source.load(locator).await else { return true };
+        let Some(mut stored) = self.shared.store.source.excerpt(locator, &claim.recipients).await
+        else {
+            return true;
+        };
         rewrite::rewrite_sender(&self.config, &self.queue.vmta, &mut stored.envelope);
         let job = stored.envelope.job.as_deref();
         let held = PauseMatcher::new(&self.shared.store.pause_rules.borrow());
@@ -175,7 +179,7 @@ impl NoSourceScan {
     }
 
     /// The result for one recipient, or `None` if it already has this outcome and cannot be moved.
-    fn result<'a>(&self, stored: &Stored, waiting: &'a OpenRecipient) -> Option<Pending<'a>> {
+    fn result<'a>(&self, stored: &Excerpt, waiting: &'a OpenRecipient) -> Option<Pending<'a>> {
         let moved_to = self.other_queue(stored, waiting.recipient);
         let outcome = match &moved_to {
             Some(queue) => {
@@ -200,8 +204,8 @@ impl NoSourceScan {
 
     /// The failover queue for a recipient that was submitted to a pool or waits for a cold virtual
     /// MTA. The virtual MTAs that can send are used round-robin.
-    fn other_queue(&self, stored: &Stored, recipient: u16) -> Option<QueueName> {
-        let Envelope { vmta_pool, recipients, .. } = &stored.envelope;
+    fn other_queue(&self, stored: &Excerpt, recipient: u16) -> Option<QueueName> {
+        let Envelope { vmta_pool, .. } = &stored.envelope;
         let others = match vmta_pool {
             Some(pool) => self.config.pools.get(pool)?.members.iter().collect(),
             None => self.config.warmer_than(&self.queue.vmta),
@@ -213,7 +217,7 @@ impl NoSourceScan {
         }
         let able: Vec<&String> = others.into_iter().filter(|name| self.can_send(name)).collect();
         let vmta = able.get(spread_index(stored.locator, recipient) % able.len().max(1))?;
-        let address = &recipients[usize::from(recipient)].address;
+        let address = &stored.recipient(recipient).address;
         let domain = self.config.queue_domain(&address.domain_key(), vmta);
         Some(QueueName { domain, vmta: (*vmta).clone() })
     }

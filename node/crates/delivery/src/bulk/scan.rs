@@ -13,7 +13,8 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Outcome, Outcomes, Status};
-use convoy_state::model::{AttemptReport, BodyFault, Due, OpenRecipient, RecipientResult, Stored};
+use convoy_state::excerpt::Excerpt;
+use convoy_state::model::{AttemptReport, BodyFault, Due, OpenRecipient, RecipientResult};
 use futures_util::{StreamExt as _, stream};
 
 use super::former_target::{home_elsewhere, is_about_domain};
@@ -201,11 +202,10 @@ impl Sweep {
         let Some(claim) = self.store.claims.take(first.locator, recipients) else {
             return MessageResult::Skipped;
         };
-        let stored = self.store.source.load(first.locator).await;
+        let stored = self.store.source.excerpt(first.locator, &claim.recipients).await;
         let Some(mut stored) = stored else { return MessageResult::Skipped };
         let now = Timestamp::now();
-        let is_open = |waiting: &&OpenRecipient| claim.recipients.contains(&waiting.recipient);
-        let open = || stored.waiting.iter().filter(is_open);
+        let open = || stored.waiting.iter();
         let away = |one: &OpenRecipient| home_elsewhere(&self.config, &self.queue, &stored, one);
         let reports = match &self.action {
             SweepAction::Bounce { after, .. }
@@ -259,7 +259,7 @@ impl Sweep {
     async fn bounce(
         &self,
         term: u64,
-        stored: &Stored,
+        stored: &Excerpt,
         recipients: &[u16],
         outcome: &Outcome,
         path: &DeliveryPath,
@@ -285,16 +285,16 @@ impl Sweep {
     }
 
     /// The target queue for a recipient, chosen round-robin from the virtual MTAs `to`.
-    fn other_queue(&self, to: &[String], stored: &Stored, waiting: &OpenRecipient) -> QueueName {
+    fn other_queue(&self, to: &[String], stored: &Excerpt, waiting: &OpenRecipient) -> QueueName {
         let vmta = &to[spread_index(stored.locator, waiting.recipient) % to.len()];
-        let address = &stored.envelope.recipients[usize::from(waiting.recipient)].address;
+        let address = &stored.recipient(waiting.recipient).address;
         let domain = self.config.queue_domain(&address.domain_key(), vmta);
         QueueName { domain, vmta: vmta.clone() }
     }
 }
 
 /// Whether the message has a schedule that has ended.
-fn schedule_ended(stored: &Stored, now: Timestamp) -> bool {
+fn schedule_ended(stored: &Excerpt, now: Timestamp) -> bool {
     stored.envelope.schedule.as_ref().is_some_and(|schedule| schedule.end() <= now)
 }
 

@@ -85,11 +85,10 @@ impl DelayNotifier {
         let recipients = rows.iter().map(|row| row.recipient);
         // Skip a message that another task has claimed.
         let Some(claim) = self.store.claims.take(locator, recipients) else { return true };
-        let Some(mut stored) = self.store.source.load(locator).await else { return true };
-        let wants_dsn = |number: &u16| {
-            stored.envelope.recipients.get(usize::from(*number)).is_some_and(|r| r.notify.delay())
+        let Some(mut stored) = self.store.source.excerpt(locator, &claim.recipients).await else {
+            return true;
         };
-        if !claim.recipients.iter().any(wants_dsn) {
+        if !stored.envelope.recipients.iter().any(|recipient| recipient.notify.delay()) {
             return true;
         }
         let body = self.store.source.body(locator).await;

@@ -20,7 +20,7 @@ use convoy_config::{Config, DomainSettings};
 use convoy_mailauth::dkim::{self, BodyHash, Canon, SignError, SignatureOptions};
 use convoy_message::headers::Headers;
 use convoy_message::{MessageDkimOptions, Origin};
-use convoy_state::model::Stored;
+use convoy_state::excerpt::Excerpt;
 use parking_lot::Mutex;
 
 use self::choice::{KeySelector, SelectedKey};
@@ -84,7 +84,7 @@ impl SigningInput {
     pub(crate) fn if_requested(
         (config, settings): (Arc<Config>, Arc<DomainSettings>),
         vmta: &str,
-        stored: &Stored,
+        stored: &Excerpt,
         message: &Bytes,
         section: Option<&HeaderSection>,
     ) -> Option<Self> {

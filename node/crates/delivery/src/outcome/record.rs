@@ -10,7 +10,8 @@ use convoy_message::headers::Headers;
 use convoy_message::outcome::Stage;
 use convoy_message::{Class, Outcome, Record, RecordType, Status, TlsInfo};
 use convoy_state::codec;
-use convoy_state::model::{OpenRecipient, Stored};
+use convoy_state::excerpt::Excerpt;
+use convoy_state::model::OpenRecipient;
 use convoy_tls::policy::PolicyInput;
 
 use super::classify::{NO_SUCH_DOMAIN, QUEUE_BOUNCED};
@@ -48,7 +49,7 @@ pub(crate) struct DeliveryPath {
 pub(crate) struct Attempt<'a> {
     pub(crate) config: &'a Config,
     pub(crate) settings: &'a DomainSettings,
-    pub(crate) stored: &'a Stored,
+    pub(crate) stored: &'a Excerpt,
     /// The message content; empty if it could not be loaded.
     pub(crate) body: &'a Bytes,
     pub(crate) path: &'a DeliveryPath,
@@ -83,7 +84,7 @@ pub(crate) fn of_recipient(
     if !is_wanted(config, settings, kind) {
         return None;
     }
-    let mut record = Record::of(kind, now, &stored.envelope, usize::from(waiting.recipient));
+    let mut record = Record::of(kind, now, &stored.envelope, stored.position(waiting.recipient));
     record.set_outcome(outcome);
     if path.is_final && outcome.class == Class::Delivered {
         record.dsn_action = "delivered".to_owned();
@@ -150,7 +151,7 @@ fn set_queue_bounce_diag(record: &mut Record, outcome: &Outcome) {
 }
 
 /// The stage by which to judge whether a reply is about this recipient.
-fn stage(stored: &Stored, waiting: &OpenRecipient, outcome: &Outcome) -> Stage {
+fn stage(stored: &Excerpt, waiting: &OpenRecipient, outcome: &Outcome) -> Stage {
     if outcome.class != Class::Bounced || outcome.reply.is_empty() {
         return outcome.stage();
     }
@@ -159,7 +160,7 @@ fn stage(stored: &Stored, waiting: &OpenRecipient, outcome: &Outcome) -> Stage {
         return Stage::Session;
     }
     let envelope = &stored.envelope;
-    let recipient = &envelope.recipients[usize::from(waiting.recipient)];
+    let recipient = stored.recipient(waiting.recipient);
     let mut same_queue = envelope.recipients.iter().filter(|other| other.queue == recipient.queue);
     let is_shared = outcome.stage() == Stage::Content && same_queue.nth(1).is_some();
     let sender = envelope.sender.address().map(Address::unquoted).unwrap_or_default();

@@ -13,7 +13,8 @@ use convoy_message::dsn::{self, Dsn, DsnRecipient, DsnTemplates, Kind};
 use convoy_message::{
     BodyType, Class, Envelope, Notify, Origin, Outcome, Recipient, RecordType, RequireTls, Ret,
 };
-use convoy_state::model::{OpenRecipient, RecipientResult, Stored, Submission};
+use convoy_state::excerpt::Excerpt;
+use convoy_state::model::{OpenRecipient, RecipientResult, Submission};
 
 use super::classify;
 use super::record::Attempt;
@@ -54,7 +55,7 @@ pub(crate) fn bcc_copy(attempt: &Attempt<'_>, results: &[RecipientResult]) -> Op
     let to = Address::parse(attempt.settings.bcc_upon_delivery.as_deref()?).ok()?;
     let mailbox = to.mailbox();
     let is_another = |result: &RecipientResult| {
-        let address = &envelope.recipients[usize::from(result.recipient)].address;
+        let address = &attempt.stored.recipient(result.recipient).address;
         result.outcome.class == Class::Delivered && address.mailbox() != mailbox
     };
     let is_due = envelope.origin != Origin::Internal && results.iter().any(is_another);
@@ -64,7 +65,7 @@ pub(crate) fn bcc_copy(attempt: &Attempt<'_>, results: &[RecipientResult]) -> Op
 /// A copy of the message addressed to `to`. It generates no DSNs, since the original sender does
 /// not know about it.
 fn copy(attempt: &Attempt<'_>, to: &Address) -> Submission {
-    let Attempt { config, stored: Stored { envelope, .. }, body, now, .. } = *attempt;
+    let Attempt { config, stored: Excerpt { envelope, .. }, body, now, .. } = *attempt;
     let id = MessageId::new(now, rand::random());
     let own = internal_envelope(config, to, id, &Bytes::new(), now);
     let envelope = Envelope {
@@ -130,8 +131,7 @@ fn settings_of(config: &Config, sender: &Address) -> Arc<DomainSettings> {
 
 /// The kind of DSN that a result triggers, if any.
 pub(crate) fn dsn_kind(attempt: &Attempt<'_>, result: &RecipientResult) -> Option<Kind> {
-    let envelope = &attempt.stored.envelope;
-    let notify = envelope.recipients[usize::from(result.recipient)].notify;
+    let notify = attempt.stored.recipient(result.recipient).notify;
     let kind = match result.outcome.class {
         Class::Bounced if notify.failure() => Kind::Failure,
         Class::Delivered if notify.success() && !attempt.path.passes_dsn => Kind::Success,
@@ -150,10 +150,10 @@ pub(crate) fn delay_dsns<'a>(
     recipients: &[u16],
     outcome: &Outcome,
 ) -> AttemptResults<'a> {
-    let Stored { envelope, waiting, .. } = attempt.stored;
+    let waiting = &attempt.stored.waiting;
     let asks = |waiting: &&OpenRecipient| {
         let number = waiting.recipient;
-        recipients.contains(&number) && envelope.recipients[usize::from(number)].notify.delay()
+        recipients.contains(&number) && attempt.stored.recipient(number).notify.delay()
     };
     let result = |waiting: &OpenRecipient| RecipientResult {
         recipient: waiting.recipient,
@@ -191,7 +191,7 @@ pub(crate) fn build_dsn(
     let outcomes: Vec<_> =
         results.iter().map(|one| outcome_for_sender(settings, &one.outcome)).collect();
     let reported = results.iter().zip(&outcomes).map(|(result, outcome)| DsnRecipient {
-        recipient: usize::from(result.recipient),
+        recipient: stored.position(result.recipient),
         outcome,
         final_delivery: path.is_final,
     });

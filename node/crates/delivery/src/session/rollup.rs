@@ -209,7 +209,7 @@ fn not_tried_if_partial(result: BatchEnd, loaded: &LoadedBatch) -> BatchEnd {
 
 /// The domain whose MX hosts are used to reach a recipient.
 fn domain_of(session: &SessionContext, loaded: &LoadedBatch, waiting: &OpenRecipient) -> String {
-    let address = &loaded.stored.envelope.recipients[usize::from(waiting.recipient)].address;
+    let address = &loaded.stored.recipient(waiting.recipient).address;
     routed_by(&session.config, &address.domain_key(), &session.queue.vmta)
 }
 
@@ -268,9 +268,8 @@ async fn move_out_of_rollup(
     // Use the current configuration. With the session's older one, the other queue could move the
     // mail straight back.
     let config = session.shared.config.load_full();
-    let recipients = &loaded.stored.envelope.recipients;
     let key =
-        |waiting: &OpenRecipient| recipients[usize::from(waiting.recipient)].address.domain_key();
+        |waiting: &OpenRecipient| loaded.stored.recipient(waiting.recipient).address.domain_key();
     let domains: BTreeSet<String> = loaded.waiting.iter().map(key).collect();
     // Resolve all domains concurrently, since each lookup may be slow.
     let home = |domain: String| {

@@ -51,7 +51,7 @@ pub(crate) async fn after_refusal(store: &QueueStore, term: u64, refused: &Attem
         held(result.recipient, reason)
     };
     let report = AttemptReport::of(refused.locator, refused.results.iter().map(result).collect());
-    let id = store.source.load(refused.locator).await.map(|stored| stored.envelope.id);
+    let id = store.source.excerpt(refused.locator, &[]).await.map(|stored| stored.envelope.id);
     hold(store, term, id, &report).await
 }
 

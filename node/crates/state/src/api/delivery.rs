@@ -8,6 +8,7 @@ use convoy_base::id::{GroupId, Locator, NodeId, QueueName};
 use convoy_message::Record;
 use futures_util::future::BoxFuture;
 
+use crate::excerpt::Excerpt;
 use crate::meta::model::Cluster;
 use crate::model::{
     AttemptReport, BodyFault, Due, DueCursor, FinalDot, LoadedMessage, PauseRules, Stored, Wake,
@@ -74,6 +75,25 @@ pub trait DeliverySource: Send + Sync + 'static {
     /// Loads a message, including its body if that is cached or no larger than `max_bytes`; `None`
     /// if the message is finished.
     fn whole(&self, locator: Locator, max_bytes: u64) -> BoxFuture<'_, Option<LoadedMessage>>;
+
+    /// Like `load`, for only the given recipients. The default implementation loads all of them.
+    fn excerpt<'a>(&'a self, at: Locator, recipients: &'a [u16]) -> BoxFuture<'a, Option<Excerpt>> {
+        Box::pin(async move { Some(Excerpt::of(self.load(at).await?, recipients)) })
+    }
+
+    /// Like `whole`, for only the given recipients. The body may be omitted if none of them is
+    /// open. The default implementation loads all recipients.
+    fn excerpt_and_body<'a>(
+        &'a self,
+        at: Locator,
+        recipients: &'a [u16],
+        max_bytes: u64,
+    ) -> BoxFuture<'a, Option<(Excerpt, Option<Bytes>)>> {
+        Box::pin(async move {
+            let LoadedMessage { stored, body } = self.whole(at, max_bytes).await?;
+            Some((Excerpt::of(stored, recipients), body))
+        })
+    }
 
     /// Why `body` or `whole` just returned no body for a message that is still queued; `None` if
     /// the body is not known to be damaged.

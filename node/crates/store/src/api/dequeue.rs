@@ -11,6 +11,7 @@ use convoy_message::Record;
 use convoy_state::api::{DeliverySource, Outbox, Propose, ReportError};
 use convoy_state::codec::entry_size::{self, MAX_ENTRY_BYTES};
 use convoy_state::command::{Draft, ENTRY_ROWS, Proposal};
+use convoy_state::excerpt::Excerpt;
 use convoy_state::machine::MachineError;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::{
@@ -124,6 +125,19 @@ impl DeliverySource for Queue {
 
     fn body(&self, locator: Locator) -> BoxFuture<'_, Option<Bytes>> {
         Box::pin(self.read_body(locator))
+    }
+
+    fn excerpt<'a>(&'a self, at: Locator, recipients: &'a [u16]) -> BoxFuture<'a, Option<Excerpt>> {
+        Box::pin(self.read_excerpt(at, recipients))
+    }
+
+    fn excerpt_and_body<'a>(
+        &'a self,
+        at: Locator,
+        recipients: &'a [u16],
+        max_bytes: u64,
+    ) -> BoxFuture<'a, Option<(Excerpt, Option<Bytes>)>> {
+        Box::pin(self.read_excerpt_and_body(at, recipients, max_bytes))
     }
 
     fn body_fault(&self, locator: Locator) -> Option<BodyFault> {

@@ -31,7 +31,7 @@ const SCRUB_ROWS: usize = 256;
 
 /// Read access to the state of a partition.
 pub(crate) struct StateReader<'a> {
-    database: &'a Database,
+    pub(super) database: &'a Database,
     group: GroupId,
     view: Overlay<'a>,
 }
@@ -173,7 +173,7 @@ impl<'a> StateReader<'a> {
 
     /// Reads the body of a message, or the reason why it cannot be read.
     pub(crate) fn body_or_fault(&self, at: Locator, bases: &BaseCache) -> Result<Option<Body>> {
-        match self.view.get(Table::Message, &keys::message(at))? {
+        match self.short_row(at)? {
             Some(row) => self.body_of(at, &row, bases),
             None => Ok(None),
         }
@@ -292,7 +292,7 @@ impl<'a> StateReader<'a> {
         messages.dedup();
         for at in messages {
             // The message may have been finished between the two reads.
-            if let Some(row) = self.view.get(Table::Message, &keys::message(at))? {
+            if let Some(row) = self.short_row(at)? {
                 let may_be_older = due.len() >= limit;
                 return Ok(Some(Oldest { received_at: received_at(&row)?, may_be_older }));
             }

@@ -32,8 +32,6 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between attempts to store a message.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// How long one partition receives new messages before the round-robin moves to the next.
-const ROTATION_MS: u64 = 500;
 /// The maximum number of in-doubt message ids that are remembered.
 const MAX_IN_DOUBT_IDS: usize = 65_536;
 
@@ -149,46 +147,6 @@ impl Queue {
         result
     }
 
-    /// The partition that an id maps to, which is the same on every node and after every restart.
-    fn home_of(&self, id: MessageId) -> Option<GroupId> {
-        let partitions = || self.groups.keys().filter(|group| group.is_partition());
-        let turn = id.time().as_millis() / ROTATION_MS;
-        let number = turn.checked_rem(partitions().count() as u64)?;
-        partitions().nth(usize::try_from(number).ok()?).copied()
-    }
-
-    /// Chooses a partition round-robin, preferring those that this node leads over those led
-    /// elsewhere. A partition without a quorum is skipped, since in a large cluster the others keep
-    /// working. `tries` is the number of earlier attempts that stored nothing; each one moves the
-    /// choice on to the next partition.
-    fn partition_for(&self, id: MessageId, tries: u64) -> Option<GroupId> {
-        let mut led = self.index.led();
-        led.retain(|(group, _)| group.is_partition());
-        let works = |(group, term): &(GroupId, u64)| {
-            self.members.get(group).is_some_and(|member| member.group.may_send(*term))
-        };
-        // An entry costs about the same for one message as for many, so concurrent messages are
-        // spread over only as many partitions as are needed to keep the CPUs busy.
-        let turn = id.time().as_millis() / ROTATION_MS
-            + rand::random_range(0..self.concurrent_partitions)
-            + tries;
-        if let Some((group, _)) = find_round_robin(&led, turn, works) {
-            return Some(*group);
-        }
-        let partitions = self.groups.keys().copied().filter(|group| group.is_partition());
-        let partitions: Vec<GroupId> = partitions.collect();
-        let elsewhere =
-            find_round_robin(&partitions, turn, |group| self.is_served_elsewhere(*group));
-        // As a last resort, use a partition whose quorum may only be slow. If the quorum is known
-        // to be gone, wait without appending to its log.
-        let may_answer = |(group, _): &(GroupId, u64)| {
-            self.members.get(group).is_some_and(|member| !member.group.leads_without_quorum())
-        };
-        elsewhere
-            .copied()
-            .or_else(|| find_round_robin(&led, turn, may_answer).map(|(group, _)| *group))
-    }
-
     /// Stores a message in some partition. If the outcome of an attempt is unknown, the retry goes
     /// to the same partition, which detects a duplicate by its id.
     async fn store_somewhere(
@@ -202,13 +160,15 @@ impl Queue {
         // A partition given in `maybe_at` does not by itself put the message in doubt. Such a
         // message is always resubmitted under the same id, so a refusal cannot cause a duplicate.
         let mut in_doubt = self.uncertain.group_of(id).is_some();
-        let until = clock::monotonic() + QUORUM_TIMEOUT;
+        let mut until = clock::monotonic() + QUORUM_TIMEOUT;
+        let mut forwarding = if maybe_at.is_none() { self.forwarding(submission) } else { None };
         let mut tries = 0;
         loop {
             if self.stopping.load(Ordering::Acquire) {
                 return Err(final_error(SubmitError::Stopping, in_doubt));
             }
-            let stored = match maybe_at.or_else(|| self.partition_for(id, tries)) {
+            let preferred = maybe_at.or_else(|| forwarding.as_ref().map(|to| to.group));
+            let stored = match preferred.or_else(|| self.partition_for(id, tries)) {
                 Some(group) => {
                     guard.group = Some(group);
                     let stored = self.store(group, submission, encoded, maybe_at.is_some()).await;
@@ -219,6 +179,13 @@ impl Queue {
                 }
                 None => Err(ProposalFailure::NotLeader),
             };
+            if let Some(attempt) = forwarding.take() {
+                // The time spent on another node does not count against the wait for a leader.
+                until = clock::monotonic() + QUORUM_TIMEOUT;
+                if attempt.is_refused(&stored) {
+                    continue;
+                }
+            }
             match stored {
                 Ok(receipt) => return accepted(receipt),
                 Err(ProposalFailure::Busy) => return Err(final_error(SubmitError::Busy, in_doubt)),
@@ -335,13 +302,6 @@ impl Queue {
         });
         stream::iter(pieces).buffered(CHUNKS_IN_FLIGHT).try_collect().await
     }
-}
-
-/// Returns the first item that satisfies `is_fit`, searching cyclically from position `turn`.
-fn find_round_robin<T>(all: &[T], turn: u64, is_fit: impl Fn(&T) -> bool) -> Option<&T> {
-    let first = usize::try_from(turn.checked_rem(all.len() as u64)?).ok()?;
-    let (before, after) = all.split_at(first);
-    after.iter().chain(before).find(|one| is_fit(one))
 }
 
 /// The error to return when giving up. If an earlier attempt may have stored the message, it is not

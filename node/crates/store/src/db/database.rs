@@ -25,6 +25,7 @@ use rocksdb::{
 
 pub(crate) use self::open::lock;
 use super::captures::Captures;
+use super::envelopes::EnvelopeCache;
 use super::integrity::watermark::Watermark;
 use super::suspects::Suspects;
 use super::write_back::WriteBackCaches;
@@ -122,6 +123,8 @@ pub struct Database {
     pub(crate) captures: Captures,
     /// The write-back caches, which hold the groups' applied but unwritten changes.
     pub(crate) recents: WriteBackCaches,
+    /// The envelopes of messages with many recipients.
+    pub(crate) envelopes: EnvelopeCache,
     /// Bodies that could not be read.
     pub(crate) suspects: Arc<Suspects>,
     /// Where damage is reported.

@@ -198,7 +198,11 @@ pub(crate) fn drop_finished(reader: Reader) -> JoinHandle<()> {
     tokio::spawn(async move {
         loop {
             tokio::time::sleep(DROP_EVERY).await;
-            match reader.read(|database| database.drop_finished()).await {
+            let dropped = reader.read(|database| {
+                database.envelopes.sweep();
+                database.drop_finished()
+            });
+            match dropped.await {
                 Ok(()) => {}
                 Err(StoreError::Closed) => return,
                 Err(error) => {

@@ -2,7 +2,8 @@ use convoy_base::id::Locator;
 use convoy_config::DomainSettings;
 use convoy_message::{Record, Status};
 use convoy_state::codec;
-use convoy_state::model::{AttemptReport, Stored};
+use convoy_state::excerpt::Excerpt;
+use convoy_state::model::AttemptReport;
 
 use super::*;
 use crate::outcome::record::DeliveryPath;
@@ -13,7 +14,7 @@ const HOUR_S: u64 = 3600;
 struct Case {
     config: Config,
     settings: DomainSettings,
-    stored: Stored,
+    stored: Excerpt,
     path: DeliveryPath,
     now: Timestamp,
 }

@@ -51,7 +51,7 @@ pub(crate) fn retry_time(
     outcome: &Outcome,
     at: Timestamp,
 ) -> Timestamp {
-    let queue = &attempt.stored.envelope.recipients[usize::from(waiting.recipient)].queue;
+    let queue = &attempt.stored.recipient(waiting.recipient).queue;
     let sources = plan::sources(attempt.config, &queue.vmta).unwrap_or_default();
     let Ok(used) = attempt.path.source_ip.parse() else { return at };
     encode(sources, used, outcome, waiting.attempts.saturating_add(1), at).unwrap_or(at)

@@ -67,7 +67,7 @@ impl FileDelivery {
     fn of(loaded: &LoadedBatch, i: usize, format: FileFormat, destination: PathBuf) -> Self {
         let envelope = &loaded.stored.envelope;
         let number = loaded.waiting[i].recipient;
-        let recipient = &envelope.recipients[usize::from(number)];
+        let recipient = loaded.stored.recipient(number);
         Self {
             format,
             destination,

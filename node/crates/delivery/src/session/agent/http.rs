@@ -214,7 +214,7 @@ fn path(line: &HttpConnection) -> DeliveryPath {
 async fn prepare(to: &Endpoint, loaded: &LoadedBatch) -> Result<PreparedPost, String> {
     let envelope = &loaded.stored.envelope;
     let number = loaded.waiting[0].recipient;
-    let recipient = envelope.recipients[usize::from(number)].address.to_string();
+    let recipient = loaded.stored.recipient(number).address.to_string();
     let sender = envelope.sender.to_string();
     let (head, rest) = loaded.pieces();
     // Encoding a large message is slow, so do it on a blocking thread.

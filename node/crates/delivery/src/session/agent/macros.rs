@@ -17,7 +17,7 @@ impl<'a> Macros<'a> {
     /// The macros for the recipient at index `i` of the loaded batch.
     pub(crate) fn of(loaded: &'a LoadedBatch, i: usize, preserve_case: bool) -> Self {
         let envelope = &loaded.stored.envelope;
-        let recipient = &envelope.recipients[usize::from(loaded.waiting[i].recipient)];
+        let recipient = loaded.stored.recipient(loaded.waiting[i].recipient);
         Self { envelope, recipient, preserve_case }
     }
 

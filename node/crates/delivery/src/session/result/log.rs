@@ -20,7 +20,7 @@ pub(crate) fn record_failures(
         if session.settings.events.tracks_recipients { RECIPIENT_EVENTS_MAX } else { 1 };
     let refused = results.remaining().filter(|result| result.outcome.class != Class::Delivered);
     for result in refused.take(max_events) {
-        let recipient = &loaded.stored.envelope.recipients[usize::from(result.recipient)];
+        let recipient = loaded.stored.recipient(result.recipient);
         let what = match &result.outcome {
             Outcome { reply, reason, .. } if reply.is_empty() => reason.clone(),
             // The reason of a deferral explains a reply that would otherwise have been permanent.
@@ -45,9 +45,9 @@ pub(crate) fn log_line(
     results: &AttemptResults<'_>,
     loaded: &LoadedBatch,
 ) -> String {
-    let Envelope { id, sender, recipients, size_bytes, .. } = &loaded.stored.envelope;
-    let first = results.remaining().next().map(|result| usize::from(result.recipient));
-    let first = first.and_then(|first| recipients.get(first)).map(|to| to.address.to_string());
+    let Envelope { id, sender, size_bytes, .. } = &loaded.stored.envelope;
+    let first = results.remaining().next().map(|result| result.recipient);
+    let first = first.map(|first| loaded.stored.recipient(first).address.to_string());
     let others = match results.remaining().count().saturating_sub(1) {
         0 => String::new(),
         others => format!(" and {others} more"),

@@ -22,8 +22,7 @@ pub(crate) async fn process_pseudo_queue(
     mut loaded: LoadedBatch,
 ) -> BatchEnd {
     for waiting in &loaded.waiting {
-        let number = usize::from(waiting.recipient);
-        restore_queue(session, &mut loaded.stored.envelope.recipients[number]);
+        restore_queue(session, loaded.stored.recipient_mut(waiting.recipient));
     }
     let outcomes = match PseudoQueue::of(&session.queue.domain) {
         Some(PseudoQueue::Suppressed(list)) => {
@@ -51,7 +50,7 @@ fn restore_queue(session: &SessionContext, Recipient { address, queue, .. }: &mu
 /// Builds bounce outcomes that look like a server's 550 reply.
 fn refusals(loaded: &LoadedBatch, status: Status, why: &str) -> Vec<Outcome> {
     let refusal = |waiting: &OpenRecipient| {
-        let recipient = &loaded.stored.envelope.recipients[usize::from(waiting.recipient)];
+        let recipient = loaded.stored.recipient(waiting.recipient);
         let reply = format!("550 {status} {why}: <{}>", recipient.address);
         Outcome { reply, ..classify::local_outcome(Class::Bounced, status, "") }
     };
@@ -142,7 +141,7 @@ fn rescheduled(
     waiting: &OpenRecipient,
     due: Timestamp,
 ) -> RecipientResult {
-    let queue = &loaded.stored.envelope.recipients[usize::from(waiting.recipient)].queue;
+    let queue = &loaded.stored.recipient(waiting.recipient).queue;
     let new =
         || classify::local_outcome(Class::Deferred, Status(4, 0, 0), "it waits for its schedule");
     RecipientResult {

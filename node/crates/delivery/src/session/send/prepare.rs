@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
-use convoy_base::id::Locator;
 use convoy_config::{Config, DomainSettings};
 use convoy_message::transport::{self, Width};
 use convoy_message::{BodyType, RequireTls};
 use convoy_smtp::client::{Rcpt, Transaction};
 use convoy_state::activity::EventKind;
+use convoy_state::excerpt::Excerpt;
 use convoy_state::meta::queue_pattern::PauseMatcher;
-use convoy_state::model::{BodyFault, LoadedMessage, OpenRecipient, Stored};
+use convoy_state::model::{BodyFault, OpenRecipient};
 use convoy_tls::policy::PolicyInput;
 
 use super::transfer::{NextStep, TransferResult, fit, is_disabled};
@@ -40,7 +40,7 @@ const GONE: BatchEnd = BatchEnd::Reported { later: None };
 
 /// The message and the recipients of a batch, loaded from the store.
 pub(crate) struct LoadedBatch {
-    pub(crate) stored: Stored,
+    pub(crate) stored: Excerpt,
     pub(crate) waiting: Vec<OpenRecipient>,
     /// Header fields that this attempt prepends to the message: its DKIM signatures.
     pub(crate) head: Bytes,
@@ -86,9 +86,9 @@ impl LoadedBatch {
 /// time.
 pub(crate) async fn load(session: &SessionContext, batch: &Batch) -> Result<LoadedBatch, BatchEnd> {
     let locator = batch.claim.locator;
-    let LoadedMessage { stored, body } = match load_without_waiting(session, locator).await? {
-        LoadedMessage { stored, body: None } if stored.envelope.size_bytes > SMALL_BODY_BYTES => {
-            Box::pin(load_large(session, locator, stored.envelope.size_bytes)).await?
+    let (stored, body) = match load_without_waiting(session, batch).await? {
+        (stored, None) if stored.envelope.size_bytes > SMALL_BODY_BYTES => {
+            Box::pin(load_large(session, batch, stored.envelope.size_bytes)).await?
         }
         whole => whole,
     };
@@ -113,7 +113,7 @@ pub(crate) async fn load_ahead(
     session: &SessionContext,
     batch: &Batch,
 ) -> Result<LoadedBatch, BatchEnd> {
-    let LoadedMessage { stored, body } = load_without_waiting(session, batch.claim.locator).await?;
+    let (stored, body) = load_without_waiting(session, batch).await?;
     let loaded = select(session, batch, stored, body.ok_or(BatchEnd::NotTried)?)?;
     if loaded.has_unknown() { Err(BatchEnd::NotTried) } else { Ok(loaded) }
 }
@@ -142,24 +142,25 @@ async fn hold_repeated(
 /// included only if the body cache can provide it immediately.
 async fn load_without_waiting(
     session: &SessionContext,
-    locator: Locator,
-) -> Result<LoadedMessage, BatchEnd> {
-    let mut whole =
-        session.shared.store.source.whole(locator, SMALL_BODY_BYTES).await.ok_or(GONE)?;
-    if whole.stored.envelope.size_bytes > SMALL_BODY_BYTES {
-        whole.body =
-            session.shared.content.bodies.try_get(locator, &session.queue.domain, whole.body);
+    batch: &Batch,
+) -> Result<(Excerpt, Option<Bytes>), BatchEnd> {
+    let (locator, source) = (batch.claim.locator, &session.shared.store.source);
+    let read = source.excerpt_and_body(locator, &batch.claim.recipients, SMALL_BODY_BYTES);
+    let (stored, mut body) = read.await.ok_or(GONE)?;
+    if stored.envelope.size_bytes > SMALL_BODY_BYTES {
+        body = session.shared.content.bodies.try_get(locator, &session.queue.domain, body);
     }
-    Ok(whole)
+    Ok((stored, body))
 }
 
 /// Waits for memory and loads a large message. The body is `None` if it cannot be read.
 async fn load_large(
     session: &SessionContext,
-    locator: Locator,
+    batch: &Batch,
     size_bytes: u64,
-) -> Result<LoadedMessage, BatchEnd> {
-    let read = async || session.shared.store.source.body(locator).await;
+) -> Result<(Excerpt, Option<Bytes>), BatchEnd> {
+    let (locator, source) = (batch.claim.locator, &session.shared.store.source);
+    let read = async || source.body(locator).await;
     let (bodies, status) = (&session.shared.content.bodies, &session.shared.observer.status);
     let body = tokio::select! {
         biased;
@@ -176,14 +177,14 @@ async fn load_large(
     if session.is_paused() {
         return Err(BatchEnd::NotTried);
     }
-    Ok(LoadedMessage { stored: session.shared.store.source.load(locator).await.ok_or(GONE)?, body })
+    Ok((source.excerpt(locator, &batch.claim.recipients).await.ok_or(GONE)?, body))
 }
 
 /// Selects the recipients that this batch should try now, and rewrites the message for sending.
 fn select(
     session: &SessionContext,
     batch: &Batch,
-    mut stored: Stored,
+    mut stored: Excerpt,
     body: Bytes,
 ) -> Result<LoadedBatch, BatchEnd> {
     let paused = stored.envelope.job.as_ref().is_some_and(|job| {
@@ -193,10 +194,9 @@ fn select(
         return Err(BatchEnd::JobPaused);
     }
     let wanted = |waiting: &OpenRecipient| {
-        let recipient = stored.envelope.recipients.get(usize::from(waiting.recipient));
         !waiting.held
             && batch.claim.recipients.contains(&waiting.recipient)
-            && recipient.is_some_and(|recipient| recipient.queue == session.queue)
+            && stored.recipient(waiting.recipient).queue == session.queue
     };
     // An attempt that finished while the queue was being read may have deferred some recipients.
     let now = Timestamp::now();
@@ -249,7 +249,7 @@ pub(crate) struct PreparedMessage {
 pub(crate) fn transaction(loaded: &LoadedBatch) -> Transaction {
     let envelope = &loaded.stored.envelope;
     let rcpt = |waiting: &OpenRecipient| {
-        let recipient = &envelope.recipients[usize::from(waiting.recipient)];
+        let recipient = loaded.stored.recipient(waiting.recipient);
         Rcpt {
             address: recipient.address.clone(),
             notify: recipient.notify,

@@ -14,6 +14,7 @@ use rocksdb::{Cache, ColumnFamilyDescriptor, DB, ReadOptions};
 use super::options::{database_options, family_options};
 use super::{Database, Family, Sizes};
 use crate::db::captures::Captures;
+use crate::db::envelopes::EnvelopeCache;
 use crate::db::integrity::finding::{DAMAGED, Finding};
 use crate::db::integrity::watermark::{self, Mark, Watermark};
 use crate::db::integrity::{self, Logs};
@@ -128,6 +129,7 @@ impl Database {
             gc_enabled: Mutex::new(false),
             captures: Captures::default(),
             recents: WriteBackCaches::default(),
+            envelopes: EnvelopeCache::default(),
             suspects: Arc::default(),
             damage: damage.clone(),
             watermark: watermark.map_err(StoreError::file(dir))?,

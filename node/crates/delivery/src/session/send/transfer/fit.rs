@@ -2,7 +2,8 @@
 //! and the server may limit recipients and their domains (RFC 9422).
 
 use convoy_message::{Outcome, Status};
-use convoy_state::model::{OpenRecipient, Stored};
+use convoy_state::excerpt::Excerpt;
+use convoy_state::model::OpenRecipient;
 
 use super::reconnect::{Reconnected, reconnect};
 use super::{NextStep, TransferResult};
@@ -127,6 +128,6 @@ fn allowed_recipients(link: &SmtpConnection, loaded: &LoadedBatch) -> Vec<OpenRe
     loaded.waiting.iter().filter(is_allowed).take(max_recipients(link)).cloned().collect()
 }
 
-fn domain(stored: &Stored, waiting: &OpenRecipient) -> String {
-    stored.envelope.recipients[usize::from(waiting.recipient)].address.domain_key()
+fn domain(stored: &Excerpt, waiting: &OpenRecipient) -> String {
+    stored.recipient(waiting.recipient).address.domain_key()
 }

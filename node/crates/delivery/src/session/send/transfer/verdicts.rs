@@ -126,7 +126,7 @@ fn encryption(session: &SessionContext, link: &SmtpConnection) -> Encryption {
 /// Whether the server was chosen by `smtp-hosts` or `queue-to`, and not by the domain of recipient
 /// `i`.
 fn is_smart_host(session: &SessionContext, loaded: &LoadedBatch, i: usize) -> bool {
-    let recipient = &loaded.stored.envelope.recipients[usize::from(loaded.waiting[i].recipient)];
+    let recipient = loaded.stored.recipient(loaded.waiting[i].recipient);
     !session.settings.smtp_hosts.is_empty()
         || (!session.is_rollup && recipient.address.domain_key() != session.queue.domain)
 }
