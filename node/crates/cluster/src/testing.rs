@@ -131,6 +131,8 @@ pub(crate) struct TestCluster {
     calls: Arc<Mutex<BTreeMap<String, u64>>>,
     /// Nodes that accept no log entries.
     stuck: Arc<Mutex<HashSet<NodeId>>>,
+    /// Nodes that act on new calls but never answer them.
+    mute: Arc<Mutex<HashSet<NodeId>>>,
     pub(crate) write_failures: Arc<WriteFailures>,
     pub(crate) nodes: BTreeMap<NodeId, Running>,
     partitions: u32,
@@ -145,6 +147,7 @@ impl TestCluster {
             addresses: BTreeMap::new(),
             calls: Arc::default(),
             stuck: Arc::default(),
+            mute: Arc::default(),
             write_failures: Arc::default(),
             nodes: BTreeMap::new(),
             partitions,
@@ -264,8 +267,13 @@ impl TestCluster {
             *calls.lock().entry(path).or_default() += 1;
             if takes_nothing { request.map(|_| pending_body()) } else { request }
         };
+        let mute = Arc::clone(&self.mute);
+        let withhold = move |reply: tonic::codegen::http::Response<Body>| {
+            if mute.lock().contains(&node) { reply.map(|_| pending_body()) } else { reply }
+        };
         let router = tonic::transport::Server::builder()
             .layer(tower::util::MapRequestLayer::new(count))
+            .layer(tower::util::MapResponseLayer::new(withhold))
             .add_service(queue.peer_service())
             .add_service(limits.service());
         let server = tokio::spawn(async move {
@@ -328,6 +336,11 @@ impl TestCluster {
         for other in self.addresses.keys() {
             self.drop_connections(*other, node);
         }
+    }
+
+    /// Makes a node withhold its answers to new calls.
+    pub(crate) fn mute(&self, node: NodeId) {
+        self.mute.lock().insert(node);
     }
 
     /// Blocks traffic from `from` to `to`: new connections fail and open ones break.

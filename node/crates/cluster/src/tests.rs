@@ -1,4 +1,5 @@
 mod accept;
+mod affinity;
 mod repair;
 
 use std::collections::BTreeSet;

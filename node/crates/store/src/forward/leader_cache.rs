@@ -92,10 +92,16 @@ impl Queue {
 
     /// Whether the group is led by another node that was heard from recently.
     pub(crate) fn is_served_elsewhere(&self, group: GroupId) -> bool {
+        self.hears_leader(group, RaftGroupStatus::SILENCE)
+    }
+
+    /// Whether the group is led by another node that the local replica has heard from `within` this
+    /// time, or that other nodes report as leader.
+    pub(super) fn hears_leader(&self, group: GroupId, within: Duration) -> bool {
         let leader = self.leader_of(group).filter(|leader| *leader != self.node);
         let now = monotonic();
         let heard = self.groups.get(&group).and_then(|replica| replica.heard());
-        let is_heard = heard.is_some_and(|at| at + RaftGroupStatus::SILENCE > now);
+        let is_heard = heard.is_some_and(|at| at + within > now);
         // Other nodes report a leader only while they hear from it.
         leader.is_some() && (is_heard || self.leaders.of(group, now) == leader)
     }

@@ -30,6 +30,8 @@ const PIECE_BYTES: usize = 1 << 20;
 const MAX_BODIES_BYTES: u64 = 16 << 20;
 /// The timeout for a forwarded command to be committed.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval at which an unanswered command checks whether its group has a new leader.
+const LEADER_POLL: Duration = Duration::from_millis(100);
 
 impl Queue {
     /// Asks `node` to propose a command to a group that it leads.
@@ -45,7 +47,15 @@ impl Queue {
         let channel = self.peers.channel(node).map_err(|_| ProposalFailure::NotLeader)?;
         let mut client = PeerClient::new(channel).max_encoding_message_size(MESSAGE_BYTES);
         let asked = client.propose(stream::iter(requests(group, self.format(), draft, when)));
-        match tokio::time::timeout(FORWARD_TIMEOUT, asked).await {
+        let answered = tokio::select! {
+            biased;
+            answered = tokio::time::timeout(FORWARD_TIMEOUT, asked) => answered,
+            // A node that hangs never answers, whereas its successor can resolve the doubt.
+            () = self.replaced(node, group), if draft.is_repeatable() => {
+                return Err(ProposalFailure::Unknown);
+            }
+        };
+        match answered {
             Ok(Ok(reply)) => read_reply(group, &reply.into_inner()),
             Ok(Err(status)) => {
                 tracing::debug!("cannot forward a command for {group} to {node}: {status}");
@@ -56,6 +66,16 @@ impl Queue {
                 })
             }
             Err(_) => Err(ProposalFailure::Unknown),
+        }
+    }
+
+    /// Waits until a node other than `node` is known to lead the group.
+    async fn replaced(&self, node: NodeId, group: GroupId) {
+        loop {
+            tokio::time::sleep(LEADER_POLL).await;
+            if self.leader_of(group).is_some_and(|leader| leader != node) {
+                return;
+            }
         }
     }
 

@@ -1,0 +1,84 @@
+//! Tells the queue which mail needs connections of its own, from which addresses and to which host.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use convoy_base::id::QueueName;
+use convoy_config::Config;
+use convoy_config::model::pseudo_queues::sends_nothing;
+use convoy_config::model::rollups::is_rollup;
+use convoy_config::settings::{DeliveryType, SourceHost};
+use convoy_dns::mx_cache::MxCache;
+use convoy_state::api::{Departure, Departures};
+
+use super::plan;
+
+/// The routes of the current configuration.
+pub struct ConfiguredDepartures {
+    /// The node's configuration.
+    pub config: Arc<ArcSwap<Config>>,
+    /// The node's cache of MX records.
+    pub mx_cache: Arc<MxCache>,
+}
+
+impl ConfiguredDepartures {
+    /// The preferred MX host of a domain. If it is not cached, it is looked up in the background
+    /// for later messages.
+    fn preferred_host(&self, domain: &str) -> Option<String> {
+        if is_rollup(domain) || domain.starts_with('[') {
+            return None;
+        }
+        let records = self.mx_cache.cached_or_request(domain)?;
+        records.iter().map(|mx| (mx.preference, &mx.host)).min().map(|(_, host)| host.clone())
+    }
+}
+
+impl Departures for ConfiguredDepartures {
+    fn of(&self, queue: &QueueName) -> Departure {
+        let config = self.config.load();
+        let settings = config.queue(&queue.domain, &queue.vmta);
+        let is_direct = matches!(settings.delivery_type, DeliveryType::Smtp)
+            && settings.smtp_hosts.is_empty()
+            && !sends_nothing(&queue.domain);
+        if !is_direct {
+            return Departure::Shared;
+        }
+        let hosts = plan::sources(&config, &queue.vmta).unwrap_or_default();
+        let sources = hosts.iter().flat_map(SourceHost::of_nodes).copied().collect();
+        Departure::Direct { sources, host: self.preferred_host(&queue.domain) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_base::id::DEFAULT_VMTA;
+    use convoy_dns::Mx;
+
+    use super::*;
+    use crate::testing::FakeResolver;
+
+    #[actix_rt::test]
+    async fn only_mail_for_mx_hosts_needs_connections_of_its_own() {
+        let text = "<virtual-mta v1>\n smtp-source-host 192.0.2.1 a.example\n</virtual-mta>\n\
+            <domain relayed.example>\n smtp-hosts [192.0.2.9]\n</domain>\n\
+            <domain dropped.example>\n type discard\n</domain>\n";
+        let config = Arc::new(ArcSwap::from_pointee(Config::from_text(text).unwrap()));
+        let mx = |preference, host: &str| Mx { preference, host: host.to_owned() };
+        let records = vec![mx(20, "a.example"), mx(10, "c.example"), mx(10, "b.example")];
+        let mut resolver = FakeResolver::default();
+        resolver.mx.insert("known.example".to_owned(), Ok(records));
+        let mx_cache = MxCache::new(Arc::new(resolver)).0;
+        mx_cache.of("known.example").await.unwrap();
+        let departures = ConfiguredDepartures { config, mx_cache };
+        let (sources, host) = (vec!["192.0.2.1".parse().unwrap()], Some("b.example".to_owned()));
+        for (domain, vmta, expected) in [
+            ("new.example", DEFAULT_VMTA, Departure::Direct { sources: vec![], host: None }),
+            ("known.example", "v1", Departure::Direct { sources, host }),
+            ("relayed.example", "v1", Departure::Shared),
+            ("dropped.example", "v1", Departure::Shared),
+        ] {
+            let queue = QueueName { domain: domain.to_owned(), vmta: vmta.to_owned() };
+            assert_eq!(departures.of(&queue), expected, "{queue}");
+        }
+    }
+}

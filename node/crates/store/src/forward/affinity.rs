@@ -1,0 +1,111 @@
+//! Domain affinity: the mail of a small domain is stored in a partition that one particular node
+//! leads, so that only that node opens connections to the domain.
+//!
+//! Affinity is a preference. Any partition can store any message, so nodes need not agree on it,
+//! and a node of any version can receive a forwarded message.
+
+mod health;
+mod policy;
+mod rates;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_base::id::{GroupId, NodeId};
+use convoy_state::api::{Departure, Departures};
+use convoy_state::model::Submission;
+use parking_lot::Mutex;
+
+use self::health::NodeHealth;
+use self::rates::RecentRates;
+use super::partition_choice::find_round_robin;
+use crate::proposer::{ProposalFailure, ProposalReceipt};
+use crate::queue::Queue;
+
+/// A leader that has been silent for this long may be about to be replaced, and is sent no mail.
+const SILENCE: Duration = Duration::from_millis(400);
+
+/// What this node knows in order to apply domain affinity.
+pub(crate) struct Affinity {
+    departures: Arc<dyn Departures>,
+    rates: Mutex<RecentRates>,
+    health: Mutex<NodeHealth>,
+}
+
+/// Unset until [`Queue::enable_affinity`] is called.
+pub(crate) type OptionalAffinity = OnceLock<Affinity>;
+
+/// An attempt to store a message on the node that sends its domain's mail. The attempt counts as
+/// unanswered until this value is dropped.
+pub(crate) struct Forwarding<'a> {
+    /// The partition, which that node leads.
+    pub(crate) group: GroupId,
+    node: NodeId,
+    began: Instant,
+    is_stored: bool,
+    health: &'a Mutex<NodeHealth>,
+}
+
+impl Forwarding<'_> {
+    /// Records the result. Returns true if the node has refused the message, which can therefore be
+    /// stored in another partition without the risk of a duplicate.
+    pub(crate) fn is_refused(mut self, result: &Result<ProposalReceipt, ProposalFailure>) -> bool {
+        self.is_stored = result.is_ok();
+        matches!(result, Err(ProposalFailure::Busy | ProposalFailure::NotLeader))
+    }
+}
+
+impl Drop for Forwarding<'_> {
+    fn drop(&mut self) {
+        self.health.lock().end(self.node, self.began, monotonic(), self.is_stored);
+    }
+}
+
+impl Queue {
+    /// Turns domain affinity on. Only the first call has an effect.
+    pub fn enable_affinity(&self, departures: Arc<dyn Departures>) {
+        self.affinity.get_or_init(|| Affinity {
+            departures,
+            rates: Mutex::new(RecentRates::new(monotonic())),
+            health: Mutex::default(),
+        });
+    }
+
+    /// Begins to forward a new message, if another node should send it and is answering promptly.
+    pub(crate) fn forwarding(&self, submission: &Submission) -> Option<Forwarding<'_>> {
+        let affinity = self.affinity.get()?;
+        if self.meta.cluster.borrow().members.len() < 2 {
+            return None;
+        }
+        let (queue, now) = (policy::queue_of(submission)?, monotonic());
+        if affinity.rates.lock().count_and_is_large(queue, now) {
+            return None;
+        }
+        let Departure::Direct { sources, host } = affinity.departures.of(queue) else {
+            return None;
+        };
+        // Domains with the same MX host share connections, so they can be large together.
+        let of_host = host.map(|host| ("mx", host, &queue.vmta));
+        if of_host.is_some_and(|key| affinity.rates.lock().count_and_is_large(&key, now)) {
+            return None;
+        }
+        let led = |group| Some((group, self.leader_of(group)?));
+        let mut leaders: Vec<(GroupId, NodeId)> = self.partitions().filter_map(led).collect();
+        let cluster = Arc::clone(&self.meta.cluster.borrow());
+        let node = policy::sender(&queue.domain, &sources, &cluster.members, &leaders)?;
+        if node == self.node || self.peers.is_lost(node) {
+            return None;
+        }
+        // Use the partition that the node uses for its own mail, so that both share log entries.
+        leaders.retain(|(_, leader)| *leader == node);
+        let turn = self.turn(submission.envelope.id);
+        let is_heard = |(group, _): &(GroupId, NodeId)| self.hears_leader(*group, SILENCE);
+        let (group, _) = *find_round_robin(&leaders, turn, is_heard)?;
+        let health = &affinity.health;
+        if !health.lock().begin(node, now) {
+            return None;
+        }
+        Some(Forwarding { group, node, began: now, is_stored: false, health })
+    }
+}
