@@ -24,7 +24,7 @@ CODESPELL_VERSION := 2.4.1
 
 # What the build needs (bindgen for RocksDB wants libclang), and the programs that tests talk to.
 BUILD_PACKAGES := build-essential libclang-dev xz-utils
-TEST_PACKAGES := valgrind openssl swaks libnet-ssleay-perl libdigest-hmac-perl postfix haproxy bind9 bind9-utils bind9-dnsutils iproute2 util-linux nftables python3 python3-venv python3-yaml bsdextrautils procps curl
+TEST_PACKAGES := valgrind openssl swaks libnet-ssleay-perl libdigest-hmac-perl postfix opendkim haproxy bind9 bind9-utils bind9-dnsutils iproute2 util-linux nftables python3 python3-venv python3-yaml bsdextrautils procps curl
 # For network partitions and per-node disks.
 CHAOS_PACKAGES := iproute2 nftables mount
 export DEBIAN_FRONTEND := noninteractive
@@ -77,12 +77,14 @@ $(RELEASED_BUILD)/bin/mtad: | setup-build
 	rm -rf $(addprefix $(RELEASED_BUILD)/,source target)
 
 # The workspace crates are built as they are shipped, in the same directory, so that their
-# dependencies are not compiled again. Options go into ARGS: make bench ARGS='--only flow'
+# dependencies are not compiled again. Options go into ARGS: make bench ARGS='--only campaign'
 OPTIMISED := $(CARGO_TARGET_DIR)/optimised
 # The LLVM version of the compiler, which the LLVM tools must match.
 LLVM = $(shell rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 PEERS := $(CACHE)/peers
 HARAKA_VERSION := 3.3.4
+HARAKA_DKIM_VERSION := 1.3.1
+HARAKA := $(PEERS)/haraka-$(HARAKA_VERSION)-dkim-$(HARAKA_DKIM_VERSION)
 .PHONY: bench
 bench: optimised peers ## compare throughput with other mail servers; writes bench-report.json and .html
 	$(OPTIMISED)/bench --peers $(PEERS) $(ARGS)
@@ -104,14 +106,17 @@ profile: setup-build ## record the PGO and BOLT profiles for optimised builds
 .PHONY: peers
 peers:
 	@$(call install-if-there,postfix)
-	@$(MAKE) --no-print-directory $(PEERS)/haraka-$(HARAKA_VERSION) || echo "no Haraka" >&2
+	@$(call install-if-there,opendkim)
+	@# For ss, which counts the bytes between nodes.
+	@$(call install-if-there,iproute2)
+	@$(MAKE) --no-print-directory $(HARAKA) || echo "no Haraka" >&2
 	@$(MAKE) --no-print-directory $(PEERS)/exim/usr/sbin/exim4 || echo "no Exim" >&2
 
-$(PEERS)/haraka-$(HARAKA_VERSION):
+$(HARAKA):
 	@command -v npm >/dev/null || { $(call install,nodejs npm); }
 	rm -rf $(PEERS)/haraka && mkdir -p $(PEERS)/haraka
 	cd $(PEERS)/haraka && npm install --silent --no-audit --no-fund --omit=optional --omit=dev \
-	  --no-save Haraka@$(HARAKA_VERSION)
+	  --no-save Haraka@$(HARAKA_VERSION) haraka-plugin-dkim@$(HARAKA_DKIM_VERSION)
 	touch $@
 
 # Its packages and Postfix's exclude each other, so they are unpacked instead of installed.

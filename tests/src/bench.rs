@@ -4,10 +4,12 @@
 //! A [source] sends numbered messages through a [system](systems) under test to a [target].
 //! Per-recipient counters record when each message was due, accepted and delivered, and whether it
 //! arrived exactly once. A run that lost or duplicated a message has no result.
-//! `docs/performance.md` explains the metrics.
+//! `docs/development/benchmark.md` explains the metrics.
 
 pub mod backlog;
+pub mod campaign;
 pub mod counters;
+pub mod floor;
 pub mod flow;
 pub mod goals;
 pub mod handshakes;
@@ -16,6 +18,7 @@ pub mod message;
 pub mod plots;
 pub mod report;
 pub mod results;
+pub mod scaling;
 pub mod scenarios;
 pub mod slow_disk;
 pub mod source;
@@ -23,5 +26,6 @@ pub mod statistics;
 pub mod systems;
 pub mod target;
 pub mod testbed;
+pub mod traffic;
 pub mod usage;
 pub mod wire;

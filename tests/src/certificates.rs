@@ -54,12 +54,24 @@ impl TestCa {
     ///
     /// Fails if a name is invalid or key generation fails.
     pub fn issue(&self, names: &[&str]) -> Result<Identity> {
+        self.issue_for(&KeyPair::generate()?, names)
+    }
+
+    /// Issues a certificate with a 2048-bit RSA key, as most mail servers have.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::issue`].
+    pub fn issue_rsa(&self, names: &[&str]) -> Result<Identity> {
+        self.issue_for(&KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256)?, names)
+    }
+
+    fn issue_for(&self, key: &KeyPair, names: &[&str]) -> Result<Identity> {
         let names: Vec<String> = names.iter().map(|&n| n.to_owned()).collect();
         let mut params = CertificateParams::new(names.clone())?;
         let common = names.first().context("a certificate needs a name")?;
         params.distinguished_name.push(DnType::CommonName, common);
-        let key = KeyPair::generate()?;
-        let certificate = params.signed_by(&key, &self.issuer)?;
+        let certificate = params.signed_by(key, &self.issuer)?;
         Ok(Identity {
             certificate_pem: format!("{}{}", certificate.pem(), self.issuer.pem()),
             key_pem: key.serialize_pem(),

@@ -50,3 +50,29 @@ fn a_backlog_is_delivered_exactly_once_after_a_restart() -> Result<()> {
     ensure!(figures["last_tenth_percent"]["median"].as_f64() > Some(0.0), "{figures}");
     Ok(())
 }
+
+#[test]
+fn a_campaign_arrives_signed_and_unchanged() -> Result<()> {
+    for (scenario, system) in [("campaign-qp", "convoy"), ("campaign-hops", "postfix")] {
+        let options = format!("--only {scenario} --system {system} --messages 70 --domains 20");
+        let figures = figures(&options)?;
+        ensure!(figures["floor_us_per_message"]["median"].as_f64() > Some(0.0), "{figures}");
+        ensure!(figures["outbound_connections"]["median"].is_number(), "{figures}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_merged_campaign_is_replicated() -> Result<()> {
+    let options = "--only campaign-merge --system convoy3 --messages 2 --recipients 40 --size 20k";
+    let figures = figures(options)?;
+    ensure!(figures["between_nodes_per_byte"]["median"].as_f64() > Some(0.0), "{figures}");
+    Ok(())
+}
+
+#[test]
+fn a_queue_is_counted_after_a_kill() -> Result<()> {
+    let figures = figures("--only restart-10m --messages 30")?;
+    ensure!(figures["queued"]["median"] == 3000.0, "{figures}");
+    Ok(())
+}

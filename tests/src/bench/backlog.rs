@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use tokio::time::{Instant, sleep};
 
 use super::counters::RecipientCounters;
@@ -14,7 +14,8 @@ use super::results::{Curve, Metric, Sample};
 use super::source::{Amount, Load, Sent, connect, send};
 use super::systems::Shutdown;
 use super::testbed::Testbed;
-use super::usage::{Usage, memory};
+use super::usage::{Usage, memory, peak_memory};
+use crate::node::eventually;
 
 /// The interval between samples of memory use and backlog size.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
@@ -78,6 +79,40 @@ pub async fn backlog(stage: &mut Testbed<'_>, workload: &Workload) -> Result<Sam
     Ok(sample)
 }
 
+/// Fills the queue while the target is closed, kills the server, and measures the time from its
+/// start until it has accepted a message. The queue is counted instead of delivered.
+///
+/// # Errors
+///
+/// Fails if a message is rejected or lost, or the server does not restart.
+pub async fn restart(stage: &mut Testbed<'_>, workload: &Workload) -> Result<Sample> {
+    let load = stage.load(workload)?;
+    stage.target.set_closed(true);
+    let watch = Sampler::start(stage);
+    send(load.clone(), &stage.counters).await?;
+    let [full, _] = watch.end().await;
+
+    let began = stage.running.restart(Shutdown::Killed).await?;
+    let one = Load { amount: Amount::Messages(1), recipients: 1, sessions: 1, ..load };
+    send(one, &stage.counters).await?;
+    let recovered = began.elapsed().as_secs_f64();
+
+    let (all, mut found) = (stage.counters.allocated(), None);
+    let counted = eventually("the queue to be counted", async || {
+        found = stage.running.queued().await.ok();
+        found.filter(|found| *found == all)
+    });
+    let counted = counted.await;
+    stage.counters.leave_queued(counted.with_context(|| format!("{found:?} of {all} are queued"))?);
+    let metrics = [
+        (Metric::Queued, f64::from(all - 1)),
+        (Metric::BacklogMemory, max_value(&full)),
+        (Metric::PeakMemory, peak_memory(&stage.running.processes) as f64 / MIB),
+        (Metric::Recovered, recovered),
+    ];
+    Ok(Sample { metrics: metrics.into(), curves: [(Curve::Memory, full)].into() })
+}
+
 /// Measures how much a large backlog slows the server down. Sends the last tenth of the backlog to
 /// `full`, in alternation with the same amount of mail to a second, empty server, and compares the
 /// two. The original first tenth is not used as the baseline, because it was sent minutes ago, when
@@ -108,7 +143,7 @@ async fn last_tenth(full: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
         let figures = [(Metric::Growth, percent(rate)), (Metric::GrowthCpu, percent(cpu))].into();
         Ok(Sample { metrics: figures, ..Sample::default() })
     };
-    full.run_second_instance(workload.target.clone(), play).await
+    full.run_second_instance(workload, play).await
 }
 
 /// Sends `percent` percent of a load.

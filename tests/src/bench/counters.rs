@@ -2,10 +2,11 @@
 //! arrived exactly once.
 
 use std::ops::Range;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use tokio::time::{Instant, sleep};
 
 /// If nothing arrives for this long, the remaining recipients count as lost.
@@ -30,6 +31,9 @@ pub struct RecipientCounters {
     delivered: AtomicU32,
     repeated: AtomicU32,
     unknown: AtomicU32,
+    /// What was wrong with the first message that the target found faulty.
+    fault: OnceLock<String>,
+    left_queued: AtomicU32,
 }
 
 impl RecipientCounters {
@@ -43,6 +47,8 @@ impl RecipientCounters {
             delivered: AtomicU32::new(0),
             repeated: AtomicU32::new(0),
             unknown: AtomicU32::new(0),
+            fault: OnceLock::new(),
+            left_queued: AtomicU32::new(0),
         }
     }
 
@@ -94,6 +100,18 @@ impl RecipientCounters {
         self.unknown.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Records a delivery that the target refused as faulty. It ends the run, because the server
+    /// would only send it again.
+    pub fn record_faulty(&self, why: String) {
+        self.record_corrupted();
+        self.fault.get_or_init(|| why);
+    }
+
+    /// Records that this many recipients are in the server's queue and will not be delivered.
+    pub fn leave_queued(&self, count: u32) {
+        self.left_queued.store(count, Ordering::Relaxed);
+    }
+
     /// How many recipients have been delivered to so far.
     #[must_use]
     pub fn delivered_count(&self) -> u32 {
@@ -104,10 +122,13 @@ impl RecipientCounters {
     ///
     /// # Errors
     ///
-    /// Fails if nothing arrives for a minute.
+    /// Fails if a faulty message arrives, or nothing arrives for a minute.
     pub async fn wait_delivered(&self) -> Result<()> {
         let (mut last, mut at) = (0, Instant::now());
         loop {
+            if let Some(why) = self.fault.get() {
+                bail!("the target refused a message: {why}");
+            }
             let (reached, wanted) = (self.delivered_count(), self.allocated());
             if reached >= wanted {
                 return Ok(());
@@ -130,7 +151,8 @@ impl RecipientCounters {
     ///
     /// Reports the numbers of lost, duplicated and corrupted deliveries.
     pub fn check_exactly_once(&self) -> Result<()> {
-        let lost = self.allocated().saturating_sub(self.delivered_count());
+        let known = self.delivered_count() + self.left_queued.load(Ordering::Relaxed);
+        let lost = self.allocated().saturating_sub(known);
         let [repeated, unknown] =
             [&self.repeated, &self.unknown].map(|count| count.load(Ordering::Relaxed));
         let good = lost + repeated + unknown == 0;

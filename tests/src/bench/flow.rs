@@ -3,19 +3,25 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use tokio::task::spawn_blocking;
 
+use super::campaign::Form;
 use super::counters::RecipientCounters;
+use super::floor::floor;
 use super::results::{Curve, Metric, Sample};
 use super::source::{Amount, Load, Sent, send};
 use super::statistics::quantile;
 use super::systems::Running;
 use super::target::Behaviour;
 use super::testbed::Testbed;
+use super::traffic::exchanged;
 use super::usage::{CpuTimes, Usage, memory, peak_memory};
 
 /// The mail that a run sends.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Workload {
+    /// What the messages contain.
+    pub content: Content,
     /// Message sizes in bytes, chosen with equal probability.
     pub sizes: Vec<usize>,
     /// The number of recipient domains.
@@ -34,8 +40,36 @@ pub struct Workload {
     pub implicit: bool,
     /// How the receiving server treats the mail.
     pub target: Behaviour,
+    /// Which hosts receive the mail.
+    pub receivers: Receivers,
+    /// Convoy's `max-msg-rate` for each domain, in messages per second.
+    pub rate_limit: Option<u32>,
 }
 
+/// What the messages of a workload contain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Content {
+    /// Random text. The recipients of a message share one domain.
+    Random,
+    /// Random text. Each recipient of a message has a domain of its own.
+    Scattered,
+    /// A newsletter of the first of the workload's sizes, which the server must sign.
+    Campaign(Form),
+}
+
+/// The hosts that receive the mail of a workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Receivers {
+    /// One host for all domains, with an ECDSA certificate.
+    OneWithEcdsa,
+    /// One host for all domains, with an RSA certificate.
+    OneWithRsa,
+    /// One host for each domain, with an RSA certificate.
+    EachWithRsa,
+}
+
+/// The number of nodes of a cluster that store each message.
+const REPLICAS: u8 = 3;
 /// Bytes in a MiB.
 pub(super) const MIB: f64 = (1 << 20) as f64;
 
@@ -48,6 +82,28 @@ pub async fn flow(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
     let load = stage.load(workload)?;
     stage.warm_up(&load).await?;
     measure(stage, load).await
+}
+
+/// Measures a campaign, and compares the system's CPU time with the floor, which is measured before
+/// and after.
+///
+/// # Errors
+///
+/// As [`flow`].
+pub async fn campaign(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
+    let size = stage.load(workload)?.generator.size(0);
+    let before = spawn_blocking(move || floor(size)).await??;
+    let mut sample = flow(stage, workload).await?;
+    let floor = before.midpoint(spawn_blocking(move || floor(size)).await??);
+    if let Some(&cpu) = sample.metrics.get(&Metric::Cpu) {
+        sample.metrics.extend([(Metric::Floor, floor), (Metric::CpuOverFloor, cpu / floor)]);
+    }
+    let times =
+        [Metric::AcceptP99, Metric::AcceptMedian].map(|at| sample.metrics.get(&at).copied());
+    if let [Some(p99), Some(median)] = times {
+        sample.metrics.insert(Metric::AcceptTail, p99 / median);
+    }
+    Ok(sample)
 }
 
 /// Measures the workload and compares it with mail for a single domain. The single-domain baseline
@@ -115,12 +171,24 @@ pub async fn crowd(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
 /// As [`flow`].
 pub async fn measure(stage: &Testbed<'_>, load: Load) -> Result<Sample> {
     let Testbed { running, counters: tally, .. } = stage;
+    let (traffic, connections) = (exchanged(&running.peers).await, stage.target.connections());
     let before = Costs::now(running);
     let sent = send(load, tally).await?;
     let memory = memory(&running.processes);
     tally.wait_delivered().await?;
     let costs = Costs::now(running);
-    Ok(sample(&sent, tally, &costs.since(&before), memory))
+    let connections = stage.target.connections() - connections;
+    let mut sample = sample(&sent, tally, &costs.since(&before), memory);
+    if let Some(&written) = sample.metrics.get(&Metric::Written) {
+        sample.metrics.insert(Metric::Connections, f64::from(connections));
+        let replicas = f64::from(stage.system.nodes().unwrap_or(1).min(REPLICAS));
+        sample.metrics.insert(Metric::WrittenPerReplica, written / replicas);
+    }
+    if let Some((before, after)) = traffic.zip(exchanged(&running.peers).await) {
+        let per_byte = after.saturating_sub(before) as f64 / sent.bytes as f64;
+        sample.metrics.insert(Metric::BetweenNodes, per_byte);
+    }
+    Ok(sample)
 }
 
 /// Resource usage of the system under test, the benchmark itself and the whole machine.

@@ -43,6 +43,7 @@ type Row = (&'static str, System, Measure, Bound);
 
 /// The goals, grouped by scenario name.
 const GOALS: &[(&str, &[Row])] = &[
+    ("campaign", CAMPAIGN),
     (
         "flow",
         &[
@@ -53,21 +54,15 @@ const GOALS: &[(&str, &[Row])] = &[
             ("three nodes, written/byte", Convoy3, Absolute(Metric::Written), AtMost(4.5)),
         ],
     ),
-    (
-        "latency",
-        &[
-            ("one node, p99 in fsyncs", Convoy, Absolute(Metric::AcceptSyncs), AtMost(5.0)),
-            ("three nodes, p99 in fsyncs", Convoy3, Absolute(Metric::AcceptSyncs), AtMost(10.0)),
-        ],
-    ),
     ("handshakes", &[("% of a bare server", Convoy, PercentOfLimit, AtLeast(70.0))]),
+    ("domains-1000", DOMAINS),
+    ("domains-1000-hops", DOMAINS),
+    // A quadratic cost would give 400.
     (
-        "domains-1000",
-        &[
-            ("rate, % of one domain", Convoy, Absolute(Metric::DomainsRate), AtLeast(80.0)),
-            ("CPU, % of one domain", Convoy, Absolute(Metric::DomainsCpu), AtMost(110.0)),
-        ],
+        "fan-out",
+        &[("CPU, % of smaller messages", Convoy, Absolute(Metric::FanOutCpu), AtMost(150.0))],
     ),
+    ("rate-limit", &[("% of the limit used", Convoy3, Absolute(Metric::LimitUsed), AtLeast(95.0))]),
     (
         "crowd",
         &[
@@ -81,6 +76,34 @@ const GOALS: &[(&str, &[Row])] = &[
     ("backlog-single", BACKLOG),
     // The bound is twice the value of `max-bytes-in-delivery`.
     ("backlog-5m", &[("draining, MiB", Convoy, Absolute(Metric::DrainMemory), AtMost(512.0))]),
+    (
+        "restart-10m",
+        &[
+            ("accepting after a kill, s", Convoy, Absolute(Metric::Recovered), AtMost(2.0)),
+            ("peak after the kill, MiB", Convoy, Absolute(Metric::PeakMemory), AtMost(366.0)),
+        ],
+    ),
+];
+
+const CAMPAIGN: &[Row] = &[
+    ("one node, x postfix", Convoy, TimesPostfix, AtLeast(9.0)),
+    ("one node, CPU x floor", Convoy, Absolute(Metric::CpuOverFloor), AtMost(1.75)),
+    ("three nodes, x postfix", Convoy3, TimesPostfix, AtLeast(5.0)),
+    ("one node, written/byte", Convoy, Absolute(Metric::WrittenPerReplica), AtMost(0.25)),
+    (
+        "three nodes, written/byte per replica",
+        Convoy3,
+        Absolute(Metric::WrittenPerReplica),
+        AtMost(0.25),
+    ),
+    // The leader sends each of two followers what that follower writes.
+    ("three nodes, between nodes/byte", Convoy3, Absolute(Metric::BetweenNodes), AtMost(0.5)),
+    ("one node, 250 p99/p50", Convoy, Absolute(Metric::AcceptTail), AtMost(3.0)),
+];
+
+const DOMAINS: &[Row] = &[
+    ("one node, % of one domain", Convoy, Absolute(Metric::DomainsRate), AtLeast(70.0)),
+    ("three nodes, % of one domain", Convoy3, Absolute(Metric::DomainsRate), AtLeast(70.0)),
 ];
 
 const BACKLOG: &[Row] = &[

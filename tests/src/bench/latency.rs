@@ -6,7 +6,6 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -35,7 +34,7 @@ pub async fn latency(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample>
     let directory = stage.directory.clone();
     let sync = spawn_blocking(move || sync(&directory)).await??;
     let load = Load { rate: Some(rate), ..stage.load(workload)? };
-    let (stationery, first) = (Arc::clone(&load.generator), stage.counters.allocated());
+    let (stationery, first) = (load.generator.clone(), stage.counters.allocated());
     let mut sample = measure(stage, load).await?;
     let sent = (first..stage.counters.allocated()).step_by(workload.recipients as usize);
     let sizes: Vec<usize> = sent.map(|number| stationery.size(number)).collect();

@@ -24,6 +24,8 @@ pub struct MessageGenerator {
     sizes: Vec<usize>,
     domains: u32,
     seed: u32,
+    /// Whether the recipients of one message are in different domains.
+    scatters: bool,
 }
 
 impl MessageGenerator {
@@ -39,7 +41,13 @@ impl MessageGenerator {
             pool.extend((0..WIDTH).map(|_| ALPHABET[rng.random_range(0..ALPHABET.len())]));
             pool.extend_from_slice(b"\r\n");
         }
-        Self { pool, sizes: sizes.to_vec(), domains: domains.max(1), seed }
+        Self { pool, sizes: sizes.to_vec(), domains: domains.max(1), seed, scatters: false }
+    }
+
+    /// Makes the recipients use the domains round-robin, instead of the messages.
+    #[must_use]
+    pub fn scattered(self) -> Self {
+        Self { scatters: true, ..self }
     }
 
     /// The number of recipient domains.
@@ -66,6 +74,7 @@ impl MessageGenerator {
         let (size, domain) = (self.size(to.start), self.domain(&to));
         let _infallible = write!(out, "MAIL FROM:<bench@client.example> SIZE={size}\r\n");
         for number in to {
+            let domain = if self.scatters { number % self.domains } else { domain };
             let _infallible = write!(out, "RCPT TO:<m{number}@d{domain}.bench.example>\r\n");
         }
         out.extend_from_slice(b"DATA\r\n");

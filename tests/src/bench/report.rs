@@ -1,6 +1,5 @@
 //! The benchmark report: the results of all runs, as text tables and as JSON.
 
-use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
@@ -48,13 +47,11 @@ const LIMIT: System = System::Straight;
 const STOLEN_PERCENT: f64 = 5.0;
 
 impl Report {
-    /// Records the systems that are not installed as skipped.
-    pub fn skip(&mut self, systems: &[System], peers: &Path) {
-        for system in systems {
-            let Some(file) = system.missing(peers) else { continue };
-            if !self.skipped.iter().any(|(known, _)| known == system) {
-                self.skipped.push((*system, format!("{} does not exist", file.display())));
-            }
+    /// Records why a system is not measured, unless the report already says so.
+    pub fn skip(&mut self, system: System, why: String) {
+        let entry = (system, why);
+        if !self.skipped.contains(&entry) {
+            self.skipped.push(entry);
         }
     }
 
@@ -127,7 +124,7 @@ impl Report {
             }
         }
         for (system, why) in &self.skipped {
-            text += &format!("\n{} was skipped: {why}\n", system.name());
+            text += &format!("\n{} was not measured: {why}\n", system.name());
         }
         if let Some(goals) = self.goals() {
             text +=
@@ -335,7 +332,7 @@ mod tests {
             ["flow: three nodes, x postfix", "5.00", ">= 5", "reached"],
         ];
         assert_eq!(report.goals().expect("two goals were measured")[1..], expected);
-        report.scenarios[0].workload.sessions = 200;
+        report.scenarios.iter_mut().for_each(|scenario| scenario.workload.sessions = 200);
         assert_eq!(report.goals(), None);
     }
 }

@@ -18,12 +18,18 @@ pub enum Metric {
     AcceptMedian,
     /// 99th percentile of the latency until the `250` reply.
     AcceptP99,
+    /// 99th percentile of the latency until the `250` reply, as a multiple of the median.
+    AcceptTail,
     /// Median latency from the `250` reply to delivery.
     DeliverMedian,
     /// 99th percentile of the latency from the `250` reply to delivery.
     DeliverP99,
     /// CPU time of the system under test per message.
     Cpu,
+    /// CPU time of the cryptography that relaying one signed message takes.
+    Floor,
+    /// CPU time per message as a multiple of the floor.
+    CpuOverFloor,
     /// CPU time of the source and the target per message.
     BenchCpu,
     /// Percentage of CPU time used by processes other than the system under test and the benchmark.
@@ -34,6 +40,12 @@ pub enum Metric {
     Stolen,
     /// Write amplification: bytes written to disk per byte of mail.
     Written,
+    /// Bytes written to disk per byte of mail and per replica.
+    WrittenPerReplica,
+    /// Bytes sent between nodes per byte of mail.
+    BetweenNodes,
+    /// The number of connections that the system opened to the target.
+    Connections,
     /// Memory use when the last message was accepted.
     Memory,
     /// Peak memory use.
@@ -44,6 +56,12 @@ pub enum Metric {
     DomainsRate,
     /// CPU time per message as a percentage of that with a single recipient domain.
     DomainsCpu,
+    /// CPU time per recipient of one message to many domains.
+    RecipientCpu,
+    /// That CPU time as a percentage of the one for messages with a quarter of the recipients.
+    FanOutCpu,
+    /// The delivery rate as a percentage of the rate limit.
+    LimitUsed,
     /// Latency of one small write and fsync on the same disk.
     Sync,
     /// 99th percentile of the latency until the `250` reply, as a multiple of the fsync latency.
@@ -147,19 +165,28 @@ impl Metric {
         Self::Handshakes,
         Self::AcceptMedian,
         Self::AcceptP99,
+        Self::AcceptTail,
         Self::DeliverMedian,
         Self::DeliverP99,
         Self::Cpu,
+        Self::Floor,
+        Self::CpuOverFloor,
         Self::BenchCpu,
         Self::Others,
         Self::Idle,
         Self::Stolen,
         Self::Written,
+        Self::WrittenPerReplica,
+        Self::BetweenNodes,
+        Self::Connections,
         Self::Memory,
         Self::PeakMemory,
         Self::Deferred,
         Self::DomainsRate,
         Self::DomainsCpu,
+        Self::RecipientCpu,
+        Self::FanOutCpu,
+        Self::LimitUsed,
         Self::Sync,
         Self::AcceptSyncs,
         Self::LogMedian,
@@ -185,19 +212,28 @@ impl Metric {
             Self::Handshakes => ("handshakes_per_second", "handshakes/s", 0),
             Self::AcceptMedian => ("accept_ms_p50", "250 p50 ms", 1),
             Self::AcceptP99 => ("accept_ms_p99", "p99", 1),
+            Self::AcceptTail => ("accept_p99_to_p50", "p99/p50", 1),
             Self::DeliverMedian => ("deliver_ms_p50", "delivered p50 ms", 1),
             Self::DeliverP99 => ("deliver_ms_p99", "p99", 1),
             Self::Cpu => ("cpu_us_per_message", "CPU us/message", 0),
+            Self::Floor => ("floor_us_per_message", "floor us", 0),
+            Self::CpuOverFloor => ("cpu_to_floor", "x floor", 2),
             Self::BenchCpu => ("bench_cpu_us_per_message", "of bench", 0),
             Self::Others => ("others_percent", "others %", 0),
             Self::Idle => ("idle_percent", "idle %", 0),
             Self::Stolen => ("stolen_percent", "stolen %", 0),
             Self::Written => ("written_per_byte", "written/byte", 2),
+            Self::WrittenPerReplica => ("written_per_byte_per_replica", "per replica", 2),
+            Self::BetweenNodes => ("between_nodes_per_byte", "between nodes/byte", 2),
+            Self::Connections => ("outbound_connections", "connections", 0),
             Self::Memory => ("memory_mib", "MiB", 0),
             Self::PeakMemory => ("peak_mib", "peak MiB", 0),
             Self::Deferred => ("put_off", "deferred", 0),
             Self::DomainsRate => ("percent_of_one_domain", "% of one domain", 0),
             Self::DomainsCpu => ("cpu_percent_of_one_domain", "its CPU %", 0),
+            Self::RecipientCpu => ("cpu_us_per_recipient", "CPU us/recipient", 0),
+            Self::FanOutCpu => ("cpu_percent_of_smaller", "% of smaller messages", 0),
+            Self::LimitUsed => ("limit_used_percent", "% of the rate limit", 1),
             Self::Sync => ("sync_ms", "fsync ms", 2),
             Self::AcceptSyncs => ("accept_p99_in_syncs", "p99 in fsyncs", 1),
             Self::LogMedian => ("log_ms_p50", "log p50 ms", 2),

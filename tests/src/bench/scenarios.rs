@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::backlog::backlog;
-use super::flow::{Workload, crowd, domains, flow, nodes};
+use super::backlog::{backlog, restart};
+use super::campaign::Form;
+use super::flow::{Content, Receivers, Workload, campaign, crowd, domains, flow, nodes};
 use super::handshakes::{connections, handshakes};
 use super::latency::latency;
 use super::results::{Metric, Sample};
+use super::scaling::{fan_out, rate_limit};
 use super::source::Amount;
 use super::systems::System;
 use super::target::Behaviour;
@@ -32,6 +34,8 @@ pub struct Scenario {
     pub rounds: u32,
     /// How much to send with `--quick`; `None` skips the scenario in that mode.
     pub quick: Option<Amount>,
+    /// Whether it runs without `--only`.
+    pub by_default: bool,
 }
 
 /// A measurement method.
@@ -39,6 +43,8 @@ pub struct Scenario {
 pub enum Method {
     /// Maximum throughput.
     Flow,
+    /// Maximum throughput, with the CPU floor of signed mail.
+    Campaign,
     /// Maximum throughput, alternating with a single-domain baseline.
     Domains,
     /// Maximum throughput, with the sessions multiplied by the number of nodes.
@@ -53,6 +59,12 @@ pub enum Method {
     Connections,
     /// A backlog that cannot be delivered at first.
     Backlog,
+    /// A crash and restart with a backlog that is not delivered.
+    Restart,
+    /// One message to many domains, compared with smaller messages.
+    FanOut,
+    /// Delivery under a rate limit.
+    RateLimit,
 }
 
 impl Method {
@@ -60,9 +72,15 @@ impl Method {
     #[must_use]
     pub const fn headline(self) -> Option<Metric> {
         match self {
-            Self::Flow | Self::Domains | Self::Connections => Some(Metric::Rate),
+            Self::Flow | Self::Campaign | Self::Domains | Self::Connections => Some(Metric::Rate),
             Self::Handshakes => Some(Metric::Handshakes),
-            Self::Nodes | Self::Crowd | Self::Latency | Self::Backlog => None,
+            Self::Nodes
+            | Self::Crowd
+            | Self::Latency
+            | Self::Backlog
+            | Self::Restart
+            | Self::FanOut
+            | Self::RateLimit => None,
         }
     }
 
@@ -74,6 +92,10 @@ impl Method {
     pub async fn run(self, bench: &Bench, system: System, workload: &Workload) -> Result<Sample> {
         let method = async |stage: &mut Testbed<'_>| match self {
             Self::Flow => flow(stage, workload).await,
+            Self::Campaign => campaign(stage, workload).await,
+            Self::Restart => restart(stage, workload).await,
+            Self::FanOut => fan_out(stage, workload).await,
+            Self::RateLimit => rate_limit(stage, workload).await,
             Self::Domains => domains(stage, workload).await,
             Self::Nodes => nodes(stage, workload).await,
             Self::Crowd => crowd(stage, workload).await,
@@ -82,7 +104,7 @@ impl Method {
             Self::Connections => connections(stage, workload).await,
             Self::Backlog => backlog(stage, workload).await,
         };
-        bench.run(system, workload.target.clone(), method).await
+        bench.run(system, workload, method).await
     }
 }
 
@@ -98,6 +120,9 @@ const ALL: &[System] = &[
     System::Kumomta,
 ];
 const ONE_NODE: &[System] = &[System::Straight, System::Convoy, System::Postfix];
+const CONVOY: &[System] = &[System::Convoy, System::Convoy3];
+const CLUSTER_TOO: &[System] =
+    &[System::Straight, System::Convoy, System::Convoy3, System::Postfix];
 const SERVERS: &[System] = &[System::Convoy, System::Convoy3, System::Postfix];
 
 const fn seconds(seconds: u64) -> Amount {
@@ -107,6 +132,7 @@ const fn seconds(seconds: u64) -> Amount {
 /// The default workload, which the scenarios modify.
 fn default_workload() -> Workload {
     Workload {
+        content: Content::Random,
         sizes: vec![4 * KIB],
         domains: 1,
         sessions: 20,
@@ -116,6 +142,8 @@ fn default_workload() -> Workload {
         amount: seconds(3),
         implicit: false,
         target: Behaviour::default(),
+        receivers: Receivers::OneWithEcdsa,
+        rate_limit: None,
     }
 }
 
@@ -129,7 +157,14 @@ impl Scenario {
             workload,
             rounds: 1,
             quick: None,
+            by_default: true,
         }
+    }
+
+    /// Leaves the scenario out unless `--only` names it.
+    const fn on_request(mut self) -> Self {
+        self.by_default = false;
+        self
     }
 
     /// Whether the workload is still the one defined in [`scenarios`], ignoring its duration.
@@ -149,7 +184,97 @@ impl Scenario {
 /// All scenarios.
 #[must_use]
 pub fn scenarios() -> Vec<Scenario> {
-    [mail_scenarios(), client_scenarios(), target_scenarios(), backlog_scenarios()].concat()
+    let groups = [
+        campaign_scenarios,
+        mail_scenarios,
+        domain_scenarios,
+        client_scenarios,
+        target_scenarios,
+        backlog_scenarios,
+    ];
+    groups.into_iter().flat_map(|group| group()).collect()
+}
+
+fn campaign_scenarios() -> Vec<Scenario> {
+    let plain = || Workload {
+        content: Content::Campaign(Form::Plain),
+        sizes: vec![60_000],
+        domains: 2000,
+        sessions: 50,
+        amount: seconds(5),
+        receivers: Receivers::OneWithRsa,
+        ..default_workload()
+    };
+    let one = |name, about, workload| Scenario {
+        method: Method::Campaign,
+        systems: SERVERS,
+        ..Scenario::new(name, about, workload)
+    };
+    let form = |form| Workload { content: Content::Campaign(form), ..plain() };
+    // Deferred mail leaves a tail of a few seconds, which must not dominate the run.
+    let mut slow = Workload { amount: seconds(15), ..plain() };
+    slow.target.policy.delay = Duration::from_millis(200)..=Duration::from_millis(200);
+    slow.target.policy.defer_messages = 0.05;
+    let merge = Workload { sessions: 4, recipients: 500, ..form(Form::Merge) };
+    let hops = Workload { receivers: Receivers::EachWithRsa, ..plain() };
+    let about = "a signed 60 KB newsletter with personal links, 50 sessions, 2,000 domains";
+    vec![
+        Scenario {
+            systems: ALL,
+            rounds: 3,
+            quick: Some(seconds(2)),
+            ..one("campaign", about, plain())
+        },
+        one("campaign-qp", "the campaign in quoted-printable", form(Form::QuotedPrintable)),
+        one("campaign-slow", "the campaign, with replies after 200 ms and 5 % deferrals", slow),
+        Scenario {
+            systems: CONVOY,
+            ..one("campaign-merge", "the campaign by XMRG, 500 recipients each", merge)
+        },
+        one("campaign-hops", "the campaign, with a next hop for each domain", hops),
+    ]
+}
+
+fn domain_scenarios() -> Vec<Scenario> {
+    let rotation = |name, about, receivers| Scenario {
+        method: Method::Domains,
+        systems: SERVERS,
+        ..Scenario::new(name, about, Workload { domains: 1000, receivers, ..default_workload() })
+    };
+    let fan_out = Workload {
+        content: Content::Scattered,
+        domains: 4000,
+        recipients: 4000,
+        amount: Amount::Messages(1),
+        ..default_workload()
+    };
+    let limited =
+        Workload { rate_limit: Some(5), amount: Amount::Messages(150), ..default_workload() };
+    vec![
+        Scenario {
+            systems: CLUSTER_TOO,
+            ..rotation(
+                "domains-1000",
+                "to 1,000 domains behind one next hop",
+                Receivers::OneWithRsa,
+            )
+        },
+        rotation(
+            "domains-1000-hops",
+            "to 1,000 domains with a next hop each",
+            Receivers::EachWithRsa,
+        ),
+        Scenario {
+            method: Method::FanOut,
+            systems: &[System::Convoy],
+            ..Scenario::new("fan-out", "one message to 4,000 domains", fan_out)
+        },
+        Scenario {
+            method: Method::RateLimit,
+            systems: &[System::Convoy3],
+            ..Scenario::new("rate-limit", "three nodes share max-msg-rate 5/s", limited)
+        },
+    ]
 }
 
 fn mail_scenarios() -> Vec<Scenario> {
@@ -157,7 +282,7 @@ fn mail_scenarios() -> Vec<Scenario> {
     let longer = || Workload { amount: seconds(5), ..default_workload() };
     vec![
         Scenario {
-            systems: ALL,
+            systems: CLUSTER_TOO,
             rounds: 3,
             quick: Some(seconds(3)),
             ..Scenario::new("flow", "4 KiB, 20 sessions, one domain", longer())
@@ -166,18 +291,11 @@ fn mail_scenarios() -> Vec<Scenario> {
             method: Method::Nodes,
             systems: &[System::Convoy, System::Convoy3, System::Convoy5, System::Convoy9],
             ..Scenario::new("nodes", "clusters on this machine, 20 sessions per node", longer())
-        },
-        Scenario::new("size-20k", "messages of 20 KiB", sized(20 * KIB)),
-        Scenario::new("size-100k", "messages of 100 KiB", sized(100 * KIB)),
+        }
+        .on_request(),
+        Scenario::new("size-20k", "messages of 20 KiB", sized(20 * KIB)).on_request(),
+        Scenario::new("size-100k", "messages of 100 KiB", sized(100 * KIB)).on_request(),
         Scenario::new("size-5m", "messages of 5 MiB", sized(5 * KIB * KIB)),
-        Scenario {
-            method: Method::Domains,
-            ..Scenario::new(
-                "domains-1000",
-                "to 1,000 domains",
-                Workload { domains: 1000, ..default_workload() },
-            )
-        },
     ]
 }
 
@@ -226,6 +344,7 @@ fn client_scenarios() -> Vec<Scenario> {
 fn target_scenarios() -> Vec<Scenario> {
     let one = |name, about, target| Scenario {
         systems: &[System::Convoy, System::Postfix],
+        by_default: false,
         ..Scenario::new(
             name,
             about,
@@ -269,6 +388,8 @@ fn backlog_scenarios() -> Vec<Scenario> {
     long.workload.amount = Amount::Messages(400);
     long.workload.domains = 200;
     long.workload.target.policy.delay = Duration::from_secs(1)..=Duration::from_secs(1);
+    let mut huge = one("restart-10m", "kill -9 with ten million queued recipients", 100, KIB);
+    (huge.method, huge.workload.amount) = (Method::Restart, Amount::Messages(100_000));
     vec![
         Scenario { quick: Some(Amount::Messages(10_000)), ..one("backlog", about, 10, 4 * KIB) },
         one(
@@ -276,7 +397,9 @@ fn backlog_scenarios() -> Vec<Scenario> {
             "a backlog with one message of 1 KiB per recipient, a restart, then delivery",
             1,
             KIB,
-        ),
+        )
+        .on_request(),
         long,
+        huge.on_request(),
     ]
 }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::campaign::Campaign;
 use super::counters::RecipientCounters;
 use super::message::MessageGenerator;
 use super::wire::{Socket, Wire, for_tls};
@@ -27,6 +28,38 @@ pub enum Amount {
     Messages(u32),
     /// As many messages as the server accepts in this time.
     Time(Duration),
+}
+
+/// The origin of the messages.
+#[derive(Clone, Debug)]
+pub enum Generator {
+    /// Messages with random bodies.
+    Random(Arc<MessageGenerator>),
+    /// The messages of a campaign.
+    Campaign(Arc<Campaign>),
+}
+
+impl Generator {
+    /// The size of the message whose first recipient is `first`.
+    #[must_use]
+    pub fn size(&self, first: u32) -> usize {
+        match self {
+            Self::Random(random) => random.size(first),
+            Self::Campaign(campaign) => campaign.mean_size(),
+        }
+    }
+
+    /// Writes the commands up to the one that is answered with `354`, and returns the number of
+    /// commands before that one.
+    fn envelope(&self, to: Range<u32>, out: &mut Vec<u8>) -> usize {
+        match self {
+            Self::Random(random) => {
+                random.envelope(to.clone(), out);
+                1 + to.len()
+            }
+            Self::Campaign(campaign) => campaign.envelope(to, out),
+        }
+    }
 }
 
 /// What to send, and how.
@@ -42,10 +75,10 @@ pub struct Load {
     pub sessions: u32,
     /// Messages per connection; `None` means no limit.
     pub per_connection: Option<u32>,
-    /// Recipients per message.
+    /// Recipients per message, or per mail merge.
     pub recipients: u32,
     /// Generates the messages, and determines their sizes and domains.
-    pub generator: Arc<MessageGenerator>,
+    pub generator: Generator,
     /// Messages per second over all sessions. With `None`, each session sends as fast as the server
     /// replies.
     pub rate: Option<f64>,
@@ -122,7 +155,10 @@ pub async fn send(load: Load, tally: &Arc<RecipientCounters>) -> Result<Sent> {
         ended??;
     }
     let recipients = first..tally.allocated();
-    let each = shared.load.recipients;
+    let each = match &shared.load.generator {
+        Generator::Campaign(campaign) if campaign.is_merge() => 1,
+        _ => shared.load.recipients,
+    };
     let texts = recipients.clone().step_by(each as usize);
     let bytes = texts.map(|first| shared.load.generator.size(first) as u64).sum();
     let messages = u32::try_from(recipients.len())? / each;
@@ -255,17 +291,17 @@ async fn transaction<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// Makes one attempt to submit a message. Returns false if it was deferred.
 async fn try_submit<S: AsyncRead + AsyncWrite + Unpin>(
-    generator: &MessageGenerator,
+    generator: &Generator,
     wire: &mut Wire<S>,
     to: Range<u32>,
     scratch: &mut Vec<u8>,
 ) -> Result<bool> {
     scratch.clear();
-    generator.envelope(to.clone(), scratch);
+    let commands = generator.envelope(to.clone(), scratch);
     wire.write(scratch).await?;
     let mut refused = None;
-    // Read the replies to MAIL and to each RCPT, which are pipelined together with DATA.
-    for _ in 0..=to.len() {
+    // Read the replies to the commands that are pipelined together with DATA.
+    for _ in 0..commands {
         let code = wire.reply().await?;
         if code != 250 {
             refused.get_or_insert_with(|| (code, wire.unexpected()));
@@ -279,9 +315,14 @@ async fn try_submit<S: AsyncRead + AsyncWrite + Unpin>(
     if !go {
         return Err(wire.unexpected().into());
     }
-    for piece in generator.text(to, scratch) {
-        if !piece.is_empty() {
-            wire.write(piece).await?;
+    match generator {
+        Generator::Campaign(campaign) => wire.write(campaign.data(to).as_bytes()).await?,
+        Generator::Random(random) => {
+            for piece in random.text(to, scratch) {
+                if !piece.is_empty() {
+                    wire.write(piece).await?;
+                }
+            }
         }
     }
     match wire.reply().await? {

@@ -5,17 +5,21 @@ mod convoy;
 mod exim;
 mod haraka;
 mod kumomta;
+mod opendkim;
 mod postfix;
 mod process;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use tokio::process::Command;
 use tokio::time::Instant;
 
 use self::process::ServerProcess;
+use super::campaign::Form;
+use super::flow::{Content, Receivers, Workload};
 use crate::cluster::Cluster;
 use crate::programs::Postfix;
 
@@ -59,6 +63,14 @@ pub struct SystemSetup {
     pub target: SocketAddr,
     /// The target's address for implicit TLS.
     pub target_encrypted: SocketAddr,
+    /// The next hop of each domain, in the order of their numbers; empty if all use `target`.
+    pub hops: Vec<SocketAddr>,
+    /// The file with the private key, if the system must sign the mail.
+    pub dkim_key: Option<PathBuf>,
+    /// How long the target may take to accept a message.
+    pub reply_delay: Duration,
+    /// Convoy's `max-msg-rate` for each domain, in messages per second.
+    pub rate_limit: Option<u32>,
     /// The directory in which Haraka and Exim are installed.
     pub peers: PathBuf,
     /// Extra lines for Convoy's configuration.
@@ -73,6 +85,8 @@ pub struct Running {
     pub encrypted: Vec<SocketAddr>,
     /// Its process ids. Their child processes also count as part of the system.
     pub processes: Vec<u32>,
+    /// The cluster listeners, if it has several nodes.
+    pub peers: Vec<SocketAddr>,
     kind: Kind,
 }
 
@@ -88,7 +102,8 @@ pub enum Shutdown {
 enum Kind {
     Straight,
     Convoy(Box<Cluster>),
-    Postfix(Postfix),
+    /// Postfix, with OpenDKIM if it signs.
+    Postfix(Postfix, Option<Box<ServerProcess>>),
     Program(ServerProcess),
 }
 
@@ -121,10 +136,34 @@ impl System {
         }
     }
 
-    /// The path of the system's binary, if that is missing. `peers` is where `make bench` unpacks
-    /// the servers that are not installed system-wide.
+    /// Why the system cannot be measured with a workload; `None` if it can. `peers` is where
+    /// `make bench` unpacks the servers that are not installed system-wide.
     #[must_use]
-    pub fn missing(self, peers: &Path) -> Option<PathBuf> {
+    pub fn obstacle(self, workload: &Workload, peers: &Path) -> Option<String> {
+        if let Some(file) = self.missing(peers) {
+            return Some(format!("{} does not exist", file.display()));
+        }
+        let is_convoy = self.nodes().is_some();
+        let has_routes = !matches!(self, Self::Haraka | Self::Exim | Self::Kumomta);
+        let signer = match (self, workload.content) {
+            (Self::Postfix, Content::Campaign(_)) => Some(PathBuf::from(opendkim::PROGRAM)),
+            (Self::Haraka, Content::Campaign(_)) => Some(peers.join(haraka::DKIM_PLUGIN)),
+            _ => None,
+        };
+        if workload.content == Content::Campaign(Form::Merge) && !is_convoy {
+            Some("it has no mail merge".to_owned())
+        } else if workload.rate_limit.is_some() && !is_convoy {
+            Some("the benchmark sets no rate limit for it".to_owned())
+        } else if workload.receivers == Receivers::EachWithRsa && !has_routes {
+            Some("the benchmark gives it only one next hop".to_owned())
+        } else {
+            let missing = signer.filter(|file| !file.exists())?;
+            Some(format!("it cannot sign campaigns: {} does not exist", missing.display()))
+        }
+    }
+
+    /// The path of the system's binary, if that is missing.
+    fn missing(self, peers: &Path) -> Option<PathBuf> {
         let file = match self {
             Self::Straight | Self::Convoy | Self::Convoy3 | Self::Convoy5 | Self::Convoy9 => {
                 return None;
@@ -148,7 +187,13 @@ impl System {
             Self::Straight => {
                 let listeners = vec![setting.target];
                 let (encrypted, processes) = (vec![setting.target_encrypted], Vec::new());
-                Ok(Running { listeners, encrypted, processes, kind: Kind::Straight })
+                Ok(Running {
+                    listeners,
+                    encrypted,
+                    processes,
+                    peers: Vec::new(),
+                    kind: Kind::Straight,
+                })
             }
             Self::Convoy => convoy::start(setting, 1).await,
             Self::Convoy3 => convoy::start(setting, 3).await,
@@ -171,6 +216,7 @@ impl Running {
             listeners: vec![listener],
             encrypted: Vec::new(),
             processes: vec![process],
+            peers: Vec::new(),
             kind: Kind::Program(program),
         })
     }
@@ -184,7 +230,12 @@ impl Running {
         match self.kind {
             Kind::Straight => Ok(()),
             Kind::Convoy(cluster) => convoy::stop(*cluster).await,
-            Kind::Postfix(postfix) => postfix.stop().await,
+            Kind::Postfix(postfix, milter) => {
+                let stopped = postfix.stop().await;
+                // OpenDKIM holds no mail, and would take five seconds to notice SIGTERM.
+                drop(milter);
+                stopped
+            }
             Kind::Program(program) => program.stop().await,
         }
     }
@@ -201,13 +252,23 @@ impl Running {
         Ok(began)
     }
 
+    /// The number of queued recipients.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the system is not Convoy, or does not respond.
+    pub async fn queued(&self) -> Result<u32> {
+        let Kind::Convoy(cluster) = &self.kind else { bail!("only Convoy's queue can be counted") };
+        Ok(u32::try_from(cluster.queued().await?)?)
+    }
+
     /// The last lines of the system's logs, for failure reports.
     #[must_use]
     pub fn log(&self) -> String {
         match &self.kind {
             Kind::Straight => String::new(),
             Kind::Convoy(cluster) => cluster.logs(),
-            Kind::Postfix(postfix) => log_tail(&postfix.log()),
+            Kind::Postfix(postfix, _) => log_tail(&postfix.log()),
             Kind::Program(program) => log_tail(&program.output_text()),
         }
     }

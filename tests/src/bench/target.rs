@@ -1,23 +1,27 @@
-//! The benchmark's SMTP sink. It accepts mail over TLS at full speed, checks only the final dot and
-//! the last line, and stores nothing but counters.
+//! The benchmark's SMTP sink. It accepts mail over TLS at full speed and stores nothing but
+//! counters. It checks the last line of a random message, and the whole body of a campaign message.
 
 use std::io::{Error, Result};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use memchr::memmem::Finder;
+use memchr::memmem::{self, Finder};
 use rand::RngExt as _;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_rustls::TlsAcceptor;
 
+use super::campaign::Campaign;
 use super::counters::RecipientCounters;
 use super::message::{MAX_LAST_LINE, addressees, recipient};
 use super::wire::{Wire, for_tls};
+use crate::programs::free_port;
 use crate::receiver::ReceiverPolicy;
 
 /// How the target treats its clients.
@@ -36,7 +40,7 @@ pub struct Target {
     /// Its address for implicit TLS.
     pub encrypted: SocketAddr,
     state: Arc<ServerState>,
-    _stop: watch::Sender<()>,
+    stop: watch::Sender<()>,
 }
 
 struct ServerState {
@@ -45,11 +49,18 @@ struct ServerState {
     behaviour: Behaviour,
     closed: AtomicBool,
     open: AtomicU32,
+    connections: AtomicU32,
+    campaign: Option<Arc<Campaign>>,
     dot: Finder<'static>,
 }
 
+/// The most addresses that [`Target::add_hops`] opens.
+const MAX_HOPS: u32 = 10_000;
+/// The open files that those addresses and the connections to them need.
+const OPEN_FILES: u64 = 16_384;
+
 impl Target {
-    /// Starts a server on free ports of 127.0.0.1.
+    /// Starts a server on free ports of 127.0.0.1. With a campaign, it expects only that mail.
     ///
     /// # Errors
     ///
@@ -58,6 +69,7 @@ impl Target {
         tally: &Arc<RecipientCounters>,
         tls: Arc<rustls::ServerConfig>,
         behaviour: Behaviour,
+        campaign: Option<Arc<Campaign>>,
     ) -> Result<Self> {
         let state = Arc::new(ServerState {
             tally: Arc::clone(tally),
@@ -65,22 +77,42 @@ impl Target {
             behaviour,
             closed: AtomicBool::new(false),
             open: AtomicU32::new(0),
+            connections: AtomicU32::new(0),
+            campaign,
             dot: Finder::new(b"\r\n.\r\n"),
         });
-        let (stop, stopped) = watch::channel(());
-        let open = |implicit| -> Result<SocketAddr> {
-            let socket = tokio::net::TcpSocket::new_v4()?;
-            socket.bind(([127, 0, 0, 1], 0).into())?;
-            let address = socket.local_addr()?;
-            tokio::spawn(listen(
-                socket.listen(4096)?,
-                implicit,
-                Arc::clone(&state),
-                stopped.clone(),
-            ));
-            Ok(address)
+        let (Rlimit { current, maximum }, files) = (getrlimit(Resource::Nofile), Resource::Nofile);
+        let wanted = OPEN_FILES.min(maximum.unwrap_or(u64::MAX));
+        setrlimit(files, Rlimit { current: current.map(|now| now.max(wanted)), maximum })?;
+        let (stop, any_port) = (watch::Sender::new(()), (Ipv4Addr::LOCALHOST, 0).into());
+        let address = open(any_port, false, &state, &stop)?;
+        let encrypted = open(any_port, true, &state, &stop)?;
+        Ok(Self { address, encrypted, state, stop })
+    }
+
+    /// Listens on `count` more addresses in 127.1.0.0/16, to act as that many different hosts, and
+    /// returns them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there are more than 10,000, or one cannot be bound.
+    pub fn add_hops(&self, count: u32) -> anyhow::Result<Vec<SocketAddr>> {
+        anyhow::ensure!(
+            count <= MAX_HOPS,
+            "at most {MAX_HOPS} domains can have their own next hop"
+        );
+        let port = free_port()?;
+        let hop = |n: u32| {
+            let ip = Ipv4Addr::new(127, 1, u8::try_from(n / 250)?, u8::try_from(n % 250 + 1)?);
+            Ok(open((ip, port).into(), false, &self.state, &self.stop)?)
         };
-        Ok(Self { address: open(false)?, encrypted: open(true)?, state, _stop: stop })
+        (0..count).map(hop).collect()
+    }
+
+    /// The number of connections that clients have opened so far.
+    #[must_use]
+    pub fn connections(&self) -> u32 {
+        self.state.connections.load(Ordering::Relaxed)
     }
 
     /// Stops or resumes accepting mail. When closed, open connections end at their next command.
@@ -93,6 +125,19 @@ impl ServerState {
     fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
     }
+}
+
+fn open(
+    address: SocketAddr,
+    implicit: bool,
+    state: &Arc<ServerState>,
+    stop: &watch::Sender<()>,
+) -> Result<SocketAddr> {
+    let socket = tokio::net::TcpSocket::new_v4()?;
+    socket.bind(address)?;
+    let address = socket.local_addr()?;
+    tokio::spawn(listen(socket.listen(4096)?, implicit, Arc::clone(state), stop.subscribe()));
+    Ok(address)
 }
 
 async fn listen(
@@ -108,6 +153,7 @@ async fn listen(
             _ = stopped.changed() => return,
         };
         let Ok((stream, _)) = accepted else { continue };
+        state.connections.fetch_add(1, Ordering::Relaxed);
         let state = Arc::clone(&state);
         tokio::spawn(async move {
             let others = state.open.fetch_add(1, Ordering::Relaxed);
@@ -269,15 +315,9 @@ async fn receive_data<S: AsyncRead + AsyncWrite + Unpin>(
     policy: &ReceiverPolicy,
     recipients: &[u32],
 ) -> Result<&'static [u8]> {
-    let addressees = loop {
-        let text = wire.ahead();
-        if let Some(at) = state.dot.find(text) {
-            let addressees = addressees(&text[..at]);
-            wire.take(at + state.dot.needle().len());
-            break addressees;
-        }
-        wire.take(text.len().saturating_sub(MAX_LAST_LINE));
-        wire.fill().await?;
+    let addressees = match &state.campaign {
+        Some(campaign) => Some(read_campaign(wire, state, campaign).await?),
+        None => read_random(wire, state).await?,
     };
     let within = policy.delay.end().saturating_sub(*policy.delay.start());
     let delay = *policy.delay.start() + within.mul_f64(rand::rng().random());
@@ -296,5 +336,86 @@ async fn receive_data<S: AsyncRead + AsyncWrite + Unpin>(
             state.tally.record_corrupted();
             Err(Error::other("the message does not match its envelope recipients"))
         }
+    }
+}
+
+/// Reads a message with a random body, and returns the recipients that it is for.
+async fn read_random<S: AsyncRead + AsyncWrite + Unpin>(
+    wire: &mut Wire<S>,
+    state: &ServerState,
+) -> Result<Option<Range<u32>>> {
+    loop {
+        let text = wire.ahead();
+        if let Some(at) = state.dot.find(text) {
+            let addressees = addressees(&text[..at]);
+            wire.take(at + state.dot.needle().len());
+            return Ok(addressees);
+        }
+        wire.take(text.len().saturating_sub(MAX_LAST_LINE));
+        wire.fill().await?;
+    }
+}
+
+/// Reads a campaign message, compares it with what was sent, and returns the recipients that it is
+/// for. The final dot is part of the comparison, so the data is not searched for it.
+async fn read_campaign<S: AsyncRead + AsyncWrite + Unpin>(
+    wire: &mut Wire<S>,
+    state: &ServerState,
+    campaign: &Campaign,
+) -> Result<Range<u32>> {
+    let refuse = |why: String| {
+        state.tally.record_faulty(why);
+        Error::other("the message is faulty")
+    };
+    let header = loop {
+        match memmem::find(wire.ahead(), b"\r\n\r\n") {
+            Some(at) => break at + 2,
+            None => wire.fill().await?,
+        }
+    };
+    let expected = campaign.expect(&wire.ahead()[..header]);
+    let (to, data) = expected.map_err(|why| refuse(format!("{why:#}")))?;
+    wire.take(header + 2);
+    let mut rest = data.as_bytes();
+    loop {
+        let count = rest.len().min(wire.ahead().len());
+        if wire.ahead()[..count] != rest[..count] {
+            return Err(refuse(format!("the body of message {} has changed", to.start)));
+        }
+        wire.take(count);
+        rest = &rest[count..];
+        if rest.is_empty() {
+            return Ok(to);
+        }
+        wire.fill().await?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bench::campaign::Form;
+    use crate::certificates::TestCa;
+
+    /// Gives the target a campaign message after an edit, and returns whether it was delivered.
+    async fn is_delivered(edit: fn(String) -> String) -> anyhow::Result<bool> {
+        let campaign = Arc::new(Campaign::new(Form::Plain, 100_000, 1, 1, false));
+        let tally = Arc::new(RecipientCounters::new(1));
+        let data = edit(campaign.data(tally.allocate(1).unwrap()));
+        let tls = TestCa::new("ca")?.issue(&["localhost"])?.server_config(None)?;
+        let target = Target::start(&tally, tls, Behaviour::default(), Some(campaign)).await?;
+        let mut wire = Wire::new(tokio::io::join(data.as_bytes(), tokio::io::sink()));
+        let reply = receive_data(&mut wire, &target.state, &ReceiverPolicy::default(), &[0]).await;
+        assert_eq!(reply.is_ok(), tally.wait_delivered().await.is_ok());
+        Ok(reply.is_ok())
+    }
+
+    #[tokio::test]
+    async fn a_campaign_body_must_arrive_unchanged() -> anyhow::Result<()> {
+        assert!(is_delivered(|text| format!("Received: by x\r\n{text}")).await?);
+        assert!(!is_delivered(|text| text.replace("</html>", "</htmL>")).await?);
+        assert!(!is_delivered(|text| text.replace("</html>\r\n", "")).await?);
+        assert!(!is_delivered(|text| text.replace("</html>", "</html>\r\n")).await?);
+        Ok(())
     }
 }

@@ -7,24 +7,29 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
+use super::campaign::Campaign;
 use super::counters::RecipientCounters;
-use super::flow::Workload;
+use super::flow::{Content, Receivers, Workload};
 use super::message::MessageGenerator;
 use super::results::Sample;
-use super::source::{Amount, Load, send};
+use super::source::{Amount, Generator, Load, send};
 use super::systems::{Running, System, SystemSetup};
-use super::target::{Behaviour, Target};
+use super::target::Target;
 use crate::certificates::{TestCa, client_config};
 use crate::cluster::fresh_directory;
+use crate::signature;
 
 /// The settings and certificates that all runs share.
 pub struct Bench {
     directory: PathBuf,
     certificate: PathBuf,
+    dkim_key: PathBuf,
     /// The TLS configuration of the source, with session resumption enabled.
     pub client: Arc<rustls::ClientConfig>,
     /// The TLS configuration of the target.
     pub server: Arc<rustls::ServerConfig>,
+    /// The TLS configuration of a target with an RSA certificate.
+    rsa_server: Arc<rustls::ServerConfig>,
     /// The directory in which Haraka and Exim are installed.
     pub peers: PathBuf,
     /// Extra lines for Convoy's configuration.
@@ -49,10 +54,11 @@ pub struct Testbed<'a> {
     pub target: Target,
     /// The timestamps and delivery counts of all recipients.
     pub counters: Arc<RecipientCounters>,
+    campaign: Option<Arc<Campaign>>,
 }
 
-/// The maximum number of recipients in one run.
-const MAX_RECIPIENTS: u32 = 4_000_000;
+/// The number of recipients that a run can send beyond a fixed number of messages.
+const SPARE_RECIPIENTS: u32 = 4_000_000;
 /// The number of unmeasured messages sent first, to open connections and files and to fill caches.
 const WARM_UP: u32 = 500;
 /// The timeout for a whole run.
@@ -72,6 +78,8 @@ impl Bench {
             certificate: identity.write(&directory.join("server.pem"))?,
             client: client_config(&authority.pem())?,
             server: identity.server_config(None)?,
+            rsa_server: authority.issue_rsa(&["localhost", "127.0.0.1"])?.server_config(None)?,
+            dkim_key: signature::write_key(&directory)?,
             directory,
             peers: PathBuf::new(),
             lines: Vec::new(),
@@ -89,32 +97,42 @@ impl Bench {
     pub async fn run(
         &self,
         system: System,
-        behaviour: Behaviour,
+        workload: &Workload,
         play: impl AsyncFnOnce(&mut Testbed<'_>) -> Result<Sample>,
     ) -> Result<Sample> {
-        self.run_in("system", system, behaviour, play).await
+        self.run_in("system", system, workload, play).await
     }
 
     async fn run_in(
         &self,
         directory: &str,
         system: System,
-        behaviour: Behaviour,
+        workload: &Workload,
         play: impl AsyncFnOnce(&mut Testbed<'_>) -> Result<Sample>,
     ) -> Result<Sample> {
-        let counters = Arc::new(RecipientCounters::new(MAX_RECIPIENTS));
-        let target = Target::start(&counters, Arc::clone(&self.server), behaviour).await?;
+        let counters = Arc::new(RecipientCounters::new(capacity(workload)));
+        let campaign = self.campaign(system, workload);
+        let is_rsa = workload.receivers != Receivers::OneWithEcdsa;
+        let tls = Arc::clone(if is_rsa { &self.rsa_server } else { &self.server });
+        let target =
+            Target::start(&counters, tls, workload.target.clone(), campaign.clone()).await?;
+        let hops = if workload.receivers == Receivers::EachWithRsa { workload.domains } else { 0 };
         let directory = fresh_directory(&self.directory.join(directory).display().to_string())?;
         let setting = SystemSetup {
             directory: directory.clone(),
             certificate: self.certificate.clone(),
             target: target.address,
             target_encrypted: target.encrypted,
+            hops: target.add_hops(hops)?,
+            dkim_key: campaign.as_ref().map(|_| self.dkim_key.clone()),
+            reply_delay: *workload.target.policy.delay.end(),
+            rate_limit: workload.rate_limit,
             peers: self.peers.clone(),
             lines: self.lines.clone(),
         };
         let running = system.start(&setting).await?;
-        let mut stage = Testbed { bench: self, system, directory, running, target, counters };
+        let mut stage =
+            Testbed { bench: self, system, directory, running, target, counters, campaign };
         let played = tokio::time::timeout(RUN_TIMEOUT, play(&mut stage)).await;
         let played = played.context("the run timed out").flatten();
         if played.is_err() {
@@ -128,6 +146,22 @@ impl Bench {
         }
         Ok(sample)
     }
+
+    fn campaign(&self, system: System, workload: &Workload) -> Option<Arc<Campaign>> {
+        let Content::Campaign(form) = workload.content else { return None };
+        let (size, is_signed) = (*workload.sizes.first()?, system != System::Straight);
+        Some(Arc::new(Campaign::new(form, size, workload.domains, self.seed, is_signed)))
+    }
+}
+
+/// The maximum number of recipients in a run.
+const fn capacity(workload: &Workload) -> u32 {
+    match workload.amount {
+        Amount::Messages(count) => {
+            count.saturating_mul(workload.recipients).saturating_add(SPARE_RECIPIENTS)
+        }
+        Amount::Time(_) => SPARE_RECIPIENTS,
+    }
 }
 
 impl Testbed<'_> {
@@ -139,10 +173,10 @@ impl Testbed<'_> {
     /// As [`Bench::run`].
     pub async fn run_second_instance(
         &self,
-        behaviour: Behaviour,
+        workload: &Workload,
         play: impl AsyncFnOnce(&mut Testbed<'_>) -> Result<Sample>,
     ) -> Result<Sample> {
-        self.bench.run_in("second", self.system, behaviour, play).await
+        self.bench.run_in("second", self.system, workload, play).await
     }
 
     /// Builds the source's load for a workload.
@@ -161,23 +195,32 @@ impl Testbed<'_> {
             sessions: workload.sessions,
             per_connection: workload.per_connection,
             recipients: workload.recipients,
-            generator: Arc::new(MessageGenerator::new(
-                &workload.sizes,
-                workload.domains,
-                self.bench.seed,
-            )),
+            generator: self.generator(workload),
             rate: workload.rate,
             amount: workload.amount,
         })
     }
 
-    /// Sends unmeasured warm-up mail, at least one message to each domain.
+    fn generator(&self, workload: &Workload) -> Generator {
+        if let Some(campaign) = &self.campaign {
+            return Generator::Campaign(Arc::clone(campaign));
+        }
+        let random = MessageGenerator::new(&workload.sizes, workload.domains, self.bench.seed);
+        let scatters = workload.content == Content::Scattered;
+        Generator::Random(Arc::new(if scatters { random.scattered() } else { random }))
+    }
+
+    /// Sends unmeasured warm-up mail. Random mail goes at least once to each domain; a campaign
+    /// keeps meeting new domains, as it does in production.
     ///
     /// # Errors
     ///
     /// Fails if not all of it is delivered.
     pub async fn warm_up(&self, load: &Load) -> Result<()> {
-        let amount = Amount::Messages(WARM_UP.max(load.generator.domains()));
+        let amount = Amount::Messages(match &load.generator {
+            Generator::Random(random) => WARM_UP.max(random.domains()),
+            Generator::Campaign(_) => WARM_UP,
+        });
         let load = Load { amount, rate: None, recipients: 1, ..load.clone() };
         send(load, &self.counters).await.context("warming up")?;
         self.counters.wait_delivered().await.context("warming up")

@@ -47,7 +47,8 @@ struct Arguments {
     #[arg(long, value_name = "S")]
     seconds: Option<f64>,
 
-    /// Message sizes, such as 4k or 4k,100k,2m; each is chosen with equal probability.
+    /// Message sizes, such as 4k or 4k,100k,2m; each is chosen with equal probability. A
+    /// campaign uses only the first.
     #[arg(long, value_name = "BYTES", value_delimiter = ',', value_parser = size)]
     size: Vec<usize>,
 
@@ -59,7 +60,7 @@ struct Arguments {
     #[arg(long, value_name = "N")]
     domains: Option<u32>,
 
-    /// Recipients per message.
+    /// Recipients per message, or per mail merge.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     recipients: Option<u32>,
 
@@ -130,7 +131,7 @@ struct Arguments {
 }
 
 const EXAMPLES: &str = "Examples:
-  bench --only flow
+  bench --only campaign
   bench --only flow --only latency --sync-delay 4
   bench --only flow --system convoy --repeat 1 --messages 20000 --keep
   bench --only flow --system convoy,postfix --size 20k --sessions 50 --line 'queue-partitions 2'
@@ -158,8 +159,8 @@ fn milliseconds(text: &str) -> Result<Duration> {
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if arguments.list {
-        for Scenario { name, about, .. } in scenarios() {
-            println!("{name:16} {about}");
+        for Scenario { name, about, by_default, .. } in scenarios() {
+            println!("{name:17} {about}{}", if by_default { "" } else { " (only with --only)" });
         }
         return ExitCode::SUCCESS;
     }
@@ -191,6 +192,7 @@ fn apply_overrides(arguments: &Arguments, workload: Workload) -> Workload {
         amount: arguments.messages.map(Amount::Messages).or(seconds).unwrap_or(workload.amount),
         implicit: arguments.implicit || workload.implicit,
         target: behaviour(arguments, workload.target),
+        ..workload
     }
 }
 
@@ -227,7 +229,7 @@ async fn run_all(arguments: &Arguments) -> Result<bool> {
     let wanted = |scenario: &Scenario| {
         let quick = !arguments.quick || scenario.quick.is_some();
         let named = arguments.only.iter().any(|name| name == scenario.name);
-        if arguments.only.is_empty() { quick } else { named }
+        if arguments.only.is_empty() { quick && scenario.by_default } else { named }
     };
     let chosen: Vec<Scenario> = scenarios().into_iter().filter(wanted).collect();
     ensure!(!chosen.is_empty(), "no scenario has that name; --list shows the names");
@@ -263,9 +265,11 @@ async fn run_scenario(
     let workload = apply_overrides(arguments, workload);
     let rounds = arguments.repeat.unwrap_or(if arguments.quick { 1 } else { scenario.rounds });
     let systems = if arguments.system.is_empty() { scenario.systems } else { &arguments.system };
-    let (systems, missing): (Vec<System>, Vec<System>) =
-        systems.iter().partition(|system| system.missing(&bench.peers).is_none());
-    report.skip(&missing, &bench.peers);
+    let mut systems = systems.to_vec();
+    systems.retain(|&system| {
+        let obstacle = system.obstacle(&workload, &bench.peers);
+        obstacle.map(|why| report.skip(system, why)).is_none()
+    });
     let (name, play) = (scenario.name, scenario.method);
     report.scenarios.push(Scenario { workload: workload.clone(), ..scenario });
     for round in 1..=rounds {

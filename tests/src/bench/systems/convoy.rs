@@ -6,8 +6,10 @@ use anyhow::{Context, Result, ensure};
 use tokio::time::Instant;
 
 use super::{Kind, Running, Shutdown, SystemSetup};
+use crate::bench::campaign::SENDER_DOMAIN;
 use crate::cluster::{Cluster, ClusterSpec};
 use crate::programs::free_port;
+use crate::signature::SELECTOR;
 
 pub(super) async fn start(setting: &SystemSetup, nodes: u8) -> Result<Running> {
     // Only a single node gets an implicit TLS listener: cluster nodes share their configuration and
@@ -23,7 +25,9 @@ pub(super) async fn start(setting: &SystemSetup, nodes: u8) -> Result<Running> {
         shared += &format!("queue-partitions {}\n", 2 * nodes);
     }
     let cluster = Cluster::bootstrap(ClusterSpec::new(nodes, &setting.directory, shared)).await?;
+    let members = cluster.all().into_iter().filter(|_| nodes > 1);
     Ok(Running {
+        peers: members.map(|number| cluster.member(number).peer).collect(),
         listeners: cluster.listeners(),
         encrypted: encrypted.into_iter().collect(),
         processes: processes(&cluster)?,
@@ -63,10 +67,25 @@ pub(super) async fn restart(cluster: &mut Cluster, end: Shutdown) -> Result<(Ins
 /// the benchmark waits for every message. Each node gets as many concurrent deliveries as the other
 /// servers.
 fn configuration(setting: &SystemSetup, nodes: u8) -> String {
-    format!(
+    let mut text = String::new();
+    for (number, hop) in setting.hops.iter().enumerate() {
+        let (ip, port) = (hop.ip(), hop.port());
+        text +=
+            &format!("<domain d{number}.bench.example>\n smtp-hosts [{ip}]:{port}\n</domain>\n");
+    }
+    let mut domain = String::new();
+    if let Some(key) = &setting.dkim_key {
+        text += &format!("domain-key {SELECTOR}, {SENDER_DOMAIN}, {}\n", key.display());
+        domain += " dkim-sign yes\n";
+    }
+    if let Some(limit) = setting.rate_limit {
+        domain += &format!(" max-msg-rate {limit}/s\n");
+    }
+    text + &format!(
         "smtp-server-tls-certificate {}\ntotal-max-smtp-in 2000\n\
-         <source 0/0>\n always-allow-relaying yes\n allow-starttls yes\n</source>\n\
-         <domain *>\n smtp-hosts [{}]:{}\n use-starttls yes\n require-starttls yes\n\
+         <source 0/0>\n always-allow-relaying yes\n allow-starttls yes\n\
+         \x20allow-mailmerge yes\n</source>\n\
+         <domain *>\n{domain} smtp-hosts [{}]:{}\n use-starttls yes\n require-starttls yes\n\
          \x20retry-after 1s\n retry-recipients-after 1s\n max-smtp-out {}\n</domain>\n\
          <acct-file acct.csv>\n records d, b\n</acct-file>\n{}\n",
         setting.certificate.display(),

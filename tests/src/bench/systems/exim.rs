@@ -7,8 +7,10 @@ use anyhow::Result;
 use tokio::process::Command;
 
 use super::{Running, SystemSetup};
+use crate::bench::campaign::SENDER_DOMAIN;
 use crate::programs::{free_port, run};
 use crate::shim::ALWAYS_SLOW;
+use crate::signature::SELECTOR;
 
 /// The `/etc/passwd` entry for the user that Debian's Exim is built to run as. Only a real
 /// installation creates this user, so Exim sees the entry in a private mount namespace that ends
@@ -28,6 +30,9 @@ pub(super) async fn start(setting: &SystemSetup, installed: &Path) -> Result<Run
         std::fs::create_dir_all(part)?;
     }
     std::fs::copy(&setting.certificate, spool.join("server.pem"))?;
+    if let Some(key) = &setting.dkim_key {
+        std::fs::copy(key, spool.join("dkim.pem"))?;
+    }
     run("chown", &["-R", "64999:64999", &spool.display().to_string()]).await?;
     let mut command = Command::new("unshare");
     command.args(["--mount", "sh", "-ec", SCRIPT, "sh"]);
@@ -48,6 +53,13 @@ exec \"$2/exim/usr/sbin/exim4\" -C \"$2/exim.conf\" -bdf -q10s";
 /// Exim's configuration. Every message is delivered immediately, however many preceded it on the
 /// same connection.
 fn configuration(setting: &SystemSetup, port: u16) -> String {
+    let mut dkim = String::new();
+    if setting.dkim_key.is_some() {
+        dkim = format!(
+            "  dkim_domain = {SENDER_DOMAIN}\n  dkim_selector = {SELECTOR}\n\
+             \x20 dkim_private_key = $spool_directory/dkim.pem\n  dkim_canon = relaxed\n"
+        );
+    }
     format!(
         "primary_hostname = exim.example\n\
          keep_environment = LD_LIBRARY_PATH : LD_PRELOAD : {ALWAYS_SLOW}\n\
@@ -64,7 +76,7 @@ fn configuration(setting: &SystemSetup, port: u16) -> String {
          \x20 transport = out\n\
          begin transports\nout:\n  driver = smtp\n  port = {target}\n  allow_localhost\n\
          \x20 hosts_require_tls = *\n  tls_verify_hosts =\n  tls_try_verify_hosts =\n\
-         begin retry\n* * F,1h,10s\n",
+         {dkim}begin retry\n* * F,1h,10s\n",
         here = setting.directory.display(),
         ip = setting.target.ip(),
         target = setting.target.port(),

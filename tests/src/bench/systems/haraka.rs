@@ -6,7 +6,12 @@ use anyhow::Result;
 use tokio::process::Command;
 
 use super::{Running, SystemSetup};
+use crate::bench::campaign::SENDER_DOMAIN;
 use crate::programs::{free_port, run};
+use crate::signature::SELECTOR;
+
+/// Haraka's signer, relative to the directory of the peers.
+pub(super) const DKIM_PLUGIN: &str = "haraka/node_modules/haraka-plugin-dkim";
 
 pub(super) async fn start(setting: &SystemSetup, installed: &Path) -> Result<Running> {
     let (directory, port) = (&setting.directory, free_port()?);
@@ -32,6 +37,9 @@ pub(super) async fn start(setting: &SystemSetup, installed: &Path) -> Result<Run
     for (name, text) in files {
         std::fs::write(directory.join(name), text)?;
     }
+    if let Some(key) = &setting.dkim_key {
+        enable_signing(&directory.join("config"), key)?;
+    }
     // Haraka does not start a session unless this file has all its sections.
     let package = installed.join("node_modules/Haraka");
     std::fs::copy(package.join("config/connection.ini"), directory.join("config/connection.ini"))?;
@@ -39,6 +47,16 @@ pub(super) async fn start(setting: &SystemSetup, installed: &Path) -> Result<Run
     command.arg(package.join("bin/haraka")).arg("-c").arg(directory);
     let listener = ([127, 0, 0, 1], port).into();
     Running::of_program(command, directory, listener).await
+}
+
+fn enable_signing(config: &Path, key: &Path) -> Result<()> {
+    let settings = format!(
+        "[sign]\nenabled=true\nselector={SELECTOR}\ndomain={SENDER_DOMAIN}\n\
+         headers=From,To,Subject,Date,Message-ID\n[canon]\nbody=relaxed\n[verify]\nenabled=false\n"
+    );
+    std::fs::write(config.join("dkim.ini"), settings)?;
+    std::fs::copy(key, config.join("dkim.private.key"))?;
+    Ok(std::fs::write(config.join("plugins"), "tls\ndkim\nbench\n")?)
 }
 
 /// A plugin that allows relaying for every client and routes all mail to the target.

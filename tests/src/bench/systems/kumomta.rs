@@ -7,7 +7,9 @@ use anyhow::Result;
 use tokio::process::Command;
 
 use super::{Running, SystemSetup};
+use crate::bench::campaign::SENDER_DOMAIN;
 use crate::programs::free_port;
+use crate::signature::SELECTOR;
 
 pub(super) async fn start(setting: &SystemSetup, installed: &Path) -> Result<Running> {
     let (directory, port) = (&setting.directory, free_port()?);
@@ -28,6 +30,15 @@ pub(super) async fn start(setting: &SystemSetup, installed: &Path) -> Result<Run
 /// KumoMTA logs only deliveries and bounces.
 fn policy(setting: &SystemSetup, port: u16) -> String {
     let (certificate, target) = (setting.certificate.display(), setting.target);
+    let sign = setting.dkim_key.as_ref().map_or_else(String::new, |key| {
+        format!(
+            "message:dkim_sign(kumo.dkim.rsa_sha256_signer {{
+    domain = '{SENDER_DOMAIN}', selector = '{SELECTOR}', key = '{}',
+    headers = {{ 'From', 'To', 'Subject', 'Date', 'Message-ID' }},
+  }})",
+            key.display()
+        )
+    });
     format!(
         "local kumo = require 'kumo'
 kumo.on('pre_init', function() kumo.set_smtpsrv_threads(50) end)
@@ -43,7 +54,10 @@ kumo.on('init', function()
     tls_certificate = '{certificate}', tls_private_key = '{certificate}',
   }}
 end)
-kumo.on('smtp_server_message_received', function(message) message:set_force_sync(true) end)
+kumo.on('smtp_server_message_received', function(message)
+  {sign}
+  message:set_force_sync(true)
+end)
 kumo.on('get_queue_config', function()
   return kumo.make_queue_config {{
     protocol = {{ smtp = {{ mx_list = {{ '{target}' }} }} }}, retry_interval = '1s',

@@ -27,10 +27,18 @@ pub(super) struct ServerProcess {
 impl ServerProcess {
     /// Starts the server with its output in a file in `directory`, and waits until it listens.
     pub(super) async fn start(
-        mut command: Command,
+        command: Command,
         directory: &Path,
         listener: SocketAddr,
     ) -> Result<Self> {
+        let program = Self::spawn(command, directory)?;
+        let listens = async || TcpStream::connect(listener).await.ok();
+        eventually("the server", listens).await.with_context(|| program.output_text())?;
+        Ok(program)
+    }
+
+    /// Starts the server with its output in a file in `directory`.
+    pub(super) fn spawn(mut command: Command, directory: &Path) -> Result<Self> {
         let output = directory.join("output");
         let file = std::fs::File::create(&output)?;
         let child = command
@@ -42,10 +50,7 @@ impl ServerProcess {
             .spawn()
             .with_context(|| format!("cannot start {:?}", command.as_std().get_program()))?;
         let group = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        let program = Self { child, group: group.context("the server has no process id")?, output };
-        let listens = async || TcpStream::connect(listener).await.ok();
-        eventually("the server", listens).await.with_context(|| program.output_text())?;
-        Ok(program)
+        Ok(Self { child, group: group.context("the server has no process id")?, output })
     }
 
     pub(super) fn pid(&self) -> Option<u32> {
