@@ -127,7 +127,7 @@ pub struct Transaction {
     /// the second following message on the same connection. A session has at most two uncommitted
     /// results, so it cannot get that far earlier.
     pub recorded: Option<At>,
-    /// Whether the body is the one that was sent.
+    /// Whether the body is the one that was sent, and for campaign mail, validly signed.
     pub intact: bool,
     /// Whether the message arrived over TLS.
     pub encrypted: bool,

@@ -10,6 +10,7 @@
 //! 5. Limits hold across the whole cluster.
 //! 6. Nothing is sent in plaintext where TLS is required.
 //! 7. No node replies `250` without a quorum.
+//! 8. A delivered body equals the submitted one, and campaign mail has a valid DKIM signature.
 
 mod accounting;
 mod limits;
@@ -23,8 +24,10 @@ use crate::history::{At, Fault, History, Recipient, Transaction};
 /// The invariant that was violated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invariant {
-    /// An accepted message was lost or arrived corrupted.
+    /// An accepted message was lost.
     NothingLost,
+    /// A message arrived with another body than was submitted, or without a valid signature.
+    BodiesIntact,
     /// A rejected message was delivered.
     RefusedStaysOut,
     /// A message was delivered twice, and no fault explains it.

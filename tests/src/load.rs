@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::history::{At, Attempt, Recipient, Sent, SubmitResult};
-use crate::test_message::{self, Kind};
+use crate::test_message::{self, Form, Kind};
 
 /// How messages are paced.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +45,11 @@ pub struct Load {
     pub recipients: RangeInclusive<u16>,
     /// Body sizes in bytes, chosen with equal probability.
     pub sizes: Vec<usize>,
+    /// Generates a message that is no part of a campaign, from its number and size.
+    pub text: fn(u32, usize) -> String,
+    /// Whether most messages are campaign mail, as [`Form::of`] determines. The nodes must then
+    /// sign: see [`crate::test_run::RunSpec::sign_mail`].
+    pub campaign: bool,
     /// The fraction of recipients that the receiver will reject, from 0 to 1.
     pub bounces: f64,
     /// How messages are paced.
@@ -71,6 +76,8 @@ impl Load {
             domains: domains.iter().map(|&domain| domain.to_owned()).collect(),
             recipients: 1..=1,
             sizes: vec![1024],
+            text: test_message::text,
+            campaign: false,
             bounces: 0.0,
             pace: Pace::Closed,
             retries: 0,
@@ -197,6 +204,8 @@ struct OutgoingMessage {
     /// The recipients that the receiver will reject.
     refused: Vec<u16>,
     text: String,
+    /// For a mail merge, the `XDFN` command of each recipient; otherwise empty.
+    variables: Vec<String>,
 }
 
 fn build_message(load: &Load, id: u32) -> OutgoingMessage {
@@ -212,7 +221,14 @@ fn build_message(load: &Load, id: u32) -> OutgoingMessage {
         test_message::address(Recipient { id, n }, kind, domain)
     };
     let to = (0..count).map(&mut address).collect();
-    OutgoingMessage { to, refused, text: test_message::text(id, size) }
+    let form = if load.campaign { Form::of(id) } else { Form::Other };
+    let text = match form {
+        Form::Newsletter | Form::Merge => test_message::campaign_text(id),
+        Form::Other => (load.text)(id, size),
+    };
+    let merged = (0..count).filter(|_| form == Form::Merge);
+    let variables = merged.map(|n| test_message::merge_variables(Recipient { id, n })).collect();
+    OutgoingMessage { to, refused, text, variables }
 }
 
 /// A worker that sends messages, reconnecting as needed, until all are sent.
@@ -313,13 +329,17 @@ async fn transaction(
     parcel: &OutgoingMessage,
     finishing: impl FnOnce(),
 ) -> Result<SubmitResult> {
-    client.send("MAIL FROM:<>").await?;
+    let is_merge = !parcel.variables.is_empty();
+    client.send(if is_merge { "XMRG FROM:<>" } else { "MAIL FROM:<>" }).await?;
     let reply = client.reply().await?;
     if reply.code != 250 {
         return Ok(SubmitResult::Refused(reply.code));
     }
-    for to in &parcel.to {
-        client.send(&format!("RCPT TO:<{to}>")).await?;
+    let commands = parcel.to.iter().enumerate().flat_map(|(n, to)| {
+        parcel.variables.get(n).cloned().into_iter().chain([format!("RCPT TO:<{to}>")])
+    });
+    for command in commands.collect::<Vec<_>>() {
+        client.send(&command).await?;
         let reply = client.reply().await?;
         if reply.code != 250 {
             client.send("RSET").await?;
@@ -327,7 +347,7 @@ async fn transaction(
             return Ok(SubmitResult::Refused(reply.code));
         }
     }
-    client.send("DATA").await?;
+    client.send(if is_merge { "XPRT 1 LAST" } else { "DATA" }).await?;
     let reply = client.reply().await?;
     if reply.code != 354 {
         return Ok(SubmitResult::Refused(reply.code));

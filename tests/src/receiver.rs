@@ -253,7 +253,7 @@ impl Observer for Recorder {
             .filter_map(|argument| test_message::recognise(argument))
             .map(|(_, recipient)| recipient)
             .collect();
-        let intact = test_message::is_intact(&message.data);
+        let intact = recipients.iter().all(|to| test_message::is_intact(&message.data, *to));
         let dot = self.ledger.now();
         let at = connection as usize;
         self.ledger.seen(|seen| {

@@ -1,9 +1,17 @@
 //! Verifiable test messages: each has a number in every recipient address and in the Message-ID,
-//! and a checksum of its body.
+//! and either a checksum of its body or a body that the receiver can generate again.
 
 use std::fmt::Write as _;
+use std::sync::LazyLock;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use memchr::memmem;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::history::Recipient;
+use crate::newsletter::{Newsletter, unencoded};
+use crate::signature;
 
 /// How the receivers should treat a recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +65,22 @@ pub fn text(id: u32, size: usize) -> String {
         let _infallible = write!(body, "{dot}{id} {number} {LINE}\r\n");
         number += 1;
     }
+    with_header(id, &body)
+}
+
+/// Like [`text`], but with a random body. A node can neither compress it much nor store it as a
+/// difference from another body, so it takes its full size on disk and in a snapshot.
+#[must_use]
+pub fn random_text(id: u32, size: usize) -> String {
+    let (mut rng, mut body) = (StdRng::seed_from_u64(id.into()), String::with_capacity(size + 80));
+    while body.len() < size {
+        BASE64_STANDARD.encode_string(rng.random::<[u8; 57]>(), &mut body);
+        body += "\r\n";
+    }
+    with_header(id, &body)
+}
+
+fn with_header(id: u32, body: &str) -> String {
     let sum = crc32fast::hash(body.as_bytes());
     format!(
         "From: load@load.example\r\nSubject: message {id}\r\n\
@@ -64,13 +88,85 @@ pub fn text(id: u32, size: usize) -> String {
     )
 }
 
-/// Whether a received message still has the body that [`text`] generated.
+/// What a message is in a load with campaign mail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// A newsletter, submitted as a finished message.
+    Newsletter,
+    /// A newsletter, submitted by `XMRG`, with different links for each recipient.
+    Merge,
+    /// A message that is no part of a campaign.
+    Other,
+}
+
+impl Form {
+    /// The form of message `id`. The period is prime, so that every form goes to every domain.
+    #[must_use]
+    pub const fn of(id: u32) -> Self {
+        match id % 7 {
+            0 => Self::Merge,
+            1..=4 => Self::Newsletter,
+            _ => Self::Other,
+        }
+    }
+}
+
+const NEWSLETTER_BYTES: usize = 40_000;
+/// After this many messages the next issue begins, so that nodes keep storing new shared text and
+/// removing old text.
+const MESSAGES_PER_ISSUE: u32 = 100;
+const CAMPAIGN_FIELD: &str = "List-Id: <news.load.example>\r\n";
+
+fn newsletter(id: u32) -> &'static Newsletter {
+    static ISSUES: LazyLock<[Newsletter; 4]> = LazyLock::new(|| {
+        [0, 1, 2, 3].map(|seed| Newsletter::new(NEWSLETTER_BYTES, seed, unencoded))
+    });
+    &ISSUES[(id / MESSAGES_PER_ISSUE) as usize % ISSUES.len()]
+}
+
+/// The number that determines the links in a recipient's newsletter.
+fn reader(Recipient { id, n }: Recipient) -> u32 {
+    id << 8 | if Form::of(id) == Form::Merge { u32::from(n) } else { 0 }
+}
+
+/// The content of campaign message `id`, not dot-stuffed. For [`Form::Merge`] it is the template.
 #[must_use]
-pub fn is_intact(data: &[u8]) -> bool {
-    let end = data.windows(4).position(|four| four == b"\r\n\r\n");
-    let Some((headers, body)) = end.map(|at| (&data[..at], &data[at + 4..])) else { return false };
-    let headers = String::from_utf8_lossy(headers);
-    let checksum = headers.lines().find_map(|line| line.strip_prefix("X-Checksum: "));
+pub fn campaign_text(id: u32) -> String {
+    let mut text = format!(
+        "From: load@load.example\r\nSubject: message {id}\r\nMessage-ID: <{id}@load.example>\r\n\
+         {CAMPAIGN_FIELD}MIME-Version: 1.0\r\nContent-Type: text/html\r\n\r\n"
+    );
+    match Form::of(id) {
+        Form::Merge => newsletter(id).write_template(&mut text),
+        _ => newsletter(id).write_body(reader(Recipient { id, n: 0 }), &mut text),
+    }
+    text
+}
+
+/// The `XDFN` command for a recipient of a [`Form::Merge`] message.
+#[must_use]
+pub fn merge_variables(to: Recipient) -> String {
+    format!("XDFN{}", newsletter(to.id).variables(reader(to)))
+}
+
+/// Whether a received message is the one that was submitted for `to`, with the same body. A
+/// campaign message also needs a valid DKIM signature.
+#[must_use]
+pub fn is_intact(data: &[u8], to: Recipient) -> bool {
+    let end = memmem::find(data, b"\r\n\r\n");
+    let Some((header, body)) = end.map(|at| (&data[..at + 2], &data[at + 4..])) else {
+        return false;
+    };
+    let header = String::from_utf8_lossy(header);
+    if !header.contains(&format!("Message-ID: <{}@load.example>\r\n", to.id)) {
+        return false;
+    }
+    if header.contains(CAMPAIGN_FIELD) {
+        let mut expected = String::new();
+        newsletter(to.id).write_body(reader(to), &mut expected);
+        return body == expected.as_bytes() && signature::verify(&header, &expected).is_ok();
+    }
+    let checksum = header.lines().find_map(|line| line.strip_prefix("X-Checksum: "));
     checksum.is_some_and(|checksum| checksum.trim() == format!("{:08x}", crc32fast::hash(body)))
 }
 
@@ -93,11 +189,27 @@ mod tests {
 
     #[test]
     fn a_modified_message_is_detected() {
-        let text = text(7, 2000);
+        let (text, to) = (text(7, 2000), Recipient { id: 7, n: 0 });
+        assert!(is_intact(random_text(7, 2000).as_bytes(), to));
+        assert!(!is_intact(random_text(8, 2000).as_bytes(), to));
+        let is_intact = |data: &[u8]| is_intact(data, to);
         assert!(is_intact(format!("Received: by x\r\n{text}").as_bytes()));
         assert!(text.contains("\r\n."), "no line begins with a dot");
         assert!(!is_intact(text.replace("\r\n.", "\r\n..").as_bytes()));
         assert!(!is_intact(&text.as_bytes()[..text.len() - 2]));
         assert!(!is_intact(b"Subject: none\r\n\r\nbody"));
+    }
+
+    #[test]
+    fn a_campaign_message_needs_its_own_body_and_a_signature() {
+        let (text, to) = (campaign_text(1), Recipient { id: 1, n: 2 });
+        let signed = |text: &str| {
+            let (_, body) = text.split_once("\r\n\r\n").unwrap();
+            signature::tests::field("load@load.example", body) + text
+        };
+        assert!(is_intact(signed(&text).as_bytes(), to));
+        assert!(!is_intact(text.as_bytes(), to));
+        let other = campaign_text(2).replace("<2@", "<1@");
+        assert!(!is_intact(signed(&other).as_bytes(), to));
     }
 }

@@ -20,7 +20,7 @@ use crate::receiver::{Receiver, ReceiverLog, ReceiverPolicy};
 use crate::shim::Shim;
 use crate::sink::Tls;
 use crate::topology::Topology;
-use crate::{rows, test_message};
+use crate::{rows, signature, test_message};
 
 /// The longest time that data sent by a node just before it was killed takes to reach a receiver.
 const SLACK: Duration = Duration::from_millis(500);
@@ -85,6 +85,21 @@ impl RunSpec {
             proxies,
             program: None,
         }
+    }
+
+    /// Makes the nodes sign all mail with the key that the receivers verify.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the key cannot be written.
+    pub fn sign_mail(&mut self) -> Result<()> {
+        let key = signature::write_key(&self.directory)?;
+        self.extra_config += &format!(
+            "domain-key {}, load.example, {}\n<domain *>\n dkim-sign yes\n</domain>\n",
+            signature::SELECTOR,
+            key.display()
+        );
+        Ok(())
     }
 }
 
@@ -358,7 +373,7 @@ impl TestRun {
 
 fn configuration(targets: &[Target], receivers: &[Receiver], extra_config: &str) -> String {
     let mut text = String::from(
-        "<source 0/0>\n always-allow-relaying yes\n</source>\n\
+        "<source 0/0>\n always-allow-relaying yes\n allow-mailmerge yes\n</source>\n\
          <acct-file acct.csv>\n records d, b\n</acct-file>\n",
     );
     for (target, receiver) in targets.iter().zip(receivers) {

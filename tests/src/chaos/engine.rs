@@ -87,6 +87,7 @@ fn setting(scenario: &Scenario) -> Result<RunSpec> {
         Topology::loopback()
     };
     let mut setting = RunSpec::new(NODES, place, directory.clone(), targets());
+    setting.sign_mail()?;
     match scenario.needs {
         Needs::Nothing | Needs::Namespaces => {}
         Needs::Shim => setting.shim = Some(Shim::build(&directory)?),
@@ -134,6 +135,7 @@ fn load(trial: &TestRun, options: Options) -> Load {
     load.per_connection = 10;
     load.recipients = 1..=3;
     load.sizes = vec![300, 2_000, 2_000, 20_000, 200_000];
+    load.campaign = true;
     load.bounces = 0.03;
     load.retries = 30;
     load.seed = options.seed;

@@ -121,6 +121,7 @@ pub(super) fn figures(
         count("duplicates that no fault explains", any, broken(Invariant::NoDuplicates), 0),
         count("accounting rows missing", any, sum(|figures| figures.rows_missing), 0),
         count("accounting rows twice", any, sum(|figures| figures.rows_twice), 0),
+        count("runs with changed bodies", any, broken(Invariant::BodiesIntact), 0),
         count("limits exceeded", any, broken(Invariant::Limits), 0),
         share("idle node, of one core", "%", idle.cpu_percent, IDLE_CPU_PERCENT),
         share("idle node, memory", "MiB", idle.rss_mib, IDLE_RSS_MIB),

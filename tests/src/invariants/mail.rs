@@ -1,5 +1,5 @@
-//! Invariants 1 to 3: no mail is lost, no rejected mail is delivered, and no mail is duplicated
-//! without a fault.
+//! Invariants 1 to 3 and 8: no mail is lost or changed, no rejected mail is delivered, and no mail
+//! is duplicated without a fault.
 
 use std::collections::{HashMap, HashSet};
 
@@ -81,9 +81,9 @@ fn lost(
 }
 
 fn changed(history: &History) -> Option<Violation> {
-    let changed = history.transactions.iter().filter(|t| t.accepted && !t.intact);
+    let changed = history.transactions.iter().filter(|t| !t.intact);
     let recipients: Vec<_> = changed.flat_map(|t| t.recipients.iter().copied()).collect();
-    Violation::about(Invariant::NothingLost, "arrived corrupted", &recipients)
+    Violation::about(Invariant::BodiesIntact, "arrived changed or badly signed", &recipients)
 }
 
 fn refused(history: &History, copies: &Copies<'_>) -> Option<Violation> {

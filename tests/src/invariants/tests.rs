@@ -90,7 +90,7 @@ fn accepted_mail_must_be_delivered_bounced_or_queued() {
     assert_eq!(violated(&bounced), []);
     let mut changed = good();
     changed.transactions[0].intact = false;
-    assert_eq!(violated(&changed), [Invariant::NothingLost]);
+    assert_eq!(violated(&changed), [Invariant::BodiesIntact]);
 }
 
 #[test]

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 
+use crate::test_message::Form;
+
 const PAGE_BYTES: usize = 4096;
 
 /// A kind of file in a node's directory.
@@ -193,10 +195,18 @@ pub(super) struct Damaged {
     /// The file name, without the directory.
     pub(super) name: String,
     /// The messages whose data is in or next to the damaged bytes.
-    pub(super) messages: BTreeSet<u32>,
+    messages: BTreeSet<u32>,
+    /// Whether the damage can extend to campaign mail, which cannot be located in a file if it is
+    /// stored as a difference from shared text.
+    reaches_campaigns: bool,
 }
 
 impl Damaged {
+    /// Whether the damage can have destroyed the body of message `id`.
+    pub(super) fn may_affect(&self, id: u32) -> bool {
+        self.messages.contains(&id) || self.reaches_campaigns && Form::of(id) != Form::Other
+    }
+
     /// Whether a log has the line that names this file as damaged.
     pub(super) fn is_named_in(&self, log: &str) -> bool {
         let prefix = format!("damaged {} file ", self.file.kind());
@@ -205,8 +215,8 @@ impl Damaged {
 }
 
 /// Damages a file of the stopped node in the directory `node`. In a write-ahead log or blob file,
-/// the damage is placed in a message that is still queued, so that it always affects data that is
-/// needed.
+/// the damage is placed in a random message that is still queued, so that it always affects data
+/// that is needed.
 pub(super) fn damage(
     node: &Path,
     (file, fault): (File, Corruption),
@@ -216,8 +226,9 @@ pub(super) fn damage(
     let path = file.choose(node, seed)?;
     let content = fs::read(&path)?;
     let texts = message_offsets(&content);
+    let is_live = |id: &u32| queued.contains(id) && Form::of(*id) == Form::Other;
     let offset = if matches!(file, File::Log | File::Blob) {
-        let live: Vec<_> = texts.iter().filter(|(_, id)| queued.contains(id)).collect();
+        let live: Vec<_> = texts.iter().filter(|(_, id)| is_live(id)).collect();
         live.get(live.len() / 2).with_context(|| format!("no mail in {}", path.display()))?.0
     } else {
         content.len() / 2
@@ -230,7 +241,9 @@ pub(super) fn damage(
         }
     }
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    Ok(Damaged { file, name, messages: touched(&texts, &fault.extent(offset, content.len())) })
+    let messages = touched(&texts, &fault.extent(offset, content.len()));
+    let reaches_campaigns = file == File::Blob && fault != Corruption::Flip;
+    Ok(Damaged { file, name, messages, reaches_campaigns })
 }
 
 /// The offset of each test message's `Message-ID` header, with the message's number.

@@ -15,6 +15,7 @@ use crate::invariants::{CheckResult, Tolerance, check_invariants};
 use crate::load::Load;
 use crate::node::eventually;
 use crate::shim::Shim;
+use crate::test_message::random_text;
 use crate::test_run::{RunSpec, Target, TestRun};
 use crate::topology::Topology;
 
@@ -23,10 +24,9 @@ pub(super) const QUEUED_DOMAIN: &str = "queued.example";
 /// Mail to this domain is delivered at once, and fills the accounting file.
 const DELIVERED_DOMAIN: &str = "delivered.example";
 const QUEUES: &str = "queued.example/*";
-/// Body sizes that cover both kinds of storage: bodies below 1 KiB are stored in table files,
-/// larger ones in blob files. All are too small to be shared, so damage is attributed to messages
-/// by its offset.
-const SIZES: [usize; 3] = [200, 2_000, 7_000];
+/// The sizes of the random bodies. They cover both kinds of storage: bodies below 1 KiB are stored
+/// in table files, larger ones in blob files.
+const SIZES: [usize; 3] = [200, 2_000, 20_000];
 /// The timeout for delivering a queue: this base plus an amount per message.
 const DELIVERY_TIME: Duration = Duration::from_secs(60);
 const TIME_PER_MESSAGE: Duration = Duration::from_millis(10);
@@ -39,6 +39,8 @@ pub(super) struct CellFixture {
     pub(super) recovery: Option<Duration>,
     /// The numbers of the queued messages.
     queued: BTreeSet<u32>,
+    /// Whether most messages are campaign mail.
+    campaign: bool,
     seed: u64,
 }
 
@@ -60,6 +62,11 @@ impl CellFixture {
             }
             Cell::Backlog => String::new(),
         };
+        // The backlog measures how fast a node gets a fixed amount of data.
+        let campaign = cell != Cell::Backlog;
+        if campaign {
+            setting.sign_mail()?;
+        }
         let trial = TestRun::start(setting).await?;
         if matches!(cell, Cell::Single(..)) {
             // A node has identity files only after it has bootstrapped a cluster.
@@ -70,7 +77,14 @@ impl CellFixture {
         if !matches!(cell, Cell::Single(..)) {
             trial.cluster.wait_redundant().await?;
         }
-        Ok(Self { trial, sent: Vec::new(), recovery: None, queued: BTreeSet::new(), seed })
+        Ok(Self {
+            trial,
+            sent: Vec::new(),
+            recovery: None,
+            queued: BTreeSet::new(),
+            campaign,
+            seed,
+        })
     }
 
     /// Submits messages, all of which stay queued.
@@ -101,6 +115,7 @@ impl CellFixture {
     async fn submit(&mut self, mut load: Load) -> Result<()> {
         let running = self.trial.cluster.all_running().into_iter();
         load.nodes = running.map(|node| self.trial.cluster.member(node).smtp).collect();
+        (load.campaign, load.text) = (self.campaign, random_text);
         let sent = self.trial.send(Load { retries: 300, seed: self.seed, ..load }).finish().await;
         let refused = sent.iter().filter(|sent| !sent.is_accepted()).count();
         ensure!(refused == 0, "before the fault, {refused} messages were not accepted");

@@ -163,7 +163,7 @@ fn needless_bounces(
     damaged: &Damaged,
     reported_loss: bool,
 ) -> Option<Violation> {
-    let is_sound = |to: &Recipient| !reported_loss && !damaged.messages.contains(&to.id);
+    let is_sound = |to: &Recipient| !reported_loss && !damaged.may_affect(to.id);
     let bounced = history.rows.iter().filter(|row| !row.delivered).map(|row| row.recipient);
     let needless: Vec<_> = bounced.filter(is_sound).collect();
     Violation::about(

@@ -18,11 +18,13 @@ use crate::invariants::CheckResult;
 use crate::node::eventually;
 use crate::proxy::LinkConditions;
 use crate::shim::Control;
-use crate::test_message::{self, Kind};
+use crate::test_message::{self, Form, Kind};
 
 /// The number of messages in the snapshot. A purge keeps the last 16 Raft log entries, so there
 /// must be many more than that for a snapshot to be needed.
-const MESSAGES: u32 = 120;
+const MESSAGES: u32 = 420;
+/// The size of the random messages. They determine the size of the snapshot, because the campaign
+/// mail shares its text.
 const MESSAGE_BYTES: usize = 200_000;
 /// By how much the proxy's byte limit rises at a time until a snapshot begins, and how long each
 /// step waits for the receiver to log its arrival.
@@ -210,9 +212,7 @@ async fn send_all_but_the_dot(cluster: &Cluster, node: u8, id: u32) -> Result<Cl
         client.send(command).await?;
         client.expect(code).await?;
     }
-    client
-        .raw(test_message::text(id, UNCOMMITTED_BYTES).replace("\r\n.", "\r\n..").as_bytes())
-        .await?;
+    client.raw(test_message::random_text(id, UNCOMMITTED_BYTES).as_bytes()).await?;
     Ok(client)
 }
 
@@ -267,7 +267,8 @@ struct Transfer {
 impl Transfer {
     /// Starts the receiver, and waits until its proxy has stalled the snapshot.
     async fn begin(cluster: &mut Cluster, receiver: u8, phase: Phase) -> Result<Self> {
-        let half = u64::from(MESSAGES) * MESSAGE_BYTES as u64 / 2;
+        let random = (0..MESSAGES).filter(|id| Form::of(*id) == Form::Other).count();
+        let half = (random * MESSAGE_BYTES / 2) as u64;
         let stall_after = |bytes| LinkConditions {
             stalled_after_bytes: Some(bytes),
             ..LinkConditions::default()
