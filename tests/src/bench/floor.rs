@@ -18,8 +18,8 @@ const MESSAGES: usize = 200;
 /// The most plaintext in one TLS record.
 const RECORD_BYTES: usize = 16 << 10;
 
-/// The median time, in microseconds, that Convoy's cryptography library takes to encrypt and
-/// decrypt a message of `size` bytes as TLS records, to hash it and to sign the hash with RSA-2048.
+/// The time, in microseconds, that Convoy's cryptography library takes to encrypt and decrypt a
+/// message of `size` bytes as TLS records, to hash it and to sign the hash with RSA-2048.
 ///
 /// # Errors
 ///
@@ -35,7 +35,8 @@ pub fn floor(size: usize) -> Result<f64> {
         times.push(u32::try_from(began.elapsed().as_micros())?);
     }
     times.sort_unstable();
-    Ok(f64::from(quantile(&times, 0.5)))
+    // The slower runs include time for which the thread was preempted.
+    Ok(f64::from(quantile(&times, 0.1)))
 }
 
 fn relay(rsa: &RsaKeyPair, aes: &LessSafeKey, message: &[u8]) -> Result<(), Unspecified> {

@@ -26,7 +26,8 @@ pub fn page(report: &Report) -> String {
     let mut page = format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Convoy: \
          bench</title><style>{STYLE}</style><h1>Convoy compared with other servers</h1><p>{}. \
-         Values are medians over all rounds; docs/development/benchmark.md explains the metrics.</p>\n",
+         Values are medians over all rounds; docs/development/benchmark.md explains the \
+         metrics.</p>\n",
         report.machine()
     );
     if let Some(goals) = report.goals() {
