@@ -129,7 +129,7 @@ const SHORT_WORDS: &[&str] = &[
 ];
 const SYLLABLES: &[&str] = &[
     "an", "ber", "cal", "con", "de", "dis", "el", "er", "fin", "for", "gar", "har", "in", "ing",
-    "ket", "la", "light", "ly", "mar", "ment", "mo", "ni", "or", "out", "per", "pro", "qui", "re",
+    "kel", "la", "light", "ly", "mar", "mund", "mo", "ni", "or", "out", "per", "pro", "qui", "re",
     "sea", "son", "ster", "ta", "ter", "tion", "tra", "un", "val", "ver", "win", "wood",
 ];
 /// The number of long words in an issue's vocabulary.
