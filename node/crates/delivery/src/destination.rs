@@ -137,6 +137,8 @@ pub(crate) struct Destination {
     message_hold: Option<Instant>,
     /// The queue is not scanned for expired messages before this time.
     sweep_hold: Option<Instant>,
+    /// The number of idle connections whose slots are offered to other nodes.
+    offered: u64,
     reading: bool,
     sweeping: bool,
     acquiring: bool,
@@ -190,6 +192,7 @@ impl Destination {
             reread_at: None,
             message_hold: None,
             sweep_hold: rest.sweep_hold,
+            offered: 0,
             reading: false,
             sweeping: false,
             acquiring: false,
@@ -228,6 +231,7 @@ impl Destination {
             }
         }
         self.release();
+        self.offer_idle_connections();
         self.report_idle(ctx);
         self.arm_timer(ctx);
     }
@@ -255,6 +259,7 @@ impl Destination {
     /// Hands ready batches to idle sessions as far as the rate limits allow. With a backlog, busy
     /// sessions get batches too, so that they can pipeline the next message.
     fn assign(&mut self) {
+        self.drop_unsendable_batches();
         if self.ready.is_empty() {
             return;
         }
@@ -377,6 +382,9 @@ impl Destination {
     /// How long a session may stay idle before it is closed.
     fn idle_timeout(&self) -> Duration {
         let idle = self.settings.connection_idle_timeout.max(MIN_IDLE);
+        if self.is_on_standby() {
+            return idle.max(rate_budget::STANDBY_IDLE_MAX);
+        }
         if self.has_due_mail() { idle.max(RATE_IDLE_MAX) } else { idle }
     }
 
@@ -552,12 +560,15 @@ impl Destination {
     fn acquire_permit(&self, more: u64) -> impl Future<Output = Option<Permit>> + use<> {
         let (shared, queue) = (Arc::clone(&self.shared), self.queue.clone());
         let (places, priority) = (self.limits.connections.clone(), self.settings.priority);
-        let changed = Arc::clone(&self.changed);
+        let (changed, rates) = (Arc::clone(&self.changed), self.limits.charged_upfront.clone());
         async move {
             let (limits, status) = (&shared.limits, &shared.observer.status);
             tokio::select! {
                 biased;
-                permit = wait(limits, status, &queue, &places, more, priority) => Some(permit),
+                permit = wait(limits, status, &queue, &places, more, priority) => {
+                    rate_budget::await_connect_shares(limits, &rates).await;
+                    Some(permit)
+                }
                 () = changed.notified() => None,
             }
         }

@@ -10,6 +10,7 @@ mod key;
 mod preempt;
 pub mod rate_limiter;
 mod settings;
+pub mod shared_rate;
 mod usage;
 mod volume;
 mod wait_queue;
@@ -29,6 +30,7 @@ pub use self::key::{LimitKey, LimitKind, LimitSpec};
 pub(crate) use self::preempt::PreemptStage;
 use self::preempt::{Predecessor, Preemption};
 pub(crate) use self::settings::{QueueLimits, RemoteHostLimits, SourceLimits};
+use self::shared_rate::Backlog;
 use self::usage::{Slot, UsageTable};
 pub(crate) use self::volume::{REFUND_POLL, VolumeCharge};
 
@@ -263,7 +265,27 @@ impl Limits {
         events: u32,
         now: Instant,
     ) -> Result<(), Instant> {
-        self.shared_usage.spend(bounds, events, now)
+        self.shared_usage.spend(bounds, events, Backlog::Empty, now)
+    }
+
+    /// Like [`Self::spend`], for a caller that has more events waiting.
+    pub(crate) fn spend_from_backlog(
+        &self,
+        bounds: &[LimitSpec],
+        events: u32,
+        now: Instant,
+    ) -> Result<(), Instant> {
+        self.shared_usage.spend(bounds, events, Backlog::Remains, now)
+    }
+
+    /// Whether the last check of a rate found that other nodes hold all of it.
+    pub(crate) fn lacks_share(&self, bound: &LimitSpec) -> bool {
+        self.shared_usage.lacks_share(bound)
+    }
+
+    /// Reports how many of the connections under a limit are idle.
+    pub(crate) fn set_idle_connections(&self, key: &LimitKey, idle: u64) {
+        self.shared_usage.shared().set_idle(key, idle);
     }
 
     /// Refunds `events` that were charged to each of `bounds` but did not happen.
@@ -274,7 +296,7 @@ impl Limits {
     /// Checks whether [`Self::spend`] would succeed now, without charging anything. If not, returns
     /// the time to try again.
     pub(crate) fn ready(&self, bounds: &[LimitSpec], now: Instant) -> Result<(), Instant> {
-        self.shared_usage.spend(bounds, 0, now)
+        self.shared_usage.spend(bounds, 0, Backlog::Remains, now)
     }
 
     /// Charges a message's bytes like [`Self::spend`]. Returns `None` if `bounds` is empty. The
@@ -289,7 +311,7 @@ impl Limits {
         if bounds.is_empty() {
             return Ok(None);
         }
-        let spent = self.shared_usage.spend(&bounds, bytes, now);
+        let spent = self.shared_usage.spend(&bounds, bytes, Backlog::Empty, now);
         spent.map_err(|when| when.min(now + REFUND_POLL))?;
         Ok(Some(VolumeCharge::new(Arc::clone(&self.shared_usage), bounds, bytes)))
     }

@@ -1,18 +1,30 @@
 //! Rate limiting for a queue: decides whether its recipient and data volume limits allow a message
-//! now.
+//! now, and tells the other nodes when the queue has no use for its share of a limit.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::{ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
-use convoy_base::clock::Instant;
+use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::Locator;
 use convoy_state::api::DeliverySource;
 
 use super::Destination;
 use super::cursor::Batch;
-use crate::limits::{REFUND_POLL, SourceLimits};
+use crate::limits::{LimitSpec, Limits, REFUND_POLL, SourceLimits};
+
+/// With a `max-smtp-out` below this, one node's idle connections can leave another with none.
+const FEW_CONNECTIONS: u32 = 10;
+/// A queue that waits for its node's turn at a rate keeps a connection open if the rate allows
+/// messages at least this often. At lower rates, the time to connect matters little.
+const STANDBY_GAP_MAX: Duration = Duration::from_secs(1);
+/// How long a connection may be idle while its queue waits for the turn.
+pub(super) const STANDBY_IDLE_MAX: Duration = Duration::from_secs(45);
+/// How long a queue keeps a connection slot while its node has no share of the connection rate.
+/// This outlasts the demand of a node that holds the rate and waits for the slot.
+const CONNECT_SHARE_WAIT: Duration = Duration::from_secs(7);
 
 impl Destination {
     /// Charges a batch to the rate limits if they allow it now. Otherwise returns the time to try
@@ -31,11 +43,14 @@ impl Destination {
             batch.volumes.extend(self.shared.limits.charge(bounds, batch.size_bytes, now)?);
         }
         let of_source = source.map(|source| of_sources.messages(source)).unwrap_or_default();
+        let spend = |bounds: &[LimitSpec]| match bounds.is_empty() || self.has_due_mail() {
+            true => self.shared.limits.spend_from_backlog(bounds, count, now),
+            false => self.shared.limits.spend(bounds, count, now),
+        };
         let spent = if of_source.is_empty() {
-            self.shared.limits.spend(&self.limits.messages, count, now)
+            spend(&self.limits.messages)
         } else {
-            let all: Vec<_> = self.limits.messages.iter().cloned().chain(of_source).collect();
-            self.shared.limits.spend(&all, count, now)
+            spend(&self.limits.messages.iter().cloned().chain(of_source).collect::<Vec<_>>())
         };
         if spent.is_err() {
             batch.volumes.clear();
@@ -56,7 +71,44 @@ impl Destination {
         let volumes = volumes.map_err(|when| when.min(now + REFUND_POLL));
         let hold = limits.ready(&self.limits.messages, now).and(volumes).err();
         self.message_hold = hold.or(self.message_hold);
-        hold.is_some()
+        // Connect ahead of the turn, or the rate would go unused during the handshakes.
+        hold.is_some() && !(self.sessions.len() == 0 && self.is_on_standby())
+    }
+
+    /// Whether the queue should have a connection ready for its node's turn at a message rate.
+    pub(super) fn is_on_standby(&self) -> bool {
+        let is_frequent = |bound: &LimitSpec| bound.gap() <= STANDBY_GAP_MAX;
+        self.awaits_turn()
+            && !self.has_few_connections()
+            && self.limits.messages.iter().all(is_frequent)
+    }
+
+    /// Offers the slots of connections that cannot be used to other nodes.
+    pub(super) fn offer_idle_connections(&mut self) {
+        let is_offered = self.has_few_connections() && (!self.has_due_mail() || self.awaits_turn());
+        let idle = if is_offered { self.sessions.idle().len() as u64 } else { 0 };
+        // The queue's own `max-smtp-out` is the first of its connection limits.
+        if std::mem::replace(&mut self.offered, idle) != idle
+            && let Some(bound) = self.limits.connections.first()
+        {
+            self.shared.limits.set_idle_connections(&bound.key, idle);
+        }
+    }
+
+    fn has_few_connections(&self) -> bool {
+        self.settings.max_smtp_out.is_some_and(|max| max < FEW_CONNECTIONS)
+    }
+
+    fn has_due_mail(&self) -> bool {
+        !self.ready.is_empty()
+            || self.reading
+            || self.reader.next().is_some_and(|at| at <= Timestamp::now())
+    }
+
+    /// Whether mail is waiting because other nodes hold all of a message rate.
+    fn awaits_turn(&self) -> bool {
+        !self.ready.is_empty()
+            && self.limits.messages.iter().any(|bound| self.shared.limits.lacks_share(bound))
     }
 
     /// Looks up the message size of each batch, then adds the batches to the ready list.
@@ -80,6 +132,18 @@ impl Destination {
             self.ready.clear();
             self.reader.rewind();
         }
+    }
+}
+
+/// Waits until this node has a share of each of the connection rates `bounds`. The caller holds a
+/// connection slot meanwhile: if it gave the slot up, it might never have both at the same time.
+pub(super) async fn await_connect_shares(limits: &Limits, bounds: &[LimitSpec]) {
+    let end = monotonic() + CONNECT_SHARE_WAIT;
+    while let Err(when) = limits.ready(bounds, monotonic())
+        && when < end
+        && bounds.iter().any(|bound| limits.lacks_share(bound))
+    {
+        tokio::time::sleep_until(when.into()).await;
     }
 }
 

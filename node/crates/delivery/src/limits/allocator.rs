@@ -39,6 +39,10 @@ pub trait LimitAllocator: Send + Sync + fmt::Debug + 'static {
     /// network I/O.
     fn share(&self, bound: &LimitSpec, usage: Usage, now: Instant) -> Share;
 
+    /// Records how many of this node's connections under a limit are idle. Their slots go to other
+    /// nodes that are waiting for one.
+    fn set_idle(&self, _key: &LimitKey, _idle: u64) {}
+
     /// A watch that changes whenever shares have changed.
     fn changed(&self) -> watch::Receiver<u64>;
 }

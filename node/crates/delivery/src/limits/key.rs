@@ -120,6 +120,15 @@ impl LimitSpec {
         }
     }
 
+    /// The minimum time between bursts; zero for a connection limit.
+    #[must_use]
+    pub const fn gap(&self) -> Duration {
+        match self.measure {
+            LimitKind::Places => Duration::ZERO,
+            LimitKind::Events { gap, .. } => gap,
+        }
+    }
+
     /// The sustained rate of a node that has `share` units, or `None` if the share is too small for
     /// any event.
     pub fn sustained_rate(&self, share: u64) -> Option<Rate> {

@@ -5,7 +5,6 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use convoy_base::clock::Instant;
 use convoy_config::settings::Priority;
@@ -15,17 +14,8 @@ use tokio::sync::oneshot;
 use super::allocator::{DEMAND_TTL, LimitAllocator, Share, Usage};
 use super::key::{LimitKey, LimitSpec};
 use super::preempt::{Predecessor, Preemption};
-use super::rate_limiter::RateLimiter;
+use super::shared_rate::{Backlog, SharedRate};
 use super::wait_queue::WaitQueue;
-
-/// The window over which events are counted to estimate a queue's demand.
-const WINDOW: Duration = Duration::from_secs(4);
-/// Retry interval for a queue whose share of a rate is zero.
-const NO_SHARE_RETRY: Duration = Duration::from_millis(200);
-/// Interval at which a rate-limited queue renews its demand with the other nodes.
-const RENEW_DEMAND_AFTER: Duration = Duration::from_secs(2);
-/// A rate limiter that has been unused for this long and has no debt is dropped.
-const FORGET_AFTER: Duration = Duration::from_secs(60);
 
 /// The usage of all active limits.
 #[derive(Debug)]
@@ -37,7 +27,7 @@ pub(super) struct UsageTable {
 #[derive(Debug, Default)]
 struct UsageState {
     connections: HashMap<LimitKey, ConnectionLimit>,
-    rates: HashMap<LimitKey, RateLimit>,
+    rates: HashMap<LimitKey, SharedRate>,
     next: u64,
 }
 
@@ -92,44 +82,6 @@ impl ConnectionLimit {
         }
         share.units > self.queue.taken()
     }
-}
-
-/// The state of one rate limit.
-#[derive(Debug)]
-struct RateLimit {
-    limiter: RateLimiter,
-    since: Instant,
-    events: u64,
-    last_used: Instant,
-}
-
-impl RateLimit {
-    /// Estimated demand: the recent number of events per period of `bound`, plus 25%.
-    fn demand(&mut self, bound: &LimitSpec, now: Instant) -> u64 {
-        let watched = now.saturating_duration_since(self.since);
-        let scale = bound.period.as_secs_f64() / watched.max(WINDOW).as_secs_f64();
-        let need = super::to_f64(self.events) * scale * 1.25;
-        if watched > WINDOW * 2 {
-            (self.since, self.events) = (now.checked_sub(WINDOW).unwrap_or(now), self.events / 2);
-        }
-        let most = super::to_f64(bound.units);
-        to_u64(need.min(most)).saturating_add(bound.burst()).min(bound.units)
-    }
-
-    /// The usage to report to the other nodes after a charge or refund.
-    fn usage(&mut self, bound: &LimitSpec, now: Instant) -> Usage {
-        let (wanted, wanted_until) = (self.demand(bound, now), Some(now + DEMAND_TTL));
-        Usage { used: 0, wanted, wanted_until, busy_until: Some(self.limiter.next()) }
-    }
-}
-
-#[expect(
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss,
-    reason = "the value is between zero and a configured limit"
-)]
-const fn to_u64(number: f64) -> u64 {
-    number as u64
 }
 
 /// A slot under a connection limit, or a position in its wait queue. Released on drop.
@@ -276,35 +228,34 @@ impl UsageTable {
         &self,
         bounds: &[LimitSpec],
         events: u32,
+        backlog: Backlog,
         now: Instant,
     ) -> Result<(), Instant> {
         if bounds.is_empty() {
             return Ok(());
         }
-        let mut lines = self.state.lock();
-        for bound in bounds {
-            if let Err(when) = lines.ready(bound, &*self.shared, now) {
-                let wish = Usage {
-                    used: 0,
-                    wanted: bound.units,
-                    wanted_until: Some(now + DEMAND_TTL),
-                    busy_until: None,
-                };
-                let share = self.shared.share(bound, wish, now);
-                // If other nodes hold part of the limit, retry within `RENEW_DEMAND_AFTER`, because
-                // each retry renews this node's demand for a larger share.
-                let alone = share.units >= bound.units;
-                return Err(if alone { when } else { when.min(now + RENEW_DEMAND_AFTER) });
+        let share = &mut |bound: &LimitSpec, usage| self.shared.share(bound, usage, now);
+        let rates = &mut self.state.lock().rates;
+        for (i, bound) in bounds.iter().enumerate() {
+            let rate = rates.entry(bound.key.clone());
+            let rate = rate.or_insert_with(|| SharedRate::new(bound, now));
+            if let Err(when) = rate.ready(bound, now, share) {
+                let allowed = bounds[..i].iter().filter_map(|bound| rates.get(&bound.key));
+                allowed.for_each(|rate| rate.report(share));
+                return Err(when);
             }
         }
         for bound in bounds {
-            let Some(paced) = lines.rates.get_mut(&bound.key) else { continue };
-            paced.limiter.charge(events, now);
-            paced.events += u64::from(events);
-            paced.last_used = now;
-            self.shared.share(bound, paced.usage(bound, now), now);
+            if let Some(rate) = rates.get_mut(&bound.key) {
+                rate.charge(events, backlog, now, share);
+            }
         }
         Ok(())
+    }
+
+    /// Whether this node had no share of a rate at the last check.
+    pub(super) fn lacks_share(&self, bound: &LimitSpec) -> bool {
+        self.state.lock().rates.get(&bound.key).is_some_and(|rate| !rate.has_share())
     }
 
     /// Refunds `events` that were charged but did not happen.
@@ -317,11 +268,7 @@ impl UsageTable {
         for bound in bounds {
             // A rate limiter that has been dropped had no debt to refund.
             let Some(paced) = lines.rates.get_mut(&bound.key) else { continue };
-            paced.limiter.refund(events);
-            paced.events = paced.events.saturating_sub(u64::from(events));
-            // Report the refund; otherwise another node would wait until the original charge had
-            // been paid off.
-            self.shared.share(bound, paced.usage(bound, now), now);
+            paced.refund(events, &mut |bound, usage| self.shared.share(bound, usage, now));
         }
     }
 
@@ -332,9 +279,10 @@ impl UsageTable {
             places.rebalance(&*self.shared, now);
         }
         lines.connections.retain(|_, places| !places.is_idle(now));
-        let in_use =
-            |paced: &RateLimit| paced.limiter.next() > now || paced.last_used + FORGET_AFTER > now;
-        lines.rates.retain(|_, paced| in_use(paced));
+        lines.rates.retain(|_, rate| {
+            rate.follow_share(now, &mut |bound, usage| self.shared.share(bound, usage, now));
+            rate.is_in_use(now)
+        });
     }
 
     /// Asks the connection that has been idle longest under a limit to close.
@@ -441,34 +389,5 @@ impl UsageState {
         places.refused_until = Some(now + DEMAND_TTL);
         places.queue.evict_one();
         places.share(shared, now);
-    }
-
-    /// Checks whether the rate limit allows an event now. If not, returns the time to try again.
-    fn ready(
-        &mut self,
-        bound: &LimitSpec,
-        shared: &dyn LimitAllocator,
-        now: Instant,
-    ) -> Result<(), Instant> {
-        let known = self.rates.get_mut(&bound.key);
-        let need = known.map_or(0, |paced| paced.demand(bound, now));
-        let wanted = need.max(bound.burst());
-        let usage =
-            Usage { used: 0, wanted, wanted_until: Some(now + DEMAND_TTL), busy_until: None };
-        let share = shared.share(bound, usage, now);
-        let Some(rate) = bound.sustained_rate(share.units) else {
-            return Err(now + NO_SHARE_RETRY);
-        };
-        let paced = self.rates.entry(bound.key.clone()).or_insert_with(|| RateLimit {
-            limiter: RateLimiter::new(rate, now),
-            since: now,
-            events: 0,
-            last_used: now,
-        });
-        paced.limiter.set_rate(rate, now);
-        if let Some(at) = share.ready_at {
-            paced.limiter.hold_until(at);
-        }
-        paced.limiter.ready(now)
     }
 }
