@@ -25,9 +25,13 @@
 //! - After a membership change, the new safe shares are granted once every member uses no more than
 //!   the smaller of its old and new share.
 //!
-//! A model test simulates this with lost and delayed messages, dead and paused nodes, clock drift
-//! and changing limits. One case cannot be prevented by any protocol: a paused node keeps its
-//! connections open beyond its lease, and closes them only when it resumes.
+//! A share changes hands in a few round trips. A node reports at once that it has no more use for a
+//! lease, and the coordinator prompts the nodes whose turn it is to send a request. A prompt only
+//! saves time: if it is lost or ignored, the node's next regular request has the same effect.
+//!
+//! A model test simulates the protocol with lost and delayed messages, dead and paused nodes,
+//! clock drift and changing limits. One case cannot be prevented by any protocol: a paused node
+//! keeps its connections open beyond its lease, and closes them only when it resumes.
 
 pub mod coordinator;
 pub mod driver;
@@ -36,6 +40,7 @@ pub mod lessee;
 mod max_min;
 pub mod protocol;
 mod safe_share;
+mod schedule;
 mod wire;
 
 pub use self::driver::{Driver, LeaseDriverDeps};

@@ -35,6 +35,8 @@ pub(super) struct Contact {
     answered: Vec<(u64, Instant)>,
     /// When the latest response that the node has acknowledged was sent.
     acknowledged_at: Option<Instant>,
+    /// Whether the node has been prompted since its last request.
+    is_prompted: bool,
 }
 
 /// The coordinator of a group in one term.
@@ -50,13 +52,19 @@ pub struct Coordinator {
     contacts: BTreeMap<NodeId, Contact>,
     entries: BTreeMap<LimitKey, Entry>,
     serial: u64,
+    /// When the learning phase ended.
+    learnt_at: Option<Instant>,
+    /// The nodes whose next request would let a stalled queue send.
+    awaited: BTreeSet<NodeId>,
 }
 
 /// The context, apart from the limit itself, that determines how a limit is divided.
 pub(super) struct DivisionContext<'a> {
     pub(super) epoch: u64,
     pub(super) now: Instant,
-    pub(super) started: Instant,
+    started: Instant,
+    /// By this time, every lease of an earlier coordinator has expired or has been reported.
+    pub(super) learnt_at: Instant,
     pub(super) learning: bool,
     pub(super) gathering: bool,
     pub(super) members: &'a [NodeId],
@@ -123,6 +131,8 @@ impl Coordinator {
             contacts: BTreeMap::new(),
             entries: BTreeMap::new(),
             serial: 0,
+            learnt_at: None,
+            awaited: BTreeSet::new(),
         }
     }
 
@@ -143,13 +153,19 @@ impl Coordinator {
         self.update_members(members, now);
         let is_new = self.record_contact(request, now)?;
         let learning = self.is_learning(now);
+        if !learning {
+            self.learnt_at.get_or_insert(now.min(self.started + LEASE_RESERVED));
+        }
+        let mut awaited = BTreeSet::new();
         let mut entries = std::mem::take(&mut self.entries);
         let mut serial = self.serial;
         let context = self.context(learning, now);
         apply_items(&mut entries, request, is_new, &context);
         entries.retain(|_, entry| !entry.is_over(&context));
-        let grants = entries.values_mut();
-        let grants = grants.map(|entry| entry.grant(request.node, &context, &mut serial)).collect();
+        let grant =
+            |entry: &mut Entry| entry.grant(request.node, &context, &mut serial, &mut awaited);
+        let grants = entries.values_mut().map(grant).collect();
+        self.awaited = awaited;
         self.entries = entries;
         self.serial = serial;
         let settled = self.is_settled(request, learning, now);
@@ -172,6 +188,17 @@ impl Coordinator {
         })
     }
 
+    /// The nodes that should be prompted to send a request, as a result of the last call to
+    /// [`Self::ask`]. A node is prompted at most once between two of its requests.
+    pub(super) fn take_prompts(&mut self) -> Vec<NodeId> {
+        let awaited = std::mem::take(&mut self.awaited);
+        let is_due = |node: &NodeId| {
+            let contact = self.contacts.get_mut(node);
+            contact.is_some_and(|contact| !std::mem::replace(&mut contact.is_prompted, true))
+        };
+        awaited.into_iter().filter(is_due).collect()
+    }
+
     fn context(&self, learning: bool, now: Instant) -> DivisionContext<'_> {
         let former = self.former.iter().flat_map(|(members, _)| members);
         let nodes = self.members.iter().chain(former).chain(self.contacts.keys());
@@ -179,6 +206,7 @@ impl Coordinator {
             epoch: self.epoch,
             now,
             started: self.started,
+            learnt_at: self.learnt_at.unwrap_or(self.started + LEASE_RESERVED),
             learning,
             gathering: now < self.started + INITIAL_GRACE,
             members: &self.members,
@@ -227,6 +255,7 @@ impl Coordinator {
             entitlement: request.right.clone(),
             answered,
             acknowledged_at: heard_at,
+            is_prompted: false,
         };
         self.contacts.insert(request.node, contact);
         Some(is_new)

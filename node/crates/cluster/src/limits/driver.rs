@@ -2,15 +2,16 @@
 //! of all partitions.
 //!
 //! Each node that leads partitions receives one call that covers all the limits it coordinates.
-//! Calls are made every second, and immediately when a queue needs more than it may use.
+//! Calls are made every second, and immediately when a queue needs more than it may use. A call
+//! without any request is a prompt: it asks the called node to send its own requests now.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
-use convoy_delivery::limits::{LimitAllocator, LimitSpec, Share, Usage};
+use convoy_delivery::limits::{LimitAllocator, LimitKey, LimitSpec, Share, Usage};
 use convoy_proto::limits as proto;
 use convoy_proto::limits::limits_client::LimitsClient;
 use convoy_proto::limits::limits_server::{Limits, LimitsServer};
@@ -25,22 +26,11 @@ use tonic::{Request, Response, Status};
 use super::coordinator::Coordinator;
 use super::lessee::{Lessee, LimitStatus};
 use super::protocol::{ENTITLEMENT_RESERVED, LeaseRequest, LeaseResponse};
+use super::schedule::Schedule;
 use super::wire;
 
-/// The default interval between requests to the coordinators.
-const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
-/// The request interval while this node holds leases, short enough that one lost response does not
-/// let a lease expire.
-const LEASED_INTERVAL: Duration = Duration::from_millis(500);
-/// The request interval while this node wants more of a limit than it has.
-const SHORTAGE_INTERVAL: Duration = Duration::from_millis(250);
-/// The minimum interval between requests.
-const MIN_INTERVAL: Duration = Duration::from_millis(50);
-/// The interval between requests is at least this long for each lease that the node holds, capped
-/// at [`LEASED_INTERVAL`]. Every request renews all of a node's leases, so its cost grows with
-/// their number. Without this minimum, a node that sends to tens of thousands of queues, of which
-/// at least one always needs a larger share, would spend most of its time on lease requests.
-const PER_LEASE: Duration = Duration::from_micros(25);
+/// The interval at which unused limits are forgotten.
+const TIDY_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for a coordinator's response.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of requests in one call.
@@ -68,6 +58,8 @@ pub struct Driver {
     leading: Mutex<Leading>,
     changed: watch::Sender<u64>,
     urgent: Notify,
+    /// Notified when there are nodes to prompt.
+    prompting: Notify,
 }
 
 /// The partitions whose limits this node coordinates.
@@ -77,6 +69,8 @@ struct Leading {
     /// Earlier memberships, each with the time until which a node may still be using it.
     former: Vec<(Vec<NodeId>, Instant)>,
     coordinators: BTreeMap<GroupId, Coordinator>,
+    /// The nodes that the coordinators want to hear from.
+    to_prompt: BTreeSet<NodeId>,
 }
 
 impl Leading {
@@ -114,6 +108,7 @@ impl Driver {
             leading: Mutex::new(leading),
             changed: watch::Sender::new(0),
             urgent: Notify::new(),
+            prompting: Notify::new(),
         })
     }
 
@@ -135,80 +130,136 @@ impl Driver {
     /// Sends requests and applies responses until the node stops. Spawn it on the multi-thread
     /// runtime.
     pub async fn run(self: Arc<Self>) {
+        tokio::select! {
+            () = self.send_requests() => {}
+            () = self.send_prompts() => {}
+        }
+    }
+
+    async fn send_requests(&self) {
         let mut cluster = self.deps.meta.cluster();
         let mut calls = FuturesUnordered::new();
-        let mut calling = HashSet::new();
-        let (mut next, mut least) = (monotonic(), MIN_INTERVAL);
+        // The nodes with a call in flight, and those of them that have missed a request meanwhile.
+        let (mut calling, mut missed) = (HashSet::new(), HashSet::new());
+        let (mut schedule, mut tidy_at, mut end) = (Schedule::new(monotonic()), monotonic(), None);
         loop {
             let now = monotonic();
-            if next <= now {
-                self.refresh(now);
-                for (node, asks) in self.build_requests(&calling, now) {
-                    if node == self.deps.meta.me() {
-                        self.apply_reply(self.handle_locally(asks, now));
-                    } else if let Some(call) = self.call(node, asks, now) {
-                        calling.insert(node);
-                        calls.push(call);
-                    }
-                }
-                let (pause, soon) = self.intervals(now);
-                (next, least) = (now + pause, soon);
-                self.changed.send_modify(|count| *count += 1);
+            // A lease has expired. The reduction must take effect now, not at the next request.
+            if end.is_some_and(|end| end <= now) {
+                self.announce_change();
             }
-            // Wake up when a lease expires, so that the reduction takes effect then and not at the
-            // next request.
-            let end = self.lessee.lock().next_end(now).filter(|end| *end < next);
-            tokio::select! {
-                () = tokio::time::sleep_until(end.unwrap_or(next).into()) => {
-                    self.changed.send_modify(|count| *count += u64::from(end.is_some()));
+            if tidy_at <= now {
+                self.lessee.lock().tidy(now);
+                tidy_at = now + TIDY_INTERVAL;
+            }
+            if schedule.next() <= now {
+                self.refresh_members(now);
+                missed.clone_from(&calling);
+                let started = self.request(&|node| !calling.contains(&node), now);
+                for (node, call) in started {
+                    calling.insert(node);
+                    calls.push(call);
                 }
-                () = self.urgent.notified() => next = next.min((now + least).max(monotonic())),
+                schedule.sent(&self.lessee.lock(), now);
+            }
+            end = self.lessee.lock().next_end(now);
+            let wake = end.map_or_else(|| schedule.next(), |end| end.min(schedule.next()));
+            tokio::select! {
+                () = tokio::time::sleep_until(wake.into()) => {}
+                () = self.urgent.notified() => schedule.hurry(monotonic()),
                 change = cluster.changed() => match change {
-                    Ok(()) => next = monotonic(),
+                    Ok(()) => {
+                        self.refresh_members(monotonic());
+                        schedule.hurry(monotonic());
+                    }
                     // The queue has shut down, so the node is stopping.
                     Err(_) => return,
                 },
                 Some(reply) = calls.next() => {
                     let reply: Reply = reply;
                     calling.remove(&reply.from);
-                    self.apply_reply(reply);
-                    self.changed.send_modify(|count| *count += 1);
+                    self.apply_reply(&reply);
+                    if missed.remove(&reply.from) {
+                        let started = self.request(&|node| node == reply.from, monotonic());
+                        for (node, call) in started {
+                            calling.insert(node);
+                            calls.push(call);
+                        }
+                    }
                 }
             }
         }
     }
 
-    /// The delay until the next regular request, and the minimum delay before an urgent one.
-    fn intervals(&self, now: Instant) -> (Duration, Duration) {
-        let lessee = self.lessee.lock();
-        let pause = match (lessee.is_short(now), lessee.next_end(now)) {
-            (true, _) => SHORTAGE_INTERVAL,
-            (false, Some(_)) => LEASED_INTERVAL,
-            (false, None) => REQUEST_INTERVAL,
-        };
-        let leases = lessee.leases();
-        (scaled_interval(pause, leases), scaled_interval(MIN_INTERVAL, leases))
+    /// Prompts the nodes that this node's coordinators want to hear from.
+    async fn send_prompts(&self) {
+        let mut calls = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                () = self.prompting.notified() => {}
+                Some(_) = calls.next() => continue,
+            }
+            let nodes = std::mem::take(&mut self.leading.lock().to_prompt);
+            for node in nodes {
+                if node == self.deps.meta.me() {
+                    self.urgent.notify_one();
+                } else {
+                    calls.extend(self.call(node, &[], monotonic()));
+                }
+            }
+        }
     }
 
-    /// Updates the membership and drops expired state.
-    fn refresh(&self, now: Instant) {
+    fn refresh_members(&self, now: Instant) {
         let members = members(self.deps.meta.me(), &self.deps.meta.cluster().borrow());
         self.leading.lock().update_members(&members, now);
-        let mut lessee = self.lessee.lock();
-        lessee.set_members(members, now);
-        lessee.tidy(now);
+        self.update_lessee(|lessee| lessee.set_members(members, now));
     }
 
-    /// Builds the requests for each coordinating node, except for nodes with a call in flight.
+    /// Calls `update`, and then wakes the tasks that its effects concern.
+    fn update_lessee<T>(&self, update: impl FnOnce(&mut Lessee) -> T) -> T {
+        let mut lessee = self.lessee.lock();
+        let result = update(&mut lessee);
+        if lessee.is_urgent() {
+            self.urgent.notify_one();
+        }
+        if lessee.take_changed() {
+            self.announce_change();
+        }
+        result
+    }
+
+    fn announce_change(&self) {
+        self.changed.send_modify(|count| *count += 1);
+    }
+
+    /// Sends requests to the coordinating nodes that `is_due` selects, and returns the calls to
+    /// other nodes.
+    fn request(
+        &self,
+        is_due: &dyn Fn(NodeId) -> bool,
+        now: Instant,
+    ) -> Vec<(NodeId, impl Future<Output = Reply> + use<>)> {
+        let mut calls = Vec::new();
+        for (node, asks) in self.build_requests(is_due, now) {
+            if node == self.deps.meta.me() {
+                self.apply_reply(&self.handle_locally(asks, now));
+            } else if let Some(call) = self.call(node, &asks, now) {
+                calls.push((node, call));
+            }
+        }
+        calls
+    }
+
     fn build_requests(
         &self,
-        calling: &HashSet<NodeId>,
+        is_due: &dyn Fn(NodeId) -> bool,
         now: Instant,
     ) -> BTreeMap<NodeId, Vec<(GroupId, LeaseRequest)>> {
         let mut asks: BTreeMap<NodeId, Vec<(GroupId, LeaseRequest)>> = BTreeMap::new();
         let groups = (0..self.deps.partitions).map(GroupId::partition);
         let led = groups.filter_map(|group| Some((group, self.deps.meta.leader(group)?)));
-        let led: Vec<_> = led.filter(|(_, leader)| !calling.contains(leader)).collect();
+        let led: Vec<_> = led.filter(|(_, leader)| is_due(*leader)).collect();
         let mut lessee = self.lessee.lock();
         for (group, leader) in led {
             if let Some(ask) = lessee.ask(group, now) {
@@ -229,7 +280,7 @@ impl Driver {
     fn call(
         &self,
         node: NodeId,
-        asks: Vec<(GroupId, LeaseRequest)>,
+        asks: &[(GroupId, LeaseRequest)],
         sent: Instant,
     ) -> Option<impl Future<Output = Reply> + use<>> {
         let channel = self.deps.peers.channel(node).ok()?;
@@ -254,14 +305,12 @@ impl Driver {
         })
     }
 
-    fn apply_reply(&self, reply: Reply) {
-        let mut lessee = self.lessee.lock();
-        for (group, answer) in &reply.answers {
-            lessee.answer(*group, answer, reply.sent, monotonic());
-        }
-        if lessee.is_urgent() {
-            self.urgent.notify_one();
-        }
+    fn apply_reply(&self, reply: &Reply) {
+        self.update_lessee(|lessee| {
+            for (group, answer) in &reply.answers {
+                lessee.answer(*group, answer, reply.sent, monotonic());
+            }
+        });
     }
 
     /// The Raft term in which this node coordinates the limits of `group`, or `None` if it does
@@ -289,22 +338,20 @@ impl Driver {
         }
         let now = monotonic();
         leading.update_members(&members, now);
-        let Leading { former, coordinators, .. } = &mut *leading;
+        let Leading { former, coordinators, to_prompt, .. } = &mut *leading;
         let coordinator = coordinators
             .entry(group)
             .or_insert_with(|| Coordinator::new(term, &members, former.clone(), now));
         if coordinator.epoch() != term {
             *coordinator = Coordinator::new(term, &members, former.clone(), now);
         }
-        coordinator.ask(ask, &members, now)
+        let answer = coordinator.ask(ask, &members, now);
+        to_prompt.extend(coordinator.take_prompts());
+        if !to_prompt.is_empty() {
+            self.prompting.notify_one();
+        }
+        answer
     }
-}
-
-/// Lengthens a request interval according to the number of leases, so that renewals leave time for
-/// other work.
-fn scaled_interval(pause: Duration, leases: usize) -> Duration {
-    let all = PER_LEASE.saturating_mul(u32::try_from(leases).unwrap_or(u32::MAX));
-    pause.max(all.min(LEASED_INTERVAL))
 }
 
 /// The members of the cluster. If the membership is empty, node 1 is a standalone node; any other
@@ -318,12 +365,11 @@ fn members(me: NodeId, cluster: &Cluster) -> Vec<NodeId> {
 
 impl LimitAllocator for Driver {
     fn share(&self, bound: &LimitSpec, usage: Usage, now: Instant) -> Share {
-        let mut lessee = self.lessee.lock();
-        let share = lessee.share(bound, usage, now);
-        if lessee.is_urgent() {
-            self.urgent.notify_one();
-        }
-        share
+        self.update_lessee(|lessee| lessee.share(bound, usage, now))
+    }
+
+    fn set_idle(&self, key: &LimitKey, idle: u64) {
+        self.update_lessee(|lessee| lessee.set_idle(key, idle, monotonic()));
     }
 
     fn changed(&self) -> watch::Receiver<u64> {
@@ -350,6 +396,9 @@ impl Limits for Service {
         let proto::ShareRequest { node_id, incarnation, asks } = request.into_inner();
         if asks.len() > MAX_REQUESTS {
             return Err(Status::invalid_argument("too many lease requests in one call"));
+        }
+        if asks.is_empty() {
+            self.0.urgent.notify_one();
         }
         let asks = asks.into_iter().map(|ask| wire::from_ask(NodeId(node_id), incarnation, ask));
         let answer = |(group, ask): (GroupId, LeaseRequest)| {
@@ -393,22 +442,5 @@ mod tests {
         world.until("the leader responds", is_answered).await;
         assert!(world.queue(leader).retire(group));
         world.until("the leader still responds", is_answered).await;
-    }
-
-    #[test]
-    fn many_leases_are_renewed_less_often_but_before_they_expire() {
-        for (pause, leases, expected_ms) in [
-            (MIN_INTERVAL, 100, 50),
-            (MIN_INTERVAL, 10_000, 250),
-            (SHORTAGE_INTERVAL, 100, 250),
-            (SHORTAGE_INTERVAL, 1_000_000, 500),
-            (REQUEST_INTERVAL, 1_000_000, 1000),
-        ] {
-            assert_eq!(
-                scaled_interval(pause, leases).as_millis(),
-                expected_ms,
-                "{pause:?} {leases}"
-            );
-        }
     }
 }

@@ -1,7 +1,7 @@
 //! The coordinator's state for one leased limit: what each node may be using, and what it is
 //! granted next.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
@@ -17,6 +17,14 @@ use super::{max_min, safe_share};
 const TIME_SLICE: Duration = Duration::from_secs(15);
 /// A limit stops being leased when no node has wanted more than its safe share for this long.
 const UNCONTENDED_FOR: Duration = Duration::from_secs(10);
+/// A rate that is not divided stays with its node for this long after the last demand, unless
+/// another node wants it.
+const KEEP_UNUSED_FOR: Duration = Duration::from_secs(5);
+/// Idle nodes keep no share of a rate whose smallest share is more than `1 / RESERVE_DIVISOR` of
+/// it, provided that its events are at most `RESERVE_GAP_MAX` apart. Such a reserve would waste
+/// much of the limit and save only seconds.
+const RESERVE_DIVISOR: u64 = 50;
+const RESERVE_GAP_MAX: Duration = Duration::from_secs(2);
 
 /// A grant that the node may still be using.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +48,10 @@ struct NodeLease {
     /// The lease replaces the node's safe share until this time.
     bound_until: Option<Instant>,
     wanted: u64,
+    /// When the node last reported any demand.
+    wanted_at: Option<Instant>,
+    /// Connections in use, which exceed `wanted` if some are idle.
+    used: u64,
     limit: u64,
     waiting_since: Option<Instant>,
     turn_until: Option<Instant>,
@@ -52,6 +64,26 @@ impl NodeLease {
     fn leased(&self, now: Instant) -> u64 {
         let live = self.grants.iter().filter(|granted| granted.until > now);
         live.map(|granted| granted.amount).max().unwrap_or(0)
+    }
+
+    /// The amount of the newest grant.
+    fn latest(&self) -> Option<u64> {
+        self.grants.last().map(|granted| granted.amount)
+    }
+
+    /// Records a grant of `amount` that is reserved until `until`, and returns its serial number.
+    fn record_grant(&mut self, amount: u64, until: Instant, serial: &mut u64) -> u64 {
+        match self.grants.last_mut() {
+            Some(last) if last.amount == amount && last.serial > 0 => {
+                last.until = until;
+                last.serial
+            }
+            Some(_) | None => {
+                *serial += 1;
+                self.grants.push(Granted { serial: *serial, amount, until });
+                *serial
+            }
+        }
     }
 }
 
@@ -66,8 +98,9 @@ pub(super) struct Entry {
     leases: BTreeMap<NodeId, NodeLease>,
     /// During the learning phase: the amount that each node had at its first request.
     initial_amounts: BTreeMap<NodeId, u64>,
-    /// For a rate that only one node may hold at a time: when the next node may start.
-    free_at: Instant,
+    /// For a rate that only one node may hold at a time: when the debt of the nodes that have held
+    /// it is paid off.
+    repaid_at: Instant,
     uncontended_since: Option<Instant>,
 }
 
@@ -79,9 +112,7 @@ impl Entry {
             listed: false,
             leases: BTreeMap::new(),
             initial_amounts: BTreeMap::new(),
-            // Another node may have used up the rate under the previous coordinator, so wait until
-            // its lease has expired and the gap between two events has passed.
-            free_at: context.started + LEASE_RESERVED + gap(bound),
+            repaid_at: context.now,
             uncontended_since: None,
         }
     }
@@ -103,10 +134,12 @@ impl Entry {
     ) {
         self.listed = true;
         let lease = self.leases.entry(node).or_default();
-        (lease.wanted, lease.limit) = (item.wanted.max(item.used), item.bound.units);
+        (lease.wanted, lease.used, lease.limit) = (item.wanted, item.used, item.bound.units);
         lease.reported = Some(item.amount);
         if lease.wanted == 0 {
             (lease.waiting_since, lease.turn_until) = (None, None);
+        } else {
+            lease.wanted_at = Some(context.now);
         }
         let own = item.grant.filter(|(epoch, _)| *epoch == context.epoch).map(|(_, serial)| serial);
         let known = own.filter(|serial| lease.grants.iter().any(|g| g.serial == *serial));
@@ -134,7 +167,7 @@ impl Entry {
         if has {
             lease.busy_until = Some(busy_until);
         } else if had {
-            self.free_at = self.free_at.max(busy_until);
+            self.repaid_at = self.repaid_at.max(busy_until);
             lease.busy_until = None;
         }
         // While the nodes' configurations differ, the smallest limit applies.
@@ -156,7 +189,7 @@ impl Entry {
     /// Records that a node's request listed all its leases, and this limit was not among them.
     pub(super) fn note_absent(&mut self, node: NodeId) {
         if let Some(lease) = self.leases.get_mut(&node) {
-            (lease.wanted, lease.limit, lease.reported) = (0, 0, None);
+            (lease.wanted, lease.used, lease.limit, lease.reported) = (0, 0, 0, None);
             (lease.waiting_since, lease.turn_until) = (None, None);
         }
     }
@@ -179,19 +212,28 @@ impl Entry {
         reported_amount.unwrap_or_else(|| context.safe(&self.bound, self.hash, node))
     }
 
-    /// Computes the grant for `node`.
+    /// For a rate that only one node may hold at a time: when the next node may start. A node that
+    /// has restarted cannot report its last event under the previous coordinator, so one gap must
+    /// have passed since the learning phase.
+    fn free_at(&self, context: &DivisionContext<'_>) -> Instant {
+        self.repaid_at.max(context.learnt_at + self.bound.gap())
+    }
+
+    /// Computes the grant for `node`, and adds the nodes that should be prompted to `awaited`.
     pub(super) fn grant(
         &mut self,
         node: NodeId,
         context: &DivisionContext<'_>,
         serial: &mut u64,
+        awaited: &mut BTreeSet<NodeId>,
     ) -> Grant {
         self.expire_leases(context);
         let nodes = context.members.len();
         let all = safe_share::units(&self.bound, nodes);
         let least = safe_share::least(&self.bound, nodes);
         let current = self.reserved(node, context);
-        let target = self.targets(node, context, all, least).get(&node).copied().unwrap_or(0);
+        let targets = self.targets(node, context, all, least);
+        let target = targets.get(&node).copied().unwrap_or(0).max(self.unreported(node, context));
         let (free, keep) = self.free(context, all);
         // The amount reserved for a node is only an upper bound on what it has. If the reservations
         // exceed the limit, or the coordinator is still learning them, base the grant on no more
@@ -211,7 +253,7 @@ impl Entry {
             amount = sure;
         }
         let wait = (safe_share::is_exclusive(&self.bound, nodes) && current < least)
-            .then(|| self.free_at.saturating_duration_since(context.now));
+            .then(|| self.free_at(context).saturating_duration_since(context.now));
         let lease = self.leases.entry(node).or_default();
         let until = context.now + LEASE_RESERVED;
         if keep {
@@ -221,20 +263,78 @@ impl Entry {
         if gathering && !keep {
             return Grant { bound: self.bound.clone(), serial: 0, amount: None, keep, wait: None };
         }
-        match lease.grants.last_mut() {
-            Some(last) if last.amount == amount && last.serial > 0 => last.until = until,
-            Some(_) | None => {
-                *serial += 1;
-                lease.grants.push(Granted { serial: *serial, amount, until });
-            }
-        }
+        let serial = lease.record_grant(amount, until, serial);
         if !context.may_use_safe_share(node) {
             // The node is not entitled to safe shares, so the lease binds it without an
             // acknowledgement: any response that restores its entitlement also contains this lease.
             lease.bound_until = lease.bound_until.max(Some(until));
         }
-        let serial = lease.grants.last().map_or(0, |granted| granted.serial);
+        if !context.learning {
+            let free = free.saturating_sub(amount.saturating_sub(current));
+            awaited.extend(self.awaited(context, &targets, free).filter(|other| *other != node));
+        }
         Grant { bound: self.bound.clone(), serial, amount: Some(amount), keep, wait }
+    }
+
+    /// The connections that a node may have open without having reported them, because they are
+    /// within its safe share. Its first lease covers them, so that they are not closed for nothing.
+    /// A single connection is not worth the extra round trip.
+    fn unreported(&self, node: NodeId, context: &DivisionContext<'_>) -> u64 {
+        let is_reported = self.leases.get(&node).is_some_and(|lease| lease.reported.is_some());
+        if is_reported || self.bound.measure != LimitKind::Places {
+            return 0;
+        }
+        Some(context.safe(&self.bound, self.hash, node)).filter(|safe| *safe > 1).unwrap_or(0)
+    }
+
+    /// The nodes whose next request would help a node that has demand but at most a minimal share:
+    /// those that must give up units, and those that can take the `free` ones. Other adjustments
+    /// wait for regular requests.
+    fn awaited<'a>(
+        &'a self,
+        context: &'a DivisionContext<'_>,
+        targets: &'a BTreeMap<NodeId, u64>,
+        free: u64,
+    ) -> impl Iterator<Item = NodeId> + 'a {
+        let least = safe_share::least(&self.bound, context.members.len());
+        let is_stalled = move |lease: &NodeLease| {
+            lease.latest().is_some_and(|has| has <= least && has < lease.wanted)
+        };
+        let is_any_stalled = self.leases.values().any(is_stalled);
+        context.members.iter().copied().filter(move |node| {
+            if !is_any_stalled || !context.is_live(*node) {
+                return false;
+            }
+            let target = targets.get(node).copied().unwrap_or(0);
+            let lease = self.leases.get(node);
+            match lease.and_then(NodeLease::latest) {
+                None => context.safe(&self.bound, self.hash, *node) > 0,
+                Some(has) if has < target => {
+                    lease.is_some_and(is_stalled) && free > 0 && has + free >= least
+                }
+                Some(has) => has > target,
+            }
+        })
+    }
+
+    /// The demand of each of `nodes`. Idle connections and an unused rate count as demand as long
+    /// as no other node needs their units.
+    fn demands(
+        &self,
+        nodes: &[NodeId],
+        context: &DivisionContext<'_>,
+        all: u64,
+    ) -> BTreeMap<NodeId, u64> {
+        let is_exclusive = safe_share::is_exclusive(&self.bound, context.members.len());
+        let with_unused = |lease: &NodeLease| {
+            let is_recent = lease.wanted_at.is_some_and(|at| at + KEEP_UNUSED_FOR > context.now);
+            let kept = lease.latest().filter(|_| is_exclusive && is_recent);
+            lease.wanted.max(lease.used).max(kept.unwrap_or(0))
+        };
+        let leases = nodes.iter().filter_map(|node| self.leases.get(node));
+        let fits = leases.map(with_unused).fold(0, u64::saturating_add) <= all;
+        let demand = |lease: &NodeLease| if fits { with_unused(lease) } else { lease.wanted };
+        nodes.iter().map(|node| (*node, self.leases.get(node).map_or(0, demand))).collect()
     }
 
     /// Returns the number of unreserved units, and whether all reservations together fit within the
@@ -272,7 +372,8 @@ impl Entry {
     ) -> BTreeMap<NodeId, u64> {
         let live: Vec<NodeId> =
             context.members.iter().copied().filter(|node| context.is_live(*node)).collect();
-        if let Some(safe) = self.uncontended_shares(&live, context, all) {
+        let mut wants = self.demands(&live, context, all);
+        if let Some(safe) = self.uncontended_shares(&wants, context, all) {
             return safe;
         }
         let takes_part =
@@ -287,8 +388,14 @@ impl Entry {
             let kept: u64 = heard.map(|node| self.reserved(*node, context)).sum();
             all = all.min(self.initial_amounts.values().sum::<u64>().saturating_sub(kept));
         }
-        let wanted = |node| self.leases.get(&node).map_or(0, |lease| lease.wanted.min(all));
-        let wants: BTreeMap<NodeId, u64> = live.iter().map(|n| (*n, wanted(*n))).collect();
+        wants.retain(|node, _| live.contains(node));
+        wants.values_mut().for_each(|want| *want = all.min(*want));
+        let is_coarse = least > self.bound.units / RESERVE_DIVISOR
+            && self.bound.measure != LimitKind::Places
+            && self.bound.gap() <= RESERVE_GAP_MAX;
+        if is_coarse && wants.values().any(|want| *want >= all) {
+            wants.retain(|_, want| *want > 0);
+        }
         let demanding = wants.values().filter(|want| **want > 0).count() as u64;
         if all >= least.saturating_mul(demanding) {
             return max_min::divide(all, least, &wants);
@@ -302,16 +409,15 @@ impl Entry {
     /// than its safe share, and those shares fit beside the amounts reserved for silent nodes.
     fn uncontended_shares(
         &mut self,
-        live: &[NodeId],
+        wants: &BTreeMap<NodeId, u64>,
         context: &DivisionContext<'_>,
         all: u64,
     ) -> Option<BTreeMap<NodeId, u64>> {
-        let silent = context.nodes.iter().copied().filter(|node| !live.contains(node));
+        let silent = context.nodes.iter().copied().filter(|node| !wants.contains_key(node));
         let kept: u64 = silent.map(|node| self.reserved(node, context)).sum();
         let share = |node: &NodeId| (*node, context.safe(&self.bound, self.hash, *node));
-        let safe: BTreeMap<NodeId, u64> = live.iter().map(share).collect();
-        let wanted = |node| self.leases.get(node).map_or(0, |lease| lease.wanted);
-        let is_uncontended = safe.iter().all(|(node, share)| wanted(node) <= *share)
+        let safe: BTreeMap<NodeId, u64> = wants.keys().map(share).collect();
+        let is_uncontended = wants.values().zip(safe.values()).all(|(want, share)| want <= share)
             && kept + safe.values().sum::<u64>() <= all;
         if !is_uncontended {
             self.uncontended_since = None;
@@ -330,7 +436,7 @@ impl Entry {
         places: u64,
     ) -> Vec<NodeId> {
         let now = context.now;
-        let turn = TIME_SLICE.max(gap(&self.bound) * 3);
+        let turn = TIME_SLICE.max(self.bound.gap() * 3);
         let demanding = wants.iter().filter(|(_, want)| **want > 0).map(|(node, _)| *node);
         let demanding: Vec<NodeId> = demanding.collect();
         let mut chosen = Vec::new();
@@ -364,13 +470,13 @@ impl Entry {
     /// ended.
     fn expire_leases(&mut self, context: &DivisionContext<'_>) {
         let least = safe_share::least(&self.bound, context.members.len());
-        let gap = gap(&self.bound);
+        let gap = self.bound.gap();
         self.leases
             .retain(|node, lease| context.nodes.contains(node) || lease.leased(context.now) > 0);
         for lease in self.leases.values_mut() {
             if lease.busy_until.is_some() && lease.leased(context.now) < least {
                 let ended = lease.grants.iter().map(|granted| granted.until).max();
-                self.free_at = self.free_at.max(ended.unwrap_or(context.now) + gap);
+                self.repaid_at = self.repaid_at.max(ended.unwrap_or(context.now) + gap);
                 lease.busy_until = None;
             }
             if lease.grants.len() > 1 {
@@ -387,14 +493,7 @@ impl Entry {
             lease.leased(context.now) <= context.safe(&self.bound, self.hash, *node)
         };
         let exclusive = safe_share::is_exclusive(&self.bound, context.members.len());
-        let spent = exclusive && self.free_at > context.now;
+        let spent = exclusive && self.free_at(context) > context.now;
         calm && !context.learning && !spent && self.leases.iter().all(within)
-    }
-}
-
-const fn gap(bound: &LimitSpec) -> Duration {
-    match bound.measure {
-        LimitKind::Places => Duration::ZERO,
-        LimitKind::Events { gap, .. } => gap,
     }
 }

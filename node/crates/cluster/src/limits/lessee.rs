@@ -71,6 +71,8 @@ struct Record {
     hash: u64,
     group: GroupId,
     used: u64,
+    /// How many of the connections in use are idle.
+    idle: u64,
     wanted: u64,
     wanted_until: Option<Instant>,
     busy_until: Option<Instant>,
@@ -93,7 +95,14 @@ impl Record {
 
     fn wanted(&self, now: Instant) -> u64 {
         let fresh = self.wanted_until.is_none_or(|until| until > now);
-        if fresh { self.wanted.max(self.used) } else { self.used }
+        let wanted = if fresh { self.wanted.max(self.used) } else { self.used };
+        wanted - self.idle.min(self.used)
+    }
+
+    /// Whether the coordinator believes in a demand that has ended, for a lease that other nodes
+    /// may be waiting for.
+    fn is_unneeded(&self, now: Instant) -> bool {
+        self.lease.is_some() && self.asked > 0 && self.wanted(now) == 0
     }
 }
 
@@ -115,11 +124,14 @@ pub struct Lessee {
     members: Vec<NodeId>,
     links: BTreeMap<GroupId, Link>,
     records: HashMap<LimitKey, Record>,
-    /// The keys of `records`, indexed by the group whose leader coordinates them.
-    keys_by_group: BTreeMap<GroupId, HashSet<LimitKey>>,
+    /// The keys of the limits that are leased or for which this node wants more than it has,
+    /// indexed by the group whose leader coordinates them. Other limits add nothing to a request.
+    active: BTreeMap<GroupId, HashSet<LimitKey>>,
     /// Whether a request should be sent soon, because this node needs more or has released units
     /// that others can use.
     urgent: bool,
+    /// Whether a share has changed for a reason other than the passing of time.
+    changed: bool,
 }
 
 impl Lessee {
@@ -135,8 +147,9 @@ impl Lessee {
             members,
             links: groups.map(|group| (group, Link::default())).collect(),
             records: HashMap::new(),
-            keys_by_group: BTreeMap::new(),
+            active: BTreeMap::new(),
             urgent: false,
+            changed: false,
         };
         if lessee.is_alone() {
             let right =
@@ -157,7 +170,7 @@ impl Lessee {
         if self.members == members {
             return;
         }
-        self.members = members;
+        (self.members, self.changed) = (members, true);
         let alone = self.is_alone();
         for link in self.links.values_mut() {
             if alone {
@@ -180,21 +193,23 @@ impl Lessee {
         GroupId::partition(u32::try_from(number).unwrap_or(0))
     }
 
-    /// The keys of the limits that a group coordinates.
+    /// The keys of the active limits that a group coordinates.
     fn of_group(&self, group: GroupId) -> impl Iterator<Item = &LimitKey> {
-        self.keys_by_group.get(&group).into_iter().flatten()
+        self.active.get(&group).into_iter().flatten()
     }
 
-    fn insert(&mut self, record: Record) {
-        let key = record.bound.key.clone();
-        self.keys_by_group.entry(record.group).or_default().insert(key.clone());
-        self.records.insert(key, record);
+    fn active_records(&self) -> impl Iterator<Item = &Record> {
+        self.active.values().flatten().filter_map(|key| self.records.get(key))
+    }
+
+    fn activate(&mut self, group: GroupId, key: &LimitKey) {
+        self.active.entry(group).or_default().insert(key.clone());
     }
 
     /// Records the current usage of `bound` and returns how much of it this node may use.
     pub fn share(&mut self, bound: &LimitSpec, usage: Usage, now: Instant) -> Share {
         if !self.records.contains_key(&bound.key) {
-            self.insert(self.new_record(bound, now));
+            self.records.insert(bound.key.clone(), self.new_record(bound, now));
         }
         let alone = self.is_alone();
         let Some(record) = self.records.get_mut(&bound.key) else {
@@ -204,6 +219,7 @@ impl Lessee {
             record.bound = bound.clone();
         }
         (record.used, record.wanted) = (usage.used, usage.wanted);
+        record.idle = record.idle.min(usage.used);
         record.wanted_until = usage.wanted_until;
         record.busy_until = usage.busy_until.or(record.busy_until);
         record.last_used = now;
@@ -216,8 +232,21 @@ impl Lessee {
             return Share { units: 0, held: 0, ready_at: None };
         };
         let wanted = record.wanted(now);
-        self.urgent |= wanted > allowed.open && wanted > record.asked;
-        Share { units: allowed.open, held: allowed.held, ready_at: record.ready_at() }
+        let (is_short, group, ready_at) = (wanted > allowed.open, record.group, record.ready_at());
+        // A shortage that the coordinator knows of is updated by the regular requests.
+        self.urgent |= (is_short && record.asked <= allowed.open) || record.is_unneeded(now);
+        if is_short {
+            self.activate(group, &bound.key);
+        }
+        Share { units: allowed.open, held: allowed.held, ready_at }
+    }
+
+    /// Records how many of the connections under a limit are idle.
+    pub(super) fn set_idle(&mut self, key: &LimitKey, idle: u64, now: Instant) {
+        if let Some(record) = self.records.get_mut(key) {
+            record.idle = idle;
+            self.urgent |= record.is_unneeded(now);
+        }
     }
 
     fn new_record(&self, bound: &LimitSpec, now: Instant) -> Record {
@@ -228,6 +257,7 @@ impl Lessee {
             hash,
             group,
             used: 0,
+            idle: 0,
             wanted: 0,
             wanted_until: None,
             busy_until: None,
@@ -312,23 +342,28 @@ impl Lessee {
         std::mem::take(&mut self.urgent)
     }
 
+    /// Whether shares have changed since the last call, other than by expiry.
+    pub(super) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.changed)
+    }
+
     /// Whether the demand for any limit exceeds this node's allowance.
     #[must_use]
     pub fn is_short(&self, now: Instant) -> bool {
         let short = |record: &Record| record.wanted(now) > self.allowed(record, now).open;
-        !self.is_alone() && self.records.values().any(short)
+        !self.is_alone() && self.active_records().any(short)
     }
 
     /// The number of leases that this node holds.
     #[must_use]
     pub fn leases(&self) -> usize {
-        self.records.values().filter(|record| record.lease.is_some()).count()
+        self.active_records().filter(|record| record.lease.is_some()).count()
     }
 
     /// When the next lease expires, unless it is renewed first.
     #[must_use]
     pub fn next_end(&self, now: Instant) -> Option<Instant> {
-        let leases = self.records.values().filter_map(|record| record.lease);
+        let leases = self.active_records().filter_map(|record| record.lease);
         let ends = leases.flat_map(|lease| [Some(lease.until), lease.next.map(|next| next.until)]);
         ends.flatten().filter(|end| *end > now).min()
     }
@@ -345,10 +380,12 @@ impl Lessee {
             let allowed = self.refresh_allowance(&key, now);
             let Some(record) = self.records.get_mut(&key) else { continue };
             let wanted = record.wanted(now);
-            record.asked = wanted;
             if record.lease.is_none() && wanted <= allowed.open {
+                record.asked = 0;
+                self.active.entry(group).or_default().remove(&key);
                 continue;
             }
+            record.asked = wanted;
             let wait = record.busy_until.map(|at| at.saturating_duration_since(now));
             items.push(Item {
                 bound: record.bound.clone(),
@@ -395,6 +432,9 @@ impl Lessee {
         if let Some(members) = &answer.right {
             let had = link.entitlement.take();
             let had = had.filter(|right| right.until.is_none_or(|until| until > now));
+            self.changed |= had.as_ref().is_none_or(|had| {
+                had.members != *members || (answer.settled && !had.also.is_empty())
+            });
             let (also, since) = had.map_or((Vec::new(), Some(now)), |had| (had.also, had.since));
             let also = if answer.settled { Vec::new() } else { also };
             let until = Some(sent + ENTITLEMENT);
@@ -410,6 +450,7 @@ impl Lessee {
             lease.is_some_and(|lease| lease.epoch == answer.epoch) && !named.contains(*key)
         };
         let over: Vec<LimitKey> = self.of_group(group).filter(is_over).cloned().collect();
+        self.changed |= !over.is_empty();
         for key in over {
             if let Some(record) = self.records.get_mut(&key) {
                 record.lease = None;
@@ -431,11 +472,10 @@ impl Lessee {
         if !self.records.contains_key(key) {
             let mut record = self.new_record(&grant.bound, now);
             record.group = group;
-            self.insert(record);
+            self.records.insert(key.clone(), record);
         }
-        self.refresh_allowance(key, now);
-        let Some(record) = self.records.get(key) else { return };
-        let held = self.allowed(record, now).held;
+        let before = self.refresh_allowance(key, now);
+        let held = before.held;
         let Some(record) = self.records.get_mut(key) else { return };
         let Some(amount) = grant.amount else {
             if let Some(lease) = &mut record.lease {
@@ -444,6 +484,9 @@ impl Lessee {
             return;
         };
         let (serial, until, back_at) = (grant.serial, sent + LEASE, now + SAFE_SHARE_RETURN);
+        let is_first = record.lease.is_none();
+        // The coordinator can divide a safe share only once the node has acknowledged its lease.
+        self.urgent |= is_first && held > 0;
         if amount >= record.used {
             self.urgent |= amount < held;
             record.lease =
@@ -465,8 +508,11 @@ impl Lessee {
                 safe_share_at: back_at,
             });
         }
-        let was_low = record.low;
-        self.refresh_allowance(key, now);
+        let (was_low, group) = (record.low, record.group);
+        if is_first {
+            self.activate(group, key);
+        }
+        self.changed |= self.refresh_allowance(key, now) != before;
         let Some(record) = self.records.get_mut(key) else { return };
         if was_low
             && !record.low
@@ -554,7 +600,10 @@ pub struct LimitStatus {
 impl Lessee {
     /// Forgets limits that are no longer used. Call this periodically.
     pub fn tidy(&mut self, now: Instant) {
-        let keys: Vec<LimitKey> = self.records.keys().cloned().collect();
+        // A connection limit without a lease has no state that changes with time.
+        let is_timed = |record: &&Record| record.lease.is_some() || !record.bound.period.is_zero();
+        let timed = self.records.values().filter(is_timed);
+        let keys: Vec<LimitKey> = timed.map(|record| record.bound.key.clone()).collect();
         for key in &keys {
             self.refresh_allowance(key, now);
         }
@@ -564,10 +613,11 @@ impl Lessee {
                 || record.used > 0
                 || later(record.ready_at())
                 || later(record.busy_until)
+                || later(record.wanted_until)
                 || record.last_used + FORGET_AFTER > now
         };
         for (key, record) in self.records.extract_if(|_, record| !is_needed(record)) {
-            if let Some(keys) = self.keys_by_group.get_mut(&record.group) {
+            if let Some(keys) = self.active.get_mut(&record.group) {
                 keys.remove(&key);
             }
         }

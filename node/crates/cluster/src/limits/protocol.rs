@@ -37,7 +37,7 @@ pub struct Item {
     pub grant: Option<(u64, u64)>,
     /// Units in use.
     pub used: u64,
-    /// Units that the node could use.
+    /// Units that the node could use. This is below `used` if connections are idle.
     pub wanted: u64,
     /// For a rate: how long the node's allowance remains used up.
     pub wait: Duration,

@@ -2,21 +2,25 @@
 //! network that loses, delays and repeats messages. It checks that the receiver never sees a limit
 //! exceeded, and that each limit is fully used after a fault-free period.
 
+mod traffic;
+mod utilisation;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::settings::Rate;
-use convoy_delivery::limits::rate_limiter::RateLimiter;
-use convoy_delivery::limits::{LimitKey, LimitKind, LimitSpec, Usage};
+use convoy_delivery::limits::{LimitKey, LimitSpec};
 
+use self::traffic::{LimitUse, connect, send, transfer};
 use crate::limits::coordinator::Coordinator;
 use crate::limits::lessee::Lessee;
 use crate::limits::protocol::{ENTITLEMENT_RESERVED, LeaseRequest, LeaseResponse};
+use crate::limits::schedule::Schedule;
 
 const GROUP: GroupId = GroupId::partition(0);
-/// The duration of one simulation step.
+/// The default duration of one simulation step.
 const STEP_MS: u64 = 50;
 /// How long a connection may take to close when it must close immediately.
 const END_MS: u64 = 1_500;
@@ -47,19 +51,6 @@ impl Rng {
     }
 }
 
-struct Connection {
-    ends_ms: u64,
-    closing: bool,
-}
-
-/// One node's use of one limit.
-#[derive(Default)]
-struct LimitUse {
-    demand: u64,
-    open: Vec<Connection>,
-    pace: Option<RateLimiter>,
-}
-
 struct Node {
     id: NodeId,
     /// The node's clock: its offset, and its rate in thousandths of real time.
@@ -74,7 +65,7 @@ struct Node {
     /// Until this time, connections that stayed open while the node was paused do not count against
     /// the limit.
     excused_until_ms: u64,
-    next_ask_ms: u64,
+    schedule: Schedule,
     /// The number and send time of the request in flight.
     asking: Option<(u64, u64)>,
 }
@@ -82,6 +73,7 @@ struct Node {
 enum Payload {
     Ask(LeaseRequest),
     Answer(LeaseResponse, Instant),
+    Prompt,
 }
 
 struct Packet {
@@ -92,7 +84,7 @@ struct Packet {
 }
 
 /// The kind of a simulated limit.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 enum Kind {
     Places,
     Rate { period: Duration },
@@ -101,6 +93,13 @@ enum Kind {
 struct Simulation {
     rng: Rng,
     now_ms: u64,
+    step_ms: u64,
+    /// The usual upper bound of a packet's delay.
+    delay_ms: u64,
+    /// Whether coordinators send prompts.
+    prompts: bool,
+    /// The number of lease requests so far.
+    requests: u64,
     base: Instant,
     nodes: Vec<Node>,
     leader: Option<usize>,
@@ -149,7 +148,7 @@ impl Simulation {
             lines: kinds.iter().map(|_| LimitUse::default()).collect(),
             paused_until_ms: 0,
             excused_until_ms: 0,
-            next_ask_ms: rng.below(1000),
+            schedule: Schedule::new(base),
             asking: None,
         };
         let count = members.len();
@@ -157,6 +156,10 @@ impl Simulation {
             nodes: members.iter().map(|id| node(id, &mut rng)).collect(),
             rng,
             now_ms: 0,
+            step_ms: STEP_MS,
+            delay_ms: 100,
+            prompts: true,
+            requests: 0,
             base,
             leader: None,
             epoch: 0,
@@ -179,7 +182,7 @@ impl Simulation {
     }
 
     fn step(&mut self) {
-        self.now_ms += STEP_MS;
+        self.now_ms += self.step_ms;
         self.trace(|| (0..self.kinds.len()).map(|line| self.describe(line)).collect());
         self.elect();
         self.deliver();
@@ -218,7 +221,7 @@ impl Simulation {
         let delay = match (from == to, late) {
             (true, _) => 0,
             (false, true) => self.rng.below(4000),
-            (false, false) => self.rng.below(100),
+            (false, false) => self.rng.below(self.delay_ms),
         };
         self.packets.push(Packet { at_ms: self.now_ms + delay, from, to, payload });
     }
@@ -243,6 +246,10 @@ impl Simulation {
                     Payload::Answer(answer, sent) => {
                         self.receive_response(packet.to, &answer, sent)
                     }
+                    Payload::Prompt => {
+                        let now = self.nodes[packet.to].time(self.base, now_ms);
+                        self.nodes[packet.to].schedule.hurry(now);
+                    }
                 }
             }
         }
@@ -261,6 +268,12 @@ impl Simulation {
         }
         let members = node.members.clone();
         let answer = node.coordinator.as_mut().and_then(|c| c.ask(ask, &members, now));
+        let prompts = node.coordinator.as_mut().map(Coordinator::take_prompts).unwrap_or_default();
+        if self.prompts {
+            for node in prompts {
+                self.post(to, node.0 as usize - 1, Payload::Prompt);
+            }
+        }
         self.trace(|| format!("{from} {ask:?}\n        {to} {answer:?}"));
         if let Some(answer) = answer {
             let sent = self.nodes[from].time(self.base, self.now_ms);
@@ -279,9 +292,6 @@ impl Simulation {
         let (now, sent) = (node.time(self.base, now_ms), node.time(self.base, sent_ms));
         if let Some(lessee) = &mut node.lessee {
             lessee.answer(GROUP, answer, sent, now);
-            if lessee.is_urgent() {
-                node.next_ask_ms = node.next_ask_ms.min(now_ms + 50);
-            }
         }
     }
 
@@ -294,22 +304,18 @@ impl Simulation {
         }
         let Some(lessee) = &mut node.lessee else { return };
         if lessee.is_urgent() {
-            node.next_ask_ms = node.next_ask_ms.min(now_ms + 50);
+            node.schedule.hurry(now);
         }
         let Some(leader) = self.leader else { return };
-        if node.asking.is_some() || node.next_ask_ms > now_ms {
+        if node.asking.is_some() || node.schedule.next() > now {
             return;
         }
         lessee.tidy(now);
         let ask = lessee.ask(GROUP, now);
-        node.next_ask_ms = now_ms
-            + match (lessee.is_short(now), lessee.next_end(now)) {
-                (true, _) => 250,
-                (false, Some(_)) => 500,
-                (false, None) => 1000,
-            };
+        node.schedule.sent(lessee, now);
         if let Some(ask) = ask {
             node.asking = Some((ask.number, now_ms));
+            self.requests += 1;
             self.post(at, leader, Payload::Ask(ask));
         }
     }
@@ -323,10 +329,13 @@ impl Simulation {
         for (i, line) in node.lines.iter_mut().enumerate() {
             let bound = bound(self.kinds[i], i, node.limits[i]);
             match self.kinds[i] {
+                Kind::Places if line.queued.is_some() => {
+                    transfer(lessee, &bound, line, now, now_ms)
+                }
                 Kind::Places => connect(lessee, &bound, line, now, now_ms, &mut self.rng),
                 Kind::Rate { .. } => {
                     let sent = send(lessee, &bound, line, now);
-                    self.events[i].extend(std::iter::repeat_n(now_ms, sent));
+                    self.events[i].extend(std::iter::repeat_n(now_ms, sent as usize));
                     if sent > 0 && TRACED.is_some() {
                         println!("{now_ms:>7} {at} sends {sent} of limit-{i}");
                     }
@@ -339,7 +348,9 @@ impl Simulation {
         let now_ms = self.now_ms;
         for (i, kind) in self.kinds.iter().enumerate() {
             for node in self.nodes.iter().filter(|node| node.lessee.is_some()) {
-                self.in_force[i].push_back((now_ms, node.limits[i].into()));
+                let limit = u64::from(node.limits[i]);
+                self.in_force[i].retain(|(_, earlier)| *earlier != limit);
+                self.in_force[i].push_back((now_ms, limit));
             }
             let memory_ms = match kind {
                 Kind::Places => 12_000,
@@ -443,7 +454,7 @@ impl Simulation {
         let node = &mut self.nodes[node];
         (node.lessee, node.coordinator, node.asking) = (None, None, None);
         for line in &mut node.lines {
-            line.pace = None;
+            (line.rate, line.retry_at) = (None, None);
             line.open.clear();
         }
     }
@@ -454,7 +465,7 @@ impl Simulation {
         let node = &mut self.nodes[node];
         if node.lessee.is_none() {
             node.lessee = Some(Lessee::new(node.id, incarnation, 1, node.members.clone()));
-            node.next_ask_ms = self.now_ms;
+            node.schedule = Schedule::new(self.base);
         }
     }
 
@@ -469,7 +480,7 @@ impl Simulation {
     }
 
     fn run(&mut self, seconds: u64, trouble_every: u64) {
-        for _ in 0..seconds * 1000 / STEP_MS {
+        for _ in 0..seconds * 1000 / self.step_ms {
             self.step();
             if trouble_every > 0 && self.rng.once_in(trouble_every) {
                 self.inject_fault();
@@ -480,7 +491,7 @@ impl Simulation {
     /// The average utilisation of each limit over the given number of seconds.
     fn average(&mut self, seconds: u64) -> Vec<f64> {
         let mut sums = vec![0; self.kinds.len()];
-        let steps = seconds * 1000 / STEP_MS;
+        let steps = seconds * 1000 / self.step_ms;
         for _ in 0..steps {
             self.step();
             for (sum, used) in sums.iter_mut().zip(&self.used) {
@@ -503,70 +514,6 @@ impl Simulation {
     }
 }
 
-/// Opens as many connections as allowed, and closes those above the allowance.
-fn connect(
-    lessee: &mut Lessee,
-    bound: &LimitSpec,
-    line: &mut LimitUse,
-    now: Instant,
-    now_ms: u64,
-    rng: &mut Rng,
-) {
-    line.open.retain(|connection| connection.ends_ms > now_ms);
-    loop {
-        let used = line.open.len() as u64;
-        let wanted = line.demand.max(used);
-        let usage = Usage { used, wanted, wanted_until: None, busy_until: None };
-        let share = lessee.share(bound, usage, now);
-        let beyond = used.saturating_sub(share.units) as usize;
-        for connection in line.open.iter_mut().rev().take(beyond).filter(|c| !c.closing) {
-            // The connection closes after its current message.
-            connection.ends_ms = connection.ends_ms.min(now_ms + rng.below(4000));
-            connection.closing = true;
-        }
-        let beyond = used.saturating_sub(share.held) as usize;
-        for connection in line.open.iter_mut().rev().take(beyond) {
-            connection.ends_ms = connection.ends_ms.min(now_ms + rng.below(END_MS));
-        }
-        if used >= share.units || used >= line.demand {
-            return;
-        }
-        let ends_ms = now_ms + 100 + rng.below(8000);
-        line.open.push(Connection { ends_ms, closing: false });
-    }
-}
-
-/// Sends as many messages as the rate allows, as delivery does.
-fn send(lessee: &mut Lessee, bound: &LimitSpec, line: &mut LimitUse, now: Instant) -> usize {
-    let LimitKind::Events { step, .. } = bound.measure else { return 0 };
-    let mut sent = 0;
-    while line.demand > 0 {
-        let wanted = if line.demand >= 30 { bound.units } else { step };
-        let wanted_until = Some(now + Duration::from_secs(5));
-        let busy_until = line.pace.as_ref().map(RateLimiter::next);
-        let usage = Usage { used: 0, wanted, wanted_until, busy_until };
-        let share = lessee.share(bound, usage, now);
-        let Some(rate) = bound.sustained_rate(share.units) else { return sent };
-        let pace = line.pace.get_or_insert_with(|| RateLimiter::new(rate, now));
-        pace.set_rate(rate, now);
-        if let Some(at) = share.ready_at {
-            pace.hold_until(at);
-        }
-        if pace.ready(now).is_err() {
-            return sent;
-        }
-        let events = step.min(line.demand);
-        pace.charge(u32::try_from(events).unwrap(), now);
-        let busy_until = Some(pace.next());
-        lessee.share(bound, Usage { used: 0, wanted, wanted_until, busy_until }, now);
-        sent += usize::try_from(events).unwrap();
-        if line.demand < 30 {
-            line.demand = 0;
-        }
-    }
-    sent
-}
-
 fn limits() -> Vec<(Kind, u32)> {
     let rate = |seconds| Kind::Rate { period: Duration::from_secs(seconds) };
     vec![
@@ -577,6 +524,8 @@ fn limits() -> Vec<(Kind, u32)> {
         (rate(60), 40),
         (rate(60), 9),
         (rate(5), 100),
+        (rate(1), 5),
+        (Kind::Places, 1),
     ]
 }
 
@@ -669,7 +618,7 @@ fn limits_are_fully_used_after_a_fault_free_period() {
         // The minimum utilisation of each limit. It is below 1 because time is lost at each
         // handover when nodes take turns or one node holds the whole rate. For the limit of seven
         // connections, one connection is also reserved for failover.
-        let expected = [0.88, 0.78, 0.75, 0.9, 0.85, 0.5, 0.85];
+        let expected = [0.88, 0.78, 0.75, 0.9, 0.85, 0.85, 0.85, 0.75, 0.7];
         for (i, (used, expected)) in used.iter().zip(expected).enumerate() {
             assert!(*used >= expected, "seed {seed}: limit {i}: {used}\n{}", world.describe(i));
         }
