@@ -25,8 +25,26 @@ pub(super) const STANDBY_IDLE_MAX: Duration = Duration::from_secs(45);
 /// How long a queue keeps a connection slot while its node has no share of the connection rate.
 /// This outlasts the demand of a node that holds the rate and waits for the slot.
 const CONNECT_SHARE_WAIT: Duration = Duration::from_secs(7);
+/// The delay before the queue is read again after batches were dropped. A partition whose lease has
+/// lapsed can still be read, and would yield the same batches.
+const REREAD_DELAY: Duration = Duration::from_millis(200);
 
 impl Destination {
+    /// Drops the ready batches of partitions for which this node may not send, as after a change of
+    /// leader. A session would refuse them too, but only after each had used up part of the rate.
+    pub(super) fn drop_unsendable_batches(&mut self) {
+        let is_limited = !self.limits.messages.is_empty()
+            || !self.settings.source_ip_max_msg_rate.is_empty()
+            || !self.limits.charged_upfront.is_empty();
+        let source = &self.shared.store.source;
+        let may_begin = |batch: &Batch| source.may_begin(batch.claim.locator.group, batch.term);
+        if is_limited && self.ready.front().is_some_and(|batch| !may_begin(batch)) {
+            self.ready.retain(may_begin);
+            self.reader.rewind();
+            self.read_hold = Some(monotonic() + REREAD_DELAY);
+        }
+    }
+
     /// Charges a batch to the rate limits if they allow it now. Otherwise returns the time to try
     /// again.
     pub(super) fn may_send(
