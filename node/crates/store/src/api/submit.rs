@@ -182,7 +182,7 @@ impl Queue {
             if let Some(attempt) = forwarding.take() {
                 // The time spent on another node does not count against the wait for a leader.
                 until = clock::monotonic() + QUORUM_TIMEOUT;
-                if attempt.is_refused(&stored) {
+                if attempt.finish(&stored) {
                     continue;
                 }
             }

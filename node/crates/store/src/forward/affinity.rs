@@ -50,7 +50,7 @@ pub(crate) struct Forwarding<'a> {
 impl Forwarding<'_> {
     /// Records the result. Returns true if the node has refused the message, which can therefore be
     /// stored in another partition without the risk of a duplicate.
-    pub(crate) fn is_refused(mut self, result: &Result<ProposalReceipt, ProposalFailure>) -> bool {
+    pub(crate) fn finish(mut self, result: &Result<ProposalReceipt, ProposalFailure>) -> bool {
         self.is_stored = result.is_ok();
         matches!(result, Err(ProposalFailure::Busy | ProposalFailure::NotLeader))
     }
