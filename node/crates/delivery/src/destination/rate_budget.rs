@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
-use convoy_base::clock::{Instant, Timestamp, monotonic};
+use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::Locator;
 use convoy_state::api::DeliverySource;
 
@@ -115,12 +115,6 @@ impl Destination {
 
     fn has_few_connections(&self) -> bool {
         self.settings.max_smtp_out.is_some_and(|max| max < FEW_CONNECTIONS)
-    }
-
-    fn has_due_mail(&self) -> bool {
-        !self.ready.is_empty()
-            || self.reading
-            || self.reader.next().is_some_and(|at| at <= Timestamp::now())
     }
 
     /// Whether mail is waiting because other nodes hold all of a message rate.

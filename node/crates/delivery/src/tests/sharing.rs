@@ -53,6 +53,7 @@ async fn domains_with_the_same_next_hop_share_one_connection_under_any_limit() {
         "",
         "total-max-smtp-out 1",
         "<virtual-mta {default}>\nmax-smtp-out 1\n</virtual-mta>",
+        "total-max-smtp-out 1\n<virtual-mta {default}>\nmax-smtp-out 1\n</virtual-mta>",
         "ip-connection-limit 127.0.0.1/32 1",
     ] {
         let sink = Sink::start(Behaviour::default()).await;
@@ -117,6 +118,30 @@ async fn at_the_limit_only_the_least_recently_used_connection_is_closed() {
     send_to(&site, [0, 1, 2, 0, 3, 0, 2, 3]).await;
     let closed = sink.sessions().into_iter().map(|lines| lines.contains(&"QUIT".to_owned()));
     assert_eq!(closed.collect::<Vec<_>>(), [false, true, false, false]);
+}
+
+#[actix_rt::test]
+async fn a_full_host_closes_one_idle_connection_for_a_queue_that_cannot_share() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = site("ip-connection-limit 127.0.0.1/32 3", &sink, "share-connections no");
+    send_to(&site, 0..4).await;
+    let closed = sink.sessions().into_iter().map(|lines| lines.contains(&"QUIT".to_owned()));
+    assert_eq!(closed.collect::<Vec<_>>(), [true, false, false, false]);
+}
+
+#[actix_rt::test]
+async fn a_connection_is_not_offered_while_its_queue_waits_for_a_rate_limit() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = site("", &sink, "max-msg-rate 1/h");
+    send_to(&site, [0]).await;
+    assert_eq!(site.delivery.shared.offers.count(), 1);
+    site.queue.submit(to(&["u@d0.example"]));
+    let withdrawn = async {
+        while site.delivery.shared.offers.count() > 0 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(5), withdrawn).await.unwrap();
 }
 
 #[actix_rt::test]
