@@ -371,9 +371,13 @@ impl Destination {
         }
         let idle_timeout = if stopping { Duration::ZERO } else { self.idle_timeout() };
         self.sessions.close_idle(idle_timeout, monotonic());
-        let has_backlog = self.has_due_mail() && self.may_work();
-        self.has_backlog.send_if_modified(|old| std::mem::replace(old, has_backlog) != has_backlog);
-        if self.acquiring && !has_backlog {
+        let has_work = self.has_due_mail() && self.may_work();
+        self.has_backlog.send_if_modified(|old| {
+            // A read continues a backlog but starts none, or each would wake all idle sessions.
+            let has_backlog = has_work && (*old || !self.ready.is_empty());
+            std::mem::replace(old, has_backlog) != has_backlog
+        });
+        if self.acquiring && !has_work {
             // A request that stayed in line would evict a connection for nothing.
             self.changed.notify_waiters();
         }

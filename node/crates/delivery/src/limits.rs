@@ -15,7 +15,9 @@ mod usage;
 mod volume;
 mod wait_queue;
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::descriptors::{self, Consumer, Lease};
@@ -34,12 +36,21 @@ use self::shared_rate::Backlog;
 use self::usage::{Slot, UsageTable};
 pub(crate) use self::volume::{REFUND_POLL, VolumeCharge};
 
+/// How often a request that waits for a file descriptor evicts an idle connection.
+const DESCRIPTOR_POLL: Duration = Duration::from_millis(100);
+/// How often a request checks whether the connection that it has evicted is closed.
+const EVICTION_POLL: Duration = Duration::from_millis(50);
+/// Maximum number of those checks.
+const EVICTION_POLLS_MAX: usize = 6;
+
 /// The permission to hold one connection. Released on drop.
 #[derive(Debug)]
 pub(crate) struct Permit {
     preemption: Arc<Preemption>,
     slots: Mutex<Vec<Slot>>,
-    total: Vec<Slot>,
+    total: Arc<Mutex<Vec<Slot>>>,
+    /// The limits that had no slot for [`Limits::extend`] in the current connection attempt.
+    refused: Mutex<Vec<LimitKey>>,
     socket: Mutex<Option<Lease>>,
 }
 
@@ -59,7 +70,8 @@ impl Permit {
     }
 
     fn set_idle(&self, is_idle: bool) {
-        self.slots.lock().iter().chain(&self.total).for_each(|slot| slot.set_idle(is_idle));
+        let (slots, total) = (self.slots.lock(), self.total.lock());
+        slots.iter().chain(&*total).for_each(|slot| slot.set_idle(is_idle));
     }
 
     /// Grants the slot from which this connection was evicted to the next waiter, whose
@@ -68,11 +80,13 @@ impl Permit {
     /// was passed on.
     pub(crate) fn pass_on(&self, offer: u64) -> Option<oneshot::Receiver<()>> {
         let (_wanted, abandoned) = oneshot::channel();
-        let (mut predecessor, now) = (Some(Predecessor { offer, _wanted }), monotonic());
+        let total = Arc::downgrade(&self.total);
+        let (mut predecessor, now) = (Some(Predecessor { offer, total, _wanted }), monotonic());
         // The waiter needs the descriptor lease too, and opens no socket while this one is open.
         let socket = self.socket.lock().take();
-        let slots = self.slots.lock();
-        if slots.iter().chain(&self.total).any(|slot| slot.pass_on(&mut predecessor, now)) {
+        let (slots, total) = (self.slots.lock(), self.total.lock());
+        // A waiter for the total comes first, because it already has all its other slots.
+        if total.iter().chain(&*slots).any(|slot| slot.pass_on(&mut predecessor, now)) {
             return Some(abandoned);
         }
         *self.socket.lock() = socket;
@@ -82,6 +96,11 @@ impl Permit {
     /// The offer of the connection that passed a slot on to this permit.
     pub(crate) fn predecessor(&self) -> Option<u64> {
         self.preemption.predecessor.lock().as_ref().map(|predecessor| predecessor.offer)
+    }
+
+    /// Starts a connection attempt, for which [`Limits::make_room`] ignores earlier refusals.
+    pub(crate) fn forget_refusals(&self) {
+        self.refused.lock().clear();
     }
 
     /// Moves the slots under `bounds` to the permit that takes over the connection.
@@ -188,12 +207,11 @@ impl Limits {
         loop {
             let recall = Arc::new(Preemption::new(priority));
             let places = self.acquire_slots(&self.shared_usage, bounds, &recall, more).await;
-            let total = [self.total.lock().clone()];
             // Always take the slot under `total-max-smtp-out` last. It is the scarcest kind of
             // slot, so it must not be held while waiting for slots under the other limits.
             let total = tokio::select! {
                 biased;
-                total = self.acquire_slots(&self.local_usage, &total, &recall, 1) => total,
+                total = self.total_slot(&recall) => total,
                 // If preempted while waiting, release the slots for the higher-priority queue and
                 // start over.
                 () = recall.raised(PreemptStage::Finish) => continue,
@@ -207,21 +225,40 @@ impl Limits {
                 return Permit {
                     preemption: recall,
                     slots: Mutex::new(places),
-                    total,
+                    total: Arc::new(Mutex::new(total)),
+                    refused: Mutex::default(),
                     socket: Mutex::new(Some(socket)),
                 };
             }
         }
     }
 
-    /// Waits for a file descriptor. If none is free, evicts an idle connection.
+    /// Takes the predecessor's slot under `total-max-smtp-out`, or else waits for one.
+    async fn total_slot(&self, recall: &Arc<Preemption>) -> Vec<Slot> {
+        let offered = recall.predecessor.lock().as_ref().and_then(|from| from.total.upgrade());
+        if let Some(mut slot) = offered.and_then(|slots| slots.lock().pop()) {
+            slot.move_to(recall);
+            // A waiter that had evicted the predecessor must evict another connection.
+            slot.recheck(monotonic());
+            return vec![slot];
+        }
+        let total = [self.total.lock().clone()];
+        self.acquire_slots(&self.local_usage, &total, recall, 1).await
+    }
+
+    /// Waits for a file descriptor, and evicts idle connections until one is free.
     async fn socket(&self) -> Lease {
         if let Some(lease) = descriptors::try_lease(Consumer::Outbound) {
             return lease;
         }
         let total = self.total.lock().key.clone();
-        self.local_usage.evict_one(&total);
-        descriptors::lease(Consumer::Outbound).await
+        let mut leasing = pin!(descriptors::lease(Consumer::Outbound));
+        loop {
+            self.local_usage.evict_one(&total);
+            if let Ok(lease) = tokio::time::timeout(DESCRIPTOR_POLL, &mut leasing).await {
+                return lease;
+            }
+        }
     }
 
     /// Waits for a slot under each of `bounds`.
@@ -234,21 +271,48 @@ impl Limits {
     ) -> Vec<Slot> {
         let mut held = None;
         loop {
-            match table.take(bounds, held, recall, more, monotonic()) {
+            let was_granted = Option::is_some(&held);
+            let wait = match table.take(bounds, held, recall, more, monotonic()) {
                 Ok(places) => return places,
-                Err(wait) => held = wait.granted().await,
+                Err(wait) => wait,
+            };
+            if was_granted {
+                // The granted slot has been released, so the connection that had it must close.
+                *recall.predecessor.lock() = None;
             }
+            held = wait.granted().await;
         }
     }
 
     /// Adds slots under `bounds`, the limits of the chosen source address, to an existing permit.
     /// Returns false if one of those limits has no free slot.
     pub(crate) fn extend(&self, permit: &Permit, bounds: &[LimitSpec]) -> bool {
-        let Some(places) = self.shared_usage.try_take(bounds, &permit.preemption, monotonic())
-        else {
+        match self.shared_usage.try_take(bounds, &permit.preemption, monotonic()) {
+            Ok(places) => {
+                permit.slots.lock().extend(places);
+                true
+            }
+            Err(full) => {
+                permit.refused.lock().push(full);
+                false
+            }
+        }
+    }
+
+    /// Evicts one idle connection under the first limit that refused [`Self::extend`] and has one,
+    /// and waits for it to close. Returns false if none of those limits has an idle connection.
+    pub(crate) async fn make_room(&self, permit: &Permit) -> bool {
+        let refused = std::mem::take(&mut *permit.refused.lock());
+        let Some(key) = refused.iter().find(|key| self.shared_usage.evict_one(key)) else {
             return false;
         };
-        permit.slots.lock().extend(places);
+        // An earlier retry would evict a second connection.
+        for _ in 0..EVICTION_POLLS_MAX {
+            tokio::time::sleep(EVICTION_POLL).await;
+            if !self.shared_usage.is_evicting(key) {
+                break;
+            }
+        }
         true
     }
 

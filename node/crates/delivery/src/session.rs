@@ -58,6 +58,9 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a session to its end.
 pub(crate) async fn run(session: SessionContext, mut assignments: mpsc::Receiver<Batch>) {
+    if session.settings.delivery_type != DeliveryType::Smtp {
+        Box::pin(sharing::close_predecessor(&session)).await;
+    }
     let end = match &session.settings.delivery_type {
         DeliveryType::Smtp => Box::pin(run_smtp(&session, &mut assignments)).await,
         DeliveryType::Discard { .. }
@@ -166,6 +169,10 @@ async fn message_loop<'a>(
                 link.driver.quit().await;
                 break SessionEnd::Finished;
             }
+            SessionAction::Yield(wait) => {
+                link.quit_within(wait).await;
+                break SessionEnd::Finished;
+            }
             SessionAction::PassOn(request) => {
                 batches.close();
                 Box::pin(sharing::give(session, link, request)).await;
@@ -190,6 +197,8 @@ async fn message_loop<'a>(
 enum SessionAction {
     Message(NextMessage),
     Leave,
+    /// Leave for another queue, and wait at most this long for the reply to QUIT.
+    Yield(Duration),
     PassOn(Request),
     Closed(Failure),
 }
@@ -206,14 +215,14 @@ async fn next_action(
     let mut idle: Option<IdleSession<'_>> = None;
     loop {
         let may_idle = idle.is_none() && commits.is_empty();
+        let is_idle = idle.is_some();
         return tokio::select! {
             biased;
             () = &mut stopped => SessionAction::Leave,
             () = &mut preempted => {
                 batches.close();
-                let Some(idle) = idle else { return SessionAction::Leave };
-                let request = Box::pin(idle.preempted()).await;
-                request.map_or(SessionAction::Leave, SessionAction::PassOn)
+                let Some(idle) = idle else { return SessionAction::Yield(sharing::QUIT_WAIT) };
+                Box::pin(idle.preempted()).await
             }
             next = batches.wait() => next.map_or(SessionAction::Leave, SessionAction::Message),
             end = commits.next() => {
@@ -228,6 +237,10 @@ async fn next_action(
             event = link.event_or_leave() => event.map_or(SessionAction::Leave, idle_event),
             request = IdleSession::requested(idle.as_mut()) => {
                 request.map_or(SessionAction::Leave, SessionAction::PassOn)
+            }
+            () = session.backlog_began(), if is_idle => {
+                idle = None;
+                continue;
             }
             () = session.backlog_ended(), if may_idle => {
                 idle = Some(IdleSession::new(session, link));

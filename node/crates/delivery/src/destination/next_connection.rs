@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 
 use convoy_base::id::QueueName;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Maximum number of queues tracked. A full table is emptied, which costs each queue one attempt.
 const QUEUES_MAX: usize = 10_000;
@@ -27,11 +27,20 @@ pub(crate) struct NextConnections(Mutex<HashMap<QueueName, Preference>>);
 
 impl NextConnections {
     pub(crate) fn put(&self, queue: &QueueName, preference: Preference) {
+        self.with_room().insert(queue.clone(), preference);
+    }
+
+    /// Like [`Self::put`], but keeps a preference that another session has left.
+    pub(crate) fn put_if_absent(&self, queue: &QueueName, preference: Preference) {
+        self.with_room().entry(queue.clone()).or_insert(preference);
+    }
+
+    fn with_room(&self) -> MutexGuard<'_, HashMap<QueueName, Preference>> {
         let mut queues = self.0.lock();
         if queues.len() >= QUEUES_MAX {
             queues.clear();
         }
-        queues.insert(queue.clone(), preference);
+        queues
     }
 
     pub(crate) fn take(&self, queue: &QueueName) -> Option<Preference> {

@@ -1,8 +1,12 @@
 //! Preemption: signals to a connection that it must give up its slot.
 
+use std::sync::Weak;
+
 use convoy_config::settings::Priority;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
+
+use super::usage::Slot;
 
 /// What the holder of a connection slot must do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,6 +25,9 @@ pub(crate) enum PreemptStage {
 pub(super) struct Predecessor {
     /// The number under which the connection is offered to other queues.
     pub(super) offer: u64,
+    /// The connection's slot under `total-max-smtp-out`. A successor that has received another slot
+    /// takes this one too, since none may become free while the connection waits for it.
+    pub(super) total: Weak<Mutex<Vec<Slot>>>,
     /// Dropped with the successor's permit, which makes the connection close.
     pub(super) _wanted: oneshot::Sender<()>,
 }

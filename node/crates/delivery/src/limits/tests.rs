@@ -90,6 +90,65 @@ fn each_waiter_evicts_the_connection_that_has_been_idle_longest() {
 }
 
 #[test]
+fn the_slot_of_a_virtual_mta_is_passed_on_with_the_slot_under_a_full_total() {
+    let config = config(1, 1);
+    let (limits, bounds) = (limits(&config), bounds(&config, "v"));
+    let held = now(&limits, &config, "v").unwrap();
+    let _mark = held.mark_idle();
+    let mut waiter = Box::pin(limits.acquire(&bounds, 1, Priority::default()));
+    assert!(waiter.as_mut().now_or_never().is_none());
+    let _abandoned = held.pass_on(7).unwrap();
+    let successor = waiter.now_or_never().unwrap();
+    assert_eq!(successor.predecessor(), Some(7));
+    assert!(now(&limits, &config, "w").is_none(), "the node is still at its limit");
+    assert!(!successor.is_preempted());
+}
+
+#[test]
+fn a_connection_evicted_under_both_limits_goes_to_the_waiter_for_the_total() {
+    let config = config(1, 1);
+    let limits = limits(&config);
+    let (of_v, of_w) = (bounds(&config, "v"), bounds(&config, "w"));
+    let held = now(&limits, &config, "v").unwrap();
+    let mark = held.mark_idle();
+    let mut same = Box::pin(limits.acquire(&of_v, 1, Priority::default()));
+    let mut other = Box::pin(limits.acquire(&of_w, 1, Priority::default()));
+    assert!(same.as_mut().now_or_never().is_none() && other.as_mut().now_or_never().is_none());
+    let _abandoned = held.pass_on(7).unwrap();
+    let successor = other.now_or_never().unwrap();
+    assert_eq!(successor.predecessor(), Some(7));
+    drop(mark);
+    drop(held);
+    assert!(same.as_mut().now_or_never().is_none());
+    drop(successor);
+    assert!(same.now_or_never().is_some());
+}
+
+#[tokio::test]
+async fn refusals_by_several_hosts_evict_one_connection_and_only_on_request() {
+    let config = config(9, 9);
+    let limits = limits(&config);
+    let hosts = ["a", "b"].map(|host| {
+        let key = LimitKey::of_host("mx-connection-limit", host, [10, 0, 0, 1].into());
+        [LimitSpec::connections(key, 1)]
+    });
+    let [first, second, asking] = [(); 3].map(|()| now(&limits, &config, "v").unwrap());
+    assert!(limits.extend(&first, &hosts[0]) && limits.extend(&second, &hosts[1]));
+    assert!(!limits.extend(&asking, &hosts[0]));
+    assert!(!limits.make_room(&asking).await, "no connection is idle");
+    let _marks = [first.mark_idle(), second.mark_idle()];
+    assert!(hosts.iter().all(|host| !limits.extend(&asking, host)));
+    assert!(!first.is_preempted() && !second.is_preempted());
+    let closing = async {
+        first.preempted().await;
+        limits.release_slots(&first, &hosts[0]);
+    };
+    assert!(tokio::join!(limits.make_room(&asking), closing).0);
+    assert!(!second.is_preempted());
+    assert!(limits.extend(&asking, &hosts[0]));
+}
+
+#[test]
 fn waiters_are_served_in_fifo_order() {
     let config = config(10, 1);
     let limits = limits(&config);
@@ -191,7 +250,7 @@ fn a_source_address_without_a_slot_requests_a_share() {
     // The demand expires when no caller retries.
     let later = monotonic() + Duration::from_secs(10);
     limits.shared_usage.rebalance(later);
-    assert!(limits.shared_usage.try_take(&of_source, &Arc::default(), later).is_none());
+    assert!(limits.shared_usage.try_take(&of_source, &Arc::default(), later).is_err());
 }
 
 #[test]

@@ -175,22 +175,22 @@ impl UsageTable {
         Slot { table, key, number, priority: recall.priority }
     }
 
-    /// Takes a slot under every limit without waiting. A caller that gets `None` is expected to
-    /// retry within `DEMAND_TTL`.
+    /// Takes a slot under every limit without waiting. A caller that gets the key of a full limit
+    /// instead is expected to retry within `DEMAND_TTL`.
     pub(super) fn try_take(
         self: &Arc<Self>,
         bounds: &[LimitSpec],
         recall: &Arc<Preemption>,
         now: Instant,
-    ) -> Option<Vec<Slot>> {
+    ) -> Result<Vec<Slot>, LimitKey> {
         let mut lines = self.state.lock();
         if let Some(full) =
             bounds.iter().find(|bound| !lines.has_free_slot(bound, &*self.shared, now))
         {
             lines.record_demand(full, &*self.shared, now);
-            return None;
+            return Err(full.key.clone());
         }
-        Some(bounds.iter().map(|bound| self.enter(&mut lines, bound, recall, now)).collect())
+        Ok(bounds.iter().map(|bound| self.enter(&mut lines, bound, recall, now)).collect())
     }
 
     fn enter(
@@ -285,11 +285,15 @@ impl UsageTable {
         });
     }
 
-    /// Asks the connection that has been idle longest under a limit to close.
-    pub(super) fn evict_one(&self, key: &LimitKey) {
-        if let Some(places) = self.state.lock().connections.get_mut(key) {
-            places.queue.evict_one();
-        }
+    /// Asks the connection that has been idle longest under a limit to close. Returns false if none
+    /// is idle.
+    pub(super) fn evict_one(&self, key: &LimitKey) -> bool {
+        self.state.lock().connections.get_mut(key).is_some_and(|places| places.queue.evict_one())
+    }
+
+    /// Whether an evicted connection still holds a slot under a limit.
+    pub(super) fn is_evicting(&self, key: &LimitKey) -> bool {
+        self.state.lock().connections.get(key).is_some_and(|places| places.queue.is_evicting())
     }
 
     #[cfg(test)]
@@ -383,11 +387,10 @@ impl UsageState {
     }
 
     /// Records demand from a caller that will retry soon. Without that, no other node would give up
-    /// part of its share. Also evicts an idle connection, so that the retry finds a slot.
+    /// part of its share.
     fn record_demand(&mut self, bound: &LimitSpec, shared: &dyn LimitAllocator, now: Instant) {
         let places = self.connections(bound);
         places.refused_until = Some(now + DEMAND_TTL);
-        places.queue.evict_one();
         places.share(shared, now);
     }
 }

@@ -159,7 +159,16 @@ impl WaitQueue {
         }
         let was_given = self.grant(units);
         while self.evicted.len() < self.waiting.len() && self.evict_one() {}
-        self.preempt(surplus, now);
+        // No busy connection is preempted while an idle one is left.
+        while !self.idle.is_empty() && self.to_preempt(surplus, now).next().is_some() {
+            self.evict_one();
+        }
+        for recall in self.to_preempt(surplus, now) {
+            recall.raise(match recall.priority.interruption {
+                Interruption::AtOnce => PreemptStage::Stop,
+                Interruption::AfterMessage | Interruption::Never => PreemptStage::Finish,
+            });
+        }
         was_given
     }
 
@@ -180,26 +189,20 @@ impl WaitQueue {
         self.taken() > before
     }
 
-    /// Preempts holders in favour of higher-priority waiters. Holders are always picked in the same
+    /// The holders to preempt for higher-priority waiters. Holders are always picked in the same
     /// order, so repeated calls preempt no more than needed. The first `surplus` holders are
     /// skipped: they already exceed the limit, so closing them frees no slot for a waiter. Each
     /// evicted holder takes the place of one preemption.
-    fn preempt(&self, surplus: usize, now: Instant) {
+    fn to_preempt(&self, surplus: usize, now: Instant) -> impl Iterator<Item = &Preemption> {
         let wanted = self.waiting.iter();
-        let wanted =
-            wanted.flat_map(|((level, _), waiter)| repeat_n(level.0, waiter.preempt_count(now)));
+        let wanted = wanted
+            .flat_map(move |((level, _), waiter)| repeat_n(level.0, waiter.preempt_count(now)));
         let holders = self.taken.iter().skip(surplus);
         let holders = holders.filter(|(order, _)| !self.evicted.contains(order));
         let pairs = wanted.skip(self.evicted.len()).zip(holders);
-        for (level, ((is_uninterruptible, own, _), Holder { recall, .. })) in pairs {
-            if *is_uninterruptible || *own >= level {
-                break;
-            }
-            recall.raise(match recall.priority.interruption {
-                Interruption::AtOnce => PreemptStage::Stop,
-                Interruption::AfterMessage | Interruption::Never => PreemptStage::Finish,
-            });
-        }
+        pairs.map_while(|(level, ((is_uninterruptible, own, _), holder))| {
+            (!is_uninterruptible && *own < level).then_some(&*holder.recall)
+        })
     }
 }
 

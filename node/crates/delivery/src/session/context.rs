@@ -94,12 +94,24 @@ impl SessionContext {
         drop(self.has_backlog.clone().wait_for(|has_backlog| !has_backlog).await);
     }
 
-    /// Lets other queues evict the session once its queue has no more mail. Never resolves; for use
-    /// in `select!` while waiting for a batch.
+    /// Resolves when the queue has mail that it cannot assign yet, as under a rate limit.
+    pub(super) async fn backlog_began(&self) {
+        let mut backlog = self.has_backlog.clone();
+        let has_begun = backlog.wait_for(|has_backlog| *has_backlog).await.is_ok();
+        // The last value of a destination that has stopped means nothing.
+        if !has_begun || backlog.has_changed().is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Lets other queues evict the session while its queue has no mail. Never resolves; for use in
+    /// `select!` while waiting for a batch.
     pub(super) async fn stay_idle(&self) {
-        self.backlog_ended().await;
-        let _mark = self.permit.mark_idle();
-        std::future::pending().await
+        loop {
+            self.backlog_ended().await;
+            let _mark = self.permit.mark_idle();
+            self.backlog_began().await;
+        }
     }
 
     /// Whether the queue has entered back-off mode since the session started. The session then ends

@@ -24,8 +24,8 @@ use tokio::sync::oneshot;
 use self::offers::Offered;
 pub(crate) use self::offers::{Offers, Request};
 pub(crate) use self::terms::Terms;
-use super::SessionContext;
 use super::connect::hosts::SmtpConnection;
+use super::{SessionAction, SessionContext};
 use crate::limits::IdleMark;
 use crate::observe::trace::{LineKind, Transcript};
 use crate::tls::policy_lookup::HostTlsPolicy;
@@ -35,6 +35,8 @@ use crate::tls::policy_lookup::HostTlsPolicy;
 const AGE_MAX: Duration = Duration::from_secs(300);
 /// How long a connection that has passed on its slot waits for the queue that received the slot.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
+/// How long a connection waits for the reply to QUIT while another queue waits for its slot.
+pub(super) const QUIT_WAIT: Duration = Duration::from_millis(200);
 
 /// What is known about a connection that may be shared.
 pub(crate) struct Shareable {
@@ -95,15 +97,19 @@ impl<'a> IdleSession<'a> {
     /// Handles preemption. A queue that waits for a slot has not planned its route yet, so it gets
     /// the slot first and then asks for the connection, to use it or to close it. Otherwise no
     /// connection would be shared while queues are waiting.
-    pub(super) async fn preempted(mut self) -> Option<Request> {
-        let offered = self.offered.as_mut()?;
-        let abandoned = self.session.permit.pass_on(offered.number)?;
-        tokio::select! {
+    pub(super) async fn preempted(mut self) -> SessionAction {
+        let passed = self.offered.as_mut().and_then(|offered| {
+            self.session.permit.pass_on(offered.number).map(|abandoned| (offered, abandoned))
+        });
+        let Some((offered, abandoned)) = passed else { return SessionAction::Yield(QUIT_WAIT) };
+        let request = tokio::select! {
             biased;
             request = offered.requested() => request,
             _ = abandoned => None,
             () = tokio::time::sleep(SUCCESSOR_WAIT) => None,
-        }
+        };
+        // The connection has no slot, so it must not stay open for the reply to QUIT.
+        request.map_or(SessionAction::Yield(Duration::ZERO), SessionAction::PassOn)
     }
 }
 
@@ -113,7 +119,7 @@ pub(super) async fn give(session: &SessionContext, link: SmtpConnection, request
     let text = format!("done {}, passing on the connection to {}", session.queue, link.mta);
     link.driver.transcript.write(LineKind::Connection, &text);
     if let Err(mut link) = request.reply.send(Box::new(link)) {
-        link.quit().await;
+        link.quit_within(Duration::ZERO).await;
     }
 }
 
@@ -165,8 +171,10 @@ pub(crate) async fn close_predecessor(session: &SessionContext) {
     let number = session.permit.predecessor();
     let Some(offer) = number.and_then(|number| session.shared.offers.take(number)) else { return };
     if let Some(mut link) = ask(session, offer).await {
-        link.quit().await;
+        link.quit_within(QUIT_WAIT).await;
         link.driver.transcript.write(LineKind::Connection, &format!("closed {}", link.mta));
-        session.shared.limits.release_slots(&session.permit, &link.slot_limits);
+        let slot_limits = std::mem::take(&mut link.slot_limits);
+        drop(link);
+        session.shared.limits.release_slots(&session.permit, &slot_limits);
     }
 }

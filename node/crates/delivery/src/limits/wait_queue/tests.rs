@@ -89,6 +89,21 @@ fn more_holders_are_preempted_the_longer_a_waiter_waits() {
 }
 
 #[test]
+fn a_long_wait_evicts_further_idle_holders_before_it_preempts_a_busy_one() {
+    let low = priority(10, Interruption::AfterMessage);
+    let (mut line, recalls) = taken(&[low; 3]);
+    let now = monotonic();
+    line.set_idle(1, low, true);
+    line.set_idle(2, low, true);
+    let _turn = line.wait(10, &recall(90), now);
+    for (after_s, asked) in [(0, [true, false, false]), (1, [true, true, false]), (2, [true; 3])] {
+        line.rebalance(UNITS, UNITS, now + Duration::from_secs(after_s));
+        let stages = recalls.iter().map(|recall| recall.stage() == PreemptStage::Finish);
+        assert_eq!(stages.collect::<Vec<_>>(), asked, "after {after_s} s");
+    }
+}
+
+#[test]
 fn connections_closed_by_a_smaller_limit_do_not_count_as_preempted_for_a_waiter() {
     let (mut line, recalls) = taken(&[priority(10, Interruption::AfterMessage); 3]);
     let now = monotonic();

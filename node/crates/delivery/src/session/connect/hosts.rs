@@ -3,8 +3,9 @@
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
-use convoy_base::clock::{Instant, Timestamp};
+use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_config::settings::{BounceUponNoMx, SourceHost};
 use convoy_dns::DnsError;
 use convoy_dns::mx_route::Candidate;
@@ -97,6 +98,11 @@ impl SmtpConnection {
         if self.driver.client.may_quit() {
             self.driver.quit().await;
         }
+    }
+
+    /// Like [`Self::quit`], but waits no longer than `wait`. The caller must drop the connection.
+    pub(crate) async fn quit_within(&mut self, wait: Duration) {
+        let _unanswered = tokio::time::timeout(wait, self.quit()).await;
     }
 
     /// The next event, or `None` if the connection must close because the tunnel's node is
@@ -195,6 +201,7 @@ pub(crate) async fn open(
     session: &SessionContext,
     mut purpose: Requirements<'_>,
 ) -> Result<(SmtpConnection, Vec<SocketAddr>), OpenError> {
+    session.permit.forget_refusals();
     let is_first = purpose.is_counted;
     if is_first {
         purpose.preference = session.shared.schedule.next_connections.take(&session.queue);
@@ -414,7 +421,8 @@ async fn give_up(session: &SessionContext, tried: TriedHosts, is_counted: bool) 
     if !session.is_rollup && !tried.hosts.is_empty() {
         session.notify(SessionEvent::Unreachable(tried.hosts)).await;
     }
-    OpenError::Throttled { until }
+    let has_room = session.shared.limits.make_room(&session.permit).await;
+    OpenError::Throttled { until: if has_room { monotonic() } else { until } }
 }
 
 /// Drops addresses to which the system has no route (often IPv6), provided that others remain.

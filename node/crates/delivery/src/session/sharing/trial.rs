@@ -35,7 +35,7 @@ pub(crate) fn has_failed(
         // A connection with a preference is always a new one. The source address stays the same,
         // because the refusal may be greylisting.
         let preference = Preference { source: link.source, ..Preference::default() };
-        session.shared.schedule.next_connections.put(&session.queue, preference);
+        session.shared.schedule.next_connections.put_if_absent(&session.queue, preference);
     } else {
         link.driver.release_replies();
     }
