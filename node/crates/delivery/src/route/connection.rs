@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use convoy_base::clock::lazy_timer::LazyTimer;
-use convoy_base::clock::{Instant, monotonic};
+use convoy_base::clock::monotonic;
 use convoy_smtp::client::{Client, Event, Phase, RemoteReply};
 use convoy_tls as tls;
 use convoy_tls::connector::WatchedStream;
@@ -316,7 +316,7 @@ impl Driver {
     pub(crate) async fn event(&mut self) -> Event {
         let mut now = monotonic();
         loop {
-            self.gather(now);
+            self.unsent.gather(&mut self.client, now);
             self.write_transcript();
             self.match_replies();
             if let Some(event) = self.client.poll() {
@@ -345,14 +345,6 @@ impl Driver {
         }
         self.client.quit(monotonic());
         while !matches!(self.event().await, Event::Closed | Event::Failed(_)) {}
-    }
-
-    /// Collects as much of the SMTP client's output as fits in one write.
-    fn gather(&mut self, now: Instant) {
-        while self.unsent.has_room() {
-            let Some(bytes) = self.client.transmit(now) else { return };
-            self.unsent.push(bytes);
-        }
     }
 
     /// Writes new commands and replies to the transcript.

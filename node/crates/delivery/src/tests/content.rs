@@ -12,6 +12,7 @@ use convoy_tls::cert::dkim_keys;
 use tempfile::TempDir;
 
 use super::{Harness, configuration, domain};
+use crate::content::workers::Cost;
 use crate::testing::{Behaviour, Message, Sink, Tls, tls_acceptor};
 
 const FROM: &str = "From: Example, Inc. <news@client.example>\r\n";
@@ -77,6 +78,33 @@ async fn queued_mail_is_repaired_and_folded_before_it_is_signed() {
         assert!(!received.data.contains("X-Secret"), "{}", received.data);
         assert_signed(&received.data, &record);
     }
+}
+
+#[actix_rt::test]
+async fn a_final_dot_does_not_wait_for_the_signature_of_the_next_message() {
+    let (directory, sink) = (TempDir::new().unwrap(), Sink::start(Behaviour::default()).await);
+    let text = domain("x.example", &sink, "dkim-sign yes\n max-smtp-out 1");
+    let site = Harness::start(&text);
+    let record = add_key(&site, directory.path(), &text);
+    let (body, content) = (format!("{FROM}\r\nhello\r\n"), &site.delivery.shared.content);
+    // Occupy the threads for quick jobs, so that only the first, large message can be signed.
+    let (mut releases, mut jobs) = (Vec::new(), Vec::new());
+    for _ in 0..std::thread::available_parallelism().unwrap().get() {
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        releases.push(release);
+        jobs.push(content.workers.run(Cost::Quick, move || released.recv()));
+    }
+    let large = body.clone() + &"0123456789abcdef\r\n".repeat(60_000);
+    site.queue.submit(Message { age_s: 9, ..message(&large) });
+    for _ in 0..4 {
+        site.queue.submit(message(&body));
+    }
+    site.queue.until(|state| (state.outcomes().len() == 1).then_some(())).await;
+    assert_eq!(content.signer.counts(), (1, 0));
+    drop(releases);
+    site.queue.until_empty().await;
+    assert_eq!((sink.messages().len(), content.signer.counts()), (5, (5, 0)));
+    sink.messages().iter().for_each(|received| assert_signed(&received.data, &record));
 }
 
 #[actix_rt::test]
