@@ -35,6 +35,11 @@ const REPORT_FIELD: &str = "tls-report-domain";
 /// The header field with which a message requests a signature.
 const OPTIONS_FIELD: &str = "x-dkim-options";
 
+/// Signing with a key over this size takes several times as long.
+const LARGE_KEY_BITS: usize = 2048;
+/// The text of a key with [`LARGE_KEY_BITS`] is shorter than this.
+const LARGE_KEY_TEXT_BYTES: usize = 2000;
+
 /// The names of the causes of missing signatures in metrics, indexed by [`SigningFailure::cause`].
 const CAUSES: [&str; 5] = ["no-key", "no-from", "bad-key", "malformed-header", "signing-failed"];
 
@@ -173,6 +178,23 @@ impl Signer {
     pub(crate) fn config_changed(&self) {
         self.logged.lock().clear();
         self.message_keys.clear();
+    }
+
+    /// Whether a signature of the message may use a large key. A key that the message supplies is
+    /// judged by its length, because parsing it is slow too.
+    pub(crate) fn has_large_key(&self, input: &SigningInput) -> bool {
+        let headers = Headers::parse(input.section.as_ref().map_or(&input.message, |s| &s.text));
+        let mut chooser = KeySelector::new(input, &headers, &self.message_keys);
+        let supplied = input.options.as_ref().and_then(|options| options.key.as_ref());
+        let all = input.settings.signatures.iter().enumerate();
+        all.filter(|(_, settings)| is_wanted(settings, || true)).any(|(n, settings)| match supplied
+            .filter(|_| n == 0)
+        {
+            Some(text) => text.0.len() > LARGE_KEY_TEXT_BYTES,
+            None => chooser
+                .choose(settings, n == 0)
+                .is_ok_and(|choice| choice.key.bits() > LARGE_KEY_BITS),
+        })
     }
 
     /// Makes the signatures that the settings require. `adapted` is the whole message as it is

@@ -174,3 +174,20 @@ fn only_mail_that_gets_a_signature_needs_a_worker() {
         assert_eq!(input.is_some(), expected, "{line}, {field}");
     }
 }
+
+#[test]
+fn only_a_key_over_2048_bits_is_large() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("key.pem").display().to_string();
+    for (bits, is_large) in [("2048", false), ("3072", true)] {
+        let mut openssl = std::process::Command::new("openssl");
+        assert!(openssl.args(["genrsa", "-out", &path, bits]).output().unwrap().status.success());
+        let config = with_key(&path, "dkim-sign yes\n");
+        let locator = Locator { group: GROUP, index: 1, slot: 0 };
+        let stored = Message::default().stored(locator, Timestamp(0));
+        let settings = (Arc::clone(&config), config.queue("x.example", "v1"));
+        let message = Bytes::from_static(b"From: a@mta.example\r\n\r\nhello\r\n");
+        let input = SigningInput::if_requested(settings, "v1", &stored, &message, None).unwrap();
+        assert_eq!(Signer::default().has_large_key(&input), is_large, "{bits}");
+    }
+}

@@ -3,13 +3,14 @@
 
 use tokio::sync::mpsc;
 
-use super::prepare::PreparedMessage;
+use super::prepare::{PreparedMessage, SigningMessage};
 use crate::destination::cursor::Batch;
 
 /// The next message to send.
 pub(crate) enum NextMessage {
     /// A batch that has not been loaded yet.
     Batch(Batch),
+    Signing(Box<SigningMessage>),
     Prepared(Box<PreparedMessage>),
 }
 

@@ -16,12 +16,14 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{BodyFault, OpenRecipient};
 use convoy_tls::policy::PolicyInput;
 
+use super::prefetch::NextMessage;
 use super::transfer::{NextStep, TransferResult, fit, is_disabled};
 use super::{no_attempt, requiretls, spf_check};
 use crate::content::adapt;
 use crate::content::body_cache::SMALL_BODY_BYTES;
 use crate::content::dkim::{Signatures, SigningFailure, SigningInput};
 use crate::content::rewrite::{self, HeaderSection};
+use crate::content::workers::{Cost, Job};
 use crate::destination::cursor::Batch;
 use crate::limits::PreemptStage;
 use crate::messages::BatchEnd;
@@ -35,6 +37,9 @@ use crate::store::hold;
 /// How long a session waits for memory for a large message. The connection to the server is idle
 /// during that time.
 const MEMORY_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the final dot of a message waits for the next message's signatures, so that the next
+/// commands can be pipelined after it.
+const PREFETCH_SIGNING_WAIT: Duration = Duration::from_millis(10);
 /// The result for a batch whose message is no longer in the queue.
 const GONE: BatchEnd = BatchEnd::Reported { later: None };
 
@@ -276,30 +281,41 @@ pub(crate) fn transaction(loaded: &LoadedBatch) -> Transaction {
     }
 }
 
-/// Folds, converts and signs a message as needed, in one job on a worker thread. Returns the
-/// adapted message, if it differs, and the signatures. Most unsigned mail needs no job.
-async fn run_job(
+/// The adapted message, if it differs, and the signatures.
+type JobOutput = (Option<Bytes>, Signatures);
+
+/// A prefetched message whose job has yet to finish.
+pub(crate) struct SigningMessage {
+    pub(crate) batch: Batch,
+    loaded: LoadedBatch,
+    job: Job<JobOutput>,
+}
+
+/// Starts the job that adapts a message to the server and then signs it, so that the signatures
+/// cover what is sent. Most unsigned mail needs no job.
+fn start_job(
     session: &SessionContext,
+    link: &SmtpConnection,
     loaded: &LoadedBatch,
-    offers_8bit: bool,
-) -> Result<(Option<Bytes>, Signatures), Unsendable> {
+) -> Option<Job<JobOutput>> {
     let (config, settings) = settings_now(session);
-    let converts = !offers_8bit && settings.convert_to_7bit;
+    let converts = !link.driver.client.extensions().eight_bit && settings.convert_to_7bit;
     let width = if converts { Width::SevenBit } else { Width::EightBit };
     let unfit = Some(loaded.pieces()).filter(|pieces| !adapt::fits(pieces, width));
     let (vmta, section) = (&session.queue.vmta, loaded.section.as_ref());
     let input =
         SigningInput::if_requested((config, settings), vmta, &loaded.stored, &loaded.body, section);
     if unfit.is_none() && input.is_none() {
-        return Ok((None, Signatures::default()));
+        return None;
     }
     let signer = Arc::clone(&session.shared.content.signer);
-    let job = session.shared.content.workers.run(loaded.body.len(), move || {
+    let has_large_key = input.as_ref().is_some_and(|input| signer.has_large_key(input));
+    let cost = Cost::of(loaded.body.len(), unfit.is_some(), has_large_key);
+    Some(session.shared.content.workers.run(cost, move || {
         let adapted = unfit.map(|pieces| adapt::for_smtp(pieces, width));
         let signatures = input.map(|input| signer.sign(&input, adapted.as_ref(), Timestamp::now()));
         (adapted, signatures.unwrap_or_default())
-    });
-    job.await.map_err(|_| Unsendable::NotAdapted)
+    }))
 }
 
 fn must_close(session: &SessionContext, link: &SmtpConnection) -> bool {
@@ -347,7 +363,40 @@ pub(crate) async fn prepare(
             return Err(ready(if left { BatchEnd::NotTried } else { end }));
         }
     }
-    match adapt_and_sign(session, link, &mut loaded).await {
+    let job = start_job(session, link, &loaded);
+    complete(session, link, batch, loaded, job).await
+}
+
+/// Completes the preparation of a prefetched message, on the connection that it was started for.
+pub(crate) async fn resume(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    message: Box<SigningMessage>,
+) -> Result<PreparedMessage, TransferResult> {
+    let SigningMessage { batch, loaded, job } = *message;
+    complete(session, link, batch, loaded, Some(job)).await
+}
+
+/// Waits for a message's job, and registers its transaction as in flight.
+async fn complete(
+    session: &SessionContext,
+    link: &mut SmtpConnection,
+    batch: Batch,
+    mut loaded: LoadedBatch,
+    job: Option<Job<JobOutput>>,
+) -> Result<PreparedMessage, TransferResult> {
+    let ready = |result| TransferResult { result, after: NextStep::Ready };
+    let output = match job {
+        None => Some(JobOutput::default()),
+        Some(job) => tokio::select! {
+            biased;
+            output = job => output.ok(),
+            () = session.permit.aborted() => {
+                return Err(TransferResult { result: BatchEnd::NotTried, after: NextStep::Quit });
+            }
+        },
+    };
+    match apply(link, &mut loaded, output) {
         Ok(()) => begin(session, batch, loaded).map_err(|_| ready(BatchEnd::Lost)),
         Err(reason) => {
             let end =
@@ -366,14 +415,14 @@ pub(crate) enum Unsendable {
     NotAdapted,
 }
 
-/// Adapts a message to the server and then signs it, so that the signatures cover what is sent.
-async fn adapt_and_sign(
-    session: &SessionContext,
-    link: &mut SmtpConnection,
+/// Adds the output of its job to a message. `output` is `None` if the job has failed.
+fn apply(
+    link: &SmtpConnection,
     loaded: &mut LoadedBatch,
+    output: Option<JobOutput>,
 ) -> Result<(), Unsendable> {
     let offered = link.driver.client.extensions();
-    let (adapted, signatures) = run_job(session, loaded, offered.eight_bit).await?;
+    let (adapted, signatures) = output.ok_or(Unsendable::NotAdapted)?;
     loaded.adapted = adapted;
     // Much mail has UTF-8 in its header although its sender did not ask for SMTPUTF8. Such mail is
     // also sent to servers that lack the extension, as Postfix does.
@@ -388,18 +437,26 @@ async fn adapt_and_sign(
     Ok(())
 }
 
-/// Adapts and signs a prefetched message, and registers its transaction as in flight. Returns the
-/// batch as an error if the message cannot be sent or this node may not begin it.
-pub(crate) async fn sign_and_begin(
+/// Adapts and signs a prefetched message, and registers its transaction as in flight. If the job
+/// does not finish soon, it continues while the session ends the current message.
+pub(crate) async fn prepare_ahead(
     session: &SessionContext,
     link: &mut SmtpConnection,
     batch: Batch,
     mut loaded: LoadedBatch,
-) -> Result<PreparedMessage, Batch> {
-    match adapt_and_sign(session, link, &mut loaded).await {
-        Ok(()) => begin(session, batch, loaded),
-        Err(_) => Err(batch),
+) -> NextMessage {
+    let output = match start_job(session, link, &loaded) {
+        None => Some(JobOutput::default()),
+        Some(mut job) => match tokio::time::timeout(PREFETCH_SIGNING_WAIT, &mut job).await {
+            Ok(output) => output.ok(),
+            Err(_) => return NextMessage::Signing(Box::new(SigningMessage { batch, loaded, job })),
+        },
+    };
+    if apply(link, &mut loaded, output).is_err() {
+        return NextMessage::Batch(batch);
     }
+    begin(session, batch, loaded)
+        .map_or_else(NextMessage::Batch, |prepared| NextMessage::Prepared(Box::new(prepared)))
 }
 
 fn begin(

@@ -21,7 +21,7 @@ use self::verdicts::IndexedOutcome;
 use super::no_attempt;
 use super::prefetch::{MessageSource, NextMessage};
 use super::prepare::{
-    LoadedBatch, PreparedMessage, load_ahead, prepare, sign_and_begin, transaction,
+    LoadedBatch, PreparedMessage, load_ahead, prepare, prepare_ahead, resume, transaction,
 };
 use crate::destination::cursor::Batch;
 use crate::limits::PreemptStage;
@@ -135,6 +135,9 @@ async fn start(
 ) -> Result<PreparedMessage, TransferResult> {
     let prepared = match message {
         NextMessage::Prepared(prepared) => *prepared,
+        NextMessage::Signing(message) => {
+            commits.drive_during(pin!(resume(session, link, message))).await?
+        }
         NextMessage::Batch(batch) => {
             // Keep driving earlier commits, whose messages may hold the memory that this one is
             // waiting for.
@@ -173,10 +176,7 @@ async fn prefetch(
     };
     let loaded = loaded.ok().and_then(|loaded| rollup::if_known_served(session, link, loaded));
     batches.next = Some(match loaded.filter(is_fit) {
-        Some(loaded) => match sign_and_begin(session, link, batch, loaded).await {
-            Ok(prepared) => NextMessage::Prepared(Box::new(prepared)),
-            Err(batch) => NextMessage::Batch(batch),
-        },
+        Some(loaded) => prepare_ahead(session, link, batch, loaded).await,
         // The batch cannot be pipelined, so it is handled normally when it is reached.
         None => NextMessage::Batch(batch),
     });
@@ -235,6 +235,7 @@ async fn send<'a>(
     // The next message was prepared for, and perhaps begun on, the connection that is being left.
     batches.next = batches.next.take().map(|next| match next {
         NextMessage::Prepared(prepared) => NextMessage::Batch(prepared.batch),
+        NextMessage::Signing(message) => NextMessage::Batch(message.batch),
         NextMessage::Batch(_) => next,
     });
     Box::pin(failover.switch(session, link, ended, alternative, commits)).await
@@ -413,7 +414,7 @@ async fn run_transaction(
                 if !wait_to_send_dot(session, link, commits).await {
                     return TransactionEnd::Lost;
                 }
-                prefetch(session, link, batches).await;
+                commits.drive_during(pin!(prefetch(session, link, batches))).await;
                 // The final dot comes next, after which the server may have the message. Nothing is
                 // awaited between these checks and sending it.
                 let stage = session.permit.stage();
