@@ -36,9 +36,13 @@ impl MergeBudget {
         bytes: u64,
         memory_limit: u64,
     ) -> Option<SemaphorePermit<'_>> {
-        let share = bytes.saturating_mul(GROUP_PERMITS.into()) / max_group_bytes(memory_limit);
+        let (scaled, full) =
+            (bytes.saturating_mul(GROUP_PERMITS.into()), max_group_bytes(memory_limit));
+        if scaled < full {
+            return None;
+        }
         let all = GROUPS * u64::from(GROUP_PERMITS);
-        let permits = u32::try_from(share.min(all)).ok().filter(|permits| *permits > 0)?;
+        let permits = u32::try_from(scaled.div_ceil(full).min(all)).ok()?;
         // The semaphore is never closed.
         self.0.acquire_many(permits).await.ok()
     }
@@ -60,5 +64,13 @@ mod tests {
         assert!(reserve(100_000).is_some());
         drop(full);
         assert!(reserve(u64::MAX).is_some(), "a message larger than the budget must get a turn");
+    }
+
+    #[test]
+    fn groups_never_exceed_the_budget_together() {
+        let (budget, bytes) = (MergeBudget::default(), 250_000);
+        let reserve = || budget.reserve(bytes, 256 << 20).now_or_never();
+        let held: Vec<_> = std::iter::from_fn(reserve).take(1000).collect();
+        assert!(held.len() as u64 * bytes <= GROUPS * MAX_GROUP_BYTES, "{}", held.len());
     }
 }

@@ -5,6 +5,7 @@
 //! merge. The messages then get the same ids, which lets the queue skip those that it already has.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::pin::pin;
 use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
@@ -18,6 +19,7 @@ use convoy_smtp::server::{HEADROOM_BYTES, Incoming};
 use convoy_state::model::{Pressure, SubmitError};
 use convoy_state::sharing::{BodyOwner, Sharing};
 use futures_util::future::join_all;
+use tokio::sync::Mutex;
 use tracing::warn;
 
 use crate::admission::{ByteLease, merge_budget};
@@ -29,7 +31,11 @@ use crate::submission::{ConnectionInfo, Reception, SubmitChannel};
 
 /// Maximum number of messages built at a time.
 const MAX_GROUP_MESSAGES: usize = 128;
-/// The number and total size of the messages that are checked before other connections get to run.
+/// A smaller merge is stored as ordinary similar mail, so that its template does not displace the
+/// base of a campaign in the store.
+const MIN_TEMPLATE_MESSAGES: usize = 8;
+/// The number and total size of the messages that are checked or built before other connections get
+/// to run.
 const CHECKED_MESSAGES: u64 = 16;
 const CHECKED_BYTES: u64 = 1024 * 1024;
 
@@ -149,8 +155,8 @@ struct SharedTemplate<'a> {
     lease: ByteLease,
 }
 
-/// Lets other connections on this thread run while a merge is checked. Yielding after every message
-/// would cost more than the check, because the runtime polls its sockets each time.
+/// Lets other connections on this thread run while a merge is checked or built. Yielding after
+/// every message would cost more than the check, because the runtime polls its sockets each time.
 #[derive(Default)]
 struct Pacer {
     bytes: u64,
@@ -211,11 +217,15 @@ impl Merge<'_> {
     /// text. Without it, the store treats the messages like any others.
     fn shared_template(&self, plan: &MergePlan) -> Option<SharedTemplate<'_>> {
         let template_bytes: u64 = self.batch.parts.values().map(|part| part.len() as u64).sum();
-        if plan.sizes.len() < 2 || plan.sizes.iter().sum::<u64>() <= template_bytes {
+        if plan.sizes.len() < MIN_TEMPLATE_MESSAGES
+            || plan.sizes.iter().sum::<u64>() <= template_bytes
+        {
             return None;
         }
         let mut lease = self.shared.admission.lease();
-        if !lease.resize(ScannedTemplate::copied_bytes(self.batch) as u64, self.memory_limit()) {
+        // The other half of the limit is promised to groups.
+        if !lease.resize(ScannedTemplate::copied_bytes(self.batch) as u64, self.memory_limit() / 2)
+        {
             return None;
         }
         Some(SharedTemplate { scanned: ScannedTemplate::new(self.batch)?, lease })
@@ -260,10 +270,22 @@ impl Merge<'_> {
     ) -> Vec<Result<usize, Reply>> {
         let bytes = numbers.iter().map(|number| plan.sizes[*number]).sum();
         let reserving = self.shared.admission.merges.reserve(bytes, self.memory_limit());
-        let Ok(_share) = tokio::time::timeout(self.patience(), reserving).await else {
+        let Ok(share) = tokio::time::timeout(self.patience(), reserving).await else {
             return vec![Err(refusal(&SubmitError::Busy))];
         };
-        join_all(numbers.iter().map(|number| self.store_one(*number, plan, template))).await
+        let pacer = &Mutex::new(Pacer::default());
+        let mut storing = pin!(join_all(numbers.iter().map(|&number| async move {
+            // While one message yields, the later ones wait for the lock.
+            pacer.lock().await.count(plan.sizes[number]).await;
+            self.store_one(number, plan, template).await
+        })));
+        let slow = self.shared.commit_timeouts.slow;
+        if let Ok(results) = tokio::time::timeout(slow, &mut storing).await {
+            return results;
+        }
+        // A stalled partition must not block other merges. The messages keep their memory leases.
+        drop(share);
+        storing.await
     }
 
     /// Builds a message, and lists the pieces of it that come from the template.

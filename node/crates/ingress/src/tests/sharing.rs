@@ -78,10 +78,10 @@ fn the_messages_of_a_merge_share_one_template() {
             assert!(*once && body.len() > 50_000 && own_bytes(body, sharing) < 800);
             assert_eq!(template(sharing).as_ptr(), first.as_ptr());
         }
-        send_merge(&mut client, &tokens(2), &[newsletter()]).await;
+        send_merge(&mut client, &tokens(8), &[newsletter()]).await;
         assert_eq!(template(&take(&site)[0].1), first);
-        // The store compares a single message with earlier ones instead.
-        send_merge(&mut client, &tokens(1), &[newsletter()]).await;
+        // The store compares the messages of a small merge with earlier ones instead.
+        send_merge(&mut client, &tokens(7), &[newsletter()]).await;
         assert!(take(&site)[0].1.merge.is_none());
     });
 }
@@ -92,11 +92,13 @@ fn the_copies_of_a_verp_message_share_its_text() {
         let site = start("", " verp-default yes\n bcc archive@b.example\n");
         let mut client = site.greeted().await;
         client.envelope().await;
-        client.command("RCPT TO:<e@d.example>", "250").await;
+        for number in 0..3 {
+            client.command(&format!("RCPT TO:<e{number}@d.example>"), "250").await;
+        }
         client.command("DATA", "354").await;
         client.command(&format!("{}.", newsletter()), "250").await;
         let shared = take(&site);
-        assert_eq!(shared.len(), 4);
+        assert_eq!(shared.len(), 8);
         assert!(shared.iter().all(|(body, sharing, _)| own_bytes(body, sharing) < 400));
     });
 }
@@ -139,15 +141,16 @@ fn segments_reproduce_the_body_after_any_edit_of_the_header() {
                 };
                 let parts: Vec<String> = (0..3).map(part).collect();
                 let variables = ["a=1 b=x", "a=\"Field: x\" *parts=3,1,1", "b=\"\" *parts=2-3"];
-                send_merge(&mut client, &variables.map(str::to_owned), &parts).await;
+                let variables = [variables; 3].concat().into_iter().map(str::to_owned);
+                send_merge(&mut client, &variables.collect::<Vec<_>>(), &parts).await;
                 for (body, sharing, _) in take(&site) {
                     messages += 1;
                     described += usize::from(own_bytes(&body, &sharing) < body.len());
                 }
             }
         }
-        assert_eq!(messages, 900);
-        assert!(described > 700, "{described}");
+        assert_eq!(messages, 2700);
+        assert!(described > 2100, "{described}");
     });
 }
 
@@ -209,8 +212,9 @@ fn a_transmission_belongs_to_its_api_key_and_shares_its_text() {
             keys[0], keys[1]
         ));
         for key in keys {
+            let recipient = |n| serde_json::json!({"address": format!("r{n}@x.example")});
             let json = serde_json::json!({
-                "recipients": [{"address": "a@x.example"}, {"address": "b@x.example"}],
+                "recipients": (0..8).map(recipient).collect::<Vec<_>>(),
                 "content": {"from": "n@b.example", "subject": key, "html": newsletter()},
             });
             let json = format!("{json}\r\n");
@@ -221,7 +225,7 @@ fn a_transmission_belongs_to_its_api_key_and_shares_its_text() {
                 .await;
             client.expect("HTTP/1.1 200").await;
             let shared = take(&site);
-            assert_eq!(shared.len(), 2);
+            assert_eq!(shared.len(), 8);
             for (body, sharing, _) in shared {
                 assert_eq!(sharing.owner, Submitter::ApiKey(key.as_bytes()).body_owner());
                 assert!(own_bytes(&body, &sharing) < 800);
@@ -238,16 +242,17 @@ fn a_pickup_file_belongs_to_its_directory() {
         std::fs::create_dir(&directory).unwrap();
         let head = "x-sender: a@b.example\r\nx-receiver: c@d.example\r\n";
         std::fs::write(directory.join("one"), format!("{head}{}", newsletter())).unwrap();
-        let recipients = "RCPT TO:<c@d.example>\r\nRCPT TO:<e@d.example>\r\n";
+        let recipients =
+            (0..8).map(|n| format!("RCPT TO:<r{n}@d.example>\r\n")).collect::<Vec<_>>().concat();
         let merge = format!("XMRG FROM:<a@b.example>\r\n{recipients}XPRT 1 LAST\r\n");
         std::fs::write(directory.join("two"), format!("{merge}{}.\r\n", newsletter())).unwrap();
         let site = start(&format!("pickup {at}/in {at}/bad\n"), "");
         actix_rt::spawn(site.ingress.pick_up());
-        site.store.ended.acquire_many(3).await.unwrap().forget();
+        site.store.ended.acquire_many(9).await.unwrap().forget();
         let (shared, owner) = (take(&site), Submitter::Pickup(&directory).body_owner());
         assert!(shared.iter().all(|(_, sharing, once)| *once && sharing.owner == owner));
         let merged = shared.iter().filter(|(body, sharing, _)| own_bytes(body, sharing) < 400);
-        assert_eq!(merged.count(), 2);
+        assert_eq!(merged.count(), 8);
     });
 }
 
