@@ -2,7 +2,7 @@
 //! stream.
 
 use std::collections::VecDeque;
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -302,7 +302,21 @@ impl AsyncWrite for End {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    /// Sends as much of the slices as fits into one frame.
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
+        let total: usize = slices.iter().map(|slice| slice.len()).sum();
         if this.has_ended {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
@@ -310,7 +324,7 @@ impl AsyncWrite for End {
             if let RemoteState::Broken(broken) = &this.remote {
                 return Poll::Ready(Err(broken.error()));
             }
-            if this.send_window.max_frame_bytes() > 0 || bytes.is_empty() {
+            if this.send_window.max_frame_bytes() > 0 || total == 0 {
                 break;
             }
             if this.poll_frame(cx).is_pending() {
@@ -319,8 +333,13 @@ impl AsyncWrite for End {
             }
         }
         ready!(this.poll_capacity(cx))?;
-        let count = bytes.len().min(this.send_window.max_frame_bytes());
-        this.send(Kind::Data(Bytes::copy_from_slice(&bytes[..count])))?;
+        let count = total.min(this.send_window.max_frame_bytes());
+        let mut data: Vec<u8> = Vec::with_capacity(count);
+        for slice in slices {
+            let length = slice.len().min(count - data.len());
+            data.extend_from_slice(&slice[..length]);
+        }
+        this.send(Kind::Data(Bytes::from(data)))?;
         this.send_window.spend(count);
         Poll::Ready(Ok(count))
     }
