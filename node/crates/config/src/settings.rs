@@ -778,6 +778,7 @@ pub struct DomainSettings {
     pub smtp_multiple_line_response_timeout: Duration,
     pub connection_idle_timeout: Duration,
     pub share_connections: bool,
+    pub domain_affinity: bool,
     pub ignore_8bitmime: bool,
     pub convert_to_7bit: bool,
     pub ignore_chunking: bool,

@@ -100,6 +100,8 @@ impl Components {
         let ingress =
             Ingress::start_on_hold(swap, queue.clone(), secrets, threads.arbiters(), deps);
         let ingress = Arc::new(ingress.context("cannot accept mail")?);
+        let weak = Arc::downgrade(&ingress);
+        queue.watch_memory(move || weak.upgrade().is_some_and(|it| it.is_low_on_memory()));
 
         let until_shutdown = vec![runtime.spawn(lookup_task)];
         let components = Self {

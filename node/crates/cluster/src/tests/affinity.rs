@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use convoy_base::id::{NodeId, QueueName};
 use convoy_state::api::{Departure, Departures, Inbox as _, Inspect, Meta as _};
+use convoy_state::meta::model::{Change, NodeDescription};
 use convoy_state::testing;
 use futures_util::future::join_all;
 
@@ -12,7 +13,7 @@ use crate::testing::TestCluster;
 
 const DOMAINS: u128 = 30;
 
-/// Subdomains of `relayed.example` have a smart host, and those of `hosted.example` one MX host.
+/// Subdomains of `relayed.example` have no affinity, and those of `hosted.example` one MX host.
 struct Routes;
 
 impl Departures for Routes {
@@ -27,7 +28,7 @@ impl Departures for Routes {
 }
 
 /// Three nodes that all know that each partition has its preferred leader.
-async fn cluster() -> TestCluster {
+async fn cluster_at_level_1() -> TestCluster {
     let world = TestCluster::of(3, 8).await;
     let is_balanced = |node: NodeId| {
         let cluster = Arc::clone(&world.queue(node).cluster().borrow());
@@ -41,6 +42,22 @@ async fn cluster() -> TestCluster {
     for node in world.ids() {
         world.queue(node).enable_affinity(Arc::new(Routes));
     }
+    world
+}
+
+/// The same at the level from which affinity applies.
+async fn cluster() -> TestCluster {
+    let world = cluster_at_level_1().await;
+    let queue = world.queue(NodeId(1));
+    let members = queue.cluster().borrow().members.clone();
+    for (node, member) in members {
+        let address = member.address;
+        let description = NodeDescription { address, level: 2, ..NodeDescription::default() };
+        queue.change(Change::describe(node, &description)).await.unwrap();
+    }
+    queue.change(Change::raise_level(2)).await.unwrap();
+    let is_raised = |node| world.queue(node).cluster().borrow().level == 2;
+    world.until("the level is raised", || world.ids().into_iter().all(is_raised)).await;
     world
 }
 
@@ -76,6 +93,38 @@ async fn a_small_domain_has_one_sender_and_other_mail_stays_where_it_arrives() {
         assert!(kept(|_| "large.example".to_owned()).await >= 48);
         assert!(kept(|n| format!("d{n}.hosted.example")).await >= 48);
     }
+}
+
+/// The sender of each of many domains, whose messages are submitted one by one at node 1.
+async fn senders_of(world: &TestCluster, parent: &str) -> Vec<NodeId> {
+    let mut senders = Vec::new();
+    for number in 0..DOMAINS {
+        senders.extend(submit(world, NodeId(1), format!("d{number}.{parent}")).await);
+    }
+    senders
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_mail_is_forwarded_before_the_upgrade_is_finished() {
+    let world = cluster_at_level_1().await;
+    assert_eq!(BTreeSet::from_iter(senders_of(&world, "example").await), [NodeId(1)].into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn domains_with_one_next_hop_are_forwarded_to_one_node() {
+    let world = cluster().await;
+    let mut senders = BTreeSet::from_iter(senders_of(&world, "hosted.example").await);
+    senders.remove(&NodeId(1));
+    assert!(senders.len() <= 1, "{senders:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_refuses_mail_is_sent_one_message() {
+    let world = cluster().await;
+    world.queue(NodeId(2)).watch_memory(|| true);
+    let senders = senders_of(&world, "example").await;
+    assert!(senders.iter().filter(|node| **node == NodeId(2)).count() <= 1, "{senders:?}");
+    assert!(senders.iter().any(|node| *node != NodeId(1)), "{senders:?}");
 }
 
 /// Submits to many domains at `node` while another node fails, and checks that each message is

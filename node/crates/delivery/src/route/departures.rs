@@ -7,7 +7,7 @@ use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::model::pseudo_queues::sends_nothing;
 use convoy_config::model::rollups::is_rollup;
-use convoy_config::settings::{DeliveryType, SourceHost};
+use convoy_config::settings::{DeliveryType, RouteHost, RouteTarget, SourceHost};
 use convoy_dns::mx_cache::MxCache;
 use convoy_state::api::{Departure, Departures};
 
@@ -33,19 +33,35 @@ impl ConfiguredDepartures {
     }
 }
 
+/// A name for a host in `smtp-hosts` that is the same on every node and needs no lookup.
+fn name_of(host: &RouteHost) -> String {
+    let name = match &host.target {
+        RouteTarget::Address(address) => format!("[{address}]"),
+        RouteTarget::Host(name) | RouteTarget::Mx(name) => name.clone(),
+    };
+    match host.port {
+        Some(port) => format!("{name}:{port}"),
+        None => name,
+    }
+}
+
 impl Departures for ConfiguredDepartures {
     fn of(&self, queue: &QueueName) -> Departure {
         let config = self.config.load();
         let settings = config.queue(&queue.domain, &queue.vmta);
-        let is_direct = matches!(settings.delivery_type, DeliveryType::Smtp)
-            && settings.smtp_hosts.is_empty()
+        let has_affinity = settings.domain_affinity
+            && matches!(settings.delivery_type, DeliveryType::Smtp)
             && !sends_nothing(&queue.domain);
-        if !is_direct {
+        if !has_affinity {
             return Departure::Shared;
         }
         let hosts = plan::sources(&config, &queue.vmta).unwrap_or_default();
         let sources = hosts.iter().flat_map(SourceHost::of_nodes).copied().collect();
-        Departure::Direct { sources, host: self.preferred_host(&queue.domain) }
+        let host = match settings.smtp_hosts.first() {
+            Some(preferred) => preferred.iter().map(name_of).min(),
+            None => self.preferred_host(&queue.domain),
+        };
+        Departure::Direct { sources, host }
     }
 }
 
@@ -58,9 +74,10 @@ mod tests {
     use crate::testing::FakeResolver;
 
     #[actix_rt::test]
-    async fn only_mail_for_mx_hosts_needs_connections_of_its_own() {
+    async fn smtp_mail_has_an_affinity_to_its_next_hop_unless_that_is_turned_off() {
         let text = "<virtual-mta v1>\n smtp-source-host 192.0.2.1 a.example\n</virtual-mta>\n\
-            <domain relayed.example>\n smtp-hosts [192.0.2.9]\n</domain>\n\
+            <domain relayed.example>\n smtp-hosts [192.0.2.9]:26\n</domain>\n\
+            <domain off.example>\n domain-affinity no\n</domain>\n\
             <domain dropped.example>\n type discard\n</domain>\n";
         let config = Arc::new(ArcSwap::from_pointee(Config::from_text(text).unwrap()));
         let mx = |preference, host: &str| Mx { preference, host: host.to_owned() };
@@ -71,10 +88,12 @@ mod tests {
         mx_cache.of("known.example").await.unwrap();
         let departures = ConfiguredDepartures { config, mx_cache };
         let (sources, host) = (vec!["192.0.2.1".parse().unwrap()], Some("b.example".to_owned()));
+        let relay = Some("[192.0.2.9]:26".to_owned());
         for (domain, vmta, expected) in [
             ("new.example", DEFAULT_VMTA, Departure::Direct { sources: vec![], host: None }),
             ("known.example", "v1", Departure::Direct { sources, host }),
-            ("relayed.example", "v1", Departure::Shared),
+            ("relayed.example", DEFAULT_VMTA, Departure::Direct { sources: vec![], host: relay }),
+            ("off.example", "v1", Departure::Shared),
             ("dropped.example", "v1", Departure::Shared),
         ] {
             let queue = QueueName { domain: domain.to_owned(), vmta: vmta.to_owned() };

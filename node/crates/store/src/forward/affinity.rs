@@ -1,10 +1,10 @@
 //! Domain affinity: the mail of a small domain is stored in a partition that one particular node
 //! leads, so that only that node opens connections to the domain.
 //!
-//! Affinity is a preference. Any partition can store any message, so nodes need not agree on it,
-//! and a node of any version can receive a forwarded message.
+//! Affinity is a preference. Any partition can store any message, so nodes need not agree on it.
 
 mod health;
+pub(super) mod overload;
 mod policy;
 mod rates;
 
@@ -25,12 +25,16 @@ use crate::queue::Queue;
 
 /// A leader that has been silent for this long may be about to be replaced, and is sent no mail.
 const SILENCE: Duration = Duration::from_millis(400);
+/// The format from which affinity applies. Affinity changes the address that mail leaves from, so
+/// it waits until the operator has finished the upgrade.
+const FIRST_FORMAT: u32 = 2;
 
 /// What this node knows in order to apply domain affinity.
 pub(crate) struct Affinity {
     departures: Arc<dyn Departures>,
     rates: Mutex<RecentRates>,
     health: Mutex<NodeHealth>,
+    is_low_on_memory: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
 /// Unset until [`Queue::enable_affinity`] is called.
@@ -69,13 +73,14 @@ impl Queue {
             departures,
             rates: Mutex::new(RecentRates::new(monotonic())),
             health: Mutex::default(),
+            is_low_on_memory: OnceLock::new(),
         });
     }
 
     /// Begins to forward a new message, if another node should send it and is answering promptly.
     pub(crate) fn forwarding(&self, submission: &Submission) -> Option<Forwarding<'_>> {
         let affinity = self.affinity.get()?;
-        if self.meta.cluster.borrow().members.len() < 2 {
+        if self.format() < FIRST_FORMAT || self.meta.cluster.borrow().members.len() < 2 {
             return None;
         }
         let (queue, now) = (policy::queue_of(submission)?, monotonic());
@@ -85,22 +90,24 @@ impl Queue {
         let Departure::Direct { sources, host } = affinity.departures.of(queue) else {
             return None;
         };
-        // Domains with the same MX host share connections, so they can be large together.
-        let of_host = host.map(|host| ("mx", host, &queue.vmta));
+        // Domains with the same next hop share connections, so they can be large together.
+        let of_host = host.as_ref().map(|host| ("host", host, &queue.vmta));
         if of_host.is_some_and(|key| affinity.rates.lock().count_and_is_large(&key, now)) {
             return None;
         }
         let led = |group| Some((group, self.leader_of(group)?));
         let mut leaders: Vec<(GroupId, NodeId)> = self.partitions().filter_map(led).collect();
         let cluster = Arc::clone(&self.meta.cluster.borrow());
-        let node = policy::sender(&queue.domain, &sources, &cluster.members, &leaders)?;
+        let key = policy::key(&queue.domain, host.as_deref());
+        let node = policy::sender(key, &sources, &cluster, &leaders)?;
         if node == self.node || self.peers.is_lost(node) {
             return None;
         }
         // Use the partition that the node uses for its own mail, so that both share log entries.
         leaders.retain(|(_, leader)| *leader == node);
         let turn = self.turn(submission.envelope.id);
-        let is_heard = |(group, _): &(GroupId, NodeId)| self.hears_leader(*group, SILENCE);
+        let is_heard =
+            |(group, _): &(GroupId, NodeId)| self.has_fresh_leader(*group, node, SILENCE);
         let (group, _) = *find_round_robin(&leaders, turn, is_heard)?;
         let health = &affinity.health;
         if !health.lock().begin(node, now) {

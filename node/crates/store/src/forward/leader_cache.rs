@@ -46,6 +46,8 @@ struct CachedLeader {
 #[derive(Debug, Default)]
 pub(crate) struct LeaderCache {
     heard: Mutex<BTreeMap<GroupId, CachedLeader>>,
+    /// The nodes that answered the last poll, and when that poll began.
+    answered: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl LeaderCache {
@@ -53,6 +55,11 @@ impl LeaderCache {
     pub(crate) fn of(&self, group: GroupId, now: Instant) -> Option<NodeId> {
         let heard = self.heard.lock().get(&group).copied();
         heard.filter(|heard| heard.at + CACHE_TTL > now).map(|heard| heard.leader)
+    }
+
+    /// Whether `node` has answered the last poll, and its next answer is at most `within` overdue.
+    fn is_answering(&self, node: NodeId, within: Duration, now: Instant) -> bool {
+        self.answered.lock().get(&node).is_some_and(|at| *at + POLL_INTERVAL + within > now)
     }
 
     /// Records a reported leader. The later term wins, since an earlier one comes from a lagging
@@ -92,18 +99,28 @@ impl Queue {
 
     /// Whether the group is led by another node that was heard from recently.
     pub(crate) fn is_served_elsewhere(&self, group: GroupId) -> bool {
-        self.hears_leader(group, RaftGroupStatus::SILENCE)
-    }
-
-    /// Whether the group is led by another node that the local replica has heard from `within` this
-    /// time, or that other nodes report as leader.
-    pub(super) fn hears_leader(&self, group: GroupId, within: Duration) -> bool {
         let leader = self.leader_of(group).filter(|leader| *leader != self.node);
         let now = monotonic();
         let heard = self.groups.get(&group).and_then(|replica| replica.heard());
-        let is_heard = heard.is_some_and(|at| at + within > now);
+        let is_heard = heard.is_some_and(|at| at + RaftGroupStatus::SILENCE > now);
         // Other nodes report a leader only while they hear from it.
         leader.is_some() && (is_heard || self.leaders.of(group, now) == leader)
+    }
+
+    /// Whether this node itself has heard from `leader`, the group's leader, `within` this time.
+    /// The reports of other nodes do not count, because they can be seconds old.
+    pub(super) fn has_fresh_leader(
+        &self,
+        group: GroupId,
+        leader: NodeId,
+        within: Duration,
+    ) -> bool {
+        let now = monotonic();
+        if !belongs(&self.meta.cluster.borrow(), group, self.node) {
+            return self.leaders.is_answering(leader, within, now);
+        }
+        let replica = self.groups.get(&group).filter(|replica| replica.leader() == Some(leader));
+        replica.and_then(|replica| replica.heard()).is_some_and(|at| at + within > now)
     }
 
     /// The groups to query on each node: every voter is asked about a group whose leader no local
@@ -141,6 +158,7 @@ async fn run(queue: Weak<Queue>) {
         let Some(strong) = queue.upgrade() else { return };
         let (asks, peers) = (strong.leaders_to_ask(), strong.peers());
         drop(strong);
+        let (nodes, asked_at): (Vec<NodeId>, _) = (asks.keys().copied().collect(), monotonic());
         let asked = asks.into_iter().map(|(node, groups)| query_leaders(&*peers, node, groups));
         let answers = join_all(asked).await;
         let refusal = answers.iter().find_map(|answer| answer.as_ref().err().and_then(removal));
@@ -148,10 +166,11 @@ async fn run(queue: Weak<Queue>) {
         if let Some(refusal) = refusal.filter(|_| refusals == REFUSALS_UNTIL_REMOVED) {
             tracing::error!("{refusal}");
         }
-        let replies: Vec<ReportedLeader> = answers.into_iter().flatten().flatten().collect();
         let Some(strong) = queue.upgrade() else { return };
+        let answered = nodes.into_iter().zip(&answers).filter(|(_, answer)| answer.is_ok());
+        *strong.leaders.answered.lock() = answered.map(|(node, _)| (node, asked_at)).collect();
         let now = monotonic();
-        for (group, leader, term) in replies {
+        for (group, leader, term) in answers.into_iter().flatten().flatten() {
             strong.leaders.take(group, leader, term, now);
         }
         drop(strong);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -56,7 +56,10 @@ impl Queue {
             }
         };
         match answered {
-            Ok(Ok(reply)) => read_reply(group, &reply.into_inner()),
+            Ok(Ok(reply)) => {
+                self.note_overload(node, reply.metadata());
+                read_reply(group, reply.get_ref())
+            }
             Ok(Err(status)) => {
                 tracing::debug!("cannot forward a command for {group} to {node}: {status}");
                 Err(if is_connect_error(&status) {
@@ -86,6 +89,7 @@ impl Queue {
             raft: RaftService::new(Arc::clone(&self.groups)),
             members: Arc::clone(&self.members),
             node: self.node,
+            queue: Arc::downgrade(self),
         };
         PeerServer::new(service)
             .max_decoding_message_size(MESSAGE_BYTES)
@@ -210,6 +214,7 @@ pub struct PeerService {
     raft: RaftService,
     members: Arc<BTreeMap<GroupId, LocalReplica>>,
     node: NodeId,
+    queue: Weak<Queue>,
 }
 
 #[tonic::async_trait]
@@ -306,16 +311,23 @@ impl Peer for PeerService {
         let (group, draft, when) = read_command(request.into_inner()).await?;
         let member = self.members.get(&group);
         let member = member.ok_or_else(|| Status::not_found(format!("no group {group} here")))?;
-        if member.group.leads_without_quorum() {
-            // Without a quorum the command would wait here, whereas another group may store it
-            // immediately.
+        let is_submission = matches!(draft.parts().0.kind, Some(proto::command::Kind::Submit(_)));
+        let queue = || self.queue.upgrade().filter(|_| is_submission);
+        if member.group.leads_without_quorum()
+            || queue().is_some_and(|queue| queue.tracked_figures(&member.group).stalled)
+        {
+            // The command would wait here, whereas another group may store it immediately.
             return Ok(Response::new(reply(Err(ProposalFailure::NotLeader))));
         }
         let told = match member.proposer.offer(draft, when) {
             Ok(answer) => answer.await.unwrap_or(Err(ProposalFailure::Unknown)),
             Err(failure) => Err(failure),
         };
-        Ok(Response::new(reply(told)))
+        let mut response = Response::new(reply(told));
+        if let Some(queue) = queue() {
+            queue.report_overload(response.metadata_mut());
+        }
+        Ok(response)
     }
 }
 

@@ -83,6 +83,7 @@ pub(crate) fn domain_settings(view: &View<'_>) -> DomainSettings {
         smtp_multiple_line_response_timeout: view.time("smtp-multiple-line-response-timeout"),
         connection_idle_timeout: view.time("connection-idle-timeout"),
         share_connections: view.flag("share-connections"),
+        domain_affinity: view.flag("domain-affinity"),
         ignore_8bitmime: view.flag("ignore-8bitmime"),
         convert_to_7bit: view.flag("convert-to-7bit"),
         ignore_chunking: view.flag("ignore-chunking"),

@@ -188,6 +188,16 @@ pub(super) const TABLE: &[Directive] = &[
              and let other queues take over its idle connections. Both queues must use the same \
              virtual MTA, source address, host name, host address, credentials and TLS policy.",
         ),
+    Directive::new("domain-affinity", DOMAIN, BOOLEAN)
+        .default("yes")
+        .since("convoy 0.2")
+        .example("domain-affinity no")
+        .doc(
+            "In a cluster at level 2, let one node send the queue's mail while the queue and its \
+             next hop get little mail, so that the other nodes open no connections. Without \
+             smtp-source-host, the mail leaves with that node's address and host name. If set to \
+             no, the receiving node stores the mail in a partition that it leads.",
+        ),
     Directive::new(
         "max-cold-virtual-mta-msg",
         DOMAIN,

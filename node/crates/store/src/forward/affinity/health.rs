@@ -46,16 +46,22 @@ impl NodeHealth {
         is_healthy
     }
 
+    /// Sends `node` no message before `until`.
+    pub(super) fn avoid(&mut self, node: NodeId, until: Instant) {
+        let avoided_until = &mut self.0.entry(node).or_default().avoided_until;
+        *avoided_until = Some(until).max(*avoided_until);
+    }
+
     /// Ends the attempt that was registered at `began`.
     pub(super) fn end(&mut self, node: NodeId, began: Instant, now: Instant, is_stored: bool) {
-        let Attempts { unanswered, avoided_until } = self.0.entry(node).or_default();
+        let unanswered = &mut self.0.entry(node).or_default().unanswered;
         if let Some(position) = unanswered.iter().position(|one| *one == began) {
             unanswered.remove(position);
         }
         let took = now.saturating_duration_since(began);
         if !is_stored || took > SLOW {
             let pause = (took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
-            *avoided_until = Some(now + pause).max(*avoided_until);
+            self.avoid(node, now + pause);
         }
     }
 }

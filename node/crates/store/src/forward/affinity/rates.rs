@@ -1,4 +1,4 @@
-//! An estimate, in constant memory, of which queues and MX hosts get so much mail from this node
+//! An estimate, in constant memory, of which queues and next hops get so much mail from this node
 //! that they keep a connection in use.
 
 use std::hash::{BuildHasher as _, Hash, RandomState};
