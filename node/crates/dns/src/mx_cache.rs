@@ -23,6 +23,8 @@ pub const MX_CACHE_TTL: Duration = Duration::from_secs(60);
 const RELOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of cached domains.
 const DOMAINS_MAX: usize = 50_000;
+/// The number of domains that a full cache evicts at once, so that it is rarely scanned.
+const EVICTED: usize = DOMAINS_MAX / 4;
 /// The maximum number of domains waiting for a background lookup. For other domains, the queue is
 /// determined when their mail is sent.
 const PENDING_MAX: usize = 1024;
@@ -221,11 +223,7 @@ impl MxCache {
     fn put(&self, domain: &str, new: MxCacheEntry) {
         let mut all = self.entries.lock();
         if all.len() >= DOMAINS_MAX && !all.contains_key(domain) {
-            let now = monotonic();
-            all.retain(|_, known| now < known.fresh_until);
-            if all.len() >= DOMAINS_MAX {
-                all.clear();
-            }
+            evict_oldest(&mut all);
         }
         match all.get_mut(domain) {
             // `new` is only a placeholder for a requested lookup. That lookup may already have
@@ -235,6 +233,13 @@ impl MxCache {
             None => _ = all.insert(domain.to_owned(), new),
         }
     }
+}
+
+/// Removes from a full cache the [`EVICTED`] entries that become stale first.
+fn evict_oldest(all: &mut HashMap<String, MxCacheEntry>) {
+    let mut times: Vec<Instant> = all.values().map(|known| known.fresh_until).collect();
+    let last = *times.select_nth_unstable(EVICTED - 1).1;
+    all.extract_if(|_, known| known.fresh_until <= last).take(EVICTED).for_each(drop);
 }
 
 /// The domain whose MX records route a message in a rollup queue: the recipient's domain, or the

@@ -158,3 +158,17 @@ async fn new_mail_does_not_wait_and_triggers_one_background_lookup() {
     assert_eq!(exchangers.queue_domain(&empty, "new.test", DEFAULT_VMTA), "new.test");
     assert_eq!(names.query_count(), 2, "no lookups are made without a rollup list");
 }
+
+#[tokio::test]
+async fn a_full_cache_evicts_its_oldest_quarter() {
+    let cache = MxCache::new(FakeResolver::new(Err(DnsError::NoRecords))).0;
+    let start = monotonic();
+    for number in 0..=DOMAINS_MAX {
+        let fresh_until = start + MX_CACHE_TTL + Duration::from_millis(number as u64);
+        let entry = MxCacheEntry { answer: None, fresh_until, pending_until: start };
+        cache.put(&number.to_string(), entry);
+    }
+    let all = cache.entries.lock();
+    assert_eq!(all.len(), DOMAINS_MAX - EVICTED + 1);
+    assert!((EVICTED..=DOMAINS_MAX).all(|number| all.contains_key(&number.to_string())));
+}
