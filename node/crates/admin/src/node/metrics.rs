@@ -31,6 +31,8 @@ pub(crate) struct MetricsSnapshot {
     /// Recipients whose last delivery attempt was marked as having an unknown result, counted since
     /// startup.
     pub(crate) unknown: u64,
+    /// Whether `queues`, `recipients`, `bytes` and `held` are complete. If not, they are omitted.
+    pub(crate) is_counted: bool,
     /// Non-empty queues in the partitions that this node leads. The next two fields are their
     /// totals.
     pub(crate) queues: u64,
@@ -148,17 +150,14 @@ fn damage(page: &mut MetricsWriter, node: &NodeSnapshot) {
 }
 
 fn mail(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
+    let counted = |value: u64| figures.is_counted.then_some((String::new(), value));
     let about = "Queued recipients in the partitions that this node leads.";
-    page.one("convoy_queue_recipients", "gauge", about, figures.recipients);
+    page.family("convoy_queue_recipients", "gauge", about, counted(figures.recipients));
     let about = "Size of the queued messages in the partitions that this node leads, counted once per \
          recipient.";
-    page.one("convoy_queue_bytes", "gauge", about, figures.bytes);
-    page.one(
-        "convoy_queues",
-        "gauge",
-        "Non-empty queues in the partitions that this node leads.",
-        figures.queues,
-    );
+    page.family("convoy_queue_bytes", "gauge", about, counted(figures.bytes));
+    let about = "Non-empty queues in the partitions that this node leads.";
+    page.family("convoy_queues", "gauge", about, counted(figures.queues));
     let age_s = figures.oldest.map(|oldest| figures.now.since(oldest).as_secs());
     page.family(
         "convoy_queue_oldest_seconds",
@@ -172,7 +171,7 @@ fn mail(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
         "gauge",
         "Recipients in queues that are paused or in back-off mode, in the partitions that this \
          node leads.",
-        figures.held.map(|(by, n)| (label("by", by), n)),
+        figures.held.iter().filter(|_| figures.is_counted).map(|(by, n)| (label("by", by), n)),
     );
     let about = "Recipients marked since startup because it is unknown whether their message was \
          delivered.";
@@ -506,6 +505,7 @@ mod tests {
                 expires_at: Timestamp(43_200_000),
             }],
             unknown: 36,
+            is_counted: true,
             queues: 3,
             recipients: 4,
             bytes: 5,
@@ -616,5 +616,16 @@ mod tests {
         }
         let samples = text.lines().filter(|line| !line.starts_with('#')).count();
         assert_eq!(samples, 98, "{text}");
+    }
+
+    #[test]
+    fn only_the_totals_of_the_queues_are_omitted_until_they_are_counted() {
+        let partial = text(&MetricsSnapshot { is_counted: false, ..figures() });
+        let all = text(&figures());
+        let omitted = all.lines().filter(|line| !line.starts_with('#') && !partial.contains(line));
+        let names: Vec<_> = omitted.filter_map(|line| line.split([' ', '{']).next()).collect();
+        let held = "convoy_queue_held_recipients";
+        let totals = ["convoy_queue_recipients", "convoy_queue_bytes", "convoy_queues", held, held];
+        assert_eq!(names, totals);
     }
 }

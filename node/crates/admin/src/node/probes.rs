@@ -5,6 +5,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::descriptors::Consumer;
@@ -21,6 +22,9 @@ use crate::http::{HttpRequest, HttpResponse, Listener, PLAIN, Site, reply};
 use crate::ports::HealthPort;
 use crate::queues::backoff::Modes;
 use crate::service::Ports;
+
+/// How long a scrape waits for the count of the queued recipients that follows a startup.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The running health listener. It stops when dropped.
 pub struct Probes(Listener);
@@ -97,7 +101,7 @@ impl HealthSite {
 
     async fn snapshot(&self) -> MetricsSnapshot {
         let ports = &self.ports;
-        ports.queue.counted().await;
+        let is_counted = tokio::time::timeout(COUNT_TIMEOUT, ports.queue.counted()).await.is_ok();
         let queues = ports.queue.queues();
         let sum = |of: fn(&QueueStats) -> u64| queues.iter().map(|(_, figures)| of(figures)).sum();
         let oldest = ports.queue.oldest_of_all().await;
@@ -111,6 +115,7 @@ impl HealthSite {
             stalls: stalls(ports),
             certificates: self.health.certificates(),
             unknown: self.health.marked_unknown(),
+            is_counted,
             queues: queues.len() as u64,
             recipients: sum(|figures| figures.recipients),
             bytes: sum(|figures| figures.bytes),
