@@ -602,16 +602,6 @@ async fn a_log_that_is_too_long_is_purged_and_live_messages_stay() {
     let dir = TempDir::new().unwrap();
     let sizes = Sizes { log_bytes: 900_000, ..SIZES };
     let queue = Queue::open(QueueOptions { sizes, ..options(dir.path(), 1) }).await.unwrap();
-    let mut places = Vec::new();
-    for id in 0..40 {
-        let text = vec![b'x'; 20_000];
-        places.push(submit(&queue, testing::submission(id, &["a@x.example"], text)).await);
-    }
-    for at in &places[1..] {
-        let results = vec![testing::result(0, Class::Delivered)];
-        queue.report(term(&queue), &testing::report(*at, results)).await.unwrap();
-    }
-    settle(&queue).await;
     let reader = queue.reader.clone();
     let body = |at: Locator| {
         let reader = reader.clone();
@@ -621,7 +611,23 @@ async fn a_log_that_is_too_long_is_purged_and_live_messages_stay() {
             body.unwrap().is_some()
         }
     };
+    let add = |id| submit(&queue, testing::submission(id, &["a@x.example"], vec![b'x'; 20_000]));
+    let finish = async |at| {
+        let results = vec![testing::result(0, Class::Delivered)];
+        queue.report(term(&queue), &testing::report(at, results)).await.unwrap();
+    };
+    let mut places = vec![add(0).await, add(1).await];
+    finish(places[1]).await;
+    settle(&queue).await;
+    // The log is still within its limit, so the background purge leaves it alone.
     assert!(body(places[1]).await, "the log still has it");
+    for id in 2..40 {
+        places.push(add(id).await);
+    }
+    for at in &places[2..] {
+        finish(*at).await;
+    }
+    settle(&queue).await;
     // The first round takes a snapshot, a later one purges what it covers.
     let purged = async {
         while body(places[1]).await {

@@ -274,8 +274,8 @@ impl Queue {
         self.store_chunks(group, id, body, term).await.map(Some)
     }
 
-    /// Stores text as chunks, which a message with this id, or with this base id, can claim.
-    pub(crate) async fn store_chunks(
+    /// Stores a body as chunks, which a message with this id can claim.
+    async fn store_chunks(
         &self,
         group: GroupId,
         id: MessageId,

@@ -19,7 +19,7 @@ use convoy_state::partition::apply::machine::PartitionMachine;
 use convoy_state::partition::keys as partition_keys;
 use prost::Message;
 
-use super::bases::{self, Bases};
+use super::bases::{self, Bases, Refusals};
 use super::{Replica, SKIPPED_ENTRIES, SalvageReport};
 use crate::db::database::salvage::DamagedDatabase;
 use crate::db::database::{Family, decode};
@@ -60,15 +60,16 @@ pub(super) fn salvage(
 ) -> Result<()> {
     let counted = counters(replica)?;
     let first_unapplied = replica.first_unapplied();
+    let refusals = find_refusals(replica)?;
     let before = reconcile(replica, wreck)?;
     let mut found = (before.messages, before.recipients);
     if found != (counted.open_messages, counted.open_recipients) || before.reopened > 0 {
-        replay(replica, wreck, 0..first_unapplied, true)?;
+        replay(replica, wreck, &refusals, 0..first_unapplied, true)?;
         let again = reconcile(replica, wreck)?;
         found = (again.messages, again.recipients);
     }
     write_counters(replica, counted)?;
-    replay(replica, wreck, first_unapplied..u64::MAX, false)?;
+    replay(replica, wreck, &refusals, first_unapplied..u64::MAX, false)?;
     let after = reconcile(replica, wreck)?;
     balance(replica, &after)?;
     replica.finish(replica.last_index().max(after.highest) + SKIPPED_ENTRIES)?;
@@ -89,6 +90,18 @@ pub(super) fn salvage(
     let losses = losses.into_iter().filter(|(count, _)| *count > 0);
     report.losses.extend(losses.map(|(count, what)| format!("{}: {what}: {count}", replica.group)));
     Ok(())
+}
+
+fn find_refusals(replica: &Replica<'_>) -> Result<Refusals> {
+    let (mut refusals, first_unapplied) = (Refusals::default(), replica.first_unapplied());
+    for &index in replica.terms.keys() {
+        let Some(entry) = replica.entry(index)? else { continue };
+        refusals.read(&entry, |other| {
+            replica.terms.contains_key(&other)
+                && (other < first_unapplied) == (index < first_unapplied)
+        })?;
+    }
+    Ok(refusals)
 }
 
 fn counters(replica: &Replica<'_>) -> Result<proto::Counters> {
@@ -122,6 +135,7 @@ fn balance(replica: &Replica<'_>, census: &Census) -> Result<()> {
 fn replay(
     replica: &Replica<'_>,
     wreck: &DamagedDatabase,
+    refusals: &Refusals,
     range: std::ops::Range<u64>,
     is_repeated: bool,
 ) -> Result<()> {
@@ -130,15 +144,15 @@ fn replay(
     write_counters(replica, slack)?;
     let mut seen = Bases::default();
     for index in replica.terms.range(range).map(|(index, _)| *index) {
-        let Some(entry) = replica.entry(index)? else { continue };
+        let Some(mut entry) = replica.entry(index)? else { continue };
         let mut state = replica.state();
         let from = partition_keys::outbox(OutboxPosition { index, n: 0 });
         let to = partition_keys::outbox(OutboxPosition { index: index + 1, n: 0 });
         let waiting = state.scan(Table::Outbox, &from, &to, usize::MAX)?;
         let is_acknowledged =
             state.get(Table::State, partition_keys::ACKNOWLEDGED)?.is_some_and(|upto| upto > from);
-        let tokens = bases::admit(&entry, &mut state, |shared| {
-            seen.count(shared, |chunk| copy_body(replica, wreck, chunk))
+        let tokens = bases::admit(&mut entry, refusals, &mut state, |shared| {
+            seen.recover(shared, |chunk| copy_body(replica, wreck, chunk))
         })?;
         PartitionMachine::new(replica.group, Arc::default(), Arc::default())
             .apply(&entry, &mut state)?;
@@ -242,14 +256,17 @@ impl Reconciling<'_> {
         for piece in &message.body {
             has_body &= copy_body(self.replica, self.wreck, piece)?;
         }
+        if let Some(shared) = &message.shared {
+            has_body &=
+                self.bases.recover(shared, |chunk| copy_body(self.replica, self.wreck, chunk))?;
+        }
         let open = self.open_recipients(at, &envelope, has_body, state)?;
         if open == 0 {
             state.delete(Table::Message, &row.key);
             return Ok(());
         }
         if let Some(shared) = &message.shared {
-            has_body &=
-                self.bases.count(shared, |chunk| copy_body(self.replica, self.wreck, chunk))?;
+            self.bases.count(shared);
         }
         if envelope.recipients.len() > 1 {
             state.put(Table::Message, &partition_keys::open_count(at), &open.to_be_bytes());
