@@ -9,7 +9,7 @@ pub(crate) mod bases;
 mod delta;
 pub(crate) mod encode;
 mod placement;
-pub(crate) mod recipe;
+mod recipe;
 #[cfg(test)]
 pub(crate) mod samples;
 mod sketch;

@@ -19,12 +19,22 @@ use crate::db::database::Database;
 use crate::db::database::verify::{ROW_BYTES, STEP_BYTES};
 use crate::db::overlay::Overlay;
 use crate::sharing::base_cache::BaseCache;
-use crate::sharing::recipe;
 
 type Result<T> = std::result::Result<T, MachineError>;
 
-/// The body of a message, or why it cannot be read.
+/// Stored bytes of a body, or why they cannot be read.
 type Body = std::result::Result<Bytes, BodyFault>;
+
+/// Why a read of a message yields no body.
+pub(crate) enum Unreadable {
+    /// A part of the body is missing or damaged.
+    Part(BodyFault),
+    /// The recipe and base of a shared body are readable, but the result fails its checksum.
+    Mismatch(Box<proto::MessageBodies>),
+}
+
+/// The body of a message, expanded if it is shared.
+type Expanded = std::result::Result<Bytes, Unreadable>;
 
 /// The number of message table rows that one scrub step checks.
 const SCRUB_ROWS: usize = 256;
@@ -172,18 +182,22 @@ impl<'a> StateReader<'a> {
     }
 
     /// Reads the body of a message, or the reason why it cannot be read.
-    pub(crate) fn body_or_fault(&self, at: Locator, bases: &BaseCache) -> Result<Option<Body>> {
+    pub(crate) fn body_or_fault(&self, at: Locator, bases: &BaseCache) -> Result<Option<Expanded>> {
         match self.short_row(at)? {
             Some(row) => self.body_of(at, &row, bases),
             None => Ok(None),
         }
     }
 
-    fn body_of(&self, at: Locator, row: &[u8], bases: &BaseCache) -> Result<Option<Body>> {
+    fn body_of(&self, at: Locator, row: &[u8], bases: &BaseCache) -> Result<Option<Expanded>> {
         let row: proto::MessageBodies = decode(row)?;
         let body = match (self.pieces(&row.body)?, &row.shared) {
-            (Ok(recipe), Some(shared)) => self.expand(at, &recipe, shared, bases)?,
-            (body, _) => body,
+            (Ok(recipe), Some(shared)) => match self.expand(&recipe, shared, bases)? {
+                Ok(Some(body)) => Ok(body),
+                Ok(None) => Err(Unreadable::Mismatch(Box::new(row))),
+                Err(fault) => Err(Unreadable::Part(fault)),
+            },
+            (body, _) => body.map_err(Unreadable::Part),
         };
         // Between the two reads the message may have been finished.
         if body.is_err() && self.view.get(Table::Message, &keys::message(at))?.is_none() {
@@ -192,28 +206,18 @@ impl<'a> StateReader<'a> {
         Ok(Some(body))
     }
 
-    /// Builds a shared body from its recipe, and reads its base unless that is cached.
+    /// Builds a shared body from its recipe, and reads its base unless that is cached. The body is
+    /// `None` if it fails its checksum.
     fn expand(
         &self,
-        at: Locator,
         recipe: &[u8],
         shared: &proto::SharedBody,
         bases: &BaseCache,
-    ) -> Result<Body> {
+    ) -> Result<std::result::Result<Option<Bytes>, BodyFault>> {
         if let Some(body) = bases.expand(recipe, shared) {
-            return Ok(Ok(body));
+            return Ok(Ok(Some(body)));
         }
-        Ok(self.pieces(&shared.base)?.and_then(|base| {
-            let Some(body) = recipe::expand(recipe, &base, shared.size_bytes, shared.crc32) else {
-                tracing::error!(
-                    "the shared body of message {at} does not match its checksum; the message \
-                     stays queued and is not sent from this node"
-                );
-                return Err(BodyFault::Unavailable);
-            };
-            bases.insert(&shared.base_id, base);
-            Ok(body)
-        }))
+        Ok(self.pieces(&shared.base)?.map(|base| bases.expand_and_insert(recipe, base, shared)))
     }
 
     fn pieces(&self, pieces: &[proto::BodyRef]) -> Result<Body> {

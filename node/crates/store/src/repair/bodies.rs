@@ -3,7 +3,7 @@
 //! A body is lost only when every other replica of its group has answered that it has no intact
 //! copy. Until then its message waits.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::Status;
 
+use super::shared::cached_chunks;
+use crate::api::reads::Unreadable;
 use crate::db::database::{Database, Family};
 use crate::db::entry::body_part;
 use crate::db::log::expected_part;
@@ -85,12 +87,13 @@ pub(crate) fn spawn(queue: &Arc<Queue>) -> JoinHandle<()> {
 }
 
 async fn run(queue: Weak<Queue>, suspects: Arc<Suspects>) {
+    let mut confirmed = BTreeSet::new();
     loop {
         if suspects.count() == 0 {
             suspects.part_added.notified().await;
         }
         let Some(queue) = queue.upgrade() else { return };
-        if let Err(error) = queue.repair_bodies().await {
+        if let Err(error) = queue.repair_bodies(&mut confirmed).await {
             queue.maintenance_failed("repair damaged bodies", &error);
         }
         drop(queue);
@@ -165,7 +168,7 @@ impl Queue {
         let mut body = read().await;
         // Wait for up to two repair rounds, because the current one may have begun before the read.
         for _ in 0..2 {
-            if body != Some(Err(BodyFault::Unavailable)) {
+            if !matches!(body, Some(Err(Unreadable::Part(BodyFault::Unavailable)))) {
                 break;
             }
             self.suspects.part_added.notify_one();
@@ -174,18 +177,35 @@ impl Queue {
             }
             body = read().await;
         }
+        let body = match body {
+            Some(Ok(body)) => Some(Ok(body)),
+            Some(Err(Unreadable::Part(fault))) => Some(Err(fault)),
+            Some(Err(Unreadable::Mismatch(bodies))) => {
+                Some(Box::pin(self.expand_from_peers(at, &bodies)).await)
+            }
+            None => None,
+        };
         self.faults.set(at, body.clone().and_then(Result::err));
         body?.ok()
     }
 
-    async fn repair_bodies(&self) -> Result<(), MachineError> {
+    /// One round of repairs. `confirmed` holds the damaged parts of the previous round.
+    async fn repair_bodies(
+        &self,
+        confirmed: &mut BTreeSet<BodyLocation>,
+    ) -> Result<(), MachineError> {
         let needed = self.reader.read(|database| triage(database)).await?;
-        if !needed.is_empty() {
+        if needed.keys().any(|place| !confirmed.contains(place)) {
             self.texts.forget_bases();
         }
+        *confirmed = needed.keys().copied().collect();
+        let (cache, damaged) = (Arc::clone(&self.base_cache), confirmed.clone());
+        let mut cached =
+            self.reader.read(move |database| cached_chunks(database, &cache, &damaged)).await?;
         let suspects = self.suspects.all();
         let repairs = needed.into_iter().filter_map(|(place, need)| {
-            Some(self.repair_body(place, need, suspects.get(&place)?.clone()))
+            let suspect = suspects.get(&place)?.clone();
+            Some(self.repair_body(place, need, suspect, cached.remove(&place)))
         });
         let repairs: Vec<_> = repairs.collect();
         let results: Vec<_> = stream::iter(repairs).buffer_unordered(CONCURRENT).collect().await;
@@ -197,9 +217,15 @@ impl Queue {
         place: BodyLocation,
         need: Needed,
         suspect: Suspect,
+        cached: Option<Bytes>,
     ) -> Result<(), MachineError> {
         let Some(group) = self.groups.get(&place.0) else { return Ok(()) };
-        let (bytes, is_lost) = match self.fetch(group, place.1, need).await {
+        let is_expected = |bytes: &Bytes| need.expected.is_none_or(|part| body_part(bytes) == part);
+        let fetched = match cached.filter(is_expected) {
+            Some(bytes) => Fetched::Intact(bytes),
+            None => self.fetch(group, place.1, need).await,
+        };
+        let (bytes, is_lost) = match fetched {
             Fetched::Intact(bytes) => (bytes, false),
             Fetched::Released => (Bytes::new(), false),
             Fetched::Lost => (Bytes::new(), true),
@@ -247,7 +273,11 @@ impl Queue {
         outcome
     }
 
-    async fn fetch_from(&self, node: NodeId, request: FetchBodyRequest) -> Option<FetchBodyReply> {
+    pub(super) async fn fetch_from(
+        &self,
+        node: NodeId,
+        request: FetchBodyRequest,
+    ) -> Option<FetchBodyReply> {
         let channel = self.peers.bulk(node).ok()?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
         Some(timeout(TIMEOUT, client.fetch_body(request)).await.ok()?.ok()?.into_inner())

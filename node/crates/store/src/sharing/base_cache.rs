@@ -38,13 +38,29 @@ impl BaseCache {
         }
     }
 
-    /// Builds a body; `None` if its base is not cached or the result is not the submitted body.
-    pub(crate) fn expand(&self, recipe: &[u8], shared: &proto::SharedBody) -> Option<Bytes> {
-        let base = self.0.lock().get_mut(&shared.base_id[..]).map(|(text, used_at)| {
+    /// The text of a base, if it is cached.
+    pub(crate) fn get(&self, id: &[u8]) -> Option<Bytes> {
+        self.0.lock().get_mut(id).map(|(text, used_at)| {
             *used_at = monotonic();
             text.clone()
-        })?;
-        recipe::expand(recipe, &base, shared.size_bytes, shared.crc32)
+        })
+    }
+
+    /// Builds a body; `None` if its base is not cached or the result is not the submitted body.
+    pub(crate) fn expand(&self, recipe: &[u8], shared: &proto::SharedBody) -> Option<Bytes> {
+        recipe::expand(recipe, &self.get(&shared.base_id)?, shared.size_bytes, shared.crc32)
+    }
+
+    /// Builds a body from `base`, and caches the base if the result is the submitted body.
+    pub(crate) fn expand_and_insert(
+        &self,
+        recipe: &[u8],
+        base: Bytes,
+        shared: &proto::SharedBody,
+    ) -> Option<Bytes> {
+        let body = recipe::expand(recipe, &base, shared.size_bytes, shared.crc32)?;
+        self.insert(&shared.base_id, base);
+        Some(body)
     }
 
     /// The body of a newly stored message; `None` if it has to be read on a reader thread, or

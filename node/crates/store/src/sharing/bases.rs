@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::MessageId;
+use convoy_state::codec;
 use convoy_state::sharing::BodyOwner;
 use parking_lot::Mutex;
 
@@ -43,7 +44,7 @@ pub(super) struct Base {
     /// The number of bodies whose recipes were long.
     pub poor_fits: AtomicU32,
     owner: BodyOwner,
-    /// `None` for the template of a merge, which is recognised by its exact text.
+    /// `None` for the template of a merge, which needs no search by similarity.
     sketch: Option<Sketch>,
     seen_at: Instant,
 }
@@ -144,19 +145,36 @@ impl RecentTexts {
         (known.misses < PATIENCE || known.misses.is_multiple_of(PATIENCE)).then_some(best)
     }
 
-    /// Returns the base for the template of a merge. A new template becomes a base at once, because
-    /// a base is stored only when a partition gets its second message.
-    pub(super) fn template(&self, owner: BodyOwner, template: &Bytes) -> Arc<Base> {
+    /// Returns a base for the template of a merge, one whose text `fits` the message; `None` if not
+    /// even `template` does. That check runs without the lock, and makes a comparison of the whole
+    /// template unnecessary. A new template becomes a base at once, because a base is stored only
+    /// when a partition gets its second message.
+    pub(super) fn template(
+        &self,
+        owner: BodyOwner,
+        template: &Bytes,
+        fits: impl Fn(&[u8]) -> bool,
+    ) -> Option<Arc<Base>> {
+        let is_like =
+            |base: &&Arc<Base>| base.sketch.is_none() && base.text.len() == template.len();
+        let tried: Vec<_> = self.0.lock().bases.of(owner).filter(is_like).cloned().collect();
+        if let Some(base) = tried.iter().find(|base| fits(&base.text)) {
+            self.used(base);
+            return Some(Arc::clone(base));
+        }
+        if !fits(template) {
+            return None;
+        }
         let mut known = self.0.lock();
-        let is_same = |base: &&Arc<Base>| {
-            base.sketch.is_none()
-                && (std::ptr::eq(&*base.text, &**template) || base.text == *template)
-        };
-        let found = known.bases.of(owner).find(is_same).cloned();
-        let base = found.and_then(|base| known.bases.remove(&base));
-        let base = base.unwrap_or_else(|| Base::new(owner, template.clone(), None));
-        known.bases.add(Arc::clone(&base), MAX_BASES);
-        base
+        // Another session may have added the template in the meantime.
+        let is_new = |base: &&Arc<Base>| !tried.iter().any(|old| Arc::ptr_eq(old, base));
+        let is_same = |base: &&Arc<Base>| is_like(base) && is_new(base) && base.text == *template;
+        let added = known.bases.of(owner).find(is_same).cloned();
+        Some(added.unwrap_or_else(|| {
+            let base = Base::new(owner, template.clone(), None);
+            known.bases.add(Arc::clone(&base), MAX_BASES);
+            base
+        }))
     }
 
     pub(super) fn add_candidate(&self, candidate: Arc<Base>) {
@@ -202,6 +220,11 @@ impl RecentTexts {
     pub(crate) fn forget_bases(&self) {
         self.0.lock().bases.0.clear();
     }
+
+    /// Forgets the base with this encoded id.
+    pub(crate) fn forget_base(&self, id: &[u8]) {
+        self.0.lock().bases.0.retain(|(base, _)| codec::message_id(base.id) != id);
+    }
 }
 
 #[cfg(test)]
@@ -211,6 +234,19 @@ mod tests {
     const OWNER: BodyOwner = BodyOwner([1; 16]);
 
     #[test]
+    fn templates_of_one_length_are_told_apart() {
+        let texts = RecentTexts::default();
+        let id = |text: &str| {
+            let template = Bytes::copy_from_slice(text.as_bytes());
+            texts.template(OWNER, &template, |base| base == text.as_bytes()).unwrap().id
+        };
+        let (one, two) = (id("one"), id("two"));
+        assert_ne!(one, two);
+        assert_eq!((id("one"), id("two")), (one, two));
+        assert!(texts.template(OWNER, &"six".into(), |_| false).is_none());
+    }
+
+    #[test]
     fn texts_are_bounded_in_number_size_and_age() {
         let texts = RecentTexts::default();
         for (size, kept) in [(10, 64), (1 << 20, 32)] {
@@ -218,7 +254,7 @@ mod tests {
             (0..100).for_each(|_| texts.add_candidate(Base::new(OWNER, text.clone(), None)));
             assert_eq!(texts.0.lock().candidates.0.len(), kept);
         }
-        let id = || texts.template(OWNER, &"template".into()).id;
+        let id = || texts.template(OWNER, &"template".into(), |_| true).unwrap().id;
         let first = id();
         texts.expire(monotonic());
         assert_eq!(id(), first);

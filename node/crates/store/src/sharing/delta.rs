@@ -4,8 +4,6 @@
 //! directly, and uses its index only to find its place in the base after a difference. The cost
 //! therefore depends mostly on the number of bytes that differ.
 
-use bytes::Bytes;
-
 use super::recipe::Steps;
 
 /// The number of bytes that an index entry covers.
@@ -51,7 +49,7 @@ impl BaseIndex {
     }
 
     /// Encodes `body` against the indexed `base`; `None` if the steps would exceed `max_bytes`.
-    pub(super) fn encode(&self, base: &[u8], body: &[u8], max_bytes: usize) -> Option<Bytes> {
+    pub(super) fn encode(&self, base: &[u8], body: &[u8], max_bytes: usize) -> Option<Vec<u8>> {
         let (mut steps, mut done) = (Steps::new(), Pair { body: 0, base: 0 });
         loop {
             let room = max_bytes.checked_sub(steps.size_bytes())?;
@@ -103,16 +101,25 @@ fn after_soft_break(base: &[u8], body: &[u8], done: Pair) -> Option<Pair> {
 
 fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     const BLOCK: usize = 256;
+    // Most runs of quoted-printable text end within a line, too soon for a comparison in blocks.
+    let head = common_words(&a[..a.len().min(BLOCK / 2)], b);
+    if head < BLOCK / 2 {
+        return head;
+    }
+    let blocks = a[head..].chunks_exact(BLOCK).zip(b[head..].chunks_exact(BLOCK));
+    let length = head + BLOCK * blocks.take_while(|(x, y)| x == y).count();
+    length + common_words(&a[length..], &b[length..])
+}
+
+/// The length of the common prefix, compared eight bytes at a time.
+fn common_words(a: &[u8], b: &[u8]) -> usize {
     let mut length = 0;
-    while let (Some(x), Some(y)) = (word(a, length), word(b, length)) {
-        if x != y {
-            return length + (x ^ y).trailing_zeros() as usize / 8;
+    for (x, y) in a.as_chunks().0.iter().zip(b.as_chunks().0) {
+        let difference = u64::from_le_bytes(*x) ^ u64::from_le_bytes(*y);
+        if difference != 0 {
+            return length + difference.trailing_zeros() as usize / 8;
         }
         length += 8;
-        if length == BLOCK / 2 {
-            let blocks = a[length..].chunks_exact(BLOCK).zip(b[length..].chunks_exact(BLOCK));
-            length += BLOCK * blocks.take_while(|(x, y)| x == y).count();
-        }
     }
     length + a[length..].iter().zip(&b[length..]).take_while(|(x, y)| x == y).count()
 }
@@ -125,7 +132,7 @@ mod tests {
     use crate::sharing::{recipe, samples};
 
     fn recipe_bytes(base: &[u8], body: &[u8]) -> usize {
-        let recipe = BaseIndex::new(base).encode(base, body, usize::MAX).unwrap();
+        let recipe = recipe::pack(&BaseIndex::new(base).encode(base, body, usize::MAX).unwrap());
         let expanded = recipe::expand(&recipe, base, body.len() as u64, crc32fast::hash(body));
         assert!(expanded.unwrap() == body && recipe::builds(&recipe, base, body));
         recipe.len()

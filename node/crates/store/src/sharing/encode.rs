@@ -38,7 +38,7 @@ pub(crate) struct Encoded {
     pub(super) crc32: u32,
 }
 
-/// A base, and a body's recipe for it.
+/// A base, and a body's verified recipe for it.
 type Fit = (Arc<Base>, Bytes);
 
 impl Queue {
@@ -59,10 +59,7 @@ impl Queue {
 fn encode(texts: &RecentTexts, body: &Bytes, sharing: &Sharing) -> Option<Encoded> {
     let merged =
         sharing.merge.as_ref().and_then(|merge| fit_merge(texts, body, sharing.owner, merge));
-    let (base, recipe) = merged.or_else(|| {
-        let fit = fit_similar(texts, body, sharing.owner)?;
-        recipe::builds(&fit.1, &fit.0.text, body).then_some(fit)
-    })?;
+    let (base, recipe) = merged.or_else(|| fit_similar(texts, body, sharing.owner))?;
     Some(Encoded { base, recipe, crc32: crc32fast::hash(body) })
 }
 
@@ -76,8 +73,9 @@ fn fit_merge(
         return None;
     }
     let recipe = recipe::of_merge(merge, body, MAX_RECIPE_BYTES.min(body.len() / 3 * 2))?;
-    recipe::builds(&recipe, &merge.template, body)
-        .then(|| (texts.template(owner, &merge.template), recipe))
+    let base =
+        texts.template(owner, &merge.template, |text| recipe::builds(&recipe, text, body))?;
+    Some((base, recipe::pack(&recipe)))
 }
 
 fn fit(base: Arc<Base>, body: &[u8]) -> Option<Fit> {
@@ -85,7 +83,7 @@ fn fit(base: Arc<Base>, body: &[u8]) -> Option<Fit> {
     // The search costs time for every byte that differs, so it gives up sooner than a merge does.
     let max_bytes = MAX_RECIPE_BYTES.min(HEADER_BYTES + body.len() / 4);
     let recipe = index.encode(&base.text, body, max_bytes)?;
-    Some((base, recipe))
+    recipe::builds(&recipe, &base.text, body).then(|| (base, recipe::pack(&recipe)))
 }
 
 fn is_good((_, recipe): &Fit, body: &[u8]) -> bool {
@@ -172,7 +170,8 @@ mod tests {
         let base = |owner| encode(&texts, &body, &of(owner)).map(|encoded| encoded.base.id);
         assert_eq!((base(1), base(2)), (None, None));
         assert_ne!(base(1).unwrap(), base(2).unwrap());
-        assert_ne!(texts.template(of(1).owner, &body).id, texts.template(of(2).owner, &body).id);
+        let template = |owner| texts.template(of(owner).owner, &body, |_| true).unwrap().id;
+        assert_ne!(template(1), template(2));
         for seed in 0..100 {
             assert!(encode(&texts, &samples::noise(seed, 20_000), &of(1)).is_none());
         }

@@ -17,8 +17,9 @@ const COMPRESSED: u8 = 1;
 /// The size limit of a recipe before compression. A recipe is never stored in chunks.
 pub(super) const MAX_RECIPE_BYTES: usize = CHUNK_BYTES;
 /// Shorter recipes are not compressed: they consist mostly of headers and random tokens.
-const MIN_COMPRESS_BYTES: usize = 3 << 10;
-const COMPRESSION_LEVEL: i32 = 1;
+const MIN_COMPRESS_BYTES: usize = 4 << 10;
+/// A negative level omits the Huffman coding of literals, whose tables are costly for short input.
+const COMPRESSION_LEVEL: i32 = -1;
 
 thread_local! {
     static COMPRESSOR: RefCell<Option<Compressor<'static>>> =
@@ -63,30 +64,32 @@ impl Steps {
         self.bytes.push(number.to_le_bytes()[0]);
     }
 
-    /// Ends the recipe with `literal`; `None` if the steps exceed `max_bytes`.
-    pub(super) fn finish(mut self, literal: &[u8], max_bytes: usize) -> Option<Bytes> {
+    /// Ends the uncompressed recipe with `literal`; `None` if the steps exceed `max_bytes`.
+    pub(super) fn finish(mut self, literal: &[u8], max_bytes: usize) -> Option<Vec<u8>> {
         if self.bytes.len() + literal.len() > max_bytes {
             return None;
         }
         self.push(literal, self.copied_to, 0);
-        if self.bytes.len() > MAX_RECIPE_BYTES {
-            return None;
-        }
-        if self.bytes.len() >= MIN_COMPRESS_BYTES
-            && let Some(packed) =
-                COMPRESSOR.with_borrow_mut(|zstd| zstd.as_mut()?.compress(&self.bytes[1..]).ok())
-            && packed.len() < self.bytes.len()
-        {
-            return Some([&[COMPRESSED], packed.as_slice()].concat().into());
-        }
-        // The copy has no spare capacity, which the caches would not account for.
-        Some(Bytes::copy_from_slice(&self.bytes))
+        (self.bytes.len() <= MAX_RECIPE_BYTES).then_some(self.bytes)
     }
+}
+
+/// The stored form of an uncompressed recipe.
+pub(super) fn pack(recipe: &[u8]) -> Bytes {
+    if recipe.len() >= MIN_COMPRESS_BYTES
+        && let Some(packed) =
+            COMPRESSOR.with_borrow_mut(|zstd| zstd.as_mut()?.compress(&recipe[1..]).ok())
+        && packed.len() < recipe.len()
+    {
+        return [&[COMPRESSED], packed.as_slice()].concat().into();
+    }
+    // The copy has no spare capacity, which the caches would not account for.
+    Bytes::copy_from_slice(recipe)
 }
 
 /// The recipe that builds a merged body from its template; `None` if it exceeds `max_bytes` or the
 /// segments do not fit. The caller must verify the result.
-pub(super) fn of_merge(merge: &MergedBody, body: &[u8], max_bytes: usize) -> Option<Bytes> {
+pub(super) fn of_merge(merge: &MergedBody, body: &[u8], max_bytes: usize) -> Option<Vec<u8>> {
     let (mut steps, mut rest, mut own) = (Steps::new(), body, 0_usize);
     for segment in &merge.segments {
         match segment {
@@ -113,7 +116,7 @@ pub(super) fn builds(recipe: &[u8], base: &[u8], body: &[u8]) -> bool {
 }
 
 /// Builds a body; `None` unless the result has this size and checksum.
-pub(crate) fn expand(recipe: &[u8], base: &[u8], size_bytes: u64, crc32: u32) -> Option<Bytes> {
+pub(super) fn expand(recipe: &[u8], base: &[u8], size_bytes: u64, crc32: u32) -> Option<Bytes> {
     let size = usize::try_from(size_bytes).ok()?;
     let mut body = Vec::new();
     body.try_reserve_exact(size).ok()?;
@@ -138,7 +141,9 @@ fn each_run(recipe: &[u8], base: &[u8], mut visit: impl FnMut(&[u8]) -> Option<(
     let mut copied_to = 0_usize;
     while !steps.is_empty() {
         let length = take_number(&mut steps)?;
-        visit(steps.split_off(..length)?)?;
+        if length > 0 {
+            visit(steps.split_off(..length)?)?;
+        }
         let (length, zigzag) = (take_number(&mut steps)?, take_number(&mut steps)?);
         let from = match zigzag % 2 {
             0 => copied_to.checked_add(zigzag / 2)?,

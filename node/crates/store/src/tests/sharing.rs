@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::clock::monotonic;
-use convoy_base::id::Locator;
+use convoy_base::id::{Locator, NodeId};
 use convoy_message::Class;
 use convoy_proto::storage as proto;
 use convoy_state::api::{AuditPartitions as _, AuditPoint, DeliverySource, Inbox as _};
@@ -27,6 +27,7 @@ use crate::db::keys;
 use crate::db::overlay::Overlay;
 use crate::db::snapshot::{Chunk, SnapshotSource};
 use crate::repair::scrub::Checksums;
+use crate::salvage::salvage;
 use crate::sharing::samples;
 
 const OWNER: BodyOwner = BodyOwner([1; 16]);
@@ -97,6 +98,16 @@ async fn overwrite(queue: &Queue, part: BodyPart, bytes: Option<Bytes>) {
     });
     write.await.unwrap();
     queue.base_cache.expire(monotonic() + Duration::from_secs(3600));
+}
+
+/// Stops the queue, and salvages its store after the loss of a file that holds no data.
+async fn salvaged(queue: Arc<Queue>, dir: &TempDir) -> Arc<Queue> {
+    queue.shutdown().await;
+    drop(queue);
+    std::fs::remove_file(dir.path().join("CURRENT")).unwrap();
+    let damaged = salvage(dir.path(), NodeId(1), 1).unwrap().unwrap().install().unwrap();
+    std::fs::remove_dir_all(damaged).unwrap();
+    open(dir).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -182,14 +193,30 @@ async fn a_message_whose_base_is_gone_is_stored_whole() {
     let report = testing::report(last, vec![testing::result(0, Class::Delivered)]);
     queue.report(term(&queue), &report).await.unwrap();
 
-    let mut bases = Vec::new();
+    let (mut bases, mut places) = (Vec::new(), Vec::new());
     for id in 3..6 {
         let at = campaign(&queue, id..id + 1).await[0];
         assert_eq!(queue.body(at).await.unwrap(), text(id));
         bases.push(base_of(&queue, at).await);
+        places.push(at);
     }
     assert!(matches!(bases[..], [None, None, Some(new)] if new != base), "{bases:?}");
     assert_eq!(findings(&queue).await, [""; 0]);
+
+    // A salvage that replays the log must not store the refused submission beside the whole one.
+    let lose_messages = queue.reader.read(move |database| {
+        let mut state = Overlay::new(database, GROUP, 0);
+        for table in [Table::Message, Table::Recipient] {
+            state.delete_range(table, &[], &[u8::MAX; 16]);
+        }
+        state.write()
+    });
+    lose_messages.await.unwrap();
+    let queue = salvaged(queue, &dir).await;
+    for (id, at) in (3..).zip(places) {
+        assert_eq!(queue.body(at).await, Some(text(id)), "message {id}");
+    }
+    assert_eq!(queue.read(GROUP, |state| state.page(None, 99)).await.len(), 5);
     queue.shutdown().await;
 }
 
@@ -212,13 +239,61 @@ async fn the_scrub_finds_a_lost_base_and_new_mail_stops_using_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_that_does_not_match_its_checksum_is_neither_returned_nor_lost() {
+async fn a_body_that_does_not_match_its_checksum_is_lost_without_another_replica() {
     let dir = TempDir::new().unwrap();
     let queue = open_at_level_2(&dir).await;
     let at = campaign(&queue, 0..3).await[2];
     let wrong = text(0).to_ascii_uppercase();
     overwrite(&queue, base_of(&queue, at).await.unwrap(), Some(wrong.into())).await;
     assert!(queue.whole(at, u64::MAX).await.unwrap().body.is_none());
-    assert_eq!(queue.body_fault(at), Some(BodyFault::Unavailable));
+    assert_eq!(queue.body_fault(at), Some(BodyFault::Lost));
+    let new = campaign(&queue, 3..6).await[2];
+    assert_ne!(base_of(&queue, new).await, base_of(&queue, at).await);
+    queue.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_base_is_rewritten_from_the_cache() {
+    let dir = TempDir::new().unwrap();
+    let queue = open_at_level_2(&dir).await;
+    let at = campaign(&queue, 0..3).await[2];
+    let shared = row(&queue, at).await.shared.unwrap();
+    let base = queue.base_cache.get(&shared.base_id).unwrap();
+    overwrite(&queue, first_part(&shared.base).unwrap(), None).await;
+    queue.base_cache.insert(&shared.base_id, base);
+    queue.scrub(&mut Checksums::new()).await.unwrap();
+    let mut rounds = queue.suspects.rounds.subscribe();
+    while queue.suspects.count() > 0 {
+        rounds.changed().await.unwrap();
+    }
+    queue.base_cache.expire(monotonic() + Duration::from_secs(3600));
+    assert_eq!(queue.body(at).await, Some(text(2)));
+    queue.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn salvage_drops_the_stale_row_of_a_finished_message_whose_base_is_gone() {
+    let dir = TempDir::new().unwrap();
+    let queue = open_at_level_2(&dir).await;
+    let at = campaign(&queue, 0..3).await[2];
+    let (mut stale, key) = (row(&queue, at).await, partition_keys::message(at));
+    stale.shared.as_mut().unwrap().base[0].part = 99;
+    let report = testing::report(at, vec![testing::result(0, Class::Delivered)]);
+    queue.report(term(&queue), &report).await.unwrap();
+    settle(&queue).await;
+    assert_eq!(findings(&queue).await, [""; 0]);
+    let restore = queue.reader.read(move |database| {
+        let mut state = Overlay::new(database, GROUP, 0);
+        state.put(Table::Message, &key, &stale.encode_to_vec());
+        // Without the log, no replay can finish the message again.
+        let mut batch = database.batch();
+        batch.delete_range(Family::Log, &keys::log(GROUP, 0), &keys::group_end(GROUP));
+        database.write(batch, false)?;
+        state.write()
+    });
+    restore.await.unwrap();
+    let queue = salvaged(queue, &dir).await;
+    assert!(queue.load(at).await.is_none());
+    assert_eq!(queue.read(GROUP, |state| state.page(None, 99)).await.len(), 2);
     queue.shutdown().await;
 }
