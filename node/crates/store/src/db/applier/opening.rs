@@ -107,7 +107,7 @@ mod tests {
     async fn apply(dir: &tempfile::TempDir, payloads: &[&str]) -> (TestStore, Receiver<String>) {
         let (tx, rx) = channel();
         let machine = Box::new(Slow(Some(tx.clone())));
-        let fatal = FatalHook::new(move |reason| tx.send(reason.to_owned()).unwrap());
+        let fatal = FatalHook::new(move |reason| tx.send(reason).unwrap());
         let store = TestStore::open_reporting(dir.path(), machine, 1 << 20, fatal).unwrap();
         for (index, payload) in (1..).zip(payloads) {
             store.apply(&[entry(1, index, payload, &[])]).await;
