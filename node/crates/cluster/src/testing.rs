@@ -180,7 +180,7 @@ impl TestCluster {
     fn describe(&self, node: NodeId) -> NodeDescription {
         NodeDescription {
             address: self.addresses[&node].clone(),
-            level: 1,
+            level: convoy_state::format::FORMAT,
             ..NodeDescription::default()
         }
     }

@@ -1,6 +1,7 @@
 mod accept;
 mod affinity;
 mod repair;
+mod shared_bodies;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
