@@ -33,3 +33,12 @@ pub mod test_run;
 pub mod topology;
 pub mod transcript;
 pub mod web;
+
+/// The directory `tests` of the repository. Clones share a build directory, so the path that was
+/// compiled in may belong to another clone. It is used only when Cargo did not start the program.
+#[must_use]
+pub fn package_directory() -> std::path::PathBuf {
+    std::env::var_os("CARGO_MANIFEST_DIR")
+        .unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into())
+        .into()
+}

@@ -165,7 +165,7 @@ impl Relay {
         targets: Targets,
     ) -> Result<Self> {
         let fill = |file: &str| -> Result<String> {
-            let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("relays").join(file);
+            let path = crate::package_directory().join("relays").join(file);
             let mut text = std::fs::read_to_string(path)?;
             text = text.replace("@work@", &work.display().to_string());
             for (name, port) in [
@@ -250,7 +250,7 @@ fn spawn_in_namespace(work: &Path, words: &[&str]) -> Result<Child> {
     // Each server writes its log as its own user.
     std::fs::set_permissions(&log, PermissionsExt::from_mode(0o777))?;
     std::fs::set_permissions(work, PermissionsExt::from_mode(0o755))?;
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("relays/enter.sh");
+    let script = crate::package_directory().join("relays/enter.sh");
     let mut command = Command::new("unshare");
     command.args(["--mount", "--pid", "--fork", "--kill-child", "sh"]);
     spawn(work, command.arg(script).arg(root).arg(work).args(words))

@@ -18,7 +18,6 @@
 //! transcript contains `@once`. The remaining steps are described at [`Step`].
 
 use std::fs::DirEntry;
-use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -82,7 +81,7 @@ pub enum Step {
 ///
 /// Fails if a file cannot be read or has an invalid line.
 pub fn all() -> Result<Vec<Transcript>> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("transcripts");
+    let directory = crate::package_directory().join("transcripts");
     let read = |entry: std::io::Result<DirEntry>| {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();

@@ -109,7 +109,7 @@ async fn an_asynchronous_bounce_from_postfix_becomes_one_row() -> Result<()> {
 
 fn report(name: &str) -> Result<String> {
     let reports =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/crates/message/src/report/fixtures");
+        convoy_tests::package_directory().join("../node/crates/message/src/report/fixtures");
     Ok(std::fs::read_to_string(reports.join(name).with_extension("eml"))?)
 }
 

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 fn deploy() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy")
+    convoy_tests::package_directory().join("../deploy")
 }
 
 fn path_text(path: &Path) -> String {
@@ -95,7 +95,7 @@ async fn haproxy_accepts_its_configurations() -> Result<()> {
 /// `PATH`.
 #[tokio::test]
 async fn deployment_files_are_consistent() -> Result<()> {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("deployment.py");
+    let script = convoy_tests::package_directory().join("deployment.py");
     run("/usr/bin/python3", &[&path_text(&script), &path_text(&deploy())]).await?;
     Ok(())
 }

@@ -28,7 +28,7 @@ const DISCOURAGED: &[(&str, &str)] = &[
 ];
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+    convoy_tests::package_directory().join("..")
 }
 
 /// The path and text of every file with this extension in or below `path`.

@@ -4,7 +4,6 @@
 //! `make fuzz` runs them for longer.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use convoy_base::clock::Timestamp;
 use convoy_config::settings::{CertificateFile, Config};
@@ -357,7 +356,7 @@ const FIXTURES_READABLE: &str = "the report fixtures are readable";
 /// Sample bounces and complaints from other servers.
 fn bounces_and_complaints() -> Vec<Vec<u8>> {
     let directory =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/crates/message/src/report/fixtures");
+        convoy_tests::package_directory().join("../node/crates/message/src/report/fixtures");
     let mut files: Vec<_> = std::fs::read_dir(directory)
         .expect(FIXTURES_READABLE)
         .map(|file| file.expect(FIXTURES_READABLE))

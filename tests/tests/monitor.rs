@@ -19,10 +19,11 @@ const HOSTILE: &str = "<img&src=x>";
 const REPLY: &str = "450 4.2.0 <script>alert(1)</script> later";
 
 async fn read(port: u16, authority: Option<&Path>) -> Result<Value> {
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/monitor.py");
+    let script = convoy_tests::package_directory().join("monitor.py").display().to_string();
     let url = format!("http://127.0.0.1:{port}");
     let authority = authority.map(|path| path.display().to_string());
-    let arguments: Vec<&str> = [script, &url].into_iter().chain(authority.as_deref()).collect();
+    let arguments: Vec<&str> =
+        [script.as_str(), &url].into_iter().chain(authority.as_deref()).collect();
     Ok(serde_json::from_str(&run("python3", &arguments).await?)?)
 }
 

@@ -27,7 +27,7 @@ async fn haproxy(
     clients: [&str; 2],
     port: u16,
 ) -> Result<Haproxy> {
-    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/haproxy/egress.cfg");
+    let deploy = convoy_tests::package_directory().join("../deploy/haproxy/egress.cfg");
     let text = std::fs::read_to_string(deploy)?;
     let sections = text.split_once("\ndefaults\n").context("the file has no defaults section")?.1;
     let sections = sections

@@ -36,7 +36,7 @@ const LINE_MAX: usize = 100;
 const FILE_MAX: usize = 800;
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+    convoy_tests::package_directory().join("..")
 }
 
 fn sources() -> Vec<(String, String)> {

@@ -24,7 +24,7 @@ impl Server {
     async fn start(directory: &Path, port: u16, tls: &[&Path]) -> Result<Self> {
         std::fs::create_dir_all(directory)?;
         let mut child = Command::new("python3")
-            .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/webhook.py"))
+            .arg(convoy_tests::package_directory().join("webhook.py"))
             .arg(directory)
             .args(tls)
             .env("PORT", port.to_string())

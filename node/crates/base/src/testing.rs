@@ -2,3 +2,16 @@
 
 pub mod instruction_budget;
 pub mod reference;
+
+use std::path::PathBuf;
+
+/// The path of a file in the repository whose test is running.
+///
+/// Clones share a build directory, so a path that was compiled in may belong to another clone.
+#[must_use]
+pub fn repository_path(relative: &str) -> PathBuf {
+    let package = std::env::var_os("CARGO_MANIFEST_DIR").expect("Cargo runs the test");
+    let package = PathBuf::from(package);
+    let root = package.ancestors().find(|directory| directory.join("Cargo.lock").exists());
+    root.expect("the package is in a workspace").join(relative)
+}

@@ -2,7 +2,8 @@
 //! committed page is current.
 
 use std::fs;
-use std::path::Path;
+
+use super::repository_path;
 
 /// If this environment variable is set, [`check`] writes the page instead of comparing it.
 const WRITE_ENV_VAR: &str = "CONVOY_WRITE_REFERENCE";
@@ -10,7 +11,7 @@ const WRITE_ENV_VAR: &str = "CONVOY_WRITE_REFERENCE";
 /// Asserts that `docs/reference/FILE` holds `page`, or writes it there if `CONVOY_WRITE_REFERENCE`
 /// is set. `make reference` runs the tests whose names end in `_reference_is_current`.
 pub fn check(file: &str, page: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference").join(file);
+    let path = repository_path("docs/reference").join(file);
     let page = format!("{}\n", page.trim_end());
     if std::env::var_os(WRITE_ENV_VAR).is_some() {
         let written = fs::write(&path, page);

@@ -1,7 +1,6 @@
 //! Generates `docs/reference/accounting-fields.md`.
 
 use std::fs;
-use std::path::Path;
 
 use convoy_base::testing::reference::{Page, check, code, codes};
 use convoy_message::RecordType;
@@ -71,7 +70,7 @@ const MEANINGS: &[(&str, &str)] = &[
 
 /// The source file that defines the default columns. It is read as text because its crate depends
 /// on this crate and therefore cannot be imported here.
-const DEFAULTS_SOURCE: &str = "../accounting/src/format/fields.rs";
+const DEFAULTS_SOURCE: &str = "node/crates/accounting/src/format/fields.rs";
 
 const fn event(kind: RecordType) -> &'static str {
     match kind {
@@ -161,7 +160,7 @@ fn has_field(kind: RecordType, name: &str) -> bool {
 
 /// Reads the columns of a record type from the `match` in accounting's `default_columns`.
 fn default_columns(kind: RecordType) -> Vec<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(DEFAULTS_SOURCE);
+    let path = convoy_base::testing::repository_path(DEFAULTS_SOURCE);
     let source = fs::read_to_string(path).expect("DEFAULTS_SOURCE names an existing file");
     let (_, function) = source.split_once("fn default_columns(").expect("the function is there");
     let (_, arms) = function.split_once("match kind {").expect("it is a match on the type");
