@@ -19,7 +19,7 @@ struct Routes;
 impl Departures for Routes {
     fn of(&self, queue: &QueueName) -> Departure {
         if queue.domain.ends_with(".relayed.example") {
-            return Departure::Shared;
+            return Departure::Anywhere;
         }
         let is_hosted = queue.domain.ends_with(".hosted.example");
         let host = if is_hosted { "mx.hosted.example" } else { &queue.domain };

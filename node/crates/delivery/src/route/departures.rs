@@ -53,7 +53,7 @@ impl Departures for ConfiguredDepartures {
             && matches!(settings.delivery_type, DeliveryType::Smtp)
             && !sends_nothing(&queue.domain);
         if !has_affinity {
-            return Departure::Shared;
+            return Departure::Anywhere;
         }
         let hosts = plan::sources(&config, &queue.vmta).unwrap_or_default();
         let sources = hosts.iter().flat_map(SourceHost::of_nodes).copied().collect();
@@ -93,8 +93,8 @@ mod tests {
             ("new.example", DEFAULT_VMTA, Departure::Direct { sources: vec![], host: None }),
             ("known.example", "v1", Departure::Direct { sources, host }),
             ("relayed.example", DEFAULT_VMTA, Departure::Direct { sources: vec![], host: relay }),
-            ("off.example", "v1", Departure::Shared),
-            ("dropped.example", "v1", Departure::Shared),
+            ("off.example", "v1", Departure::Anywhere),
+            ("dropped.example", "v1", Departure::Anywhere),
         ] {
             let queue = QueueName { domain: domain.to_owned(), vmta: vmta.to_owned() };
             assert_eq!(departures.of(&queue), expected, "{queue}");

@@ -7,14 +7,14 @@ use convoy_base::id::QueueName;
 /// How the mail of a queue leaves the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Departure {
-    /// The queue needs no connections of its own: its mail goes to a smart host, or is not sent by
+    /// Any node may send the queue's mail: `domain-affinity` is off, or the mail is not sent by
     /// SMTP.
-    Shared,
-    /// The queue connects to the MX hosts of its domain.
+    Anywhere,
+    /// The queue connects to a next hop, so its mail may be gathered on one node.
     Direct {
         /// The addresses on cluster nodes that it connects from; empty if any node can connect.
         sources: Vec<IpAddr>,
-        /// The domain's preferred MX host, if it is known.
+        /// The preferred host in `smtp-hosts`, or else the preferred MX host if it is known.
         host: Option<String>,
     },
 }
