@@ -116,7 +116,7 @@ fn configuration(sink: SocketAddr, rare: IpAddr, spare: IpAddr) -> String {
          <virtual-mta lonely>\n smtp-source-host {rare} lonely.example\n</virtual-mta>\n\
          <virtual-mta spare>\n smtp-source-host {spare} spare.example\n</virtual-mta>\n\
          <virtual-mta-pool both>\n virtual-mta rare\n virtual-mta spare\n</virtual-mta-pool>\n\
-         <domain *>\n smtp-hosts [{}]:{}\n retry-after 1h\n</domain>\n\
+         <domain *>\n smtp-hosts [{}]:{}\n retry-after 1h\n share-connections no\n</domain>\n\
          <acct-file acct.csv>\n records d, b, t, tq\n</acct-file>\n",
         sink.ip(),
         sink.port()
