@@ -35,7 +35,7 @@ impl ExhaustedLimits {
         let mut limits: HashMap<_, Vec<_>> = HashMap::new();
         let is_spent = |limit: &LimitUsage| match limit.period.is_zero() {
             true => limit.queue.domain == "*" && limit.used >= limit.granted,
-            false => !limit.wait.is_zero(),
+            false => !limit.wait.is_zero() || limit.granted == 0,
         };
         // Ignore per-address limits, because another source address may still be able to send.
         let is_relevant = |limit: &LimitUsage| limit.source.is_empty() && is_spent(limit);
@@ -64,6 +64,8 @@ impl ExhaustedLimits {
         };
         Some(if period.is_zero() {
             format!("for a connection: {name} {limit} of {queue}: mtactl show limits '{queue}'")
+        } else if wait.is_zero() {
+            format!("for this node's share of {name}: mtactl show limits '{queue}'")
         } else {
             let seconds = wait.as_secs() + 1;
             format!("up to {seconds} s for {name}: mtactl show limits '{queue}'")
@@ -210,6 +212,7 @@ mod tests {
             limit("max-smtp-out", "*/full", 0, 0),
             limit("max-msg-rate", "b.example/v", 60, 0),
             limit("max-smtp-out", "c.example/v", 0, 0),
+            LimitUsage { granted: 0, ..limit("max-msg-rate", "turn.example/v", 1, 0) },
             free,
             of_source,
         ];
@@ -221,6 +224,7 @@ mod tests {
             ("x.example/full", false, "for a connection: max-smtp-out 2 of */full: "),
             ("x.example/full", true, ""),
             ("x.example/free", false, ""),
+            ("turn.example/v", true, "for this node's share of max-msg-rate: "),
             ("b.example/v", false, ""),
             ("c.example/v", false, ""),
             ("d.example/v", false, "up to 41 s for backoff-max-connect-rate: "),
