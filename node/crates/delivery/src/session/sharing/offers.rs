@@ -134,6 +134,13 @@ impl Offers {
         }
         let count = refusals.get(&server).map_or(0, |(count, _)| *count);
         refusals.insert(server, (count.saturating_add(1), monotonic()));
+        if count.saturating_add(1) == REFUSALS_MAX {
+            tracing::info!(
+                "{server} has refused {REFUSALS_MAX} messages in a row on connections that were \
+                 opened for other domains: its connections are not shared for {} s",
+                SUSPEND_FOR.as_secs()
+            );
+        }
     }
 
     #[cfg(test)]
