@@ -33,6 +33,9 @@ audit checks that:
 
 The exit code is 1 if a check fails, or if a node has a damaged file that is not yet repaired.
 
+The bodies column counts the stored parts that were read. It includes the shared texts of
+campaigns, which outlive their messages by up to two minutes.
+
 Possible duplicates are recipients that have ever had an attempt with an unknown result. They are
 counted from cluster level 2 on, and do not affect the exit code.";
 
