@@ -29,7 +29,8 @@ async fn bootstrap(directory: &TempDir, sink: &Sink, key: &str) -> Result<Cluste
     let shared = format!(
         "queue-partitions 6\nname-server {}\ntls-report yes\ntls-report-sender tls@sender.test\n{key}\
          <source 127.0.0.0/8>\n always-allow-relaying yes\n</source>\n\
-         <domain *>\n smtp-hosts [127.0.0.1]:{}\n max-msg-per-connection 1\n</domain>\n",
+         <domain *>\n smtp-hosts [127.0.0.1]:{}\n max-msg-per-connection 1\n\
+         domain-affinity no\n</domain>\n",
         dns::serve(zone).await?,
         sink.address.port()
     );
