@@ -7,7 +7,7 @@
 //! machine exerts backpressure. The waiting commands are bounded in number and in bytes. If commits
 //! are slow, an entry may [`linger`] to wait for clients.
 
-pub(crate) mod linger;
+mod linger;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,16 +2,12 @@
 //!
 //! It collects all waiting writes into one batch, in the order in which they were sent, and calls
 //! fsync once; writes that arrive during the fsync form the next batch. After a failed write the
-//! contents of the disk are unknown, so nothing more is written. If fsync is slow, a batch may wait
-//! briefly for busy groups.
-
-mod sync_linger;
+//! contents of the disk are unknown, so nothing more is written.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
-use convoy_base::clock::monotonic;
 use convoy_base::id::GroupId;
 use convoy_proto::storage as proto;
 use convoy_state::machine::BodyPart;
@@ -19,7 +15,6 @@ use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::Notify;
 
-use self::sync_linger::SyncLinger;
 use super::database::{Batch, Database, Family};
 use super::entry::{LogEntry, LogId};
 use super::{FatalHook, PanicGuard, StoreError, keys};
@@ -56,11 +51,6 @@ pub(crate) enum Write {
 }
 
 impl Write {
-    fn has_mail(&self) -> bool {
-        let Self::Append(entries) = self else { return false };
-        entries.iter().any(|entry| !entry.bodies().is_empty())
-    }
-
     /// The approximate number of bytes that this write adds to a batch.
     fn size_bytes(&self) -> usize {
         const SMALL: usize = 64;
@@ -169,7 +159,6 @@ fn run<'a>(
     let _guard = PanicGuard { what: "the committer thread", fatal: fatal.clone() };
     let mut failed = false;
     let mut stopping = false;
-    let mut regulars = SyncLinger::default();
     while !stopping {
         let Ok(first) = rx.recv() else { return };
         let (mut ops, mut size) = (Vec::new(), 0);
@@ -179,21 +168,16 @@ fn run<'a>(
                 CommitterMessage::Stop => stopping = true,
                 CommitterMessage::Op(op) => {
                     size += op.write.size_bytes();
-                    regulars.record_write(op.group);
                     ops.push(op);
                     if ops.len() < BATCH_WRITES && size < BATCH_BYTES {
-                        let soon = || rx.recv_timeout(regulars.wait(monotonic())?).ok();
-                        next = rx.try_recv().ok().or_else(soon);
+                        next = rx.try_recv().ok();
                     }
                 }
             }
         }
         let mut batch = database.batch_of(size);
         ops.iter().for_each(|op| stage(&mut batch, op.group, &op.write));
-        let began = monotonic();
         let result = if failed { Err(StoreError::Failed) } else { write(batch) };
-        let (now, mail) = (monotonic(), ops.iter().filter(|op| op.write.has_mail()));
-        regulars.synced(now, now - began, mail.map(|op| op.group));
         if let Err(error) = &result {
             failed = true;
             fatal.report(&error.to_string());

@@ -153,7 +153,7 @@ const PAUSE_MAX: u32 = 256;
 
 /// The back-off state, derived from the results of recent delays.
 #[derive(Debug, Default)]
-pub(crate) struct LingerBackoff {
+struct LingerBackoff {
     /// The number of opportunities that remain to be skipped.
     pause: u32,
     /// The number of opportunities to skip after the next useless delay.
@@ -162,19 +162,19 @@ pub(crate) struct LingerBackoff {
 
 impl LingerBackoff {
     /// Consumes one opportunity to delay and returns whether to use it.
-    pub(crate) const fn allows(&mut self) -> bool {
+    const fn allows(&mut self) -> bool {
         let allows = self.pause == 0;
         self.pause = self.pause.saturating_sub(1);
         allows
     }
 
     /// Records that a delay gathered further writes.
-    pub(crate) const fn record_hit(&mut self) {
+    const fn record_hit(&mut self) {
         self.next_pause /= 2;
     }
 
     /// Records that a delay gathered nothing.
-    pub(crate) fn record_miss(&mut self) {
+    fn record_miss(&mut self) {
         self.pause = self.next_pause;
         self.next_pause = (self.next_pause.max(1) * GROWTH).min(PAUSE_MAX);
     }
