@@ -4,7 +4,6 @@
 //!
 //! Every permit and lease is released when its guard is dropped.
 
-pub(crate) mod allocator_purge;
 pub(crate) mod memory;
 pub(crate) mod merge_budget;
 pub(crate) mod per_client_semaphore;
@@ -19,7 +18,7 @@ use convoy_base::clock::{Instant, monotonic};
 use convoy_base::descriptors::Lease;
 use convoy_config::settings::SourceGroup;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout_at};
 
 use self::merge_budget::MergeBudget;
@@ -70,7 +69,6 @@ impl Admission {
             in_flight: Arc::new(InFlight {
                 bytes: AtomicU64::new(0),
                 lanes: Arc::new(Semaphore::new(LANES)),
-                contended: Notify::new(),
             }),
             handshakes: FairSemaphore::new(MAX_HANDSHAKES, MAX_HANDSHAKES_PER_CLIENT),
             merges: MergeBudget::default(),
@@ -92,12 +90,6 @@ impl Admission {
     /// Creates a lease that holds no message bytes yet.
     pub(crate) fn lease(&self) -> ByteLease {
         ByteLease { total: Arc::clone(&self.in_flight), held_bytes: 0, lane: Lane::NotRequested }
-    }
-
-    /// Resolves the next time that a large message is read while memory is scarce. Resolves
-    /// immediately if that has already happened since the previous call.
-    pub(crate) async fn memory_contended(&self) {
-        self.in_flight.contended.notified().await;
     }
 
     pub(crate) fn bytes_in_flight(&self) -> u64 {
@@ -191,7 +183,6 @@ impl Drop for ConnectionPermit {
 struct InFlight {
     bytes: AtomicU64,
     lanes: Arc<Semaphore>,
-    contended: Notify,
 }
 
 /// Whether a large message holds a lane. A lane is a permit to continue reading while memory is
@@ -250,12 +241,11 @@ impl ByteLease {
     /// clients keep their lanes and may occupy all of them, so a message that has waited for
     /// `max_wait` continues without a lane.
     pub(crate) async fn throttle(&mut self, max_total: u64, max_wait: Duration) {
-        let InFlight { bytes, lanes, contended: crowded } = &*self.total;
+        let InFlight { bytes, lanes } = &*self.total;
         let is_scarce = || bytes.load(Ordering::Acquire) > max_total / 8;
         if self.held_bytes < LARGE_MESSAGE_BYTES || !is_scarce() {
             return;
         }
-        crowded.notify_one();
         let now = monotonic();
         if matches!(self.lane, Lane::Held { since, .. } if now - since > SLOW_CLIENT_THRESHOLD)
             && bytes.load(Ordering::Acquire) < max_total / 2

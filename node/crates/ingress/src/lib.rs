@@ -37,8 +37,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::info;
 
+use self::admission::memory;
 pub use self::admission::memory::Usage as MemoryUsage;
-use self::admission::{allocator_purge, memory};
 use self::context::{CommitTimeouts, IngressContext, Phase};
 pub use self::metrics::{Counters, IngressStats};
 use self::policy::auth::CertificateUsers;
@@ -334,14 +334,10 @@ impl Ingress {
         self.shared.memory.usage()
     }
 
-    /// Monitors memory usage (`max-memory-usage-percent`) and returns memory freed by large
-    /// messages to the system, for as long as the future is polled. Must run on a multi-threaded
-    /// runtime.
+    /// Monitors memory usage (`max-memory-usage-percent`) for as long as the future is polled. Must
+    /// run on a multi-threaded runtime.
     pub fn watch_memory(&self) -> impl Future<Output = ()> + Send + use<> {
-        let shared = Arc::clone(&self.shared);
-        async move {
-            tokio::join!(memory::watch(Arc::clone(&shared)), allocator_purge::watch(shared));
-        }
+        memory::watch(Arc::clone(&self.shared))
     }
 
     /// Shuts down gracefully: stops listening, lets connections finish their transactions and then

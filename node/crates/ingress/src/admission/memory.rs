@@ -90,7 +90,7 @@ pub(crate) async fn watch(shared: Arc<IngressContext>) {
 }
 
 /// The resident set size of the process. Performs blocking I/O.
-pub(crate) fn resident_bytes() -> Option<u64> {
+fn resident_bytes() -> Option<u64> {
     bytes_of(&fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }
 

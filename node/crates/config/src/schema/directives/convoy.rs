@@ -87,9 +87,7 @@ pub(super) const TABLE: &[Directive] = &[
              cannot lock them out. Once an eighth of the limit is in use, Convoy reads only four \
              large messages at a time, so that incomplete messages do not fill the rest; other \
              large messages wait for at most 30 seconds. A slow client does not make other clients \
-             wait unless half of the limit is in use. While large messages are throttled in this \
-             way, a node whose total memory use is close to this limit returns freed memory to the \
-             operating system, which costs CPU time.",
+             wait unless half of the limit is in use.",
         ),
     Directive::new("max-bytes-in-delivery", GLOBAL, SIZE)
         .overridable()
