@@ -14,6 +14,7 @@ pub(crate) mod next_connection;
 mod pool;
 mod ramp_up;
 mod rate_budget;
+pub(crate) mod reconnects;
 mod rollup;
 mod session_events;
 mod skipped_hosts;
@@ -124,6 +125,8 @@ pub(crate) struct Destination {
     ramp_up: RampUp,
     /// The ready batches wait for the open connections until this time.
     ramp_hold: Option<Instant>,
+    /// The minimum idle timeout, which is longer if the queue reconnects often.
+    min_idle: Duration,
     /// Tells the sessions whether more batches are coming, in which case they are not idle.
     has_backlog: watch::Sender<bool>,
     /// After its connection has gone to another queue, the actor runs until this time, so that the
@@ -186,6 +189,7 @@ impl Destination {
             connect_hold: None,
             ramp_up: RampUp::default(),
             ramp_hold: None,
+            min_idle: MIN_IDLE,
             has_backlog: watch::Sender::new(true),
             linger_until: None,
             read_hold: None,
@@ -333,6 +337,10 @@ impl Destination {
 
     fn start_session(&mut self, permit: Permit, ctx: &Context<Self>) {
         let Some(alive) = self.shared.runtime.session_token() else { return };
+        let history = &self.shared.schedule.reconnects;
+        if self.sessions.len() == 0 && history.record(&self.queue, monotonic()) {
+            self.min_idle = reconnects::INTERVAL;
+        }
         let (number, assignments, presence) = self.sessions.add();
         let session = crate::session::SessionContext {
             shared: Arc::clone(&self.shared),
@@ -385,7 +393,7 @@ impl Destination {
 
     /// How long a session may stay idle before it is closed.
     fn idle_timeout(&self) -> Duration {
-        let idle = self.settings.connection_idle_timeout.max(MIN_IDLE);
+        let idle = self.settings.connection_idle_timeout.max(self.min_idle);
         if self.is_on_standby() {
             return idle.max(rate_budget::STANDBY_IDLE_MAX);
         }

@@ -9,6 +9,7 @@ use super::no_source_queues::NoSourceQueues;
 use super::retry_on_new_mail::RetryOnNewMail;
 use super::tls_blocked::TlsBlockedQueues;
 use crate::destination::next_connection::NextConnections;
+use crate::destination::reconnects::Reconnects;
 
 /// When each queue is due, and what the deferred queues are waiting for.
 #[derive(Default)]
@@ -19,4 +20,5 @@ pub(crate) struct ScheduleTables {
     pub(crate) retry_on_new_mail: RetryOnNewMail,
     pub(crate) last_failures: LastFailures,
     pub(crate) next_connections: NextConnections,
+    pub(crate) reconnects: Reconnects,
 }

@@ -68,6 +68,18 @@ async fn domains_with_the_same_next_hop_share_one_connection_under_any_limit() {
 }
 
 #[actix_rt::test]
+async fn a_queue_that_had_to_reconnect_keeps_its_idle_connection_longer() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Harness::start(&domain("*", &sink, ""));
+    send_to(&site, [0]).await;
+    for _ in 0..2 {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        send_to(&site, [0]).await;
+        assert_eq!(sink.connections(), 2);
+    }
+}
+
+#[actix_rt::test]
 async fn queues_that_wait_for_a_slot_receive_it_with_its_connection() {
     let sink = Sink::start(Behaviour::default()).await;
     let site = site("total-max-smtp-out 4", &sink, "");

@@ -176,8 +176,9 @@ pub(super) const TABLE: &[Directive] = &[
         .doc(
             "Keep a connection open for this long after its last message, in case more mail \
              arrives for the queue. The maximum is 10 minutes. Even if this directive is set to 0, \
-             an idle connection stays open for at least two seconds. It ends earlier if another \
-             queue needs its connection slot or takes it over (see share-connections).",
+             an idle connection stays open for at least two seconds, or ten if the queue had to \
+             reconnect within ten seconds. It ends earlier if another queue needs its connection \
+             slot or takes it over (see share-connections).",
         ),
     Directive::new("share-connections", DOMAIN, BOOLEAN)
         .default("yes")
