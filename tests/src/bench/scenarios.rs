@@ -223,7 +223,8 @@ fn campaign_scenarios() -> Vec<Scenario> {
             systems: ALL,
             rounds: 3,
             quick: Some(seconds(2)),
-            ..one("campaign", about, plain())
+            // The first seconds go to opening connections, which must not dominate the run.
+            ..one("campaign", about, Workload { amount: seconds(20), ..plain() })
         },
         one("campaign-qp", "the campaign in quoted-printable", form(Form::QuotedPrintable)),
         one("campaign-slow", "the campaign, with replies after 200 ms and 5 % deferrals", slow),
@@ -236,11 +237,15 @@ fn campaign_scenarios() -> Vec<Scenario> {
 }
 
 fn domain_scenarios() -> Vec<Scenario> {
-    let rotation = |name, about, receivers| Scenario {
+    let rotation = |name, about, workload| Scenario {
         method: Method::Domains,
         systems: SERVERS,
-        ..Scenario::new(name, about, Workload { domains: 1000, receivers, ..default_workload() })
+        ..Scenario::new(name, about, Workload { domains: 1000, ..workload })
     };
+    let one_hop = Workload { receivers: Receivers::OneWithRsa, ..default_workload() };
+    // The first handshake with each host must not dominate the run.
+    let hops =
+        Workload { receivers: Receivers::EachWithRsa, amount: seconds(30), ..default_workload() };
     let fan_out = Workload {
         content: Content::Scattered,
         domains: 4000,
@@ -253,17 +258,9 @@ fn domain_scenarios() -> Vec<Scenario> {
     vec![
         Scenario {
             systems: CLUSTER_TOO,
-            ..rotation(
-                "domains-1000",
-                "to 1,000 domains behind one next hop",
-                Receivers::OneWithRsa,
-            )
+            ..rotation("domains-1000", "to 1,000 domains behind one next hop", one_hop)
         },
-        rotation(
-            "domains-1000-hops",
-            "to 1,000 domains with a next hop each",
-            Receivers::EachWithRsa,
-        ),
+        rotation("domains-1000-hops", "to 1,000 domains with a next hop each", hops),
         Scenario {
             method: Method::FanOut,
             systems: &[System::Convoy],

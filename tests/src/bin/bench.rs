@@ -34,7 +34,7 @@ struct Arguments {
     #[arg(long, value_name = "N")]
     repeat: Option<u32>,
 
-    /// Finish in three minutes instead of twenty, with fewer scenarios and rounds and a small
+    /// Finish in three minutes instead of thirty, with fewer scenarios and rounds and a small
     /// backlog.
     #[arg(long)]
     quick: bool,
