@@ -296,7 +296,14 @@ impl AuditRun<'_> {
         if counted == 0 && lease.is_none() {
             self.finding(format!("{name} has neither messages nor a lease"));
         }
-        self.parts(&row.chunks, format_args!("{name}"))
+        let (listed, more) = (self.findings.len(), self.more);
+        self.parts(&row.chunks, format_args!("{name}"))?;
+        if found == 0 {
+            // No queued message needs this base, so damage to it loses nothing.
+            self.findings.truncate(listed);
+            self.more = more;
+        }
+        Ok(())
     }
 
     /// Checks that the parts of a body or base exist and have the right sizes.

@@ -141,3 +141,16 @@ fn an_audit_stops_at_its_timeout() {
         AuditSource { group: GROUP, applied: 6, view: &whole, body: None, expired: &|| true };
     assert!(matches!(audit(&source), Err(AuditAbort::Expired)));
 }
+
+#[test]
+fn damage_to_a_base_that_no_message_needs_is_not_a_finding() {
+    let mut state = state();
+    let first = BodyPart { index: 1, part: 0 };
+    let chunk = |index| proto::BodyRef { index, size_bytes: 99, ..proto::BodyRef::default() };
+    // The first chunk has the wrong size, and the second is missing.
+    let row = proto::BaseRow { chunks: vec![chunk(1), chunk(5)], ..proto::BaseRow::default() };
+    let row = row.encode_to_vec();
+    state.rows.insert((Table::State, keys::chunk(keys::BASE, first)), row);
+    state.rows.insert((Table::State, keys::chunk(keys::LEASE, first)), Vec::new());
+    assert_eq!(run(&state).findings, Vec::<String>::new());
+}
