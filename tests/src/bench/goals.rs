@@ -67,8 +67,9 @@ const GOALS: &[(&str, &[Row])] = &[
         "crowd",
         &[
             ("messages deferred", Convoy, Absolute(Metric::Deferred), AtMost(0.0)),
-            // `max-bytes-in-flight`, plus half as much for the rest of the process.
-            ("peak, MiB", Convoy, Absolute(Metric::PeakMemory), AtMost(384.0)),
+            // The bound is the value of `max-bytes-in-flight`, but the goal applies it to the
+            // memory of the whole process.
+            ("peak, MiB", Convoy, Absolute(Metric::PeakMemory), AtMost(256.0)),
         ],
     ),
     ("backlog", BACKLOG),
