@@ -49,9 +49,11 @@ mod convoy {
         indoubt: "convoy.indoubt.v1",
         join: "convoy.join.v1",
         limits: "convoy.limits.v1",
+        objects: "convoy.objects.v1",
         peer: "convoy.peer.v1",
         repeats: "convoy.repeats.v1",
         storage: "convoy.storage.v1",
+        submission: "convoy.submission.v1",
     }
 }
 
@@ -70,9 +72,13 @@ pub use convoy::indoubt::v1 as indoubt;
 pub use convoy::join::v1 as join;
 /// `convoy.limits.v1`: leases with which nodes share cluster-wide limits.
 pub use convoy::limits::v1 as limits;
+/// `convoy.objects.v1`: tenants, credentials, DKIM keys and suppression lists, and their API.
+pub use convoy::objects::v1 as objects;
 /// `convoy.peer.v1`: Raft and commands between nodes.
 pub use convoy::peer::v1 as peer;
 /// `convoy.repeats.v1`: deduplication of submissions that clients retry at another node.
 pub use convoy::repeats::v1 as repeats;
 /// `convoy.storage.v1`: the formats of stored data and Raft log entries.
 pub use convoy::storage::v1 as storage;
+/// `convoy.submission.v1`: submission of mail over gRPC.
+pub use convoy::submission::v1 as submission;

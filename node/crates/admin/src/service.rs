@@ -11,6 +11,7 @@ use crate::cluster::{audit, bootstrap, ca, members, upgrade};
 use crate::config::{push, versions};
 use crate::diagnose::{check_sources, dkim, resolve, spf};
 use crate::node::{control, status};
+use crate::objects::commit;
 pub(crate) use crate::ports::Ports;
 use crate::queues::delete::{self, Dsn};
 use crate::queues::{backoff, limits, message, oldest, pause, rates, recipients, show, warm_up};
@@ -162,6 +163,13 @@ impl Admin for Service {
         request: Request<proto::PauseAwaitRequest>,
     ) -> Reply<proto::PauseAwaitReply> {
         reply(pause::applied_here(&self.ports, &request.into_inner())).await
+    }
+
+    async fn objects_await(
+        &self,
+        request: Request<proto::ObjectsAwaitRequest>,
+    ) -> Reply<proto::ObjectsAwaitReply> {
+        reply(commit::applied_here(&self.ports, request.into_inner())).await
     }
 
     async fn set_queue_mode(

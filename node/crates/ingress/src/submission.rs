@@ -322,6 +322,8 @@ impl Reception<'_> {
             dkim: None,
             names_vmta: settings.names_vmta,
             dated_when_sent: false,
+            tenant: None,
+            transactional: false,
             schedule: wishes.schedule,
         }
     }

@@ -49,6 +49,10 @@ pub struct Envelope {
     pub dated_when_sent: bool,
     /// The time spans in which the message may be sent, if it has a schedule.
     pub schedule: Option<Box<Schedule>>,
+    /// The tenant that submitted the message.
+    pub tenant: Option<String>,
+    /// Whether the sender marked the message as transactional, such as a password reset.
+    pub transactional: bool,
 }
 
 impl Envelope {
@@ -80,6 +84,8 @@ impl Envelope {
             names_vmta: false,
             dated_when_sent: false,
             schedule: None,
+            tenant: None,
+            transactional: false,
         }
     }
 }

@@ -134,6 +134,8 @@ pub struct Record {
     pub vmta: String,
     /// `jobId`.
     pub job_id: String,
+    /// `tenant`.
+    pub tenant: String,
     /// `envId`.
     pub env_id: String,
     /// `queue`.
@@ -216,6 +218,7 @@ impl Record {
             dlv_size: None,
             vmta: String::new(),
             job_id: String::new(),
+            tenant: String::new(),
             env_id: String::new(),
             queue: String::new(),
             vmta_pool: String::new(),
@@ -252,6 +255,7 @@ impl Record {
             orcpt: recipient.orcpt.clone().unwrap_or_default(),
             vmta: recipient.queue.vmta.clone(),
             job_id: envelope.job.clone().unwrap_or_default(),
+            tenant: envelope.tenant.clone().unwrap_or_default(),
             env_id: envelope.envid.clone().unwrap_or_default(),
             queue: [&recipient.queue.domain, "/", &recipient.queue.vmta].concat(),
             vmta_pool: envelope.vmta_pool.clone().unwrap_or_default(),

@@ -9,6 +9,7 @@ mod meta;
 mod outbox;
 mod peers;
 mod submit;
+mod suppressions;
 
 pub use self::delivery::{DeliverySource, InDoubtHandle, MarkUnknown, ReportError, TrackInDoubt};
 pub use self::departures::{Departure, Departures};
@@ -18,3 +19,4 @@ pub use self::meta::{Meta, RaftGroups};
 pub use self::outbox::{Outbox, Propose};
 pub use self::peers::{MESSAGE_BYTES, NoPeers, Peers};
 pub use self::submit::Inbox;
+pub use self::suppressions::{ListsUnreadable, SuppressionQuery, Suppressions};

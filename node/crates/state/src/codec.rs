@@ -139,6 +139,8 @@ pub fn envelope(e: &Envelope) -> proto::Envelope {
         dkim: e.dkim.as_deref().map(dkim::options),
         names_vmta: e.names_vmta,
         dated_when_sent: e.dated_when_sent,
+        tenant: e.tenant.clone(),
+        transactional: e.transactional,
         schedule: e.schedule.iter().flat_map(|schedule| schedule.spans()).map(span).collect(),
     }
 }
@@ -187,6 +189,8 @@ pub fn read_envelope(bytes: &[u8]) -> Result<Envelope> {
         dkim: e.dkim.map(|wishes| Box::new(dkim::read_options(wishes))),
         names_vmta: e.names_vmta,
         dated_when_sent: e.dated_when_sent,
+        tenant: e.tenant,
+        transactional: e.transactional,
         schedule: Schedule::new(e.schedule.into_iter().map(read_span).collect()).map(Box::new),
     })
 }
@@ -402,6 +406,8 @@ mod tests {
         rich.suppress_dsn = true;
         rich.names_vmta = true;
         rich.dated_when_sent = true;
+        rich.tenant = Some("acme".to_owned());
+        rich.transactional = true;
         let span = |from, until| Span { from: Timestamp(from), until: Timestamp(until) };
         rich.schedule = Schedule::new(vec![span(1, 2), span(5, 9)]).map(Box::new);
         rich.recipients[0].notify = Notify::Never;

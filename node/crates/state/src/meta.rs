@@ -1,6 +1,7 @@
 //! The state machine of the meta group: members, CA, configuration, pause rules and back-off state.
 
 pub mod apply;
+pub mod directory;
 pub mod force_new_cluster;
 pub mod model;
 pub mod pause;

@@ -136,6 +136,12 @@ fn required_access(path: &str) -> RequiredAccess {
             access::role_for(call).map_or(RequiredAccess::Node, RequiredAccess::Role)
         }
         (Some("convoy.backup.v1.Backups"), Some(_)) => RequiredAccess::Role(Role::Admin),
+        (Some(service), Some(call))
+            if let Some(service) = service.strip_prefix("convoy.objects.v1.") =>
+        {
+            access::role_for_objects(service, call)
+                .map_or(RequiredAccess::Node, RequiredAccess::Role)
+        }
         (Some("convoy.join.v1.Join"), Some(_)) => RequiredAccess::Nothing,
         _ => RequiredAccess::Node,
     }

@@ -84,12 +84,30 @@ pub fn role_for(call: &str) -> Option<Role> {
     REQUIRED_ROLES.iter().find(|(name, _)| *name == call).map(|(_, role)| *role)
 }
 
+/// The minimum role for a call of a service of the package `convoy.objects.v1`, such as `Create` of
+/// `Tenants`. `None` for an unknown service.
+#[must_use]
+pub fn role_for_objects(service: &str, call: &str) -> Option<Role> {
+    let reads = call.starts_with("Get") || call.starts_with("List");
+    match (service, call) {
+        // Suppression lists reveal addresses, so reading them needs the same role as `List`.
+        ("Suppressions", _) | ("Tenants", "Suspend" | "Resume") | ("SigningKeys", "Verify") => {
+            Some(Role::Operator)
+        }
+        ("Tenants" | "Credentials" | "SigningKeys", _) => {
+            Some(if reads { Role::Monitor } else { Role::Admin })
+        }
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// Calls that only nodes may make.
-    const BETWEEN_NODES: &[&str] = &["ConfigVerify", "ConfigAwait", "OldestMail", "PauseAwait"];
+    const BETWEEN_NODES: &[&str] =
+        &["ConfigVerify", "ConfigAwait", "ObjectsAwait", "OldestMail", "PauseAwait"];
 
     #[test]
     fn every_rpc_has_exactly_one_table_entry() {

@@ -74,6 +74,8 @@ fn copy(attempt: &Attempt<'_>, to: &Address) -> Submission {
         smtputf8: envelope.smtputf8 || own.smtputf8,
         require_tls: dsn_require_tls(envelope.require_tls),
         dated_when_sent: envelope.dated_when_sent,
+        tenant: envelope.tenant.clone(),
+        transactional: envelope.transactional,
         ..own
     };
     Submission { envelope, body: body.clone(), records: vec![] }

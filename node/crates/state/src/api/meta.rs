@@ -24,6 +24,15 @@ pub trait Meta: Send + Sync + 'static {
     /// the leader has applied it; this node may apply it slightly later.
     fn change(&self, change: Change) -> BoxFuture<'_, Result<ChangeOutcome, ReportError>>;
 
+    /// Like `change`, but also returns the log index of the change. The default implementation
+    /// returns index 0.
+    fn change_at(
+        &self,
+        change: Change,
+    ) -> BoxFuture<'_, Result<(ChangeOutcome, u64), ReportError>> {
+        Box::pin(async move { Ok((self.change(change).await?, 0)) })
+    }
+
     /// Reads a version of the shared configuration, including its files.
     fn configuration(&self, version: u64) -> BoxFuture<'_, Option<Configuration>>;
 

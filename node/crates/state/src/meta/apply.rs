@@ -4,8 +4,10 @@ mod ca_rotation;
 pub mod export;
 pub mod keys;
 pub mod members;
+mod objects;
 mod operator_certs;
 mod restore;
+mod suppression;
 mod throttle;
 pub mod tls;
 pub mod warm_up;
@@ -55,11 +57,12 @@ impl MetaMachine {
     /// Creates a state machine that behaves like a version that reads `formats`.
     fn with_formats(formats: Formats) -> (Self, MetaView) {
         let (show_switches, switches) = watch::channel(PauseRules::default());
-        let (show_cluster, cluster) = watch::channel(Arc::default());
+        let roster = ClusterState::new(formats);
+        let (show_cluster, cluster) = watch::channel(Arc::new(roster.cluster.clone()));
         let machine = Self {
             formats,
             switches: PauseRules::default(),
-            roster: ClusterState::new(formats),
+            roster,
             switches_tx: show_switches,
             cluster_tx: show_cluster,
         };
@@ -89,6 +92,7 @@ impl MetaMachine {
         if let Some(cluster) = self.roster.take_changed() {
             self.cluster_tx.send_replace(Arc::new(cluster));
         }
+        self.roster.cluster.directory.publish(self.roster.objects_applied);
     }
 }
 
@@ -98,7 +102,8 @@ impl StateMachine for MetaMachine {
             Some(row) => codec::read_switches(decode(&row)?),
             None => PauseRules::default(),
         };
-        self.roster = ClusterState::open(view, self.formats)?;
+        let directory = self.roster.cluster.directory.clone();
+        self.roster = ClusterState::open(view, self.formats, directory)?;
         self.publish();
         Ok(())
     }

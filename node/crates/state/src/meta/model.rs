@@ -27,6 +27,7 @@ pub use self::operator_certs::{InvalidSerial, OperatorCertRecord, Serial};
 pub use self::throttle::ThrottleProposal;
 pub(crate) use self::throttle::{read as read_word, restrain, row as word_row};
 use self::tls::{ReportState, StsPolicy};
+use super::directory::Directory;
 use super::throttle::Throttles;
 
 /// The default replication factor. [`Cluster::replication_factor`] is the one in effect.
@@ -65,6 +66,8 @@ pub struct Cluster {
     pub tls_days: Arc<BTreeMap<(u32, String), ReportState>>,
     /// Back-off mode of queues, and source addresses that they must not use.
     pub restraints: Arc<Throttles>,
+    /// Tenants, credentials and DKIM keys. They change without a new `Cluster` being published.
+    pub directory: Directory,
     /// The cluster format version: the newest format that may be proposed. Every member can read
     /// it.
     pub level: u32,
@@ -237,6 +240,13 @@ impl BrokenHost {
 }
 
 impl Cluster {
+    /// Whether the cluster format version allows tenants, credentials, DKIM keys and suppression
+    /// lists.
+    #[must_use]
+    pub const fn supports_objects(&self) -> bool {
+        self.level >= 2
+    }
+
     /// The members that may lead groups and accept mail.
     pub fn active(&self) -> impl Iterator<Item = NodeId> + '_ {
         let active = |(id, member): (&NodeId, &Member)| member.is_active().then_some(*id);

@@ -62,13 +62,21 @@ impl Meta for Queue {
     }
 
     fn change(&self, change: Change) -> BoxFuture<'_, Result<ChangeOutcome, ReportError>> {
+        Box::pin(async move { Ok(self.change_at(change).await?.0) })
+    }
+
+    fn change_at(
+        &self,
+        change: Change,
+    ) -> BoxFuture<'_, Result<(ChangeOutcome, u64), ReportError>> {
         Box::pin(async move {
             let draft = Draft::cluster(&change);
             let receipt = self.propose(GroupId::META, draft, AckWhen::Applied).await;
-            match receipt.map_err(report_error)?.answer {
-                Some(CommandResult::Done) => Ok(ChangeOutcome::Done),
+            let receipt = receipt.map_err(report_error)?;
+            let outcome = match receipt.answer {
+                Some(CommandResult::Done) => ChangeOutcome::Done,
                 Some(CommandResult::Number(number) | CommandResult::Changed(number)) => {
-                    Ok(ChangeOutcome::Number(number))
+                    ChangeOutcome::Number(number)
                 }
                 Some(
                     CommandResult::Refused
@@ -76,8 +84,9 @@ impl Meta for Queue {
                     | CommandResult::Repeated(_)
                     | CommandResult::Piece(_),
                 )
-                | None => Ok(ChangeOutcome::Refused),
-            }
+                | None => ChangeOutcome::Refused,
+            };
+            Ok((outcome, receipt.at.index))
         })
     }
 

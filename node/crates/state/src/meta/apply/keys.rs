@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::objects::ObjectKind;
 
 use crate::meta::model::Serial;
 use crate::meta::throttle::ThrottleTarget;
@@ -83,6 +84,16 @@ pub(super) fn warm_up(domain: &str, vmta: &str) -> Vec<u8> {
 /// The key range of all warm-up counters.
 pub fn warm_ups() -> (Vec<u8>, Vec<u8>) {
     (WARM_UPS.to_vec(), [WARM_UPS, &[0xff]].concat())
+}
+
+/// The key prefix of tenants, users, API keys and DKIM keys.
+pub(super) const OBJECTS: &[u8] = b"objects/";
+/// The key of the log index of the last command for objects or suppression lists.
+pub(super) const OBJECTS_APPLIED: &[u8] = b"cluster/objects-applied";
+
+/// The key of an object. Tenants sort first.
+pub(super) fn object(kind: ObjectKind, name: &str) -> Vec<u8> {
+    [OBJECTS, &[kind as u8], name.as_bytes()].concat()
 }
 
 pub(super) fn member(node: NodeId) -> Vec<u8> {

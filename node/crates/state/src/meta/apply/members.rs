@@ -15,8 +15,10 @@ use prost::Message;
 
 use super as apply;
 use super::{decode, keys, operator_certs, restore, throttle, tls, warm_up};
+use super::{objects, suppression};
 use crate::format::Formats;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
+use crate::meta::directory::Directory;
 use crate::meta::model::{
     BadRow, BrokenHost, Cluster, Configuration, Identity, JoinTokenInfo, Member, MemberLifecycle,
     Placement, TicketSecret, standing,
@@ -52,6 +54,8 @@ pub(super) struct ClusterState {
     formats: Formats,
     pub(super) cluster: Cluster,
     changed: bool,
+    /// The log index of the last command for objects or suppression lists.
+    pub(super) objects_applied: u64,
 }
 
 /// Calls `take` for each row whose key begins with `prefix`.
@@ -81,13 +85,17 @@ pub(super) fn number(view: &dyn View, key: &[u8]) -> Result<Option<u64>, Machine
 impl ClusterState {
     /// Creates empty cluster metadata.
     pub(super) fn new(formats: Formats) -> Self {
-        Self { formats, cluster: Cluster::default(), changed: false }
+        Self { formats, cluster: Cluster::default(), changed: false, objects_applied: 0 }
     }
 
     /// Loads the cluster metadata. Fails if the cluster uses a format that this version cannot
     /// read.
-    pub(super) fn open(view: &dyn View, formats: Formats) -> Result<Self, MachineError> {
-        let mut cluster = Cluster::default();
+    pub(super) fn open(
+        view: &dyn View,
+        formats: Formats,
+        directory: Directory,
+    ) -> Result<Self, MachineError> {
+        let mut cluster = Cluster { directory, ..Cluster::default() };
         // Check the format first, because the other rows may be in that format too.
         let level = number(view, keys::LEVEL)?.unwrap_or(1);
         cluster.level = u32::try_from(level).map_err(|_| BadRow("the level"))?;
@@ -136,7 +144,9 @@ impl ClusterState {
         throttle::open(view, &mut cluster)?;
         apply::open(view, &mut cluster)?;
         cluster.next_node = number(view, keys::NEXT_NODE)?.unwrap_or(0);
-        Ok(Self { formats, cluster, changed: true })
+        objects::open(view, &cluster.directory)?;
+        let objects_applied = number(view, keys::OBJECTS_APPLIED)?.unwrap_or(0);
+        Ok(Self { formats, cluster, changed: true, objects_applied })
     }
 
     /// Returns the cluster metadata if it has changed since the last call.
@@ -196,12 +206,28 @@ impl ClusterState {
             // Warm-up counters are not part of the published metadata, so watchers are not
             // notified.
             Kind::ClaimWarmUp(claim) => return warm_up::claim(at, &claim, changes),
+            // The same holds for objects and suppression lists. In format 1 their commands are
+            // refused below, as by versions that do not know them.
+            Kind::Objects(change) if self.cluster.supports_objects() => {
+                self.note_object_command(at, changes);
+                return objects::apply(&self.cluster.directory, at, change, changes);
+            }
+            Kind::Suppress(change) if self.cluster.supports_objects() => {
+                self.note_object_command(at, changes);
+                return suppression::apply(&self.cluster.directory, at, change, changes);
+            }
+            Kind::Objects(_) | Kind::Suppress(_) => CommandResult::Refused,
         };
         // Publish the metadata even after a refused change, because applying it may have removed
         // expired join tokens.
         self.cluster.index = at.index;
         self.changed = true;
         Ok(answer)
+    }
+
+    fn note_object_command(&mut self, at: EntryInfo, changes: &mut dyn Changes) {
+        self.objects_applied = at.index;
+        changes.put(Table::State, keys::OBJECTS_APPLIED, &at.index.to_be_bytes());
     }
 
     fn bootstrap(

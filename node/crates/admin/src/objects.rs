@@ -1,0 +1,5 @@
+//! The gRPC services for replicated objects, which the REST API calls too.
+
+pub(crate) mod commit;
+pub mod names;
+pub(crate) mod page;

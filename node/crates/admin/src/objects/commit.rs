@@ -1,0 +1,175 @@
+//! Proposes changes to objects, waits until the nodes have applied them, and explains refusals.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::admin as proto;
+use convoy_proto::objects::Tenant;
+use convoy_state::api::ReportError;
+use convoy_state::meta::directory::{self, Directory, Entry, Object};
+use convoy_state::meta::model::{Change, ChangeOutcome};
+use convoy_state::model::RaftGroupStatus;
+use tonic::Status;
+
+use crate::ports::Ports;
+use crate::rpc::fan_out;
+use crate::rpc::reply::not_recorded;
+
+/// How long a node may take to apply a committed change.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often an update without an expected version is tried while other calls change the object.
+const UPDATE_ATTEMPTS: usize = 16;
+
+/// This node's directory.
+pub(crate) fn directory(ports: &Ports) -> Directory {
+    ports.meta.cluster().borrow().directory.clone()
+}
+
+/// The object called `name`, or `NOT_FOUND`.
+pub(crate) fn find<T: Object>(ports: &Ports, name: &str) -> Result<Arc<Entry<T>>, Status> {
+    let missing = || Status::not_found(format!("there is no {} {name:?}", T::NOUN));
+    directory(ports).get(name).ok_or_else(missing)
+}
+
+/// Checks that a tenant exists. The empty name stands for no tenant.
+pub(crate) fn check_tenant(ports: &Ports, tenant: &str) -> Result<(), Status> {
+    if tenant.is_empty() { Ok(()) } else { find::<Tenant>(ports, tenant).map(drop) }
+}
+
+/// Proposes a change to objects or suppression lists. Resolves when this node and the other nodes
+/// that respond have applied it, so that the caller's next request sees it at any of them.
+pub(crate) async fn commit(ports: &Ports, change: Change) -> Result<ChangeOutcome, Status> {
+    if !ports.meta.cluster().borrow().supports_objects() {
+        return Err(Status::failed_precondition(
+            "tenants, credentials, DKIM keys and suppression lists need format 2: upgrade all \
+             nodes, then run `mtactl cluster upgrade --finish`",
+        ));
+    }
+    let (outcome, index) = ports.meta.change_at(change).await.map_err(not_confirmed)?;
+    let request = proto::ObjectsAwaitRequest { index };
+    let silent = silent_nodes(ports);
+    let responds = |node| !silent.contains(&node);
+    let others = fan_out::call_some(ports, fan_out::DEADLINE, responds, |mut peer| async move {
+        peer.objects_await(request).await
+    });
+    let (own, (_, missing)) = tokio::join!(applied_here(ports, request), others);
+    for proto::Missing { node, reason } in missing {
+        tracing::debug!("n{node} has not confirmed change {index}: {reason}");
+    }
+    own.map(|_| outcome)
+}
+
+/// The nodes that the meta group's leader has not heard from, if this node is that leader.
+fn silent_nodes(ports: &Ports) -> Vec<NodeId> {
+    let groups = ports.cluster.groups();
+    let Some(meta) = groups.iter().find(|status| status.group == GroupId::META) else {
+        return Vec::new();
+    };
+    let is_leader = meta.leader == Some(ports.meta.me());
+    let nodes = meta.voters.iter().chain(&meta.learners).copied();
+    nodes.filter(|node| is_leader && !meta.hears(*node, RaftGroupStatus::SILENCE)).collect()
+}
+
+fn not_confirmed(error: ReportError) -> Status {
+    match error {
+        ReportError::LostLeadership => Status::unavailable(
+            "no leader confirmed the change in time, so it may or may not take effect: either \
+             another node is taking over, or no majority of the nodes answers (mtactl cluster \
+             status)",
+        ),
+        other => not_recorded(other),
+    }
+}
+
+/// Waits until this node has applied the command at a log index.
+pub(crate) async fn applied_here(
+    ports: &Ports,
+    request: proto::ObjectsAwaitRequest,
+) -> Result<proto::ObjectsAwaitReply, Status> {
+    let mut applied = directory(ports).applied();
+    let reached = async { applied.wait_for(|index| *index >= request.index).await.is_ok() };
+    match tokio::time::timeout(APPLY_TIMEOUT, reached).await {
+        Ok(true) => Ok(proto::ObjectsAwaitReply {}),
+        Ok(false) | Err(_) => Err(Status::unavailable(
+            "the change is committed, but this node has not applied it yet",
+        )),
+    }
+}
+
+/// Stores a new object, and returns it as stored.
+pub(crate) async fn create<T: Object>(ports: &Ports, value: T, secret: Bytes) -> Result<T, Status> {
+    let (name, tenant) = (value.name().to_owned(), value.tenant().to_owned());
+    let edit = directory::put(value, secret, Some(0));
+    if commit(ports, Change::objects(vec![edit])).await? != ChangeOutcome::Refused {
+        return find::<T>(ports, &name).map(|entry| entry.value.clone());
+    }
+    if directory(ports).get::<T>(&name).is_some() {
+        return Err(Status::already_exists(format!("the {} {name:?} exists already", T::NOUN)));
+    }
+    check_tenant(ports, &tenant)?;
+    if directory(ports).count::<T>() >= T::MAX_COUNT {
+        let text = format!("the limit of {} {}s is reached", T::MAX_COUNT, T::NOUN);
+        return Err(Status::resource_exhausted(text));
+    }
+    Err(contended::<T>(&name))
+}
+
+/// Changes an object with `edit`, without overwriting a concurrent change. Returns the object as
+/// stored, and whether `edit` changed it.
+pub(crate) async fn update<T: Object>(
+    ports: &Ports,
+    name: &str,
+    expected_version: Option<u64>,
+    edit: impl Fn(&mut Entry<T>) -> Result<(), Status>,
+) -> Result<(T, bool), Status> {
+    for _ in 0..UPDATE_ATTEMPTS {
+        let old = find::<T>(ports, name)?;
+        check_version(&old.value, expected_version)?;
+        let mut new = Entry::clone(&old);
+        edit(&mut new)?;
+        let changed = new != *old;
+        let put = directory::put(new.value, new.secret, Some(old.value.revision().version));
+        // Without a change, the empty command confirms that this node's copy is current.
+        let edits = if changed { vec![put] } else { Vec::new() };
+        let outcome = commit(ports, Change::objects(edits)).await?;
+        let stored = find::<T>(ports, name)?;
+        if outcome != ChangeOutcome::Refused && (changed || stored == old) {
+            return Ok((stored.value.clone(), changed));
+        }
+    }
+    Err(contended::<T>(name))
+}
+
+/// Deletes an object.
+pub(crate) async fn delete<T: Object>(
+    ports: &Ports,
+    name: &str,
+    expected_version: Option<u64>,
+) -> Result<(), Status> {
+    let edit = directory::delete::<T>(name, expected_version);
+    if commit(ports, Change::objects(vec![edit])).await? != ChangeOutcome::Refused {
+        return Ok(());
+    }
+    check_version(&find::<T>(ports, name)?.value, expected_version)?;
+    Err(contended::<T>(name))
+}
+
+/// Fails with `ABORTED` if the object has another version than the caller expects.
+pub(crate) fn check_version<T: Object>(value: &T, expected: Option<u64>) -> Result<(), Status> {
+    let version = value.revision().version;
+    match expected {
+        Some(expected) if expected != version => Err(Status::aborted(format!(
+            "the {} {:?} has version {version}, not {expected}",
+            T::NOUN,
+            value.name()
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn contended<T: Object>(name: &str) -> Status {
+    let text = format!("another call changed the {} {name:?} at the same time; try again", T::NOUN);
+    Status::aborted(text)
+}

@@ -1,0 +1,191 @@
+//! The directory: this node's copy of all tenants, users, API keys and DKIM keys.
+//!
+//! The meta state machine changes the directory in place, so a change costs the same however many
+//! objects there are. A [`Directory`] is a handle that stays current for the life of the node.
+
+mod objects;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_proto::objects::{ApiKey, DkimKey, Tenant, User};
+use parking_lot::RwLock;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::watch;
+
+pub use self::objects::{Entry, Object, delete, put};
+
+/// The objects of one kind.
+#[derive(Debug, PartialEq)]
+pub struct Collection<T> {
+    by_name: BTreeMap<String, Arc<Entry<T>>>,
+    /// The tenant and name of each object.
+    by_tenant: BTreeSet<(String, String)>,
+}
+
+impl<T> Default for Collection<T> {
+    fn default() -> Self {
+        Self { by_name: BTreeMap::new(), by_tenant: BTreeSet::new() }
+    }
+}
+
+/// The content of a directory.
+#[derive(Debug, Default, PartialEq)]
+pub struct Contents {
+    tenants: Collection<Tenant>,
+    users: Collection<User>,
+    api_keys: Collection<ApiKey>,
+    dkim_keys: Collection<DkimKey>,
+    /// API keys by the hash of their token.
+    tokens: HashMap<Bytes, Arc<Entry<ApiKey>>>,
+    suspended: BTreeSet<String>,
+}
+
+impl Contents {
+    pub(crate) fn get<T: Object>(&self, name: &str) -> Option<&Arc<Entry<T>>> {
+        T::collection(self).by_name.get(name)
+    }
+
+    pub(crate) fn count<T: Object>(&self) -> usize {
+        T::collection(self).by_name.len()
+    }
+
+    /// Adds an object, or replaces the one of the same name.
+    pub(crate) fn insert<T: Object>(&mut self, entry: Entry<T>) {
+        let name = entry.value.name().to_owned();
+        let entry = Arc::new(entry);
+        self.remove::<T>(&name);
+        T::index(self, &entry, true);
+        let collection = T::collection_mut(self);
+        collection.by_tenant.insert((entry.value.tenant().to_owned(), name.clone()));
+        collection.by_name.insert(name, entry);
+    }
+
+    pub(crate) fn remove<T: Object>(&mut self, name: &str) {
+        let collection = T::collection_mut(self);
+        let Some((name, entry)) = collection.by_name.remove_entry(name) else { return };
+        collection.by_tenant.remove(&(entry.value.tenant().to_owned(), name));
+        T::index(self, &entry, false);
+    }
+
+    /// The names of a tenant's objects, in order, starting at `from`.
+    pub(crate) fn names_of<'a, T: Object>(
+        &'a self,
+        tenant: &'a str,
+        from: &str,
+    ) -> impl Iterator<Item = &'a str> + use<'a, T> {
+        let names = T::collection(self).by_tenant.range((tenant.to_owned(), from.to_owned())..);
+        names.take_while(move |(owner, _)| owner == tenant).map(|(_, name)| name.as_str())
+    }
+}
+
+/// A handle to the directory. Clones share the content.
+#[derive(Clone, Default)]
+pub struct Directory {
+    contents: Arc<RwLock<Contents>>,
+    applied: watch::Sender<u64>,
+}
+
+impl Directory {
+    /// The object called `name`.
+    #[must_use]
+    pub fn get<T: Object>(&self, name: &str) -> Option<Arc<Entry<T>>> {
+        self.contents.read().get(name).cloned()
+    }
+
+    /// The number of objects of one kind.
+    #[must_use]
+    pub fn count<T: Object>(&self) -> usize {
+        self.contents.read().count::<T>()
+    }
+
+    /// Up to `limit` objects whose names follow `after`, optionally only those of one tenant. The
+    /// empty tenant name selects the objects without a tenant.
+    #[must_use]
+    pub fn page<T: Object>(
+        &self,
+        tenant: Option<&str>,
+        after: &str,
+        limit: usize,
+    ) -> Vec<Arc<Entry<T>>> {
+        let contents = self.contents.read();
+        let Some(tenant) = tenant else {
+            let following = (Bound::Excluded(after), Bound::Unbounded);
+            let entries = T::collection(&contents).by_name.range::<str, _>(following);
+            return entries.take(limit).map(|(_, entry)| Arc::clone(entry)).collect();
+        };
+        let names = contents.names_of::<T>(tenant, after).filter(|name| *name != after);
+        names.take(limit).filter_map(|name| contents.get(name).cloned()).collect()
+    }
+
+    /// The API key that has this token, unless it is revoked or has expired.
+    #[must_use]
+    pub fn authenticate(&self, token: &[u8], now: Timestamp) -> Option<Arc<Entry<ApiKey>>> {
+        let hash = token_hash(token);
+        let entry = self.contents.read().tokens.get(&hash).cloned()?;
+        let key = &entry.value;
+        (!key.revoked && key.expires_at.is_none_or(|end| now.0 < end)).then_some(entry)
+    }
+
+    /// A tenant's DKIM keys for exactly this domain, in any state, in order of their selectors.
+    #[must_use]
+    pub fn dkim_keys(&self, tenant: &str, domain: &str) -> Vec<Arc<Entry<DkimKey>>> {
+        let (contents, prefix) = (self.contents.read(), format!("{domain}/"));
+        let names = contents.names_of::<DkimKey>(tenant, &prefix);
+        let names = names.take_while(|name| name.starts_with(&prefix));
+        names.filter_map(|name| contents.get(name).cloned()).collect()
+    }
+
+    /// The names of the suspended tenants.
+    #[must_use]
+    pub fn suspended(&self) -> Vec<String> {
+        self.contents.read().suspended.iter().cloned().collect()
+    }
+
+    /// Watches the log index of the last command for objects or suppression lists that this node
+    /// has applied or refused.
+    #[must_use]
+    pub fn applied(&self) -> watch::Receiver<u64> {
+        self.applied.subscribe()
+    }
+
+    /// Adds an object without a log entry.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn insert<T: Object>(&self, value: T, secret: impl Into<Bytes>) {
+        self.contents.write().insert(Entry { value, secret: secret.into() });
+        self.applied.send_modify(|index| *index += 1);
+    }
+
+    pub(crate) fn contents(&self) -> &RwLock<Contents> {
+        &self.contents
+    }
+
+    pub(crate) fn publish(&self, index: u64) {
+        self.applied.send_if_modified(|shown| std::mem::replace(shown, index) != index);
+    }
+}
+
+/// The secret that is stored for an API key. Tokens are random and long, so a fast hash suffices.
+#[must_use]
+pub fn token_hash(token: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(&Sha256::digest(token))
+}
+
+impl PartialEq for Directory {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.contents, &other.contents)
+            || *self.contents.read() == *other.contents.read()
+    }
+}
+
+impl Eq for Directory {}
+
+impl fmt::Debug for Directory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Directory").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,179 @@
+//! What the four kinds of object have in common, and the edits that change them.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use convoy_proto::objects::object_change::{Delete, Edit, edit};
+use convoy_proto::objects::stored_object::Object as Any;
+use convoy_proto::objects::{ApiKey, DkimKey, ObjectKind, Revision, StoredObject, Tenant, User};
+use convoy_proto::storage::ClusterChange;
+use convoy_proto::storage::cluster_change::Kind;
+
+use super::{Collection, Contents};
+use crate::meta::model::Change;
+
+/// An object with its secret.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Entry<T> {
+    /// The part that the API shows.
+    pub value: T,
+    /// A password hash, the hash of a token, or a sealed private key; empty for a tenant.
+    pub secret: Bytes,
+}
+
+/// Never prints the secret.
+impl<T: fmt::Debug> fmt::Debug for Entry<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.value.fmt(f)
+    }
+}
+
+/// A kind of object in the directory.
+pub trait Object: Clone + PartialEq + Send + Sync + 'static {
+    /// The kind, as commands name it.
+    const KIND: ObjectKind;
+    /// The kind, as messages name it.
+    const NOUN: &'static str;
+    /// The maximum number of objects of this kind. Every node keeps them in memory.
+    const MAX_COUNT: usize;
+
+    /// The name, which is unique within the kind.
+    fn name(&self) -> &str;
+
+    /// The tenant that the object belongs to; empty if there is none, and for a tenant itself.
+    fn tenant(&self) -> &str;
+
+    /// The version and times of the stored object.
+    fn revision(&self) -> Revision;
+
+    /// Sets the version and times.
+    fn set_revision(&mut self, revision: Revision);
+
+    /// Converts the object to the form in which it is stored.
+    fn stored(self, secret: Bytes) -> StoredObject;
+
+    /// The objects of this kind.
+    fn collection(contents: &Contents) -> &Collection<Self>;
+
+    /// The objects of this kind, for changing them.
+    fn collection_mut(contents: &mut Contents) -> &mut Collection<Self>;
+
+    /// Adds the object to the index that only this kind has, or removes it.
+    fn index(_contents: &mut Contents, _entry: &Arc<Entry<Self>>, _is_present: bool) {}
+}
+
+/// The items of [`Object`] that differ only in the names of a variant and a field.
+macro_rules! accessors {
+    ($variant:ident, $field:ident) => {
+        const KIND: ObjectKind = ObjectKind::$variant;
+
+        fn name(&self) -> &str {
+            &self.name
+        }
+
+        fn revision(&self) -> Revision {
+            self.revision.unwrap_or_default()
+        }
+
+        fn set_revision(&mut self, revision: Revision) {
+            self.revision = Some(revision);
+        }
+
+        fn stored(self, secret: Bytes) -> StoredObject {
+            StoredObject { object: Some(Any::$variant(self)), secret }
+        }
+
+        fn collection(contents: &Contents) -> &Collection<Self> {
+            &contents.$field
+        }
+
+        fn collection_mut(contents: &mut Contents) -> &mut Collection<Self> {
+            &mut contents.$field
+        }
+    };
+}
+
+impl Object for Tenant {
+    const NOUN: &'static str = "tenant";
+    const MAX_COUNT: usize = 100_000;
+    accessors!(Tenant, tenants);
+
+    fn tenant(&self) -> &str {
+        ""
+    }
+
+    fn index(contents: &mut Contents, entry: &Arc<Entry<Self>>, is_present: bool) {
+        if is_present && entry.value.suspended {
+            contents.suspended.insert(entry.value.name.clone());
+        } else {
+            contents.suspended.remove(&entry.value.name);
+        }
+    }
+}
+
+impl Object for User {
+    const NOUN: &'static str = "user";
+    const MAX_COUNT: usize = 200_000;
+    accessors!(User, users);
+
+    fn tenant(&self) -> &str {
+        &self.tenant
+    }
+}
+
+impl Object for ApiKey {
+    const NOUN: &'static str = "API key";
+    const MAX_COUNT: usize = 200_000;
+    accessors!(ApiKey, api_keys);
+
+    fn tenant(&self) -> &str {
+        &self.tenant
+    }
+
+    fn index(contents: &mut Contents, entry: &Arc<Entry<Self>>, is_present: bool) {
+        if is_present {
+            contents.tokens.insert(entry.secret.clone(), Arc::clone(entry));
+        } else {
+            contents.tokens.remove(&entry.secret);
+        }
+    }
+}
+
+impl Object for DkimKey {
+    const NOUN: &'static str = "DKIM key";
+    const MAX_COUNT: usize = 100_000;
+    accessors!(DkimKey, dkim_keys);
+
+    fn tenant(&self) -> &str {
+        &self.tenant
+    }
+}
+
+/// An edit that stores an object. With `expected_version`, the stored object must have that
+/// version, or must not exist if it is 0.
+pub fn put<T: Object>(value: T, secret: Bytes, expected_version: Option<u64>) -> Edit {
+    Edit { expected_version, action: Some(edit::Action::Put(value.stored(secret))) }
+}
+
+/// An edit that deletes an object, which must exist.
+#[must_use]
+pub fn delete<T: Object>(name: &str, expected_version: Option<u64>) -> Edit {
+    let delete = Delete { kind: T::KIND.into(), name: name.to_owned() };
+    Edit { expected_version, action: Some(edit::Action::Delete(delete)) }
+}
+
+impl Change {
+    /// Applies all edits or none. The outcome is the version of the stored objects.
+    #[must_use]
+    pub const fn objects(edits: Vec<Edit>) -> Self {
+        let change = convoy_proto::objects::ObjectChange { edits };
+        Self(ClusterChange { kind: Some(Kind::Objects(change)) })
+    }
+
+    /// Changes suppression lists. The outcome is the number of entries that changed.
+    #[must_use]
+    pub const fn suppress(change: convoy_proto::objects::SuppressionChange) -> Self {
+        Self(ClusterChange { kind: Some(Kind::Suppress(change)) })
+    }
+}
