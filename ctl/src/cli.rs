@@ -7,6 +7,7 @@ mod queues;
 mod recipients;
 mod show;
 mod source;
+mod tenant;
 mod tls;
 
 use std::ffi::OsString;
@@ -24,6 +25,7 @@ pub(crate) use self::show::{
     Disabled, Domains, Limits, Mode, Queues, Rates, RatesBy, Show, Sort, Sorted, Warmup,
 };
 pub(crate) use self::source::{Disable, Enable};
+pub(crate) use self::tenant::{Tenant, TenantSettings};
 pub(crate) use self::tls::{ShowTls, Tls};
 use crate::commands::backup::{Backup, Restore};
 use crate::commands::cluster::Cluster;
@@ -228,9 +230,13 @@ pub(crate) enum Command {
     Backup(Backup),
     /// Restore the state in a backup file into this cluster
     Restore(Restore),
+    /// Manage tenants: customers with their own limits, keys and suppression list
+    #[command(subcommand, infer_subcommands = true, after_help = tenant::EXAMPLES)]
+    Tenant(Tenant),
     /// PowerMTA's name for `config check`
     #[command(subcommand, infer_subcommands = true)]
-    #[command(after_help = "Examples:\n  mtactl test config")]
+    // The alias `te` keeps that abbreviation, which would otherwise also match `tenant`.
+    #[command(alias = "te", after_help = "Examples:\n  mtactl test config")]
     Test(Test),
     /// Clear the DNS cache
     #[command(subcommand, infer_subcommands = true)]
@@ -558,6 +564,7 @@ mod tests {
             ("cluster aut replace", "cluster authority replace"),
             ("delete --queue a --d", "delete --queue a --dry-run"),
             ("cluster a", "cluster authority"),
+            ("te config", "test config"),
             ("acct find --r ann -", "acct find --rcpt ann -"),
             ("acct find --rc ann -", "acct find --rcpt ann -"),
             ("acct stats --r=ann -", "acct stats --rcpt ann -"),

@@ -10,6 +10,7 @@ pub(crate) mod diagnose;
 pub(crate) mod queues;
 mod shell;
 mod status;
+pub(crate) mod tenant;
 pub(crate) mod tls;
 
 use self::acct::{find, stats};
@@ -18,7 +19,7 @@ use self::config::{push, settings, versions};
 use self::diagnose::{dkim, spf};
 use self::queues::{limits, message, pause, rates, recipients, sources, totals, warm_up, why};
 use self::tls::{cert, sts, tlsrpt};
-use crate::cli::{Acct, Cli, Command, Config, Rotate, Show, Sort, Test};
+use crate::cli::{Acct, Cli, Command, Config, Delete, List, Reroute, Rotate, Show, Sort, Test};
 use crate::client::{Client, Target, connect, open};
 use crate::error::Error;
 use crate::output::Output;
@@ -39,6 +40,17 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
         }
         Command::Restore(options) => {
             return backup::restore(open(&target()?, cli.local).await?, output, options).await;
+        }
+        Command::Tenant(what) => {
+            return tenant::run(open(&target()?, cli.local).await?, output, what).await;
+        }
+        Command::List(List { filter, .. })
+        | Command::Delete(Delete { filter, .. })
+        | Command::Reroute(Reroute { filter, .. })
+            if filter.tenant.is_some() =>
+        {
+            tenant::check_support(open(&target()?, cli.local).await?).await?;
+            connect(&target()?, cli.local).await?
         }
         _ => connect(&target()?, cli.local).await?,
     };
@@ -82,6 +94,7 @@ async fn run_connected(client: Client, output: &mut Output, command: Command) ->
         // `run` handles these commands itself.
         Command::Backup(_)
         | Command::Restore(_)
+        | Command::Tenant(_)
         | Command::Completions { .. }
         | Command::Man
         | Command::Acct(Acct::Find(_) | Acct::Stats(_)) => Ok(()),

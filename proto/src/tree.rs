@@ -228,6 +228,7 @@ pub fn recipient(row: &ListRow) -> Value {
         "rcpt": row.rcpt,
         "orig": row.orig,
         "queue": row.queue,
+        "tenant": row.tenant,
         "jobId": row.job_id,
         "envId": row.env_id,
         "received": time_zoned(row.received_ms),

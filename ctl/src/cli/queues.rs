@@ -52,6 +52,12 @@ pub(crate) enum Pause {
         /// Job id
         id: String,
     },
+    /// Pause delivery for a tenant, which can still submit mail
+    #[command(after_help = "Examples:\n  mtactl pause tenant acme")]
+    Tenant {
+        /// The tenant's name
+        name: String,
+    },
 }
 
 /// Subcommands of `resume`.
@@ -68,6 +74,12 @@ pub(crate) enum Resume {
     Job {
         /// Job id
         id: String,
+    },
+    /// Resume delivery for a paused tenant
+    #[command(after_help = "Examples:\n  mtactl resume tenant acme")]
+    Tenant {
+        /// The tenant's name
+        name: String,
     },
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 
 use super::queues::QUEUE_PATTERN_HELP;
 use crate::moment;
@@ -22,8 +23,8 @@ pub(super) const DELETE_EXAMPLES: &str = "Examples:
   mtactl delete --queue '*/*' --older-than 3d --dry-run
   mtactl delete --jobid spring --dsn
 
-There is no confirmation prompt: use --dry-run to see what would be deleted. --queue or --jobid is
-required. Without --dsn, no DSN is sent to the senders.
+There is no confirmation prompt: use --dry-run to see what would be deleted. --queue, --jobid or
+--tenant is required. Without --dsn, no DSN is sent to the senders.
 
 With --dsn, the recipients bounce with status 5.0.0, and NOTIFY and the null sender are obeyed. Mail
 in flight is skipped; after `pause queue`, none is in flight. DSNs and other mail that Convoy has
@@ -48,6 +49,9 @@ pub(crate) struct Filter {
     /// Only this recipient
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) rcpt: Option<String>,
+    /// Only this tenant
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) tenant: Option<String>,
     /// Only this job
     #[arg(long, alias = "jobId", value_name = "ID")]
     pub(crate) jobid: Option<String>,
@@ -92,7 +96,7 @@ pub(crate) struct List {
 /// Options of `reroute`.
 #[derive(Args, Debug)]
 #[command(group = clap::ArgGroup::new("what").required(true).multiple(true)
-    .args(["queue", "jobid"]))]
+    .args(["queue", "jobid", "tenant"]))]
 pub(crate) struct Reroute {
     #[command(flatten)]
     pub(crate) filter: Filter,
@@ -104,7 +108,7 @@ pub(crate) struct Reroute {
 /// Options of `delete`.
 #[derive(Args, Debug)]
 #[command(group = clap::ArgGroup::new("what").required(true).multiple(true)
-    .args(["queue", "jobid"]))]
+    .args(["queue", "jobid", "tenant"]))]
 pub(crate) struct Delete {
     #[command(flatten)]
     pub(crate) filter: Filter,

@@ -31,6 +31,7 @@ fn text(reply: &MessageReply) -> String {
     line("received", &time(reply.received_ms));
     line("by", &reply.origin);
     line("size", &format!("{} kbytes", kbytes(reply.bytes)));
+    line("tenant", &reply.tenant);
     line("job", &reply.job_id);
     line("envid", &reply.env_id);
     line("pool", &reply.vmta_pool);
@@ -172,6 +173,7 @@ fn data(reply: &MessageReply) -> Value {
         "received": time_zoned(reply.received_ms),
         "source": reply.origin,
         "bytes": reply.bytes,
+        "tenant": reply.tenant,
         "jobId": reply.job_id,
         "envId": reply.env_id,
         "vmtaPool": reply.vmta_pool,

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use convoy_proto::admin::{
     JobRequest, QueueRequest, QueueRow, QueuesRequest, ScheduleReply, ScheduleRequest,
-    SetQueueModeRequest, Sort, SwitchReply,
+    SetQueueModeRequest, Sort, SwitchReply, TenantRequest,
 };
 use serde_json::json;
 
@@ -24,6 +24,10 @@ pub(crate) async fn pause(mut client: Client, output: &Output, what: Pause) -> C
             let reply = client.pause_job(JobRequest { id }).await?.into_inner();
             return print_result(output, &reply, "paused job.", "resume queue");
         }
+        Pause::Tenant { name } => {
+            let reply = client.pause_tenant(TenantRequest { name }).await?.into_inner();
+            return print_result(output, &reply, "Tenant paused.", "tenant resume");
+        }
     };
     let reply = client.pause_queue(QueueRequest { pattern: pattern.clone() }).await?.into_inner();
     print_result(output, &reply, &confirmation("Queue(s) paused.", &pattern), "resume queue")?;
@@ -40,6 +44,10 @@ pub(crate) async fn resume(mut client: Client, output: &Output, what: Resume) ->
             let reply = client.resume_job(JobRequest { id }).await?.into_inner();
             return print_result(output, &reply, "resumed job.", "resume queue");
         }
+        Resume::Tenant { name } => {
+            let reply = client.resume_tenant(TenantRequest { name }).await?.into_inner();
+            return print_tenant_resumed(output, &reply);
+        }
     };
     let reply = client.resume_queue(QueueRequest { pattern: pattern.clone() }).await?.into_inner();
     print_result(output, &reply, &confirmation("Queue(s) resumed.", &pattern), "resume queue")?;
@@ -47,6 +55,23 @@ pub(crate) async fn resume(mut client: Client, output: &Output, what: Resume) ->
     let others = QueuesRequest { paused: true, ..QueuesRequest::default() };
     suggest_other_vmtas(&mut client, &pattern, "resume queue", "are still paused", others).await;
     Ok(())
+}
+
+/// Prints the result of `resume tenant`, which does not end a suspension.
+fn print_tenant_resumed(output: &Output, reply: &SwitchReply) -> CommandStatus {
+    let Some(name) = reply.still_held_by.first() else {
+        return print_result(output, reply, "Tenant resumed.", "tenant resume");
+    };
+    let message = format!(
+        "The tenant is not paused, but its mail waits because it is suspended: mtactl tenant \
+         resume {name}"
+    );
+    let answer = CommandOutput { text: String::new(), ..render(reply, &message, "") };
+    if reply.changed {
+        Ok(output.answer(&answer)?)
+    } else {
+        Err(output.fail_with(&answer, &message))
+    }
 }
 
 pub(crate) async fn set(mut client: Client, output: &Output, what: Set) -> CommandStatus {

@@ -33,6 +33,7 @@ fn conditions(filter: Filter, unknown: bool) -> Conditions {
         queue: filter.queue.unwrap_or_default(),
         orig: filter.orig.unwrap_or_default(),
         rcpt: filter.rcpt.unwrap_or_default(),
+        tenant: filter.tenant.unwrap_or_default(),
         job_id: filter.jobid.unwrap_or_default(),
         env_id: filter.envid.unwrap_or_default(),
         older_than_ms: u64::try_from(age_ms).unwrap_or(u64::MAX),

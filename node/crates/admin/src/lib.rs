@@ -14,7 +14,6 @@ mod config;
 mod diagnose;
 mod http;
 pub mod node;
-#[allow(dead_code)] // SCAFFOLD
 pub mod objects;
 pub mod ports;
 mod queues;

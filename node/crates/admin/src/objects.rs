@@ -3,3 +3,4 @@
 pub(crate) mod commit;
 pub mod names;
 pub(crate) mod page;
+pub mod tenants;

@@ -11,7 +11,7 @@ use crate::cluster::{audit, bootstrap, ca, members, upgrade};
 use crate::config::{push, versions};
 use crate::diagnose::{check_sources, dkim, resolve, spf};
 use crate::node::{control, status};
-use crate::objects::commit;
+use crate::objects::{commit, tenants};
 pub(crate) use crate::ports::Ports;
 use crate::queues::delete::{self, Dsn};
 use crate::queues::{backoff, limits, message, oldest, pause, rates, recipients, show, warm_up};
@@ -156,6 +156,20 @@ impl Admin for Service {
 
     async fn resume_job(&self, request: Request<proto::JobRequest>) -> Reply<proto::SwitchReply> {
         reply(pause::resume_job(&self.ports, &request.into_inner().id)).await
+    }
+
+    async fn pause_tenant(
+        &self,
+        request: Request<proto::TenantRequest>,
+    ) -> Reply<proto::SwitchReply> {
+        reply(tenants::set_paused(&self.ports, request, true)).await
+    }
+
+    async fn resume_tenant(
+        &self,
+        request: Request<proto::TenantRequest>,
+    ) -> Reply<proto::SwitchReply> {
+        reply(tenants::set_paused(&self.ports, request, false)).await
     }
 
     async fn pause_await(

@@ -399,6 +399,7 @@ async fn paused_queues_and_jobs_are_not_sent_until_resumed() {
     let paused = PauseRules {
         paused_queues: vec!["x.example/*".to_owned()],
         paused_jobs: vec!["spring".to_owned()],
+        ..PauseRules::default()
     };
     site.queue.pause_rules.send_replace(paused);
     site.queue.submit(to(&["a@x.example"]));

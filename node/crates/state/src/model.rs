@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -327,6 +328,8 @@ pub struct PauseRules {
     pub paused_queues: Vec<String>,
     /// Jobs that are paused.
     pub paused_jobs: Vec<String>,
+    /// Tenants that are suspended or paused. This is stored with each tenant, not with the rules.
+    pub held_tenants: Arc<BTreeSet<String>>,
 }
 
 /// Statistics of one queue in one partition.

@@ -172,6 +172,7 @@ pub(crate) const FIELDS: &[Field] = &[
     field("possibleDuplicate", DBT, |r, _| {
         Cow::Borrowed(if r.possible_duplicate { "yes" } else { "" })
     }),
+    field("tenant", ALL_EXCEPT_TQ, text!(tenant)),
     field("userString", DBT_TQ_R, |_, s| Cow::Borrowed(s.user_string)),
     field("repSourceIp", &[FeedbackLoop], text!(rcv_destination_ip)),
     field("feedbackType", &[FeedbackLoop], reported!(feedback_type)),

@@ -38,15 +38,21 @@ pub(crate) fn check_tenant(ports: &Ports, tenant: &str) -> Result<(), Status> {
     if tenant.is_empty() { Ok(()) } else { find::<Tenant>(ports, tenant).map(drop) }
 }
 
-/// Proposes a change to objects or suppression lists. Resolves when this node and the other nodes
-/// that respond have applied it, so that the caller's next request sees it at any of them.
-pub(crate) async fn commit(ports: &Ports, change: Change) -> Result<ChangeOutcome, Status> {
+/// Checks that the cluster format version allows objects.
+pub(crate) fn check_format(ports: &Ports) -> Result<(), Status> {
     if !ports.meta.cluster().borrow().supports_objects() {
         return Err(Status::failed_precondition(
             "tenants, credentials, DKIM keys and suppression lists need format 2: upgrade all \
              nodes, then run `mtactl cluster upgrade --finish`",
         ));
     }
+    Ok(())
+}
+
+/// Proposes a change to objects or suppression lists. Resolves when this node and the other nodes
+/// that respond have applied it, so that the caller's next request sees it at any of them.
+pub(crate) async fn commit(ports: &Ports, change: Change) -> Result<ChangeOutcome, Status> {
+    check_format(ports)?;
     let (outcome, index) = ports.meta.change_at(change).await.map_err(not_confirmed)?;
     let request = proto::ObjectsAwaitRequest { index };
     let silent = silent_nodes(ports);

@@ -42,9 +42,10 @@ pub(crate) fn delete(
     dsn: Dsn,
 ) -> Result<Stream<DeleteProgress>, Status> {
     let filter = Filter::read(request.filter.as_ref()).map_err(refused)?;
-    if filter.queue.is_none() && filter.job_id.is_none() {
+    filter.check_format(ports)?;
+    if !filter.is_specific() {
         return Err(Status::invalid_argument(
-            "delete needs --queue or --jobid; use --queue=*/* to select everything",
+            "delete needs --tenant, --queue or --jobid; use --queue=*/* to select everything",
         ));
     }
     filter.normalise(&mut request.filter);

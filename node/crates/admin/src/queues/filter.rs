@@ -1,4 +1,5 @@
-//! Recipient filter for `--queue --orig --rcpt --jobid --envid --older-than`. Performs no I/O.
+//! Recipient filter for `--queue --orig --rcpt --tenant --jobid --envid --older-than`. Performs no
+//! I/O.
 
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ use convoy_state::meta::queue_pattern::{InvalidPattern, QueuePattern, matches};
 use convoy_state::model::{OpenRecipient, Stored};
 use tonic::Status;
 
+use crate::objects::commit;
+use crate::ports::Ports;
 use crate::rpc::reply::refused;
 
 /// Conditions that a recipient must all meet.
@@ -23,6 +26,8 @@ pub(crate) struct Filter {
     pub orig: Option<String>,
     /// Wildcard pattern for `RCPT TO`.
     pub rcpt: Option<String>,
+    /// Wildcard pattern for the tenant. It never matches mail without a tenant.
+    pub tenant: Option<String>,
     /// Wildcard pattern for the job id.
     pub job_id: Option<String>,
     /// Wildcard pattern for the envelope id.
@@ -48,6 +53,7 @@ impl Filter {
             queue: given(&request.queue).map(|q| QueuePattern::parse_idn(&q)).transpose()?,
             orig: given(&request.orig).map(bare),
             rcpt: given(&request.rcpt).map(bare),
+            tenant: given(&request.tenant),
             job_id: given(&request.job_id),
             env_id: given(&request.env_id),
             older_than: (request.older_than_ms > 0)
@@ -55,6 +61,17 @@ impl Filter {
             unknown: request.unknown,
             submitted: request.submitted,
         })
+    }
+
+    /// Whether the filter names a queue, job or tenant, as a command that changes mail must.
+    pub(crate) const fn is_specific(&self) -> bool {
+        self.queue.is_some() || self.job_id.is_some() || self.tenant.is_some()
+    }
+
+    /// Refuses a tenant while the cluster may have nodes that would ignore it, and so select the
+    /// mail of all tenants.
+    pub(crate) fn check_format(&self, ports: &Ports) -> Result<(), Status> {
+        self.tenant.as_ref().map_or(Ok(()), |_| commit::check_format(ports))
     }
 
     /// Writes the queue pattern back to `request` in A-labels, which older nodes require.
@@ -84,6 +101,9 @@ impl Filter {
         let orig = envelope.sender.address().map(Address::unquoted).unwrap_or_default();
         self.orig.as_ref().is_none_or(|pattern| matches_address(pattern, &orig))
             && !(self.submitted && envelope.origin == Origin::Internal)
+            && self.tenant.as_deref().is_none_or(|pattern| {
+                envelope.tenant.as_deref().is_some_and(|tenant| matches(pattern, tenant))
+            })
             && matches_if_set(self.job_id.as_deref(), envelope.job.as_deref().unwrap_or_default())
             && matches_if_set(self.env_id.as_deref(), envelope.envid.as_deref().unwrap_or_default())
             && self.older_than.is_none_or(|age| now.since(envelope.received_at) >= age)
@@ -149,6 +169,7 @@ mod tests {
         check(filter(|f| f.orig = "other@*".into()), &[]);
         check(filter(|f| f.job_id = "job*".into()), &[0, 1, 2]);
         check(filter(|f| f.job_id = "job2".into()), &[]);
+        check(filter(|f| f.tenant = "*".into()), &[]);
         check(filter(|f| f.env_id = "env1".into()), &[0, 1, 2]);
         check(filter(|f| f.older_than_ms = HOUR_MS), &[0, 1, 2]);
         check(filter(|f| f.older_than_ms = HOUR_MS + 1), &[]);

@@ -182,6 +182,7 @@ fn describe(
         orig: envelope.sender.to_string(),
         received_ms: envelope.received_at.as_millis(),
         bytes: envelope.size_bytes,
+        tenant: envelope.tenant.clone().unwrap_or_default(),
         job_id: envelope.job.clone().unwrap_or_default(),
         env_id: envelope.envid.clone().unwrap_or_default(),
         vmta_pool: envelope.vmta_pool.clone().unwrap_or_default(),
@@ -291,7 +292,7 @@ fn why_not_now(
     let basic_reason = waiting_for(stored, waiting, recipient, held, *now);
     let ready = !waiting.held
         && held.paused_by(queue).is_none()
-        && stored.envelope.job.as_deref().is_none_or(|job| !held.is_job_paused(job))
+        && !held.holds(&stored.envelope)
         && waiting.due <= *now;
     if leader.is_none() {
         return format!("for a leader of {}: see mtactl cluster status", stored.locator.group);
@@ -341,6 +342,10 @@ pub(crate) fn waiting_for(
         }
         (false, None, Some(job)) => {
             format!("until its job is resumed: mtactl resume job '{job}'")
+        }
+        (false, None, None) if held.holds(&stored.envelope) => {
+            let tenant = stored.envelope.tenant.as_deref().unwrap_or_default();
+            format!("until its tenant is resumed: mtactl tenant show {tenant}")
         }
         (false, None, None) if waiting.due > now => {
             format!("for its next attempt: mtactl schedule {queue} --retry-recipients")

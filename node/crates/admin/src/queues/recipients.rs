@@ -29,6 +29,7 @@ pub(crate) fn list(
     mut request: proto::ListRequest,
 ) -> Result<crate::rpc::reply::Stream<proto::ListItem>, Status> {
     let filter = Filter::read(request.filter.as_ref()).map_err(refused)?;
+    filter.check_format(ports)?;
     filter.normalise(&mut request.filter);
     let goals = reroute::target_vmtas(ports, &filter, &request)?;
     if goals.is_some() {
@@ -205,6 +206,7 @@ fn row(
         orig: envelope.sender.to_string(),
         rcpt: recipient.address.to_string(),
         queue: recipient.queue.to_string(),
+        tenant: envelope.tenant.clone().unwrap_or_default(),
         job_id: envelope.job.clone().unwrap_or_default(),
         env_id: envelope.envid.clone().unwrap_or_default(),
         received_ms: envelope.received_at.as_millis(),

@@ -25,9 +25,9 @@ pub(crate) fn target_vmtas(
     if request.action() != proto::ListAction::Reroute {
         return Ok(None);
     }
-    if filter.queue.is_none() && filter.job_id.is_none() {
+    if !filter.is_specific() {
         return Err(Status::invalid_argument(
-            "reroute needs --queue or --jobid; use --queue=*/* to select everything",
+            "reroute needs --tenant, --queue or --jobid; use --queue=*/* to select everything",
         ));
     }
     let (config, name) = (ports.runtime.config(), &request.vmta);

@@ -44,6 +44,8 @@ const REQUIRED_ROLES: &[(&str, Role)] = &[
     ("ResumeQueue", Role::Operator),
     ("PauseJob", Role::Operator),
     ("ResumeJob", Role::Operator),
+    ("PauseTenant", Role::Operator),
+    ("ResumeTenant", Role::Operator),
     ("SetQueueMode", Role::Operator),
     ("DisableSource", Role::Operator),
     ("EnableSource", Role::Operator),
@@ -123,6 +125,22 @@ mod tests {
         assert!(calls.len() > 25, "the calls were not found");
         assert_eq!(rows, calls);
         assert_eq!(role_for("Nothing"), None);
+    }
+
+    #[test]
+    fn only_the_admin_role_changes_credentials_and_limits() {
+        for (service, call, role) in [
+            ("Tenants", "List", Some(Role::Monitor)),
+            ("Tenants", "Suspend", Some(Role::Operator)),
+            ("Tenants", "Update", Some(Role::Admin)),
+            ("Credentials", "GetApiKey", Some(Role::Monitor)),
+            ("Credentials", "CreateApiKey", Some(Role::Admin)),
+            ("SigningKeys", "Import", Some(Role::Admin)),
+            ("Suppressions", "List", Some(Role::Operator)),
+            ("Other", "List", None),
+        ] {
+            assert_eq!(role_for_objects(service, call), role, "{service}/{call}");
+        }
     }
 
     #[test]

@@ -59,6 +59,7 @@ pub const FIELDS: &[(&str, &[RecordType])] = &[
     ("dlvTlsGroup", ATTEMPTS),
     ("messageId", MESSAGE),
     ("possibleDuplicate", ATTEMPTS),
+    ("tenant", ADDRESSED),
     ("repSourceIp", REPORT),
     ("feedbackType", REPORT),
     ("format", PARSED),

@@ -153,9 +153,7 @@ impl NoSourceScan {
             return true;
         };
         rewrite::rewrite_sender(&self.config, &self.queue.vmta, &mut stored.envelope);
-        let job = stored.envelope.job.as_deref();
-        let held = PauseMatcher::new(&self.shared.store.pause_rules.borrow());
-        if job.is_some_and(|job| held.is_job_paused(job)) {
+        if PauseMatcher::new(&self.shared.store.pause_rules.borrow()).holds(&stored.envelope) {
             return true;
         }
         // If the body is damaged, the accounting records lack their header fields. A session

@@ -39,5 +39,9 @@ pub fn read_switch_change(change: proto::SwitchChange) -> Result<PauseChange> {
 /// Decodes the pause rules.
 #[must_use]
 pub fn read_switches(s: proto::Switches) -> PauseRules {
-    PauseRules { paused_queues: s.paused_queues, paused_jobs: s.paused_jobs }
+    PauseRules {
+        paused_queues: s.paused_queues,
+        paused_jobs: s.paused_jobs,
+        ..PauseRules::default()
+    }
 }

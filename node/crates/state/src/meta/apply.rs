@@ -82,6 +82,7 @@ impl MetaMachine {
     }
 
     fn publish(&mut self) {
+        self.switches.held_tenants = self.roster.cluster.directory.held_tenants();
         self.switches_tx.send_if_modified(|shown| {
             let changed = *shown != self.switches;
             if changed {

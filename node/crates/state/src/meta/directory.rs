@@ -42,7 +42,8 @@ pub struct Contents {
     dkim_keys: Collection<DkimKey>,
     /// API keys by the hash of their token.
     tokens: HashMap<Bytes, Arc<Entry<ApiKey>>>,
-    suspended: BTreeSet<String>,
+    /// The tenants that are suspended or paused.
+    held: Arc<BTreeSet<String>>,
 }
 
 impl Contents {
@@ -140,10 +141,10 @@ impl Directory {
         names.filter_map(|name| contents.get(name).cloned()).collect()
     }
 
-    /// The names of the suspended tenants.
+    /// The tenants whose queued mail waits, because they are suspended or paused.
     #[must_use]
-    pub fn suspended(&self) -> Vec<String> {
-        self.contents.read().suspended.iter().cloned().collect()
+    pub fn held_tenants(&self) -> Arc<BTreeSet<String>> {
+        Arc::clone(&self.contents.read().held)
     }
 
     /// Watches the log index of the last command for objects or suppression lists that this node

@@ -1,7 +1,11 @@
 //! Wildcard patterns for queue names, as written by operators, and the matching of pause rules. `*`
 //! matches any sequence of characters, and case is ignored.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
+use convoy_message::Envelope;
 use convoy_proto::idn;
 pub use convoy_proto::wildcard::matches;
 
@@ -149,6 +153,7 @@ fn overlap(a: &[u8], b: &[u8]) -> bool {
 pub struct PauseMatcher {
     paused: Vec<QueuePattern>,
     jobs: Vec<String>,
+    tenants: Arc<BTreeSet<String>>,
 }
 
 impl PauseMatcher {
@@ -156,7 +161,11 @@ impl PauseMatcher {
     #[must_use]
     pub fn new(switches: &PauseRules) -> Self {
         let read = |list: &[String]| list.iter().flat_map(|p| QueuePattern::parse_idn(p)).collect();
-        Self { paused: read(&switches.paused_queues), jobs: switches.paused_jobs.clone() }
+        Self {
+            paused: read(&switches.paused_queues),
+            jobs: switches.paused_jobs.clone(),
+            tenants: Arc::clone(&switches.held_tenants),
+        }
     }
 
     /// The pattern that pauses this queue, if any.
@@ -169,6 +178,19 @@ impl PauseMatcher {
     #[must_use]
     pub fn is_job_paused(&self, job: &str) -> bool {
         self.jobs.iter().any(|held| held == job)
+    }
+
+    /// Whether this tenant is suspended or paused.
+    #[must_use]
+    pub fn is_tenant_held(&self, tenant: &str) -> bool {
+        self.tenants.contains(tenant)
+    }
+
+    /// Whether a message must wait because of its job or its tenant.
+    #[must_use]
+    pub fn holds(&self, envelope: &Envelope) -> bool {
+        envelope.job.as_deref().is_some_and(|job| self.is_job_paused(job))
+            || envelope.tenant.as_deref().is_some_and(|tenant| self.is_tenant_held(tenant))
     }
 }
 
@@ -256,11 +278,13 @@ mod tests {
         let held = PauseMatcher::new(&PauseRules {
             paused_queues: list(&["yahoo.com/*"]),
             paused_jobs: list(&["job1"]),
+            held_tenants: Arc::new(["acme".to_owned()].into()),
         });
         let queue: QueueName = "yahoo.com/vm1".parse().unwrap();
         assert_eq!(held.paused_by(&queue).map(ToString::to_string).unwrap(), "yahoo.com/*");
         let other: QueueName = "gmail.com/vm2".parse().unwrap();
         assert!(held.paused_by(&other).is_none());
         assert!(held.is_job_paused("job1") && !held.is_job_paused("job"));
+        assert!(held.is_tenant_held("acme") && !held.is_tenant_held("acm"));
     }
 }

@@ -58,6 +58,7 @@ const MEANINGS: &[(&str, &str)] = &[
         needs this column to find the records of a message that has left the queue."),
     ("possibleDuplicate", "`yes` if an earlier attempt for the recipient had an unknown result, \
         otherwise empty."),
+    ("tenant", "The tenant that submitted the message; empty if there is none."),
     ("repSourceIp", "The local address at which the complaint was received."),
     ("feedbackType", "The kind of complaint, such as `abuse`."),
     ("format", "The format of the report: `dsn`, `qmail`, `exim`, `sendmail`, `text`, `arf`, \

@@ -192,10 +192,10 @@ fn select(
     mut stored: Excerpt,
     body: Bytes,
 ) -> Result<LoadedBatch, BatchEnd> {
-    let paused = stored.envelope.job.as_ref().is_some_and(|job| {
-        PauseMatcher::new(&session.shared.store.pause_rules.borrow()).is_job_paused(job)
-    });
-    if paused {
+    let envelope = &stored.envelope;
+    if (envelope.job.is_some() || envelope.tenant.is_some())
+        && PauseMatcher::new(&session.shared.store.pause_rules.borrow()).holds(envelope)
+    {
         return Err(BatchEnd::JobPaused);
     }
     let wanted = |waiting: &OpenRecipient| {

@@ -1,3 +1,5 @@
+mod objects;
+
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, MessageId, NodeId, Role};
 
@@ -100,6 +102,7 @@ fn pause_rules_are_published_when_written_and_read_back_at_startup() {
     let switches = PauseRules {
         paused_jobs: vec!["j1".to_owned()],
         paused_queues: vec!["a.com/*".to_owned()],
+        ..PauseRules::default()
     };
     let mut meta = Meta::new();
     assert_eq!(*meta.view.switches.borrow(), PauseRules::default());

@@ -104,10 +104,14 @@ impl Object for Tenant {
     }
 
     fn index(contents: &mut Contents, entry: &Arc<Entry<Self>>, is_present: bool) {
-        if is_present && entry.value.suspended {
-            contents.suspended.insert(entry.value.name.clone());
+        if !entry.value.suspended && !entry.value.paused {
+            return;
+        }
+        let held = Arc::make_mut(&mut contents.held);
+        if is_present {
+            held.insert(entry.value.name.clone());
         } else {
-            contents.suspended.remove(&entry.value.name);
+            held.remove(&entry.value.name);
         }
     }
 }

@@ -1,0 +1,154 @@
+//! The `tenant` commands.
+
+mod render;
+pub(crate) mod values;
+
+use convoy_proto::objects::tenants_client::TenantsClient;
+use convoy_proto::objects::{
+    DeleteTenantRequest, GetRequest, ListRequest, NameRequest, Tenant, TenantReply,
+    UpdateTenantRequest,
+};
+use serde_json::json;
+use tonic::Code;
+
+use super::CommandStatus;
+use crate::cli::{Tenant as Command, TenantSettings};
+use crate::client::Connection;
+use crate::error::Error;
+use crate::output::{CommandOutput, Output};
+
+type Client = TenantsClient<Connection>;
+
+/// Tenants per request. A tenant can have 1,000 sender domains.
+const PAGE_SIZE: u32 = 200;
+/// The maximum size of a page.
+const MAX_REPLY_BYTES: usize = 128 << 20;
+/// How often an update is tried while other commands change the tenant.
+const UPDATE_ATTEMPTS: usize = 8;
+
+pub(super) async fn run(connection: Connection, output: &Output, what: &Command) -> CommandStatus {
+    let mut client = Client::new(connection).max_decoding_message_size(MAX_REPLY_BYTES);
+    let named = |name: &String| NameRequest { name: name.clone(), expected_version: None };
+    let answer = match what {
+        Command::Create { name, settings } => {
+            let tenant = with(Tenant { name: name.clone(), ..Tenant::default() }, settings)?;
+            render::changed(client.create(tenant).await?.get_ref(), "created")
+        }
+        Command::Update { name, settings, if_version } => {
+            render::changed(&update(&mut client, name, settings, *if_version).await?, "updated")
+        }
+        Command::List => render::list(&list(&mut client).await?),
+        Command::Show { name } => render::show(&get(&mut client, name).await?),
+        Command::Suspend { name } => {
+            render::changed(client.suspend(named(name)).await?.get_ref(), "suspended")
+        }
+        Command::Resume { name } => {
+            render::changed(client.resume(named(name)).await?.get_ref(), "resumed")
+        }
+        Command::Delete { name, with_credentials } => {
+            delete(&mut client, name, *with_credentials).await?
+        }
+    };
+    Ok(output.answer(&answer)?)
+}
+
+/// Fails if the node has no tenant service. Such a node would ignore `--tenant`, and select the mail
+/// of all tenants.
+pub(super) async fn check_support(connection: Connection) -> CommandStatus {
+    let request = ListRequest { page_size: 1, ..ListRequest::default() };
+    Client::new(connection).list(request).await?;
+    Ok(())
+}
+
+async fn get(client: &mut Client, name: &str) -> Result<TenantReply, Error> {
+    Ok(client.get(GetRequest { name: name.to_owned() }).await?.into_inner())
+}
+
+async fn list(client: &mut Client) -> Result<Vec<Tenant>, Error> {
+    let (mut tenants, mut page_token) = (Vec::new(), String::new());
+    loop {
+        let request = ListRequest { tenant: None, page_token, page_size: PAGE_SIZE };
+        let page = client.list(request).await?.into_inner();
+        tenants.extend(page.tenants);
+        page_token = page.next_page_token;
+        if page_token.is_empty() {
+            return Ok(tenants);
+        }
+    }
+}
+
+/// Reads, changes and writes the tenant, and starts again if it has changed in between.
+async fn update(
+    client: &mut Client,
+    name: &str,
+    settings: &TenantSettings,
+    if_version: Option<u64>,
+) -> Result<TenantReply, Error> {
+    let mut attempts_left = if if_version.is_some() { 1 } else { UPDATE_ATTEMPTS };
+    loop {
+        let old = get(client, name).await?.tenant.unwrap_or_default();
+        let expected_version = if_version.or(old.revision.map(|revision| revision.version));
+        let request = UpdateTenantRequest { tenant: Some(with(old, settings)?), expected_version };
+        attempts_left -= 1;
+        match client.update(request).await {
+            Err(status) if status.code() == Code::Aborted && attempts_left > 0 => {}
+            result => return Ok(result?.into_inner()),
+        }
+    }
+}
+
+async fn delete(
+    client: &mut Client,
+    name: &str,
+    with_credentials: bool,
+) -> Result<CommandOutput, Error> {
+    let name = name.to_owned();
+    let (data, message) =
+        (json!({"name": name, "changed": true}), format!("Tenant {name} deleted."));
+    client.delete(DeleteTenantRequest { name, expected_version: None, with_credentials }).await?;
+    Ok(CommandOutput { text: String::new(), data, message })
+}
+
+/// Applies the settings that the command line names.
+fn with(old: Tenant, settings: &TenantSettings) -> Result<Tenant, Error> {
+    let allowed = |new: &Option<Vec<String>>, old| new.as_deref().map_or(Ok(old), values::allowed);
+    let rates = |new: &Option<values::RateList>, old| new.clone().map_or(old, |list| list.0);
+    let limit = |new: Option<values::Limit>, old| new.map_or(old, |limit| limit.0);
+    let choice = |new: Option<values::Override>, old| new.map_or(old, values::Override::value);
+    Ok(Tenant {
+        sender_domains: allowed(&settings.sender_domains, old.sender_domains)?,
+        vmtas: allowed(&settings.vmtas, old.vmtas)?,
+        max_message_rates: rates(&settings.max_msg_rate, old.max_message_rates),
+        max_recipient_rates: rates(&settings.max_rcpt_rate, old.max_recipient_rates),
+        max_queued_recipients: limit(settings.max_queued_recipients, old.max_queued_recipients),
+        max_queued_bytes: limit(settings.max_queued_bytes, old.max_queued_bytes),
+        weight: settings.weight.unwrap_or(old.weight),
+        suppress_hard_bounces: choice(settings.suppress_hard_bounces, old.suppress_hard_bounces),
+        suppress_complaints: choice(settings.suppress_complaints, old.suppress_complaints),
+        one_click_unsubscribe: choice(settings.one_click_unsubscribe, old.one_click_unsubscribe),
+        ..old
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::{self, Cli};
+
+    #[test]
+    fn an_update_changes_only_the_named_settings() {
+        let line = "mtactl tenant update acme --sender-domains * --max-queued-bytes unlimited \
+                    --suppress-complaints no --vmtas a,b --vmtas c";
+        let cli::Command::Tenant(Command::Update { settings, .. }) =
+            Cli::read(line.split_whitespace()).unwrap().command
+        else {
+            panic!("not an update");
+        };
+        let kept = Tenant { max_queued_recipients: Some(5), weight: 7, ..Tenant::default() };
+        let sender_domains = vec!["a.example".to_owned()];
+        let old = Tenant { sender_domains, max_queued_bytes: Some(9), ..kept.clone() };
+        let vmtas = ["a", "b", "c"].map(str::to_owned).to_vec();
+        let expected = Tenant { vmtas, suppress_complaints: Some(false), ..kept };
+        assert_eq!(with(old, &settings).unwrap(), expected);
+    }
+}

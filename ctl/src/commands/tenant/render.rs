@@ -1,0 +1,131 @@
+//! Renders tenants as text and as data.
+
+use convoy_proto::objects::{Rate, Tenant, TenantReply};
+use serde_json::{Value, json};
+
+use super::values::{ALL, UNLIMITED, rate_text};
+use crate::format::{plain, time, time_zoned};
+use crate::output::CommandOutput;
+use crate::table::{Align, Table};
+
+/// The number of names of a list that a table shows.
+const NAMES_IN_TABLE: usize = 2;
+
+/// The confirmation of a command that changes a tenant.
+pub(super) fn changed(reply: &TenantReply, action: &str) -> CommandOutput {
+    let tenant = reply.tenant.clone().unwrap_or_default();
+    let message = match reply.changed {
+        true => format!("Tenant {} {action}.", tenant.name),
+        false => "Nothing was changed: this was already the case.".to_owned(),
+    };
+    let data = json!({"tenant": data(&tenant), "changed": reply.changed});
+    CommandOutput { text: String::new(), data, message }
+}
+
+pub(super) fn list(tenants: &[Tenant]) -> CommandOutput {
+    let mut table = Table::new(&[
+        ("tenant", Align::Left),
+        ("state", Align::Left),
+        ("weight", Align::Right),
+        ("max msg rate", Align::Left),
+        ("max queued", Align::Right),
+        ("sender domains", Align::Left),
+    ]);
+    for tenant in tenants {
+        let domains = &tenant.sender_domains;
+        let (shown, rest) = domains.split_at(domains.len().min(NAMES_IN_TABLE));
+        let more =
+            if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+        table.row([
+            tenant.name.clone(),
+            state(tenant).to_owned(),
+            tenant.weight.to_string(),
+            rates(&tenant.max_message_rates),
+            limit(tenant.max_queued_recipients),
+            names(shown) + &more,
+        ]);
+    }
+    let data =
+        json!({"tenant": tenants.iter().map(data).collect::<Vec<_>>(), "total": tenants.len()});
+    CommandOutput::data(format!("{}{} tenant(s).\n", table.text(), tenants.len()), data)
+}
+
+pub(super) fn show(reply: &TenantReply) -> CommandOutput {
+    let tenant = reply.tenant.clone().unwrap_or_default();
+    let revision = tenant.revision.unwrap_or_default();
+    let queued = reply.usage.map_or_else(
+        || "unknown: not all partitions could be counted".to_owned(),
+        |usage| format!("{} recipients, {} bytes", usage.queued_recipients, usage.queued_bytes),
+    );
+    let lines = [
+        ("name", tenant.name.clone()),
+        ("state", state(&tenant).to_owned()),
+        ("queued", queued),
+        ("sender-domains", names(&tenant.sender_domains)),
+        ("vmtas", names(&tenant.vmtas)),
+        ("max-msg-rate", rates(&tenant.max_message_rates)),
+        ("max-rcpt-rate", rates(&tenant.max_recipient_rates)),
+        ("max-queued-recipients", limit(tenant.max_queued_recipients)),
+        ("max-queued-bytes", limit(tenant.max_queued_bytes)),
+        ("weight", tenant.weight.to_string()),
+        ("suppress-hard-bounces", choice(tenant.suppress_hard_bounces)),
+        ("suppress-complaints", choice(tenant.suppress_complaints)),
+        ("one-click-unsubscribe", choice(tenant.one_click_unsubscribe)),
+        ("version", revision.version.to_string()),
+        ("created", time(revision.created_at)),
+        ("updated", time(revision.updated_at)),
+    ];
+    let text = lines.iter().map(|(name, value)| format!("{name:<22} {}\n", plain(value))).collect();
+    let queued = reply
+        .usage
+        .map(|usage| json!({"recipients": usage.queued_recipients, "bytes": usage.queued_bytes}));
+    CommandOutput::data(text, json!({"tenant": data(&tenant), "queued": queued}))
+}
+
+fn data(tenant: &Tenant) -> Value {
+    let revision = tenant.revision.unwrap_or_default();
+    let texts = |rates: &[Rate]| rates.iter().map(rate_text).collect::<Vec<_>>();
+    json!({
+        "name": tenant.name,
+        "suspended": tenant.suspended,
+        "paused": tenant.paused,
+        "senderDomains": tenant.sender_domains,
+        "vmtas": tenant.vmtas,
+        "maxMsgRate": texts(&tenant.max_message_rates),
+        "maxRcptRate": texts(&tenant.max_recipient_rates),
+        "maxQueuedRecipients": tenant.max_queued_recipients,
+        "maxQueuedBytes": tenant.max_queued_bytes,
+        "weight": tenant.weight,
+        "suppressHardBounces": tenant.suppress_hard_bounces,
+        "suppressComplaints": tenant.suppress_complaints,
+        "oneClickUnsubscribe": tenant.one_click_unsubscribe,
+        "version": revision.version,
+        "created": time_zoned(revision.created_at),
+        "updated": time_zoned(revision.updated_at),
+    })
+}
+
+const fn state(tenant: &Tenant) -> &'static str {
+    match (tenant.suspended, tenant.paused) {
+        (true, _) => "suspended",
+        (false, true) => "paused",
+        (false, false) => "active",
+    }
+}
+
+fn names(names: &[String]) -> String {
+    if names.is_empty() { ALL.to_owned() } else { names.join(",") }
+}
+
+fn rates(rates: &[Rate]) -> String {
+    let texts: Vec<_> = rates.iter().map(rate_text).collect();
+    if texts.is_empty() { UNLIMITED.to_owned() } else { texts.join(",") }
+}
+
+fn limit(limit: Option<u64>) -> String {
+    limit.map_or_else(|| UNLIMITED.to_owned(), |limit| limit.to_string())
+}
+
+fn choice(choice: Option<bool>) -> String {
+    choice.map_or("default", |on| if on { "yes" } else { "no" }).to_owned()
+}

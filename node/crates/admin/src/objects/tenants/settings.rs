@@ -1,0 +1,146 @@
+//! Validates the settings of a tenant, and brings them into the form in which they are stored.
+
+use convoy_config::Config;
+use convoy_proto::objects::{Rate, Tenant};
+use tonic::Status;
+
+use crate::rpc::reply::refused;
+
+const DEFAULT_WEIGHT: u32 = 10;
+const MAX_WEIGHT: u32 = 1000;
+/// The maximum number of sender domains, and of virtual MTAs.
+const MAX_LIST_ITEMS: usize = 1000;
+const MAX_DOMAIN_BYTES: usize = 253;
+const MAX_LABEL_BYTES: usize = 63;
+const MAX_RATE_COUNT: u64 = 1_000_000_000;
+/// The periods of a rate, in seconds.
+const PERIODS: [u64; 4] = [1, 60, 3600, 86_400];
+
+/// Checks the settings that do not depend on the configuration.
+pub(super) fn normalise(mut tenant: Tenant) -> Result<Tenant, Status> {
+    if tenant.sender_domains.len().max(tenant.vmtas.len()) > MAX_LIST_ITEMS {
+        return Err(refused(format!(
+            "a tenant can have at most {MAX_LIST_ITEMS} sender domains and as many virtual MTAs"
+        )));
+    }
+    let domains = tenant.sender_domains.iter().map(|text| sender_domain(text));
+    tenant.sender_domains = domains.collect::<Result<_, _>>()?;
+    tenant.sender_domains.sort_unstable();
+    tenant.sender_domains.dedup();
+    // The order of the virtual MTAs matters, because the first one is the tenant's default.
+    let mut seen = std::collections::BTreeSet::new();
+    tenant.vmtas.retain(|name| seen.insert(name.clone()));
+    sort_rates(&mut tenant.max_message_rates)?;
+    sort_rates(&mut tenant.max_recipient_rates)?;
+    tenant.weight = match tenant.weight {
+        0 => DEFAULT_WEIGHT,
+        weight if weight <= MAX_WEIGHT => weight,
+        _ => return Err(refused(format!("the weight must be between 1 and {MAX_WEIGHT}"))),
+    };
+    Ok(tenant)
+}
+
+/// Checks that the virtual MTAs and pools exist. Those in `kept` may have left the configuration
+/// since they were set, which must not block other changes.
+pub(super) fn check_vmtas(
+    config: &Config,
+    names: &[String],
+    kept: &[String],
+) -> Result<(), Status> {
+    let exists = |name: &String| config.vmtas.contains_key(name) || config.pools.contains_key(name);
+    match names.iter().find(|name| !exists(name) && !kept.contains(name)) {
+        Some(name) => Err(Status::failed_precondition(format!(
+            "the configuration has no virtual MTA or pool {:?}",
+            shortened(name)
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Converts a domain, or `*.` and a domain, to lower-case ASCII.
+fn sender_domain(text: &str) -> Result<String, Status> {
+    let invalid = || {
+        let text = shortened(text);
+        refused(format!("{text:?} is not a sender domain: use example.com or *.example.com"))
+    };
+    let name = text.trim();
+    let name = name.strip_suffix('.').unwrap_or(name);
+    let (wildcard, name) = name.strip_prefix("*.").map_or(("", name), |rest| ("*.", rest));
+    if name.len() > 4 * MAX_DOMAIN_BYTES {
+        return Err(invalid());
+    }
+    let name = idna::domain_to_ascii(name).map_err(|_| invalid())?;
+    let is_label = |label: &str| {
+        (1..=MAX_LABEL_BYTES).contains(&label.len())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    if name.len() > MAX_DOMAIN_BYTES || !name.split('.').all(is_label) {
+        return Err(invalid());
+    }
+    Ok(format!("{wildcard}{name}"))
+}
+
+fn sort_rates(rates: &mut [Rate]) -> Result<(), Status> {
+    if rates.iter().any(|rate| !PERIODS.contains(&rate.period_seconds)) {
+        return Err(refused("the period of a rate must be a second, a minute, an hour or a day"));
+    }
+    if rates.iter().any(|rate| !(1..=MAX_RATE_COUNT).contains(&rate.count)) {
+        return Err(refused(format!(
+            "a rate must be between 1 and {MAX_RATE_COUNT}; to stop a tenant, suspend it"
+        )));
+    }
+    rates.sort_by_key(|rate| rate.period_seconds);
+    if rates.windows(2).any(|pair| pair[0].period_seconds == pair[1].period_seconds) {
+        return Err(refused("two rates have the same period"));
+    }
+    Ok(())
+}
+
+/// The start of a caller's text, for an error message.
+fn shortened(text: &str) -> &str {
+    &text[..text.floor_char_boundary(MAX_DOMAIN_BYTES)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sender_domains_are_stored_in_lower_case_ascii() {
+        for (given, stored) in [
+            ("Example.COM.", "example.com"),
+            (" *.Example.com", "*.example.com"),
+            ("bücher.example", "xn--bcher-kva.example"),
+        ] {
+            assert_eq!(sender_domain(given).unwrap(), stored);
+        }
+        let long = "a.".repeat(200) + "example";
+        for bad in ["", "*", "*.", "a..b", "ann@example.com", "a b.example", "a.*.b", &long] {
+            assert!(sender_domain(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn equal_settings_have_one_stored_form() {
+        let rate = |count, period_seconds| Rate { count, period_seconds };
+        let list = |items: &[&str]| items.iter().map(|item| (*item).to_owned()).collect();
+        let given = Tenant {
+            sender_domains: list(&["b.example", "A.example", "a.example"]),
+            vmtas: list(&["z", "a", "z"]),
+            max_message_rates: vec![rate(1000, 3600), rate(5, 1)],
+            ..Tenant::default()
+        };
+        let stored = Tenant {
+            sender_domains: list(&["a.example", "b.example"]),
+            vmtas: list(&["z", "a"]),
+            max_message_rates: vec![rate(5, 1), rate(1000, 3600)],
+            weight: DEFAULT_WEIGHT,
+            ..Tenant::default()
+        };
+        assert_eq!(normalise(given).unwrap(), stored);
+        for rates in [vec![rate(0, 1)], vec![rate(1, 7)], vec![rate(1, 60), rate(2, 60)]] {
+            assert!(normalise(Tenant { max_recipient_rates: rates, ..Tenant::default() }).is_err());
+        }
+        assert!(normalise(Tenant { weight: MAX_WEIGHT + 1, ..Tenant::default() }).is_err());
+    }
+}
