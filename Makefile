@@ -21,6 +21,7 @@ NODEMAILER_VERSION := 10.6.7
 NODEMAILER := $(TOOLS)/nodemailer/$(SMTP_SERVER_VERSION)-$(NODEMAILER_VERSION)
 DKIMPY_VERSION := 1.1.8
 CODESPELL_VERSION := 2.4.1
+GRPCIO_VERSION := 1.86.0
 
 # What the build needs (bindgen for RocksDB wants libclang), and the programs that tests talk to.
 BUILD_PACKAGES := build-essential libclang-dev xz-utils
@@ -312,6 +313,11 @@ $(NODEMAILER):
 
 $(VENV)/dkimpy-$(DKIMPY_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	$(VENV)/bin/pip install --quiet "dkimpy[ed25519]==$(DKIMPY_VERSION)"
+	touch $@
+
+setup-test: $(VENV)/grpcio-$(GRPCIO_VERSION)
+$(VENV)/grpcio-$(GRPCIO_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet grpcio-reflection==$(GRPCIO_VERSION)
 	touch $@
 
 $(VENV)/codespell-$(CODESPELL_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)

@@ -14,7 +14,11 @@ fn main() -> io::Result<()> {
         }
     }
     files.sort();
-    let descriptors = protox::compile(&files, [PathBuf::from(".")])
-        .map_err(|e| io::Error::other(format!("{e:?}")))?;
+    let failed = |error: protox::Error| io::Error::other(format!("{error:?}"));
+    let mut compiler = protox::Compiler::new(["."]).map_err(failed)?;
+    compiler.include_source_info(true).include_imports(true).open_files(&files).map_err(failed)?;
+    let out = PathBuf::from(std::env::var_os("OUT_DIR").ok_or(io::ErrorKind::NotFound)?);
+    std::fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
+    let descriptors = compiler.file_descriptor_set();
     tonic_prost_build::configure().bytes(".").emit_rerun_if_changed(false).compile_fds(descriptors)
 }

@@ -2,6 +2,8 @@
 
 mod admin_socket;
 pub(crate) mod cluster_rpc;
+mod grpc_health;
+mod operator_services;
 pub(crate) mod rpc;
 pub(crate) mod sink;
 pub(crate) mod web;

@@ -32,6 +32,7 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tracing::{error, info};
 
+use super::operator_services;
 use crate::runtime::cluster::dedup::RepeatsService;
 use crate::runtime::partitions;
 
@@ -109,7 +110,7 @@ impl ClusterRpc {
 /// All services of the cluster listener. `required_access` defines the access rules.
 fn services(deps: &ClusterRpcDeps) -> Routes {
     let partitions = partitions::count(&deps.queue);
-    let mut services = Routes::builder();
+    let mut services = operator_services::routes(&deps.admin_ports, &deps.queue);
     services
         .add_service(deps.queue.peer_service())
         .add_service(deps.accounting.service())
@@ -118,11 +119,6 @@ fn services(deps: &ClusterRpcDeps) -> Routes {
         .add_service(InDoubtService::server(Arc::clone(&deps.peer_transactions)))
         .add_service(deps.tunnels.server())
         .add_service(RepeatsService::server(Arc::clone(&deps.ingress)))
-        .add_service(admin::server(admin::Service::new(Arc::clone(&deps.admin_ports))))
-        .add_service(admin::backup::service::server(
-            Arc::clone(&deps.admin_ports),
-            deps.queue.clone(),
-        ))
         .add_service(join_service::server(deps.queue.clone(), partitions));
     services.routes()
 }
@@ -141,6 +137,9 @@ fn required_access(path: &str) -> RequiredAccess {
         {
             access::role_for_objects(service, call)
                 .map_or(RequiredAccess::Node, RequiredAccess::Role)
+        }
+        (Some(service), Some(_)) if operator_services::STANDARD.contains(&service) => {
+            RequiredAccess::Role(Role::Monitor)
         }
         (Some("convoy.join.v1.Join"), Some(_)) => RequiredAccess::Nothing,
         _ => RequiredAccess::Node,

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint, Server, Uri};
 
-use super::admin_socket;
+use super::{admin_socket, operator_services};
 
 /// Connects to the collector, which is the leader of the accounting group.
 pub(crate) struct CollectorConnector {
@@ -67,7 +67,7 @@ pub(crate) struct Rpc {
 }
 
 impl Rpc {
-    /// Binds the socket and serves the admin and collector services on it. Must be called within
+    /// Binds the socket and serves the operator and collector services on it. Must be called within
     /// the multi-thread runtime.
     pub(crate) async fn start(
         path: PathBuf,
@@ -77,10 +77,9 @@ impl Rpc {
     ) -> Result<Self> {
         let listener = admin::rpc::socket::bind(&path).await?;
         let (stop, mut stopped) = watch::channel(false);
-        let router = Server::builder()
-            .add_service(admin::backup::service::server(Arc::clone(&ports), queue))
-            .add_service(admin::server(admin::Service::new(ports)))
-            .add_service(accounting.service());
+        let mut services = operator_services::routes(&ports, &queue);
+        services.add_service(accounting.service());
+        let router = Server::builder().add_routes(services.routes());
         let served =
             router.serve_with_incoming_shutdown(admin_socket::accept(listener), async move {
                 // If the sender was dropped, the node has stopped.

@@ -1,0 +1,74 @@
+//! The standard gRPC health service.
+//!
+//! The node as a whole (the empty service name) and the submission service are healthy while the
+//! node accepts mail, like `/health/ready`. The other services are healthy whenever they answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_admin::Ports;
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, BoxStream};
+use tonic::{Request, Response, Status};
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_server::Health;
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
+
+use super::operator_services::{PUBLIC, SUBMISSION};
+
+/// How often a `Watch` call looks for a change.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Clone)]
+pub(super) struct NodeHealth(pub(super) Arc<Ports>);
+
+impl NodeHealth {
+    fn status(&self, service: &str) -> ServingStatus {
+        match service {
+            "" | SUBMISSION if self.0.runtime.figures().refusing.is_some() => {
+                ServingStatus::NotServing
+            }
+            _ if service.is_empty() || PUBLIC.contains(&service) => ServingStatus::Serving,
+            _ => ServingStatus::ServiceUnknown,
+        }
+    }
+
+    /// Waits until the status of a service differs from `last`.
+    async fn next_status(&self, service: &str, last: Option<ServingStatus>) -> ServingStatus {
+        loop {
+            let status = self.status(service);
+            if last != Some(status) {
+                return status;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Health for NodeHealth {
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>, Status> {
+        match self.status(&request.get_ref().service) {
+            ServingStatus::ServiceUnknown => Err(Status::not_found("there is no such service")),
+            status => Ok(Response::new(HealthCheckResponse { status: status.into() })),
+        }
+    }
+
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let start = (self.clone(), request.into_inner().service, None);
+        let changes = stream::unfold(start, |(health, service, last)| async move {
+            let status = health.next_status(&service, last).await;
+            let item = Ok(HealthCheckResponse { status: status.into() });
+            Some((item, (health, service, Some(status))))
+        });
+        Ok(Response::new(changes.boxed()))
+    }
+}
