@@ -1,6 +1,7 @@
 //! Chaos testing: declarative fault scenarios, and the engine that runs them against a cluster.
 
 mod engine;
+mod objects;
 mod report;
 mod scenarios;
 mod stats;

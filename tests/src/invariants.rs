@@ -42,6 +42,8 @@ pub enum Invariant {
     Quorum,
     /// A draining node rejected mail with a code other than `421`.
     Drain,
+    /// An acknowledged change to a tenant, API key or suppression list is missing on a node.
+    ChangesKept,
 }
 
 /// A violation of an invariant.

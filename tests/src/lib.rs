@@ -18,6 +18,7 @@ pub mod load;
 pub mod network;
 pub mod newsletter;
 pub mod node;
+pub mod objects;
 pub mod ports;
 pub mod programs;
 pub mod proxy;

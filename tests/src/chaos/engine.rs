@@ -13,6 +13,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::idle::idle;
+use super::objects::ObjectWriter;
 use super::report::{IdleUsage, Outcome};
 use super::{LOAD_AFTER_LAST_STEP, Needs, NodeSelector, Scenario, Step};
 use crate::history::{At, Limit, Rule, Sent, SubmitResult};
@@ -170,6 +171,7 @@ async fn attempt_on(
 ) -> Result<CheckResult> {
     outcome.idle = idle(trial, options.idle).await?;
     let source = trial.send(load(trial, options));
+    let writer = ObjectWriter::start(&trial.cluster);
     let rng = StdRng::seed_from_u64(options.seed);
     let (last, found) = (Vec::new(), Vec::new());
     let mut engine = Engine {
@@ -189,10 +191,11 @@ async fn attempt_on(
     }
     let found = engine.violations;
     sleep(LOAD_AFTER_LAST_STEP).await;
-    let sent = source.stop().await;
+    let (sent, changes) = tokio::join!(source.stop(), writer.stop());
     trial.wait_for_rows(&sent, DELIVERY_TIMEOUT).await;
     let mut judgement = check_invariants(&trial.history(sent).await?, Tolerance::default());
     judgement.violations.extend(found);
+    judgement.violations.extend(changes?.check(&trial.cluster).await?);
     Ok(judgement)
 }
 
