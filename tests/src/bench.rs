@@ -15,6 +15,7 @@ pub mod goals;
 pub mod handshakes;
 pub mod latency;
 pub mod message;
+pub mod objects;
 pub mod plots;
 pub mod report;
 pub mod results;

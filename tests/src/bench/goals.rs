@@ -72,6 +72,23 @@ const GOALS: &[(&str, &[Row])] = &[
             ("peak, MiB", Convoy, Absolute(Metric::PeakMemory), AtMost(256.0)),
         ],
     ),
+    (
+        "tenants",
+        &[("% of the rate without tenants", Convoy, Absolute(Metric::BaselineRate), AtLeast(90.0))],
+    ),
+    (
+        "suppression",
+        &[
+            ("import of 10 million, s", Convoy3, Absolute(Metric::LoadTime), AtMost(180.0)),
+            ("more memory per node, MiB", Convoy3, Absolute(Metric::ExtraMemory), AtMost(100.0)),
+            (
+                "% of the rate without a list",
+                Convoy3,
+                Absolute(Metric::BaselineRate),
+                AtLeast(95.0),
+            ),
+        ],
+    ),
     ("backlog", BACKLOG),
     ("backlog-single", BACKLOG),
     // The bound is twice the value of `max-bytes-in-delivery`.

@@ -62,6 +62,12 @@ pub enum Metric {
     FanOutCpu,
     /// The delivery rate as a percentage of the rate limit.
     LimitUsed,
+    /// The rate with many objects, in percent of that of a system without them.
+    BaselineRate,
+    /// The memory per node beyond that of a system without the objects, in MiB.
+    ExtraMemory,
+    /// The seconds that it took to create the objects.
+    LoadTime,
     /// Latency of one small write and fsync on the same disk.
     Sync,
     /// 99th percentile of the latency until the `250` reply, as a multiple of the fsync latency.
@@ -187,6 +193,9 @@ impl Metric {
         Self::RecipientCpu,
         Self::FanOutCpu,
         Self::LimitUsed,
+        Self::BaselineRate,
+        Self::ExtraMemory,
+        Self::LoadTime,
         Self::Sync,
         Self::AcceptSyncs,
         Self::LogMedian,
@@ -234,6 +243,9 @@ impl Metric {
             Self::RecipientCpu => ("cpu_us_per_recipient", "CPU us/recipient", 0),
             Self::FanOutCpu => ("cpu_percent_of_smaller", "% of smaller messages", 0),
             Self::LimitUsed => ("limit_used_percent", "% of the rate limit", 1),
+            Self::BaselineRate => ("percent_of_baseline", "% of baseline", 0),
+            Self::ExtraMemory => ("extra_mib_per_node", "extra MiB/node", 0),
+            Self::LoadTime => ("load_s", "loaded in s", 0),
             Self::Sync => ("sync_ms", "fsync ms", 2),
             Self::AcceptSyncs => ("accept_p99_in_syncs", "p99 in fsyncs", 1),
             Self::LogMedian => ("log_ms_p50", "log p50 ms", 2),

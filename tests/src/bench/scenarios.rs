@@ -9,6 +9,7 @@ use super::campaign::Form;
 use super::flow::{Content, Receivers, Workload, campaign, crowd, domains, flow, nodes};
 use super::handshakes::{connections, handshakes};
 use super::latency::latency;
+use super::objects::{suppression, tenants};
 use super::results::{Metric, Sample};
 use super::scaling::{fan_out, rate_limit};
 use super::source::Amount;
@@ -65,6 +66,10 @@ pub enum Method {
     FanOut,
     /// Delivery under a rate limit.
     RateLimit,
+    /// Maximum throughput with many tenants, alternating with a system that has none.
+    Tenants,
+    /// The import of a large suppression list, and the throughput with and without it.
+    Suppression,
 }
 
 impl Method {
@@ -80,7 +85,9 @@ impl Method {
             | Self::Backlog
             | Self::Restart
             | Self::FanOut
-            | Self::RateLimit => None,
+            | Self::RateLimit
+            | Self::Tenants
+            | Self::Suppression => None,
         }
     }
 
@@ -96,6 +103,8 @@ impl Method {
             Self::Restart => restart(stage, workload).await,
             Self::FanOut => fan_out(stage, workload).await,
             Self::RateLimit => rate_limit(stage, workload).await,
+            Self::Tenants => tenants(stage, workload).await,
+            Self::Suppression => suppression(stage, workload).await,
             Self::Domains => domains(stage, workload).await,
             Self::Nodes => nodes(stage, workload).await,
             Self::Crowd => crowd(stage, workload).await,
@@ -190,6 +199,7 @@ pub fn scenarios() -> Vec<Scenario> {
         domain_scenarios,
         client_scenarios,
         target_scenarios,
+        object_scenarios,
         backlog_scenarios,
     ];
     groups.into_iter().flat_map(|group| group()).collect()
@@ -271,6 +281,25 @@ fn domain_scenarios() -> Vec<Scenario> {
             systems: &[System::Convoy3],
             ..Scenario::new("rate-limit", "three nodes share max-msg-rate 5/s", limited)
         },
+    ]
+}
+
+fn object_scenarios() -> Vec<Scenario> {
+    let workload = || Workload { amount: seconds(5), ..default_workload() };
+    let logins = Workload { per_connection: Some(10), ..workload() };
+    vec![
+        Scenario {
+            method: Method::Tenants,
+            systems: &[System::Convoy],
+            ..Scenario::new("tenants", "10,000 tenants with limits, and 50,000 API keys", logins)
+        }
+        .on_request(),
+        Scenario {
+            method: Method::Suppression,
+            systems: &[System::Convoy3],
+            ..Scenario::new("suppression", "10 million suppressed addresses", workload())
+        }
+        .on_request(),
     ]
 }
 

@@ -19,6 +19,7 @@ use tokio_rustls::client::TlsStream;
 use super::campaign::Campaign;
 use super::counters::RecipientCounters;
 use super::message::MessageGenerator;
+use super::objects::Logins;
 use super::wire::{Socket, Wire, for_tls};
 
 /// How much mail to send.
@@ -84,6 +85,8 @@ pub struct Load {
     pub rate: Option<f64>,
     /// How much mail to send.
     pub amount: Amount,
+    /// The users that the connections log in as, if any.
+    pub logins: Option<Arc<Logins>>,
 }
 
 /// A summary of a load that was sent.
@@ -267,6 +270,10 @@ pub async fn connect(load: &Load, address: SocketAddr) -> Result<Session> {
     };
     wire.write(EHLO).await?;
     wire.expect(250).await?;
+    if let Some(logins) = &load.logins {
+        wire.write(logins.next_command().as_bytes()).await?;
+        wire.expect(235).await?;
+    }
     Ok(wire)
 }
 

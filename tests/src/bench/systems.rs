@@ -208,6 +208,13 @@ impl System {
 }
 
 impl Running {
+    /// The directory of the first node, if the system is Convoy.
+    #[must_use]
+    pub fn node_directory(&self) -> Option<&Path> {
+        let Kind::Convoy(cluster) = &self.kind else { return None };
+        Some(&cluster.member(0).directory)
+    }
+
     /// Starts a server that stays in the foreground and has one listener.
     async fn of_program(command: Command, directory: &Path, listener: SocketAddr) -> Result<Self> {
         let program = ServerProcess::start(command, directory, listener).await?;

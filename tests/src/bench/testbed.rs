@@ -198,6 +198,7 @@ impl Testbed<'_> {
             generator: self.generator(workload),
             rate: workload.rate,
             amount: workload.amount,
+            logins: None,
         })
     }
 
