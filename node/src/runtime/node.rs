@@ -28,7 +28,9 @@ use convoy_config::ActiveConfigVersion;
 use convoy_config::settings::AcctTarget;
 use convoy_dns::precache;
 use convoy_ingress::Ingress;
+use convoy_secret::recipient_token::generate_secret;
 use convoy_state::api::Meta as _;
+use convoy_state::meta::learning::ensure_secret;
 use convoy_tls::cert::file_watch::FileSnapshot;
 use sd_notify::NotifyState;
 use tokio::sync::{Notify, watch};
@@ -525,6 +527,7 @@ fn spawn_background_tasks(
         runtime.spawn(Arc::clone(&controls.reloader).watch_shared_config()),
         runtime.spawn(shared_tls::follow_secrets(queue.clone(), secrets)),
         runtime.spawn(ticket_secrets::run(queue.clone())),
+        runtime.spawn(ensure_secret(queue.clone(), generate_secret)),
         runtime.spawn(delivery.share_broken_tls(queue.clone())),
         runtime.spawn(delivery.share_modes(queue.clone(), queue.clone())),
     ]);

@@ -202,6 +202,11 @@ pub trait DeliveryPort: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Recipients that the replicated suppression lists have bounced since startup.
+    fn suppressed_recipients(&self) -> u64 {
+        0
+    }
+
     /// Hosts with broken TLS that only this node has recorded.
     fn broken_tls(&self) -> Vec<BrokenHost>;
 

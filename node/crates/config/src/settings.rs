@@ -16,6 +16,7 @@ use ipnet::IpNet;
 use crate::model::api::Api;
 use crate::model::domain_keys::{DomainKeys, SigningKeys};
 use crate::model::host_limits::HostLimits;
+use crate::model::learning::Learning;
 use crate::model::monitor::WebMonitor;
 use crate::model::pattern_list::PatternLists;
 use crate::model::processors::Processors;
@@ -38,6 +39,8 @@ pub struct Config {
     pub listeners: Vec<SmtpListener>,
     /// `<transmissions-api>`: the listeners and keys for mail submission over HTTP.
     pub api: Api,
+    /// How addresses are added to the replicated suppression lists.
+    pub learning: Learning,
     /// `<smtp-user>` by name.
     pub users: HashMap<String, SmtpUser>,
     /// `<virtual-mta>` by name; [`convoy_base::id::DEFAULT_VMTA`] is always present.

@@ -12,6 +12,7 @@ pub mod esmtp_params;
 pub mod from_field;
 pub mod header_repair;
 pub mod headers;
+pub mod learning;
 pub mod loose_address;
 pub mod outcome;
 pub mod received;

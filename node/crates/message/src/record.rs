@@ -9,6 +9,7 @@ use std::net::Ipv4Addr;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 
+use crate::learning::Learned;
 use crate::{Class, Envelope, Origin, Outcome, TlsInfo, status};
 
 /// The kind of event, `type` in an accounting file.
@@ -171,6 +172,10 @@ pub struct Record {
     pub headers: Vec<(String, String)>,
     /// Extra fields for rows that come from an inbound bounce or complaint.
     pub report: Option<Box<ReportFields>>,
+    /// The entry that the event adds to a suppression list.
+    pub learned: Option<Box<Learned>>,
+    /// Whether the row exists only to carry `learned`, and is not written to accounting files.
+    pub is_unlogged: bool,
 }
 
 /// The accounting fields that only inbound bounces and complaints have.
@@ -189,6 +194,10 @@ pub struct ReportFields {
     /// `arf_X`: pairs of ARF field name (as spelled in the configuration, without the prefix) and
     /// value.
     pub fields: Vec<(String, String)>,
+    /// The unverified token in the returned header; may be empty. It is not stored.
+    pub token: String,
+    /// Whether the report, if genuine, justifies suppressing the recipient. It is not stored.
+    pub is_evidence: bool,
 }
 
 impl Record {
@@ -235,6 +244,8 @@ impl Record {
             possible_duplicate: false,
             headers: Vec::new(),
             report: None,
+            learned: None,
+            is_unlogged: false,
         }
     }
 

@@ -105,6 +105,10 @@ impl DeliveryPort for DeliveryAdapter {
         self.delivery.signatures()
     }
 
+    fn suppressed_recipients(&self) -> u64 {
+        self.delivery.suppressed_recipients()
+    }
+
     fn unsigned_messages(&self) -> Vec<(&'static str, u64, u64)> {
         self.delivery.unsigned_messages()
     }

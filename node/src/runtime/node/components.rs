@@ -16,8 +16,9 @@ use convoy_delivery::route::departures::ConfiguredDepartures;
 use convoy_delivery::{Delivery, DeliveryDeps};
 use convoy_dns::Resolve;
 use convoy_http::post::HttpPoster;
-use convoy_ingress::{Ingress, IngressDeps, WarmUpDeps};
+use convoy_ingress::{Ingress, IngressDeps, SuppressionDeps, WarmUpDeps};
 use convoy_state::api::{Meta as _, Peers};
+use convoy_state::learning::LearningOutbox;
 use convoy_store::Queue;
 use convoy_tls::acceptor::tickets::TicketSecrets;
 use tokio::runtime::Handle;
@@ -147,7 +148,7 @@ fn start_accounting(
     let collector = CollectorConnector { meta: queue.clone(), peers: queue.peers(), socket };
     let accounting = Accounting::start(
         setup,
-        queue.clone(),
+        Arc::new(LearningOutbox::new(queue.clone(), queue.clone())),
         queue.clone(),
         Arc::clone(config),
         Arc::new(collector),
@@ -203,6 +204,7 @@ fn delivery_deps(
         reports: tls.counter.clone(),
         shared: limits.clone(),
         egress: tunnels.clone(),
+        lists: Some(queue.clone()),
     }
 }
 
@@ -221,6 +223,7 @@ fn ingress_deps(
         resolver: Arc::clone(&resolvers.default),
         members: queue.cluster(),
         exchangers: Some(Arc::clone(&resolvers.mx_cache)),
+        suppression: Some(SuppressionDeps { lists: queue.clone(), meta: queue.clone() }),
         warming_up: Some(WarmUpDeps {
             meta: queue.clone(),
             is_free: Arc::new(move |queue: &QueueName| sending.is_free(queue)),

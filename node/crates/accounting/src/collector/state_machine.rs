@@ -199,6 +199,7 @@ impl<D: Disk> CollectorCore<D> {
             }
             mark = at;
             match codec::read_record(&row.record) {
+                Ok(record) if record.is_unlogged => {}
                 Ok(record) if self.writer.has_row(partition, at, &record) => {}
                 Ok(record) => rows.push(record),
                 Err(error) => error!(

@@ -59,6 +59,8 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) client_tls: TlsStats,
     /// DKIM signatures since startup: those made, and those requested but not made.
     pub(crate) signatures: (u64, u64),
+    /// Recipients that the replicated suppression lists have bounced since startup.
+    pub(crate) suppressed: u64,
     /// Messages without a requested signature: the cause, those sent and those deferred.
     pub(crate) unsigned: Vec<(&'static str, u64, u64)>,
 }
@@ -176,6 +178,9 @@ fn mail(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
     let about = "Recipients marked since startup because it is unknown whether their message was \
          delivered.";
     page.one("convoy_unknown_recipients_total", "counter", about, figures.unknown);
+    let about =
+        "Recipients bounced since startup because they are on a replicated suppression list.";
+    page.one("convoy_suppressed_recipients_total", "counter", about, figures.suppressed);
     let directions = [("in", figures.inbound), ("out", figures.outbound)];
     page.family(
         "convoy_connections",
@@ -531,6 +536,7 @@ mod tests {
             tls: tally(),
             client_tls: client_tally(),
             signatures: (18, 19),
+            suppressed: 36,
             unsigned: ["no-key", "no-from", "bad-key", "malformed-header", "signing-failed"]
                 .map(|cause| (cause, 7, 8))
                 .into(),

@@ -136,6 +136,7 @@ impl HealthSite {
             tls: ports.delivery.tls_since_start(),
             client_tls: ports.ingress.tls_since_start(),
             signatures: ports.delivery.signatures(),
+            suppressed: ports.delivery.suppressed_recipients(),
             unsigned: ports.delivery.unsigned_messages(),
         }
     }

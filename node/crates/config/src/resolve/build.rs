@@ -11,6 +11,7 @@ mod dummy_smtp;
 mod egress;
 mod host_limits;
 mod included_headers;
+mod learning;
 mod listener;
 mod pattern_list;
 mod privacy;
@@ -95,6 +96,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
     let mut config = Config {
         listeners,
         api: api::api(root, &global, diagnostics),
+        learning: learning::learning(&global, diagnostics),
         users: user::users(root, diagnostics),
         vmtas: virtual_mta::virtual_mtas(root, &ways, &proxies, diagnostics),
         pools: virtual_mta::pools(root),

@@ -19,6 +19,7 @@ mod domain_tls;
 mod domain_types;
 mod dummy_smtp;
 mod http;
+mod learning;
 mod listener;
 mod lists;
 mod logging;
@@ -59,6 +60,7 @@ pub const TABLES: &[&[Directive]] = &[
     spool::SECTION,
     logging::TABLE,
     convoy::TABLE,
+    learning::TABLE,
     virtual_mta::MEMBERS,
     virtual_mta::POOL_LINES,
     proxy::TABLE,

@@ -450,7 +450,14 @@ impl<'a> Check<'a> {
         let api = &self.config.api;
         // In a cluster, the keys are set in the shared configuration, not in the node's own file.
         let is_part = self.config.server.cluster_listener.is_some() && combine::is_local(self.root);
-        if !api.listeners.is_empty() && !api.has_keys() && !is_part {
+        let has_links = self.config.learning.link_prefix.is_some();
+        let is_alone = self.config.server.cluster_listener.is_none();
+        if has_links && api.listeners.is_empty() && is_alone {
+            let message =
+                "unsubscribe-url needs a <transmissions-api-listener> to answer its links";
+            self.diagnostics.push(Diagnostic::general(message));
+        }
+        if !api.listeners.is_empty() && !api.has_keys() && !is_part && !has_links {
             let message = "no client can submit mail over HTTP: <transmissions-api> has no api-key";
             self.diagnostics.push(Diagnostic::general(message).with_help("add api-key KEY"));
         }

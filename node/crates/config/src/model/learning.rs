@@ -1,0 +1,70 @@
+//! Settings for adding addresses to suppression lists, and the bounces that justify an entry.
+
+use convoy_message::learning::LearningOptions;
+use convoy_message::outcome::Stage;
+
+use super::bounce_categories::BounceCategories;
+
+/// The bounce categories that are evidence about the recipient's address.
+const HARD_CATEGORIES: [&str; 3] = ["bad-mailbox", "inactive-mailbox", "bad-domain"];
+
+/// The part of an unsubscribe link between `unsubscribe-url` and the token.
+pub const UNSUBSCRIBE_PATH: &str = "/unsubscribe/";
+
+/// The top-level directives for learning and one-click unsubscribe.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Learning {
+    /// The options for mail whose tenant does not override them.
+    pub defaults: LearningOptions,
+    /// An unsubscribe link up to its token; `None` without `unsubscribe-url`.
+    pub link_prefix: Option<String>,
+}
+
+/// Whether `status;type;reply` shows that the recipient's address is unusable.
+///
+/// The built-in patterns always decide. `<bounce-category-patterns>` cannot tell a reply about the
+/// recipient from one about the sender, because it does not see the stage.
+#[must_use]
+pub fn is_hard_bounce(text: &str, stage: Stage) -> bool {
+    HARD_CATEGORIES.contains(&BounceCategories::builtin().category(text, stage))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+
+    #[test]
+    fn only_permanent_replies_about_the_recipient_are_hard_bounces() {
+        for (text, stage, is_hard) in [
+            ("5.1.1;smtp;550 5.1.1 no such user", Stage::Recipient, true),
+            ("5.2.1;smtp;550 5.2.1 mailbox disabled", Stage::Recipient, true),
+            ("5.1.1;smtp;550 5.1.1 no such user", Stage::Session, false),
+            ("4.1.1;smtp;450 4.1.1 no such user", Stage::Recipient, false),
+            ("5.2.2;smtp;552 5.2.2 mailbox full", Stage::Recipient, false),
+            ("5.1.1;smtp;550 5.1.1 rejected as spam", Stage::Recipient, false),
+            ("5.1.1;smtp;550 5.1.1 recipient is in suppression list", Stage::Recipient, false),
+        ] {
+            assert_eq!(is_hard_bounce(text, stage), is_hard, "{text}");
+        }
+    }
+
+    #[test]
+    fn unsubscribe_links_need_an_https_url() {
+        assert_eq!(Config::from_text("").unwrap().learning, Learning::default());
+        let with = |url| Config::from_text(&format!("one-click-unsubscribe yes\n{url}\n"));
+        let learning = with("unsubscribe-url https://u.example:8443/a/").unwrap().learning;
+        assert_eq!(learning.link_prefix.unwrap(), "https://u.example:8443/a/unsubscribe/");
+        assert!(learning.defaults.one_click && !learning.defaults.complaints);
+        let long = format!("unsubscribe-url https://u.example/{}", "a".repeat(200));
+        for bad in [
+            "",
+            "unsubscribe-url http://u.example",
+            "unsubscribe-url https://u.example/?a=1",
+            "unsubscribe-url https://u.example/a>b",
+            &long,
+        ] {
+            assert!(with(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The values with which suppression lists learn from bounces, complaints and unsubscribes.
+
+use crate::address::unquoted;
+
+/// The header field whose token proves that a report concerns mail that this cluster sent.
+pub const REFERENCE_FIELD: &str = "X-Convoy-Ref";
+
+/// Maximum bytes of the reason of a learned entry.
+const MAX_REASON_BYTES: usize = 200;
+
+/// The ways in which addresses are added to a suppression list without an operator.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LearningOptions {
+    /// `suppress-hard-bounces`.
+    pub hard_bounces: bool,
+    /// `suppress-complaints`.
+    pub complaints: bool,
+    /// `one-click-unsubscribe`.
+    pub one_click: bool,
+}
+
+/// An entry for a suppression list, which an accounting row carries until it is stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Learned {
+    /// The tenant whose list gets the entry; empty for the global list.
+    pub tenant: String,
+    /// The recipient.
+    pub address: String,
+    /// `bounce` or `complaint`.
+    pub source: String,
+    /// One line that describes the event.
+    pub reason: String,
+}
+
+impl Learned {
+    /// An entry for a hard bounce.
+    #[must_use]
+    pub fn bounce(tenant: &str, address: &str, diagnostic: &str) -> Box<Self> {
+        Self::new(tenant, address, "bounce", diagnostic)
+    }
+
+    /// An entry for an FBL complaint.
+    #[must_use]
+    pub fn complaint(tenant: &str, address: &str, feedback_type: &str) -> Box<Self> {
+        Self::new(tenant, address, "complaint", feedback_type)
+    }
+
+    fn new(tenant: &str, address: &str, source: &str, reason: &str) -> Box<Self> {
+        let reason = &reason[..reason.floor_char_boundary(MAX_REASON_BYTES)];
+        Box::new(Self {
+            tenant: tenant.to_owned(),
+            address: address.to_owned(),
+            source: source.to_owned(),
+            reason: reason.replace(char::is_control, " "),
+        })
+    }
+}
+
+/// Whether two addresses differ only in case, quoting or the form of an internationalised domain.
+#[must_use]
+pub fn is_same_address(one: &str, other: &str) -> bool {
+    let key = |address: &str| {
+        let address = unquoted(address);
+        let (local, domain) = address.rsplit_once('@')?;
+        Some((local.to_lowercase(), crate::address::domain_key(domain)))
+    };
+    key(one).is_some_and(|one| Some(one) == key(other))
+}
