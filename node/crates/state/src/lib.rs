@@ -7,6 +7,7 @@ pub mod command;
 pub mod damage;
 pub mod excerpt;
 pub mod format;
+pub mod learning;
 pub mod machine;
 pub mod meta;
 pub mod model;

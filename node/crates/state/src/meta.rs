@@ -3,6 +3,7 @@
 pub mod apply;
 pub mod directory;
 pub mod force_new_cluster;
+pub mod learning;
 pub mod model;
 pub mod pause;
 pub mod queue_pattern;

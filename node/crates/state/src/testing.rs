@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "only tests call this code")]
 
+pub mod lists;
+
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, MessageId, QueueName};

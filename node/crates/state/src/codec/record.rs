@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
+use convoy_message::learning::Learned;
 use convoy_message::{Record, RecordType, ReportFields};
+use convoy_proto::objects::Suppression;
 use convoy_proto::storage as proto;
 use prost::Message as _;
 
@@ -91,6 +93,8 @@ pub fn encode_record(r: Record) -> Bytes {
             reported_domain: facts.reported_domain,
             fields: facts.fields.into_iter().map(header).collect(),
         }),
+        learned: r.learned.map(|learned| entry(*learned, r.logged_at)),
+        unlogged: r.is_unlogged,
     };
     fields.encode_to_vec().into()
 }
@@ -100,6 +104,14 @@ pub fn encode_record(r: Record) -> Bytes {
 pub(crate) fn flag_possible_duplicate(record: &[u8]) -> Vec<u8> {
     let flag = proto::Record { possible_duplicate: true, ..proto::Record::default() };
     [record, &flag.encode_to_vec()].concat()
+}
+
+fn entry(Learned { tenant, address, source, reason }: Learned, at: Timestamp) -> Suppression {
+    Suppression { tenant, address, source, reason, created_at: at.0, ..Suppression::default() }
+}
+
+fn read_entry(Suppression { tenant, address, source, reason, .. }: Suppression) -> Box<Learned> {
+    Box::new(Learned { tenant, address, source, reason })
 }
 
 fn header((name, value): (String, String)) -> proto::Header {
@@ -163,8 +175,11 @@ pub fn read_record(bytes: &[u8]) -> Result<Record> {
                 user_agent: facts.user_agent,
                 reported_domain: facts.reported_domain,
                 fields: read_headers(facts.fields),
+                ..ReportFields::default()
             })
         }),
+        learned: r.learned.map(read_entry),
+        is_unlogged: r.unlogged,
     })
 }
 

@@ -6,6 +6,7 @@ pub mod keys;
 pub mod members;
 mod objects;
 mod operator_certs;
+mod recipient_secrets;
 mod restore;
 mod suppression;
 mod throttle;

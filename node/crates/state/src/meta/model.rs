@@ -55,6 +55,8 @@ pub struct Cluster {
     pub history: Vec<ConfigVersionInfo>,
     /// Secrets for TLS session tickets, newest last.
     pub ticket_secrets: Vec<TicketSecret>,
+    /// Secrets for the tokens in unsubscribe links and `X-Convoy-Ref`.
+    pub recipient_secrets: super::learning::RecipientSecrets,
     /// Hosts whose TLS is broken, keyed by address and by whether certificate verification was
     /// required.
     pub broken_tls: BTreeMap<(SocketAddr, bool), BrokenHost>,

@@ -16,6 +16,8 @@ pub(super) const NEXT_NODE: &[u8] = b"cluster/next-node";
 pub(super) const LEVEL: &[u8] = b"cluster/level";
 /// The key of the replication factor, present once it has been set.
 pub(super) const REPLICATION_FACTOR: &[u8] = b"cluster/replication-factor";
+/// The key of the secrets for recipient tokens, 32 bytes each.
+pub(super) const RECIPIENT_SECRETS: &[u8] = b"cluster/recipient-secrets";
 /// The key prefix of session ticket secrets.
 pub(super) const TICKETS: &[u8] = b"cluster/tickets/";
 /// The key prefix of members.

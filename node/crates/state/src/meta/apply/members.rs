@@ -142,6 +142,7 @@ impl ClusterState {
         })?;
         tls::open(view, &mut cluster)?;
         throttle::open(view, &mut cluster)?;
+        cluster.recipient_secrets = super::recipient_secrets::open(view)?;
         apply::open(view, &mut cluster)?;
         cluster.next_node = number(view, keys::NEXT_NODE)?.unwrap_or(0);
         objects::open(view, &cluster.directory)?;
@@ -180,6 +181,9 @@ impl ClusterState {
             Kind::Configure(configure) => self.configure(configure, changes),
             Kind::AddTicketSecret(add) => {
                 self.add_ticket_secret(&add.secret.unwrap_or_default(), changes)?
+            }
+            Kind::AddRecipientSecret(secret) => {
+                super::recipient_secrets::add(&mut self.cluster, &secret, changes)
             }
             Kind::BrokenTls(broken) => self.broken_tls(at, broken, changes)?,
             Kind::RaiseLevel(raise) => self.raise_level(raise.level, changes)?,
