@@ -1,13 +1,14 @@
 //! The dependencies of delivery, and the context that its actors and sessions share.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use arc_swap::ArcSwap;
 use convoy_config::Config;
 use convoy_dns::Resolve;
 use convoy_dns::dnssec::Validate;
 use convoy_dns::mx_cache::MxCache;
-use convoy_state::api::{DeliverySource, TrackInDoubt};
+use convoy_state::api::{DeliverySource, Suppressions, TrackInDoubt};
 use convoy_tls::mta_sts::StsPolicies;
 use convoy_tls::tlsrpt_event::TlsReports;
 
@@ -43,6 +44,8 @@ pub struct DeliveryDeps {
     pub shared: Arc<dyn LimitAllocator>,
     /// Locates source addresses and opens tunnels through other nodes.
     pub egress: Arc<dyn Egress>,
+    /// The replicated suppression lists. If `None`, no recipient is checked.
+    pub lists: Option<Arc<dyn Suppressions>>,
 }
 
 /// The state that the scheduler, the destinations and the sessions share. It outlives every actor.
@@ -57,6 +60,9 @@ pub(crate) struct SharedContext {
     pub(crate) backoff: Arc<BackoffState>,
     pub(crate) limits: Arc<Limits>,
     pub(crate) routing: Arc<Routing>,
+    pub(crate) lists: Option<Arc<dyn Suppressions>>,
+    /// The number of recipients that `lists` has bounced.
+    pub(crate) suppressed: AtomicU64,
     pub(crate) offers: Offers,
     pub(crate) tls: OutboundTls,
     pub(crate) content: MessageContent,
@@ -80,6 +86,8 @@ impl SharedContext {
             backoff: Arc::new(backoff),
             limits: Arc::new(limits),
             routing: Arc::new(Routing::new(deps.resolver, deps.exchangers, deps.egress)),
+            lists: deps.lists,
+            suppressed: AtomicU64::new(0),
             offers: Offers::default(),
             tls: OutboundTls::new(deps.validator, deps.policies, deps.reports),
             content,

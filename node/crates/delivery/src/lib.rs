@@ -138,6 +138,12 @@ impl Delivery {
         self.shared.content.signer.unsigned()
     }
 
+    /// The number of recipients that the replicated suppression lists have bounced since startup.
+    #[must_use]
+    pub fn suppressed_recipients(&self) -> u64 {
+        self.shared.suppressed.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// The status of each queue: connections, last error, recent events and next due time.
     #[must_use]
     pub fn activity(&self) -> HashMap<QueueName, Activity> {

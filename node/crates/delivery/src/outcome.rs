@@ -2,6 +2,7 @@
 
 pub(crate) mod classify;
 pub(crate) mod damaged_body;
+mod hard_bounce;
 pub(crate) mod in_flight;
 pub(crate) mod record;
 pub(crate) mod records_and_dsns;

@@ -9,7 +9,10 @@ pub(crate) mod unknown_attempts;
 use std::sync::Arc;
 
 use convoy_base::id::GroupId;
+use convoy_message::Envelope;
+use convoy_message::learning::LearningOptions;
 use convoy_state::api::{DeliverySource, TrackInDoubt};
+use convoy_state::meta::model::Cluster;
 use convoy_state::model::PauseRules;
 use tokio::sync::watch;
 
@@ -26,6 +29,7 @@ pub(crate) struct QueueStore {
     /// The queue, which supplies mail and commits results.
     pub(crate) source: Arc<dyn DeliverySource>,
     pub(crate) pause_rules: watch::Receiver<PauseRules>,
+    pub(crate) metadata: watch::Receiver<Arc<Cluster>>,
     pub(crate) claims: Arc<Claims>,
     pub(crate) in_flight: Arc<InFlight>,
     /// Tracks in-doubt deliveries; notified before every final dot.
@@ -45,6 +49,7 @@ impl QueueStore {
     ) -> Self {
         Self {
             pause_rules: source.switches(),
+            metadata: source.restraints(),
             source,
             claims: Arc::default(),
             in_flight: Arc::default(),
@@ -61,6 +66,14 @@ impl QueueStore {
     pub(crate) fn begin(&self, group: GroupId, term: u64) -> Option<InFlightGuard> {
         let transaction = self.in_flight.begin(group);
         self.source.may_begin(group, term).then_some(transaction)
+    }
+
+    /// The options for learning that apply to a message, given the configured ones.
+    pub(crate) fn learning(&self, defaults: LearningOptions, of: &Envelope) -> LearningOptions {
+        match &of.tenant {
+            None if defaults == LearningOptions::default() => defaults,
+            name => self.metadata.borrow().learning(defaults, name.as_deref().unwrap_or_default()),
+        }
     }
 
     /// The counters to which committed results are added.

@@ -16,10 +16,12 @@ use convoy_message::{
 use convoy_state::api::{DeliverySource, InDoubtHandle, ReportError, TrackInDoubt};
 use convoy_state::codec;
 use convoy_state::excerpt::Excerpt;
+use convoy_state::meta::model::Cluster;
 use convoy_state::model::{
     Arrivals, AttemptReport, BodyFault, Due, DueCursor, FinalDot, LoadedMessage, OpenRecipient,
     PauseRules, Stored, Wake,
 };
+use convoy_state::testing::lists::FakeLists;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -70,6 +72,8 @@ pub(crate) struct FakeQueue {
     changed: Bell,
     woken: Bell,
     pub(crate) may_send: Mutex<bool>,
+    /// The suppression lists and the cluster metadata.
+    pub(crate) lists: Arc<FakeLists>,
     /// The number of commits that will fail with `LostLeadership` although this node stays leader.
     pub(crate) refusals: Mutex<u32>,
     /// Makes the next page read panic.
@@ -103,6 +107,7 @@ impl FakeQueue {
             changed: Bell::new(),
             woken: Bell::new(),
             may_send: Mutex::new(true),
+            lists: FakeLists::new(),
             refusals: Mutex::new(0),
             panics: Mutex::new(false),
             reads: Mutex::new(0),
@@ -129,12 +134,21 @@ impl FakeQueue {
     }
 
     fn submit_with(&self, message: Message<'_>, change: impl FnMut(&mut Recipient)) -> Locator {
+        self.submit_edited(message, |envelope| envelope.recipients.iter_mut().for_each(change))
+    }
+
+    /// Queues a message whose envelope `change` has edited.
+    pub(crate) fn submit_edited(
+        &self,
+        message: Message<'_>,
+        change: impl FnOnce(&mut Envelope),
+    ) -> Locator {
         let mut state = self.state.lock();
         let now = Timestamp::now();
         state.next += 1;
         let locator = Locator { group: GROUP, index: state.next, slot: 0 };
         let mut stored = message.complete(locator, now);
-        stored.envelope.recipients.iter_mut().for_each(change);
+        change(&mut stored.envelope);
         let due = stored.envelope.received_at;
         let tells = *self.sends_arrivals.lock();
         for (number, recipient) in (0..).zip(&stored.envelope.recipients) {
@@ -406,6 +420,10 @@ impl DeliverySource for FakeQueue {
 
     fn switches(&self) -> watch::Receiver<PauseRules> {
         self.pause_rules.subscribe()
+    }
+
+    fn restraints(&self) -> watch::Receiver<Arc<Cluster>> {
+        convoy_state::api::Meta::cluster(&*self.lists)
     }
 }
 

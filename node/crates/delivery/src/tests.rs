@@ -17,6 +17,7 @@ mod sharing;
 mod smart_host;
 mod source_limits;
 mod starttls;
+mod suppression;
 mod tls;
 mod unreachable;
 mod volume;
@@ -80,6 +81,7 @@ impl Harness {
         let (config_of, table) = (Arc::clone(&config), Arc::new(table));
         let egress = Arc::new(route_egress::LocalEgress::default());
         let deps = DeliveryDeps {
+            lists: Some(queue.lists.clone()),
             work,
             doubts,
             resolver: table.clone(),

@@ -91,8 +91,15 @@ impl Bouncer<'_> {
         let (config, now) = (self.config, Timestamp::now());
         let (settings, path) = (config.queue(&queue.domain, &queue.vmta), DeliveryPath::default());
         let no_body = Bytes::new();
-        let attempt =
-            Attempt { config, settings: &settings, stored, body: &no_body, path: &path, now };
+        let attempt = Attempt {
+            config,
+            settings: &settings,
+            stored,
+            body: &no_body,
+            path: &path,
+            now,
+            learns: false,
+        };
         let pending = |target: Target| {
             let result = RecipientResult {
                 recipient: target.recipient,

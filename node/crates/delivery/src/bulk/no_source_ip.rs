@@ -169,6 +169,7 @@ impl NoSourceScan {
             stored: &stored,
             body: &body,
             path: &path,
+            learns: false,
             now: Timestamp::now(),
         };
         let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));

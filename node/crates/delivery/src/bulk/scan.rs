@@ -274,7 +274,8 @@ impl Sweep {
             None => return MessageResult::Skipped,
         };
         let (config, settings, now) = (&*self.config, &*self.settings, Timestamp::now());
-        let attempt = Attempt { config, settings, stored, body: &body, path, now };
+        let learns = self.store.learning(config.learning.defaults, &stored.envelope).hard_bounces;
+        let attempt = Attempt { config, settings, stored, body: &body, path, now, learns };
         let results = bounces(&attempt, recipients, outcome, is_lost);
         let outcomes: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
         if !commit_results(&self.store, term, results).await {

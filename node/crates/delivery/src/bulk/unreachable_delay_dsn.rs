@@ -104,6 +104,7 @@ impl DelayNotifier {
             stored: &stored,
             body: &body,
             path: &DeliveryPath::default(),
+            learns: false,
             now: Timestamp::now(),
         };
         let results = if is_lost {

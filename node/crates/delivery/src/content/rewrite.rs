@@ -93,7 +93,7 @@ pub(crate) fn rewrite_headers(
 }
 
 /// The offset just after the trace fields at the start of a header section.
-fn trace_fields_end(section: &[u8]) -> usize {
+pub(crate) fn trace_fields_end(section: &[u8]) -> usize {
     let headers = Headers::parse(section);
     let is_trace = |(field, name_end): &(&[u8], usize)| {
         let name = field[..*name_end].trim_ascii_end();

@@ -15,7 +15,7 @@ use convoy_state::model::OpenRecipient;
 use convoy_tls::policy::PolicyInput;
 
 use super::classify::{NO_SUCH_DOMAIN, QUEUE_BOUNCED};
-use super::damaged_body;
+use super::{damaged_body, hard_bounce};
 
 /// The connection details of a delivery attempt.
 #[derive(Clone, Debug, Default)]
@@ -54,6 +54,8 @@ pub(crate) struct Attempt<'a> {
     pub(crate) body: &'a Bytes,
     pub(crate) path: &'a DeliveryPath,
     pub(crate) now: Timestamp,
+    /// Whether `suppress-hard-bounces` applies to the outcomes.
+    pub(crate) learns: bool,
 }
 
 /// Whether records of this type are written for the queue.
@@ -70,21 +72,25 @@ const fn kind(outcome: &Outcome) -> RecordType {
     }
 }
 
-/// The encoded accounting record for one recipient, or `None` if no accounting file wants it.
+/// The encoded accounting record for one recipient, or `None` if no accounting file wants it and
+/// it adds nothing to a suppression list.
 pub(crate) fn of_recipient(
     attempt: &Attempt<'_>,
     headers: Option<&Headers<'_>>,
     waiting: &OpenRecipient,
     outcome: &Outcome,
 ) -> Option<Bytes> {
-    let Attempt { config, settings, stored, body, path, now } = *attempt;
+    let Attempt { config, settings, stored, body, path, now, .. } = *attempt;
     let discarded = path.dlv_type == "discard" && outcome.class == Class::Delivered;
     let kind =
         if discarded && discards_as_bounce(settings) { RecordType::Bounce } else { kind(outcome) };
-    if !is_wanted(config, settings, kind) {
+    let learned = hard_bounce::learned(attempt, waiting, outcome);
+    let is_unlogged = !is_wanted(config, settings, kind);
+    if is_unlogged && learned.is_none() {
         return None;
     }
     let mut record = Record::of(kind, now, &stored.envelope, stored.position(waiting.recipient));
+    (record.learned, record.is_unlogged) = (learned, is_unlogged);
     record.set_outcome(outcome);
     if path.is_final && outcome.class == Class::Delivered {
         record.dsn_action = "delivered".to_owned();
@@ -151,7 +157,7 @@ fn set_queue_bounce_diag(record: &mut Record, outcome: &Outcome) {
 }
 
 /// The stage by which to judge whether a reply is about this recipient.
-fn stage(stored: &Excerpt, waiting: &OpenRecipient, outcome: &Outcome) -> Stage {
+pub(super) fn stage(stored: &Excerpt, waiting: &OpenRecipient, outcome: &Outcome) -> Stage {
     if outcome.class != Class::Bounced || outcome.reply.is_empty() {
         return outcome.stage();
     }

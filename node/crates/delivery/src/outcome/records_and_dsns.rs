@@ -187,7 +187,7 @@ pub(crate) fn build_dsn(
     kind: Kind,
     results: &[RecipientResult],
 ) -> Option<Submission> {
-    let Attempt { config, settings, stored, body, path, now } = *attempt;
+    let Attempt { config, settings, stored, body, path, now, .. } = *attempt;
     let sender = stored.envelope.sender.address()?;
     let id = MessageId::new(now, rand::random());
     let outcomes: Vec<_> =

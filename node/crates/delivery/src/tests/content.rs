@@ -27,7 +27,7 @@ async fn sink_with(directory: &Path, extensions: &'static str) -> Sink {
 }
 
 /// Reloads `text` with a new DKIM key for `client.example`, and returns the key's DNS record.
-fn add_key(site: &Harness, directory: &Path, text: &str) -> String {
+pub(super) fn add_key(site: &Harness, directory: &Path, text: &str) -> String {
     let path = directory.join("dkim.pem").display().to_string();
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
     std::fs::write(&path, key.serialize_pem()).unwrap();
@@ -40,7 +40,7 @@ fn add_key(site: &Harness, directory: &Path, text: &str) -> String {
 }
 
 #[track_caller]
-fn assert_signed(data: &str, record: &str) {
+pub(super) fn assert_signed(data: &str, record: &str) {
     let headers = Headers::parse(data.as_bytes());
     let with_key = |signature| (signature, Ok(vec![record.to_owned()]));
     let signatures: Vec<_> = dkim::signatures(&headers).into_iter().map(with_key).collect();

@@ -148,6 +148,7 @@ impl Harness {
         let config = Config::from_text(&text).unwrap_or_else(|errors| panic!("{errors:#?}"));
         let (queue, cluster) = (FakeQueue::new(), Arc::new(Cluster::default()));
         let deps = DeliveryDeps {
+            lists: None,
             work: queue.clone(),
             doubts: queue.clone(),
             resolver: Arc::new(FakeResolver::default()),

@@ -76,6 +76,7 @@ impl Harness {
         });
         let queue = FakeQueue::new();
         let deps = DeliveryDeps {
+            lists: None,
             work: queue.clone(),
             doubts: queue.clone(),
             resolver: table.clone(),

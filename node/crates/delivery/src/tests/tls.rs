@@ -111,6 +111,7 @@ impl Harness {
         let (queue, noted, table) =
             (FakeQueue::new(), Arc::new(RecordedTlsEvents::default()), Arc::new(table));
         let deps = DeliveryDeps {
+            lists: None,
             work: queue.clone(),
             doubts: queue.clone(),
             resolver: table.clone(),

@@ -27,7 +27,7 @@ use crate::session::SessionContext;
 use crate::session::result::in_doubt::InDoubtTransaction;
 use crate::session::send::prefetch::MessageSource;
 use crate::session::send::prepare::{LoadedBatch, load};
-use crate::session::send::{no_attempt, transfer};
+use crate::session::send::{no_attempt, personal, transfer};
 
 /// The delivery type as written in accounting records.
 const TYPE: &str = "http-delivery";
@@ -94,6 +94,9 @@ async fn deliver(
     }
     // Each request has one recipient, but a batch built under older settings may have more.
     let some_left = loaded.waiting.len() > 1;
+    if let Err(result) = personal::personalise(session, batch, &mut loaded).await {
+        return BatchResult::Continue(result);
+    }
     loaded.waiting.truncate(1);
     let number = session.shared.observer.connection_number();
     let transcript =

@@ -12,7 +12,7 @@ use crate::outcome::in_flight::InFlightGuard;
 use crate::outcome::record::DeliveryPath;
 use crate::session::SessionContext;
 use crate::session::result::in_doubt::InDoubtTransaction;
-use crate::session::send::{no_attempt, prepare, transfer};
+use crate::session::send::{no_attempt, personal, prepare, transfer};
 
 pub(crate) async fn run(
     session: &SessionContext,
@@ -42,7 +42,7 @@ pub(crate) async fn next(
 }
 
 async fn deliver(session: &SessionContext, batch: &Batch) -> BatchEnd {
-    let loaded = match prepare::load(session, batch).await {
+    let mut loaded = match prepare::load(session, batch).await {
         Ok(loaded) => loaded,
         Err(end) => return end,
     };
@@ -50,6 +50,11 @@ async fn deliver(session: &SessionContext, batch: &Batch) -> BatchEnd {
         return Box::pin(no_attempt::process_pseudo_queue(session, batch, loaded)).await;
     }
     if let Some(end) = no_attempt::defer_if_unscheduled(session, batch, &loaded).await {
+        return end;
+    }
+    if !matches!(session.settings.delivery_type, DeliveryType::Discard { .. })
+        && let Err(end) = personal::personalise(session, batch, &mut loaded).await
+    {
         return end;
     }
     // Acquire the file writer permit before the transaction begins. A leadership transfer waits for
@@ -103,5 +108,5 @@ async fn deliver(session: &SessionContext, batch: &Batch) -> BatchEnd {
     {
         doubt.resolve();
     }
-    end
+    end.with_recipients_left(loaded.is_split)
 }

@@ -62,7 +62,9 @@ fn attempt<'a>(
     path: &'a DeliveryPath,
 ) -> Attempt<'a> {
     let LoadedBatch { stored, body, .. } = loaded;
-    Attempt { config: &session.config, settings, stored, body, path, now: Timestamp::now() }
+    let defaults = session.shared.config.load().learning.defaults;
+    let learns = session.shared.store.learning(defaults, &stored.envelope).hard_bounces;
+    Attempt { config: &session.config, settings, stored, body, path, now: Timestamp::now(), learns }
 }
 
 async fn record(

@@ -39,7 +39,10 @@ pub(crate) async fn process_pseudo_queue(
 
 /// Sets a recipient's queue to the regular one for its domain. Accounting records show that queue,
 /// and scheduled mail moves to it.
-fn restore_queue(session: &SessionContext, Recipient { address, queue, .. }: &mut Recipient) {
+pub(super) fn restore_queue(
+    session: &SessionContext,
+    Recipient { address, queue, .. }: &mut Recipient,
+) {
     if !address.is_malformed() {
         let domain = address.domain_key();
         queue.domain =
@@ -83,6 +86,18 @@ pub(crate) async fn defer_unsendable(
         Unsendable::NotAdapted => (Status(4, 3, 0), "the message could not be prepared".into()),
     };
     let outcome = classify::local_outcome(Class::Deferred, status, reason);
+    let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), false)).collect();
+    transfer::report(session, batch, loaded, &DeliveryPath::default(), all).await
+}
+
+/// Defers a batch because of a local fault. The deferral does not count as an attempt.
+pub(super) async fn defer(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+    reason: String,
+) -> BatchEnd {
+    let outcome = classify::local_outcome(Class::Deferred, Status(4, 3, 0), reason);
     let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), false)).collect();
     transfer::report(session, batch, loaded, &DeliveryPath::default(), all).await
 }

@@ -18,7 +18,7 @@ use convoy_tls::policy::PolicyInput;
 
 use super::prefetch::NextMessage;
 use super::transfer::{NextStep, TransferResult, fit, is_disabled};
-use super::{no_attempt, requiretls, spf_check};
+use super::{no_attempt, personal, requiretls, spf_check, suppression};
 use crate::content::adapt;
 use crate::content::body_cache::SMALL_BODY_BYTES;
 use crate::content::dkim::{Signatures, SigningFailure, SigningInput};
@@ -59,6 +59,8 @@ pub(crate) struct LoadedBatch {
     has_utf8_header: bool,
     /// Whether some recipients of the batch were left out because they need a different connection.
     pub(crate) is_partial: bool,
+    /// Whether some recipients were left out because each needs its own header fields.
+    pub(crate) is_split: bool,
     /// The TLS policy inputs of the message's domain, if the connection may have been opened for
     /// another domain.
     pub(crate) situation: Option<PolicyInput>,
@@ -109,6 +111,9 @@ pub(crate) async fn load(session: &SessionContext, batch: &Batch) -> Result<Load
     if loaded.has_unknown() {
         Box::pin(hold_repeated(session, batch, &mut loaded)).await?;
     }
+    if suppression::applies(session, &loaded) {
+        Box::pin(suppression::remove_suppressed(session, batch, &mut loaded)).await?;
+    }
     Ok(loaded)
 }
 
@@ -120,6 +125,11 @@ pub(crate) async fn load_ahead(
 ) -> Result<LoadedBatch, BatchEnd> {
     let (stored, body) = load_without_waiting(session, batch).await?;
     let loaded = select(session, batch, stored, body.ok_or(BatchEnd::NotTried)?)?;
+    if suppression::applies(session, &loaded)
+        && !Box::pin(suppression::find(session, &loaded)).await.is_ok_and(|found| found.is_empty())
+    {
+        return Err(BatchEnd::NotTried);
+    }
     if loaded.has_unknown() { Err(BatchEnd::NotTried) } else { Ok(loaded) }
 }
 
@@ -225,13 +235,14 @@ fn select(
         adapted: None,
         has_utf8_header: false,
         is_partial: false,
+        is_split: false,
         situation: None,
     })
 }
 
 /// The current configuration and queue settings. Rewriting and signing use these, even if the
 /// session started under older ones.
-fn settings_now(session: &SessionContext) -> (Arc<Config>, Arc<DomainSettings>) {
+pub(super) fn settings_now(session: &SessionContext) -> (Arc<Config>, Arc<DomainSettings>) {
     let config = session.shared.config.load_full();
     let settings = if Arc::ptr_eq(&config, &session.config) {
         Arc::clone(&session.settings)
@@ -363,6 +374,7 @@ pub(crate) async fn prepare(
             return Err(ready(if left { BatchEnd::NotTried } else { end }));
         }
     }
+    personal::personalise(session, &batch, &mut loaded).await.map_err(ready)?;
     let job = start_job(session, link, &loaded);
     complete(session, link, batch, loaded, job).await
 }
@@ -445,6 +457,11 @@ pub(crate) async fn prepare_ahead(
     batch: Batch,
     mut loaded: LoadedBatch,
 ) -> NextMessage {
+    if let Some(fields) = personal::wanted(session, &loaded)
+        && (loaded.waiting.len() > 1 || !fields.add(session, &mut loaded))
+    {
+        return NextMessage::Batch(batch);
+    }
     let output = match start_job(session, link, &loaded) {
         None => Some(JobOutput::default()),
         Some(mut job) => match tokio::time::timeout(PREFETCH_SIGNING_WAIT, &mut job).await {

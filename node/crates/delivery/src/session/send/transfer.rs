@@ -99,7 +99,7 @@ impl EndedTransaction {
 
 impl BatchEnd {
     /// The result of a batch of which, if `some_left`, some recipients must be read again.
-    fn with_recipients_left(self, some_left: bool) -> Self {
+    pub(crate) fn with_recipients_left(self, some_left: bool) -> Self {
         if some_left && self != Self::Lost { Self::NotTried } else { self }
     }
 }
@@ -114,16 +114,21 @@ pub(crate) async fn transfer<'a>(
     commits: &mut PendingCommits<'a>,
 ) -> TransferResult {
     let mut failover = Failover::default();
-    loop {
+    let mut is_split = false;
+    let ended = loop {
         let prepared = match start(session, link, message, commits).await {
             Ok(prepared) => prepared,
-            Err(not_sent) => return failover.finish(not_sent),
+            Err(not_sent) => break not_sent,
         };
+        is_split |= prepared.loaded.is_split;
         match send(session, link, prepared, batches, commits, &mut failover).await {
             ControlFlow::Continue(batch) => message = NextMessage::Batch(batch),
-            ControlFlow::Break(result) => return failover.finish(result),
+            ControlFlow::Break(result) => break result,
         }
-    }
+    };
+    // The result of a split batch covers only its last copy, so the queue is read again.
+    let TransferResult { result, after } = failover.finish(ended);
+    TransferResult { result: result.with_recipients_left(is_split), after }
 }
 
 /// Prepares a message unless it was prefetched, and starts its transaction unless it was pipelined.
@@ -191,7 +196,8 @@ fn pipeline_next(link: &mut SmtpConnection, batches: &mut MessageSource<'_>) {
 }
 
 /// Sends the rest of a message that has been started, and commits its result. Returns the batch
-/// instead if `link` has been replaced by a connection on which it is to be sent again.
+/// instead if `link` has been replaced by a connection on which it is to be sent again, or if the
+/// next recipient's copy is to follow.
 async fn send<'a>(
     session: &'a SessionContext,
     link: &mut SmtpConnection,
@@ -230,7 +236,11 @@ async fn send<'a>(
         return ControlFlow::Break(TransferResult { after, ..early });
     }
     let Some(alternative) = alternative else {
-        return ControlFlow::Break(commit(session, link, ended, commits).await);
+        let next = commit(session, link, ended, commits).await;
+        if next.is_continue() {
+            *failover = Failover::default();
+        }
+        return next;
     };
     // The next message was prepared for, and perhaps begun on, the connection that is being left.
     batches.next = batches.next.take().map(|next| match next {
@@ -276,7 +286,7 @@ async fn commit<'a>(
     link: &mut SmtpConnection,
     ended: EndedTransaction,
     commits: &mut PendingCommits<'a>,
-) -> TransferResult {
+) -> ControlFlow<TransferResult, Batch> {
     let apart = ended.closing_recipient();
     let EndedTransaction { prepared, outcomes, some_left, failure, doubt, .. } = ended;
     let PreparedMessage { batch, in_flight, loaded, .. } = prepared;
@@ -288,11 +298,12 @@ async fn commit<'a>(
         let path = Arc::clone(&link.path);
         let result = pending::Result { batch, in_flight, loaded, path, outcomes, doubt };
         commits.begin(session, result).await;
-        return TransferResult {
-            result: BatchEnd::Reported { later: None },
-            after: NextStep::Ready,
-        };
+        let result = BatchEnd::Reported { later: None };
+        return ControlFlow::Break(TransferResult { result, after: NextStep::Ready });
     }
+    // The rate limits were charged for all recipients of the batch, so their copies follow at once.
+    // Data volume was charged for only one copy.
+    let has_next_copy = loaded.is_split && !outcomes.is_empty() && batch.volumes.is_empty();
     let (result, left_early) = if failure.is_some() {
         let reporting = report_after_failure(session, &batch, &loaded, &link.path, outcomes, apart);
         (Box::pin(reporting).await, false)
@@ -305,12 +316,12 @@ async fn commit<'a>(
     let result = result.with_recipients_left(some_left);
     let closed = left_early.then_some(NextStep::Closed);
     let ordered = pattern_step(link).filter(|_| result != BatchEnd::Lost);
-    TransferResult {
-        result,
-        after: ordered
-            .or(closed)
-            .unwrap_or_else(|| next_step(session, link, failure.as_ref(), result)),
+    let after =
+        ordered.or(closed).unwrap_or_else(|| next_step(session, link, failure.as_ref(), result));
+    if has_next_copy && matches!(after, NextStep::Ready) && !session.shared.store.is_stopping() {
+        return ControlFlow::Continue(batch);
     }
+    ControlFlow::Break(TransferResult { result, after })
 }
 
 /// Commits the results of a failed session. Recipient `apart` is committed separately, and so gets
@@ -414,7 +425,9 @@ async fn run_transaction(
                 if !wait_to_send_dot(session, link, commits).await {
                     return TransactionEnd::Lost;
                 }
-                commits.drive_during(pin!(prefetch(session, link, batches))).await;
+                if !loaded.is_split {
+                    commits.drive_during(pin!(prefetch(session, link, batches))).await;
+                }
                 // The final dot comes next, after which the server may have the message. Nothing is
                 // awaited between these checks and sending it.
                 let stage = session.permit.stage();

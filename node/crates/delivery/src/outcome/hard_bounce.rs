@@ -1,0 +1,41 @@
+//! Decides whether a bounce adds its recipient to a suppression list (`suppress-hard-bounces`).
+
+use convoy_config::model::learning::is_hard_bounce;
+use convoy_message::learning::Learned;
+use convoy_message::{Class, Origin, Outcome, Status};
+use convoy_state::model::OpenRecipient;
+
+use super::classify::NO_SUCH_DOMAIN;
+use super::record::{self, Attempt};
+
+/// The status of a domain with a null MX (RFC 7505).
+const NULL_MX: Status = Status(5, 1, 10);
+
+/// The entry for a recipient whose outcome shows that its address is unusable.
+pub(super) fn learned(
+    attempt: &Attempt<'_>,
+    waiting: &OpenRecipient,
+    outcome: &Outcome,
+) -> Option<Box<Learned>> {
+    let Attempt { settings, stored, path, learns, .. } = *attempt;
+    // A DSN goes to an address that the sender chose freely and that belongs to no tenant's list.
+    if !learns || outcome.class != Class::Bounced || stored.envelope.origin == Origin::Internal {
+        return None;
+    }
+    let recipient = stored.recipient(waiting.recipient);
+    let Outcome { status, reply, reason, .. } = outcome;
+    let is_evidence = if reply.is_empty() {
+        // Of the failures without a reply, only a DNS answer for the recipient's own domain counts.
+        (*status == NULL_MX || (*status == Status(5, 1, 2) && reason == NO_SUCH_DOMAIN))
+            && settings.smtp_hosts.is_empty()
+            && recipient.queue.domain == recipient.address.domain_key()
+    } else {
+        let stage = record::stage(stored, waiting, outcome);
+        path.dlv_type == "smtp"
+            && reply.starts_with('5')
+            && is_hard_bounce(&format!("{status};smtp;{reply}"), stage)
+    };
+    let tenant = stored.envelope.tenant.as_deref().unwrap_or_default();
+    let said = if reply.is_empty() { reason } else { reply };
+    is_evidence.then(|| Learned::bounce(tenant, &recipient.address.to_string(), said))
+}

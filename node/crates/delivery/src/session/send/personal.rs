@@ -1,0 +1,157 @@
+//! Adds the header fields that belong to one recipient: the unsubscribe link (RFC 8058), and the
+//! token that authenticates bounces and complaints. A message that gets them is sent to one
+//! recipient at a time.
+
+use std::sync::Once;
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_message::Origin;
+use convoy_message::headers::Headers;
+use convoy_message::learning::REFERENCE_FIELD;
+use convoy_secret::recipient_token::{self, Purpose, SentTo};
+use convoy_state::meta::model::Cluster;
+
+use super::no_attempt;
+use super::prepare::{LoadedBatch, settings_now};
+use crate::content::rewrite::{HeaderSection, trace_fields_end};
+use crate::destination::cursor::Batch;
+use crate::messages::BatchEnd;
+use crate::session::SessionContext;
+
+const LINK_FIELD: &str = "List-Unsubscribe";
+const POST_FIELD: &str = "List-Unsubscribe-Post";
+/// How long a message waits for a new cluster to generate its secret.
+const SECRET_WAIT: Duration = Duration::from_secs(5);
+
+/// The fields that a message gets.
+pub(crate) struct PersonalFields {
+    /// The unsubscribe link up to its token.
+    link_prefix: Option<String>,
+    has_reference: bool,
+}
+
+/// The fields that the message is to get, if any.
+pub(crate) fn wanted(session: &SessionContext, loaded: &LoadedBatch) -> Option<PersonalFields> {
+    let envelope = &loaded.stored.envelope;
+    let defaults = session.shared.config.load().learning.defaults;
+    let options = session.shared.store.learning(defaults, envelope);
+    if !(options.one_click || options.hard_bounces || options.complaints)
+        || envelope.origin == Origin::Internal
+        || envelope.sender.address().is_none()
+    {
+        return None;
+    }
+    let (config, settings) = settings_now(session);
+    let is_kept =
+        |field: &str| !settings.remove_headers.iter().any(|name| name.eq_ignore_ascii_case(field));
+    let has_link = options.one_click && !envelope.transactional && {
+        let headers = Headers::parse(loaded.section.as_ref().map_or(&loaded.body, |s| &s.text));
+        [LINK_FIELD, POST_FIELD].into_iter().all(|name| is_kept(name) && headers.count(name) == 0)
+    };
+    if has_link && config.learning.link_prefix.is_none() {
+        static WARNED: Once = Once::new();
+        WARNED.call_once(|| {
+            tracing::warn!(
+                "a tenant's one-click-unsubscribe has no effect without unsubscribe-url"
+            );
+        });
+    }
+    let link_prefix = config.learning.link_prefix.as_ref().filter(|_| has_link).cloned();
+    let has_reference = (options.hard_bounces || options.complaints)
+        && !config.processors.is_empty()
+        && is_kept(REFERENCE_FIELD);
+    (link_prefix.is_some() || has_reference)
+        .then_some(PersonalFields { link_prefix, has_reference })
+}
+
+/// If the message gets personal fields, adds those of the first recipient and leaves out the other
+/// recipients. Returns how the batch ended if the fields cannot be made.
+pub(crate) async fn personalise(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &mut LoadedBatch,
+) -> Result<(), BatchEnd> {
+    let Some(fields) = wanted(session, loaded) else { return Ok(()) };
+    if fields.add(session, loaded) {
+        return Ok(());
+    }
+    Box::pin(async {
+        let mut metadata = session.shared.store.metadata.clone();
+        let has_secret = |cluster: &Cluster| !cluster.recipient_secrets.0.is_empty();
+        drop(tokio::time::timeout(SECRET_WAIT, metadata.wait_for(|now| has_secret(now))).await);
+        if fields.add(session, loaded) {
+            return Ok(());
+        }
+        let reason = "the cluster has no secret for recipient tokens yet".to_owned();
+        let end = no_attempt::defer(session, batch, loaded, reason).await;
+        Err(end.with_recipients_left(loaded.is_partial))
+    })
+    .await
+}
+
+impl PersonalFields {
+    /// Adds the fields for the first recipient, and leaves out the others. Returns false, having
+    /// changed nothing, if no token can be made.
+    pub(crate) fn add(&self, session: &SessionContext, loaded: &mut LoadedBatch) -> bool {
+        let Some(fields) = self.text(session, loaded) else { return false };
+        loaded.section = Some(with_fields(loaded.section.as_ref(), &loaded.body, &fields));
+        loaded.is_split = loaded.waiting.len() > 1;
+        loaded.is_partial |= loaded.is_split;
+        loaded.waiting.truncate(1);
+        true
+    }
+
+    fn text(&self, session: &SessionContext, loaded: &LoadedBatch) -> Option<String> {
+        let secret = *session.shared.store.metadata.borrow().recipient_secrets.0.first()?;
+        let sent = SentTo {
+            tenant: loaded.stored.envelope.tenant.clone().unwrap_or_default(),
+            address: loaded.stored.recipient(loaded.waiting.first()?.recipient).address.to_string(),
+            at: Timestamp::now().0,
+        };
+        let mut text = String::new();
+        if self.has_reference {
+            let token = recipient_token::seal(&secret, Purpose::Report, &sent)?;
+            text.extend([REFERENCE_FIELD, ": ", &token, "\r\n"]);
+        }
+        if let Some(prefix) = &self.link_prefix {
+            let token = recipient_token::seal(&secret, Purpose::Unsubscribe, &sent)?;
+            text.extend([LINK_FIELD, ": <", prefix, &token, ">\r\n"]);
+            text.extend([POST_FIELD, ": List-Unsubscribe=One-Click\r\n"]);
+        }
+        Some(text)
+    }
+}
+
+/// The header section to send, with `fields` after its trace fields.
+fn with_fields(section: Option<&HeaderSection>, message: &[u8], fields: &str) -> HeaderSection {
+    let (old, rest) = match section {
+        Some(section) => (&section.text[..], section.rest),
+        None => {
+            let rest = Headers::parse(message).body_offset();
+            (&message[..rest], rest)
+        }
+    };
+    let at = Some(trace_fields_end(old)).filter(|at| old[..*at].ends_with(b"\n")).unwrap_or(0);
+    // A message without a header needs a blank line, so that its content remains the body.
+    let after = if old.is_empty() { b"\r\n" } else { &old[at..] };
+    HeaderSection { text: [&old[..at], fields.as_bytes(), after].concat().into(), rest }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_follow_the_trace_fields_and_never_join_the_body() {
+        for (message, expected) in [
+            ("Received: a\r\nTo: b\r\n\r\nc", "Received: a\r\nX: 1\r\nTo: b\r\n\r\nc"),
+            ("Received: a", "X: 1\r\nReceived: a"),
+            ("\r\nc", "X: 1\r\n\r\nc"),
+            ("c\r\n", "X: 1\r\n\r\nc\r\n"),
+        ] {
+            let HeaderSection { text, rest } = with_fields(None, message.as_bytes(), "X: 1\r\n");
+            assert_eq!([str::from_utf8(&text).unwrap(), &message[rest..]].concat(), expected);
+        }
+    }
+}
