@@ -28,6 +28,7 @@ use crate::metrics::Counters;
 use crate::policy::auth::{AuthFailures, CertificateUsers};
 use crate::policy::sender_checks::{CheckResults, SenderChecks};
 use crate::submission::dedup::{CommitState, DedupCache, DedupEntry, DedupPeers, Fingerprint};
+use crate::submission::suppression::{self, SuppressionDeps};
 use crate::submission::vmta::PoolRoundRobin;
 use crate::submission::warm_up::WarmUp;
 use crate::submission::{ConnectionInfo, Reception, pseudo_queues};
@@ -81,6 +82,7 @@ pub(crate) struct IngressContext {
     dedup_peers: Option<Arc<dyn DedupPeers>>,
     pub(crate) round_robin: PoolRoundRobin,
     warm_up: Option<WarmUp>,
+    pub(crate) suppression: Option<SuppressionDeps>,
     pub(crate) exchangers: Option<Arc<MxCache>>,
     pub(crate) phase: watch::Receiver<Phase>,
     pub(crate) commit_timeouts: CommitTimeouts,
@@ -122,7 +124,8 @@ impl IngressContext {
         patience: CommitTimeouts,
         deps: IngressDeps,
     ) -> Self {
-        let IngressDeps { living, others, resolver, members, exchangers, warming_up } = deps;
+        let IngressDeps { living, others, resolver, members, exchangers, warming_up, suppression } =
+            deps;
         let counters = Arc::new(Counters::default());
         Self {
             config,
@@ -138,6 +141,7 @@ impl IngressContext {
             dedup_peers: others,
             round_robin: PoolRoundRobin::new(living),
             warm_up: warming_up.map(WarmUp::new),
+            suppression,
             exchangers,
             phase,
             commit_timeouts: patience,
@@ -278,6 +282,7 @@ impl IngressContext {
     /// addresses are being warmed up) if today's warm-up quota allows. If its schedule does not
     /// allow sending yet, it is moved to the pseudo-queue for scheduled mail.
     pub(crate) async fn finalize_queues(&self, config: &Config, submission: &mut Submission) {
+        suppression::apply(self.suppression.as_ref(), config, submission).await;
         if let Some(warm_up) = self.warm_up.as_ref().filter(|_| config.warms_up()) {
             Box::pin(warm_up.divert(config, submission)).await;
         }

@@ -201,6 +201,9 @@ impl ApiConnection {
         if let Some(last) = last {
             last.confirm();
         }
+        if crate::unsubscribe::is_request(&request) {
+            return crate::unsubscribe::handle(&self.shared, self.number, request).await;
+        }
         let config = self.shared.config.load_full();
         let (head, mut body) = request.into_parts();
         let answer = match self.respond(&config, &head, &mut body).await {

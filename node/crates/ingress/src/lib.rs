@@ -13,6 +13,7 @@ mod policy;
 pub mod sink;
 pub mod smtp;
 mod submission;
+mod unsubscribe;
 
 use std::collections::HashMap;
 use std::net::{SocketAddr, TcpListener};
@@ -44,6 +45,7 @@ pub use self::metrics::{Counters, IngressStats};
 use self::policy::auth::CertificateUsers;
 use self::smtp::listener::{self, Listener, ListenerProtocol, ListenerState, Stop};
 pub use self::submission::dedup::{DedupPeers, DedupStatus, DedupUpdate};
+pub use self::submission::suppression::SuppressionDeps;
 pub use self::submission::vmta::IsAddressUsable;
 pub use self::submission::warm_up::{CanQueueSend, WarmUpDeps};
 
@@ -131,6 +133,8 @@ pub struct IngressDeps {
     /// Dependencies of IP warm-up. If `None`, no mail is diverted to the virtual MTAs that are
     /// being warmed up.
     pub warming_up: Option<WarmUpDeps>,
+    /// The replicated suppression lists. If `None`, no recipient is checked against them.
+    pub suppression: Option<SuppressionDeps>,
 }
 
 #[cfg(test)]
@@ -139,7 +143,15 @@ impl IngressDeps {
     fn standalone(resolver: Arc<dyn Resolve>) -> Self {
         let living: IsAddressUsable = Arc::new(|_| true);
         let (_, members) = watch::channel(Arc::default());
-        Self { living, others: None, resolver, members, exchangers: None, warming_up: None }
+        Self {
+            living,
+            others: None,
+            resolver,
+            members,
+            exchangers: None,
+            warming_up: None,
+            suppression: None,
+        }
     }
 }
 

@@ -8,6 +8,7 @@ mod logged;
 pub(crate) mod pseudo_queues;
 mod report_processor;
 pub(crate) mod sharing;
+pub(crate) mod suppression;
 pub(crate) mod vmta;
 pub(crate) mod warm_up;
 

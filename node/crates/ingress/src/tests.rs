@@ -2,6 +2,7 @@
 
 mod sharing;
 mod submitters;
+mod suppression;
 
 use std::future::Future;
 use std::path::Path;

@@ -8,17 +8,23 @@
 
 use std::cell::OnceCell;
 
+use convoy_config::model::learning::is_hard_bounce;
 use convoy_config::model::processors::{Processor, ProcessorKind, ReportPattern};
 use convoy_config::settings::Config;
 use convoy_message::address::Address;
+use convoy_message::learning::REFERENCE_FIELD;
 use convoy_message::outcome::Stage;
 use convoy_message::report::{
     self, Action, Complaint, DeliveryReport, ParsedReport, ReportKind, ReportText,
 };
 use convoy_message::{Record, RecordType, ReportFields, status};
+use convoy_secret::recipient_token;
 use convoy_smtp::command::RcptTo;
 
 use super::Reception;
+
+/// The feedback types that do not come from a recipient who objects to the message.
+const NO_OBJECTION: [&str; 3] = ["auth-failure", "not-spam", "virus"];
 
 /// What to do with the message for one recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -199,6 +205,7 @@ impl Reception<'_> {
     ) -> Vec<Record> {
         let known = Some(report.sender.clone()).filter(|sender| !sender.is_empty());
         let orig = known.unwrap_or_else(|| came_to.unquoted().into_owned());
+        let token = token(&report.original);
         let row = |(number, reported): (usize, &report::RecipientStatus)| {
             let kind = match reported.action {
                 Action::Failed => RecordType::RemoteBounce,
@@ -206,7 +213,8 @@ impl Reception<'_> {
                     RecordType::RemoteStatus
                 }
             };
-            let mut row = self.row(kind, &report.original)?;
+            let mut row = self.row(kind, &report.original, &token)?;
+            let mut is_evidence = false;
             row.rcpt.clone_from(&reported.recipient);
             if row.rcpt.is_empty() {
                 row.rcpt = report::verp(&orig).unwrap_or_default();
@@ -223,6 +231,9 @@ impl Reception<'_> {
                 let is_shared = report.recipients.len() > 1;
                 let stage = stage.for_recipient(&reported.diagnostic, &orig, &row.rcpt, is_shared);
                 self.config.bounce_category_at(&said, stage).clone_into(&mut row.bounce_cat);
+                is_evidence = reported.action == Action::Failed
+                    && !token.is_empty()
+                    && is_hard_bounce(&said, stage);
             }
             "smtp".clone_into(&mut row.src_type);
             row.src_mta = format!("{helo} ({})", self.client);
@@ -230,6 +241,8 @@ impl Reception<'_> {
             row.report = Some(Box::new(ReportFields {
                 format: report.format.clone().into_owned(),
                 reporting_mta: report.reporting_mta.clone(),
+                token: token.clone(),
+                is_evidence,
                 ..ReportFields::default()
             }));
             Some(row)
@@ -240,7 +253,8 @@ impl Reception<'_> {
     /// The accounting rows for a complaint: one per recipient, or a single row if the provider
     /// redacted the recipients.
     fn complaint_records(&self, complaint: &Complaint, came_to: &Address) -> Vec<Record> {
-        let Some(mut row) = self.row(RecordType::FeedbackLoop, &complaint.original) else {
+        let token = token(&complaint.original);
+        let Some(mut row) = self.row(RecordType::FeedbackLoop, &complaint.original, &token) else {
             return Vec::new();
         };
         row.orig.clone_from(&complaint.sender);
@@ -259,6 +273,8 @@ impl Reception<'_> {
             user_agent: complaint.user_agent.clone(),
             reported_domain: complaint.reported_domain.clone(),
             fields: names.map(|name| (name.clone(), complaint.field(name))).collect(),
+            token,
+            is_evidence: !NO_OBJECTION.contains(&&*complaint.feedback_type.to_lowercase()),
         }));
         if complaint.recipients.is_empty() {
             return vec![row];
@@ -268,14 +284,29 @@ impl Reception<'_> {
     }
 
     /// Creates a row with the known details of the original message, if any accounting file logs
-    /// this record type.
-    fn row(&self, kind: RecordType, original: &report::OriginalHeader) -> Option<Record> {
-        if !self.config.wants_records(kind) {
+    /// this record type or the report returns a token.
+    fn row(
+        &self,
+        kind: RecordType,
+        original: &report::OriginalHeader,
+        token: &str,
+    ) -> Option<Record> {
+        let is_unlogged = !self.config.wants_records(kind);
+        if is_unlogged && token.is_empty() {
             return None;
         }
-        let headers = original.values(self.config.accounting_headers(kind));
-        Some(Record { message: Some(self.id), headers, ..Record::new(kind, self.at) })
+        let mut headers = original.values(self.config.accounting_headers(kind));
+        for (_, value) in &mut headers {
+            *value = recipient_token::mask(value).into_owned();
+        }
+        Some(Record { message: Some(self.id), headers, is_unlogged, ..Record::new(kind, self.at) })
     }
+}
+
+/// The token in the header that a report returns; empty if there is none.
+fn token(original: &report::OriginalHeader) -> String {
+    let found = original.values(&[REFERENCE_FIELD.to_owned()]).pop();
+    found.map(|(_, value)| value.replace(' ', "")).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -167,7 +167,7 @@ impl Connection {
     fn log_data(&self, text: &[u8]) {
         let shown = &text[..text.len().min(MAX_LOGGED_BYTES)];
         for line in String::from_utf8_lossy(shown).lines() {
-            let line = line.replace(char::is_control, "?");
+            let line = convoy_secret::recipient_token::mask(line).replace(char::is_control, "?");
             info!("({}) >>> {line}", self.number);
         }
     }

@@ -1,0 +1,97 @@
+//! The replicated suppression lists at submission: checks the recipients, and verifies the bounces
+//! and complaints from which the lists may learn.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_config::model::pseudo_queues::{PseudoQueue, sends_nothing};
+use convoy_config::settings::Config;
+use convoy_message::learning::{Learned, is_same_address};
+use convoy_message::{Envelope, Record, RecordType};
+use convoy_secret::recipient_token::{self, Purpose};
+use convoy_state::api::{Meta, SuppressionQuery, Suppressions};
+use convoy_state::meta::model::Cluster;
+use convoy_state::model::Submission;
+
+/// How long after a message was sent a report about it is believed.
+const REPORT_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
+
+/// The dependencies of ingress for suppression and unsubscribe requests.
+#[derive(Clone)]
+pub struct SuppressionDeps {
+    /// The lists, as this node has applied them.
+    pub lists: Arc<dyn Suppressions>,
+    /// The meta group, which holds the lists and the secrets for tokens.
+    pub meta: Arc<dyn Meta>,
+}
+
+/// Applies the lists to a message whose tenant is set.
+pub(crate) async fn apply(
+    deps: Option<&SuppressionDeps>,
+    config: &Config,
+    submission: &mut Submission,
+) {
+    let Submission { envelope, records, .. } = submission;
+    // The rows of a report come after the receipt rows.
+    if records.last().is_some_and(|row| row.report.is_some()) {
+        if let Some(deps) = deps {
+            let cluster = Arc::clone(&deps.meta.cluster().borrow());
+            verify_report(&cluster, config, records);
+        }
+        records.retain(|row| !row.is_unlogged || row.learned.is_some());
+    }
+    let tenant = envelope.tenant.as_deref().unwrap_or_default();
+    if let Some(deps) = deps.filter(|deps| deps.lists.may_have_entries(tenant)) {
+        Box::pin(divert_suppressed(deps.lists.as_ref(), envelope)).await;
+    }
+}
+
+/// Moves suppressed recipients to a pseudo-queue, where they bounce without a connection.
+async fn divert_suppressed(lists: &dyn Suppressions, envelope: &mut Envelope) {
+    let query = SuppressionQuery {
+        tenant: envelope.tenant.clone().unwrap_or_default(),
+        transactional: envelope.transactional,
+        addresses: envelope.recipients.iter().map(|one| one.address.to_string()).collect(),
+    };
+    // If the lists cannot be read, the check before sending defers the message until they can.
+    let Ok(entries) = lists.find(query).await else { return };
+    for (recipient, entry) in envelope.recipients.iter_mut().zip(entries) {
+        if let Some(entry) = entry.filter(|_| !sends_nothing(&recipient.queue.domain)) {
+            let list = if entry.tenant.is_empty() { "global" } else { "tenant" };
+            recipient.queue.domain = PseudoQueue::Suppressed(list).to_string();
+        }
+    }
+}
+
+/// If a report returns a valid token, completes its rows from the token and lets one of them carry
+/// an entry. The entry is always for the token's recipient, whichever address the report names.
+fn verify_report(cluster: &Cluster, config: &Config, records: &mut [Record]) {
+    let token = records.iter().find_map(|row| Some(row.report.as_ref()?.token.as_str()));
+    let secrets = &cluster.recipient_secrets.0;
+    let sent = token.and_then(|token| recipient_token::open(secrets, Purpose::Report, token));
+    let is_recent = |at| Timestamp::now().since(Timestamp(at)) <= REPORT_LIFETIME;
+    let Some(sent) = sent.filter(|sent| is_recent(sent.at)) else { return };
+    let options = cluster.learning(config.learning.defaults, &sent.tenant);
+    let mut has_learned = false;
+    for row in records {
+        let Some(report) = &row.report else { continue };
+        if row.rcpt.is_empty() {
+            row.rcpt.clone_from(&sent.address);
+        }
+        // A bounce for another address, such as a forwarding target, says nothing about this one.
+        let is_complaint = row.kind == RecordType::FeedbackLoop;
+        if !is_complaint && !is_same_address(&row.rcpt, &sent.address) {
+            continue;
+        }
+        row.tenant.clone_from(&sent.tenant);
+        let is_on = if is_complaint { options.complaints } else { options.hard_bounces };
+        if is_on && report.is_evidence && !std::mem::replace(&mut has_learned, true) {
+            row.learned = Some(if is_complaint {
+                Learned::complaint(&sent.tenant, &sent.address, &report.feedback_type)
+            } else {
+                Learned::bounce(&sent.tenant, &sent.address, &row.dsn_diag)
+            });
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Tests of the check at submission, of learning from reports, and of unsubscribe requests.
+
+use convoy_base::clock::Timestamp;
+use convoy_secret::recipient_token::{self, Purpose, SentTo};
+use convoy_state::testing::lists::{FakeLists, SECRET};
+use tokio::io::AsyncReadExt as _;
+
+use super::*;
+
+const PROCESSORS: &str = "<bounce-processor>\n<address-list>\ndomain d.example\n</address-list>\n\
+    </bounce-processor>\n<feedback-loop-processor>\n<address-list>\ndomain d.example\n\
+    </address-list>\n</feedback-loop-processor>\n";
+const ONE_CLICK: &str = "List-Unsubscribe=One-Click";
+
+fn start(config: &str) -> (Fixture, Arc<FakeLists>) {
+    let (store, lists) = (FakeQueue::new(true), FakeLists::new());
+    let config = Arc::new(ArcSwap::from_pointee(parse(config)));
+    let mut deps = IngressDeps::standalone(Arc::<LocalhostResolver>::default());
+    deps.suppression = Some(SuppressionDeps { lists: lists.clone(), meta: lists.clone() });
+    let (swap, arbiters) = (Arc::clone(&config), vec![actix_rt::Arbiter::current()]);
+    let ingress = Ingress::start(swap, store.clone(), Arc::default(), arbiters, deps).unwrap();
+    (Fixture { ingress, config, store }, lists)
+}
+
+fn sent_to(tenant: &str) -> SentTo {
+    SentTo {
+        tenant: tenant.to_owned(),
+        address: "ann@x.example".to_owned(),
+        at: Timestamp::now().0,
+    }
+}
+
+fn token(purpose: Purpose, tenant: &str) -> String {
+    recipient_token::seal(&SECRET, purpose, &sent_to(tenant)).unwrap()
+}
+
+fn report(kind: &str, fields: &str, token: &str) -> String {
+    format!(
+        "From: mailer-daemon@x.example\r\nContent-Type: multipart/report; report-type={kind}; \
+         boundary=b\r\n\r\n--b\r\nContent-Type: message/{kind}\r\n\r\n{fields}\r\n\r\n\
+         --b\r\nContent-Type: text/rfc822-headers\r\n\r\nX-Convoy-Ref: {token}\r\n\
+         Subject: x\r\n\r\n--b--"
+    )
+}
+
+fn bounce(address: &str, reply: &str, token: &str) -> String {
+    let fields = format!(
+        "Reporting-MTA: dns; x.example\r\n\r\nFinal-Recipient: rfc822; {address}\r\n\
+         Action: failed\r\nStatus: 5.0.0\r\nDiagnostic-Code: smtp; {reply}"
+    );
+    report("delivery-status", &fields, token)
+}
+
+fn complaint(fields: &str, token: &str) -> String {
+    report("feedback-report", &format!("Version: 1\r\nFeedback-Type: {fields}"), token)
+}
+
+#[test]
+fn a_suppressed_recipient_is_accepted_into_a_pseudo_queue() {
+    system(async {
+        let (site, lists) = start(LISTENER);
+        let mut client = site.greeted().await;
+        client.message("A: 1\r\n", "250").await;
+        assert_eq!(*lists.lookups.lock(), 0, "empty lists are not read");
+        lists.unsubscribe("acme", "c@d.example");
+        client.message("A: 2\r\n", "250").await;
+        lists.unsubscribe("", "c@d.example");
+        client.message("A: 3\r\n", "250").await;
+        *lists.fails.lock() = true;
+        client.message("A: 4\r\n", "250").await;
+        let stored = site.store.stored.lock();
+        let queues: Vec<_> =
+            stored.iter().map(|s| &s.envelope.recipients[0].queue.domain).collect();
+        assert_eq!(queues, ["d.example", "d.example", "{suppressed:global}", "d.example"]);
+    });
+}
+
+#[test]
+fn only_reports_with_a_valid_token_are_learned_from() {
+    system(async {
+        let options = "suppress-hard-bounces yes\nsuppress-complaints yes\n";
+        let (site, lists) = start(&format!("{LISTENER}{options}{PROCESSORS}"));
+        lists.add_tenant("off", false);
+        let (valid, gone) = (token(Purpose::Report, "acme"), "550 no such user");
+        let seal = |secret, sent| recipient_token::seal(secret, Purpose::Report, sent).unwrap();
+        let (recent, old) = (sent_to("acme"), SentTo { at: 1, ..sent_to("acme") });
+        let mut client = site.greeted().await;
+        for (text, source) in [
+            (bounce("Ann@X.example", gone, &valid), Some("bounce")),
+            (bounce("victim@x.example", gone, &valid), None),
+            (bounce("ann@x.example", "552 mailbox full", &valid), None),
+            (bounce("ann@x.example", gone, ""), None),
+            (complaint("abuse", &valid), Some("complaint")),
+            (complaint("abuse\r\nOriginal-Rcpt-To: victim@x.example", &valid), Some("complaint")),
+            (complaint("not-spam", &valid), None),
+            (complaint("abuse", &seal(&[8; 32], &recent)), None),
+            (complaint("abuse", &seal(&SECRET, &old)), None),
+            (complaint("abuse", &token(Purpose::Unsubscribe, "acme")), None),
+            (complaint("abuse", &token(Purpose::Report, "off")), None),
+        ] {
+            client.message(&text, "250").await;
+            // No accounting file records these types, so only a row with an entry is stored.
+            let rows = site.store.stored.lock().pop().unwrap().records;
+            assert!(rows.iter().all(|row| row.is_unlogged), "{text}");
+            let entries = rows.iter().map(|row| row.learned.as_ref().unwrap());
+            let found: Vec<_> = entries.map(|e| (&*e.tenant, &*e.address, &*e.source)).collect();
+            let expected = source.map(|source| ("acme", "ann@x.example", source));
+            assert_eq!(found, Vec::from_iter(expected), "{text}");
+        }
+    });
+}
+
+/// Sends one request over HTTPS, and returns the response.
+async fn request(site: &Fixture, method: &str, token: &str, body: &str) -> String {
+    let stream = TcpStream::connect(site.ingress.addresses()[1]).await.unwrap();
+    let mut client = encrypt(stream, None).await;
+    let head = format!("{method} /a/unsubscribe/{token} HTTP/1.1\r\nHost: h\r\nConnection: close");
+    client.send(&format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len())).await;
+    let mut response = Vec::new();
+    let _closed = client.0.read_to_end(&mut response).await;
+    String::from_utf8(response).unwrap()
+}
+
+#[test]
+fn only_a_one_click_post_with_a_valid_token_unsubscribes() {
+    system(async {
+        let files = tempfile::tempdir().unwrap();
+        let path = files.path().join("api.pem");
+        write_certificate(&path, "mx.example");
+        let (site, lists) = start(&format!(
+            "{LISTENER}<transmissions-api-listener 127.0.0.2:0>\ntls-certificate {}\n\
+             </transmissions-api-listener>\n",
+            path.display()
+        ));
+        let valid = token(Purpose::Unsubscribe, "acme");
+        let multipart = "--b\r\nContent-Disposition: form-data; name=\"List-Unsubscribe\"\r\n\r\n\
+            One-Click\r\n--b--\r\n";
+        assert!(request(&site, "GET", &valid, "").await.contains("<form method=\"post\">"));
+        for (method, token, body, status, entries) in [
+            ("GET", &*valid, ONE_CLICK, "200", 0),
+            ("PUT", &valid, ONE_CLICK, "405", 0),
+            ("POST", &valid, "", "400", 0),
+            ("POST", &valid, &"a".repeat(8193), "413", 0),
+            ("POST", &valid[..valid.len() - 4], ONE_CLICK, "404", 0),
+            ("POST", &token(Purpose::Report, "acme"), ONE_CLICK, "404", 0),
+            ("POST", &valid, ONE_CLICK, "200", 1),
+            ("POST", &valid, multipart, "200", 2),
+        ] {
+            let response = request(&site, method, token, body).await;
+            assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{method}: {response}");
+            assert_eq!(lists.entries.lock().len(), entries, "{method} {status}");
+        }
+        let change = lists.changes.lock().remove(0);
+        let entry = &change.add[0];
+        assert_eq!((&*entry.tenant, &*entry.address), ("acme", "ann@x.example"));
+        assert!(change.keep_stronger && entry.allows_transactional);
+        *lists.fails.lock() = true;
+        assert!(request(&site, "POST", &valid, ONE_CLICK).await.starts_with("HTTP/1.1 503 "));
+    });
+}
+
+#[test]
+fn tokens_open_with_any_of_the_secrets_and_are_masked_in_logs() {
+    let sent = SentTo { address: "a@b".to_owned(), ..sent_to("") };
+    let token = recipient_token::seal(&SECRET, Purpose::Report, &sent).unwrap();
+    assert_eq!(recipient_token::open(&[[1; 32], SECRET], Purpose::Report, &token), Some(sent));
+    for at in 0..token.len() {
+        let mut changed = token.clone();
+        changed.replace_range(at..=at, if &token[at..=at] == "A" { "B" } else { "A" });
+        assert_eq!(recipient_token::open(&[SECRET], Purpose::Report, &changed), None, "{at}");
+    }
+    assert_eq!(recipient_token::mask(&format!("cv1-a <u/{token}>")), "cv1-a <u/cv1-***>");
+}
