@@ -4,3 +4,4 @@ pub(crate) mod commit;
 pub mod names;
 pub(crate) mod page;
 pub mod tenants;
+pub(crate) mod usage;

@@ -103,6 +103,11 @@ pub trait IngressPort: Send + Sync + 'static {
     /// Inbound TLS handshakes since startup. Never decreases.
     fn tls_since_start(&self) -> TlsStats;
 
+    /// For each reason, how often the mail of tenants has been rejected since startup.
+    fn tenant_refusals(&self) -> Vec<(&'static str, u64)> {
+        Vec::new()
+    }
+
     /// Resets the peak connection count to the current count.
     fn reset_top(&self);
 }

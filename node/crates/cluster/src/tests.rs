@@ -2,6 +2,7 @@ mod accept;
 mod affinity;
 mod repair;
 mod shared_bodies;
+mod tenants;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

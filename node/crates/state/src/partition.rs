@@ -6,3 +6,4 @@ mod count;
 pub mod index;
 pub mod keys;
 pub mod recent_cache;
+pub mod tenants;

@@ -10,3 +10,4 @@ pub(crate) mod meta;
 pub(crate) mod reads;
 pub(crate) mod status;
 pub(crate) mod submit;
+pub(crate) mod tenants;

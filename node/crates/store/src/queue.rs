@@ -26,6 +26,7 @@ use tokio::task::JoinHandle;
 
 use crate::api::meta::{self, addresses};
 use crate::api::submit::InDoubtIds;
+use crate::api::tenants;
 use crate::db::database::Sizes;
 use crate::db::reader::Reader;
 use crate::db::suspects::Suspects;
@@ -306,6 +307,7 @@ impl Queue {
             meta::follow_addresses(self),
             ticks::spawn(Arc::clone(&self.groups), timing),
             leader_cache::spawn(self),
+            tenants::spawn(self),
             replica_gc::spawn(self),
             tokio::spawn(progress::sample(Arc::downgrade(self))),
             bodies::spawn(self),

@@ -5,6 +5,7 @@ mod damage;
 mod entry_size;
 mod restart;
 mod sharing;
+mod tenants;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;

@@ -58,6 +58,10 @@ impl IngressPort for IngressAdapter {
         self.0.counters().tls()
     }
 
+    fn tenant_refusals(&self) -> Vec<(&'static str, u64)> {
+        self.0.tenant_refusals()
+    }
+
     fn reset_top(&self) {
         self.0.counters().reset_top();
     }

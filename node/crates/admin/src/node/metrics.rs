@@ -61,6 +61,8 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) signatures: (u64, u64),
     /// Recipients that the replicated suppression lists have bounced since startup.
     pub(crate) suppressed: u64,
+    /// Rejections of tenants' mail since startup, by reason.
+    pub(crate) tenant_refusals: Vec<(&'static str, u64)>,
     /// Messages without a requested signature: the cause, those sent and those deferred.
     pub(crate) unsigned: Vec<(&'static str, u64, u64)>,
 }
@@ -77,6 +79,13 @@ pub(crate) fn text(figures: &MetricsSnapshot) -> String {
     accounting(&mut page, figures);
     tls(&mut page, &figures.tls);
     client_tls(&mut page, &figures.client_tls);
+    page.family(
+        "convoy_tenant_refusals_total",
+        "counter",
+        "Commands and submissions rejected since startup because of a tenant's state, rules or \
+         limits, by reason.",
+        figures.tenant_refusals.iter().map(|(reason, count)| (label("reason", reason), *count)),
+    );
     tunnels(&mut page, figures.node.tunnels);
     groups(&mut page, &figures.groups);
     stalls(&mut page, &figures.stalls);
@@ -537,6 +546,7 @@ mod tests {
             client_tls: client_tally(),
             signatures: (18, 19),
             suppressed: 36,
+            tenant_refusals: vec![("message-rate", 4)],
             unsigned: ["no-key", "no-from", "bad-key", "malformed-header", "signing-failed"]
                 .map(|cause| (cause, 7, 8))
                 .into(),
@@ -601,6 +611,7 @@ mod tests {
             r#"convoy_inbound_tls_sessions_total{protocol="TLSv1.2"} 31"#,
             r#"convoy_inbound_tls_sessions_total{protocol="TLSv1.3"} 0"#,
             "convoy_inbound_tls_resumed_total 30",
+            r#"convoy_tenant_refusals_total{reason="message-rate"} 4"#,
             r#"convoy_inbound_tls_ciphers_total{cipher="TLS_AES_256_GCM_SHA384"} 32"#,
             r#"convoy_inbound_tls_ciphers_total{cipher="ECDHE-RSA-AES128-GCM-SHA256"} 33"#,
             r#"convoy_inbound_tls_failures_total{kind="not TLS"} 1"#,
@@ -621,7 +632,7 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
         }
         let samples = text.lines().filter(|line| !line.starts_with('#')).count();
-        assert_eq!(samples, 98, "{text}");
+        assert_eq!(samples, 99, "{text}");
     }
 
     #[test]

@@ -137,6 +137,7 @@ impl HealthSite {
             client_tls: ports.ingress.tls_since_start(),
             signatures: ports.delivery.signatures(),
             suppressed: ports.delivery.suppressed_recipients(),
+            tenant_refusals: ports.ingress.tenant_refusals(),
             unsigned: ports.delivery.unsigned_messages(),
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
+use convoy_proto::objects::TenantUsage;
 use futures_util::future::BoxFuture;
 
 use super::ReportError;
@@ -25,6 +26,12 @@ pub trait Inspect: Send + Sync + 'static {
 
     /// Statistics of the open (still queued) recipients, per job id.
     fn jobs(&self) -> Vec<(String, QueueStats)>;
+
+    /// The mail that a tenant has queued in the whole cluster. Fails, with the reason, if a
+    /// partition cannot be counted. The default implementation finds no mail.
+    fn tenant_usage<'a>(&'a self, _tenant: &'a str) -> BoxFuture<'a, Result<TenantUsage, String>> {
+        Box::pin(std::future::ready(Ok(TenantUsage::default())))
+    }
 
     /// The oldest message of a queue that is waiting for an attempt, over all partitions that this
     /// node leads. This reads from the store, and scans only part of a long queue.

@@ -1,8 +1,12 @@
 //! Submission of messages to the queue.
 
+use std::sync::Arc;
+
+use convoy_base::id::MessageId;
 use futures_util::future::BoxFuture;
 
 use crate::model::{Accepted, Pressure, Submission, SubmitError};
+use crate::partition::tenants::TenantIndex;
 use crate::sharing::Sharing;
 
 /// The interface through which ingress submits messages.
@@ -36,4 +40,16 @@ pub trait Inbox: Send + Sync + 'static {
 
     /// How full the store is. Cheap: reads a value that a background task refreshes.
     fn pressure(&self) -> Pressure;
+
+    /// A handle to the counters per tenant, which stays current. The default implementation counts
+    /// nothing.
+    fn tenant_counters(&self) -> Arc<TenantIndex> {
+        Arc::default()
+    }
+
+    /// Whether a submission with this id is known to be stored already, so that submitting it again
+    /// adds nothing to the queue. The default implementation knows of none.
+    fn is_repetition(&self, _id: MessageId) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(false))
+    }
 }

@@ -10,6 +10,7 @@ pub mod machine;
 mod operate;
 mod results;
 mod submit;
+mod tenants;
 
 #[cfg(test)]
 mod tests;

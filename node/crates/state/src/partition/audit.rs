@@ -4,7 +4,9 @@
 //! The invariants are: accepted = delivered + bounced + deleted + queued; a recipient is in the due
 //! index exactly when it is open and not held; every open message has its body and its open
 //! recipients; a base counts exactly the open messages that refer to it; accounting rows created =
-//! acknowledged + waiting.
+//! acknowledged + waiting. The first invariant also holds for each tenant.
+
+mod tenants;
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -15,7 +17,9 @@ use convoy_proto::storage as proto;
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
+pub use self::tenants::TenantAudit;
 use super::keys;
+use super::tenants::OpenByTenant;
 use crate::codec;
 use crate::machine::{BodyPart, MachineError, Row, Table, View};
 use crate::model::{Due, OutboxPosition};
@@ -99,6 +103,8 @@ pub struct PartitionAudit {
     pub checksum: [u8; 32],
     /// The outbox position up to which accounting rows are acknowledged.
     pub acknowledged: OutboxPosition,
+    /// The figures of each tenant that has ever had mail in the partition.
+    pub tenants: BTreeMap<String, TenantAudit>,
 }
 
 /// A function that returns the size of a body part in bytes, or `None` if the part is missing.
@@ -124,6 +130,7 @@ pub fn audit(source: &AuditSource<'_>) -> Result<PartitionAudit> {
         findings: vec![],
         more: 0,
         references: BTreeMap::new(),
+        open_by_tenant: OpenByTenant::default(),
     };
     let mut digest = Sha256::new();
     let counters: proto::Counters = match source.view.get(Table::State, keys::COUNTERS)? {
@@ -139,6 +146,7 @@ pub fn audit(source: &AuditSource<'_>) -> Result<PartitionAudit> {
     work.each(Table::Token, &mut digest, |_, _| Ok(()))?;
     let counted = totals_from_counters(&counters);
     work.compare(&counters, &counted);
+    let tenants = work.tenants(&counted)?;
     Ok(PartitionAudit {
         group: source.group,
         applied: source.applied,
@@ -148,6 +156,7 @@ pub fn audit(source: &AuditSource<'_>) -> Result<PartitionAudit> {
         more_findings: work.more,
         checksum: digest.finalize().into(),
         acknowledged,
+        tenants,
     })
 }
 
@@ -202,6 +211,7 @@ struct AuditRun<'a> {
     more: u64,
     /// The number of open messages that refer to each base, by the base's first chunk.
     references: BTreeMap<BodyPart, u64>,
+    open_by_tenant: OpenByTenant,
 }
 
 impl AuditRun<'_> {
@@ -332,6 +342,7 @@ impl AuditRun<'_> {
             let (at, number) = work.key_of_recipient(row)?;
             let read: proto::RecipientRow = decode(&row.value)?;
             work.found.queued_recipients += 1;
+            work.open_by_tenant.add(&read);
             work.found.unknown += u64::from(read.unknown.is_some());
             if seen != Some(at) {
                 let message = work.source.view.get(Table::Message, &keys::message(at))?;

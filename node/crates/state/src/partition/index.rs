@@ -6,6 +6,7 @@
 //! Memory grows with the number of queues and jobs, not with the number of messages.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use convoy_base::clock::Timestamp;
@@ -16,6 +17,7 @@ use tokio::sync::Notify;
 use crate::command::ENTRY_COMMANDS;
 use crate::machine::MachineError;
 use crate::model::{Arrivals, Due, QueueStats, Wake};
+use crate::partition::tenants::TenantIndex;
 
 /// The maximum number of new recipients listed in one wake-up, equal to the number of commands in a
 /// full entry. If there are more, delivery reads them from the store.
@@ -89,6 +91,8 @@ pub struct Index {
     count_ended: Notify,
     /// The number of recipients marked since startup as having an attempt with an unknown result.
     pub unknown: AtomicU64,
+    /// The counters per tenant.
+    pub tenants: Arc<TenantIndex>,
 }
 
 impl Index {

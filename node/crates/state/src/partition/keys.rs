@@ -18,6 +18,7 @@
 //! | State | `l`, index, part | empty: the lease of that base has not ended (format 2) |
 //! | State | `f`, index, slot, recipient | `Tombstone` of a finished recipient (format 2) |
 //! | State | `g`, number | the key of the tombstone in this slot of the ring buffer (format 2) |
+//! | State | `n`, tenant | `TenantRow`, defined in `tenants` (format 2) |
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};

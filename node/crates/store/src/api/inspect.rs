@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
+use convoy_proto::objects::TenantUsage;
 use convoy_state::api::{DeliverySource, Inspect, Located, ReportError};
 use convoy_state::codec::entry_size::{ITEM_OVERHEAD_BYTES, record_bytes, runs};
 use convoy_state::command::Draft;
@@ -32,6 +33,10 @@ impl Inspect for Queue {
 
     fn jobs(&self) -> Vec<(String, QueueStats)> {
         self.index.jobs()
+    }
+
+    fn tenant_usage<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, Result<TenantUsage, String>> {
+        Box::pin(self.count_tenant(tenant))
     }
 
     fn oldest(&self, queue: QueueName) -> BoxFuture<'_, Option<Oldest>> {

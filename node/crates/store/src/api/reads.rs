@@ -114,6 +114,11 @@ impl<'a> StateReader<'a> {
         Ok((None, since != 0 && id.time().0 >= since))
     }
 
+    /// Whether the partition has the deduplication key of a message.
+    pub(crate) fn has_token(&self, id: MessageId) -> Result<bool> {
+        Ok(self.view.get(Table::Token, &keys::token(&codec::message_id(id)))?.is_some())
+    }
+
     /// The creation times of the oldest deduplication keys, among those older than `before`.
     pub(crate) fn token_times(&self, before: Timestamp, limit: usize) -> Result<Vec<Timestamp>> {
         let (from, to) = keys::tokens_before(before.0);

@@ -14,6 +14,7 @@ use convoy_state::api::Inbox;
 use convoy_state::command::{CHUNK_BYTES, Draft};
 use convoy_state::machine::CommandResult;
 use convoy_state::model::{Accepted, Pressure, Submission, SubmitError};
+use convoy_state::partition::tenants::TenantIndex;
 use convoy_state::sharing::Sharing;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -48,7 +49,7 @@ struct Ids {
 }
 
 impl InDoubtIds {
-    fn group_of(&self, id: MessageId) -> Option<GroupId> {
+    pub(super) fn group_of(&self, id: MessageId) -> Option<GroupId> {
         self.0.lock().known.get(&id).copied()
     }
 
@@ -107,6 +108,14 @@ impl Inbox for Queue {
 
     fn pressure(&self) -> Pressure {
         self.pressure.borrow().clone()
+    }
+
+    fn tenant_counters(&self) -> Arc<TenantIndex> {
+        Arc::clone(&self.index.tenants)
+    }
+
+    fn is_repetition(&self, id: MessageId) -> BoxFuture<'_, bool> {
+        Box::pin(self.knows(id))
     }
 }
 

@@ -74,7 +74,7 @@ impl LeaderCache {
 }
 
 /// Whether `node` should have a replica of the group.
-fn belongs(cluster: &Cluster, group: GroupId, node: NodeId) -> bool {
+pub(crate) fn belongs(cluster: &Cluster, group: GroupId, node: NodeId) -> bool {
     cluster.placement.get(&group).is_none_or(|placement| placement.names(node))
 }
 

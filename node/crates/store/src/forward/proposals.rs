@@ -297,6 +297,14 @@ impl Peer for PeerService {
         self.raft.fetch_body(request.into_inner()).await.map(Response::new)
     }
 
+    async fn tenant_counters(
+        &self,
+        request: Request<peer::TenantCountersRequest>,
+    ) -> Result<Response<peer::TenantCountersReply>, Status> {
+        let queue = self.queue.upgrade().ok_or_else(|| Status::unavailable("the node stops"))?;
+        Ok(Response::new(queue.answer_tenants(request.get_ref())))
+    }
+
     async fn release(
         &self,
         request: Request<peer::ReleaseRequest>,

@@ -17,6 +17,7 @@ use convoy_state::machine::{
 use convoy_state::model::{Due, OutboxPosition};
 use convoy_state::partition::apply::machine::PartitionMachine;
 use convoy_state::partition::keys as partition_keys;
+use convoy_state::partition::tenants::{self, OpenByTenant, TenantRows};
 use prost::Message;
 
 use super::bases::{self, Bases, Refusals};
@@ -51,6 +52,7 @@ struct Census {
     orphans: u64,
     /// The highest log index that any row refers to.
     highest: u64,
+    open_by_tenant: OpenByTenant,
 }
 
 pub(super) fn salvage(
@@ -59,6 +61,7 @@ pub(super) fn salvage(
     report: &mut SalvageReport,
 ) -> Result<()> {
     let counted = counters(replica)?;
+    let tenant_rows = tenants::read_all(&replica.state())?;
     let first_unapplied = replica.first_unapplied();
     let refusals = find_refusals(replica)?;
     let before = reconcile(replica, wreck)?;
@@ -69,6 +72,7 @@ pub(super) fn salvage(
         found = (again.messages, again.recipients);
     }
     write_counters(replica, counted)?;
+    write_tenants(replica, &tenant_rows)?;
     replay(replica, wreck, &refusals, first_unapplied..u64::MAX, false)?;
     let after = reconcile(replica, wreck)?;
     balance(replica, &after)?;
@@ -115,8 +119,17 @@ fn write_counters(replica: &Replica<'_>, counters: proto::Counters) -> Result<()
     Ok(state.write()?)
 }
 
+fn write_tenants(replica: &Replica<'_>, rows: &TenantRows) -> Result<()> {
+    let mut state = replica.state();
+    tenants::replace_all(&mut state, rows);
+    Ok(state.write()?)
+}
+
 /// Sets the counters to match the rows, so that later audits are consistent.
 fn balance(replica: &Replica<'_>, census: &Census) -> Result<()> {
+    let mut tenant_rows = tenants::read_all(&replica.state())?;
+    census.open_by_tenant.balance(&mut tenant_rows);
+    write_tenants(replica, &tenant_rows)?;
     let old = counters(replica)?;
     let new = proto::Counters {
         accepted_messages: old.accepted_messages.max(census.messages),
@@ -308,6 +321,7 @@ impl Reconciling<'_> {
                 queue: recipient.queue.clone(),
                 size_bytes: envelope.size_bytes,
                 job: envelope.job.clone(),
+                tenant: envelope.tenant.clone(),
                 ..proto::RecipientRow::default()
             };
             state.put(
@@ -332,6 +346,7 @@ impl Reconciling<'_> {
             return Ok(());
         }
         let recipient: proto::RecipientRow = decode(&row.value)?;
+        self.census.open_by_tenant.add(&recipient);
         if !recipient.held {
             let due = Due { at: Timestamp(recipient.due), locator: at, recipient: number };
             state.put(

@@ -240,6 +240,7 @@ async fn partitions_are_audited_on_their_replicas() {
         more_findings: 0,
         checksum: [checksum; 32],
         acknowledged: Default::default(),
+        tenants: Default::default(),
     };
     for node in [&one, &two] {
         *node.others.groups.lock() = vec![figures(2)];

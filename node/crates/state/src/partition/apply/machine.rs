@@ -18,6 +18,7 @@ use crate::partition::count::Uncounted;
 use crate::partition::index::{Effect, Index};
 use crate::partition::keys;
 use crate::partition::recent_cache::{CacheUpdate, RecentCache};
+use crate::partition::tenants::{self, TenantRows};
 
 impl From<Unreadable> for MachineError {
     fn from(error: Unreadable) -> Self {
@@ -51,6 +52,9 @@ pub struct PartitionMachine {
     uncounted: Option<Uncounted>,
     /// The number of open recipients after the last entry.
     recipients: u64,
+    /// The index of the last entry, and the tenants' rows that are not in the index yet.
+    applied: u64,
+    tenants: TenantRows,
 }
 
 impl PartitionMachine {
@@ -65,6 +69,8 @@ impl PartitionMachine {
             cache_updates: Vec::new(),
             uncounted: None,
             recipients: 0,
+            applied: 0,
+            tenants: TenantRows::new(),
         }
     }
 }
@@ -74,6 +80,10 @@ impl StateMachine for PartitionMachine {
         self.effects.clear();
         self.cache_updates.clear();
         self.fresh.forget(self.group);
+        self.tenants.clear();
+        let rows = tenants::read_all(view)?;
+        self.applied = rows.values().map(|row| row.changed_at).max().unwrap_or(0);
+        self.index.tenants.merge(self.group, self.applied, rows);
         self.recipients = read_counters(view)?.open_recipients;
         self.index.begin_count(self.group, self.recipients);
         self.uncounted = Some(Uncounted::all());
@@ -118,6 +128,7 @@ impl StateMachine for PartitionMachine {
             cache_updates: &mut self.cache_updates,
             uncounted: self.uncounted.as_ref(),
             rows: 0,
+            tenants: TenantRows::new(),
         };
         run.begin_counting()?;
         run.note_term(entry.term);
@@ -126,6 +137,8 @@ impl StateMachine for PartitionMachine {
             answers.push(run.command(slot, command)?);
         }
         self.recipients = run.counters.open_recipients;
+        self.applied = entry.index;
+        self.tenants.extend(run.write_tenants());
         let counters = run.counters.encode_to_vec();
         changes.put(Table::State, keys::COUNTERS, &counters);
         Ok(answers)
@@ -142,6 +155,7 @@ impl StateMachine for PartitionMachine {
         if self.is_opening() {
             self.index.set_recipients(self.group, self.recipients);
         }
+        self.index.tenants.merge(self.group, self.applied, std::mem::take(&mut self.tenants));
         self.index.record(self.group, self.effects.drain(..))
     }
 
@@ -213,6 +227,8 @@ pub(super) struct ApplyContext<'a> {
     uncounted: Option<&'a Uncounted>,
     /// The number of outbox rows that this entry has created so far.
     rows: u16,
+    /// The rows of the tenants that this entry has changed so far.
+    pub(super) tenants: TenantRows,
 }
 
 impl ApplyContext<'_> {

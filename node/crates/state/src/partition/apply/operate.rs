@@ -5,6 +5,7 @@ use convoy_base::id::Locator;
 use convoy_proto::storage as proto;
 
 use super::machine::ApplyContext;
+use super::tenants::Ending;
 use crate::codec;
 use crate::machine::{CommandResult, MachineError};
 
@@ -22,6 +23,7 @@ impl ApplyContext<'_> {
             Kind::Delete(delete) => {
                 self.each(&delete.targets, |run, at, number, row, target| {
                     run.counters.deleted += 1;
+                    run.count_ended(&row, Ending::Deleted)?;
                     run.finish(at, number, &row, target.record.as_ref())?;
                     Ok(true)
                 })?

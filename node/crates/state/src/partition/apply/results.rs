@@ -8,6 +8,7 @@ use convoy_proto::storage as proto;
 use prost::Message;
 
 use super::machine::{ApplyContext, decode, ensure, part_of};
+use super::tenants::Ending;
 use crate::codec;
 use crate::machine::{CommandResult, MachineError, Table};
 use crate::model::Due;
@@ -51,8 +52,14 @@ impl ApplyContext<'_> {
             MachineError::Inconsistent("a delivery result has no outcome".to_owned())
         })?;
         match codec::read_outcome(outcome.clone())?.class {
-            Class::Delivered => self.counters.delivered += 1,
-            Class::Bounced => self.counters.bounced += 1,
+            Class::Delivered => {
+                self.counters.delivered += 1;
+                self.count_ended(&row, Ending::Delivered)?;
+            }
+            Class::Bounced => {
+                self.counters.bounced += 1;
+                self.count_ended(&row, Ending::Bounced)?;
+            }
             Class::Deferred => {
                 let mut next = row.clone();
                 next.due = result.next_due;

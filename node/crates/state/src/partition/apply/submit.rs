@@ -48,6 +48,7 @@ impl ApplyContext<'_> {
         for record in &submit.records {
             self.outbox(record)?;
         }
+        self.count_accepted(&envelope)?;
         self.open_recipients(at, envelope)?;
         let proto::Submit { envelope, body, shared, .. } = submit;
         let row = proto::MessageRow { envelope, body, shared };
@@ -92,6 +93,7 @@ impl ApplyContext<'_> {
                 job: envelope.job.clone(),
                 unknown: None,
                 unknown_attempts: 0,
+                tenant: envelope.tenant.clone(),
             };
             let key = keys::recipient(at, number);
             self.changes.insert(Table::Recipient, key, row.encode_to_vec());

@@ -4,3 +4,4 @@ mod count;
 mod duplicates;
 mod model;
 mod table;
+mod tenants;

@@ -1,0 +1,149 @@
+//! The counters per tenant of partitions on other nodes: exact reads for operators, and the copy
+//! with which a node enforces limits for partitions of which it has no replica.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use convoy_base::id::{GroupId, MessageId, NodeId};
+use convoy_proto::objects::{Tenant, TenantUsage};
+use convoy_proto::peer::peer_client::PeerClient;
+use convoy_proto::peer::{TenantCountersReply, TenantCountersRequest, TenantRows};
+use convoy_state::api::{MESSAGE_BYTES, Peers};
+use futures_util::future::join_all;
+use tokio::task::JoinHandle;
+use tonic::Status;
+
+use crate::forward::leader_cache::belongs;
+use crate::queue::Queue;
+
+/// How often the changes of partitions without a local replica are fetched.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a leader may take to answer a poll, during which the other copies are not updated.
+const POLL_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a leader may take to answer an operator's query.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of rows after which a partition's changes continue in the next poll.
+const PAGE_ROWS: usize = 4096;
+
+/// For each leader, its partitions and the log index up to which their counters are known.
+type Queries = BTreeMap<Option<NodeId>, BTreeMap<u32, u64>>;
+
+impl Queue {
+    /// Answers a request for those of its partitions that this node leads.
+    pub(crate) fn answer_tenants(&self, request: &TenantCountersRequest) -> TenantCountersReply {
+        let rows_of = |(&number, &after): (&u32, &u64)| {
+            let group = GroupId(number);
+            self.index.term(group)?;
+            let view = self.index.tenants.view();
+            let (rows, applied) = match &request.tenant {
+                None => view.changes(group, after, PAGE_ROWS),
+                Some(tenant) => {
+                    let row = view.row(group, tenant).map(|row| (tenant.clone(), row.clone()));
+                    (row.into_iter().collect(), view.applied(group))
+                }
+            };
+            Some(TenantRows { group: number, applied, rows: rows.into_iter().collect() })
+        };
+        TenantCountersReply { partitions: request.after.iter().filter_map(rows_of).collect() }
+    }
+
+    /// Adds up a tenant's queued mail as the leaders of all partitions know it.
+    pub(super) async fn count_tenant(&self, tenant: &str) -> Result<TenantUsage, String> {
+        let queries = self.tenant_queries(|_| true);
+        let ask = |(leader, after): (&Option<NodeId>, &BTreeMap<u32, u64>)| {
+            let after = after.clone().into_iter().collect();
+            let request = TenantCountersRequest { after, tenant: Some(tenant.to_owned()) };
+            let leader = *leader;
+            async move {
+                match leader? {
+                    node if node == self.node => Some(self.answer_tenants(&request)),
+                    node => query(&*self.peers, node, request, QUERY_TIMEOUT).await.ok(),
+                }
+            }
+        };
+        let replies = join_all(queries.iter().map(ask)).await;
+        let counted: Vec<TenantRows> =
+            replies.into_iter().flatten().flat_map(|reply| reply.partitions).collect();
+        let mut wanted = queries.values().flat_map(BTreeMap::keys);
+        if let Some(group) = wanted.find(|group| !counted.iter().any(|one| one.group == **group)) {
+            return Err(format!("partition {} has no leader that answers", GroupId(*group)));
+        }
+        let mut usage = TenantUsage::default();
+        for row in counted.iter().filter_map(|one| one.rows.get(tenant)) {
+            usage.queued_recipients += row.open_recipients;
+            usage.queued_bytes += row.open_bytes;
+        }
+        Ok(usage)
+    }
+
+    /// Whether a replica on this node would treat a submission with this id as a repetition.
+    pub(super) async fn knows(&self, id: MessageId) -> bool {
+        let groups = self.uncertain.group_of(id).into_iter().chain(self.home_of(id));
+        for group in groups {
+            if self.read(group, move |state| state.has_token(id)).await {
+                return true;
+            }
+        }
+        false
+    }
+
+    fn tenant_queries(&self, is_wanted: impl Fn(GroupId) -> bool) -> Queries {
+        let mut queries = Queries::new();
+        for &group in self.groups.keys().filter(|group| group.is_partition()) {
+            if is_wanted(group) {
+                let applied = self.index.tenants.view().applied(group);
+                queries.entry(self.leader_of(group)).or_default().insert(group.0, applied);
+            }
+        }
+        queries
+    }
+
+    /// The partitions whose counters must be fetched. There are none while no tenant exists.
+    fn tenant_polls(&self) -> Queries {
+        let cluster = Arc::clone(&self.meta.cluster.borrow());
+        if cluster.directory.count::<Tenant>() == 0 {
+            return Queries::new();
+        }
+        self.tenant_queries(|group| !belongs(&cluster, group, self.node))
+    }
+}
+
+async fn query(
+    peers: &dyn Peers,
+    node: NodeId,
+    request: TenantCountersRequest,
+    timeout: Duration,
+) -> Result<TenantCountersReply, Status> {
+    let channel = peers.channel(node).map_err(Status::unavailable)?;
+    let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
+    let reply = tokio::time::timeout(timeout, client.tenant_counters(request)).await;
+    Ok(reply.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner())
+}
+
+/// Spawns the task that fetches changed counters until the queue is dropped.
+pub(crate) fn spawn(queue: &Arc<Queue>) -> JoinHandle<()> {
+    tokio::spawn(follow(Arc::downgrade(queue)))
+}
+
+async fn follow(queue: Weak<Queue>) {
+    loop {
+        let Some(strong) = queue.upgrade() else { return };
+        let (polls, peers) = (strong.tenant_polls(), strong.peers());
+        let index = Arc::clone(&strong.index.tenants);
+        drop(strong);
+        let (peers, index) = (&*peers, &index);
+        let poll = |(leader, after): (Option<NodeId>, BTreeMap<u32, u64>)| async move {
+            let request =
+                TenantCountersRequest { after: after.into_iter().collect(), tenant: None };
+            // After a failure, the next poll asks for the same changes.
+            let reply = query(peers, leader?, request, POLL_TIMEOUT).await.ok()?;
+            for TenantRows { group, applied, rows } in reply.partitions {
+                index.merge(GroupId(group), applied, rows);
+            }
+            Some(())
+        };
+        join_all(polls.into_iter().map(poll)).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
