@@ -539,6 +539,8 @@ pub struct SourceSettings {
     pub jobid_header: Option<String>,
     /// `jobid-prefix`, in which `{auth}` stands for the authenticated user.
     pub jobid_prefix: Option<String>,
+    /// `default-tenant`, in lower case like the names of all tenants.
+    pub default_tenant: Option<String>,
     pub process_x_envid: bool,
     pub process_x_schedule: bool,
     pub retain_x_schedule: bool,

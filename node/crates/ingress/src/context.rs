@@ -15,7 +15,7 @@ use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{Conditions, Incoming};
 use convoy_state::api::Inbox;
 use convoy_state::meta::model::Cluster;
-use convoy_state::model::{Pressure, Submission, SubmitError};
+use convoy_state::model::{Accepted, Pressure, Submission, SubmitError};
 use convoy_state::sharing::{BodyOwner, Sharing};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -29,9 +29,11 @@ use crate::policy::auth::{AuthFailures, CertificateUsers};
 use crate::policy::sender_checks::{CheckResults, SenderChecks};
 use crate::submission::dedup::{CommitState, DedupCache, DedupEntry, DedupPeers, Fingerprint};
 use crate::submission::suppression::{self, SuppressionDeps};
+use crate::submission::sharing::within_tenant;
 use crate::submission::vmta::PoolRoundRobin;
 use crate::submission::warm_up::WarmUp;
 use crate::submission::{ConnectionInfo, Reception, pseudo_queues};
+use crate::tenants::{self, Demand, Reservation, Tenants};
 
 /// Timeouts for committing a message.
 #[derive(Clone, Copy, Debug)]
@@ -78,6 +80,7 @@ pub(crate) struct IngressContext {
     pub(crate) auth_failures: AuthFailures,
     pub(crate) dedup: DedupCache,
     pub(crate) checks: SenderChecks,
+    pub(crate) tenants: Tenants,
     members: watch::Receiver<Arc<Cluster>>,
     dedup_peers: Option<Arc<dyn DedupPeers>>,
     pub(crate) round_robin: PoolRoundRobin,
@@ -129,6 +132,7 @@ impl IngressContext {
         let counters = Arc::new(Counters::default());
         Self {
             config,
+            tenants: Tenants::new(members.clone(), inbox.tenant_counters()),
             inbox,
             admission: Admission::new(Arc::clone(&counters)),
             memory: MemoryMonitor::default(),
@@ -226,8 +230,9 @@ impl IngressContext {
         findings: Option<&CheckResults>,
     ) -> Submitted {
         let now = monotonic();
-        let ConnectionInfo { channel: entrance, client, local, owner } = passage;
-        let (fingerprint, is_named) = Fingerprint::of(client, &incoming);
+        let (fingerprint, is_named) = Fingerprint::of(passage.client, &incoming);
+        let tenant = tenants::name_of(passage.tenant.as_deref(), &incoming.settings);
+        let fingerprint = fingerprint.within_tenant(tenant);
         let known = self.dedup.take(now, &fingerprint);
         let id = match known {
             Some(DedupEntry { id, fate: CommitState::Stored }) => {
@@ -241,26 +246,22 @@ impl IngressContext {
             Some(DedupEntry { id, fate: CommitState::Unknown }) => id,
             None => MessageId::generate(),
         };
-        let at = Timestamp::now();
-        let (rounds, exchangers) = (&self.round_robin, self.exchangers.as_deref());
-        let reception = Reception {
-            config,
-            round_robin: rounds,
-            exchangers,
-            channel: entrance,
-            client,
-            local,
-            findings,
-            id,
-            at,
+        let reception = self.reception(config, &passage, findings, id, Timestamp::now());
+        let admitted = match reception.compose(incoming) {
+            Ok(submission) => self.admit(config, submission).await,
+            Err(reply) => Err(reply),
         };
-        let mut submission = match reception.compose(incoming) {
-            Ok(submission) => submission,
-            Err(reply) => return Submitted::Refused(reply),
+        let admitted = match admitted {
+            Ok(admitted) => admitted,
+            Err(reply) => {
+                // The next retry needs the id as much as this one did.
+                known.into_iter().for_each(|entry| self.dedup.insert(now, fingerprint, entry));
+                return Submitted::Refused(reply);
+            }
         };
-        self.finalize_queues(config, &mut submission).await;
         // Store in a separate task, so that a client disconnect does not cancel the commit halfway.
-        let store = actix_rt::spawn(Arc::clone(self).store(submission, owner, fingerprint, lease));
+        let storing = Arc::clone(self).store(admitted, passage.owner, fingerprint, lease);
+        let store = actix_rt::spawn(storing);
         match self.await_commit(store, fingerprint, is_named, id).await {
             Ok(()) => {
                 let repeated = known.is_some();
@@ -276,6 +277,59 @@ impl IngressContext {
             }
             Err(error) => Submitted::Refused(refusal(&error)),
         }
+    }
+
+    /// The context in which a client's message is composed.
+    pub(crate) fn reception<'a>(
+        &'a self,
+        config: &'a Config,
+        passage: &'a ConnectionInfo,
+        findings: Option<&'a CheckResults>,
+        id: MessageId,
+        at: Timestamp,
+    ) -> Reception<'a> {
+        Reception {
+            config,
+            tenants: &self.tenants,
+            tenant: passage.tenant.as_deref(),
+            round_robin: &self.round_robin,
+            exchangers: self.exchangers.as_deref(),
+            channel: passage.channel,
+            client: passage.client,
+            local: passage.local,
+            findings,
+            id,
+            at,
+        }
+    }
+
+    /// Reserves room for a single message within its tenant's limits, and then assigns its final
+    /// queues.
+    pub(crate) async fn admit(
+        &self,
+        config: &Config,
+        mut submission: Submission,
+    ) -> Result<(Submission, Reservation), Reply> {
+        let envelope = &submission.envelope;
+        let volumes = &[tenants::volume_of(envelope)];
+        let demand = Demand { tenant: envelope.tenant.as_deref(), first: envelope.id, volumes };
+        let reservation = self.tenants.admit(&*self.inbox, demand).await?;
+        self.finalize_queues(config, &mut submission).await;
+        Ok((submission, reservation))
+    }
+
+    /// Stores an admitted message. The mail of all channels reaches the queue through this method.
+    pub(crate) async fn commit(
+        &self,
+        submission: Submission,
+        reservation: &Reservation,
+        sharing: Sharing,
+        once: bool,
+    ) -> Result<Accepted, SubmitError> {
+        let owner = within_tenant(sharing.owner, submission.envelope.tenant.as_deref());
+        let volume = tenants::volume_of(&submission.envelope);
+        let storing = self.inbox.submit_shared(submission, Sharing { owner, ..sharing }, once);
+        reservation.charge(volume, storing).await
     }
 
     /// Makes the final queue assignments. The message is diverted to a cold virtual MTA (one whose
@@ -344,7 +398,7 @@ impl IngressContext {
     /// recorded in the meantime.
     async fn store(
         self: Arc<Self>,
-        submission: Submission,
+        (submission, reservation): (Submission, Reservation),
         owner: BodyOwner,
         fingerprint: Fingerprint,
         _lease: ByteLease,
@@ -353,7 +407,7 @@ impl IngressContext {
         let (recipients, size_bytes) =
             (submission.envelope.recipients.len(), submission.envelope.size_bytes);
         let result =
-            self.inbox.submit_shared(submission, Sharing { owner, merge: None }, false).await;
+            self.commit(submission, &reservation, Sharing { owner, merge: None }, false).await;
         let fate = match &result {
             Ok(_) => Some(CommitState::Stored),
             Err(SubmitError::Unknown) => Some(CommitState::Unknown),

@@ -341,7 +341,8 @@ impl ApiConnection {
     ) -> Result<MessageId, Reply> {
         let (shared, config) = (Arc::clone(&self.shared), Arc::clone(config));
         let (client, local) = (self.client, self.local);
-        let passage = ConnectionInfo { channel: SubmitChannel::Api, client, local, owner };
+        let passage =
+            ConnectionInfo { channel: SubmitChannel::Api, client, local, owner, tenant: None };
         let storing = actix_rt::spawn(async move {
             let submitted = match posting {
                 MessageOrBatch::Whole(one) => {

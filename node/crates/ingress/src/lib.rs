@@ -14,6 +14,7 @@ pub mod sink;
 pub mod smtp;
 mod submission;
 mod unsubscribe;
+mod tenants;
 
 use std::collections::HashMap;
 use std::net::{SocketAddr, TcpListener};
@@ -274,6 +275,12 @@ impl Ingress {
     #[must_use]
     pub fn counters(&self) -> Arc<Counters> {
         Arc::clone(&self.shared.counters)
+    }
+
+    /// For each reason, how often the mail of tenants has been rejected since startup.
+    #[must_use]
+    pub fn tenant_refusals(&self) -> Vec<(&'static str, u64)> {
+        self.shared.tenants.refusals.counts()
     }
 
     /// Ends the hold that `start_on_hold` began. Waiting clients are greeted, or get `421` if

@@ -19,12 +19,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::MessageId;
 use convoy_config::settings::{Config, InboundChecks, Pickup, SourceSettings};
 use convoy_smtp::merge::{Batch, MessageOrBatch, apply_verp};
+use convoy_smtp::reply::Reply;
 use convoy_state::model::{Pressure, Submission, SubmitError};
 use convoy_state::sharing::{BodyOwner, Sharing};
 use futures_util::{StreamExt as _, stream};
@@ -41,6 +43,7 @@ use crate::context::{IngressContext, Phase};
 use crate::smtp::mail_merge::{BatchError, Progress};
 use crate::submission::sharing::Submitter;
 use crate::submission::{Reception, SubmitChannel};
+use crate::tenants::refusal::is_throttled;
 
 /// Interval between scans of an idle directory.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
@@ -146,7 +149,9 @@ impl Scanner {
         let is_full = found.len() == MAX_FILES_PER_SCAN;
         let source = pickup_source_settings(&config);
         let (shared, begun) = (Arc::clone(&self.shared), Arc::clone(&self.partial));
-        let importer = Arc::new(Importer { shared, config, source, pickup, partial: begun });
+        let is_held_up = AtomicBool::new(false);
+        let importer =
+            Arc::new(Importer { shared, config, source, pickup, partial: begun, is_held_up });
         let take = |file| Arc::clone(&importer).import(file);
         let mut importing = stream::iter(found).map(take).buffer_unordered(MAX_CONCURRENT_FILES);
         let mut blocker = None;
@@ -159,7 +164,8 @@ impl Scanner {
                 if self.backoff.take().is_some() {
                     info!("pickup resumed");
                 }
-                if is_full { Duration::ZERO } else { SCAN_INTERVAL }
+                let goes_on = is_full && !importer.is_held_up.load(Ordering::Relaxed);
+                if goes_on { Duration::ZERO } else { SCAN_INTERVAL }
             }
         }
     }
@@ -263,6 +269,8 @@ struct Importer {
     source: Arc<SourceSettings>,
     pickup: Pickup,
     partial: Arc<PartialImports>,
+    /// Whether the files' tenant can submit nothing, so that the remaining files need not be read.
+    is_held_up: AtomicBool,
 }
 
 impl Importer {
@@ -281,7 +289,7 @@ impl Importer {
         if file.stored {
             return Ok(());
         }
-        if !self.shared.can_import_files() {
+        if !self.shared.can_import_files() || self.is_held_up.load(Ordering::Relaxed) {
             return Err(ImportError::RetrySoon);
         }
         let max = self.config.server.max_bytes_in_flight;
@@ -293,17 +301,18 @@ impl Importer {
             return Err(ImportError::RetrySoon);
         }
         let (this, read) = (Arc::clone(self), file.clone());
-        let mut submission = match blocking(move || this.read(&read)).await? {
+        let submission = match blocking(move || this.read(&read)).await? {
             Content::Whole(submission) => *submission,
             Content::Each(batch, first) => {
                 return self.store_each(file, &batch, &lease, first).await;
             }
         };
-        self.shared.finalize_queues(&self.config, &mut submission).await;
+        let admitted = self.shared.admit(&self.config, submission).await;
+        let (submission, reservation) = admitted.map_err(|reply| self.refused(&reply))?;
         let (id, recipients) = (submission.envelope.id, submission.envelope.recipients.len());
         let size_bytes = submission.envelope.size_bytes;
         let sharing = Sharing { owner: self.body_owner(), merge: None };
-        let accepted = self.shared.inbox.submit_shared(submission, sharing, true).await;
+        let accepted = self.shared.commit(submission, &reservation, sharing, true).await;
         let accepted = accepted.map_err(|error| match error {
             SubmitError::TooLarge => ImportError::Invalid(error.to_string()),
             _ => ImportError::AllBlocked(error.to_string()),
@@ -338,6 +347,7 @@ impl Importer {
         }
         stored.map_err(|unstored| match unstored {
             BatchError::Refused(reply) => ImportError::Invalid(bsmtp::reply_text(&reply)),
+            BatchError::Failed(reply) if is_throttled(&reply) => self.refused(&reply),
             BatchError::Failed(reply) => ImportError::RetryLater(bsmtp::reply_text(&reply)),
         })?;
         if self.source.log_connections {
@@ -345,6 +355,20 @@ impl Importer {
             info!("pickup: {} stored as {all} messages starting at {first}", path.display());
         }
         Ok(())
+    }
+
+    /// What to do with a file whose message is rejected. After a temporary rejection it waits.
+    fn refused(&self, reply: &Reply) -> ImportError {
+        if !reply.is_transient() {
+            return ImportError::Invalid(bsmtp::reply_text(reply));
+        }
+        if !is_throttled(reply) {
+            return ImportError::AllBlocked(bsmtp::reply_text(reply));
+        }
+        if !self.shared.tenants.has_any_room(&self.source) {
+            self.is_held_up.store(true, Ordering::Relaxed);
+        }
+        ImportError::RetrySoon
     }
 
     fn body_owner(&self) -> BodyOwner {
@@ -386,6 +410,8 @@ impl Importer {
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let reception = Reception {
             config: &self.config,
+            tenants: &self.shared.tenants,
+            tenant: None,
             round_robin: &self.shared.round_robin,
             exchangers: self.shared.exchangers.as_deref(),
             channel: SubmitChannel::Pickup,
@@ -395,9 +421,7 @@ impl Importer {
             id,
             at: Timestamp::now(),
         };
-        let submission = reception.compose(incoming);
-        let submission =
-            submission.map_err(|reply| ImportError::Invalid(bsmtp::reply_text(&reply)))?;
+        let submission = reception.compose(incoming).map_err(|reply| self.refused(&reply))?;
         Ok(Content::Whole(Box::new(submission)))
     }
 

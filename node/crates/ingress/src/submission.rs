@@ -34,13 +34,15 @@ use convoy_smtp::command::RcptTo;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{HEADROOM_BYTES, Incoming, MAX_HEADER_BYTES, Tls};
 use convoy_state::model::Submission;
+use convoy_state::partition::tenants::Volume;
 use convoy_state::sharing::BodyOwner;
 
 use self::alias::expand_aliases;
 use self::header_options::{dkim_options, require_tls};
 use self::report_processor::{Disposition, ProcessedReport};
-use self::vmta::{PoolRoundRobin, VmtaChoice};
+use self::vmta::{PoolRoundRobin, Selection, VmtaChoice};
 use crate::policy::sender_checks::CheckResults;
+use crate::tenants::{Tenants, rules};
 
 /// Maximum characters in a job id or envelope id.
 const MAX_ID_CHARS: usize = 255;
@@ -63,7 +65,7 @@ pub(crate) enum SubmitChannel {
 }
 
 /// The submission channel, the addresses of the connection and the submitter.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ConnectionInfo {
     pub(crate) channel: SubmitChannel,
     pub(crate) client: IpAddr,
@@ -71,11 +73,17 @@ pub(crate) struct ConnectionInfo {
     pub(crate) local: IpAddr,
     /// The submitter, whose messages may share stored text.
     pub(crate) owner: BodyOwner,
+    /// The tenant of the client's user or API key.
+    pub(crate) tenant: Option<String>,
 }
 
 /// The context in which one message is received.
 pub(crate) struct Reception<'a> {
     pub(crate) config: &'a Config,
+    pub(crate) tenants: &'a Tenants,
+    /// The tenant of the client's user or API key. Without one, the source's `default-tenant`
+    /// applies.
+    pub(crate) tenant: Option<&'a str>,
     pub(crate) round_robin: &'a PoolRoundRobin,
     /// The MX cache, used to group domains with common MX hosts into shared (rollup) queues.
     pub(crate) exchangers: Option<&'a MxCache>,
@@ -91,6 +99,7 @@ pub(crate) struct Reception<'a> {
 
 /// Per-message options that the client sets through merge variables or header fields.
 struct MessageOptions {
+    tenant: Option<String>,
     choice: VmtaChoice,
     job: Option<String>,
     envid: Option<String>,
@@ -159,6 +168,36 @@ impl Reception<'_> {
         self.message_options(incoming, &headers).map(drop)
     }
 
+    /// The volume that a message of `size_bytes` has once it is composed, given only its header.
+    ///
+    /// # Errors
+    ///
+    /// See [`Self::compose`].
+    pub(crate) fn measure(&self, header: Incoming, size_bytes: u64) -> Result<Volume, Reply> {
+        let rest = size_bytes.saturating_sub((header.body.len() - HEADROOM_BYTES) as u64);
+        let reception = Reception { round_robin: &PoolRoundRobin::detached(), ..*self };
+        let envelope = reception.compose(header)?.envelope;
+        Ok(Volume::of_message(envelope.recipients.len(), envelope.size_bytes + rest))
+    }
+
+    /// Finds the message's tenant, and applies its rules for senders and virtual MTAs.
+    fn apply_tenant(
+        &self,
+        incoming: &Incoming,
+        headers: &Headers<'_>,
+        selection: Selection,
+    ) -> Result<(Option<String>, VmtaChoice), Reply> {
+        let Some(entry) = self.tenants.find(self.tenant, &incoming.settings)? else {
+            return Ok((None, selection.choice));
+        };
+        let tenant = &entry.value;
+        let choice = rules::check_sender(tenant, self.config, &incoming.settings, sender(incoming))
+            .and_then(|()| rules::check_authors(tenant, headers))
+            .and_then(|()| rules::route(self.config, tenant, selection))
+            .map_err(|refusal| self.tenants.refusals.reply(refusal))?;
+        Ok((Some(tenant.name.clone()), choice))
+    }
+
     fn message_options(
         &self,
         incoming: &Incoming,
@@ -169,13 +208,14 @@ impl Reception<'_> {
             return Err(Reply::new(554, 4, 6, "too many hops, mail loop suspected"));
         }
         let header = headers.get("x-virtual-mta");
-        let choice = match &choices.vmta {
+        let selection = match &choices.vmta {
             Some(name) => vmta::named(self.config, settings, name)?,
             None => {
                 let selected = || self.select_by_pattern(incoming, headers);
                 vmta::choose(self.config, settings, header.as_deref(), selected, self.local)?
             }
         };
+        let (tenant, choice) = self.apply_tenant(incoming, headers, selection)?;
         let named = || settings.jobid_header.as_deref().and_then(|name| headers.get(name));
         let job = settings.process_x_job.then(|| headers.get("x-job")).flatten().or_else(named);
         let envid = settings.process_x_envid.then(|| headers.get("x-envid")).flatten();
@@ -183,7 +223,7 @@ impl Reception<'_> {
         let job = job.map(|job| with_prefix(settings, incoming.user.as_deref(), job));
         let envid = choices.envid.clone().or_else(|| envid.and_then(sanitize_id));
         let schedule = pseudo_queues::schedule(settings, choices.schedule.as_deref(), headers)?;
-        Ok(MessageOptions { choice, job, envid, schedule })
+        Ok(MessageOptions { tenant, choice, job, envid, schedule })
     }
 
     /// The virtual MTA or pool that the source's `<pattern-list>` selects.
@@ -323,7 +363,7 @@ impl Reception<'_> {
             dkim: None,
             names_vmta: settings.names_vmta,
             dated_when_sent: false,
-            tenant: None,
+            tenant: wishes.tenant,
             transactional: false,
             schedule: wishes.schedule,
         }

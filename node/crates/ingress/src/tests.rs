@@ -3,6 +3,7 @@
 mod sharing;
 mod submitters;
 mod suppression;
+mod tenants;
 
 use std::future::Future;
 use std::path::Path;
@@ -614,7 +615,8 @@ fn a_late_commit_is_recognised_on_retry() {
         let submit = async || {
             let (here, lease) = ([127, 0, 0, 1].into(), shared.admission.lease());
             let (channel, owner) = (SubmitChannel::Smtp, BodyOwner([0; 16]));
-            let passage = ConnectionInfo { channel, client: here, local: here, owner };
+            let passage =
+                ConnectionInfo { channel, client: here, local: here, owner, tenant: None };
             match shared.submit(&config, passage, incoming(&config), lease, None).await {
                 Submitted::Stored { .. } => 250,
                 Submitted::Refused(reply) => reply.code(),

@@ -18,6 +18,7 @@ mod auth;
 mod buffer;
 mod commands;
 mod data_reader;
+mod gate;
 mod leniency;
 mod limits;
 mod line_scan;
@@ -40,6 +41,7 @@ pub use self::action::{
 };
 pub use self::buffer::HEADROOM_BYTES;
 use self::data_reader::Line;
+pub use self::gate::{Gate, ProposedMail};
 pub use self::limits::MAX_HEADER_BYTES;
 use self::state::{Login, MailState, Session, State};
 use crate::command::{self, CommandError, MailFrom};
@@ -90,6 +92,7 @@ pub struct Server {
     /// The action to return after the pending replies.
     next: Option<Action>,
     draining: bool,
+    gate: Option<Arc<dyn Gate>>,
 }
 
 impl Server {
@@ -106,6 +109,7 @@ impl Server {
             log: VecDeque::new(),
             next: None,
             draining: false,
+            gate: None,
         }
     }
 

@@ -34,6 +34,7 @@ mod source_access;
 mod source_checks;
 mod source_message;
 mod spool;
+mod tenants;
 mod users;
 mod virtual_mta;
 
@@ -54,6 +55,7 @@ pub const TABLES: &[&[Directive]] = &[
     source_access::LOGGING,
     source_message::TABLE,
     source_checks::TABLE,
+    tenants::TABLE,
     users::USER_LINES,
     users::GROUP_LINES,
     spool::GLOBAL_LINES,

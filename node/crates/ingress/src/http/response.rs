@@ -8,6 +8,8 @@ use hyper::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
 
+use crate::tenants::refusal::is_throttled;
+
 /// Maximum number of errors in a response, and maximum characters of each. With these limits a
 /// response fits in the socket's send buffer, so the server never waits for a client that does not
 /// read.
@@ -76,12 +78,13 @@ impl ApiResponse {
         Self { status, text: json!({ "errors": ApiError::list(faults) }).to_string() }
     }
 
-    /// Converts an SMTP rejection into a response. A transient reply becomes status 503, which the
-    /// client may retry.
+    /// Converts an SMTP rejection into a response. A transient reply becomes status 503, or 429 if
+    /// the tenant must wait. The client may retry both.
     pub(super) fn from_reply(reply: &Reply) -> Self {
         let mut line = BytesMut::new();
         reply.write(&mut line);
         let (status, message) = match reply.is_transient() {
+            true if is_throttled(reply) => (StatusCode::TOO_MANY_REQUESTS, "too many requests"),
             true => (StatusCode::SERVICE_UNAVAILABLE, "not accepted now"),
             false => (StatusCode::BAD_REQUEST, "not accepted"),
         };

@@ -196,7 +196,7 @@ impl Connection {
             number: shared.next_connection(),
             client,
             local,
-            server: Server::new(monotonic(), setup),
+            server: Server::new(monotonic(), setup).with_gate(shared.clone()),
             phase: shared.phase.clone(),
             timer: LazyTimer::default(),
             input: BytesMut::new(),

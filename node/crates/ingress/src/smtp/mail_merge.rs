@@ -17,6 +17,7 @@ use convoy_smtp::merge::{Batch, CopiedText, ExpandOptions, ScannedTemplate, Size
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{HEADROOM_BYTES, Incoming};
 use convoy_state::model::{Pressure, SubmitError};
+use convoy_state::partition::tenants::Volume;
 use convoy_state::sharing::{BodyOwner, Sharing};
 use futures_util::future::join_all;
 use tokio::sync::Mutex;
@@ -28,6 +29,7 @@ use crate::policy::sender_checks::CheckResults;
 use crate::submission::dedup::{CommitState, DedupEntry, Fingerprint, MergeHasher};
 use crate::submission::sharing::merged_body;
 use crate::submission::{ConnectionInfo, Reception, SubmitChannel};
+use crate::tenants::{self, Demand, Reservation};
 
 /// Maximum number of messages built at a time.
 const MAX_GROUP_MESSAGES: usize = 128;
@@ -57,15 +59,20 @@ impl IngressContext {
         let first = MessageId::generate();
         let mut merge =
             Merge { shared: self, config, passage, batch, text, findings, terms, first, at };
-        let plan = match merge.check().await {
+        let mut plan = match merge.check().await {
             Ok(plan) => plan,
             Err(reply) => return Submitted::Refused(reply),
         };
         let fingerprint = merge.fingerprint().await;
         if let Some(token) = self.dedup.take(monotonic(), &fingerprint) {
             merge.first = token.id;
+            // Admission may take time or fail, and the next retry needs the same ids.
+            self.dedup.insert(monotonic(), fingerprint, token);
         }
         let id = merge.first;
+        if let Err(reply) = merge.admit(&mut plan, &Progress::default()).await {
+            return Submitted::Refused(reply);
+        }
         // Record the id before storing anything. A client that retries on any node then gets the
         // same message ids, so that only the missing messages are stored.
         self.record_submission(fingerprint, DedupEntry { id, fate: CommitState::Stored });
@@ -99,11 +106,20 @@ impl IngressContext {
             expands_undefined: config.server.mailmerge_expands_undefined,
         };
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        let passage =
-            ConnectionInfo { channel: SubmitChannel::Pickup, client: here, local: here, owner };
+        let passage = ConnectionInfo {
+            channel: SubmitChannel::Pickup,
+            client: here,
+            local: here,
+            owner,
+            tenant: None,
+        };
         let (shared, findings) = (self, None);
         let merge = Merge { shared, config, passage, batch, text, findings, terms, first, at };
-        let plan = merge.check().await.map_err(BatchError::Refused)?;
+        let mut plan = merge.check().await.map_err(|reply| match reply.is_transient() {
+            true => BatchError::Failed(reply),
+            false => BatchError::Refused(reply),
+        })?;
+        merge.admit(&mut plan, progress).await.map_err(BatchError::Failed)?;
         merge.store(&plan, progress).await.map_err(BatchError::Failed)
     }
 }
@@ -147,6 +163,8 @@ struct MergePlan {
     sizes: Vec<u64>,
     /// Indexes of the recipients whose messages get a separate `bcc` copy.
     copies: Vec<usize>,
+    /// The room for all messages within their tenant's limits.
+    reservation: Reservation,
 }
 
 /// The template that the messages of a merge share in the store, and the lease for its text.
@@ -199,12 +217,37 @@ impl Merge<'_> {
         Ok(plan)
     }
 
+    /// Reserves room for all messages that are not stored yet, so that no limit of their tenant
+    /// stops the merge halfway.
+    async fn admit(&self, plan: &mut MergePlan, progress: &Progress) -> Result<(), Reply> {
+        let all = &self.shared.tenants;
+        let tenant = all.find(self.passage.tenant.as_deref(), &self.batch.settings)?;
+        let Some(tenant) = tenant.filter(|tenant| tenants::has_limits(&tenant.value)) else {
+            return Ok(());
+        };
+        let (mut volumes, mut pacer) =
+            (vec![Volume::default(); plan.sizes.len()], Pacer::default());
+        for number in (progress.from..volumes.len()).filter(|n| !progress.others.contains(n)) {
+            let copy = number.checked_sub(self.batch.recipients.len());
+            let personal = &self.batch.recipients[copy.map_or(number, |copy| plan.copies[copy])];
+            let mut header = self.batch.header(personal, &self.terms);
+            header.choices.is_copy = copy.is_some();
+            volumes[number] = self.reception(number).measure(header, plan.sizes[number])?;
+            pacer.count(plan.sizes[number]).await;
+        }
+        let (tenant, volumes) = (Some(tenant.value.name.as_str()), &volumes[..]);
+        let demand = Demand { tenant, first: self.first, volumes };
+        plan.reservation = all.admit(&*self.shared.inbox, demand).await?;
+        Ok(())
+    }
+
     async fn fingerprint(&self) -> Fingerprint {
         let (mut hasher, mut pacer) = (MergeHasher::new(self.passage.client), Pacer::default());
         for personal in &self.batch.recipients {
             pacer.count(hasher.add(personal)).await;
         }
-        hasher.finish(self.batch)
+        let tenant = tenants::name_of(self.passage.tenant.as_deref(), &self.batch.settings);
+        hasher.finish(self.batch).within_tenant(tenant)
     }
 
     /// Whether the template has a `Message-ID`.
@@ -335,7 +378,7 @@ impl Merge<'_> {
         let (recipients, size_bytes) =
             (submission.envelope.recipients.len(), submission.envelope.size_bytes);
         let sharing = Sharing { owner: self.passage.owner, merge };
-        let storing = shared.inbox.submit_shared(submission, sharing, true);
+        let storing = shared.commit(submission, &plan.reservation, sharing, true);
         let storing = tokio::time::timeout(self.patience(), storing);
         let accepted =
             storing.await.map_err(|_| commit_timeout_reply())?.map_err(|error| refusal(&error))?;
@@ -355,19 +398,10 @@ impl Merge<'_> {
     }
 
     fn reception(&self, number: usize) -> Reception<'_> {
-        Reception {
-            config: self.config,
-            round_robin: &self.shared.round_robin,
-            exchangers: self.shared.exchangers.as_deref(),
-            channel: self.passage.channel,
-            client: self.passage.client,
-            local: self.passage.local,
-            findings: self.findings,
-            // Every message keeps the timestamp of the first id. The partition that detects
-            // duplicates of a message depends on that timestamp, so it stays the same too.
-            id: MessageId::new(self.first.time(), self.first.0.wrapping_add(number as u128)),
-            at: self.at,
-        }
+        // Every message keeps the timestamp of the first id. The partition that detects duplicates
+        // of a message depends on that timestamp, so it stays the same too.
+        let id = MessageId::new(self.first.time(), self.first.0.wrapping_add(number as u128));
+        self.shared.reception(self.config, &self.passage, self.findings, id, self.at)
     }
 }
 

@@ -53,6 +53,12 @@ pub trait DedupPeers: Send + Sync + 'static {
 pub(crate) struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
+    /// Distinguishes equal submissions of different tenants.
+    pub(crate) fn within_tenant(self, tenant: Option<&str>) -> Self {
+        let hash = |tenant| Sha256::new().chain_update(self.0).chain_update(tenant).finalize();
+        tenant.map_or(self, |tenant| Self(hash(tenant).into()))
+    }
+
     /// Builds the update to send to the other nodes. A pending or unknown outcome is sent as
     /// `Forgotten`, because the other nodes could never learn the real outcome if this node failed.
     pub(crate) const fn to_update(self, id: MessageId, fate: Option<CommitState>) -> DedupUpdate {

@@ -53,6 +53,15 @@ impl Submitter<'_> {
     }
 }
 
+/// The owner of a submitter's bodies within one tenant. A submitter's tenant can change, and a name
+/// can be reused, but bodies of different tenants must never share text.
+pub(crate) fn within_tenant(owner: BodyOwner, tenant: Option<&str>) -> BodyOwner {
+    let Some(tenant) = tenant else { return owner };
+    let hash = Sha256::new().chain_update(b"tent").chain_update(owner.0).chain_update(tenant);
+    let digest: [u8; 32] = hash.finalize().into();
+    BodyOwner(std::array::from_fn(|at| digest[at]))
+}
+
 /// Describes `body` in terms of `template`. Returns `None` if they have nothing in common.
 ///
 /// `copied` lists the template's pieces in the message as it was expanded. Since then its header

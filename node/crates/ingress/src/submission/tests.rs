@@ -72,6 +72,8 @@ impl Case {
         incoming: Incoming,
     ) -> Result<Submission, Reply> {
         let reception = Reception {
+            tenants: &Tenants::default(),
+            tenant: None,
             config: &self.config,
             round_robin: &self.rounds,
             exchangers: None,

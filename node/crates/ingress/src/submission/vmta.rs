@@ -19,8 +19,26 @@ pub(crate) enum VmtaChoice {
 }
 
 impl VmtaChoice {
-    fn default_vmta() -> Self {
+    pub(crate) fn default_vmta() -> Self {
         Self::One(DEFAULT_VMTA.to_owned())
+    }
+}
+
+/// A virtual MTA or pool, and how it was selected.
+pub(crate) struct Selection {
+    pub(crate) choice: VmtaChoice,
+    /// Whether neither the client nor a `<pattern-list>` named it.
+    pub(crate) is_default: bool,
+}
+
+impl Selection {
+    const fn named(choice: VmtaChoice) -> Self {
+        Self { choice, is_default: false }
+    }
+
+    /// The given default, or else the default virtual MTA.
+    fn default_or(choice: Option<VmtaChoice>) -> Self {
+        Self { choice: choice.unwrap_or_else(VmtaChoice::default_vmta), is_default: true }
     }
 }
 
@@ -37,23 +55,23 @@ pub(crate) fn choose<'c>(
     header: Option<&str>,
     selected: impl FnOnce() -> Option<&'c str>,
     local: IpAddr,
-) -> Result<VmtaChoice, Reply> {
+) -> Result<Selection, Reply> {
     if let Some(name) = header.filter(|_| settings.process_x_virtual_mta) {
         if name.is_empty() && settings.allow_empty_x_virtual_mta {
-            return Ok(VmtaChoice::default_vmta());
+            return Ok(Selection::default_or(None));
         }
         return named(config, settings, name);
     }
     // Configuration validation ensures that the selected name exists.
     if let Some(choice) = selected().and_then(|name| find(config, name)) {
-        return Ok(choice);
+        return Ok(Selection::named(choice));
     }
     let chosen = match settings.default_virtual_mta.as_deref() {
         Some(name) if name.eq_ignore_ascii_case(BY_SOURCE_IP) => by_address(config, local),
         Some(name) => find(config, name),
         None => None,
     };
-    Ok(chosen.unwrap_or_else(VmtaChoice::default_vmta))
+    Ok(Selection::default_or(chosen))
 }
 
 /// Resolves the virtual MTA or pool that the client named.
@@ -65,9 +83,9 @@ pub(crate) fn named(
     config: &Config,
     settings: &SourceSettings,
     name: &str,
-) -> Result<VmtaChoice, Reply> {
+) -> Result<Selection, Reply> {
     match find(config, name) {
-        Some(choice) => Ok(choice),
+        Some(choice) => Ok(Selection::named(choice)),
         None if settings.reject_invalid_virtual_mta => {
             Err(Reply::new(550, 3, 5, format!("unknown virtual MTA \"{name}\"")))
         }
@@ -76,13 +94,13 @@ pub(crate) fn named(
 }
 
 /// The virtual MTA or pool to use when the client names an unknown one.
-fn fallback(config: &Config) -> VmtaChoice {
+fn fallback(config: &Config) -> Selection {
     let name = config.server.invalid_vmta_fallback.as_deref();
-    name.and_then(|name| find(config, name)).unwrap_or_else(VmtaChoice::default_vmta)
+    Selection::default_or(name.and_then(|name| find(config, name)))
 }
 
 /// Finds a virtual MTA or pool by exact name, or else case-insensitively.
-fn find(config: &Config, name: &str) -> Option<VmtaChoice> {
+pub(crate) fn find(config: &Config, name: &str) -> Option<VmtaChoice> {
     fn named<'a, T>(map: &'a HashMap<String, T>, name: &str) -> Option<&'a str> {
         match map.get_key_value(name) {
             Some((key, _)) => Some(key),
@@ -119,6 +137,12 @@ pub(crate) struct PoolRoundRobin {
 impl PoolRoundRobin {
     pub(crate) fn new(living: IsAddressUsable) -> Self {
         Self { next: Mutex::default(), is_usable: living }
+    }
+
+    /// A round-robin for messages that are composed only to be measured, and must not take turns
+    /// from real ones.
+    pub(crate) fn detached() -> Self {
+        Self::new(Arc::new(|_| true))
     }
 
     /// Returns the next pool member that can send, or the default virtual MTA if the pool is empty.

@@ -207,6 +207,8 @@ impl Server {
         } else if self.conditions.overloaded {
             let text = "server resources temporarily exhausted";
             self.send(&Reply::new(452, 3, 1, text));
+        } else if let Some(reply) = self.gate_refusal(mail, 0) {
+            if reply.is_transient() { self.send(&reply) } else { self.send_error(reply) }
         } else {
             // Drop any rejection withheld by `XACK OFF`, since it belongs to an earlier
             // transaction.
@@ -252,6 +254,10 @@ impl Server {
             self.refuse_recipient(reply);
         } else if transaction.is_out_of_memory {
             self.send(&data_error_reply(DataError::OutOfMemory));
+        } else if let Some(reply) =
+            self.gate_refusal(&transaction.mail, transaction.recipients.len() + 1)
+        {
+            self.send(&reply);
         } else if transaction.recipients.len() < self.max_recipients() {
             self.send(&Reply::new(250, 1, 5, format!("<{}> ok", rcpt.address)));
             transaction.mail.smtputf8 |= !rcpt.address.is_ascii() && !rcpt.address.is_malformed();

@@ -78,7 +78,10 @@ impl Connection {
             MessageOrBatch::Each(batch) => return self.submit_each(stream, &batch, findings).await,
         };
         let lease = self.take_lease();
-        let passage = self.connection_info(incoming.user.as_deref(), &incoming.settings);
+        let passage = match self.connection_info(incoming.user.as_deref(), &incoming.settings) {
+            Ok(passage) => passage,
+            Err(reply) => return self.report_result(stream, Submitted::Refused(reply)).await,
+        };
         let (shared, findings) = (&self.shared, findings.as_ref());
         let submitted = shared.submit(&self.config, passage, incoming, lease, findings).await;
         self.report_result(stream, submitted).await;
@@ -100,17 +103,31 @@ impl Connection {
         findings: Option<CheckResults>,
     ) {
         let text = self.take_lease();
-        let passage = self.connection_info(batch.user.as_deref(), &batch.settings);
+        let passage = match self.connection_info(batch.user.as_deref(), &batch.settings) {
+            Ok(passage) => passage,
+            Err(reply) => return self.report_result(stream, Submitted::Refused(reply)).await,
+        };
         let (shared, findings) = (&self.shared, findings.as_ref());
         let submitted = shared.submit_merge(&self.config, passage, batch, &text, findings).await;
         self.report_result(stream, submitted).await;
     }
 
-    fn connection_info(&self, user: Option<&str>, settings: &SourceSettings) -> ConnectionInfo {
+    fn connection_info(
+        &self,
+        user: Option<&str>,
+        settings: &SourceSettings,
+    ) -> Result<ConnectionInfo, Reply> {
+        let tenant = self.shared.tenants.of_user(&self.config, user)?;
         let anonymous = Submitter::Anonymous { source: &settings.name, client: self.client };
         let owner = user.map_or(anonymous, Submitter::User).body_owner();
         let local = self.local.ip().to_canonical();
-        ConnectionInfo { channel: SubmitChannel::Smtp, client: self.client, local, owner }
+        Ok(ConnectionInfo {
+            channel: SubmitChannel::Smtp,
+            client: self.client,
+            local,
+            owner,
+            tenant,
+        })
     }
 
     /// Whether the client disconnected while its mail was being stored. The end of the stream comes

@@ -63,6 +63,8 @@ fn accept(config: &Config, recipients: &[&str], text: &str) -> Submission {
     let (exchangers, entrance, findings) = (None, SubmitChannel::Smtp, None);
     let rounds = &rounds;
     Reception {
+        tenants: &crate::tenants::Tenants::default(),
+        tenant: None,
         config,
         round_robin: rounds,
         exchangers,

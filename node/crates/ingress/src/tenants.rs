@@ -1,0 +1,216 @@
+//! Tenants at submission: to which tenant a message belongs, and whether that tenant may submit it.
+//!
+//! [`Tenants::find`] and the rules in `rules` are checked while a message is composed. Limits are
+//! checked by [`Tenants::admit`], whose [`Reservation`] every message needs in order to be stored.
+//! An SMTP session checks both in advance, through `gate`.
+
+mod authors;
+pub(crate) mod gate;
+mod ledger;
+mod limits;
+pub(crate) mod refusal;
+pub(crate) mod rules;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::monotonic;
+use convoy_base::id::MessageId;
+use convoy_config::settings::{Config, SourceSettings};
+use convoy_message::Envelope;
+use convoy_proto::objects::{Tenant, User};
+use convoy_smtp::reply::Reply;
+use convoy_state::api::Inbox;
+use convoy_state::meta::directory::{Directory, Entry};
+use convoy_state::meta::model::Cluster;
+use convoy_state::partition::tenants::{TenantIndex, Volume};
+use tokio::sync::watch;
+
+pub(crate) use self::ledger::Reservation;
+use self::ledger::{Ledger, Verdict};
+pub(crate) use self::limits::has_limits;
+use self::refusal::{Reason, Refusal, Refusals};
+
+/// How long a submission that exceeds this node's share of the remaining room waits for this node's
+/// other submissions. After that, it may use all of the room.
+const SHARE_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long a submission waits to learn whether the submissions ahead of it leave room for it.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval at which a waiting submission tries again.
+const WAIT_POLL: Duration = Duration::from_millis(5);
+
+/// The messages of one submission, which are admitted together or not at all.
+#[derive(Clone, Copy)]
+pub(crate) struct Demand<'a> {
+    pub(crate) tenant: Option<&'a str>,
+    /// The id of the first message. The others follow consecutively.
+    pub(crate) first: MessageId,
+    /// The volume of each message.
+    pub(crate) volumes: &'a [Volume],
+}
+
+/// The volume of a composed message.
+pub(crate) const fn volume_of(envelope: &Envelope) -> Volume {
+    Volume::of_message(envelope.recipients.len(), envelope.size_bytes)
+}
+
+/// The tenants of the cluster, and what this node has reserved for them.
+pub(crate) struct Tenants {
+    cluster: watch::Receiver<Arc<Cluster>>,
+    directory: Directory,
+    ledger: Arc<Ledger>,
+    pub(crate) refusals: Refusals,
+}
+
+#[cfg(test)]
+impl Default for Tenants {
+    fn default() -> Self {
+        Self::new(watch::channel(Arc::default()).1, Arc::default())
+    }
+}
+
+impl Tenants {
+    pub(crate) fn new(cluster: watch::Receiver<Arc<Cluster>>, counters: Arc<TenantIndex>) -> Self {
+        let directory = cluster.borrow().directory.clone();
+        let ledger = Arc::new(Ledger::new(counters));
+        Self { cluster, directory, ledger, refusals: Refusals::default() }
+    }
+
+    /// The tenant of an SMTP user. An `<smtp-user>` has none, and hides a user object of its name.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the user has been revoked or deleted since the login. Its mail would otherwise
+    /// escape its tenant's limits.
+    pub(crate) fn of_user(
+        &self,
+        config: &Config,
+        user: Option<&str>,
+    ) -> Result<Option<String>, Reply> {
+        let Some(name) = user.filter(|name| !config.users.contains_key(*name)) else {
+            return Ok(None);
+        };
+        match self.directory.get::<User>(name).filter(|user| !user.value.revoked) {
+            Some(user) => Ok(Some(user.value.tenant.clone()).filter(|name| !name.is_empty())),
+            None => Err(self.refuse(Reason::UnknownUser, format!("user {name} is not valid"))),
+        }
+    }
+
+    /// The tenant of a message: that of its credential, or else the source's `default-tenant`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if that tenant does not exist or is suspended.
+    pub(crate) fn find(
+        &self,
+        of_credential: Option<&str>,
+        settings: &SourceSettings,
+    ) -> Result<Option<Arc<Entry<Tenant>>>, Reply> {
+        name_of(of_credential, settings).map(|name| self.active(name)).transpose()
+    }
+
+    fn active(&self, name: &str) -> Result<Arc<Entry<Tenant>>, Reply> {
+        let Some(tenant) = self.directory.get::<Tenant>(name) else {
+            // No tenant can be created at level 1.
+            let text = if self.cluster.borrow().supports_objects() {
+                format!("tenant {name} does not exist")
+            } else {
+                format!("tenant {name} does not exist: tenants need cluster level 2")
+            };
+            return Err(self.refuse(Reason::UnknownTenant, text));
+        };
+        if tenant.value.suspended {
+            return Err(self.refuse(Reason::Suspended, format!("tenant {name} is suspended")));
+        }
+        Ok(tenant)
+    }
+
+    /// Checks that the tenant's stored mail leaves room for `wanted`, without reserving it.
+    ///
+    /// # Errors
+    ///
+    /// Fails with the first limit that would be exceeded.
+    pub(crate) fn check_room(&self, tenant: &Tenant, wanted: Volume) -> Result<(), Refusal> {
+        if has_limits(tenant) { self.ledger.check(tenant, wanted) } else { Ok(()) }
+    }
+
+    /// Whether a source's `default-tenant` could submit the smallest possible message.
+    pub(crate) fn has_any_room(&self, settings: &SourceSettings) -> bool {
+        settings.default_tenant.as_deref().is_none_or(|name| {
+            self.directory.get::<Tenant>(name).is_some_and(|tenant| {
+                let smallest = Volume::of_message(1, 1);
+                !tenant.value.suspended && self.check_room(&tenant.value, smallest).is_ok()
+            })
+        })
+    }
+
+    /// Reserves room for a submission within its tenant's limits.
+    ///
+    /// # Errors
+    ///
+    /// Returns a temporary rejection if the tenant is unknown, suspended or at a limit.
+    pub(crate) async fn admit(
+        &self,
+        inbox: &dyn Inbox,
+        demand: Demand<'_>,
+    ) -> Result<Reservation, Reply> {
+        let tenant = demand.tenant.map(|name| self.active(name)).transpose()?;
+        let Some(tenant) = tenant.filter(|tenant| has_limits(&tenant.value)) else {
+            return Ok(Reservation::default());
+        };
+        // The future is boxed so that mail without limits does not pay for its size.
+        let admitted = Box::pin(self.admit_limited(inbox, &tenant.value, demand)).await;
+        admitted.map_err(|refusal| self.refusals.reply(refusal))
+    }
+
+    async fn admit_limited(
+        &self,
+        inbox: &dyn Inbox,
+        tenant: &Tenant,
+        demand: Demand<'_>,
+    ) -> Result<Reservation, Refusal> {
+        let whole = demand.volumes.iter().copied().fold(Volume::default(), Volume::plus);
+        let refusal = match self.reserve(tenant, whole).await {
+            Ok(reservation) => return Ok(reservation),
+            Err(refusal) => refusal,
+        };
+        // The messages that an earlier attempt has stored are in the counters already.
+        if !inbox.is_repetition(demand.first).await {
+            return Err(refusal);
+        }
+        let mut missing = Volume::default();
+        for (number, volume) in (0..).zip(demand.volumes).skip(1) {
+            let id = MessageId::new(demand.first.time(), demand.first.0.wrapping_add(number));
+            if !inbox.is_repetition(id).await {
+                missing = missing.plus(*volume);
+            }
+        }
+        self.reserve(tenant, missing).await
+    }
+
+    async fn reserve(&self, tenant: &Tenant, wanted: Volume) -> Result<Reservation, Refusal> {
+        let (began, nodes) = (monotonic(), self.cluster.borrow().active().count().max(1));
+        loop {
+            let waited = monotonic() - began;
+            let shares = if waited < SHARE_TIMEOUT { nodes as u64 } else { 1 };
+            match self.ledger.reserve(tenant, wanted, shares) {
+                Verdict::Granted(reservation) => return Ok(reservation),
+                Verdict::Undecided(_) if waited < WAIT_TIMEOUT => {}
+                Verdict::Undecided(refusal) | Verdict::Refused(refusal) => return Err(refusal),
+            }
+            tokio::time::sleep(WAIT_POLL).await;
+        }
+    }
+
+    fn refuse(&self, reason: Reason, text: String) -> Reply {
+        self.refusals.reply(Refusal { reason, text })
+    }
+}
+
+/// The name of a message's tenant.
+pub(crate) fn name_of<'a>(
+    of_credential: Option<&'a str>,
+    settings: &'a SourceSettings,
+) -> Option<&'a str> {
+    of_credential.filter(|name| !name.is_empty()).or(settings.default_tenant.as_deref())
+}

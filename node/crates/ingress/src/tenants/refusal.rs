@@ -1,0 +1,101 @@
+//! The reasons for which a tenant's mail is rejected, with their replies, counters and log lines.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_smtp::reply::Reply;
+use parking_lot::Mutex;
+use tracing::{info, warn};
+
+/// The minimum time between two log lines for the same reason.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// The reply code for a tenant that must wait. Nothing else answers a complete message with it.
+const WAIT_CODE: u16 = 450;
+
+/// Why mail is rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reason {
+    UnknownTenant,
+    UnknownUser,
+    Suspended,
+    SenderDomain,
+    Vmta,
+    NoVmta,
+    MessageRate,
+    RecipientRate,
+    QueuedRecipients,
+    QueuedBytes,
+}
+
+/// The metric label of each reason, in the order of their declaration.
+const LABELS: [&str; 10] = [
+    "unknown-tenant",
+    "unknown-user",
+    "suspended",
+    "sender-domain",
+    "vmta",
+    "no-vmta",
+    "message-rate",
+    "recipient-rate",
+    "queued-recipients",
+    "queued-bytes",
+];
+
+/// A rejection that has not been counted yet.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) reason: Reason,
+    pub(crate) text: String,
+}
+
+/// Whether the reply to a submission says that its tenant is at a limit or suspended.
+pub(crate) const fn is_throttled(reply: &Reply) -> bool {
+    reply.code() == WAIT_CODE
+}
+
+/// The rejections since startup.
+#[derive(Default)]
+pub(crate) struct Refusals {
+    counts: [AtomicU64; LABELS.len()],
+    logged_at: Mutex<[Option<Instant>; LABELS.len()]>,
+}
+
+impl Refusals {
+    /// Counts and logs a rejection, and returns its reply.
+    pub(crate) fn reply(&self, Refusal { reason, text }: Refusal) -> Reply {
+        self.counts[reason as usize].fetch_add(1, Ordering::Relaxed);
+        let (code, subject, detail) = match reason {
+            Reason::UnknownTenant | Reason::NoVmta => (451, 3, 5),
+            Reason::UnknownUser => (451, 7, 0),
+            Reason::SenderDomain | Reason::Vmta => (550, 7, 1),
+            Reason::Suspended
+            | Reason::MessageRate
+            | Reason::RecipientRate
+            | Reason::QueuedRecipients
+            | Reason::QueuedBytes => (WAIT_CODE, 7, 1),
+        };
+        if self.is_log_due(reason) {
+            match reason {
+                Reason::UnknownTenant | Reason::NoVmta => warn!("mail is refused: {text}"),
+                _ => info!("mail is refused: {}", text.replace(char::is_control, "?")),
+            }
+        }
+        Reply::new(code, subject, detail, text)
+    }
+
+    fn is_log_due(&self, reason: Reason) -> bool {
+        let (now, mut logged_at) = (monotonic(), self.logged_at.lock());
+        let last = &mut logged_at[reason as usize];
+        let is_due = last.is_none_or(|last| now.saturating_duration_since(last) >= LOG_INTERVAL);
+        if is_due {
+            *last = Some(now);
+        }
+        is_due
+    }
+
+    /// The label and count of every reason.
+    pub(crate) fn counts(&self) -> Vec<(&'static str, u64)> {
+        LABELS.into_iter().zip(self.counts.iter().map(|n| n.load(Ordering::Relaxed))).collect()
+    }
+}

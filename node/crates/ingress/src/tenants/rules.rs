@@ -1,0 +1,90 @@
+//! The sender domains and virtual MTAs that a tenant may use.
+
+use convoy_base::id::DEFAULT_VMTA;
+use convoy_config::settings::{Config, SourceSettings};
+use convoy_message::address::{ReversePath, domain_key};
+use convoy_message::headers::Headers;
+use convoy_proto::objects::Tenant;
+
+use super::authors;
+use super::refusal::{Reason, Refusal};
+use crate::submission::qualify_address;
+use crate::submission::vmta::{self, Selection, VmtaChoice};
+
+/// The maximum number of addresses in the `From` fields of a tenant that has sender domains.
+const MAX_AUTHORS: usize = 100;
+/// The maximum length of a domain.
+const MAX_DOMAIN_CHARS: usize = 255;
+
+/// Checks the domain of the envelope sender. The null sender has none, and is allowed.
+pub(crate) fn check_sender(
+    tenant: &Tenant,
+    config: &Config,
+    settings: &SourceSettings,
+    sender: &ReversePath,
+) -> Result<(), Refusal> {
+    let address = sender.address().filter(|_| !tenant.sender_domains.is_empty());
+    let Some(mut address) = address.cloned() else { return Ok(()) };
+    qualify_address(config, settings, &mut address);
+    check_domain(tenant, address.domain(), "the envelope sender")
+}
+
+/// Checks every address of every `From` field.
+pub(crate) fn check_authors(tenant: &Tenant, headers: &Headers<'_>) -> Result<(), Refusal> {
+    if tenant.sender_domains.is_empty() {
+        return Ok(());
+    }
+    let mut count = 0;
+    for value in headers.all("from") {
+        let domains = authors::domains(&value);
+        count += domains.len();
+        if domains.is_empty() || count > MAX_AUTHORS {
+            let name = &tenant.name;
+            let text = format!("tenant {name} needs 1 to {MAX_AUTHORS} addresses in a From field");
+            return Err(Refusal { reason: Reason::SenderDomain, text });
+        }
+        domains.iter().try_for_each(|domain| check_domain(tenant, domain, "the From field"))?;
+    }
+    Ok(())
+}
+
+fn check_domain(tenant: &Tenant, domain: &str, place: &str) -> Result<(), Refusal> {
+    let shown: String = domain.chars().take(MAX_DOMAIN_CHARS).collect();
+    let key = domain_key(shown.strip_suffix('.').unwrap_or(&shown));
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    let matches = |allowed: &String| match allowed.strip_prefix('*') {
+        Some(suffix) => key.ends_with(suffix) && key.bytes().all(is_plain),
+        None => *allowed == key,
+    };
+    if shown.len() == domain.len() && tenant.sender_domains.iter().any(matches) {
+        return Ok(());
+    }
+    let text = format!("tenant {} may not use the domain \"{shown}\" in {place}", tenant.name);
+    Err(Refusal { reason: Reason::SenderDomain, text })
+}
+
+/// The virtual MTA or pool for a tenant's message. A default that the tenant may not use gives way
+/// to the first of the tenant's that the configuration has.
+pub(crate) fn route(
+    config: &Config,
+    tenant: &Tenant,
+    selection: Selection,
+) -> Result<VmtaChoice, Refusal> {
+    let Selection { choice, is_default } = selection;
+    let (VmtaChoice::One(name) | VmtaChoice::Pool(name)) = &choice;
+    if tenant.vmtas.is_empty() || tenant.vmtas.iter().any(|own| own.eq_ignore_ascii_case(name)) {
+        return Ok(choice);
+    }
+    if !is_default {
+        let text = format!("tenant {} may not use the virtual MTA \"{name}\"", tenant.name);
+        return Err(Refusal { reason: Reason::Vmta, text });
+    }
+    let find = |own: &String| match own.as_str() {
+        DEFAULT_VMTA => Some(VmtaChoice::default_vmta()),
+        name => vmta::find(config, name),
+    };
+    tenant.vmtas.iter().find_map(find).ok_or_else(|| Refusal {
+        reason: Reason::NoVmta,
+        text: format!("none of the virtual MTAs of tenant {} is configured", tenant.name),
+    })
+}
