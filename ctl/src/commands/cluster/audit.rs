@@ -1,5 +1,7 @@
 //! The `audit` command, which checks that all accepted mail is accounted for.
 
+mod tenants;
+
 use std::time::Duration;
 
 use clap::Args;
@@ -20,11 +22,12 @@ use crate::table::{Align, Table};
 pub(crate) const EXAMPLES: &str = "Examples:
   mtactl audit
   mtactl audit --no-bodies --timeout 5m
+  mtactl audit --tenant acme
   mtactl --json audit
 
 All replicas of each partition are read at the same Raft log index, while mail keeps flowing. The
 audit checks that:
-  - accepted = delivered + bounced + deleted + queued
+  - accepted = delivered + bounced + deleted + queued, also for each tenant
   - the counters agree with the stored rows
   - a recipient is in its queue exactly when it is unfinished and not paused
   - all message bodies exist
@@ -32,6 +35,8 @@ audit checks that:
   - the replicas are identical
 
 The exit code is 1 if a check fails, or if a node has a damaged file that is not yet repaired.
+
+The table of tenants has the 20 with the most mail. --json, --xml and --dom list all of them.
 
 The bodies column counts the stored parts that were read. It includes the shared texts of
 campaigns, which outlive their messages by up to two minutes.
@@ -46,8 +51,13 @@ pub(crate) struct Audit {
     #[arg(long)]
     no_bodies: bool,
     /// Timeout for each partition
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
+    // The alias `t` keeps that abbreviation, which would otherwise also match `--tenant`.
+    #[arg(long, alias = "t", value_name = "TIME")]
+    #[arg(default_value = "60s", value_parser = parse_duration)]
     timeout: Duration,
+    /// Show only this tenant's figures among those of the tenants; all checks still run
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
 }
 
 pub(crate) async fn audit(mut client: Client, output: &Output, options: Audit) -> CommandStatus {
@@ -56,11 +66,15 @@ pub(crate) async fn audit(mut client: Client, output: &Output, options: Audit) -
         most_ms: u64::try_from(options.timeout.as_millis()).unwrap_or(u64::MAX),
         point: None,
     };
-    let reply = client.audit(request).await?.into_inner();
+    let mut reply = client.audit(request).await?.into_inner();
+    if let Some(name) = &options.tenant {
+        tenants::select(&mut reply.tenants, &name.to_ascii_lowercase());
+    }
     // Fetch the status after the audit, because the audit itself may detect damage.
     let status = client.status(StatusRequest {}).await?.into_inner();
     let unrepaired = status.damage.iter().filter(|file| file.repair != "repaired").count();
-    let mut answer = CommandOutput::data(text(&reply) + &damage_text(&status.damage), data(&reply));
+    let text = text_with(&reply, options.tenant.is_none()) + &damage_text(&status.damage);
+    let mut answer = CommandOutput::data(text, data(&reply));
     answer.data["damage"] = tree::damage(&status.damage);
     match (findings(&reply), reply.missing.is_empty() && status.missing.is_empty()) {
         (0, true) if unrepaired > 0 => {
@@ -132,7 +146,9 @@ fn possible_duplicates(reply: &AuditReply, figures: &AuditFigures) -> Option<u64
     reply.counts_duplicates.then_some(figures.possible_duplicates)
 }
 
-fn text(reply: &AuditReply) -> String {
+/// The tables and findings. `has_all_tenants` is false if one tenant was selected.
+fn text_with(reply: &AuditReply, has_all_tenants: bool) -> String {
+    let tenants = tenants::text(&reply.tenants, has_all_tenants.then(|| total(reply)).as_ref());
     let mut mail = Table::new(&[
         ("partition", Align::Left),
         ("accepted", Align::Right),
@@ -181,7 +197,13 @@ fn text(reply: &AuditReply) -> String {
     row("total", &total(reply), String::new());
     let duplicates = possible_duplicates(reply, &total(reply))
         .map_or_else(|| "not counted below cluster level 2".to_owned(), |n| n.to_string());
-    let mut text = format!("{}\n{}\nPossible duplicates: {duplicates}\n", mail.text(), kept.text());
+    let text =
+        format!("{}\n{tenants}{}\nPossible duplicates: {duplicates}\n", mail.text(), kept.text());
+    text + &findings_text(reply) + &missing::text(&reply.missing)
+}
+
+fn findings_text(reply: &AuditReply) -> String {
+    let mut text = String::new();
     for p in &reply.partitions {
         for finding in &p.findings {
             text.push_str(&format!("{}: {}\n", p.name, plain(finding)));
@@ -190,7 +212,7 @@ fn text(reply: &AuditReply) -> String {
             text.push_str(&format!("{}: and {} more\n", p.name, p.more_findings));
         }
     }
-    text + &missing::text(&reply.missing)
+    text
 }
 
 fn data(reply: &AuditReply) -> Value {
@@ -209,6 +231,7 @@ fn data(reply: &AuditReply) -> Value {
     json!({
         "partition": reply.partitions.iter().map(partition).collect::<Vec<_>>(),
         "total": numbers(&sum),
+        "tenant": tenants::data(&reply.tenants),
         "difference": i64::try_from(difference(&sum)).unwrap_or(i64::MAX),
         "possibleDuplicates": possible_duplicates(reply, &sum),
         "findings": findings(reply),
@@ -230,6 +253,17 @@ fn numbers(f: &AuditFigures) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn text(reply: &AuditReply) -> String {
+        text_with(reply, true)
+    }
+
+    #[test]
+    fn the_timeout_keeps_its_abbreviations() {
+        for option in ["--t", "--ti", "--te"] {
+            crate::cli::Cli::read(["mtactl", "audit", option, "5s"]).unwrap();
+        }
+    }
 
     fn reply(findings: &[&str]) -> AuditReply {
         let counted = AuditFigures {

@@ -10,7 +10,7 @@ use convoy_proto::admin as proto;
 use convoy_state::api::{AuditError, AuditPoint};
 use convoy_state::codec::DUPLICATES_FORMAT;
 use convoy_state::model::{OutboxPosition, RaftGroupStatus};
-use convoy_state::partition::audit::{AuditTotals, PartitionAudit};
+use convoy_state::partition::audit::{AuditTotals, PartitionAudit, TenantAudit};
 use data_encoding::HEXLOWER;
 use tonic::Status;
 
@@ -45,14 +45,34 @@ pub(crate) async fn audit(
     let mut reply =
         proto::AuditReply { missing, counts_duplicates, ..proto::AuditReply::default() };
     let mut marks = read_marks(marks(ports));
+    let mut tenants = BTreeMap::new();
     for (group, replicas) in partitions(&views) {
-        let results = compare(ports, &request, group, &replicas, &mut marks).await;
+        let mut results = compare(ports, &request, group, &replicas, &mut marks).await;
+        add_tenants(&mut tenants, std::mem::take(&mut results.tenants));
         reply.partitions.push(results);
     }
+    reply.tenants = tenants.into_values().collect();
     for partition in &mut reply.partitions {
         check_marks(partition, &marks);
     }
     Ok(reply)
+}
+
+/// Adds the tenants' figures of one partition to their sums.
+fn add_tenants(
+    sums: &mut BTreeMap<String, proto::AuditedTenant>,
+    parts: Vec<proto::AuditedTenant>,
+) {
+    for part in parts {
+        let sum = sums.entry(part.name.clone()).or_default();
+        sum.name = part.name;
+        sum.accepted += part.accepted;
+        sum.delivered += part.delivered;
+        sum.bounced += part.bounced;
+        sum.deleted += part.deleted;
+        sum.queued_recipients += part.queued_recipients;
+        sum.queued_bytes += part.queued_bytes;
+    }
 }
 
 /// Maps each partition to its replicas on the nodes that responded. The map of a partition may be
@@ -305,6 +325,19 @@ fn partition(node: u64, audited: PartitionAudit) -> proto::AuditedPartition {
         agreeing: Vec::new(),
         acknowledged: Some(mark(audited.group, audited.acknowledged)),
         unfinished: false,
+        tenants: audited.tenants.into_iter().map(tenant).collect(),
+    }
+}
+
+fn tenant((name, f): (String, TenantAudit)) -> proto::AuditedTenant {
+    proto::AuditedTenant {
+        name,
+        accepted: f.accepted,
+        delivered: f.delivered,
+        bounced: f.bounced,
+        deleted: f.deleted,
+        queued_recipients: f.queued_recipients,
+        queued_bytes: f.queued_bytes,
     }
 }
 

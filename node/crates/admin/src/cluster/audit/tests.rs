@@ -70,3 +70,22 @@ fn the_audit_index_is_based_on_the_newest_known_log_index() {
         assert_eq!(last_index(&own, GROUP, &replicas), expected);
     }
 }
+
+#[test]
+fn the_figures_of_tenants_are_summed_over_the_partitions() {
+    let figures = |name: &str, n: u64| {
+        let audited = TenantAudit {
+            accepted: 10 * n,
+            delivered: 4 * n,
+            bounced: 3 * n,
+            deleted: 2 * n,
+            queued_recipients: n,
+            queued_bytes: 50 * n,
+        };
+        tenant((name.to_owned(), audited))
+    };
+    let mut sums = BTreeMap::new();
+    add_tenants(&mut sums, vec![figures("b", 1)]);
+    add_tenants(&mut sums, vec![figures("a", 5), figures("b", 2)]);
+    assert_eq!(sums.into_values().collect::<Vec<_>>(), [figures("a", 5), figures("b", 3)]);
+}
