@@ -20,6 +20,7 @@ SMTP_SERVER_VERSION := 3.21.7
 NODEMAILER_VERSION := 10.6.7
 NODEMAILER := $(TOOLS)/nodemailer/$(SMTP_SERVER_VERSION)-$(NODEMAILER_VERSION)
 DKIMPY_VERSION := 1.1.8
+SPARKPOST_VERSION := 1.3.10
 CODESPELL_VERSION := 2.4.1
 GRPCIO_VERSION := 1.86.0
 
@@ -238,7 +239,7 @@ setup-build:
 	@$(call install,$(BUILD_PACKAGES))
 
 .PHONY: setup-test
-setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION)
+setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/sparkpost-$(SPARKPOST_VERSION)
 	@$(call install,$(TEST_PACKAGES) $(CHAOS_PACKAGES))
 
 # Writes the manual pages of the programs in $(1).
@@ -318,6 +319,10 @@ $(VENV)/dkimpy-$(DKIMPY_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 setup-test: $(VENV)/grpcio-$(GRPCIO_VERSION)
 $(VENV)/grpcio-$(GRPCIO_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	$(VENV)/bin/pip install --quiet grpcio-reflection==$(GRPCIO_VERSION)
+	touch $@
+
+$(VENV)/sparkpost-$(SPARKPOST_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet sparkpost==$(SPARKPOST_VERSION)
 	touch $@
 
 $(VENV)/codespell-$(CODESPELL_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)

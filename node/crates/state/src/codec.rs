@@ -294,6 +294,7 @@ pub fn submit(s: &Submission, body: Vec<proto::BodyRef>) -> proto::Submit {
         records: s.records.iter().map(record).collect(),
         body,
         shared: None,
+        keyed: false,
     }
 }
 

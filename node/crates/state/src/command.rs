@@ -14,6 +14,7 @@ use prost::Message;
 
 use crate::codec;
 use crate::codec::entry_size::MAX_ENTRY_BYTES;
+use crate::idempotency::{IDEMPOTENCY_FORMAT, KeyedRequest};
 use crate::meta::model::Change;
 use crate::meta::pause::PauseChange;
 use crate::model::{AttemptReport, FinalDot, Operation, OutboxPosition, Submission};
@@ -100,6 +101,24 @@ impl Draft {
         Self { format: SHARING_FORMAT, ..Self::new(kind, bodies, submission.records.len()) }
     }
 
+    /// If `keyed` is set, makes the partition remember the id of the submitted message for longer
+    /// than an idempotency key.
+    pub fn keyed(mut self, keyed: bool) -> Self {
+        if let (true, Some(proto::command::Kind::Submit(submit))) = (keyed, &mut self.command.kind)
+        {
+            submit.keyed = true;
+            self.format = self.format.max(IDEMPOTENCY_FORMAT);
+        }
+        self
+    }
+
+    /// A command that reserves an idempotency key, or marks its request as complete.
+    pub fn reserve_key(request: &KeyedRequest, complete: bool) -> Self {
+        let [key, digest] = [request.key, request.digest].map(|hash| Bytes::copy_from_slice(&hash));
+        let kind = proto::command::Kind::ReserveKey(proto::ReserveKey { key, digest, complete });
+        Self { format: IDEMPOTENCY_FORMAT, ..Self::new(kind, Vec::new(), 0) }
+    }
+
     /// A command that stores one chunk of a large body.
     pub fn chunk(id: MessageId, piece: Bytes) -> Self {
         let (mut body, bodies) = place_body(&piece, None);
@@ -178,6 +197,7 @@ impl Draft {
                 | Kind::OutboxAck(_)
                 | Kind::SwitchChange(_)
                 | Kind::MarkUnknown(_)
+                | Kind::ReserveKey(_)
                 | Kind::Expire(_),
             ) => true,
             // Other cluster changes are not idempotent: a retry might be refused because the first
@@ -261,6 +281,7 @@ fn own_bodies(command: &mut proto::Command) -> impl Iterator<Item = &mut proto::
             | Kind::SwitchChange(_)
             | Kind::Cluster(_)
             | Kind::MarkUnknown(_)
+            | Kind::ReserveKey(_)
             | Kind::Expire(_),
         )
         | None => &mut [],

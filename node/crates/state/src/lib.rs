@@ -8,6 +8,7 @@ pub mod damage;
 pub mod excerpt;
 pub mod format;
 pub mod learning;
+pub mod idempotency;
 pub mod machine;
 pub mod meta;
 pub mod model;

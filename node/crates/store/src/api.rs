@@ -4,6 +4,7 @@ mod audit;
 mod dequeue;
 mod excerpts;
 mod export;
+mod idempotency;
 mod in_doubt;
 mod inspect;
 pub(crate) mod meta;

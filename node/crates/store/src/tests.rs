@@ -3,6 +3,7 @@
 mod crash;
 mod damage;
 mod entry_size;
+mod idempotency;
 mod restart;
 mod sharing;
 mod tenants;

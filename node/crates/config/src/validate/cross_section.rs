@@ -458,8 +458,10 @@ impl<'a> Check<'a> {
             self.diagnostics.push(Diagnostic::general(message));
         }
         if !api.listeners.is_empty() && !api.has_keys() && !is_part && !has_links {
-            let message = "no client can submit mail over HTTP: <transmissions-api> has no api-key";
-            self.diagnostics.push(Diagnostic::general(message).with_help("add api-key KEY"));
+            let message =
+                "<transmissions-api> has no api-key: only API key objects can submit mail";
+            let help = "run `mtactl apikey create`, or add api-key KEY";
+            self.diagnostics.push(Diagnostic::general(message).with_help(help));
         }
     }
 

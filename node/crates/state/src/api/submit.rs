@@ -5,6 +5,7 @@ use std::sync::Arc;
 use convoy_base::id::MessageId;
 use futures_util::future::BoxFuture;
 
+use crate::idempotency::{KeyedRequest, Reservation};
 use crate::model::{Accepted, Pressure, Submission, SubmitError};
 use crate::partition::tenants::TenantIndex;
 use crate::sharing::Sharing;
@@ -36,6 +37,26 @@ pub trait Inbox: Send + Sync + 'static {
         once: bool,
     ) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
         if once { self.submit_once(submission) } else { self.submit(submission) }
+    }
+
+    /// Reserves an idempotency key for a request or, if `complete` is set, records that all its
+    /// messages are stored. The default implementation has no keys.
+    fn reserve_key(
+        &self,
+        _request: KeyedRequest,
+        _complete: bool,
+    ) -> BoxFuture<'_, Result<Reservation, SubmitError>> {
+        Box::pin(std::future::ready(Ok(Reservation::Unavailable)))
+    }
+
+    /// Like `submit_shared` with `once`, for a message whose id comes from `reserve_key`. The id is
+    /// remembered for longer than the key.
+    fn submit_keyed(
+        &self,
+        submission: Submission,
+        sharing: Sharing,
+    ) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
+        self.submit_shared(submission, sharing, true)
     }
 
     /// How full the store is. Cheap: reads a value that a background task refreshes.

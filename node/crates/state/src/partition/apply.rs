@@ -6,6 +6,7 @@
 
 mod bases;
 mod duplicates;
+mod idempotency;
 pub mod machine;
 mod operate;
 mod results;

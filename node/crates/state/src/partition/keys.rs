@@ -10,6 +10,7 @@
 //! | Token | `i`, message id | `TokenRow`: a deduplication key |
 //! | Token | `t`, time, message id | empty: deduplication keys by age |
 //! | Token | `m`, message id | `TokenRow` of an open message whose deduplication key has expired |
+//! | Token | `k`, hash | `KeyRow`: an idempotency key, also listed under `t` (format 2) |
 //! | State | `c` | `Counters` |
 //! | State | `a` | position of the outbox's last acknowledgement |
 //! | State | `u`, index, part | `ChunkRow`: a body chunk that no message has claimed |
@@ -37,6 +38,7 @@ const TOMBSTONE_PLACE: u8 = b'g';
 const TOKEN_BY_ID: u8 = b'i';
 const TOKEN_BY_TIME: u8 = b't';
 const OPEN_BY_ID: u8 = b'm';
+const IDEMPOTENCY_KEY: u8 = b'k';
 
 /// The size of a message's position (log index and slot) in a key.
 const POSITION_BYTES: usize = 10;
@@ -192,6 +194,16 @@ pub fn token(id: &[u8]) -> Vec<u8> {
 /// The key by which an open message is found after its deduplication key has expired.
 pub fn open_id(id: &[u8]) -> Vec<u8> {
     [&[OPEN_BY_ID], id].concat()
+}
+
+/// The key of an idempotency key's row. The age index has it in place of a message id.
+pub(crate) fn idempotency_key(hash: &[u8]) -> Vec<u8> {
+    [&[IDEMPOTENCY_KEY], hash].concat()
+}
+
+/// Whether an item of the age index is an idempotency key, which is one byte longer than an id.
+pub(crate) fn is_idempotency_key(item: &[u8]) -> bool {
+    matches!(item, [IDEMPOTENCY_KEY, hash @ ..] if hash.len() == size_of::<u128>())
 }
 
 /// The age index key of a deduplication key. The age index orders deduplication keys by time, for

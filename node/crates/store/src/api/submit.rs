@@ -12,6 +12,7 @@ use convoy_base::id::{GroupId, MessageId};
 use convoy_proto::storage as proto;
 use convoy_state::api::Inbox;
 use convoy_state::command::{CHUNK_BYTES, Draft};
+use convoy_state::idempotency::{KeyedRequest, Reservation};
 use convoy_state::machine::CommandResult;
 use convoy_state::model::{Accepted, Pressure, Submission, SubmitError};
 use convoy_state::partition::tenants::TenantIndex;
@@ -87,12 +88,12 @@ impl Drop for InDoubtGuard {
 impl Inbox for Queue {
     fn submit(&self, submission: Submission) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
         let maybe_at = self.uncertain.group_of(submission.envelope.id);
-        Box::pin(self.submit_to(submission, None, maybe_at))
+        Box::pin(self.submit_to(submission, None, maybe_at, false))
     }
 
     fn submit_once(&self, submission: Submission) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
         let home = self.home_of(submission.envelope.id);
-        Box::pin(self.submit_to(submission, None, home))
+        Box::pin(self.submit_to(submission, None, home, false))
     }
 
     fn submit_shared(
@@ -103,7 +104,24 @@ impl Inbox for Queue {
     ) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
         let id = submission.envelope.id;
         let maybe_at = if once { self.home_of(id) } else { self.uncertain.group_of(id) };
-        Box::pin(self.submit_to(submission, Some(sharing), maybe_at))
+        Box::pin(self.submit_to(submission, Some(sharing), maybe_at, false))
+    }
+
+    fn reserve_key(
+        &self,
+        request: KeyedRequest,
+        complete: bool,
+    ) -> BoxFuture<'_, Result<Reservation, SubmitError>> {
+        Box::pin(self.propose_key(request, complete))
+    }
+
+    fn submit_keyed(
+        &self,
+        submission: Submission,
+        sharing: Sharing,
+    ) -> BoxFuture<'_, Result<Accepted, SubmitError>> {
+        let home = self.home_of(submission.envelope.id);
+        Box::pin(self.submit_to(submission, Some(sharing), home, true))
     }
 
     fn pressure(&self) -> Pressure {
@@ -126,6 +144,7 @@ impl Queue {
         submission: Submission,
         sharing: Option<Sharing>,
         maybe_at: Option<GroupId>,
+        keyed: bool,
     ) -> Result<Accepted, SubmitError> {
         let count = submission.envelope.recipients.len();
         if count == 0 {
@@ -145,7 +164,8 @@ impl Queue {
             None => None,
         };
         let mut guard = InDoubtGuard { uncertain: self.uncertain.clone(), id, group: None };
-        let stored = self.store_somewhere(&submission, encoded.as_ref(), &mut guard, maybe_at);
+        let stored =
+            self.store_somewhere(&submission, encoded.as_ref(), &mut guard, maybe_at, keyed);
         let result = match tokio::time::timeout(self.commit_timeout, stored).await {
             Ok(result) => result,
             Err(_) => Err(SubmitError::Unknown),
@@ -164,6 +184,7 @@ impl Queue {
         encoded: Option<&Encoded>,
         guard: &mut InDoubtGuard,
         mut maybe_at: Option<GroupId>,
+        keyed: bool,
     ) -> Result<Accepted, SubmitError> {
         let id = submission.envelope.id;
         // A partition given in `maybe_at` does not by itself put the message in doubt. Such a
@@ -180,7 +201,8 @@ impl Queue {
             let stored = match preferred.or_else(|| self.partition_for(id, tries)) {
                 Some(group) => {
                     guard.group = Some(group);
-                    let stored = self.store(group, submission, encoded, maybe_at.is_some()).await;
+                    let stored =
+                        self.store(group, submission, encoded, maybe_at.is_some(), keyed).await;
                     if matches!(stored, Err(ProposalFailure::Unknown)) {
                         (maybe_at, in_doubt) = (Some(group), true);
                     }
@@ -222,10 +244,12 @@ impl Queue {
         submission: &Submission,
         encoded: Option<&Encoded>,
         repeated: bool,
+        keyed: bool,
     ) -> Result<ProposalReceipt, ProposalFailure> {
         // The future is boxed so that the submission of a whole body does not have its size.
         if let Some(encoded) = encoded
-            && let Some(result) = Box::pin(self.store_shared(group, submission, encoded)).await
+            && let Some(result) =
+                Box::pin(self.store_shared(group, submission, encoded, keyed)).await
         {
             return result;
         }
@@ -243,7 +267,8 @@ impl Queue {
         let _lent = first.map(|first| self.fresh.lend(group, first, submission.body.clone()));
         let exact = has_pieces || repeated;
         let when = if exact { AckWhen::Applied } else { AckWhen::Committed };
-        self.propose_submission(group, Draft::submit(submission, pieces), when, has_pieces).await
+        let draft = Draft::submit(submission, pieces).keyed(keyed);
+        self.propose_submission(group, draft, when, has_pieces).await
     }
 
     /// Proposes a submission once, here or at the partition's leader.

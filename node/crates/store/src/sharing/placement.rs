@@ -95,6 +95,7 @@ impl Queue {
         group: GroupId,
         submission: &Submission,
         Encoded { base, recipe, crc32 }: &Encoded,
+        keyed: bool,
     ) -> Option<Result<ProposalReceipt, ProposalFailure>> {
         let placed = base.placements.next_body(group)?;
         let full_chunks = u32::try_from(base.text.len() / CHUNK_BYTES).ok()?;
@@ -106,7 +107,7 @@ impl Queue {
             size_bytes: submission.body.len() as u64,
             crc32: *crc32,
         };
-        let draft = Draft::submit_shared(submission, shared, recipe);
+        let draft = Draft::submit_shared(submission, shared, recipe).keyed(keyed);
         // Only the state machine knows whether the base is still there.
         let result = self.propose_submission(group, draft, AckWhen::Applied, false).await;
         if matches!(result, Ok(ProposalReceipt { answer: Some(CommandResult::Refused), .. })) {

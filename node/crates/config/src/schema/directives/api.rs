@@ -14,7 +14,7 @@ pub(super) const TABLE: &[Directive] = &[
         .example("api-key 0123456789abcdef")
         .doc(
             "A key that is accepted in the Authorization header. A client with a valid key may \
-             send to any domain. If no key is configured, no client can submit mail.",
+             send to any domain. Keys from mtactl apikey with the scope send are accepted too.",
         ),
     Directive::new("log-requests", API, BOOLEAN)
         .default("no")

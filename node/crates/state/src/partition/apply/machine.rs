@@ -254,6 +254,7 @@ impl ApplyContext<'_> {
             Kind::Operation(operation) => self.operate(operation),
             Kind::OutboxAck(ack) => self.acknowledge(&ack),
             Kind::Expire(expire) => self.expire(expire.before),
+            Kind::ReserveKey(command) => self.reserve_key(command),
             Kind::MarkUnknown(unknown) => self.mark_unknown(&unknown),
             Kind::SwitchChange(_) | Kind::Cluster(_) => {
                 let what = "a partition received a command for the meta group";

@@ -9,6 +9,7 @@ use prost::Message as _;
 
 use super::machine::{ApplyContext, decode, ensure, part_of};
 use crate::codec;
+use crate::idempotency::ID_LIFETIME;
 use crate::machine::{BodyPart, CommandResult, MachineError, Table};
 use crate::model::Due;
 use crate::partition::index::Effect;
@@ -43,7 +44,9 @@ impl ApplyContext<'_> {
         let position = codec::position(at);
         let row = proto::TokenRow { message: Some(position) };
         self.changes.insert(Table::Token, token, row.encode_to_vec());
-        let by_age = keys::token_at(self.proposed_at, &envelope.id);
+        let now = Timestamp(self.proposed_at);
+        let ages_from = if submit.keyed { now + ID_LIFETIME } else { now };
+        let by_age = keys::token_at(ages_from.0, &envelope.id);
         self.changes.insert(Table::Token, by_age, Vec::new());
         for record in &submit.records {
             self.outbox(record)?;
@@ -184,6 +187,10 @@ impl ApplyContext<'_> {
     /// Removes a deduplication key. If its message is still open, an id lookup row replaces the
     /// key; that row is deleted together with the message.
     fn expire_dedup_key(&mut self, id: &[u8]) -> Result<(), MachineError> {
+        if keys::is_idempotency_key(id) {
+            self.changes.delete(Table::Token, id);
+            return Ok(());
+        }
         let token = keys::token(id);
         if let Some(value) = self.changes.get(Table::Token, &token)? {
             let row: proto::TokenRow = decode(value.as_slice())?;
