@@ -14,6 +14,7 @@ use convoy_dns::mx_cache::MxCache;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{Conditions, Incoming};
 use convoy_state::api::Inbox;
+use convoy_state::meta::directory::Directory;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::{Accepted, Pressure, Submission, SubmitError};
 use convoy_state::sharing::{BodyOwner, Sharing};
@@ -69,6 +70,17 @@ pub(crate) enum Phase {
     Ending,
 }
 
+/// Where the id of a message comes from, which determines how the queue recognises a repetition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum IdSource {
+    /// The id was generated for this message.
+    Random,
+    /// A retry gets the same id, as for the messages of a merge or a pickup file.
+    Repeatable,
+    /// The id is derived from the request's idempotency key.
+    IdempotencyKey,
+}
+
 /// The state shared by all inbound connections.
 pub(crate) struct IngressContext {
     pub(crate) config: Arc<ArcSwap<Config>>,
@@ -81,6 +93,7 @@ pub(crate) struct IngressContext {
     pub(crate) dedup: DedupCache,
     pub(crate) checks: SenderChecks,
     pub(crate) tenants: Tenants,
+    pub(crate) directory: Directory,
     members: watch::Receiver<Arc<Cluster>>,
     dedup_peers: Option<Arc<dyn DedupPeers>>,
     pub(crate) round_robin: PoolRoundRobin,
@@ -129,6 +142,7 @@ impl IngressContext {
     ) -> Self {
         let IngressDeps { living, others, resolver, members, exchangers, warming_up, suppression } =
             deps;
+        let directory = members.borrow().directory.clone();
         let counters = Arc::new(Counters::default());
         Self {
             config,
@@ -141,6 +155,7 @@ impl IngressContext {
             auth_failures: AuthFailures::default(),
             dedup: DedupCache::default(),
             checks: SenderChecks::new(resolver),
+            directory,
             members,
             dedup_peers: others,
             round_robin: PoolRoundRobin::new(living),
@@ -231,9 +246,10 @@ impl IngressContext {
     ) -> Submitted {
         let now = monotonic();
         let (fingerprint, is_named) = Fingerprint::of(passage.client, &incoming);
-        let tenant = tenants::name_of(passage.tenant.as_deref(), &incoming.settings);
+        let tenant = tenants::name_of(passage.request.tenant.as_deref(), &incoming.settings);
         let fingerprint = fingerprint.within_tenant(tenant);
-        let known = self.dedup.take(now, &fingerprint);
+        let keyed = passage.request.keyed_id.map(|id| DedupEntry { id, fate: CommitState::Unknown });
+        let known = keyed.or_else(|| self.dedup.take(now, &fingerprint));
         let id = match known {
             Some(DedupEntry { id, fate: CommitState::Stored }) => {
                 let unconfirmed =
@@ -255,12 +271,15 @@ impl IngressContext {
             Ok(admitted) => admitted,
             Err(reply) => {
                 // The next retry needs the id as much as this one did.
-                known.into_iter().for_each(|entry| self.dedup.insert(now, fingerprint, entry));
+                if let Some(entry) = known.filter(|_| keyed.is_none()) {
+self.dedup.insert(now, fingerprint, entry);
+}
                 return Submitted::Refused(reply);
             }
         };
         // Store in a separate task, so that a client disconnect does not cancel the commit halfway.
-        let storing = Arc::clone(self).store(admitted, passage.owner, fingerprint, lease);
+        let id_source = if keyed.is_some() { IdSource::IdempotencyKey } else { IdSource::Random };
+        let storing = Arc::clone(self).store(admitted, passage.owner, id_source, fingerprint, lease);
         let store = actix_rt::spawn(storing);
         match self.await_commit(store, fingerprint, is_named, id).await {
             Ok(()) => {
@@ -291,7 +310,8 @@ impl IngressContext {
         Reception {
             config,
             tenants: &self.tenants,
-            tenant: passage.tenant.as_deref(),
+            tenant: passage.request.tenant.as_deref(),
+            transactional: passage.request.transactional,
             round_robin: &self.round_robin,
             exchangers: self.exchangers.as_deref(),
             channel: passage.channel,
@@ -324,11 +344,16 @@ impl IngressContext {
         submission: Submission,
         reservation: &Reservation,
         sharing: Sharing,
-        once: bool,
+        id_source: IdSource,
     ) -> Result<Accepted, SubmitError> {
         let owner = within_tenant(sharing.owner, submission.envelope.tenant.as_deref());
         let volume = tenants::volume_of(&submission.envelope);
-        let storing = self.inbox.submit_shared(submission, Sharing { owner, ..sharing }, once);
+        let sharing = Sharing { owner, ..sharing };
+        let storing = match id_source {
+            IdSource::Random => self.inbox.submit_shared(submission, sharing, false),
+            IdSource::Repeatable => self.inbox.submit_shared(submission, sharing, true),
+            IdSource::IdempotencyKey => self.inbox.submit_keyed(submission, sharing),
+        };
         reservation.charge(volume, storing).await
     }
 
@@ -400,6 +425,7 @@ impl IngressContext {
         self: Arc<Self>,
         (submission, reservation): (Submission, Reservation),
         owner: BodyOwner,
+        id_source: IdSource,
         fingerprint: Fingerprint,
         _lease: ByteLease,
     ) -> Result<(), SubmitError> {
@@ -407,7 +433,7 @@ impl IngressContext {
         let (recipients, size_bytes) =
             (submission.envelope.recipients.len(), submission.envelope.size_bytes);
         let result =
-            self.commit(submission, &reservation, Sharing { owner, merge: None }, false).await;
+            self.commit(submission, &reservation, Sharing { owner, merge: None }, id_source).await;
         let fate = match &result {
             Ok(_) => Some(CommitState::Stored),
             Err(SubmitError::Unknown) => Some(CommitState::Unknown),

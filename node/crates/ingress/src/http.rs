@@ -5,10 +5,18 @@
 //! submissions are detected in the same way.
 
 mod address_fields;
+mod credential;
+pub(crate) mod grpc;
 mod mime_builder;
+mod options;
+pub(crate) mod personaliser;
 mod request;
 mod response;
+mod stable_lines;
+mod storing;
+mod template;
 mod transmission;
+mod whole_template;
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -18,12 +26,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use convoy_base::clock::{Timestamp, monotonic};
-use convoy_base::id::MessageId;
 use convoy_config::settings::{AddDate, Config, InboundChecks, SourceSettings};
-use convoy_message::received;
 use convoy_smtp::merge::MessageOrBatch;
-use convoy_smtp::reply::Reply;
-use convoy_smtp::server::{Greeting, Tls};
+use convoy_smtp::server::Tls;
+use convoy_state::idempotency::KeyedRequest;
 use convoy_state::model::SubmitError;
 use convoy_state::sharing::BodyOwner;
 use convoy_tls::connector::verify::Verdict;
@@ -45,19 +51,22 @@ use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 use tracing::{error, info};
 
+use self::credential::{Credential, KeyError, authenticate};
 use self::response::{ApiError, ApiResponse};
+use self::storing::{Job, KEY_CONFLICT, NotStored, Stored, keyed_request};
 use self::transmission::{RequestParser, Transmission};
 use crate::admission::ByteLease;
-use crate::context::{IngressContext, Phase, Submitted, Unconfirmed, refusal};
+use crate::context::{IngressContext, Phase, Unconfirmed, refusal};
 use crate::policy::auth::FAILURE_DELAY;
 use crate::smtp::connection::AcceptedConnection;
 use crate::smtp::listener::ListenerState;
 use crate::smtp::tls_handshake;
-use crate::submission::sharing::Submitter;
-use crate::submission::{ConnectionInfo, SubmitChannel};
+use crate::submission::{ConnectionInfo, RequestOptions, SubmitChannel};
 
 /// The URL path to which transmissions are posted.
 const PATH: &str = "/api/v1/transmissions";
+/// The request header by which a client marks the repetitions of a request.
+const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// Timeout for receiving the request headers, which is also the idle timeout of a connection.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for receiving the request body.
@@ -241,7 +250,8 @@ impl ApiConnection {
         body: &mut Incoming,
     ) -> Result<ApiResponse, ApiResponse> {
         let settings = api_source_settings(config, self.client);
-        let owner = self.authorize(config, &settings, head.headers.get(AUTHORIZATION)).await?;
+        let Credential { owner, tenant } =
+            self.authorize(config, &settings, head.headers.get(AUTHORIZATION)).await?;
         let no = |status, message, description: &str| {
             let code = StatusCode::as_u16(&status);
             ApiResponse::refused(
@@ -249,7 +259,7 @@ impl ApiConnection {
                 &[ApiError { message, description: description.into(), code }],
             )
         };
-        if head.uri.path() != PATH {
+        if head.uri.path().trim_end_matches('/') != PATH {
             return Err(no(StatusCode::NOT_FOUND, "resource not found", PATH));
         }
         if head.method != Method::POST {
@@ -269,60 +279,72 @@ impl ApiConnection {
         if config.api.log_data {
             self.log(">>>", &json);
         }
-        let transmission = self.parse(config, settings, json).await?;
-        let Transmission { posting, accepted, rejected } = transmission;
-        // Adjust the lease from the size of the request to that of the built message. If the lease
-        // cannot grow that far, it keeps its size and the message is submitted anyway.
-        lease.resize(held_bytes(&posting), config.server.max_bytes_in_flight);
-        let id = self.submit(config, posting, owner, lease).await;
-        let id = id.map_err(|reply| ApiResponse::from_reply(&reply))?;
-        Ok(ApiResponse::stored(id, accepted, &rejected))
+        let key = head.headers.get(IDEMPOTENCY_KEY).map(|key| (owner, key.clone()));
+        let json_bytes = json.len() as u64;
+        let (transmission, key) = self.parse(config, settings, json, key).await?;
+        let Transmission { posting, accepted, rejected, warnings, transactional, personaliser } =
+            transmission;
+        // Adjust the lease from the size of the request to that of the built message, unless the
+        // messages are yet to be built. If the lease cannot grow that far, it keeps its size and
+        // the message is submitted anyway.
+        let held = if personaliser.is_some() { json_bytes } else { held_bytes(&posting) };
+        lease.resize(held, config.server.max_bytes_in_flight);
+        let request = RequestOptions { tenant, transactional, keyed_id: None, personaliser };
+        let (channel, client, local) = (SubmitChannel::Api, self.client, self.local);
+        let passage = ConnectionInfo { channel, client, local, owner, request };
+        let job = Job { config: Arc::clone(config), passage, posting, key, lease };
+        let stored = self.submit(job).await.map_err(|why| match why {
+            NotStored::Refused(reply) => ApiResponse::from_reply(&reply),
+            NotStored::KeyConflict => {
+                no(StatusCode::UNPROCESSABLE_ENTITY, "conflict", KEY_CONFLICT)
+            }
+        })?;
+        let warnings: Vec<_> = warnings.into_iter().chain(stored.warning).collect();
+        Ok(ApiResponse::stored(stored.id, accepted, &rejected, &warnings))
     }
 
-    /// Checks the client's API key and returns the owner of its messages. A failure is answered
-    /// after a delay, and a client with too many failures is locked out.
+    /// Checks the client's API key. A failure is answered after a delay, and a client with too many
+    /// failures is locked out.
     async fn authorize(
         &self,
         config: &Config,
         settings: &SourceSettings,
         key: Option<&HeaderValue>,
-    ) -> Result<BodyOwner, ApiResponse> {
+    ) -> Result<Credential, ApiResponse> {
         let (failures, rate) = (&self.shared.auth_failures, settings.max_auth_failure_rate);
         let is_locked = failures.is_locked_out(monotonic(), self.client, rate);
-        if let Some(key) = key.filter(|key| !is_locked && config.api.admits(key.as_bytes())) {
-            return Ok(Submitter::ApiKey(key.as_bytes()).body_owner());
-        }
+        let key = key.filter(|_| !is_locked).ok_or(KeyError::Unknown);
+        let error = match key
+            .and_then(|key| authenticate(config, &self.shared.directory, key.as_bytes()))
+        {
+            Ok(credential) => return Ok(credential),
+            Err(error) => error,
+        };
         if !is_locked {
             failures.record(monotonic(), self.client, rate);
         }
         tokio::time::sleep(FAILURE_DELAY).await;
-        let description = "the Authorization header must hold an api-key of this server".to_owned();
+        let description = error.description().to_owned();
         let fault = ApiError { message: "forbidden", description, code: 403 };
         Err(ApiResponse::refused(StatusCode::FORBIDDEN, &[fault]))
     }
 
-    /// Parses a request into messages on a blocking thread.
+    /// Parses a request into messages on a blocking thread. `key` is the idempotency key and the
+    /// credential that it belongs to.
     async fn parse(
         &self,
         config: &Config,
         settings: SourceSettings,
         json: BytesMut,
-    ) -> Result<Transmission, ApiResponse> {
-        // A template and the first message built from it are in memory together, so each may use
-        // only half of the limit.
-        let max = config.server.max_bytes_in_flight / 2;
-        let terms = RequestParser {
-            max_bytes: settings.max_message_size_bytes.map_or(max, |own| own.min(max)),
-            settings: Arc::new(settings),
-            // A client without a host name identifies itself by an address literal (RFC 5321
-            // 4.1.4).
-            greeting: Greeting {
-                name: format!("[{}]", received::literal(self.client)),
-                esmtp: true,
-            },
-            tls: self.tls.clone(),
-        };
-        let read = spawn_blocking(move || terms.parse(json)).await.map_err(|failed| {
+        key: Option<(BodyOwner, HeaderValue)>,
+    ) -> Result<(Transmission, Option<KeyedRequest>), ApiResponse> {
+        let parser = RequestParser::new(config, settings, self.client, Some(self.tls.clone()));
+        let parsing = spawn_blocking(move || {
+            let key = key.map(|(owner, key)| key_of(owner, &key, &json));
+            let key = key.transpose().map_err(|fault| vec![fault])?;
+            parser.parse(json).map(|transmission| (transmission, key))
+        });
+        let read = parsing.await.map_err(|failed| {
             error!("({}) cannot parse an API request: {failed}", self.number);
             let description = "see the server log".to_owned();
             let fault = ApiError { message: "internal error", description, code: 500 };
@@ -332,37 +354,16 @@ impl ApiConnection {
     }
 
     /// Stores the messages in a separate task, which continues if the client disconnects.
-    async fn submit(
-        &self,
-        config: &Arc<Config>,
-        posting: MessageOrBatch,
-        owner: BodyOwner,
-        lease: ByteLease,
-    ) -> Result<MessageId, Reply> {
-        let (shared, config) = (Arc::clone(&self.shared), Arc::clone(config));
-        let (client, local) = (self.client, self.local);
-        let passage =
-            ConnectionInfo { channel: SubmitChannel::Api, client, local, owner, tenant: None };
+    async fn submit(&self, job: Job) -> Result<Stored, NotStored> {
+        let shared = Arc::clone(&self.shared);
         let storing = actix_rt::spawn(async move {
-            let submitted = match posting {
-                MessageOrBatch::Whole(one) => {
-                    shared.submit(&config, passage, *one, lease, None).await
-                }
-                MessageOrBatch::Each(batch) => {
-                    shared.submit_merge(&config, passage, &batch, &lease, None).await
-                }
-            };
-            match submitted {
-                Submitted::Stored { id, unconfirmed } => {
-                    Ok((id, UnconfirmedGuard { shared, unconfirmed }))
-                }
-                Submitted::Refused(reply) => Err(reply),
-            }
+            let stored = job.run(&shared).await?;
+            Ok((UnconfirmedGuard { shared, unconfirmed: stored.unconfirmed }, stored))
         });
-        let (id, guard) = storing.await.map_err(|failed| {
+        let (guard, stored) = storing.await.unwrap_or_else(|failed| {
             error!("({}) the task storing a message failed: {failed}", self.number);
-            refusal(&SubmitError::Unknown)
-        })??;
+            Err(NotStored::Refused(refusal(&SubmitError::Unknown)))
+        })?;
         // The client is still connected, so the response will most likely arrive. A message without
         // a Message-ID is therefore confirmed at once: if the client sends the same content again,
         // that counts as a new message.
@@ -371,7 +372,7 @@ impl ApiConnection {
         } else {
             *self.last.lock() = Some(guard);
         }
-        Ok(id)
+        Ok(stored)
     }
 
     fn log(&self, direction: &str, text: &[u8]) {
@@ -380,6 +381,14 @@ impl ApiConnection {
             info!("({}) {direction} {}", self.number, sanitize(line));
         }
     }
+}
+
+/// Identifies a request regardless of its white space and the order of its fields, which differs
+/// between runs of some clients.
+fn key_of(owner: BodyOwner, key: &HeaderValue, json: &[u8]) -> Result<KeyedRequest, ApiError> {
+    let mut value: serde_json::Value = request::read_json(json).map_err(ApiError::invalid)?;
+    value.sort_all_objects();
+    keyed_request(owner, key.as_bytes(), &[value.to_string().as_bytes()])
 }
 
 /// Rejects a request body of `length` bytes, announced or received, if it is too large.

@@ -418,6 +418,7 @@ impl Importer {
             client: here,
             local: here,
             findings: None,
+            transactional: false,
             id,
             at: Timestamp::now(),
         };

@@ -13,6 +13,7 @@ pub(crate) mod vmta;
 pub(crate) mod warm_up;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use convoy_base::clock::Timestamp;
@@ -41,6 +42,7 @@ use self::alias::expand_aliases;
 use self::header_options::{dkim_options, require_tls};
 use self::report_processor::{Disposition, ProcessedReport};
 use self::vmta::{PoolRoundRobin, Selection, VmtaChoice};
+use crate::http::personaliser::Personaliser;
 use crate::policy::sender_checks::CheckResults;
 use crate::tenants::{Tenants, rules};
 
@@ -73,8 +75,18 @@ pub(crate) struct ConnectionInfo {
     pub(crate) local: IpAddr,
     /// The submitter, whose messages may share stored text.
     pub(crate) owner: BodyOwner,
-    /// The tenant of the client's user or API key.
-    pub(crate) tenant: Option<String>,
+    pub(crate) request: RequestOptions,
+}
+
+/// What a client's credential, and an HTTP or gRPC request, say about its messages.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RequestOptions {
+    pub(crate) tenant: Option<Arc<str>>,
+    pub(crate) transactional: bool,
+    /// The id that the request's idempotency key gives its first message.
+    pub(crate) keyed_id: Option<MessageId>,
+    /// Builds the messages of a batch, in place of the batch's parts.
+    pub(crate) personaliser: Option<Arc<Personaliser>>,
 }
 
 /// The context in which one message is received.
@@ -93,6 +105,7 @@ pub(crate) struct Reception<'a> {
     pub(crate) local: IpAddr,
     /// The results of the sender checks, or `None` if the source enables no checks.
     pub(crate) findings: Option<&'a CheckResults>,
+    pub(crate) transactional: bool,
     pub(crate) id: MessageId,
     pub(crate) at: Timestamp,
 }
@@ -364,7 +377,7 @@ impl Reception<'_> {
             names_vmta: settings.names_vmta,
             dated_when_sent: false,
             tenant: wishes.tenant,
-            transactional: false,
+            transactional: self.transactional,
             schedule: wishes.schedule,
         }
     }

@@ -1,5 +1,6 @@
 //! Tests of listeners and connections over real sockets, with a fake queue.
 
+mod api;
 mod sharing;
 mod submitters;
 mod suppression;
@@ -27,7 +28,7 @@ use tokio::sync::Semaphore;
 
 use super::*;
 use crate::context::Submitted;
-use crate::submission::{ConnectionInfo, SubmitChannel};
+use crate::submission::{ConnectionInfo, RequestOptions, SubmitChannel};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -615,8 +616,13 @@ fn a_late_commit_is_recognised_on_retry() {
         let submit = async || {
             let (here, lease) = ([127, 0, 0, 1].into(), shared.admission.lease());
             let (channel, owner) = (SubmitChannel::Smtp, BodyOwner([0; 16]));
-            let passage =
-                ConnectionInfo { channel, client: here, local: here, owner, tenant: None };
+            let passage = ConnectionInfo {
+                channel,
+                client: here,
+                local: here,
+                owner,
+                request: RequestOptions::default(),
+            };
             match shared.submit(&config, passage, incoming(&config), lease, None).await {
                 Submitted::Stored { .. } => 250,
                 Submitted::Refused(reply) => reply.code(),

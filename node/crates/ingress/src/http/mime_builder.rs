@@ -13,6 +13,8 @@ use mail_builder::mime::MimePart;
 use super::address_fields;
 use super::request::{Content, File};
 use super::response::ApiError;
+use super::stable_lines::personal_part;
+use super::template::TextKind;
 
 /// Header fields that a request may not set directly, because they are generated from other request
 /// fields or would reveal blind copy recipients.
@@ -29,7 +31,11 @@ const RESERVED_FIELDS: [&str; 9] = [
 ];
 /// Header fields that hold addresses. If such a field needs encoding or folding, it is parsed, so
 /// that only its display names are encoded.
-const ADDRESS_FIELDS: [&str; 9] = [
+const ADDRESS_FIELDS: [&str; 13] = [
+    "from",
+    "to",
+    "reply-to",
+    "bcc",
     "cc",
     "sender",
     "resent-from",
@@ -43,12 +49,16 @@ const ADDRESS_FIELDS: [&str; 9] = [
 /// Maximum octets of a line, excluding CRLF (RFC 5322 2.1.1).
 const MAX_LINE_BYTES: usize = 998;
 /// Octets per line of base64 (RFC 2045 6.8).
-const ENCODED_LINE_BYTES: usize = 76;
+pub(super) const ENCODED_LINE_BYTES: usize = 76;
 
 /// Builds the message except for the `To` field, which differs per recipient. The MIME boundaries
 /// are derived from `seed`, so the same request yields the same message and a duplicate submission
-/// can be detected.
-pub(super) fn build_message(content: &Content, seed: &str) -> Result<Vec<u8>, ApiError> {
+/// can be detected. `is_personal` says whether the texts come from templates.
+pub(super) fn build_message(
+    content: &Content,
+    seed: &str,
+    is_personal: bool,
+) -> Result<Vec<u8>, ApiError> {
     let from = content.from.as_ref().ok_or_else(|| ApiError::missing("content.from"))?;
     let subject = content.subject.as_deref().ok_or_else(|| ApiError::missing("content.subject"))?;
     let mut text = Vec::new();
@@ -61,30 +71,57 @@ pub(super) fn build_message(content: &Content, seed: &str) -> Result<Vec<u8>, Ap
         write_custom_field(&mut text, name, line)?;
     }
     text.extend_from_slice(b"MIME-Version: 1.0\r\n");
-    body(content, seed)?.write_part(&mut text);
+    body(content, seed, is_personal)?.write_part(&mut text);
     // Only a header field can exceed the line limit: long body lines are encoded and wrapped, but a
     // long word in a header field cannot be folded.
-    if text.split(|byte| *byte == b'\n').any(|line| line.len() > MAX_LINE_BYTES + "\r".len()) {
+    check_lines(&text)?;
+    Ok(text)
+}
+
+fn check_lines(text: &[u8]) -> Result<(), ApiError> {
+    let mut start = 0;
+    let mut ends = memchr::memchr_iter(b'\n', text).chain([text.len()]);
+    if ends.any(|end| end - std::mem::replace(&mut start, end + 1) > MAX_LINE_BYTES + "\r".len()) {
         return Err(ApiError::invalid(format!(
             "a header field contains a word of over {MAX_LINE_BYTES} bytes"
         )));
     }
-    Ok(text)
+    Ok(())
+}
+
+/// The kind of text in the header field `name`.
+pub(super) fn kind_of_field(name: &str) -> TextKind {
+    let has_addresses = ADDRESS_FIELDS.iter().any(|own| own.eq_ignore_ascii_case(name));
+    if has_addresses { TextKind::Addresses } else { TextKind::Field }
+}
+
+/// Writes any field, and checks that its lines are not too long.
+pub(super) fn write_checked_field(
+    text: &mut Vec<u8>,
+    name: &str,
+    line: &str,
+) -> Result<(), ApiError> {
+    let start = text.len();
+    write_line(text, &format!("the field {name}"), name, line)?;
+    check_lines(&text[start..])
 }
 
 /// Writes a field from `content.headers`.
 fn write_custom_field(text: &mut Vec<u8>, name: &str, line: &str) -> Result<(), ApiError> {
     let what = format!("content.headers.{name}");
-    let has_name = |names: &[&str]| names.iter().any(|own| own.eq_ignore_ascii_case(name));
-    if !is_field_name(name) || has_name(&RESERVED_FIELDS) {
+    if !is_field_name(name) || RESERVED_FIELDS.iter().any(|own| own.eq_ignore_ascii_case(name)) {
         return Err(ApiError::invalid(format!("{what} cannot be set")));
     }
-    let line = one_line(&what, line)?;
+    write_line(text, &what, name, line)
+}
+
+fn write_line(text: &mut Vec<u8>, what: &str, name: &str, line: &str) -> Result<(), ApiError> {
+    let line = one_line(what, line)?;
     let can_stay = line.is_ascii() && name.len() + ": ".len() + line.len() <= MAX_LINE_BYTES;
-    if !has_name(&ADDRESS_FIELDS) || (can_stay && !line.trim().is_empty()) {
+    if kind_of_field(name) != TextKind::Addresses || (can_stay && !line.trim().is_empty()) {
         write_field(text, name, &value(line));
     } else if !line.trim().is_empty() {
-        match address_fields::list(&what, line) {
+        match address_fields::list(what, line) {
             Ok(list) => write_field(text, name, &list),
             Err(_) if line.is_ascii() => write_field(text, name, &value(line)),
             Err(error) => return Err(error),
@@ -115,9 +152,12 @@ pub(super) fn one_line<'a>(what: &str, text: &'a str) -> Result<&'a str, ApiErro
     Ok(text)
 }
 
-fn body<'a>(content: &'a Content, seed: &str) -> Result<MimePart<'a>, ApiError> {
-    let plain = content.text.as_deref().map(|text| MimePart::new("text/plain", text));
-    let mut html = content.html.as_deref().map(|html| MimePart::new("text/html", html));
+fn body<'a>(content: &'a Content, seed: &str, is_personal: bool) -> Result<MimePart<'a>, ApiError> {
+    let part = |kind: &'a str, text: &'a str| {
+        if is_personal { personal_part(kind, text) } else { MimePart::new(kind, text) }
+    };
+    let plain = content.text.as_deref().map(|text| part("text/plain", text));
+    let mut html = content.html.as_deref().map(|html| part("text/html", html));
     if !content.inline_images.is_empty() {
         let text =
             html.take().ok_or_else(|| ApiError::missing("content.html with inline_images"))?;

@@ -1,13 +1,15 @@
 //! The JSON schema of a request. An unknown field asks for behaviour that is not implemented, so
-//! the request is rejected with an error that names the field.
+//! the request is rejected with an error that names the field. `null` counts as an absent field.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 
 use convoy_message::loose_address::split_list;
+use convoy_message::submitted_text;
+use memchr::memchr2;
 use serde::de::value::MapAccessDeserializer;
-use serde::de::{Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeOwned, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use super::address_fields::MAX_LIST_BYTES;
@@ -17,11 +19,18 @@ use super::address_fields::MAX_LIST_BYTES;
 /// memory.
 pub(super) const MAX_ITEMS: usize = 10_000;
 
+/// Maximum number of JSON values in a request, for the same reason. An object counts as several.
+const MAX_VALUES: usize = 2_000_000;
+const VALUES_PER_OBJECT: usize = 8;
+
+/// Substitution data or metadata.
+pub(super) type Data = serde_json::Map<String, serde_json::Value>;
+
 /// A transmission request: a message and its recipients.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with `recipients` and `content`")]
 pub(super) struct Request {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     pub(super) options: Options,
     #[serde(deserialize_with = "list")]
     pub(super) recipients: Vec<RequestRecipient>,
@@ -30,18 +39,85 @@ pub(super) struct Request {
     /// The job id.
     pub(super) campaign_id: Option<String>,
     pub(super) content: Content,
+    pub(super) substitution_data: Option<Data>,
+    pub(super) metadata: Option<Data>,
+    pub(super) description: Option<String>,
+    pub(super) tracking_domain: Option<String>,
+}
+
+impl Request {
+    pub(super) fn has_metadata(&self) -> bool {
+        self.metadata.is_some() || self.recipients.iter().any(|one| one.metadata.is_some())
+    }
+
+    /// Whether the content consists of templates. Otherwise `{{` is ordinary text.
+    pub(super) fn has_templates(&self) -> bool {
+        self.options.perform_substitutions == Some(true)
+            || self.has_metadata()
+            || self.substitution_data.is_some()
+            || self.recipients.iter().any(|one| one.substitution_data.is_some())
+    }
+}
+
+/// Parses a request body, which may have a byte order mark or be in UTF-16.
+pub(super) fn read_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
+    let json = submitted_text::decode(json).map_err(|error| error.to_string())?;
+    if json.len() * VALUES_PER_OBJECT > MAX_VALUES && count_values(&json) > MAX_VALUES {
+        return Err(format!("the request has more than {MAX_VALUES} JSON values"));
+    }
+    serde_json::from_slice(&json).map_err(|error| match std::str::from_utf8(&json) {
+        Ok(_) => error.to_string(),
+        Err(error) => format!("the request body is not UTF-8 at byte {}", error.valid_up_to()),
+    })
+}
+
+/// Counts the values of JSON text without parsing it.
+fn count_values(mut json: &[u8]) -> usize {
+    let mut count = 0;
+    while let Some(byte) = json.split_off_first() {
+        match byte {
+            b',' | b'[' => count += 1,
+            b'{' => count += VALUES_PER_OBJECT,
+            b'"' => loop {
+                let Some(at) = memchr2(b'"', b'\\', json) else { return count };
+                let is_end = json[at] == b'"';
+                json = json.get(at + if is_end { 1 } else { 2 }..).unwrap_or_default();
+                if is_end {
+                    break;
+                }
+            },
+            _ => {}
+        }
+    }
+    count
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "an object with options")]
 pub(super) struct Options {
     /// Deliver the message only to servers that support UTF-8 in addresses and headers.
+    #[serde(deserialize_with = "nullable")]
     pub(super) smtputf8: bool,
     /// The name of a virtual MTA or pool.
     pub(super) ip_pool: Option<String>,
-    /// Tracking is not supported, but the fields are accepted because many clients send `false`.
+    #[serde(deserialize_with = "nullable")]
+    pub(super) transactional: bool,
+    /// If false, only header fields are templates.
+    pub(super) perform_substitutions: Option<bool>,
+    // The other options are not supported; see `options::check_unsupported`.
+    pub(super) start_time: Option<String>,
+    #[serde(deserialize_with = "nullable")]
     pub(super) open_tracking: bool,
+    #[serde(deserialize_with = "nullable")]
+    pub(super) initial_open: bool,
+    #[serde(deserialize_with = "nullable")]
     pub(super) click_tracking: bool,
+    #[serde(deserialize_with = "nullable")]
+    pub(super) inline_css: bool,
+    #[serde(deserialize_with = "nullable")]
+    pub(super) sandbox: bool,
+    #[serde(deserialize_with = "nullable")]
+    pub(super) skip_suppression: bool,
 }
 
 /// A recipient of the message.
@@ -51,10 +127,14 @@ pub(super) struct RequestRecipient {
     pub(super) address: Mailbox,
     /// The envelope sender for this recipient.
     pub(super) return_path: Option<String>,
+    pub(super) substitution_data: Option<Data>,
+    pub(super) metadata: Option<Data>,
+    #[serde(default, deserialize_with = "list")]
+    pub(super) tags: Vec<IgnoredAny>,
 }
 
 /// The message content: either a complete message or the fields from which to build one.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(
     deny_unknown_fields,
     default,
@@ -73,16 +153,20 @@ pub(super) struct Content {
     pub(super) attachments: Vec<File>,
     #[serde(deserialize_with = "list")]
     pub(super) inline_images: Vec<File>,
+    pub(super) amp_html: Option<String>,
+    pub(super) template_id: Option<String>,
+    #[serde(deserialize_with = "nullable")]
+    pub(super) use_draft_template: bool,
 }
 
 /// An attachment or inline image.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object with `name`, `type` and `data`")]
 pub(super) struct File {
     /// The file name. HTML refers to an inline image as `cid:NAME`.
     pub(super) name: String,
     /// The media type.
-    #[serde(rename = "type")]
+    #[serde(rename = "type", deserialize_with = "nullable")]
     pub(super) kind: String,
     /// The content in base64.
     pub(super) data: String,
@@ -149,12 +233,20 @@ impl<'de> Visitor<'de> for MailboxVisitor {
     }
 }
 
+fn nullable<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de> + Default,
+{
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
+}
+
 fn list<'de, D, T>(deserializer: D) -> Result<Vec<T>, D::Error>
 where
     D: Deserializer<'de>,
     T: Deserialize<'de>,
 {
-    deserializer.deserialize_seq(BoundedListVisitor(PhantomData))
+    deserializer.deserialize_any(BoundedListVisitor(PhantomData))
 }
 
 /// A visitor for a list that stops parsing when the list gets too long.
@@ -165,6 +257,17 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for BoundedListVisitor<T> {
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a list of at most {MAX_ITEMS}")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<Vec<T>, E> {
+        Ok(Vec::new())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Vec<T>, A::Error> {
+        Err(match map.next_key::<String>()?.as_deref() {
+            Some("list_id") => A::Error::custom("recipients.list_id is not supported"),
+            _ => A::Error::invalid_type(serde::de::Unexpected::Map, &self),
+        })
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Vec<T>, A::Error> {
@@ -182,7 +285,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for BoundedListVisitor<T> {
 fn fields<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<String, String>, D::Error> {
-    deserializer.deserialize_map(BoundedMapVisitor)
+    deserializer.deserialize_any(BoundedMapVisitor)
 }
 
 /// A visitor for an object with arbitrary keys that stops parsing when there are too many.
@@ -195,13 +298,17 @@ impl<'de> Visitor<'de> for BoundedMapVisitor {
         write!(f, "an object with at most {MAX_ITEMS} names")
     }
 
+    fn visit_unit<E: Error>(self) -> Result<Self::Value, E> {
+        Ok(BTreeMap::new())
+    }
+
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut fields = BTreeMap::new();
-        while let Some((name, value)) = map.next_entry()? {
+        while let Some((name, value)) = map.next_entry::<String, Option<String>>()? {
             if fields.len() == MAX_ITEMS {
                 return Err(A::Error::invalid_length(MAX_ITEMS + 1, &self));
             }
-            fields.insert(name, value);
+            fields.extend(value.map(|value| (name, value)));
         }
         Ok(fields)
     }

@@ -40,6 +40,26 @@ impl ApiError {
         Self { message: "required field is missing", description, code: 1400 }
     }
 
+    /// An error in a template, or in applying it to a recipient's data.
+    pub(super) fn template(description: impl Into<String>) -> Self {
+        let message = "substitution language syntax error in template content";
+        Self { message, description: description.into(), code: 3000 }
+    }
+
+    /// An error for a message that exceeds the size limit.
+    pub(super) const fn too_big(description: String) -> Self {
+        Self { message: "message too big", description, code: 552 }
+    }
+
+    pub(super) fn needs_smtputf8() -> Self {
+        Self::invalid("UTF-8 in addresses and headers needs allow-smtputf8")
+    }
+
+    /// A warning about a part of an accepted request.
+    pub(super) const fn ignored(description: String) -> Self {
+        Self { message: "ignored", description, code: 200 }
+    }
+
     fn json(&self) -> Value {
         let Self { message, description, code } = self;
         let description: String = description.chars().take(MAX_CHARS).collect();
@@ -61,7 +81,12 @@ pub(super) struct ApiResponse {
 
 impl ApiResponse {
     /// The response for a stored message.
-    pub(super) fn stored(id: MessageId, accepted: usize, rejected: &[ApiError]) -> Self {
+    pub(super) fn stored(
+        id: MessageId,
+        accepted: usize,
+        rejected: &[ApiError],
+        warnings: &[ApiError],
+    ) -> Self {
         let mut results = json!({
             "total_accepted_recipients": accepted,
             "total_rejected_recipients": rejected.len(),
@@ -69,6 +94,9 @@ impl ApiResponse {
         });
         if !rejected.is_empty() {
             results["rcpt_to_errors"] = ApiError::list(rejected);
+        }
+        if !warnings.is_empty() {
+            results["warnings"] = ApiError::list(warnings);
         }
         Self { status: StatusCode::OK, text: json!({ "results": results }).to_string() }
     }
@@ -81,14 +109,12 @@ impl ApiResponse {
     /// Converts an SMTP rejection into a response. A transient reply becomes status 503, or 429 if
     /// the tenant must wait. The client may retry both.
     pub(super) fn from_reply(reply: &Reply) -> Self {
-        let mut line = BytesMut::new();
-        reply.write(&mut line);
+        let description = reply_line(reply);
         let (status, message) = match reply.is_transient() {
             true if is_throttled(reply) => (StatusCode::TOO_MANY_REQUESTS, "too many requests"),
             true => (StatusCode::SERVICE_UNAVAILABLE, "not accepted now"),
             false => (StatusCode::BAD_REQUEST, "not accepted"),
         };
-        let description = String::from_utf8_lossy(&line).trim_end().to_owned();
         Self::refused(status, &[ApiError { message, description, code: reply.code() }])
     }
 
@@ -108,3 +134,11 @@ impl ApiResponse {
         response
     }
 }
+
+/// A reply as an SMTP client would get it, without the final CRLF.
+pub(super) fn reply_line(reply: &Reply) -> String {
+    let mut line = BytesMut::new();
+    reply.write(&mut line);
+    String::from_utf8_lossy(&line).trim_end().to_owned()
+}
+

@@ -1,7 +1,11 @@
 //! Tests that parse typical API requests and check the resulting messages.
 
+mod requests;
+
+use convoy_base::id::MessageId;
 use convoy_message::headers::Headers;
 use convoy_smtp::merge;
+use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{HEADROOM_BYTES, Incoming as Letter};
 
 use super::*;
@@ -10,13 +14,9 @@ use super::*;
 fn read(lines: &str, json: &str) -> Result<Transmission, Vec<ApiError>> {
     let text = format!("host-name mx.example\n<source {{transmissions-api}}>\n{lines}</source>\n");
     let config = Config::from_text(&text).unwrap();
-    let (protocol, cipher) = ("TLSv1.3".to_owned(), "C".to_owned());
-    let terms = RequestParser {
-        settings: Arc::new(api_source_settings(&config, IpAddr::from([192, 0, 2, 1]))),
-        greeting: Greeting { name: "[192.0.2.1]".to_owned(), esmtp: true },
-        tls: Tls { protocol, cipher, client_certificate: None, certificate_user: None },
-        max_bytes: 10_000,
-    };
+    let client = IpAddr::from([192, 0, 2, 1]);
+    let terms = RequestParser::new(&config, api_source_settings(&config, client), client, None);
+    let terms = RequestParser { max_bytes: 10_000, ..terms };
     terms.parse(json.as_bytes())
 }
 
@@ -139,12 +139,12 @@ fn unsupported_and_invalid_fields_are_rejected_by_name() {
     let whole = r#""email_rfc822": "A: b\n\n""#;
     let made = r#""from": "a@z.example", "subject": "x", "text": "y""#;
     for (outside, content, named) in [
-        (r#""metadata": {},"#, whole, "`metadata`"),
-        (r#""options": {"start_time": "now"},"#, whole, "`start_time`"),
-        (r#""options": {"click_tracking": true},"#, whole, "click_tracking"),
+        (r#""override": {},"#, whole, "`override`"),
+        (r#""options": {"start_time": "2030-01-01T00:00:00Z"},"#, whole, "start_time"),
+        (r#""options": {"skip_suppression": true},"#, whole, "skip_suppression"),
         (r#""options": {"ip_pool": "p"},"#, whole, "process-x-virtual-mta"),
         ("", whole, "return_path"),
-        ("", r#""template_id": "t""#, "`template_id`"),
+        ("", r#""template_id": "t""#, "template_id"),
         ("", r#""from": "a@z.example", "subject": "x""#, "content.text or content.html"),
         (
             "",
@@ -186,7 +186,7 @@ fn a_source_may_let_clients_choose_a_virtual_mta() {
 fn responses_use_the_sparkpost_format() {
     let id = MessageId(7);
     let fault = ApiError::missing("x");
-    let stored = ApiResponse::stored(id, 2, std::slice::from_ref(&fault));
+    let stored = ApiResponse::stored(id, 2, std::slice::from_ref(&fault), &[]);
     let value: serde_json::Value = serde_json::from_str(&stored.text).unwrap();
     let results = &value["results"];
     assert_eq!(results["total_accepted_recipients"], 2);
@@ -196,6 +196,8 @@ fn responses_use_the_sparkpost_format() {
     assert_eq!(refused.status, StatusCode::SERVICE_UNAVAILABLE);
     let expected = r#"{"errors":[{"code":"452","description":"452 4.3.1 full","message":"not accepted now"}]}"#;
     assert_eq!(refused.text, expected);
+    let limited = ApiResponse::from_reply(&Reply::new(451, 7, 1, "rate exceeded"));
+    assert_eq!(limited.status, StatusCode::TOO_MANY_REQUESTS);
 }
 
 #[test]

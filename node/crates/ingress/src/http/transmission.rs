@@ -2,27 +2,35 @@
 //! form as that of an SMTP transaction. Performs no I/O.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use bytes::BytesMut;
-use convoy_config::settings::SourceSettings;
+use bytes::{Bytes, BytesMut};
+use convoy_config::settings::{Config, SourceSettings};
 use convoy_message::address::{AddressError, ReversePath};
 use convoy_message::esmtp_params::{BodyType, Notify};
 use convoy_message::headers::Headers;
-use convoy_message::{loose_address, submitted_text};
+use convoy_message::{RecordType, loose_address, received};
+use convoy_proto::submission::SubmitRequest;
 use convoy_smtp::command::{MailFrom, RcptTo};
 use convoy_smtp::merge::{Batch, MergeRecipient, MessageOrBatch, Variables, apply_verp};
 use convoy_smtp::server::{Greeting, HEADROOM_BYTES, Incoming, MessageOverrides, Tls};
 use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 
-use super::request::{Content, MAX_ITEMS, Mailbox, Options, Request, RequestRecipient};
+use super::options::check_unsupported;
+use super::personaliser::{
+    CompiledContent, METADATA_FIELD, MessageRules, Personaliser, RecipientData,
+};
+use super::request::{Content, MAX_ITEMS, Mailbox, Request, RequestRecipient, read_json};
 use super::response::ApiError;
 use super::{address_fields, mime_builder};
 use crate::pickup::parser::{allowed_spelling, push_lines};
 
 /// Maximum characters in a job id or virtual MTA name.
 const MAX_NAME_CHARS: usize = 255;
+/// No valid return path is longer.
+const MAX_PATH_BYTES: usize = 1024;
 /// Number of bytes of the request's hash used in MIME boundaries.
 const SEED_BYTES: usize = 16;
 /// The name of the merge variable that holds a recipient's `To` value.
@@ -32,9 +40,11 @@ const TO: &str = "to";
 pub(super) struct RequestParser {
     pub(super) settings: Arc<SourceSettings>,
     pub(super) greeting: Greeting,
-    pub(super) tls: Tls,
+    pub(super) tls: Option<Tls>,
     /// Maximum message size.
     pub(super) max_bytes: u64,
+    /// Whether accounting records `METADATA_FIELD`.
+    pub(super) records_metadata: bool,
 }
 
 /// A parsed request.
@@ -45,7 +55,14 @@ pub(super) struct Transmission {
     pub(super) accepted: usize,
     /// The errors of the rejected recipients.
     pub(super) rejected: Vec<ApiError>,
+    pub(super) warnings: Vec<ApiError>,
+    pub(super) transactional: bool,
+    /// Builds the messages of `posting`, if each recipient has its own text.
+    pub(super) personaliser: Option<Arc<Personaliser>>,
 }
+
+/// The addresses of rejected recipients, each with the reason.
+pub(super) type Rejections = Vec<(String, String)>;
 
 /// A recipient that passed validation.
 struct ValidRecipient {
@@ -58,59 +75,192 @@ struct ValidRecipient {
 
 /// Message data, preceded by `HEADROOM_BYTES` of free space into which trace fields are written
 /// later.
-struct MessageData {
-    body: BytesMut,
+pub(super) struct MessageData {
+    pub(super) body: BytesMut,
     /// Whether the message was built from fields, and so still needs a `To` field.
-    is_built: bool,
+    pub(super) is_built: bool,
 }
 
 impl RequestParser {
+    pub(super) fn new(
+        config: &Config,
+        settings: SourceSettings,
+        client: IpAddr,
+        tls: Option<Tls>,
+    ) -> Self {
+        // A template and the first message built from it are in memory together, so each may use
+        // only half of the limit.
+        let max = config.server.max_bytes_in_flight / 2;
+        let mut recorded =
+            RecordType::ALL.into_iter().flat_map(|kind| config.accounting_headers(kind));
+        Self {
+            max_bytes: settings.max_message_size_bytes.map_or(max, |own| own.min(max)),
+            settings: Arc::new(settings),
+            // A client without a host name identifies itself by an address literal (RFC 5321
+            // 4.1.4).
+            greeting: Greeting { name: format!("[{}]", received::literal(client)), esmtp: true },
+            tls,
+            records_metadata: recorded.any(|name| name.eq_ignore_ascii_case(METADATA_FIELD)),
+        }
+    }
+
     /// Parses a complete request body.
     pub(super) fn parse(&self, json: impl AsRef<[u8]>) -> Result<Transmission, Vec<ApiError>> {
-        let request = read_request(json.as_ref()).map_err(|why| vec![ApiError::invalid(why)])?;
+        let mut request: Request =
+            read_json(json.as_ref()).map_err(|why| vec![ApiError::invalid(why)])?;
         // A complete message needs no boundaries, and hashing costs more than parsing.
         let is_built = request.content.email_rfc822.is_none();
-        let seed = if is_built { seed(json.as_ref()) } else { String::new() };
+        let seed =
+            if is_built || request.has_templates() { seed(json.as_ref()) } else { String::new() };
         // Free the JSON early: the parsed request is a second copy of the content, and the message
         // will be a third.
         drop(json);
-        let Request { options, recipients, return_path, campaign_id, content } = request;
-        self.check_options(&options).map_err(|fault| vec![fault])?;
-        let most = self.settings.max_rcpt_per_message.and_then(|most| usize::try_from(most).ok());
-        let most = most.map_or(MAX_ITEMS, |most| most.min(MAX_ITEMS));
-        if recipients.len() > most {
-            return Err(vec![ApiError::invalid(format!("there are more than {most} recipients"))]);
-        }
-        let (readers, rejected) = validate_recipients(&self.settings, &recipients, is_built);
+        let warnings = check_unsupported(&request).map_err(|fault| vec![fault])?;
+        self.check_count(request.recipients.len()).map_err(|fault| vec![fault])?;
+        let (readers, rejected) =
+            validate_recipients(&self.settings, &mut request.recipients, is_built);
         if readers.is_empty() {
             let none = ApiError::missing("at least one valid recipient");
             return Err(std::iter::once(none).chain(rejected).collect());
         }
-        let accepted = readers.len();
-        let author = content.from.as_ref().map(|from| from.email.as_str());
-        let path = return_path.as_deref().or(author);
-        let choices = choices(&options, campaign_id);
-        let posting = choices.and_then(|choices| {
-            let letter = message_data(&seed, &content)?;
-            let utf8 = options.smtputf8 || letter.has_utf8_addresses();
-            let mail = self.mail(path, &readers, utf8)?;
-            self.posting(mail, readers, choices, letter)
-        });
-        let posting = posting.map_err(|fault| vec![fault])?;
-        Ok(Transmission { posting, accepted, rejected })
+        let (accepted, transactional) = (readers.len(), request.options.transactional);
+        let (posting, personaliser) =
+            self.messages(request, readers, seed).map_err(|fault| vec![fault])?;
+        Ok(Transmission { posting, accepted, rejected, warnings, transactional, personaliser })
     }
 
-    /// Rejects options that are unsupported or not enabled.
-    fn check_options(&self, options: &Options) -> Result<(), ApiError> {
-        if options.open_tracking || options.click_tracking {
-            return Err(ApiError::invalid(
-                "options.open_tracking and click_tracking can only be false",
-            ));
+    /// Converts a gRPC request. Also returns the number of accepted recipients, and the others.
+    pub(super) fn parse_message(
+        &self,
+        request: &SubmitRequest,
+    ) -> Result<(MessageOrBatch, usize, Rejections), ApiError> {
+        self.check_count(request.recipients.len())?;
+        let (mut readers, mut rejected) = (Vec::new(), Vec::new());
+        for email in &request.recipients {
+            match read_recipient(&self.settings, email) {
+                Ok(rcpt) => readers.push(ValidRecipient { rcpt, sender: None, to: String::new() }),
+                Err(error) => rejected.push((format!("{email:.300}"), error.to_string())),
+            }
         }
-        if options.ip_pool.is_some() && !self.settings.process_x_virtual_mta {
-            return Err(ApiError::invalid("options.ip_pool needs process-x-virtual-mta yes"));
+        if readers.is_empty() {
+            let first = rejected.first().map(|(email, why)| format!(" ({email}: {why})"));
+            return Err(ApiError::missing(&format!(
+                "a valid recipient{}",
+                first.unwrap_or_default()
+            )));
+        }
+        if request.message.is_empty() {
+            return Err(ApiError::missing("message"));
+        }
+        let choices = MessageOverrides {
+            vmta: checked_name("vmta", Some(&request.vmta))?,
+            job: checked_name("job_id", Some(&request.job_id))?,
+            envid: checked_name("env_id", Some(&request.env_id))?,
+            ..MessageOverrides::default()
+        };
+        read_sender(&self.settings, &request.sender)
+            .map_err(|error| ApiError::invalid(format!("sender: {error}")))?;
+        let (accepted, mail) = (readers.len(), self.mail(Some(&request.sender), &readers, false)?);
+        let letter = MessageData { body: normalize_lines(&request.message), is_built: false };
+        Ok((self.posting(mail, readers, choices, letter)?, accepted, rejected))
+    }
+
+    pub(super) fn check_size(&self, message_bytes: usize) -> Result<(), ApiError> {
+        check_size(message_bytes, self.max_bytes)
+    }
+
+    fn check_count(&self, recipients: usize) -> Result<(), ApiError> {
+        let most = self.settings.max_rcpt_per_message.and_then(|most| usize::try_from(most).ok());
+        let most = most.map_or(MAX_ITEMS, |most| most.min(MAX_ITEMS));
+        if recipients > most {
+            return Err(ApiError::invalid(format!("there are more than {most} recipients")));
         }
         Ok(())
+    }
+
+    /// Validates and returns the job id and virtual MTA named in the request.
+    fn choices(&self, request: &Request) -> Result<MessageOverrides, ApiError> {
+        let vmta = checked_name("options.ip_pool", request.options.ip_pool.as_deref())?;
+        if vmta.is_some() && !self.settings.process_x_virtual_mta {
+            return Err(ApiError::invalid("options.ip_pool needs process-x-virtual-mta yes"));
+        }
+        let job = checked_name("campaign_id", request.campaign_id.as_deref())?;
+        Ok(MessageOverrides { vmta, job, ..MessageOverrides::default() })
+    }
+
+    /// Builds the messages for `readers`, which correspond to the recipients of `request`.
+    fn messages(
+        &self,
+        mut request: Request,
+        mut readers: Vec<ValidRecipient>,
+        seed: String,
+    ) -> Result<(MessageOrBatch, Option<Arc<Personaliser>>), ApiError> {
+        let choices = self.choices(&request)?;
+        let mut path = request.return_path.take();
+        let has_path = path.is_some();
+        let personaliser = self.personaliser(&mut request, &readers, path.as_deref(), &seed)?;
+        let letter = match &personaliser {
+            Some(personaliser) => personaliser.message(0)?,
+            None => message_data(&seed, &request.content)?,
+        };
+        if !has_path {
+            path = default_sender(&request.content, &readers);
+        }
+        if let Some(personaliser) = personaliser.as_ref().filter(|_| !has_path) {
+            for (number, reader) in readers.iter_mut().enumerate() {
+                let Some(author) = personaliser.author(number)? else { break };
+                let wrong = |error| ApiError::invalid(format!("content.from: {author}: {error}"));
+                reader.sender.get_or_insert(read_sender(&self.settings, &author).map_err(wrong)?);
+                path = None;
+            }
+        }
+        let utf8 = request.options.smtputf8 || letter.has_utf8_addresses();
+        let mail = self.mail(path.as_deref(), &readers, utf8)?;
+        let Some(personaliser) = personaliser.filter(|_| readers.len() > 1) else {
+            return Ok((self.posting(mail, readers, choices, letter)?, None));
+        };
+        // The batch supplies the envelopes. Its parts only serve to recognise a retry: they are the
+        // first header, which may have a `Message-ID`, and the hash of the request.
+        let header = normalize_lines(Headers::parse(&letter.body[HEADROOM_BYTES..]).section());
+        let header = MessageData { body: header, is_built: false };
+        let mut batch = self.build_batch(mail, readers, &choices, header, true)?;
+        batch.parts.insert(2, Bytes::from(format!("\r\n{seed}\r\n")));
+        Ok((MessageOrBatch::Each(batch), Some(Arc::new(personaliser))))
+    }
+
+    /// Compiles the templates of a request and takes its data. Returns `None` if the content is to
+    /// be sent as it is.
+    fn personaliser(
+        &self,
+        request: &mut Request,
+        readers: &[ValidRecipient],
+        path: Option<&str>,
+        seed: &str,
+    ) -> Result<Option<Personaliser>, ApiError> {
+        if !request.has_templates() {
+            return Ok(None);
+        }
+        let in_bodies = request.options.perform_substitutions != Some(false);
+        let content = CompiledContent::new(&request.content, in_bodies, readers.len())?;
+        let adds_metadata = self.records_metadata && request.has_metadata();
+        if !content.has_tags() && !adds_metadata {
+            return Ok(None);
+        }
+        let author = request.content.from.as_ref().map(|from| from.email.as_str());
+        let path = path.or(author).filter(|path| path.len() <= MAX_PATH_BYTES);
+        let data = |(given, reader): (RequestRecipient, &ValidRecipient)| RecipientData {
+            address: given.address,
+            to: reader.to.clone(),
+            return_path: given.return_path.or_else(|| path.map(str::to_owned)),
+            substitution_data: given.substitution_data,
+            metadata: given.metadata,
+        };
+        let recipients = request.recipients.drain(..).zip(readers).map(data).collect();
+        let (max_bytes, allows_smtputf8) = (self.max_bytes, self.settings.allow_smtputf8);
+        let rules =
+            MessageRules { seed: seed.to_owned(), max_bytes, allows_smtputf8, adds_metadata };
+        let common = (request.substitution_data.take(), request.metadata.take());
+        Ok(Some(Personaliser::new(content, rules, common, recipients)))
     }
 
     /// Builds the equivalent of the `MAIL FROM` command and its parameters.
@@ -136,7 +286,7 @@ impl RequestParser {
         };
         let smtputf8 = utf8 || !path.is_ascii() || !readers.iter().all(is_ascii);
         if smtputf8 && !self.settings.allow_smtputf8 {
-            return Err(ApiError::invalid("UTF-8 in addresses and headers needs allow-smtputf8"));
+            return Err(ApiError::needs_smtputf8());
         }
         Ok(MailFrom {
             path,
@@ -159,29 +309,28 @@ impl RequestParser {
         choices: MessageOverrides,
         letter: MessageData,
     ) -> Result<MessageOrBatch, ApiError> {
+        letter.check_size(self.max_bytes)?;
         let text = &letter.body[HEADROOM_BYTES..];
-        if text.len() as u64 > self.max_bytes {
-            let description = format!("the message has more than {} bytes", self.max_bytes);
-            return Err(ApiError { message: "message too big", description, code: 552 });
-        }
         if !text.is_ascii() {
             mail.body = BodyType::EightBitMime;
         }
         let is_named = Headers::first(text, "message-id").is_some();
         let is_same = !letter.is_built || readers.iter().all(|reader| reader.to == readers[0].to);
         let has_paths = readers.iter().any(|reader| reader.sender.is_some());
-        let is_apart = has_paths || self.settings.verp_default && readers.len() > 1;
+        // VERP and a `bcc` copy make several messages, and only a batch built here has `choices`.
+        let has_others = readers.len() > 1 || self.settings.bcc.is_some();
+        let is_apart = has_paths || self.settings.verp_default && has_others;
         // A message with one recipient and no Message-ID also becomes a batch, because
         // deduplication recognises a retried batch even if it has no Message-ID.
         if !is_same || is_apart || readers.len() == 1 && !is_named {
-            return self.build_batch(mail, readers, &choices, letter, is_same);
+            let batch = self.build_batch(mail, readers, &choices, letter, is_same)?;
+            return Ok(MessageOrBatch::Each(batch));
         }
-        let body =
-            if letter.is_built { letter.with_to_field(&readers[0].to, false) } else { letter.body };
+        let body = letter.addressed_to(&readers[0].to);
         let incoming = Incoming {
             greeting: self.greeting.clone(),
             settings: Arc::clone(&self.settings),
-            tls: Some(self.tls.clone()),
+            tls: self.tls.clone(),
             user: None,
             mail,
             recipients: readers.into_iter().map(|reader| reader.rcpt).collect(),
@@ -198,7 +347,7 @@ impl RequestParser {
         choices: &MessageOverrides,
         letter: MessageData,
         is_same: bool,
-    ) -> Result<MessageOrBatch, ApiError> {
+    ) -> Result<Box<Batch>, ApiError> {
         let has_names = letter.is_built && !is_same;
         let mut body = match (letter.is_built, is_same) {
             (false, _) => letter.body,
@@ -212,6 +361,7 @@ impl RequestParser {
                 ("*from", sender),
                 ("*vmta", choices.vmta.clone()),
                 ("*jobid", choices.job.clone()),
+                ("*envid", choices.envid.clone()),
                 (TO, has_names.then_some(reader.to)),
             ];
             let given = given.into_iter().filter_map(|(name, value)| Some((name, value?)));
@@ -226,24 +376,33 @@ impl RequestParser {
         let recipients: Vec<MergeRecipient> =
             readers.into_iter().map(personal).collect::<Result<_, _>>()?;
         let text = body.split_off(HEADROOM_BYTES).freeze();
-        Ok(MessageOrBatch::Each(Box::new(Batch {
+        Ok(Box::new(Batch {
             greeting: self.greeting.clone(),
             settings: Arc::clone(&self.settings),
-            tls: Some(self.tls.clone()),
+            tls: self.tls.clone(),
             user: None,
             mail,
             recipients,
             parts: BTreeMap::from([(1, text)]),
             has_names,
-        })))
+        }))
     }
 }
 
 impl MessageData {
+    pub(super) fn check_size(&self, max_bytes: u64) -> Result<(), ApiError> {
+        check_size(self.body.len() - HEADROOM_BYTES, max_bytes)
+    }
+
+    /// The complete message for a recipient whose `To` field is `to`.
+    pub(super) fn addressed_to(self, to: &str) -> BytesMut {
+        if self.is_built { self.with_to_field(to, false) } else { self.body }
+    }
+
     /// Whether the message was built from request fields and has non-ASCII addresses in its header.
     /// The builder encodes all other header text as ASCII, so any non-ASCII byte belongs to an
     /// address.
-    fn has_utf8_addresses(&self) -> bool {
+    pub(super) fn has_utf8_addresses(&self) -> bool {
         self.is_built && !Headers::parse(&self.body[HEADROOM_BYTES..]).section().is_ascii()
     }
 
@@ -272,13 +431,28 @@ impl MessageData {
     }
 }
 
-/// Parses the JSON, which may have a byte order mark or be in UTF-16.
-fn read_request(json: &[u8]) -> Result<Request, String> {
-    let json = submitted_text::decode(json).map_err(|error| error.to_string())?;
-    serde_json::from_slice(&json).map_err(|error| match std::str::from_utf8(&json) {
-        Ok(_) => error.to_string(),
-        Err(error) => format!("the request body is not UTF-8 at byte {}", error.valid_up_to()),
-    })
+fn check_size(message_bytes: usize, max_bytes: u64) -> Result<(), ApiError> {
+    if message_bytes as u64 > max_bytes {
+        return Err(ApiError::too_big(format!("the message has more than {max_bytes} bytes")));
+    }
+    Ok(())
+}
+
+/// The return path of a request that names none: the address in the `From` field.
+fn default_sender(content: &Content, readers: &[ValidRecipient]) -> Option<String> {
+    let Some(whole) = &content.email_rfc822 else {
+        return content.from.as_ref().map(|from| from.email.clone());
+    };
+    if readers.iter().all(|reader| reader.sender.is_some()) {
+        return None;
+    }
+    let from = Headers::first(&normalize_lines(whole.as_bytes())[HEADROOM_BYTES..], "from")?;
+    Some(Mailbox::parse(&from).email).filter(|email| !email.is_empty() && !email.contains("{{"))
+}
+
+fn read_recipient(settings: &SourceSettings, text: &str) -> Result<RcptTo, AddressError> {
+    let address = allowed_spelling(settings, loose_address::parse(text, None)?);
+    Ok(RcptTo { address, notify: Notify::Unspecified, orcpt: None })
 }
 
 fn read_sender(settings: &SourceSettings, text: &str) -> Result<ReversePath, AddressError> {
@@ -288,19 +462,17 @@ fn read_sender(settings: &SourceSettings, text: &str) -> Result<ReversePath, Add
     Ok(ReversePath::Address(allowed_spelling(settings, loose_address::parse(text, None)?)))
 }
 
-/// Splits the recipients into valid ones and the errors of the others.
+/// Returns the valid recipients and the errors of the others, which are removed from `recipients`.
 fn validate_recipients(
     settings: &SourceSettings,
-    recipients: &[RequestRecipient],
+    recipients: &mut Vec<RequestRecipient>,
     is_made: bool,
 ) -> (Vec<ValidRecipient>, Vec<ApiError>) {
     let (mut readers, mut rejected) = (Vec::with_capacity(recipients.len()), Vec::new());
-    for receiver in recipients {
-        match validate_recipient(settings, receiver, is_made) {
-            Ok(reader) => readers.push(reader),
-            Err(fault) => rejected.push(fault),
-        }
-    }
+    recipients.retain(|receiver| {
+        let valid = validate_recipient(settings, receiver, is_made);
+        valid.map(|reader| readers.push(reader)).map_err(|fault| rejected.push(fault)).is_ok()
+    });
     (readers, rejected)
 }
 
@@ -311,10 +483,9 @@ fn validate_recipient(
 ) -> Result<ValidRecipient, ApiError> {
     let Mailbox { email, .. } = &receiver.address;
     let wrong = |error| ApiError::invalid(format!("recipient {email}: {error}"));
-    let address = allowed_spelling(settings, loose_address::parse(email, None).map_err(wrong)?);
     let sender = receiver.return_path.as_deref().map(|path| read_sender(settings, path));
     Ok(ValidRecipient {
-        rcpt: RcptTo { address, notify: Notify::Unspecified, orcpt: None },
+        rcpt: read_recipient(settings, email).map_err(wrong)?,
         sender: sender.transpose().map_err(wrong)?,
         to: if is_made { address_fields::to_field(&receiver.address)? } else { String::new() },
     })
@@ -322,12 +493,17 @@ fn validate_recipient(
 
 /// Builds the message data, with every line ending in CRLF.
 fn message_data(seed: &str, content: &Content) -> Result<MessageData, ApiError> {
-    let Some(whole) = &content.email_rfc822 else {
-        return Ok(MessageData {
-            body: normalize_lines(&mime_builder::build_message(content, seed)?),
-            is_built: true,
-        });
+    let whole = whole_message(content)?;
+    let body = match whole {
+        Some(whole) => normalize_lines(whole.as_bytes()),
+        None => normalize_lines(&mime_builder::build_message(content, seed, false)?),
     };
+    Ok(MessageData { body, is_built: whole.is_none() })
+}
+
+/// The complete message, if the content has that form.
+pub(super) fn whole_message(content: &Content) -> Result<Option<&str>, ApiError> {
+    let Some(whole) = &content.email_rfc822 else { return Ok(None) };
     let others = [&content.text, &content.html, &content.subject, &content.reply_to];
     let has_pieces = others.iter().any(|piece| piece.is_some())
         || content.from.is_some()
@@ -339,10 +515,10 @@ fn message_data(seed: &str, content: &Content) -> Result<MessageData, ApiError> 
             "content.email_rfc822 cannot be combined with other content fields",
         ));
     }
-    Ok(MessageData { body: normalize_lines(whole.as_bytes()), is_built: false })
+    Ok(Some(whole))
 }
 
-fn normalize_lines(text: &[u8]) -> BytesMut {
+pub(super) fn normalize_lines(text: &[u8]) -> BytesMut {
     let mut body = BytesMut::with_capacity(HEADROOM_BYTES + text.len() + text.len() / 16);
     body.resize(HEADROOM_BYTES, 0);
     push_lines(&mut body, text, false);
@@ -355,18 +531,11 @@ fn seed(json: &[u8]) -> String {
     HEXLOWER.encode(&Sha256::digest(json)[..SEED_BYTES])
 }
 
-/// Validates and returns the job id and virtual MTA named in the request.
-fn choices(options: &Options, job: Option<String>) -> Result<MessageOverrides, ApiError> {
-    let given = |what: &str, name: Option<String>| {
-        let name = name.filter(|name| !name.is_empty());
-        let is_bad = |name: &String| {
-            name.chars().count() > MAX_NAME_CHARS || name.chars().any(char::is_control)
-        };
-        match name.as_ref().is_some_and(is_bad) {
-            true => Err(ApiError::invalid(format!("{what} is too long or has control characters"))),
-            false => Ok(name),
-        }
-    };
-    let vmta = given("options.ip_pool", options.ip_pool.clone())?;
-    Ok(MessageOverrides { vmta, job: given("campaign_id", job)?, ..MessageOverrides::default() })
+/// Validates an id or the name of a virtual MTA. An empty one counts as absent.
+fn checked_name(what: &str, name: Option<&str>) -> Result<Option<String>, ApiError> {
+    let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(None) };
+    if name.chars().count() > MAX_NAME_CHARS || name.chars().any(char::is_control) {
+        return Err(ApiError::invalid(format!("{what} is too long or has control characters")));
+    }
+    Ok(Some(name.to_owned()))
 }

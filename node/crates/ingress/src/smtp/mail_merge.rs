@@ -24,11 +24,11 @@ use tokio::sync::Mutex;
 use tracing::warn;
 
 use crate::admission::{ByteLease, merge_budget};
-use crate::context::{IngressContext, Submitted, Unconfirmed, commit_timeout_reply, refusal};
+use crate::context::{IdSource, IngressContext, Submitted, Unconfirmed, commit_timeout_reply, refusal};
 use crate::policy::sender_checks::CheckResults;
 use crate::submission::dedup::{CommitState, DedupEntry, Fingerprint, MergeHasher};
 use crate::submission::sharing::merged_body;
-use crate::submission::{ConnectionInfo, Reception, SubmitChannel};
+use crate::submission::{ConnectionInfo, Reception, RequestOptions, SubmitChannel};
 use crate::tenants::{self, Demand, Reservation};
 
 /// Maximum number of messages built at a time.
@@ -56,13 +56,22 @@ impl IngressContext {
             date: received::date(at),
             expands_undefined: config.server.mailmerge_expands_undefined,
         };
-        let first = MessageId::generate();
+        let first = passage.request.keyed_id.unwrap_or_else(MessageId::generate);
         let mut merge =
             Merge { shared: self, config, passage, batch, text, findings, terms, first, at };
         let mut plan = match merge.check().await {
             Ok(plan) => plan,
             Err(reply) => return Submitted::Refused(reply),
         };
+        if merge.passage.request.keyed_id.is_some() {
+            // The key alone decides whether the request is a repetition.
+            if let Err(reply) = merge.admit(&mut plan, &Progress::default()).await {
+                return Submitted::Refused(reply);
+            }
+            let stored = merge.store(&plan, &mut Progress::default()).await;
+            let stored = stored.map(|()| Submitted::Stored { id: first, unconfirmed: None });
+            return stored.unwrap_or_else(Submitted::Refused);
+        }
         let fingerprint = merge.fingerprint().await;
         if let Some(token) = self.dedup.take(monotonic(), &fingerprint) {
             merge.first = token.id;
@@ -106,13 +115,8 @@ impl IngressContext {
             expands_undefined: config.server.mailmerge_expands_undefined,
         };
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        let passage = ConnectionInfo {
-            channel: SubmitChannel::Pickup,
-            client: here,
-            local: here,
-            owner,
-            tenant: None,
-        };
+        let (channel, request) = (SubmitChannel::Pickup, RequestOptions::default());
+        let passage = ConnectionInfo { channel, client: here, local: here, owner, request };
         let (shared, findings) = (self, None);
         let merge = Merge { shared, config, passage, batch, text, findings, terms, first, at };
         let mut plan = merge.check().await.map_err(|reply| match reply.is_transient() {
@@ -205,7 +209,11 @@ impl Merge<'_> {
         }
         for (number, personal) in self.batch.recipients.iter().enumerate() {
             let reception = self.reception(number);
-            let header = self.batch.header(personal, &self.terms);
+            let mut header = self.batch.header(personal, &self.terms);
+            if let Some(personaliser) = &self.passage.request.personaliser {
+                personaliser.personalise(number, &mut header).await?;
+                plan.sizes[number] = (header.body.len() - HEADROOM_BYTES) as u64;
+            }
             reception.check(&header)?;
             if reception.needs_separate_copy(header) {
                 plan.copies.push(number);
@@ -221,7 +229,7 @@ impl Merge<'_> {
     /// stops the merge halfway.
     async fn admit(&self, plan: &mut MergePlan, progress: &Progress) -> Result<(), Reply> {
         let all = &self.shared.tenants;
-        let tenant = all.find(self.passage.tenant.as_deref(), &self.batch.settings)?;
+        let tenant = all.find(self.passage.request.tenant.as_deref(), &self.batch.settings)?;
         let Some(tenant) = tenant.filter(|tenant| tenants::has_limits(&tenant.value)) else {
             return Ok(());
         };
@@ -229,8 +237,11 @@ impl Merge<'_> {
             (vec![Volume::default(); plan.sizes.len()], Pacer::default());
         for number in (progress.from..volumes.len()).filter(|n| !progress.others.contains(n)) {
             let copy = number.checked_sub(self.batch.recipients.len());
-            let personal = &self.batch.recipients[copy.map_or(number, |copy| plan.copies[copy])];
-            let mut header = self.batch.header(personal, &self.terms);
+            let recipient = copy.map_or(number, |copy| plan.copies[copy]);
+            let mut header = self.batch.header(&self.batch.recipients[recipient], &self.terms);
+            if let Some(personaliser) = &self.passage.request.personaliser {
+                personaliser.personalise(recipient, &mut header).await?;
+            }
             header.choices.is_copy = copy.is_some();
             volumes[number] = self.reception(number).measure(header, plan.sizes[number])?;
             pacer.count(plan.sizes[number]).await;
@@ -246,7 +257,7 @@ impl Merge<'_> {
         for personal in &self.batch.recipients {
             pacer.count(hasher.add(personal)).await;
         }
-        let tenant = tenants::name_of(self.passage.tenant.as_deref(), &self.batch.settings);
+        let tenant = tenants::name_of(self.passage.request.tenant.as_deref(), &self.batch.settings);
         hasher.finish(self.batch).within_tenant(tenant)
     }
 
@@ -261,6 +272,7 @@ impl Merge<'_> {
     fn shared_template(&self, plan: &MergePlan) -> Option<SharedTemplate<'_>> {
         let template_bytes: u64 = self.batch.parts.values().map(|part| part.len() as u64).sum();
         if plan.sizes.len() < MIN_TEMPLATE_MESSAGES
+            || self.passage.request.personaliser.is_some()
             || plan.sizes.iter().sum::<u64>() <= template_bytes
         {
             return None;
@@ -366,7 +378,12 @@ impl Merge<'_> {
         if !has_room || shared.inbox.pressure() != Pressure::Normal {
             return Err(refusal(&SubmitError::Busy));
         }
-        let (incoming, copied) = self.expand(number, plan, template);
+        let (mut incoming, copied) = self.expand(number, plan, template);
+        if let Some(personaliser) = &self.passage.request.personaliser {
+            let copy = number.checked_sub(self.batch.recipients.len());
+            let recipient = copy.map_or(number, |copy| plan.copies[copy]);
+            personaliser.personalise(recipient, &mut incoming).await?;
+        }
         let mut submission = self.reception(number).compose(incoming)?;
         let merge =
             template.and_then(|one| merged_body(one.scanned.text(), copied, &submission.body));
@@ -378,7 +395,9 @@ impl Merge<'_> {
         let (recipients, size_bytes) =
             (submission.envelope.recipients.len(), submission.envelope.size_bytes);
         let sharing = Sharing { owner: self.passage.owner, merge };
-        let storing = shared.commit(submission, &plan.reservation, sharing, true);
+        let is_keyed = self.passage.request.keyed_id.is_some();
+        let id_source = if is_keyed { IdSource::IdempotencyKey } else { IdSource::Repeatable };
+        let storing = shared.commit(submission, &plan.reservation, sharing, id_source);
         let storing = tokio::time::timeout(self.patience(), storing);
         let accepted =
             storing.await.map_err(|_| commit_timeout_reply())?.map_err(|error| refusal(&error))?;

@@ -81,6 +81,7 @@ impl Case {
             client: IpAddr::from([198, 51, 100, 7]),
             local: IpAddr::from([192, 0, 2, 20]),
             findings,
+            transactional: false,
             id: MessageId(1),
             at: Timestamp(1_700_000_000_000),
         };

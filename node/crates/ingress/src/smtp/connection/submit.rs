@@ -18,7 +18,7 @@ use crate::admission::ByteLease;
 use crate::context::Submitted;
 use crate::policy::sender_checks::CheckResults;
 use crate::submission::sharing::Submitter;
-use crate::submission::{ConnectionInfo, SubmitChannel, qualify_address};
+use crate::submission::{ConnectionInfo, RequestOptions, SubmitChannel, qualify_address};
 
 /// Maximum bytes of a message logged under `log-data`.
 const MAX_LOGGED_BYTES: usize = 64 * 1024;
@@ -121,13 +121,8 @@ impl Connection {
         let anonymous = Submitter::Anonymous { source: &settings.name, client: self.client };
         let owner = user.map_or(anonymous, Submitter::User).body_owner();
         let local = self.local.ip().to_canonical();
-        Ok(ConnectionInfo {
-            channel: SubmitChannel::Smtp,
-            client: self.client,
-            local,
-            owner,
-            tenant,
-        })
+        let request = RequestOptions { tenant: tenant.map(Into::into), ..RequestOptions::default() };
+        Ok(ConnectionInfo { channel: SubmitChannel::Smtp, client: self.client, local, owner, request })
     }
 
     /// Whether the client disconnected while its mail was being stored. The end of the stream comes

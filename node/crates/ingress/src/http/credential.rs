@@ -1,0 +1,62 @@
+//! The API keys that may submit mail: those of the configuration, and key objects with the scope
+//! `send`.
+
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_config::settings::Config;
+use convoy_proto::objects::Scope;
+use convoy_state::meta::directory::Directory;
+use convoy_state::sharing::BodyOwner;
+
+use crate::submission::sharing::Submitter;
+
+/// An authenticated client.
+pub(super) struct Credential {
+    /// Identifies the credential, for shared bodies and idempotency keys.
+    pub(super) owner: BodyOwner,
+    pub(super) tenant: Option<Arc<str>>,
+}
+
+/// Why a client may not submit mail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum KeyError {
+    /// The key does not exist, is revoked or has expired.
+    Unknown,
+    NoScope,
+}
+
+impl KeyError {
+    pub(super) const fn description(self) -> &'static str {
+        match self {
+            Self::Unknown => "the Authorization header must hold an api-key of this server",
+            Self::NoScope => "the API key does not have the scope send",
+        }
+    }
+}
+
+/// Checks the value of an `Authorization` field: a key, alone or after `Bearer`.
+pub(super) fn authenticate(
+    config: &Config,
+    directory: &Directory,
+    field: &[u8],
+) -> Result<Credential, KeyError> {
+    let token = match field.split_at_checked("bearer ".len()) {
+        Some((scheme, token))
+            if scheme.eq_ignore_ascii_case(b"bearer ") && !config.api.admits(field) =>
+        {
+            token.trim_ascii()
+        }
+        _ => field,
+    };
+    let owner = Submitter::ApiKey(token).body_owner();
+    if config.api.admits(token) {
+        return Ok(Credential { owner, tenant: None });
+    }
+    let entry = directory.authenticate(token, Timestamp::now()).ok_or(KeyError::Unknown)?;
+    let key = &entry.value;
+    if !key.scopes().any(|scope| scope == Scope::Send) {
+        return Err(KeyError::NoScope);
+    }
+    Ok(Credential { owner, tenant: (!key.tenant.is_empty()).then(|| key.tenant.as_str().into()) })
+}

@@ -1,0 +1,196 @@
+//! Submission over gRPC. A call is treated like a transmission with a complete message; the node
+//! supplies the server.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use convoy_config::settings::Config;
+use convoy_proto::objects::Tenant;
+use convoy_proto::submission::{RejectedRecipient, SubmitReply, SubmitRequest};
+use convoy_smtp::reply::Reply;
+use convoy_state::idempotency::KeyedRequest;
+use convoy_state::model::SubmitError;
+use convoy_state::sharing::BodyOwner;
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+
+use super::credential::{Credential, KeyError, authenticate};
+use crate::tenants::refusal::is_throttled;
+use super::response::{ApiError, reply_line};
+use super::storing::{Job, KEY_CONFLICT, NotStored, Stored, keyed_request};
+use super::transmission::RequestParser;
+use super::{MAX_BODY_BYTES, api_source_settings};
+use crate::Ingress;
+use crate::context::refusal;
+use crate::submission::sharing::Submitter;
+use crate::submission::{ConnectionInfo, RequestOptions, SubmitChannel};
+
+/// Maximum size of an encoded request.
+pub const MAX_GRPC_REQUEST_BYTES: usize = MAX_BODY_BYTES as usize;
+/// The address that a gRPC caller has in source settings, trace fields and accounting.
+const CLIENT: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+/// The caller of a gRPC submission.
+#[derive(Clone, Copy)]
+pub enum GrpcCaller<'a> {
+    /// A caller that the server has authorised as an operator, with its name.
+    Operator(&'a str),
+    /// A caller with this `authorization` metadata, which has not been checked yet.
+    ApiKey(&'a [u8]),
+}
+
+/// Why a gRPC submission failed. Each variant has the name of its status code.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GrpcRefusal {
+    /// The API key is unknown, revoked or expired.
+    Unauthenticated(String),
+    /// The API key does not allow the request.
+    PermissionDenied(String),
+    /// The request is refused permanently.
+    InvalidArgument(String),
+    /// The idempotency key belongs to a different request.
+    AlreadyExists(String),
+    /// A limit of the tenant refuses the request for the moment.
+    ResourceExhausted(String),
+    /// The message cannot be stored at the moment.
+    Unavailable(String),
+}
+
+impl From<ApiError> for GrpcRefusal {
+    fn from(fault: ApiError) -> Self {
+        Self::InvalidArgument(fault.description)
+    }
+}
+
+impl From<Reply> for GrpcRefusal {
+    fn from(reply: Reply) -> Self {
+        let line = reply_line(&reply);
+        match reply.is_transient() {
+            true if is_throttled(reply) => Self::ResourceExhausted(line),
+            true => Self::Unavailable(line),
+            false => Self::InvalidArgument(line),
+        }
+    }
+}
+
+impl Ingress {
+    /// Stores a message that was submitted over gRPC. Once storing has begun, it continues even if
+    /// the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the caller or the message is refused, or if it is unknown whether the message is
+    /// stored.
+    pub async fn submit(
+        &self,
+        caller: GrpcCaller<'_>,
+        request: SubmitRequest,
+    ) -> Result<SubmitReply, GrpcRefusal> {
+        let (shared, config) = (&self.shared, self.shared.config.load_full());
+        let Credential { owner, tenant } = self.credential(&config, caller, &request.tenant)?;
+        let settings = api_source_settings(&config, CLIENT);
+        if matches!(caller, GrpcCaller::ApiKey(_))
+            && !request.vmta.is_empty()
+            && !settings.process_x_virtual_mta
+        {
+            let text = "vmta needs process-x-virtual-mta yes";
+            return Err(GrpcRefusal::PermissionDenied(text.to_owned()));
+        }
+        let (mut lease, max) = (shared.admission.lease(), config.server.max_bytes_in_flight);
+        let is_busy = shared.is_declining() || shared.conditions(&config, &settings).overloaded;
+        let parser = RequestParser::new(&config, settings, CLIENT, None);
+        parser.check_size(request.message.len())?;
+        if is_busy || !lease.resize(2 * request.message.len() as u64, max) {
+            return Err(refusal(&SubmitError::Busy).into());
+        }
+        let options = RequestOptions {
+            tenant,
+            transactional: request.transactional,
+            ..RequestOptions::default()
+        };
+        let parsing = spawn_blocking(move || {
+            Ok::<_, ApiError>((key_of(owner, &request)?, parser.parse_message(&request)?))
+        });
+        let failed =
+            |error: tokio::task::JoinError| refusal(&SubmitError::Failed(error.to_string()));
+        let (key, (posting, accepted, rejected)) = parsing.await.map_err(failed)??;
+        let channel = SubmitChannel::Api;
+        let passage =
+            ConnectionInfo { channel, client: CLIENT, local: CLIENT, owner, request: options };
+        let stored = self.run(Job { config, passage, posting, key, lease }).await?;
+        let rejection =
+            |(address, why)| RejectedRecipient { address, reply: format!("501 5.1.3 {why}") };
+        Ok(SubmitReply {
+            message_id: stored.id.to_string(),
+            accepted: u32::try_from(accepted).unwrap_or(u32::MAX),
+            rejected: rejected.into_iter().map(rejection).collect(),
+            warnings: stored.warning.into_iter().map(|warning| warning.description).collect(),
+        })
+    }
+
+    /// Checks the caller and the tenant that its request names.
+    fn credential(
+        &self,
+        config: &Config,
+        caller: GrpcCaller<'_>,
+        tenant: &str,
+    ) -> Result<Credential, GrpcRefusal> {
+        let (directory, named) = (&self.shared.directory, (!tenant.is_empty()).then_some(tenant));
+        let field = match caller {
+            GrpcCaller::ApiKey(field) => field,
+            GrpcCaller::Operator(_)
+                if named.is_some() && directory.get::<Tenant>(tenant).is_none() =>
+            {
+                let text = format!("there is no tenant {tenant:.100}");
+                return Err(GrpcRefusal::InvalidArgument(text));
+            }
+            GrpcCaller::Operator(name) => {
+                // No API key contains a NUL.
+                let owner =
+                    Submitter::ApiKey(format!("\0{name}\0{tenant}").as_bytes()).body_owner();
+                return Ok(Credential { owner, tenant: named.map(Arc::from) });
+            }
+        };
+        let key = authenticate(config, directory, field).map_err(|error| match error {
+            KeyError::Unknown => GrpcRefusal::Unauthenticated(error.description().to_owned()),
+            KeyError::NoScope => GrpcRefusal::PermissionDenied(error.description().to_owned()),
+        })?;
+        if named.is_some() && named != key.tenant.as_deref() {
+            let text = "an API key can submit only for its own tenant";
+            return Err(GrpcRefusal::PermissionDenied(text.to_owned()));
+        }
+        Ok(key)
+    }
+
+    /// Runs a job on one of the threads that store the mail of the other channels.
+    async fn run(&self, job: Job) -> Result<Stored, GrpcRefusal> {
+        let (shared, (answer, answered)) = (Arc::clone(&self.shared), oneshot::channel());
+        let turn = shared.next_connection() as usize % self.arbiters.len();
+        self.arbiters[turn].spawn_fn(move || {
+            actix_rt::spawn(async move {
+                let result = job.run(&shared).await;
+                let unconfirmed = result.as_ref().ok().and_then(|stored| stored.unconfirmed);
+                match (unconfirmed, answer.send(result).is_ok()) {
+                    (Some(known), true) => shared.confirm(known),
+                    (Some(lost), false) => shared.remember(lost),
+                    (None, _) => {}
+                }
+            });
+        });
+        answered.await.map_err(|_| refusal(&SubmitError::Stopping))?.map_err(|why| match why {
+            NotStored::Refused(reply) => reply.into(),
+            NotStored::KeyConflict => GrpcRefusal::AlreadyExists(KEY_CONFLICT.to_owned()),
+        })
+    }
+}
+
+fn key_of(owner: BodyOwner, request: &SubmitRequest) -> Result<Option<KeyedRequest>, ApiError> {
+    let SubmitRequest { sender, recipients, message, vmta, job_id, env_id, .. } = request;
+    if request.idempotency_key.is_empty() {
+        return Ok(None);
+    }
+    let flags = [u8::from(request.transactional)];
+    let texts = [sender, vmta, job_id, env_id].into_iter().chain(recipients).map(String::as_bytes);
+    let content: Vec<&[u8]> = [&flags[..], &message[..]].into_iter().chain(texts).collect();
+    keyed_request(owner, request.idempotency_key.as_bytes(), &content).map(Some)
+}

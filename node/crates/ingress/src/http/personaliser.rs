@@ -1,0 +1,275 @@
+//! Builds each recipient's message from the templates and the data of a request.
+//!
+//! Messages are built on demand, once to check them and once to store them, so a request takes only
+//! as much memory as the client sent. The store finds the text that they have in common.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use convoy_message::esmtp_params::BodyType;
+use convoy_smtp::reply::Reply;
+use convoy_smtp::server::{HEADROOM_BYTES, Incoming};
+use minijinja::value::Serde;
+use minijinja::{Value, context};
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+use tracing::error;
+
+use super::mime_builder;
+use super::request::{Content, Data, Mailbox};
+use super::response::ApiError;
+use super::template::{Allowance, TemplateName, Templates, TextKind};
+use super::transmission::{MessageData, normalize_lines, whole_message};
+use super::whole_template::WholeTemplate;
+
+/// The header field that holds a recipient's metadata, if accounting records it.
+pub(super) const METADATA_FIELD: &str = "X-Metadata";
+/// Maximum size of a recipient's metadata as JSON.
+const MAX_METADATA_BYTES: usize = 10 * 1024;
+
+/// The content of a request, with its templates compiled.
+#[derive(Debug)]
+pub(super) struct CompiledContent {
+    templates: Templates,
+    layout: Layout,
+}
+
+#[derive(Debug)]
+enum Layout {
+    /// The request's fields, and the template for each of their `texts`.
+    Fields(Box<Content>, Vec<Option<TemplateName>>),
+    Whole(WholeTemplate),
+}
+
+impl CompiledContent {
+    /// Compiles the header fields, and the bodies if `in_bodies` is set.
+    pub(super) fn new(
+        content: &Content,
+        in_bodies: bool,
+        recipients: usize,
+    ) -> Result<Self, ApiError> {
+        let mut templates = Templates::new(recipients);
+        let layout = if let Some(whole) = whole_message(content)? {
+            let text = normalize_lines(whole.as_bytes())[HEADROOM_BYTES..].to_vec();
+            Layout::Whole(WholeTemplate::compile(text, in_bodies, &mut templates)?)
+        } else {
+            let (mut content, mut names) = (Box::new(content.clone()), Vec::new());
+            for (what, kind, text) in texts(&mut content) {
+                let applies = in_bodies || matches!(kind, TextKind::Field | TextKind::Addresses);
+                let name = if applies { templates.compile(&what, text, kind)? } else { None };
+                if name.is_some() {
+                    text.clear();
+                }
+                names.push(name);
+            }
+            Layout::Fields(content, names)
+        };
+        templates.finish();
+        Ok(Self { templates, layout })
+    }
+
+    pub(super) const fn has_tags(&self) -> bool {
+        !self.templates.is_empty()
+    }
+}
+
+/// The texts of `content` that can have tags. The sender's address comes first.
+fn texts(content: &mut Content) -> Vec<(String, TextKind, &mut String)> {
+    let Content { from, subject, reply_to, text, html, headers, .. } = content;
+    let (email, name) = from.as_mut().map(|from| (&mut from.email, from.name.as_mut())).unzip();
+    let fields = [
+        ("from", TextKind::Addresses, email),
+        ("from.name", TextKind::Field, name.flatten()),
+        ("subject", TextKind::Field, subject.as_mut()),
+        ("reply_to", TextKind::Addresses, reply_to.as_mut()),
+        ("text", TextKind::Plain, text.as_mut()),
+        ("html", TextKind::Html, html.as_mut()),
+    ];
+    let fields = fields
+        .into_iter()
+        .filter_map(|(what, kind, text)| Some((format!("content.{what}"), kind, text?)));
+    let headers = headers.iter_mut().map(|(name, text)| {
+        (format!("content.headers.{name}"), mime_builder::kind_of_field(name), text)
+    });
+    fields.chain(headers).collect()
+}
+
+/// What a request says about one recipient.
+#[derive(Debug)]
+pub(super) struct RecipientData {
+    pub(super) address: Mailbox,
+    /// The value of the `To` field, if the message is built from fields.
+    pub(super) to: String,
+    /// The return path as the request gives it.
+    pub(super) return_path: Option<String>,
+    pub(super) substitution_data: Option<Data>,
+    pub(super) metadata: Option<Data>,
+}
+
+/// The limits and options for the messages of a request.
+#[derive(Debug)]
+pub(super) struct MessageRules {
+    /// The seed of the MIME boundaries.
+    pub(super) seed: String,
+    pub(super) max_bytes: u64,
+    pub(super) allows_smtputf8: bool,
+    /// Whether the messages get `METADATA_FIELD`.
+    pub(super) adds_metadata: bool,
+}
+
+/// Builds the messages of one request.
+#[derive(Debug)]
+pub(crate) struct Personaliser {
+    content: CompiledContent,
+    rules: MessageRules,
+    /// The substitution data and the metadata for all recipients.
+    common: [Value; 2],
+    metadata: Data,
+    recipients: Vec<RecipientData>,
+    /// Held while a message is built, so that a request occupies one thread at most.
+    building: Mutex<()>,
+}
+
+impl Personaliser {
+    pub(super) fn new(
+        content: CompiledContent,
+        rules: MessageRules,
+        (substitution_data, metadata): (Option<Data>, Option<Data>),
+        recipients: Vec<RecipientData>,
+    ) -> Self {
+        let common = [&substitution_data, &metadata].map(|data| Value::from(Serde(data)));
+        let (metadata, building) = (metadata.unwrap_or_default(), Mutex::default());
+        Self { content, rules, common, metadata, recipients, building }
+    }
+
+    /// Replaces the text of `incoming` with the message of the recipient with this number, which is
+    /// built on a blocking thread.
+    pub(crate) async fn personalise(
+        self: &Arc<Self>,
+        number: usize,
+        incoming: &mut Incoming,
+    ) -> Result<(), Reply> {
+        let (_turn, this) = (self.building.lock().await, Arc::clone(self));
+        let built = spawn_blocking(move || {
+            let message = this.message(number)?;
+            let needs_utf8 = message.has_utf8_addresses();
+            let body = message.addressed_to(&this.recipients[number].to);
+            Ok::<_, ApiError>((needs_utf8, body.is_ascii(), body))
+        });
+        let built = built.await.map_err(|failed| {
+            error!("cannot build a message of an API request: {failed}");
+            Reply::new(451, 3, 0, "message could not be built")
+        })?;
+        let (needs_utf8, is_ascii, body) =
+            built.map_err(|fault| Reply::new(554, 6, 0, fault.description))?;
+        incoming.mail.smtputf8 |= needs_utf8;
+        incoming.mail.body = if is_ascii { BodyType::SevenBit } else { BodyType::EightBitMime };
+        incoming.body = body;
+        Ok(())
+    }
+
+    /// The address in a recipient's `From` field, if it depends on the recipient.
+    pub(super) fn author(&self, number: usize) -> Result<Option<String>, ApiError> {
+        let Layout::Fields(content, names) = &self.content.layout else { return Ok(None) };
+        let (Some(_), Some(Some(name))) = (&content.from, names.first()) else { return Ok(None) };
+        let (templates, recipient) = (&self.content.templates, &self.recipients[number]);
+        let mut allowance = templates.allowance(self.rules.max_bytes);
+        let text = templates.render(name, &self.data(recipient), &mut allowance)?;
+        Ok(Some(Mailbox::parse(&text).email))
+    }
+
+    /// Builds the message of the recipient with this number. An error names the recipient.
+    pub(super) fn message(&self, number: usize) -> Result<MessageData, ApiError> {
+        let recipient = &self.recipients[number];
+        self.build(recipient).map_err(|fault| {
+            let description =
+                format!("recipient {}: {}", recipient.address.email, fault.description);
+            ApiError { description, ..fault }
+        })
+    }
+
+    fn build(&self, recipient: &RecipientData) -> Result<MessageData, ApiError> {
+        let mut allowance = self.content.templates.allowance(self.rules.max_bytes);
+        let mut text = self.metadata_field(recipient)?;
+        text.append(&mut self.render(&self.data(recipient), &mut allowance)?);
+        allowance.pay_for(text.len())?;
+        let is_built = matches!(self.content.layout, Layout::Fields(..));
+        let message = MessageData { body: normalize_lines(&text), is_built };
+        message.check_size(self.rules.max_bytes)?;
+        if !self.rules.allows_smtputf8 && message.has_utf8_addresses() {
+            return Err(ApiError::needs_smtputf8());
+        }
+        Ok(message)
+    }
+
+    fn render(&self, data: &Value, allowance: &mut Allowance) -> Result<Vec<u8>, ApiError> {
+        let mut render = |name: &TemplateName| self.content.templates.render(name, data, allowance);
+        let (mut content, names) = match &self.content.layout {
+            Layout::Whole(whole) => return whole.build(render),
+            Layout::Fields(content, names) => (Content::clone(content), names),
+        };
+        for ((.., text), name) in texts(&mut content).into_iter().zip(names) {
+            if let Some(name) = name {
+                *text = render(name)?;
+            }
+        }
+        if let Some(from) = &mut content.from {
+            // A value may be a whole mailbox, with a display name.
+            let Mailbox { email, name, .. } = Mailbox::parse(&from.email);
+            from.name = from.name.take().filter(|name| !name.trim().is_empty()).or(name);
+            from.email = email;
+        }
+        mime_builder::build_message(&content, &self.rules.seed, true)
+    }
+
+    /// The objects in which a recipient's variables are looked up, in order of precedence.
+    fn data(&self, recipient: &RecipientData) -> Value {
+        let RecipientData { address, return_path, substitution_data, metadata, .. } = recipient;
+        let email = address.email.as_str();
+        let reserved = context! {
+            address => context! { email => email, name => address.name.as_deref() },
+            email => email,
+            email_id => email,
+            env_from => return_path.as_deref(),
+            return_path => return_path.as_deref(),
+        };
+        let own = [substitution_data, metadata].map(|data| Value::from(Serde(data)));
+        own.into_iter().chain(self.common.clone()).chain([reserved]).collect::<Vec<_>>().into()
+    }
+
+    /// The header field with a recipient's metadata as JSON in ASCII, or nothing.
+    fn metadata_field(&self, recipient: &RecipientData) -> Result<Vec<u8>, ApiError> {
+        let mut field = Vec::new();
+        if !self.rules.adds_metadata {
+            return Ok(field);
+        }
+        let mut merged = self.metadata.clone();
+        merged.extend(recipient.metadata.clone().unwrap_or_default());
+        if merged.is_empty() {
+            return Ok(field);
+        }
+        // The spaces between the items are where the field is folded.
+        let item = |(name, value): (String, _)| format!("{}:{value}", serde_json::json!(name));
+        let items = merged.into_iter().map(item).collect::<Vec<_>>().join(", ");
+        if items.len() > MAX_METADATA_BYTES {
+            let description = format!("metadata has more than {MAX_METADATA_BYTES} bytes");
+            return Err(ApiError::invalid(description));
+        }
+        let json = format!("{{{}}}", ascii_json(&items));
+        mime_builder::write_checked_field(&mut field, METADATA_FIELD, &json)?;
+        Ok(field)
+    }
+}
+
+/// Replaces the characters of JSON text that a header field cannot have with escape sequences.
+fn ascii_json(json: &str) -> String {
+    let mut ascii = String::with_capacity(json.len());
+    for unit in json.encode_utf16() {
+        match u8::try_from(unit) {
+            Ok(byte @ b' '..=b'~') => ascii.push(byte.into()),
+            // Writing to a string cannot fail.
+            _ => _ = write!(ascii, "\\u{unit:04x}"),
+        }
+    }
+    ascii
+}
