@@ -426,7 +426,9 @@ async fn start_probes(
 async fn start_admin_socket(components: &Components, admin_ports: Arc<Ports>) -> Result<Rpc> {
     let socket = components.started_with.server.admin_socket.clone();
     let (accounting, queue) = (Arc::clone(&components.accounting), Arc::clone(&components.queue));
-    let starting = async move { Rpc::start(socket, admin_ports, &accounting, queue).await };
+    let ingress = Arc::clone(&components.ingress);
+    let starting =
+        async move { Rpc::start(socket, admin_ports, &accounting, queue, ingress).await };
     components.runtime.spawn(starting).await.context("the async runtime has shut down")?
 }
 

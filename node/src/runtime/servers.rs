@@ -6,4 +6,5 @@ mod grpc_health;
 mod operator_services;
 pub(crate) mod rpc;
 pub(crate) mod sink;
+mod submission;
 pub(crate) mod web;

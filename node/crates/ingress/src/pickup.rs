@@ -39,7 +39,7 @@ use self::disk::ImportError;
 use self::parser::PickupParser;
 use self::watch::{FileStamp, FileTracker, MAX_FILES_PER_SCAN, ReadyFile};
 use crate::admission::ByteLease;
-use crate::context::{IngressContext, Phase};
+use crate::context::{IdSource, IngressContext, Phase};
 use crate::smtp::mail_merge::{BatchError, Progress};
 use crate::submission::sharing::Submitter;
 use crate::submission::{Reception, SubmitChannel};
@@ -312,7 +312,7 @@ impl Importer {
         let (id, recipients) = (submission.envelope.id, submission.envelope.recipients.len());
         let size_bytes = submission.envelope.size_bytes;
         let sharing = Sharing { owner: self.body_owner(), merge: None };
-        let accepted = self.shared.commit(submission, &reservation, sharing, true).await;
+        let accepted = self.shared.commit(submission, &reservation, sharing, IdSource::Repeatable).await;
         let accepted = accepted.map_err(|error| match error {
             SubmitError::TooLarge => ImportError::Invalid(error.to_string()),
             _ => ImportError::AllBlocked(error.to_string()),

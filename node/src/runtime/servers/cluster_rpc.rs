@@ -33,6 +33,7 @@ use tonic::transport::Server;
 use tracing::{error, info};
 
 use super::operator_services;
+use super::submission::SubmissionService;
 use crate::runtime::cluster::dedup::RepeatsService;
 use crate::runtime::partitions;
 
@@ -119,6 +120,7 @@ fn services(deps: &ClusterRpcDeps) -> Routes {
         .add_service(InDoubtService::server(Arc::clone(&deps.peer_transactions)))
         .add_service(deps.tunnels.server())
         .add_service(RepeatsService::server(Arc::clone(&deps.ingress)))
+        .add_service(SubmissionService::server(Arc::clone(&deps.ingress)))
         .add_service(join_service::server(deps.queue.clone(), partitions));
     services.routes()
 }
@@ -141,6 +143,8 @@ fn required_access(path: &str) -> RequiredAccess {
         (Some(service), Some(_)) if operator_services::STANDARD.contains(&service) => {
             RequiredAccess::Role(Role::Monitor)
         }
+        // The service itself requires the operator role or an API key.
+        (Some("convoy.submission.v1.Submission"), Some(_)) => RequiredAccess::Role(Role::Monitor),
         (Some("convoy.join.v1.Join"), Some(_)) => RequiredAccess::Nothing,
         _ => RequiredAccess::Node,
     }
@@ -287,6 +291,7 @@ mod tests {
             ("/convoy.admin.v1.Admin", RequiredAccess::Node),
             ("/convoy.backup.v1.Backups/Save", RequiredAccess::Role(Role::Admin)),
             ("/convoy.backup.v1.Backups/Restore", RequiredAccess::Role(Role::Admin)),
+            ("/convoy.submission.v1.Submission/Submit", RequiredAccess::Role(Role::Monitor)),
             ("/convoy.peer.v1.Peer/Append", RequiredAccess::Node),
             ("/convoy.accounting.v1.AccountingCollector/Collect", RequiredAccess::Node),
             ("/convoy.egress.v1.Egress/Open", RequiredAccess::Node),
