@@ -78,6 +78,10 @@ impl Files for TextAndSystem<'_> {
     fn host_name(&self) -> String {
         SystemFiles.host_name()
     }
+
+    fn variable(&self, name: &str) -> Option<Vec<u8>> {
+        SystemFiles.variable(name)
+    }
 }
 
 fn read_with(path: &Path, files: &dyn Files, shared: Option<&Shared>) -> Checked {
