@@ -5,6 +5,7 @@ use std::fmt;
 
 use crate::schema::table;
 use crate::syntax::position::{Position, Text};
+use crate::syntax::url_secrets;
 
 /// The maximum number of diagnostics that are listed.
 const MAX_LISTED: usize = 500;
@@ -117,6 +118,8 @@ fn write_help(f: &mut fmt::Formatter<'_>, help: Option<&str>) -> fmt::Result {
 /// argument.
 const SECRETS: &[(&str, usize)] = &[
     ("password", 1),
+    ("password-hash", 1),
+    ("tls-key-password", 1),
     ("auth-password", 1),
     ("auth-oauth-client-secret", 1),
     ("auth-oauth-refresh-token", 1),
@@ -160,7 +163,7 @@ fn first_secret_if_misspelled(name: &str) -> Option<usize> {
 
 /// Returns the line with each character of a secret replaced by an asterisk, for printing.
 fn masked_line(line: &str) -> String {
-    let line = &*convoy_text::visible(line);
+    let line = &*url_secrets::starred(&convoy_text::visible(line));
     // `name=value` is a syntax error, but the value is just as secret as in `name value`.
     let name =
         line.trim_start().split(|c: char| c.is_whitespace() || c == '=').next().unwrap_or_default();
@@ -184,13 +187,15 @@ fn masked_line(line: &str) -> String {
 }
 
 /// The fixed-length mask that replaces a secret when a whole file is shown.
-const MASK: &str = "********";
+pub(crate) const MASK: &str = "********";
 
 /// Whether the line has the mask of [`without_secrets`] where a secret should be.
 #[must_use]
 pub fn has_masked_secret(line: &str) -> bool {
     let directive = line.split('#').next().unwrap_or_default();
-    directive.contains(MASK) && without_secrets(&directive.replace(MASK, "x")).contains(MASK)
+    let is_masked_url = |word: &str| word.contains("://") && word.contains(MASK);
+    directive.split_whitespace().any(is_masked_url)
+        || directive.contains(MASK) && without_secrets(&directive.replace(MASK, "x")).contains(MASK)
 }
 
 /// Masks the secrets in a line, for showing a whole file. This is stricter than the masking in
@@ -222,7 +227,7 @@ pub fn without_secrets(line: &str) -> String {
                 shown.push_str(word);
                 hidden_from = Some(number + first);
             }
-            None => shown.push_str(word),
+            None => shown.push_str(&url_secrets::masked(word)),
         }
     }
     shown

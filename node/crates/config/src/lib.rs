@@ -17,6 +17,7 @@ mod lookup;
 pub mod model;
 mod resolve;
 pub mod schema;
+mod secrets;
 pub mod settings;
 mod show;
 pub mod source;
@@ -64,6 +65,9 @@ pub fn load(path: &Path, files: &dyn Files) -> Loaded {
 }
 
 fn finish(root: &mut Checked, files: &dyn Files, mut diagnostics: Diagnostics) -> Loaded {
+    // A secret from a file becomes a setting of the plain directive, which may be a shared one.
+    let is_local = combine::is_local(root);
+    secrets::resolve(root, files, &mut diagnostics);
     references::normalize_reference_case(root);
     let mut config = build::build(root, files.host_name(), &mut diagnostics);
     cross_section::check(root, &config, &mut diagnostics);
@@ -71,7 +75,7 @@ fn finish(root: &mut Checked, files: &dyn Files, mut diagnostics: Diagnostics) -
     validate::oauth::check(root, &config, &mut diagnostics);
     // `is_part` is also set when the file was merged with an empty shared configuration, because
     // then too no client would be allowed to send mail.
-    config.is_part = config.server.cluster_listener.is_some() && combine::is_local(root);
+    config.is_part = config.server.cluster_listener.is_some() && is_local;
     let config = (!diagnostics.has_errors()).then_some(config);
     Loaded { config, diagnostics: diagnostics.into_sorted() }
 }
@@ -155,7 +159,8 @@ fn load_parts(
 pub fn load_local(path: &Path, files: &dyn Files) -> Loaded {
     let mut diagnostics = Diagnostics::default();
     let items = parser::parse(path, files, &mut diagnostics);
-    let root = combine::check_local_only(items, &mut diagnostics);
+    let mut root = combine::check_local_only(items, &mut diagnostics);
+    secrets::resolve(&mut root, files, &mut diagnostics);
     let config = build::build(&root, files.host_name(), &mut diagnostics);
     let config = (!diagnostics.has_errors()).then_some(config);
     Loaded { config, diagnostics: diagnostics.into_sorted() }

@@ -7,6 +7,7 @@ pub(crate) mod builtin_categories;
 pub mod domain_keys;
 pub mod host_limits;
 pub mod learning;
+pub mod logins;
 pub mod monitor;
 mod next_hops;
 pub mod pattern_list;

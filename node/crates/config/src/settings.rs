@@ -380,6 +380,8 @@ pub struct SmtpUser {
 pub enum UserMethod {
     /// `password`.
     Password(String),
+    /// `password-hash`.
+    Hash(convoy_secret::password::PasswordHash),
     /// `certificate`: the client must present exactly the certificate in this file.
     Certificate(PathBuf),
 }
@@ -389,6 +391,7 @@ impl std::fmt::Debug for UserMethod {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Password(_) => f.write_str("Password"),
+            Self::Hash(_) => f.write_str("Hash"),
             Self::Certificate(path) => f.debug_tuple("Certificate").field(path).finish(),
         }
     }

@@ -4,8 +4,10 @@ use crate::diagnostic::first_secret;
 use crate::schema::checker::Setting;
 use crate::schema::directive::{Directive, Scope, Support};
 use crate::schema::table::{self, rate_of};
+use crate::secrets;
 use crate::settings::Config;
 use crate::syntax::position::Position;
+use crate::syntax::url_secrets;
 use crate::syntax::value::Value;
 
 /// The mask that replaces a secret value.
@@ -40,7 +42,10 @@ impl Config {
 
 fn is_shown(row: &Directive) -> bool {
     let old = matches!(row.support, Support::Alias(_)) || rate_of(row, Scope::Domain).is_some();
-    row.scopes.contains(&Scope::Domain) && !old && row.name != "include"
+    row.scopes.contains(&Scope::Domain)
+        && !old
+        && row.name != "include"
+        && !secrets::is_indirect(row.name)
 }
 
 fn default(row: &Directive) -> String {
@@ -53,7 +58,8 @@ fn values(settings: &[Setting]) -> String {
 }
 
 fn value(setting: &Setting) -> String {
-    let secret = first_secret(setting.row.name);
+    let indirect = secrets::is_indirect(setting.keyword.as_str()).then_some(1);
+    let secret = indirect.or_else(|| first_secret(setting.row.name));
     let mut words = Vec::new();
     for (index, (value, text)) in setting.values.iter().zip(&setting.texts).enumerate() {
         let hidden = secret.is_some_and(|first| index + 1 >= first);
@@ -63,7 +69,7 @@ fn value(setting: &Setting) -> String {
             Value::Bool(true) => "yes".to_owned(),
             Value::Bool(false) => "no".to_owned(),
             Value::Rate(Some(rate)) if !text.as_str().contains('/') => format!("{}/h", rate.events),
-            _ => text.as_str().to_owned(),
+            _ => url_secrets::masked(text.as_str()),
         });
     }
     words.join(" ")

@@ -35,6 +35,11 @@ pub trait Files {
 
     /// The system's host name, for a configuration without `host-name`.
     fn host_name(&self) -> String;
+
+    /// The value of an environment variable that holds a secret.
+    fn variable(&self, _name: &str) -> Option<Vec<u8>> {
+        None
+    }
 }
 
 /// The local file system.
@@ -75,6 +80,10 @@ impl Files for SystemFiles {
         let name = std::fs::read_to_string(HOST_NAME_FILE).unwrap_or_default();
         let name = name.trim();
         if name.is_empty() { "localhost".to_owned() } else { name.to_ascii_lowercase() }
+    }
+
+    fn variable(&self, name: &str) -> Option<Vec<u8>> {
+        std::env::var_os(name).map(std::ffi::OsString::into_encoded_bytes)
     }
 }
 

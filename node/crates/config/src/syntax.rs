@@ -14,5 +14,6 @@ pub(crate) mod position;
 pub(crate) mod regex_set;
 mod typography;
 pub mod url;
+pub(crate) mod url_secrets;
 pub(crate) mod value;
 pub(crate) mod wrapped;

@@ -14,6 +14,7 @@ mod replies;
 mod robustness;
 mod samples;
 mod saved_files;
+mod secrets;
 mod selection;
 mod signing;
 mod syntax;

@@ -45,6 +45,7 @@ use super::rules::{DomainLevels, Rules, SourceTable};
 use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::model::address_list::{AddressSet, address_key};
 use crate::model::bounce_categories::BounceCategories;
+use crate::model::logins::PasswordForms;
 use crate::model::processors::ProcessorKind;
 use crate::model::smtp_patterns::{ReplyPatterns, ReplyRule, parse_actions};
 use crate::schema::checker::{Checked, Setting};
@@ -74,7 +75,9 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
     let mut relay = relay(&global, &server.local_names, &macros, diagnostics);
     processors::allow_processor_recipients(&processors, &mut relay);
     let domains = levels(root, &macros, &server.local_names, diagnostics);
+    let users = user::users(root, diagnostics);
     let rules = Rules {
+        password_forms: PasswordForms::of(users.values()),
         has_redirections: domains.has("queue-to"),
         queue_targets: domains.queue_targets(),
         processed_bounces: processors::processed_queue_settings(&domains, ProcessorKind::Bounces),
@@ -97,7 +100,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         listeners,
         api: api::api(root, &global, diagnostics),
         learning: learning::learning(&global, diagnostics),
-        users: user::users(root, diagnostics),
+        users,
         vmtas: virtual_mta::virtual_mtas(root, &ways, &proxies, diagnostics),
         pools: virtual_mta::pools(root),
         source_groups: source::source_groups(root),

@@ -14,6 +14,7 @@ use super::domain_precedence::DomainTable;
 use super::layers::{Settings, View};
 use crate::model::address_list::AddressSet;
 use crate::model::bounce_categories::BounceCategories;
+use crate::model::logins::PasswordForms;
 use crate::schema::directive::Scope;
 use crate::settings::{DomainSettings, SourceSettings};
 use crate::syntax::network::{DomainPattern, domain_to_ascii, network_contains};
@@ -25,6 +26,8 @@ const MAX_CACHED: usize = 4_096;
 /// The tables behind the lookup methods of `Config`.
 #[derive(Clone)]
 pub(crate) struct Rules {
+    /// How the passwords of the users are stored.
+    pub(crate) password_forms: PasswordForms,
     pub(crate) domains: DomainLevels,
     /// Whether any `<domain>` section sets `queue-to`.
     pub(crate) has_redirections: bool,

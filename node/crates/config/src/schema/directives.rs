@@ -25,6 +25,7 @@ mod lists;
 mod logging;
 mod processors;
 mod proxy;
+mod secrets;
 mod sections;
 mod server;
 mod server_tls;
@@ -38,6 +39,7 @@ mod tenants;
 mod users;
 mod virtual_mta;
 
+pub(crate) use self::secrets::INDIRECT;
 pub use self::sections::SECTIONS;
 use super::directive::Directive;
 
@@ -58,6 +60,8 @@ pub const TABLES: &[&[Directive]] = &[
     tenants::TABLE,
     users::USER_LINES,
     users::GROUP_LINES,
+    secrets::TABLE,
+    INDIRECT,
     spool::GLOBAL_LINES,
     spool::SECTION,
     logging::TABLE,

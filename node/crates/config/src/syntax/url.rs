@@ -3,10 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{host_port, idn};
+use super::{host_port, idn, url_secrets};
 
 /// The URL of an HTTP endpoint.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct WebUrl {
     /// Whether the scheme is `https`.
     pub encrypted: bool,
@@ -34,12 +34,18 @@ impl WebUrl {
     }
 }
 
-/// Omits the query, which may contain a secret.
+impl fmt::Debug for WebUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// Omits the query and masks tokens in the path, because both may be secrets.
 impl fmt::Display for WebUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.encrypted { "https" } else { "http" };
         let path = self.path.split('?').next().unwrap_or_default();
-        write!(f, "{scheme}://{}{path}", self.authority())
+        f.write_str(&url_secrets::masked(&format!("{scheme}://{}{path}", self.authority())))
     }
 }
 
@@ -47,7 +53,10 @@ impl FromStr for WebUrl {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("`{text}` is not a URL such as https://events.example.com/mail");
+        let wrong = || {
+            let shown = url_secrets::masked_value(text);
+            format!("`{shown}` is not a URL such as https://events.example.com/mail")
+        };
         let (scheme, rest) = text.split_once("://").ok_or_else(wrong)?;
         let encrypted = match scheme.to_ascii_lowercase().as_str() {
             "https" => true,

@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-use super::{Checked, Diagnostic, Diagnostics, Scope, merged, view};
+use convoy_secret::password::PasswordHash;
+
+use super::{Checked, Diagnostic, Diagnostics, Scope, View, merged, view};
 use crate::settings::{SmtpUser, UserMethod};
 
 /// All users by name. A user that could never authenticate is reported as an error.
@@ -20,9 +22,11 @@ pub(super) fn users(root: &Checked, diagnostics: &mut Diagnostics) -> HashMap<St
                 None => wrong("authentication-method certificate needs tls-certificate FILE"),
             },
             "system" => wrong("authentication against system accounts is not supported"),
-            _ => match user.text("password") {
-                Some(password) => Ok(UserMethod::Password(password)),
-                None => wrong("this user has no password"),
+            _ => match (user.text("password"), hash(&user)) {
+                (Some(password), None) => Ok(UserMethod::Password(password)),
+                (None, Some(hash)) => hash,
+                (Some(_), Some(_)) => wrong("this user has both a password and a password-hash"),
+                (None, None) => wrong("this user has no password"),
             },
         };
         if method.is_err() && !section.invalid_directives.is_empty() {
@@ -34,4 +38,10 @@ pub(super) fn users(root: &Checked, diagnostics: &mut Diagnostics) -> HashMap<St
         }
     }
     users
+}
+
+fn hash(user: &View<'_>) -> Option<Result<UserMethod, Diagnostic>> {
+    let setting = user.last("password-hash")?;
+    let method = setting.text(0)?.parse::<PasswordHash>().map(UserMethod::Hash);
+    Some(method.map_err(|error| Diagnostic::error(setting.at(0), error.to_string())))
 }

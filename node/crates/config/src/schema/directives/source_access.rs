@@ -73,13 +73,14 @@ pub(super) const TABLE: &[Directive] = &[
              without TLS. CRAM-MD5 does not need this setting.",
         ),
     Directive::new("smtp-max-auth-failure-rate", SOURCE, RATE)
-        .default("unlimited")
+        .default("20/min")
         .since("5.0")
         .example("smtp-max-auth-failure-rate 10/h")
         .doc(
             "Maximum number of failed authentications per period for a client address or an IPv6 \
              /64 network. Above the limit, further attempts get a temporary error until the \
-             period has passed, even with the correct password.",
+             period has passed, even with the correct password. The limit applies on each node, \
+             and also to wrong API keys.",
         ),
     Directive::new("source-group", SOURCE, NAME)
         .since("5.0")

@@ -354,7 +354,8 @@ fn every_example_parses_in_each_of_its_scopes() {
         "include-headers-from",
         "precached-domains-file",
     ];
-    for row in rows().filter(|r| !reads_files.contains(&r.name)) {
+    let is_indirect = |name| super::INDIRECT.iter().any(|row| row.name == name);
+    for row in rows().filter(|r| !reads_files.contains(&r.name) && !is_indirect(r.name)) {
         wrong.extend(row.scopes.iter().filter_map(|scope| read(*scope, row.example).err()));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
