@@ -26,7 +26,7 @@ use crate::IngressDeps;
 use crate::admission::memory::MemoryMonitor;
 use crate::admission::{Admission, ByteLease, ConnectionPermit};
 use crate::metrics::Counters;
-use crate::policy::auth::{AuthFailures, CertificateUsers};
+use crate::policy::auth::{AuthFailures, CertificateUsers, Logins};
 use crate::policy::sender_checks::{CheckResults, SenderChecks};
 use crate::submission::dedup::{CommitState, DedupCache, DedupEntry, DedupPeers, Fingerprint};
 use crate::submission::suppression::{self, SuppressionDeps};
@@ -90,6 +90,7 @@ pub(crate) struct IngressContext {
     pub(crate) memory: MemoryMonitor,
     pub(crate) certificate_users: ArcSwap<CertificateUsers>,
     pub(crate) auth_failures: AuthFailures,
+    pub(crate) logins: Logins,
     pub(crate) dedup: DedupCache,
     pub(crate) checks: SenderChecks,
     pub(crate) tenants: Tenants,
@@ -144,6 +145,7 @@ impl IngressContext {
             deps;
         let directory = members.borrow().directory.clone();
         let counters = Arc::new(Counters::default());
+        let logins = Logins::new(members.borrow().directory.clone());
         Self {
             config,
             tenants: Tenants::new(members.clone(), inbox.tenant_counters()),
@@ -153,6 +155,7 @@ impl IngressContext {
             counters,
             certificate_users: ArcSwap::from_pointee(CertificateUsers::default()),
             auth_failures: AuthFailures::default(),
+            logins,
             dedup: DedupCache::default(),
             checks: SenderChecks::new(resolver),
             directory,

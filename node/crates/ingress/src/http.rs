@@ -27,6 +27,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_config::settings::{AddDate, Config, InboundChecks, SourceSettings};
+use convoy_secret::login::{self, Protocol, Reason};
 use convoy_smtp::merge::MessageOrBatch;
 use convoy_smtp::server::Tls;
 use convoy_state::idempotency::KeyedRequest;
@@ -323,6 +324,8 @@ impl ApiConnection {
         if !is_locked {
             failures.record(monotonic(), self.client, rate);
         }
+        let reason = if is_locked { Reason::LockedOut } else { Reason::Invalid };
+        login::failed(Protocol::Api, self.client, None, reason);
         tokio::time::sleep(FAILURE_DELAY).await;
         let description = error.description().to_owned();
         let fault = ApiError { message: "forbidden", description, code: 403 };

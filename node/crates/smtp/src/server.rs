@@ -33,6 +33,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use convoy_base::clock::Instant;
+use convoy_config::model::logins::PasswordForms;
 use convoy_config::settings::SourceSettings;
 
 pub use self::action::{
@@ -93,6 +94,7 @@ pub struct Server {
     next: Option<Action>,
     draining: bool,
     gate: Option<Arc<dyn Gate>>,
+    password_forms: PasswordForms,
 }
 
 impl Server {
@@ -110,6 +112,7 @@ impl Server {
             next: None,
             draining: false,
             gate: None,
+            password_forms: PasswordForms::default(),
         }
     }
 

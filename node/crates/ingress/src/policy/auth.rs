@@ -1,25 +1,32 @@
-//! Client authentication: `<smtp-user>` by password or certificate, and rate limiting of failed
-//! attempts.
+//! Client authentication: `<smtp-user>` by password or certificate, and replicated users.
+
+mod hashing;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use convoy_base::clock::Instant;
+use convoy_base::clock::monotonic;
+use convoy_config::model::logins::PasswordForms;
 use convoy_config::settings::{Config, Rate, SmtpUser, UserMethod};
+use convoy_proto::objects::User;
+pub(crate) use convoy_secret::lockout::Lockout as AuthFailures;
+use convoy_secret::login::Reason;
+use convoy_secret::password::PasswordHash;
 use convoy_smtp::sasl::Credentials;
 use convoy_smtp::server::Identity;
+use convoy_state::meta::directory::{Directory, Entry};
 use convoy_tls::TlsError;
 use convoy_tls::cert::roots;
-use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
+use tracing::warn;
 
-use crate::admission::network_of;
+use self::hashing::Verifier;
 
-/// Delay before replying to a failed AUTH.
+/// The time from the start of a failed login to its reply. It includes the time for hashing, so
+/// that the reply does not show whether the user exists.
 pub(crate) const FAILURE_DELAY: Duration = Duration::from_secs(2);
-/// Maximum number of clients whose failures are tracked.
-const MAX_CLIENTS: usize = 10_000;
 
 /// Maps client certificates to users. A user's certificate is the first one in that user's file.
 #[derive(Default)]
@@ -51,18 +58,6 @@ impl CertificateUsers {
     }
 }
 
-/// Returns the user if the credentials match that user's password.
-pub(crate) fn verify_password<'a>(
-    config: &'a Config,
-    credentials: &Credentials,
-) -> Option<&'a SmtpUser> {
-    let user = config.users.get(credentials.user())?;
-    match &user.method {
-        UserMethod::Password(password) => credentials.prove(password).then_some(user),
-        UserMethod::Certificate(_) => None,
-    }
-}
-
 /// The user's identity, with the source settings that apply to the user at this client address.
 pub(crate) fn identity(
     config: &Config,
@@ -76,96 +71,138 @@ pub(crate) fn identity(
     }
 }
 
-/// Failed authentication attempts per client.
-#[derive(Default)]
-pub(crate) struct AuthFailures {
-    windows: Mutex<HashMap<IpAddr, Window>>,
+/// A replicated user, as it was when a client logged in.
+pub(crate) type StoredUser = Arc<Entry<User>>;
+
+/// An authenticated user.
+pub(crate) struct Login {
+    pub(crate) user: SmtpUser,
+    /// The object, if the user is not in the configuration.
+    pub(crate) stored: Option<StoredUser>,
 }
 
-#[derive(Clone, Copy)]
-struct Window {
-    started: Instant,
-    period: Duration,
-    failures: u64,
+/// A client's attempt to log in, and the limit on its failures.
+pub(crate) struct Attempt<'a> {
+    pub(crate) credentials: &'a Credentials,
+    pub(crate) client: IpAddr,
+    pub(crate) failures: &'a AuthFailures,
+    pub(crate) rate: Option<Rate>,
 }
 
-impl Window {
-    fn is_over(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.started) >= self.period
+impl Attempt<'_> {
+    fn check_lockout(&self) -> Result<(), Reason> {
+        let is_locked = self.failures.is_locked_out(monotonic(), self.client, self.rate);
+        if is_locked { Err(Reason::LockedOut) } else { Ok(()) }
+    }
+
+    fn refuse(&self, reason: Reason) -> Reason {
+        self.failures.record(monotonic(), self.client, self.rate);
+        reason
     }
 }
 
-impl AuthFailures {
-    /// Whether the client has reached `smtp-max-auth-failure-rate` and is locked out.
-    pub(crate) fn is_locked_out(&self, now: Instant, client: IpAddr, rate: Option<Rate>) -> bool {
-        let Some(rate) = rate else { return false };
-        let windows = self.windows.lock();
-        let current = windows.get(&network_of(client)).filter(|window| !window.is_over(now));
-        current.map_or(0, |window| window.failures) >= rate.events
+/// Verifies the passwords of configured and replicated users.
+pub(crate) struct Logins {
+    directory: Directory,
+    verifier: Verifier,
+}
+
+impl Logins {
+    pub(crate) fn new(directory: Directory) -> Self {
+        Self { directory, verifier: Verifier::for_this_machine() }
     }
 
-    /// Counts a failure.
-    pub(crate) fn record(&self, now: Instant, client: IpAddr, rate: Option<Rate>) {
-        let Some(rate) = rate else { return };
-        let client = network_of(client);
-        let mut windows = self.windows.lock();
-        if windows.len() >= MAX_CLIENTS && !windows.contains_key(&client) {
-            windows.retain(|_, window| !window.is_over(now));
-            if windows.len() >= MAX_CLIENTS {
-                let oldest = windows.iter().min_by_key(|(_, window)| window.started);
-                let oldest = oldest.map(|(address, _)| *address);
-                oldest.and_then(|address| windows.remove(&address));
+    /// The forms of all passwords.
+    pub(crate) fn password_forms(&self, config: &Config) -> PasswordForms {
+        let forms = config.password_forms();
+        PasswordForms { hashed: forms.hashed || self.directory.count::<User>() > 0, ..forms }
+    }
+
+    /// Checks the credentials, and counts a refusal towards the client's lockout.
+    pub(crate) async fn verify(
+        &self,
+        config: &Config,
+        attempt: &Attempt<'_>,
+    ) -> Result<Login, Reason> {
+        attempt.check_lockout()?;
+        let login = self.find(config, attempt.credentials.user());
+        let login = login.map_err(|reason| attempt.refuse(reason))?;
+        match (&login.user.method, attempt.credentials) {
+            (UserMethod::Password(password), given) if given.prove(password) => {}
+            (UserMethod::Password(_), _) => return Err(attempt.refuse(Reason::Invalid)),
+            (UserMethod::Hash(hash), Credentials::Password { password, .. }) => {
+                self.verify_hash(hash, password, attempt).await?;
+            }
+            (UserMethod::Hash(_) | UserMethod::Certificate(_), _) => {
+                return Err(attempt.refuse(Reason::Mechanism));
             }
         }
-        let fresh = Window { started: now, period: rate.period, failures: 0 };
-        let window = windows.entry(client).or_insert(fresh);
-        if window.is_over(now) {
-            *window = fresh;
+        // With other settings, the user's recipients could be refused permanently.
+        if let Some(stored) = &login.stored
+            && !has_source(config, &stored.value)
+        {
+            let User { name, source, .. } = &stored.value;
+            warn!("user {name} cannot log in: the configuration has no <source {source}>");
+            return Err(Reason::Unavailable);
         }
-        window.failures = window.failures.saturating_add(1);
+        Ok(login)
     }
+
+    /// The user of this name. The configuration takes precedence over the directory.
+    fn find(&self, config: &Config, name: &str) -> Result<Login, Reason> {
+        if let Some(user) = config.users.get(name) {
+            return Ok(Login { user: user.clone(), stored: None });
+        }
+        let stored = self.directory.get::<User>(name).ok_or(Reason::UnknownUser)?;
+        if stored.value.revoked {
+            return Err(Reason::Revoked);
+        }
+        let hash = std::str::from_utf8(&stored.secret).ok().and_then(|text| text.parse().ok());
+        let method = UserMethod::Hash(hash.ok_or(Reason::Invalid)?);
+        let source = Some(stored.value.source.clone()).filter(|source| !source.is_empty());
+        Ok(Login { user: SmtpUser { name: name.to_owned(), method, source }, stored: Some(stored) })
+    }
+
+    async fn verify_hash(
+        &self,
+        hash: &PasswordHash,
+        password: &str,
+        attempt: &Attempt<'_>,
+    ) -> Result<(), Reason> {
+        if self.verifier.remembers(hash, password) {
+            return Ok(());
+        }
+        let worker = self.verifier.worker().await.ok_or(Reason::Unavailable)?;
+        // The client's other connections may have failed, or succeeded, during the wait.
+        attempt.check_lockout()?;
+        if self.verifier.remembers(hash, password) {
+            return Ok(());
+        }
+        match worker.verify(hash, password).await {
+            Some(true) => Ok(()),
+            Some(false) => Err(attempt.refuse(Reason::Invalid)),
+            None => Err(Reason::Unavailable),
+        }
+    }
+
+    /// Whether the directory still holds exactly this version of the user.
+    pub(crate) fn is_unchanged(&self, user: &StoredUser) -> bool {
+        self.directory.get::<User>(&user.value.name).is_some_and(|now| Arc::ptr_eq(&now, user))
+    }
+
+    /// The current version of a user that has logged in, or `None` if that login has ended because
+    /// the user was revoked, deleted, replaced or given another password.
+    pub(crate) fn renew(&self, config: &Config, old: &StoredUser) -> Option<Login> {
+        let login = self.find(config, &old.value.name).ok()?;
+        let new = login.stored.as_ref()?;
+        let is_same = new.secret == old.secret && new.value.tenant == old.value.tenant;
+        (is_same && has_source(config, &new.value)).then_some(login)
+    }
+}
+
+fn has_source(config: &Config, user: &User) -> bool {
+    user.source.is_empty() || config.has_named_source(&user.source)
 }
 
 #[cfg(test)]
-mod tests {
-    use convoy_base::clock::monotonic;
-
-    use super::*;
-
-    const RATE: Option<Rate> = Some(Rate { events: 2, period: Duration::from_secs(60) });
-
-    #[test]
-    fn a_client_is_locked_out_for_the_rest_of_the_period() {
-        let (failures, now) = (AuthFailures::default(), monotonic());
-        let (one, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
-        failures.record(now, one, RATE);
-        assert!(!failures.is_locked_out(now, one, RATE));
-        failures.record(now, one, RATE);
-        assert!(failures.is_locked_out(now, one, RATE));
-        assert!(!failures.is_locked_out(now, other, RATE));
-        assert!(!failures.is_locked_out(now, one, None));
-        assert!(!failures.is_locked_out(now + Duration::from_secs(60), one, RATE));
-    }
-
-    #[test]
-    fn failures_are_counted_per_ipv6_network() {
-        let (failures, now) = (AuthFailures::default(), monotonic());
-        let [one, neighbour, other] =
-            ["2001:db8::1", "2001:db8::ffff:1", "2001:db8:0:1::1"].map(|ip| ip.parse().unwrap());
-        failures.record(now, one, RATE);
-        failures.record(now, neighbour, RATE);
-        assert!(
-            failures.is_locked_out(now, neighbour, RATE)
-                && !failures.is_locked_out(now, other, RATE)
-        );
-    }
-
-    #[test]
-    fn the_number_of_clients_is_bounded() {
-        let (failures, now) = (AuthFailures::default(), monotonic());
-        for n in 0..u32::try_from(MAX_CLIENTS).unwrap() + 10 {
-            failures.record(now, IpAddr::from(n.to_be_bytes()), RATE);
-        }
-        assert_eq!(failures.windows.lock().len(), MAX_CLIENTS);
-    }
-}
+mod tests;

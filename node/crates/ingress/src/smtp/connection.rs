@@ -2,6 +2,7 @@
 //!
 //! This module owns the buffers and timers and contains no SMTP logic.
 
+mod login;
 mod stream;
 mod submit;
 
@@ -16,10 +17,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use convoy_base::clock::lazy_timer::{LazyTimer, lazy_timeout};
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_config::settings::Config;
-use convoy_smtp::sasl::Credentials;
-use convoy_smtp::server::{
-    Action, AuthResult, Identity, LogLine, MIN_BUFFER_BYTES, Server, Setup, Tls,
-};
+use convoy_smtp::server::{Action, Identity, LogLine, MIN_BUFFER_BYTES, Server, Setup, Tls};
 use convoy_tls::cert::summary;
 use convoy_tls::connector::verify::Verdict;
 use convoy_tls::suite::openssl_names::Negotiated;
@@ -38,7 +36,7 @@ use super::proxy_protocol::{Endpoints, HEADER_TIMEOUT, ProxyReadError};
 use super::tls_handshake;
 use crate::admission::{ByteLease, ConnectionPermit};
 use crate::context::{IngressContext, Phase, Unconfirmed};
-use crate::policy::auth::{self, FAILURE_DELAY};
+use crate::policy::auth::{self, StoredUser};
 use crate::policy::relay::RelayRules;
 use crate::policy::sender_checks::CheckResults;
 
@@ -104,6 +102,8 @@ struct Connection {
     client: IpAddr,
     local: SocketAddr,
     server: Server,
+    /// The replicated user that the client has logged in as.
+    stored_user: Option<StoredUser>,
     phase: watch::Receiver<Phase>,
     timer: LazyTimer,
     input: BytesMut,
@@ -192,11 +192,14 @@ impl Connection {
         let generation = shared.generation();
         let (config, listener) = (shared.config.load_full(), place.load_full());
         let setup = setup(&config, &listener, client);
+        let mut server = Server::new(monotonic(), setup);
+        server.set_password_forms(shared.logins.password_forms(&config));
         Self {
             number: shared.next_connection(),
             client,
             local,
-            server: Server::new(monotonic(), setup).with_gate(shared.clone()),
+            server: server.with_gate(shared.clone()),
+            stored_user: None,
             phase: shared.phase.clone(),
             timer: LazyTimer::default(),
             input: BytesMut::new(),
@@ -313,7 +316,7 @@ impl Connection {
                 });
             }
             Action::Authenticate(credentials) => {
-                let result = self.authenticate(&credentials).await;
+                let result = Box::pin(self.authenticate(&credentials)).await;
                 self.server.authenticated(monotonic(), result);
             }
             Action::Check(mut claim) => {
@@ -322,6 +325,12 @@ impl Connection {
                 }
                 let refusal = self.check(&mut claim).await;
                 self.server.checked(monotonic(), refusal);
+            }
+            Action::Submit(incoming) if self.has_lost_login(incoming.user.as_deref()) => {
+                self.defer_for_lost_login();
+            }
+            Action::SubmitMerge(batch) if self.has_lost_login(batch.user.as_deref()) => {
+                self.defer_for_lost_login();
             }
             Action::Submit(incoming) => {
                 if self.flush(stream).await.is_err() {
@@ -421,27 +430,6 @@ impl Connection {
         }
     }
 
-    async fn authenticate(&self, credentials: &Credentials) -> AuthResult {
-        let rate = self.server.settings().max_auth_failure_rate;
-        let failures = &self.shared.auth_failures;
-        if failures.is_locked_out(monotonic(), self.client, rate) {
-            tokio::time::sleep(FAILURE_DELAY).await;
-            return AuthResult::Locked;
-        }
-        match auth::verify_password(&self.config, credentials) {
-            Some(user) => {
-                let source = self.listener.settings.source.as_deref();
-                let identity = auth::identity(&self.config, self.client, source, user);
-                AuthResult::Accepted(identity)
-            }
-            None => {
-                failures.record(monotonic(), self.client, rate);
-                tokio::time::sleep(FAILURE_DELAY).await;
-                AuthResult::Refused
-            }
-        }
-    }
-
     fn log(&self, line: &LogLine) {
         match line {
             LogLine::Received(text) => info!("({}) >>> {text}", self.number),
@@ -529,20 +517,28 @@ impl Connection {
     /// longer exists, and that mail would bounce.
     fn apply_reload(&mut self) {
         let generation = self.shared.generation();
-        if generation == self.generation || !self.server.is_between_messages() {
+        if !self.server.is_between_messages()
+            || (generation == self.generation && !self.has_user_changed())
+        {
             return;
         }
         let (config, listener) =
             (self.shared.config.load_full(), self.current_listener.load_full());
+        let source = listener.settings.source.as_deref();
+        let stored = self.stored_user.take();
+        let renewed = stored.as_ref().and_then(|old| self.shared.logins.renew(&config, old));
         let identify = |identity: &Identity| {
+            if stored.as_ref().is_some_and(|old| old.value.name == identity.user) {
+                return Some(auth::identity(&config, self.client, source, &renewed.as_ref()?.user));
+            }
             let user = config.users.get(&identity.user)?;
             // The client stays authenticated only if the user's credentials are unchanged, because
             // a password is typically changed after it has leaked.
             let is_proved = self.config.users.get(&identity.user)?.method == user.method;
-            let source = listener.settings.source.as_deref();
             is_proved.then(|| auth::identity(&config, self.client, source, user))
         };
         self.server.renew(setup(&config, &listener, self.client), identify);
+        self.stored_user = renewed.and_then(|login| login.stored);
         (self.generation, self.config, self.listener) = (generation, config, listener);
     }
 }

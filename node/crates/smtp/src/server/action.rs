@@ -153,6 +153,8 @@ pub enum AuthResult {
     Refused,
     /// The client is locked out after too many failures. The credentials were not checked.
     Locked,
+    /// The server cannot decide at the moment, for example because too many logins are waiting.
+    Unavailable,
 }
 
 /// The result of [`Action::Submit`] or [`Action::SubmitMerge`].

@@ -1,6 +1,7 @@
 //! Server-side SMTP `AUTH` (RFC 4954): the offered mechanisms and their exchanges.
 
 use convoy_base::clock::Instant;
+use convoy_config::model::logins::PasswordForms;
 use zeroize::Zeroizing;
 
 use super::Server;
@@ -48,6 +49,11 @@ impl Mechanism {
 }
 
 impl Server {
+    /// Tells the session how passwords are stored, which decides whether it advertises CRAM-MD5.
+    pub const fn set_password_forms(&mut self, forms: PasswordForms) {
+        self.password_forms = forms;
+    }
+
     /// The mechanisms to list after `AUTH` in the `EHLO` reply. If there are none, the extension is
     /// not advertised.
     pub(super) fn offered_mechanisms(&self) -> Vec<&'static str> {
@@ -61,7 +67,12 @@ impl Server {
 
     fn allows(&self, mechanism: Mechanism) -> bool {
         match mechanism {
-            Mechanism::CramMd5 => true,
+            // Many clients prefer CRAM-MD5, which cannot verify a hash. If there are hashes, it is
+            // advertised only where users with a plaintext password have no other mechanism.
+            Mechanism::CramMd5 => {
+                let PasswordForms { plaintext, hashed } = self.password_forms;
+                !hashed || (plaintext && !self.allows(Mechanism::Plain))
+            }
             Mechanism::Login | Mechanism::Plain => {
                 self.session.tls.is_some() || self.settings().allow_unencrypted_plain_auth
             }
@@ -238,6 +249,10 @@ impl Server {
             AuthResult::Refused => self.refuse_auth(now, greeting, failed()),
             AuthResult::Locked => {
                 let reply = Reply::new(454, 7, 0, "too many authentication failures, try later");
+                self.refuse_auth(now, greeting, reply);
+            }
+            AuthResult::Unavailable => {
+                let reply = Reply::new(454, 7, 0, "temporary authentication failure, try later");
                 self.refuse_auth(now, greeting, reply);
             }
         }
