@@ -1,6 +1,7 @@
 //! The gRPC services for replicated objects, which the REST API calls too.
 
 pub(crate) mod commit;
+pub mod credentials;
 pub mod names;
 pub(crate) mod page;
 pub mod tenants;

@@ -12,6 +12,7 @@ mod commands_post;
 mod data;
 mod form;
 mod html;
+mod key_check;
 mod pages;
 mod request;
 mod show;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use convoy_base::clock::Timestamp;
 use convoy_config::Config;
 use convoy_config::model::monitor::WebMonitor;
+use convoy_secret::lockout::Lockout;
 use http_body_util::BodyExt as _;
 use hyper::header::{
     ALLOW, CONTENT_SECURITY_POLICY, HOST, HeaderValue, LOCATION, REFERRER_POLICY,
@@ -74,6 +76,8 @@ pub struct Pages {
     command_permits: Arc<Semaphore>,
     /// The CSRF token. It is embedded in the monitor's pages, which other web sites cannot read.
     token: Arc<str>,
+    /// The clients that have sent wrong API keys.
+    lockout: Lockout,
 }
 
 impl Pages {
@@ -84,7 +88,15 @@ impl Pages {
             [MAX_CONCURRENT_RENDERS, MAX_CONCURRENT_RENDERS, MAX_CONCURRENT_COMMANDS]
                 .map(|most| Arc::new(Semaphore::new(most)));
         let token = format!("{:032x}", rand::random::<u128>()).into();
-        Self { ports, port, render_permits, scan_permits, command_permits, token }
+        Self {
+            ports,
+            port,
+            render_permits,
+            scan_permits,
+            command_permits,
+            token,
+            lockout: Lockout::default(),
+        }
     }
 }
 
@@ -130,10 +142,13 @@ impl Site for Pages {
         self.port.shook_hands(client, ended);
     }
 
-    async fn answer(&self, asked: HttpRequest) -> HttpResponse {
+    async fn answer(&self, mut asked: HttpRequest) -> HttpResponse {
         let config = self.port.config();
         let web = &config.server.web;
-        let mut answer = self.respond(&asked, &config).await;
+        let mut answer = match self.check_key(&mut asked, &config) {
+            Some(refusal) => refusal,
+            None => self.respond(&asked, &config).await,
+        };
         if web.log_requests {
             let HttpRequest { client, method, uri, .. } = &asked;
             let (uri, status) = (shown(uri), answer.status().as_u16());

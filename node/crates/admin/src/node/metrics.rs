@@ -65,6 +65,8 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) tenant_refusals: Vec<(&'static str, u64)>,
     /// Messages without a requested signature: the cause, those sent and those deferred.
     pub(crate) unsigned: Vec<(&'static str, u64, u64)>,
+    /// Failed logins since startup: the protocol, the reason and their number.
+    pub(crate) failed_logins: Vec<(&'static str, &'static str, u64)>,
 }
 
 const SECONDS_A_DAY: f64 = 86_400.0;
@@ -86,6 +88,7 @@ pub(crate) fn text(figures: &MetricsSnapshot) -> String {
          limits, by reason.",
         figures.tenant_refusals.iter().map(|(reason, count)| (label("reason", reason), *count)),
     );
+    failed_logins(&mut page, figures);
     tunnels(&mut page, figures.node.tunnels);
     groups(&mut page, &figures.groups);
     stalls(&mut page, &figures.stalls);
@@ -145,6 +148,14 @@ fn node(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
     let about =
         "Memory available to the node: the machine's memory, or the node's limit if it has one.";
     page.one("convoy_memory_limit_bytes", "gauge", about, node.most_memory_bytes);
+}
+
+fn failed_logins(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
+    let series = figures.failed_logins.iter().map(|(protocol, reason, n)| {
+        (format!("{},{}", label("protocol", protocol), label("reason", reason)), n)
+    });
+    let about = "Failed logins since startup, by protocol and reason.";
+    page.family("convoy_failed_logins_total", "counter", about, series);
 }
 
 /// Exports damaged files. The number of series is bounded because a node keeps a limited number of
@@ -519,6 +530,7 @@ mod tests {
                 expires_at: Timestamp(43_200_000),
             }],
             unknown: 36,
+            failed_logins: vec![("smtp", "invalid", 44)],
             is_counted: true,
             queues: 3,
             recipients: 4,
@@ -579,6 +591,7 @@ mod tests {
             "convoy_accepted_bytes_total 10",
             "convoy_delivered_recipients_total 11",
             "convoy_delivered_messages_total 12",
+            r#"convoy_failed_logins_total{protocol="smtp",reason="invalid"} 44"#,
             "convoy_delivered_bytes_total 13",
             "convoy_deferred_recipients_total 39",
             r#"convoy_bounced_recipients_total{about="address"} 40"#,

@@ -139,6 +139,7 @@ impl HealthSite {
             suppressed: ports.delivery.suppressed_recipients(),
             tenant_refusals: ports.ingress.tenant_refusals(),
             unsigned: ports.delivery.unsigned_messages(),
+            failed_logins: convoy_secret::login::counts(),
         }
     }
 }

@@ -313,3 +313,20 @@ async fn settings_are_shown_only_to_operators() {
         assert_eq!(reply.status, expected, "{command}: {}", reply.body);
     }
 }
+
+#[tokio::test]
+async fn a_client_that_guesses_keys_is_locked_out() {
+    let site = Site::start(&format!(
+        "http-api-key {KEY}\n<source 0/0>\nsmtp-max-auth-failure-rate 2/h\n</source>\n"
+    ));
+    for (from, key, status) in [
+        ("127.0.0.2", "wrong", 403),
+        ("127.0.0.2", KEY, 200),
+        ("127.0.0.2", "wrong", 403),
+        ("127.0.0.2", KEY, 429),
+        ("127.0.0.3", KEY, 200),
+    ] {
+        let reply = site.ask(from, "GET", "/ui/status", &format!("X-API-Key: {key}\r\n")).await;
+        assert_eq!(reply.status, status, "{from} {key}");
+    }
+}

@@ -1,0 +1,35 @@
+//! Records wrong API keys, and ignores the keys of clients that have sent too many.
+
+use convoy_base::clock::monotonic;
+use convoy_config::Config;
+use convoy_secret::login::{self, Protocol, Reason};
+use hyper::StatusCode;
+
+use super::{Pages, api_key};
+use crate::http::{HttpRequest, HttpResponse, PLAIN, reply};
+
+impl Pages {
+    /// Removes the key from the request of a client that is locked out, so that no response shows
+    /// whether it was right. Returns a refusal if that client has no access without a key.
+    pub(super) fn check_key(
+        &self,
+        asked: &mut HttpRequest,
+        config: &Config,
+    ) -> Option<HttpResponse> {
+        let key = api_key(asked).filter(|key| !key.is_empty())?;
+        let (client, access, now) = (asked.client, &config.server.web.access, monotonic());
+        let rate = config.source(client, None, None).max_auth_failure_rate;
+        if self.lockout.is_locked_out(now, client, rate) {
+            login::failed(Protocol::Monitor, client, None, Reason::LockedOut);
+            asked.headers.remove("x-api-key");
+            let text = "too many wrong API keys, try again later\n".to_owned();
+            let is_denied = access.role(client, None).is_none();
+            return is_denied.then(|| reply(StatusCode::TOO_MANY_REQUESTS, PLAIN, text));
+        }
+        if !access.knows(Some(key)) {
+            login::failed(Protocol::Monitor, client, None, Reason::Invalid);
+            self.lockout.record(now, client, rate);
+        }
+        None
+    }
+}
