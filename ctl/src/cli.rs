@@ -30,6 +30,7 @@ pub(crate) use self::tls::{ShowTls, Tls};
 use crate::commands::backup::{Backup, Restore};
 use crate::commands::cluster::Cluster;
 use crate::commands::cluster::audit::Audit;
+use crate::commands::credentials::{api_key, user};
 use crate::commands::diagnose::dkim::Dkim;
 use crate::commands::diagnose::spf::Check;
 use crate::commands::queues::why::{self, Why};
@@ -226,6 +227,12 @@ pub(crate) enum Command {
                             mtactl config history"
     )]
     Config(Config),
+    /// Create, change, list or revoke SMTP users
+    #[command(subcommand, infer_subcommands = true, after_help = user::EXAMPLES)]
+    User(user::Command),
+    /// Create, list or revoke API keys
+    #[command(subcommand, infer_subcommands = true, after_help = api_key::EXAMPLES)]
+    Apikey(api_key::Command),
     /// Save all replicated state except queued mail to a file
     Backup(Backup),
     /// Restore the state in a backup file into this cluster

@@ -6,6 +6,7 @@ pub(crate) mod backup;
 pub(crate) mod cluster;
 mod config;
 mod control;
+pub(crate) mod credentials;
 pub(crate) mod diagnose;
 pub(crate) mod queues;
 mod shell;
@@ -16,6 +17,7 @@ pub(crate) mod tls;
 use self::acct::{find, stats};
 use self::cluster::audit;
 use self::config::{push, settings, versions};
+use self::credentials::{api_key, user};
 use self::diagnose::{dkim, spf};
 use self::queues::{limits, message, pause, rates, recipients, sources, totals, warm_up, why};
 use self::tls::{cert, sts, tlsrpt};
@@ -51,6 +53,12 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
         {
             tenant::check_support(open(&target()?, cli.local).await?).await?;
             connect(&target()?, cli.local).await?
+        }
+        Command::User(what) => {
+            return user::run(open(&target()?, cli.local).await?, output, what).await;
+        }
+        Command::Apikey(what) => {
+            return api_key::run(open(&target()?, cli.local).await?, output, what).await;
         }
         _ => connect(&target()?, cli.local).await?,
     };
@@ -95,6 +103,8 @@ async fn run_connected(client: Client, output: &mut Output, command: Command) ->
         Command::Backup(_)
         | Command::Restore(_)
         | Command::Tenant(_)
+        | Command::User(_)
+        | Command::Apikey(_)
         | Command::Completions { .. }
         | Command::Man
         | Command::Acct(Acct::Find(_) | Acct::Stats(_)) => Ok(()),

@@ -29,8 +29,8 @@ use crate::metrics::Counters;
 use crate::policy::auth::{AuthFailures, CertificateUsers, Logins};
 use crate::policy::sender_checks::{CheckResults, SenderChecks};
 use crate::submission::dedup::{CommitState, DedupCache, DedupEntry, DedupPeers, Fingerprint};
-use crate::submission::suppression::{self, SuppressionDeps};
 use crate::submission::sharing::within_tenant;
+use crate::submission::suppression::{self, SuppressionDeps};
 use crate::submission::vmta::PoolRoundRobin;
 use crate::submission::warm_up::WarmUp;
 use crate::submission::{ConnectionInfo, Reception, pseudo_queues};
@@ -251,7 +251,8 @@ impl IngressContext {
         let (fingerprint, is_named) = Fingerprint::of(passage.client, &incoming);
         let tenant = tenants::name_of(passage.request.tenant.as_deref(), &incoming.settings);
         let fingerprint = fingerprint.within_tenant(tenant);
-        let keyed = passage.request.keyed_id.map(|id| DedupEntry { id, fate: CommitState::Unknown });
+        let keyed =
+            passage.request.keyed_id.map(|id| DedupEntry { id, fate: CommitState::Unknown });
         let known = keyed.or_else(|| self.dedup.take(now, &fingerprint));
         let id = match known {
             Some(DedupEntry { id, fate: CommitState::Stored }) => {
@@ -275,14 +276,15 @@ impl IngressContext {
             Err(reply) => {
                 // The next retry needs the id as much as this one did.
                 if let Some(entry) = known.filter(|_| keyed.is_none()) {
-self.dedup.insert(now, fingerprint, entry);
-}
+                    self.dedup.insert(now, fingerprint, entry);
+                }
                 return Submitted::Refused(reply);
             }
         };
         // Store in a separate task, so that a client disconnect does not cancel the commit halfway.
         let id_source = if keyed.is_some() { IdSource::IdempotencyKey } else { IdSource::Random };
-        let storing = Arc::clone(self).store(admitted, passage.owner, id_source, fingerprint, lease);
+        let storing =
+            Arc::clone(self).store(admitted, passage.owner, id_source, fingerprint, lease);
         let store = actix_rt::spawn(storing);
         match self.await_commit(store, fingerprint, is_named, id).await {
             Ok(()) => {

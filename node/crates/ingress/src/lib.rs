@@ -13,8 +13,8 @@ mod policy;
 pub mod sink;
 pub mod smtp;
 mod submission;
-mod unsubscribe;
 mod tenants;
+mod unsubscribe;
 
 use std::collections::HashMap;
 use std::net::{SocketAddr, TcpListener};

@@ -312,7 +312,8 @@ impl Importer {
         let (id, recipients) = (submission.envelope.id, submission.envelope.recipients.len());
         let size_bytes = submission.envelope.size_bytes;
         let sharing = Sharing { owner: self.body_owner(), merge: None };
-        let accepted = self.shared.commit(submission, &reservation, sharing, IdSource::Repeatable).await;
+        let accepted =
+            self.shared.commit(submission, &reservation, sharing, IdSource::Repeatable).await;
         let accepted = accepted.map_err(|error| match error {
             SubmitError::TooLarge => ImportError::Invalid(error.to_string()),
             _ => ImportError::AllBlocked(error.to_string()),

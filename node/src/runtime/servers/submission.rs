@@ -35,7 +35,14 @@ impl Submission for SubmissionService {
                 return Err(Status::permission_denied(text));
             }
         };
-        self.0.submit(caller, request).await.map(Response::new).map_err(status)
+        let submitted = self.0.submit(caller, request).await;
+        if let Err(GrpcRefusal::Unauthenticated(_)) = submitted {
+            // The caller has a certificate or the admin socket, so it is named and not locked out.
+            let who =
+                extensions.get::<Peer>().map_or_else(|| "a local client".into(), Peer::to_string);
+            tracing::warn!("gRPC submission by {who} refused: the API key is not valid");
+        }
+        submitted.map(Response::new).map_err(status)
     }
 }
 

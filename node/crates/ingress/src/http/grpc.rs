@@ -15,7 +15,6 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 use super::credential::{Credential, KeyError, authenticate};
-use crate::tenants::refusal::is_throttled;
 use super::response::{ApiError, reply_line};
 use super::storing::{Job, KEY_CONFLICT, NotStored, Stored, keyed_request};
 use super::transmission::RequestParser;
@@ -24,6 +23,7 @@ use crate::Ingress;
 use crate::context::refusal;
 use crate::submission::sharing::Submitter;
 use crate::submission::{ConnectionInfo, RequestOptions, SubmitChannel};
+use crate::tenants::refusal::is_throttled;
 
 /// Maximum size of an encoded request.
 pub const MAX_GRPC_REQUEST_BYTES: usize = MAX_BODY_BYTES as usize;
@@ -66,7 +66,7 @@ impl From<Reply> for GrpcRefusal {
     fn from(reply: Reply) -> Self {
         let line = reply_line(&reply);
         match reply.is_transient() {
-            true if is_throttled(reply) => Self::ResourceExhausted(line),
+            true if is_throttled(&reply) => Self::ResourceExhausted(line),
             true => Self::Unavailable(line),
             false => Self::InvalidArgument(line),
         }

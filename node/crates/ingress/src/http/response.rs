@@ -141,4 +141,3 @@ pub(super) fn reply_line(reply: &Reply) -> String {
     reply.write(&mut line);
     String::from_utf8_lossy(&line).trim_end().to_owned()
 }
-

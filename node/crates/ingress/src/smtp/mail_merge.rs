@@ -24,7 +24,9 @@ use tokio::sync::Mutex;
 use tracing::warn;
 
 use crate::admission::{ByteLease, merge_budget};
-use crate::context::{IdSource, IngressContext, Submitted, Unconfirmed, commit_timeout_reply, refusal};
+use crate::context::{
+    IdSource, IngressContext, Submitted, Unconfirmed, commit_timeout_reply, refusal,
+};
 use crate::policy::sender_checks::CheckResults;
 use crate::submission::dedup::{CommitState, DedupEntry, Fingerprint, MergeHasher};
 use crate::submission::sharing::merged_body;

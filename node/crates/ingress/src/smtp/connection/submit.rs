@@ -121,8 +121,15 @@ impl Connection {
         let anonymous = Submitter::Anonymous { source: &settings.name, client: self.client };
         let owner = user.map_or(anonymous, Submitter::User).body_owner();
         let local = self.local.ip().to_canonical();
-        let request = RequestOptions { tenant: tenant.map(Into::into), ..RequestOptions::default() };
-        Ok(ConnectionInfo { channel: SubmitChannel::Smtp, client: self.client, local, owner, request })
+        let request =
+            RequestOptions { tenant: tenant.map(Into::into), ..RequestOptions::default() };
+        Ok(ConnectionInfo {
+            channel: SubmitChannel::Smtp,
+            client: self.client,
+            local,
+            owner,
+            request,
+        })
     }
 
     /// Whether the client disconnected while its mail was being stored. The end of the stream comes

@@ -1,0 +1,91 @@
+//! What the `user` and `apikey` commands have in common.
+
+pub(crate) mod api_key;
+mod password;
+pub(crate) mod user;
+
+use clap::Args;
+use convoy_proto::objects::credentials_client::CredentialsClient;
+use convoy_proto::objects::{ListRequest, NameRequest, Revision};
+
+use crate::client::Connection;
+use crate::format::{plain, time};
+
+type Client = CredentialsClient<Connection>;
+
+/// The largest page that the node returns.
+const PAGE_SIZE: u32 = 1000;
+
+/// Names the object that a command changes.
+#[derive(Args, Debug)]
+pub(crate) struct Named {
+    /// Name, as listed
+    name: String,
+    /// Fail unless the object has this version
+    #[arg(long, value_name = "VERSION")]
+    if_version: Option<u64>,
+}
+
+impl Named {
+    fn request(&self) -> NameRequest {
+        NameRequest { name: self.name.clone(), expected_version: self.if_version }
+    }
+}
+
+/// Options of `list`.
+#[derive(Args, Debug)]
+pub(crate) struct List {
+    /// List only those of this tenant; '' for those without a tenant
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+}
+
+impl List {
+    fn request(&self, page_token: String) -> ListRequest {
+        ListRequest { tenant: self.tenant.clone(), page_token, page_size: PAGE_SIZE }
+    }
+}
+
+/// One line per field, followed by the version and times.
+fn details(fields: &[(&str, String)], revision: Revision) -> String {
+    let history = [
+        ("Version", revision.version.to_string()),
+        ("Created", time(revision.created_at)),
+        ("Updated", time(revision.updated_at)),
+    ];
+    let line = |(name, value): &(&str, String)| format!("{name:<9}{}\n", plain(value));
+    fields.iter().chain(&history).map(line).collect()
+}
+
+fn or_dash(text: &str) -> String {
+    if text.is_empty() { "-" } else { text }.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::cli::Cli;
+
+    #[test]
+    fn valid_command_lines_parse_and_passwords_are_not_arguments() {
+        for (line, is_valid) in [
+            ("user create ann@a.example --tenant acme --source customers", true),
+            ("user create ann --password-stdin", true),
+            ("user create ann --password secret", false),
+            ("user create ann --password=secret", false),
+            ("user create ann secret", false),
+            ("user create ann --password-stdin --password-file f", false),
+            ("user update ann", false),
+            ("user update ann --generate-password --if-version 7", true),
+            ("user update ann --generate-password --password-hash h", false),
+            ("user update ann --source= --password-hash -", true),
+            ("apikey create k --scope send,suppress --scope admin --expires 90d", true),
+            ("apikey create k --scope root", false),
+            ("apikey revoke k", true),
+            ("ac status", true),
+            ("au", true),
+        ] {
+            let parsed = Cli::read(["mtactl"].into_iter().chain(line.split(' ')));
+            assert_eq!(parsed.is_ok(), is_valid, "{line}: {parsed:?}");
+        }
+    }
+}
