@@ -172,7 +172,7 @@ impl Session {
                 let user = self.config.users.get(credentials.user());
                 let proved = user.filter(|user| match &user.method {
                     UserMethod::Password(password) => credentials.prove(password),
-                    UserMethod::Certificate(_) => false,
+                    UserMethod::Hash(_) | UserMethod::Certificate(_) => false,
                 });
                 let result = proved
                     .map_or(AuthResult::Refused, |user| AuthResult::Accepted(self.identity(user)));

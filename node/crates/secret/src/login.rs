@@ -80,8 +80,8 @@ impl Reason {
     }
 }
 
-/// Counts a failed login, and logs it if the credentials were refused. Attempts during a lockout are
-/// not logged, so that a client cannot fill the log.
+/// Counts a failed login, and logs it if the credentials were refused. Attempts during a lockout
+/// are not logged, so that a client cannot fill the log.
 pub fn failed(protocol: Protocol, client: IpAddr, user: Option<&str>, reason: Reason) {
     COUNTS[protocol as usize][reason as usize].fetch_add(1, Ordering::Relaxed);
     if reason.is_refusal() {
