@@ -4,6 +4,7 @@
 //! Each protobuf package is one module. `bytes` fields are [`bytes::Bytes`], so that a message body
 //! received in a frame is not copied.
 
+pub mod backup_file;
 pub mod csv_cell;
 pub mod dom;
 pub mod format;
@@ -21,7 +22,7 @@ pub const PROFILE: Option<&str> = option_env!("CONVOY_PROFILE");
 /// The encoded `FileDescriptorSet` of all packages, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// Maximum size of a backup file.
+/// Maximum size of a backup file, without its suppression lists.
 pub const MAX_BACKUP_BYTES: usize = 256 << 20;
 
 /// The packages under their full names, by which the generated code refers to them.

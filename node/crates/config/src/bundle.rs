@@ -47,6 +47,9 @@ pub enum BundleError {
 }
 
 impl Bundle {
+    /// The maximum total size of the files.
+    pub const MAX_BYTES: usize = MAX_BUNDLE_BYTES;
+
     /// Creates a bundle from these files. The main file comes first.
     ///
     /// # Errors

@@ -7,4 +7,5 @@ pub mod learning;
 pub mod model;
 pub mod pause;
 pub mod queue_pattern;
+pub mod suppression;
 pub mod throttle;

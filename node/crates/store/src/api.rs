@@ -12,3 +12,4 @@ pub(crate) mod reads;
 pub(crate) mod status;
 pub(crate) mod submit;
 pub(crate) mod tenants;
+mod suppressions;

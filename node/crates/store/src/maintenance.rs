@@ -6,3 +6,4 @@ mod format_level;
 pub(crate) mod housekeeping;
 pub(crate) mod replay_limit;
 pub(crate) mod replica_gc;
+pub(crate) mod suppression_expiry;

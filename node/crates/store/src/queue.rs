@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ use tokio::task::JoinHandle;
 use crate::api::meta::{self, addresses};
 use crate::api::submit::InDoubtIds;
 use crate::api::tenants;
-use crate::db::database::Sizes;
+use crate::db::database::{Database, Sizes};
 use crate::db::reader::Reader;
 use crate::db::suspects::Suspects;
 use crate::db::threads::Threads;
@@ -35,7 +35,7 @@ use crate::db::{FatalHook, StoreError};
 use crate::forward::affinity::OptionalAffinity;
 use crate::forward::leader_cache::{self, LeaderCache};
 use crate::maintenance::disk_space::DiskBudget;
-use crate::maintenance::{housekeeping, replay_limit, replica_gc};
+use crate::maintenance::{housekeeping, replay_limit, replica_gc, suppression_expiry};
 use crate::open::{LAYOUT, open_store};
 use crate::proposer::{AckWhen, ProposalFailure, ProposalReceipt, Proposer};
 use crate::raft::group::{Group, GroupDeps, Timing};
@@ -176,6 +176,8 @@ pub struct Queue {
     pub(crate) texts: Arc<RecentTexts>,
     pub(crate) base_cache: Arc<BaseCache>,
     pub(crate) reader: Reader,
+    /// For reads that need only memory. It is weak, so that shutdown closes the database.
+    pub(crate) database: Weak<Database>,
     pub(crate) meta: MetaView,
     pub(crate) leaders: LeaderCache,
     pub(crate) affinity: OptionalAffinity,
@@ -270,6 +272,7 @@ impl Queue {
             texts: Arc::default(),
             base_cache: Arc::default(),
             reader: opened.reader,
+            database: Arc::downgrade(&opened.database),
             meta: opened.meta,
             leaders: LeaderCache::default(),
             affinity: OptionalAffinity::new(),
@@ -309,6 +312,7 @@ impl Queue {
             leader_cache::spawn(self),
             tenants::spawn(self),
             replica_gc::spawn(self),
+            suppression_expiry::spawn(Arc::downgrade(self)),
             tokio::spawn(progress::sample(Arc::downgrade(self))),
             bodies::spawn(self),
             rebuild::spawn(self),

@@ -7,6 +7,7 @@ mod idempotency;
 mod restart;
 mod sharing;
 mod tenants;
+mod suppression;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;

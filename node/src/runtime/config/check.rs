@@ -4,6 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use convoy_admin::config::shared_files;
 use convoy_admin::ports::Refusal;
 use convoy_base::clock::Timestamp;
 use convoy_config as config;
@@ -116,10 +117,11 @@ fn check_referenced_files(loaded: Loaded, unwritable: Severity) -> Checked {
 /// true if the configuration is usable.
 #[must_use]
 pub fn print(path: &Path, shared: Option<&Path>) -> bool {
-    let loaded = match shared {
+    let mut loaded = match shared {
         Some(shared) => config::load_both(path, shared, &SystemFiles),
         None => config::load_own(path, &SystemFiles),
     };
+    loaded.diagnostics.extend(shared.and_then(push_refusal));
     // Unwritable directories are only warnings here, because the check may run as a different user
     // from the node.
     let checked = check_referenced_files(loaded, Severity::Warning);
@@ -141,6 +143,13 @@ pub fn print(path: &Path, shared: Option<&Path>) -> bool {
         counted(warnings, "warning")
     ));
     checked.config.is_some()
+}
+
+/// The error with which `mtactl config push` would refuse a shared configuration as a whole.
+fn push_refusal(shared: &Path) -> Option<Diagnostic> {
+    let reason = shared_files::check_push(shared, &SystemFiles).err()?;
+    let message = format!("`mtactl config push` would refuse {}: {reason}", shared.display());
+    Some(Diagnostic { severity: Severity::Error, message, position: None, width: 0, help: None })
 }
 
 fn counted(n: usize, noun: &str) -> String {

@@ -4,9 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use convoy_admin::config::shared_files;
 use convoy_admin::ports::Refusal;
 use convoy_cluster::egress::Tunnels;
-use convoy_config::{ActiveConfigVersion, Config, Diagnostic};
+use convoy_config::{ActiveConfigVersion, Config, Diagnostic, SystemFiles};
 use convoy_delivery::Delivery;
 use convoy_ingress::Ingress;
 use convoy_proto::admin as proto;
@@ -46,7 +47,25 @@ impl Reloader {
     /// diagnostics contain an error, nothing has changed.
     pub(crate) async fn reload(&self) -> Result<Vec<proto::Diagnostic>, Refusal> {
         let _one_at_a_time = self.reload_lock.lock().await;
-        self.reload_locked().await
+        let edited = self.edited_shared_files().await?;
+        let mut findings = self.reload_locked().await?;
+        for file in edited {
+            let text = format!(
+                "{file} is not reloaded: it differs from its copy in the shared configuration, \
+                 which only `mtactl config push` changes"
+            );
+            warn!("{text}");
+            findings.push(general(proto::Severity::Warning, text));
+        }
+        Ok(findings)
+    }
+
+    /// The files on this node that differ from their copies in the shared configuration.
+    async fn edited_shared_files(&self) -> Result<Vec<String>, Refusal> {
+        let Some(shared) = versions::active(&*self.queue)? else { return Ok(Vec::new()) };
+        let path = self.path.clone();
+        let compare = move || shared_files::edited(&shared.bundle, &path, &SystemFiles);
+        check::on_blocking_thread(compare).await
     }
 
     /// Reloads whenever a new version of the shared configuration is applied on this node.

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::objects::{Suppression, SuppressionPage};
 use futures_util::future::BoxFuture;
 
-use super::ReportError;
+use super::{ListsUnreadable, ReportError};
 use crate::meta::model::tls::TlsDay;
 use crate::meta::model::warm_up::WarmUp;
 use crate::meta::model::{Change, ChangeOutcome, Cluster, Configuration, Placement};
@@ -46,6 +47,27 @@ pub trait Meta: Send + Sync + 'static {
     /// returns none.
     fn warm_ups(&self) -> BoxFuture<'_, Vec<WarmUp>> {
         Box::pin(std::future::ready(Vec::new()))
+    }
+
+    /// Returns the unexpired suppression entries for an address: the tenant's, then the global one.
+    /// The default implementation fails.
+    fn suppressions_of(
+        &self,
+        _tenant: String,
+        _address: String,
+    ) -> BoxFuture<'_, Result<Vec<Suppression>, ListsUnreadable>> {
+        Box::pin(std::future::ready(Err(ListsUnreadable)))
+    }
+
+    /// Returns up to `limit` unexpired entries of a suppression list, whose addresses follow
+    /// `after`. The default implementation fails.
+    fn suppression_page(
+        &self,
+        _tenant: String,
+        _after: String,
+        _limit: usize,
+    ) -> BoxFuture<'_, Result<SuppressionPage, ListsUnreadable>> {
+        Box::pin(std::future::ready(Err(ListsUnreadable)))
     }
 
     /// The leader of `group`, as far as this node knows.

@@ -44,6 +44,8 @@ pub struct Contents {
     tokens: HashMap<Bytes, Arc<Entry<ApiKey>>>,
     /// The tenants that are suspended or paused.
     held: Arc<BTreeSet<String>>,
+    /// The tenants whose suppression lists have had an entry; the empty name is the global list.
+    pub(crate) suppression_lists: BTreeSet<String>,
 }
 
 impl Contents {
@@ -145,6 +147,12 @@ impl Directory {
     #[must_use]
     pub fn held_tenants(&self) -> Arc<BTreeSet<String>> {
         Arc::clone(&self.contents.read().held)
+    }
+
+    /// Whether a tenant's suppression list may have entries. The empty name is the global list.
+    #[must_use]
+    pub fn has_suppression_list(&self, tenant: &str) -> bool {
+        self.contents.read().suppression_lists.contains(tenant)
     }
 
     /// Watches the log index of the last command for objects or suppression lists that this node

@@ -6,14 +6,16 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::objects::{Suppression, SuppressionPage};
 use convoy_proto::storage as proto;
-use convoy_state::api::{Meta, Peers, RaftGroups, ReportError};
+use convoy_state::api::{ListsUnreadable, Meta, Peers, RaftGroups, ReportError};
 use convoy_state::command::Draft;
 use convoy_state::machine::{CommandResult, MachineError, Row, Table};
 use convoy_state::meta::apply::keys;
 use convoy_state::meta::model::tls::TlsDay;
 use convoy_state::meta::model::warm_up::WarmUp;
 use convoy_state::meta::model::{Change, ChangeOutcome, Cluster, Configuration, Placement};
+use convoy_state::meta::suppression;
 use convoy_state::model::{MoveProgress, RaftGroupStatus};
 use futures_util::future::BoxFuture;
 use prost::Message as _;
@@ -122,6 +124,25 @@ impl Meta for Queue {
             all.map(Some).map_err(|e| MachineError::Inconsistent(e.to_string()))
         });
         Box::pin(async move { found.await.unwrap_or_default() })
+    }
+
+    fn suppressions_of(
+        &self,
+        tenant: String,
+        address: String,
+    ) -> BoxFuture<'_, Result<Vec<Suppression>, ListsUnreadable>> {
+        let now = self.now();
+        Box::pin(self.read_lists(move |view| suppression::entries(view, &tenant, &address, now)))
+    }
+
+    fn suppression_page(
+        &self,
+        tenant: String,
+        after: String,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<SuppressionPage, ListsUnreadable>> {
+        let now = self.now();
+        Box::pin(self.read_lists(move |view| suppression::page(view, &tenant, &after, limit, now)))
     }
 
     fn leader(&self, group: GroupId) -> Option<NodeId> {

@@ -61,6 +61,11 @@ impl<'a> StateReader<'a> {
         Self { database, group, view }
     }
 
+    /// The raw rows.
+    pub(crate) fn view(&self) -> &dyn View {
+        &self.view
+    }
+
     /// Reads one raw row.
     pub(crate) fn row(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>> {
         self.view.get(table, key)

@@ -106,7 +106,7 @@ impl Default for Sizes {
     }
 }
 
-/// The open database. Every method blocks.
+/// The open database. Every method but `may_exist` blocks.
 pub struct Database {
     db: DB,
     /// Reused for point lookups, because creating the options takes longer than many lookups do.
@@ -156,6 +156,12 @@ impl Database {
     pub(crate) fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let found = self.db.get_cf_opt(self.family(family), key, &self.read_options);
         found.map_err(self.failed("reading"))
+    }
+
+    /// Returns false if a row certainly does not exist. This method reads only memory, so it may
+    /// be called on any thread.
+    pub(crate) fn may_exist(&self, family: Family, key: &[u8]) -> bool {
+        self.db.key_may_exist_cf_opt(self.family(family), key, &self.read_options)
     }
 
     /// Reads one row and decodes it as a protobuf message.

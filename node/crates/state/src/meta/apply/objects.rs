@@ -38,6 +38,7 @@ pub(super) fn open(view: &dyn View, directory: &Directory) -> Result<(), Machine
         with_object!(object, value => contents.insert(Entry { value, secret }));
         Ok(())
     })?;
+    contents.suppression_lists = suppression::open(view)?;
     *directory.contents().write() = contents;
     Ok(())
 }
@@ -62,7 +63,7 @@ pub(super) fn apply(
             }
             Action::Put(_) => {}
             Action::Delete(delete) => match delete.kind() {
-                ObjectKind::Tenant => delete_tenant(&mut contents, &delete.name, changes)?,
+                ObjectKind::Tenant => delete_tenant(&mut contents, &delete.name, changes),
                 ObjectKind::User => remove::<User>(&mut contents, &delete.name, changes),
                 ObjectKind::ApiKey => remove::<ApiKey>(&mut contents, &delete.name, changes),
                 ObjectKind::DkimKey => remove::<DkimKey>(&mut contents, &delete.name, changes),
@@ -165,16 +166,12 @@ fn remove<T: Object>(contents: &mut Contents, name: &str, changes: &mut dyn Chan
 }
 
 /// Deletes a tenant with all that it has, so that a later tenant of that name inherits nothing.
-fn delete_tenant(
-    contents: &mut Contents,
-    tenant: &str,
-    changes: &mut dyn Changes,
-) -> Result<(), MachineError> {
+fn delete_tenant(contents: &mut Contents, tenant: &str, changes: &mut dyn Changes) {
     remove_all::<User>(contents, tenant, changes);
     remove_all::<ApiKey>(contents, tenant, changes);
     remove_all::<DkimKey>(contents, tenant, changes);
     remove::<Tenant>(contents, tenant, changes);
-    suppression::delete_list(tenant, changes)
+    suppression::delete_list(&mut contents.suppression_lists, tenant, changes);
 }
 
 fn remove_all<T: Object>(contents: &mut Contents, tenant: &str, changes: &mut dyn Changes) {

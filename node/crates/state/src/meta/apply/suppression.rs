@@ -1,22 +1,165 @@
-//! Stores the suppression lists.
+//! Applies changes to the suppression lists. [`crate::meta::suppression`] describes their rows.
+//!
+//! Only the names of the lists are kept in memory, so startup takes the same time however long the
+//! lists are.
 
-use convoy_proto::objects::SuppressionChange;
+use std::collections::BTreeSet;
 
-use super::members::EntryInfo;
-use crate::machine::{Changes, CommandResult, MachineError};
+use convoy_base::clock::Timestamp;
+use convoy_proto::objects::{
+    LearnedFrom, RowPosition, Suppression, SuppressionChange, SuppressionKey, Tenant,
+};
+use prost::Message as _;
+
+use super::decode;
+use super::members::{EntryInfo, for_each_row};
+use crate::machine::{Changes, CommandResult, MachineError, Table, View};
 use crate::meta::directory::Directory;
+use crate::meta::model::BadRow;
+use crate::meta::suppression::{TABLE, has_expired, key, list_end, normalise, shorten, stored};
 
-// SCAFFOLD: to be implemented.
-pub(super) fn apply(
-    _directory: &Directory,
-    _at: EntryInfo,
-    _change: SuppressionChange,
-    _changes: &mut dyn Changes,
-) -> Result<CommandResult, MachineError> {
-    Ok(CommandResult::Refused)
+/// The key prefix of the lists that have had an entry. The value is the tenant's name.
+pub(super) const LISTS: &[u8] = b"suppression/list/";
+/// The key prefix of the position of each partition's last learned accounting row.
+const LEARNED: &[u8] = b"suppression/learned/";
+
+fn list_key(tenant: &str) -> Vec<u8> {
+    [LISTS, tenant.as_bytes()].concat()
 }
 
-// SCAFFOLD: to be implemented.
-pub(super) fn delete_list(_tenant: &str, _changes: &mut dyn Changes) -> Result<(), MachineError> {
-    Ok(())
+/// Reads the tenant's name from a row under [`LISTS`].
+pub(super) fn list_name(value: &[u8]) -> Result<String, BadRow> {
+    String::from_utf8(value.to_vec()).map_err(|_| BadRow("a suppression list"))
+}
+
+/// Reads the names of the lists that may have entries.
+pub(super) fn open(view: &dyn View) -> Result<BTreeSet<String>, MachineError> {
+    let mut lists = BTreeSet::new();
+    for_each_row(view, LISTS, |_, value| {
+        lists.insert(list_name(value)?);
+        Ok(())
+    })?;
+    Ok(lists)
+}
+
+/// Adds and then removes entries, and returns how many changed. Invalid addresses, expired entries
+/// and entries of unknown tenants are skipped.
+pub(super) fn apply(
+    directory: &Directory,
+    at: EntryInfo,
+    change: SuppressionChange,
+    changes: &mut dyn Changes,
+) -> Result<CommandResult, MachineError> {
+    let SuppressionChange { add, remove, keep_stronger, learned_from } = change;
+    let seen = match learned_from {
+        None => 0,
+        Some(from) if from.rows.len() == add.len() && from.rows.is_sorted_by_key(position) => {
+            advance_mark(&from, changes)?
+        }
+        Some(_) => return Ok(CommandResult::Refused),
+    };
+    let now = Timestamp(at.proposed_at);
+    let mut editor = Editor { directory, changes, now, keep_stronger };
+    let mut changed = 0;
+    for entry in add.into_iter().skip(seen) {
+        changed += u64::from(editor.add(entry)?);
+    }
+    for entry in &remove {
+        changed += u64::from(editor.remove(entry)?);
+    }
+    Ok(CommandResult::Changed(changed))
+}
+
+/// Deletes a tenant's list.
+pub(super) fn delete_list(lists: &mut BTreeSet<String>, tenant: &str, changes: &mut dyn Changes) {
+    if lists.remove(tenant) {
+        changes.delete(Table::State, &list_key(tenant));
+        changes.delete_range(TABLE, &key(tenant, ""), &list_end(tenant));
+    }
+}
+
+const fn position(row: &RowPosition) -> (u64, u32) {
+    (row.index, row.n)
+}
+
+/// Raises a partition's high-water mark to the last row, and returns the number of rows that were
+/// at or below it already.
+fn advance_mark(from: &LearnedFrom, changes: &mut dyn Changes) -> Result<usize, MachineError> {
+    let key = [LEARNED, &from.partition.to_be_bytes()].concat();
+    let mark = changes.get(Table::State, &key)?.map(|row| decode(&row)).transpose()?;
+    let seen = from.rows.partition_point(|row| Some(position(row)) <= mark.as_ref().map(position));
+    if let Some(last) = from.rows[seen..].last() {
+        changes.put(Table::State, &key, &last.encode_to_vec());
+    }
+    Ok(seen)
+}
+
+/// The application of one command's entries.
+struct Editor<'a> {
+    directory: &'a Directory,
+    changes: &'a mut dyn Changes,
+    now: Timestamp,
+    keep_stronger: bool,
+}
+
+impl Editor<'_> {
+    /// Stores an entry, and returns whether that changed the list.
+    fn add(&mut self, mut new: Suppression) -> Result<bool, MachineError> {
+        let tenant = std::mem::take(&mut new.tenant);
+        let Ok(address) = normalise(&std::mem::take(&mut new.address)) else { return Ok(false) };
+        if has_expired(&new, self.now) || !self.ensure_list(&tenant) {
+            return Ok(false);
+        }
+        shorten(&mut new);
+        let key = key(&tenant, &address);
+        if let Some(old) = stored(self.changes, &key)?.filter(|old| !has_expired(old, self.now)) {
+            if self.keep_stronger {
+                new.allows_transactional &= old.allows_transactional;
+                new.expires_at = new.expires_at.zip(old.expires_at).map(|(a, b)| a.max(b));
+            }
+            if has_same_effect(&old, &new) && (self.keep_stronger || has_same_notes(&old, &new)) {
+                return Ok(false);
+            }
+        }
+        if new.created_at == 0 {
+            new.created_at = self.now.0;
+        }
+        self.changes.put(TABLE, &key, &new.encode_to_vec());
+        Ok(true)
+    }
+
+    /// Deletes an entry, and returns whether it was in effect.
+    fn remove(&mut self, entry: &SuppressionKey) -> Result<bool, MachineError> {
+        let Ok(address) = normalise(&entry.address) else { return Ok(false) };
+        let key = key(&entry.tenant, &address);
+        let Some(old) = stored(self.changes, &key)? else { return Ok(false) };
+        let is_in_effect = !has_expired(&old, self.now);
+        if is_in_effect && self.keep_stronger {
+            return Ok(false);
+        }
+        self.changes.delete(TABLE, &key);
+        Ok(is_in_effect)
+    }
+
+    /// Records that a list has entries. Returns false if its tenant does not exist.
+    fn ensure_list(&mut self, tenant: &str) -> bool {
+        if self.directory.has_suppression_list(tenant) {
+            return true;
+        }
+        if !tenant.is_empty() && self.directory.get::<Tenant>(tenant).is_none() {
+            return false;
+        }
+        self.changes.put(Table::State, &list_key(tenant), tenant.as_bytes());
+        self.directory.contents().write().suppression_lists.insert(tenant.to_owned());
+        true
+    }
+}
+
+fn has_same_effect(old: &Suppression, new: &Suppression) -> bool {
+    (old.expires_at, old.allows_transactional) == (new.expires_at, new.allows_transactional)
+}
+
+fn has_same_notes(old: &Suppression, new: &Suppression) -> bool {
+    (&old.reason, &old.source) == (&new.reason, &new.source)
+        && (new.created_at == 0 || new.created_at == old.created_at)
 }
