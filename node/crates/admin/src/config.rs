@@ -2,4 +2,5 @@
 
 mod diff;
 pub(crate) mod push;
+pub mod shared_files;
 pub(crate) mod versions;

@@ -10,7 +10,7 @@
 mod accounting;
 pub mod backup;
 mod cluster;
-mod config;
+pub mod config;
 mod diagnose;
 mod http;
 pub mod node;

@@ -6,3 +6,4 @@ pub mod names;
 pub(crate) mod page;
 pub mod tenants;
 pub(crate) mod usage;
+pub mod suppressions;

@@ -57,7 +57,12 @@ pub(crate) async fn reload(ports: &Ports, scope: Scope) -> Result<proto::ReloadR
         diagnostics: reply.diagnostics,
     };
     let others = others.into_iter().map(other).collect();
-    Ok(proto::ReloadReply { others, missing, ..own? })
+    let cluster = ports.meta.cluster().borrow().clone();
+    let shared = cluster.configuration.as_ref();
+    let shared_version = shared.map_or(0, |shared| shared.version);
+    let files = shared.into_iter().flat_map(|shared| &shared.files);
+    let shared_files = files.map(|(name, _)| name.clone()).collect();
+    Ok(proto::ReloadReply { others, missing, shared_version, shared_files, ..own? })
 }
 
 async fn reload_here(ports: &Ports) -> Result<proto::ReloadReply, Status> {

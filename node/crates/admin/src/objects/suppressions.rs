@@ -1,0 +1,263 @@
+//! The `Suppressions` service, behind `mtactl suppress` and the REST API.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_proto::objects::suppressions_server::{Suppressions, SuppressionsServer};
+use convoy_proto::objects::{
+    AddSuppressionsReply, AddSuppressionsRequest, CheckSuppressionReply, CheckSuppressionRequest,
+    ListSuppressionsRequest, RemoveSuppressionsReply, RemoveSuppressionsRequest, SkippedEntry,
+    Suppression, SuppressionChange, SuppressionKey, SuppressionPage,
+};
+use convoy_state::api::ListsUnreadable;
+use convoy_state::meta::model::{Change, ChangeOutcome};
+use convoy_state::meta::suppression::{self, MAX_REASON_BYTES, MAX_SOURCE_BYTES};
+use prost::Message as _;
+use tokio::sync::Semaphore;
+use tonic::{Request, Status};
+
+use super::commit::{check_tenant, commit};
+use crate::ports::Ports;
+use crate::rpc::caller;
+use crate::rpc::reply::{Reply, refused, reply};
+
+/// The maximum number of entries in a request or a page.
+pub const MAX_ENTRIES: usize = 10_000;
+const DEFAULT_PAGE_SIZE: usize = 100;
+/// The size of a request that holds [`MAX_ENTRIES`] entries of the maximum size.
+const MAX_REQUEST_BYTES: usize = 10 << 20;
+/// The size at which a request is split into several commands.
+const COMMAND_BYTES: usize = 1 << 20;
+/// A command with more entries than this is a bulk command.
+const BULK_ENTRIES: usize = 100;
+/// The maximum number of bulk commands in flight. A pause or another change waits behind them.
+const BULK_IN_FLIGHT: usize = 3;
+/// The last millisecond of the year 9998. Clients cannot show much later times.
+const LAST_TIME: u64 = 253_370_764_799_999;
+/// The number of characters of an invalid address that an error message quotes.
+const QUOTED_CHARS: usize = 80;
+
+/// The service for suppression lists.
+pub struct Service {
+    ports: Arc<Ports>,
+    bulk: Semaphore,
+}
+
+/// Creates the tonic server for the service, with a size limit that admits its largest request.
+#[must_use]
+pub fn server(ports: Arc<Ports>) -> SuppressionsServer<Service> {
+    SuppressionsServer::new(Service::new(ports)).max_decoding_message_size(MAX_REQUEST_BYTES)
+}
+
+/// The call that stores entries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Call {
+    Add,
+    Import,
+}
+
+#[tonic::async_trait]
+impl Suppressions for Service {
+    async fn add(&self, request: Request<AddSuppressionsRequest>) -> Reply<AddSuppressionsReply> {
+        let who = caller::name(&request).await;
+        reply(self.store(request.into_inner().entries, Call::Add, who)).await
+    }
+
+    async fn import(
+        &self,
+        request: Request<AddSuppressionsRequest>,
+    ) -> Reply<AddSuppressionsReply> {
+        let who = caller::name(&request).await;
+        reply(self.store(request.into_inner().entries, Call::Import, who)).await
+    }
+
+    async fn remove(
+        &self,
+        request: Request<RemoveSuppressionsRequest>,
+    ) -> Reply<RemoveSuppressionsReply> {
+        let who = caller::name(&request).await;
+        reply(self.delete(request.into_inner(), who)).await
+    }
+
+    async fn check(
+        &self,
+        request: Request<CheckSuppressionRequest>,
+    ) -> Reply<CheckSuppressionReply> {
+        let CheckSuppressionRequest { tenant, address } = request.into_inner();
+        check_tenant(&self.ports, &tenant)?;
+        let found = self.ports.meta.suppressions_of(tenant, normalise(&address).map_err(refused)?);
+        reply(async { Ok(CheckSuppressionReply { entries: found.await.map_err(unreadable)? }) })
+            .await
+    }
+
+    async fn list(&self, request: Request<ListSuppressionsRequest>) -> Reply<SuppressionPage> {
+        let ListSuppressionsRequest { tenant, page_token, page_size } = request.into_inner();
+        let size = match usize::try_from(page_size) {
+            Ok(0) => DEFAULT_PAGE_SIZE,
+            Ok(size @ ..=MAX_ENTRIES) => size,
+            _ => return Err(refused(format_args!("a page has at most {MAX_ENTRIES} entries"))),
+        };
+        check_tenant(&self.ports, &tenant)?;
+        let page = self.ports.meta.suppression_page(tenant, page_token, size);
+        reply(async { page.await.map_err(unreadable) }).await
+    }
+}
+
+impl Service {
+    /// Creates the service.
+    #[must_use]
+    pub const fn new(ports: Arc<Ports>) -> Self {
+        Self { ports, bulk: Semaphore::const_new(BULK_IN_FLIGHT) }
+    }
+
+    async fn store(
+        &self,
+        entries: Vec<Suppression>,
+        call: Call,
+        who: String,
+    ) -> Result<AddSuppressionsReply, Status> {
+        check_count(entries.len())?;
+        let tenants = tenants_of(&entries);
+        let check_tenants = || tenants.iter().try_for_each(|name| check_tenant(&self.ports, name));
+        check_tenants()?;
+        let (total, now) = (entries.len(), self.ports.meta.now());
+        // Checking thousands of entries takes milliseconds, and Raft runs on this runtime.
+        let checking = tokio::task::spawn_blocking(move || sort_out(entries, call, now));
+        let (commands, skipped) = checking.await.map_err(|e| Status::internal(e.to_string()))?;
+        let mut changed = 0;
+        for add in commands {
+            let keep_stronger = call == Call::Import;
+            let change = SuppressionChange { add, keep_stronger, ..SuppressionChange::default() };
+            changed += self.propose(change).await?;
+        }
+        // The state machine skips the entries of a tenant that was deleted in the meantime.
+        check_tenants()?;
+        if changed > 0 {
+            tracing::info!("{who} suppressed {changed} address(es) on {}", describe(&tenants));
+        }
+        let unchanged = ((total - skipped.len()) as u64).saturating_sub(changed);
+        Ok(AddSuppressionsReply { changed, unchanged, skipped })
+    }
+
+    async fn delete(
+        &self,
+        request: RemoveSuppressionsRequest,
+        who: String,
+    ) -> Result<RemoveSuppressionsReply, Status> {
+        let RemoveSuppressionsRequest { tenant, addresses } = request;
+        check_count(addresses.len())?;
+        check_tenant(&self.ports, &tenant)?;
+        let key = |address: &String| {
+            normalise(address).map(|address| SuppressionKey { tenant: tenant.clone(), address })
+        };
+        let remove = addresses.iter().map(key).collect::<Result<_, _>>().map_err(refused)?;
+        let removed = self.propose(SuppressionChange { remove, ..Default::default() }).await?;
+        if removed > 0 {
+            tracing::info!("{who} removed {removed} address(es) from {}", list_name(&tenant));
+        }
+        Ok(RemoveSuppressionsReply { removed })
+    }
+
+    /// Commits a change, and returns the number of entries that it changed.
+    async fn propose(&self, change: SuppressionChange) -> Result<u64, Status> {
+        let is_bulk = change.add.len() + change.remove.len() > BULK_ENTRIES;
+        let _permit = if is_bulk { self.bulk.acquire().await.ok() } else { None };
+        match commit(&self.ports, Change::suppress(change)).await? {
+            ChangeOutcome::Number(changed) => Ok(changed),
+            ChangeOutcome::Done | ChangeOutcome::Refused => {
+                Err(Status::internal("the cluster refused the change of the suppression list"))
+            }
+        }
+    }
+}
+
+fn check_count(count: usize) -> Result<(), Status> {
+    if count > MAX_ENTRIES {
+        return Err(refused(format_args!("a request has at most {MAX_ENTRIES} addresses")));
+    }
+    Ok(())
+}
+
+fn tenants_of(entries: &[Suppression]) -> BTreeSet<String> {
+    entries.chunk_by(|a, b| a.tenant == b.tenant).map(|run| run[0].tenant.clone()).collect()
+}
+
+fn describe(tenants: &BTreeSet<String>) -> String {
+    match tenants.first() {
+        Some(tenant) if tenants.len() == 1 => list_name(tenant),
+        _ => format!("{} suppression lists", tenants.len()),
+    }
+}
+
+fn list_name(tenant: &str) -> String {
+    match tenant {
+        "" => "the global suppression list".to_owned(),
+        _ => format!("the suppression list of tenant {tenant}"),
+    }
+}
+
+/// Separates the valid entries, in groups that each fit into one command, from the invalid ones.
+fn sort_out(
+    entries: Vec<Suppression>,
+    call: Call,
+    now: Timestamp,
+) -> (Vec<Vec<Suppression>>, Vec<SkippedEntry>) {
+    let (mut commands, mut skipped) = (Vec::new(), Vec::new());
+    let (mut command, mut bytes) = (Vec::with_capacity(entries.len()), 0);
+    for (position, mut entry) in (0..).zip(entries) {
+        if let Err(reason) = prepare(&mut entry, call, now) {
+            skipped.push(SkippedEntry { position, reason });
+            continue;
+        }
+        if bytes >= COMMAND_BYTES {
+            commands.push(std::mem::take(&mut command));
+            bytes = 0;
+        }
+        bytes += entry.encoded_len();
+        command.push(entry);
+    }
+    commands.extend(Some(command).filter(|last| !last.is_empty()));
+    (commands, skipped)
+}
+
+/// Checks an entry, and brings it into the form in which it is stored.
+fn prepare(entry: &mut Suppression, call: Call, now: Timestamp) -> Result<(), String> {
+    entry.address = normalise(&entry.address)?;
+    if entry.address.starts_with("*@") {
+        return Err(format!("{:?} is a pattern, but a list holds single addresses", entry.address));
+    }
+    if call == Call::Import {
+        suppression::shorten(entry);
+    }
+    if entry.reason.len() > MAX_REASON_BYTES {
+        return Err(format!("the reason is longer than {MAX_REASON_BYTES} bytes"));
+    }
+    if entry.source.len() > MAX_SOURCE_BYTES {
+        return Err(format!("the source is longer than {MAX_SOURCE_BYTES} bytes"));
+    }
+    if entry.created_at.max(entry.expires_at.unwrap_or_default()) > LAST_TIME {
+        return Err("a time is after the year 9998".to_owned());
+    }
+    if suppression::has_expired(entry, now) {
+        return Err("the expiry time is in the past".to_owned());
+    }
+    if entry.source.is_empty() {
+        entry.source.push_str(if call == Call::Import { "import" } else { "api" });
+    }
+    Ok(())
+}
+
+fn normalise(address: &str) -> Result<String, String> {
+    suppression::normalise(address).map_err(|error| {
+        let start: String = address.chars().take(QUOTED_CHARS).collect();
+        format!("{start:?} is not a mail address: {error}")
+    })
+}
+
+fn unreadable(error: ListsUnreadable) -> Status {
+    Status::unavailable(format!("{error}: see the log of the node"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,130 @@
+//! Tests of the service on the real state machine of the meta group.
+
+use std::future::ready;
+
+use convoy_base::id::{GroupId, NodeId};
+use convoy_config::Config;
+use convoy_state::api::{Meta, ReportError};
+use convoy_state::command::{Draft, entry};
+use convoy_state::machine::{CommandResult, CommittedEntry, Memory, StateMachine as _};
+use convoy_state::meta::apply::{MetaMachine, MetaView};
+use convoy_state::meta::model::{Cluster, Configuration};
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tonic::Code;
+
+use super::*;
+use crate::testing;
+
+/// A meta group that applies each command at once, and records the size of each entry.
+struct Group {
+    view: MetaView,
+    state: Mutex<(MetaMachine, Memory, Vec<usize>)>,
+}
+
+impl Meta for Group {
+    fn me(&self) -> NodeId {
+        NodeId(1)
+    }
+
+    fn cluster(&self) -> watch::Receiver<Arc<Cluster>> {
+        self.view.cluster.clone()
+    }
+
+    fn change(&self, change: Change) -> BoxFuture<'_, Result<ChangeOutcome, ReportError>> {
+        let (machine, rows, sizes) = &mut *self.state.lock();
+        let payload = entry(2, self.now(), std::iter::once(&mut Draft::cluster(&change))).payload;
+        sizes.push(payload.len());
+        let (group, index) = (GroupId::META, sizes.len() as u64);
+        let entry = CommittedEntry { group, index, term: 1, format: 2, payload, bodies: vec![] };
+        let outcome = match machine.apply(&entry, rows).unwrap()[0] {
+            CommandResult::Changed(count) => ChangeOutcome::Number(count),
+            _ => ChangeOutcome::Refused,
+        };
+        machine.written().unwrap();
+        Box::pin(ready(Ok(outcome)))
+    }
+
+    fn configuration(&self, _: u64) -> BoxFuture<'_, Option<Configuration>> {
+        Box::pin(ready(None))
+    }
+
+    fn suppressions_of(
+        &self,
+        tenant: String,
+        address: String,
+    ) -> BoxFuture<'_, Result<Vec<Suppression>, ListsUnreadable>> {
+        let found = suppression::entries(&self.state.lock().1, &tenant, &address, self.now());
+        Box::pin(ready(Ok(found.unwrap())))
+    }
+
+    fn leader(&self, _: GroupId) -> Option<NodeId> {
+        None
+    }
+}
+
+async fn start() -> (Service, Arc<Group>) {
+    let (machine, view) = MetaMachine::new();
+    let group = Arc::new(Group { view, state: Mutex::new((machine, Memory::default(), vec![])) });
+    group.change(Change::raise_level(2)).await.unwrap();
+    let runtime = Arc::new(testing::Runtime::new(Config::from_text("").unwrap()));
+    let ports = Ports { meta: group.clone(), ..testing::ports(runtime) };
+    (Service::new(Arc::new(ports)), group)
+}
+
+fn of(address: &str) -> Suppression {
+    Suppression { address: address.into(), ..Suppression::default() }
+}
+
+fn request(entries: Vec<Suppression>) -> Request<AddSuppressionsRequest> {
+    Request::new(AddSuppressionsRequest { entries })
+}
+
+#[tokio::test]
+async fn invalid_entries_are_skipped_and_the_others_stored() {
+    let (service, _) = start().await;
+    let entries = vec![
+        of("Ann@example.com"),
+        of("ann"),
+        of("*@example.com"),
+        Suppression { expires_at: Some(1), ..of("bob@example.com") },
+        Suppression { reason: "x".repeat(MAX_REASON_BYTES + 1), ..of("eve@example.com") },
+        of("ann@EXAMPLE.com"),
+    ];
+    let added = service.add(request(entries)).await.unwrap().into_inner();
+    let skipped: Vec<_> = added.skipped.iter().map(|entry| entry.position).collect();
+    assert_eq!((added.changed, added.unchanged, skipped), (1, 1, vec![1, 2, 3, 4]));
+
+    let addresses = vec!["ANN@example.com".to_owned(), "bob@example.com".to_owned()];
+    let removal = RemoveSuppressionsRequest { tenant: String::new(), addresses };
+    assert_eq!(service.remove(Request::new(removal)).await.unwrap().into_inner().removed, 1);
+}
+
+#[tokio::test]
+async fn an_import_keeps_an_existing_entry() {
+    let (service, _) = start().await;
+    let complaint = Suppression { reason: "complaint".into(), ..of("ann@example.com") };
+    service.add(request(vec![complaint])).await.unwrap();
+    let weaker = Suppression { expires_at: Some(LAST_TIME), ..of("ann@example.com") };
+    assert_eq!(service.import(request(vec![weaker])).await.unwrap().into_inner().unchanged, 1);
+    let check =
+        CheckSuppressionRequest { tenant: String::new(), address: "Ann@example.com".into() };
+    let found = service.check(Request::new(check)).await.unwrap().into_inner().entries;
+    assert_eq!((&*found[0].reason, &*found[0].source), ("complaint", "api"));
+    assert_eq!(found[0].expires_at, None);
+}
+
+#[tokio::test]
+async fn a_large_request_is_split_and_a_larger_one_refused() {
+    let (service, group) = start().await;
+    let long = |n| Suppression { reason: "é".repeat(400), ..of(&format!("{n}@example.com")) };
+    let added = service.import(request((0..3000).map(long).collect())).await.unwrap();
+    assert_eq!(added.into_inner().changed, 3000);
+    let too_many = service.add(request(vec![of("a@example.com"); MAX_ENTRIES + 1])).await;
+    assert_eq!(too_many.unwrap_err().code(), Code::InvalidArgument);
+    let orphan = Suppression { tenant: "unknown".into(), ..of("a@example.com") };
+    assert_eq!(service.add(request(vec![orphan])).await.unwrap_err().code(), Code::NotFound);
+    let sizes = group.state.lock().2.split_off(1);
+    assert!(sizes.len() == 2 && sizes[0] < COMMAND_BYTES + (64 << 10), "{sizes:?}");
+}
