@@ -34,6 +34,7 @@ use crate::commands::credentials::{api_key, user};
 use crate::commands::diagnose::dkim::Dkim;
 use crate::commands::diagnose::spf::Check;
 use crate::commands::queues::why::{self, Why};
+use crate::commands::suppress::{self, Suppress};
 use crate::commands::tls::cert::Cert;
 use crate::commands::tls::sts::Sts;
 use crate::commands::tls::tlsrpt::Tlsrpt;
@@ -233,6 +234,9 @@ pub(crate) enum Command {
     /// Create, list or revoke API keys
     #[command(subcommand, infer_subcommands = true, after_help = api_key::EXAMPLES)]
     Apikey(api_key::Command),
+    /// Add, remove, check, import or export addresses that get no mail
+    #[command(subcommand, infer_subcommands = true, after_help = suppress::EXAMPLES)]
+    Suppress(Suppress),
     /// Save all replicated state except queued mail to a file
     Backup(Backup),
     /// Restore the state in a backup file into this cluster

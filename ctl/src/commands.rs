@@ -12,6 +12,7 @@ pub(crate) mod queues;
 mod shell;
 mod status;
 pub(crate) mod tenant;
+pub(crate) mod suppress;
 pub(crate) mod tls;
 
 use self::acct::{find, stats};
@@ -31,6 +32,9 @@ type CommandStatus = Result<(), Error>;
 /// Runs the command given on the command line.
 pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
     let target = || Target::of(cli.socket.clone(), cli.node.clone(), cli.credentials.clone());
+    if let Command::Suppress(what) = cli.command {
+        return suppress::run(open(&target()?, cli.local).await?, output, what).await;
+    }
     let client = match &cli.command {
         Command::Completions { shell } => return shell::completions(*shell, output),
         Command::Man => return shell::manual(output),
@@ -105,6 +109,7 @@ async fn run_connected(client: Client, output: &mut Output, command: Command) ->
         | Command::Tenant(_)
         | Command::User(_)
         | Command::Apikey(_)
+        | Command::Suppress(_)
         | Command::Completions { .. }
         | Command::Man
         | Command::Acct(Acct::Find(_) | Acct::Stats(_)) => Ok(()),

@@ -1,6 +1,6 @@
 //! The `acct status` and `rotate acct` commands.
 
-mod csv_reader;
+pub(super) mod csv_reader;
 pub(crate) mod find;
 mod normalize_reply;
 pub(crate) mod stats;

@@ -48,9 +48,30 @@ fn not_reloaded(reply: &ReloadReply) -> Vec<String> {
     asked.into_iter().chain(others.chain(missing).map(|node| format!("n{node}"))).collect()
 }
 
+/// Says what a reload has read, and what it has not.
+fn reloaded(reply: &ReloadReply) -> String {
+    const MAX_NAMES: usize = 5;
+    if reply.shared_version == 0 {
+        return "Configuration reloaded.".to_owned();
+    }
+    let mut names: Vec<&str> = reply.shared_files.iter().map(|name| &**name).collect();
+    if names.len() > MAX_NAMES {
+        names.splice(MAX_NAMES.., ["..."]);
+    }
+    format!(
+        "Only the node-local configuration was reloaded. The shared configuration stays at \
+         version {}: changes to its files ({}) take effect with `mtactl config push`.",
+        reply.shared_version,
+        plain(&names.join(", "))
+    )
+}
+
 /// Renders the diagnostics of all nodes. Those of other nodes are prefixed with the node's name.
 fn render_reload(reply: &ReloadReply) -> CommandOutput {
-    let mut answer = render(&reply.diagnostics, Ok("Configuration reloaded."));
+    let mut answer = render(&reply.diagnostics, Ok(&reloaded(reply)));
+    if reply.shared_version != 0 {
+        answer.data["sharedVersion"] = reply.shared_version.into();
+    }
     for other in &reply.others {
         let lines = other.diagnostics.iter().map(|f| format!("n{}: {}", other.node, line(f)));
         answer.text.extend(lines);
@@ -176,7 +197,10 @@ mod tests {
             diagnostics: Vec::new(),
             others: vec![other(2, false, vec![broken]), other(3, true, Vec::new())],
             missing: vec![convoy_proto::admin::Missing { node: 4, reason: "gone".into() }],
+            shared_version: 3,
+            shared_files: vec!["cluster.conf".into(), "lists/gone".into()],
         };
+        assert!(reloaded(&reply).contains("version 3: changes to its files (cluster.conf, lists/"));
         assert_eq!(not_reloaded(&reply), ["n2", "n4"]);
         let answer = render_reload(&reply);
         assert_eq!(answer.text, "n2: /c:1:3: error: odd\nmissing: n4: gone\n");

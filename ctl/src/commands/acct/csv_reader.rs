@@ -1,8 +1,8 @@
 //! A streaming CSV reader for accounting files on the machine where `mtactl` runs. Columns are
 //! looked up by name, so files with any `record-fields` work. Memory use is bounded.
 
-mod dates;
-mod dialect;
+pub(crate) mod dates;
+pub(crate) mod dialect;
 mod file;
 
 use std::borrow::Cow;

@@ -32,7 +32,7 @@ const FIRST_YEAR: i16 = 1969;
 
 /// The possible readings of a time.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Reading {
+pub(crate) enum Reading {
     /// The text is empty, or already in one of Convoy's formats.
     Unchanged,
     Certain(String),
@@ -45,7 +45,7 @@ pub(super) enum Reading {
     Invalid,
 }
 
-pub(super) fn read(text: &str) -> Reading {
+pub(crate) fn read(text: &str) -> Reading {
     if is_native(text) {
         return Reading::Unchanged;
     }

@@ -19,7 +19,15 @@ pub(super) const NO_HEADER: &str =
     "not an accounting file: it does not begin with a header line that has the column `type`";
 
 /// Returns a reader for the records of `input`. UTF-16 is converted to UTF-8.
-pub(super) fn reader(mut input: impl Read) -> Result<csv::Reader<impl Read>, String> {
+pub(super) fn reader(input: impl Read) -> Result<csv::Reader<impl Read>, String> {
+    let mut decoded = decoded(input)?;
+    let start = probe(&mut decoded)?;
+    let separator = SEPARATORS.into_iter().find(|separator| has_header(&start, *separator));
+    Ok(builder(separator.unwrap_or(b',')).from_reader(Cursor::new(start).chain(decoded)))
+}
+
+/// Converts UTF-16 to UTF-8, and removes a byte order mark.
+pub(crate) fn decoded(mut input: impl Read) -> Result<impl Read, String> {
     let start = probe(&mut input)?;
     let encoding = match start[..] {
         [1..=0x7f, 0, 1..=0x7f, 0, ..] => Some(encoding_rs::UTF_16LE),
@@ -32,14 +40,11 @@ pub(super) fn reader(mut input: impl Read) -> Result<csv::Reader<impl Read>, Str
         }
         _ => None,
     };
-    let mut decoded = DecodeReaderBytesBuilder::new()
+    Ok(DecodeReaderBytesBuilder::new()
         .encoding(encoding)
         .utf8_passthru(true)
         .strip_bom(true)
-        .build(Cursor::new(start).chain(input));
-    let start = probe(&mut decoded)?;
-    let separator = SEPARATORS.into_iter().find(|separator| has_header(&start, *separator));
-    Ok(builder(separator.unwrap_or(b',')).from_reader(Cursor::new(start).chain(decoded)))
+        .build(Cursor::new(start).chain(input)))
 }
 
 fn probe(input: &mut impl Read) -> Result<Vec<u8>, String> {

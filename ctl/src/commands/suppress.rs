@@ -1,0 +1,292 @@
+//! The `suppress` commands, which change and read the replicated suppression lists.
+
+mod entry;
+mod export;
+mod import;
+mod progress;
+mod reader;
+mod sorter;
+pub(super) mod transfer;
+
+use std::path::PathBuf;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use convoy_proto::objects::suppressions_client::SuppressionsClient;
+use convoy_proto::objects::{
+    AddSuppressionsRequest, CheckSuppressionRequest, RemoveSuppressionsRequest, Suppression,
+};
+use serde_json::json;
+
+use super::CommandStatus;
+use crate::client::Connection;
+use crate::format::plain;
+use crate::output::{CommandOutput, Output};
+
+type Client = SuppressionsClient<Connection>;
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  mtactl suppress add ann@example.com --reason 'asked by phone'
+  mtactl suppress import unsubscribed.csv --tenant acme
+  mtactl suppress check ann@example.com --tenant acme
+
+The global list applies to all mail, and a tenant's list to that tenant's mail.";
+
+const IMPORT_EXAMPLES: &str = "Examples:
+  mtactl suppress import bounces.csv --reason 'hard bounce' --expires 90d
+  zcat unsubscribed.txt.gz | mtactl suppress import - --tenant acme
+
+The file has one address on each line, or is a table with commas, semicolons, tabs or pipes. The
+columns reason, source, created, expires and allowsTransactional of a header line are used too; the
+options fill in for missing values. Lines without a valid address are skipped and reported. An
+import can be repeated.";
+
+/// The `suppress` commands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Suppress {
+    /// Suppress addresses, or replace their entries
+    #[command(after_help = "Examples:\n  mtactl suppress add ann@example.com bob@example.com\n  \
+                            mtactl suppress add ann@example.com --tenant acme --expires 30d")]
+    Add {
+        /// The addresses, in any letter case
+        #[arg(required = true, value_name = "ADDRESS")]
+        addresses: Vec<String>,
+        #[command(flatten)]
+        details: Details,
+    },
+    /// Remove addresses from a list
+    #[command(after_help = "Examples:\n  mtactl suppress remove ann@example.com --tenant acme")]
+    Remove {
+        /// The addresses, in any letter case
+        #[arg(required = true, value_name = "ADDRESS")]
+        addresses: Vec<String>,
+        #[command(flatten)]
+        list: ListName,
+    },
+    /// Show whether an address is suppressed, on the tenant's list or on the global one
+    #[command(after_help = "Examples:\n  mtactl suppress check ann@example.com --tenant acme")]
+    Check {
+        /// The address, in any letter case
+        address: String,
+        #[command(flatten)]
+        list: ListName,
+    },
+    /// Show the entries of a list, in order of address
+    #[command(after_help = "Examples:\n  mtactl suppress list --tenant acme\n  \
+                            mtactl suppress list --after m --maxitems 20")]
+    List {
+        #[command(flatten)]
+        list: ListName,
+        /// Start after this address
+        #[arg(long, value_name = "ADDRESS")]
+        after: Option<String>,
+        /// Maximum number of entries to show; 0 means all
+        #[arg(long, value_name = "N", default_value_t = 100)]
+        maxitems: u64,
+    },
+    /// Add the addresses in a text or CSV file to a list
+    #[command(after_help = IMPORT_EXAMPLES)]
+    Import {
+        /// The file; - for standard input
+        file: PathBuf,
+        #[command(flatten)]
+        details: Details,
+        /// Replace existing entries; by default an entry changes only to suppress more or longer
+        #[arg(long)]
+        replace: bool,
+    },
+    /// Write a list as CSV, which `import` reads
+    #[command(after_help = "Examples:\n  mtactl suppress export global.csv\n  \
+                            mtactl suppress export --tenant acme | gzip > acme.csv.gz")]
+    Export {
+        /// The file to write, with mode 0600; by default, or with -, standard output
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        list: ListName,
+    },
+}
+
+/// The choice of a list.
+#[derive(Args, Debug)]
+pub(crate) struct ListName {
+    /// Use this tenant's list instead of the global one
+    // An unset shell variable must not select the global list.
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    tenant: Option<String>,
+}
+
+impl ListName {
+    fn tenant(&self) -> String {
+        self.tenant.clone().unwrap_or_default()
+    }
+}
+
+/// What new entries record besides the address.
+#[derive(Args, Debug)]
+pub(crate) struct Details {
+    #[command(flatten)]
+    list: ListName,
+    /// Why the addresses are suppressed
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Where the entries come from; by default `manual` or `import`
+    #[arg(long, value_name = "WORD")]
+    source: Option<String>,
+    /// When the entries end: after a duration such as 30d, or at a date such as 2031-01-31
+    #[arg(long, value_name = "WHEN", value_parser = entry::expiry)]
+    expires: Option<u64>,
+    /// Still send transactional mail to the addresses
+    #[arg(long)]
+    allow_transactional: bool,
+}
+
+impl Details {
+    /// An entry without an address.
+    fn template(self, default_source: &str) -> Suppression {
+        Suppression {
+            tenant: self.list.tenant(),
+            reason: self.reason.unwrap_or_default(),
+            source: self.source.unwrap_or_else(|| default_source.to_owned()),
+            expires_at: self.expires,
+            allows_transactional: self.allow_transactional,
+            ..Suppression::default()
+        }
+    }
+}
+
+pub(super) async fn run(connection: Connection, output: &Output, what: Suppress) -> CommandStatus {
+    let client = Client::new(connection.clone());
+    match what {
+        Suppress::Add { addresses, details } => {
+            add(client, output, addresses, details.template("manual")).await
+        }
+        Suppress::Remove { addresses, list } => {
+            remove(client, output, addresses, list.tenant()).await
+        }
+        Suppress::Check { address, list } => check(client, output, address, list.tenant()).await,
+        Suppress::List { list, after, maxitems } => {
+            let after = after.unwrap_or_default().to_lowercase();
+            export::list(
+                transfer::Download::new(connection, list.tenant(), after),
+                output,
+                maxitems,
+            )
+            .await
+        }
+        Suppress::Import { file, details, replace } => {
+            // Find out about an unknown tenant before reading a long file.
+            let tenant = details.list.tenant();
+            transfer::Download::new(connection.clone(), tenant, String::new()).next(1).await?;
+            let upload = transfer::Upload::new(connection, replace);
+            import::import(upload, output, file, details.template("import")).await
+        }
+        Suppress::Export { file, list } => {
+            let download = transfer::Download::new(connection, list.tenant(), String::new());
+            export::export(download, output, file).await
+        }
+    }
+}
+
+async fn add(
+    mut client: Client,
+    output: &Output,
+    addresses: Vec<String>,
+    template: Suppression,
+) -> CommandStatus {
+    let entries = addresses.into_iter().map(|address| Suppression { address, ..template.clone() });
+    let reply =
+        client.add(AddSuppressionsRequest { entries: entries.collect() }).await?.into_inner();
+    let reasons: Vec<&str> = reply.skipped.iter().map(|skipped| &*skipped.reason).collect();
+    let data = json!({"changed": reply.changed, "unchanged": reply.unchanged, "skipped": reasons});
+    let message = stored(reply.changed, reply.unchanged, &template.tenant);
+    if reasons.is_empty() {
+        return Ok(output.answer(&CommandOutput { text: String::new(), data, message })?);
+    }
+    let fault = format!("{message} Skipped: {}", plain(&reasons.join("; ")));
+    Err(output.fail_with(&CommandOutput::data(String::new(), data), &fault))
+}
+
+async fn remove(
+    mut client: Client,
+    output: &Output,
+    addresses: Vec<String>,
+    tenant: String,
+) -> CommandStatus {
+    let (list, given) = (list_name(&tenant), addresses.len() as u64);
+    let removed = client.remove(RemoveSuppressionsRequest { tenant, addresses }).await?;
+    let removed = removed.into_inner().removed;
+    let message = match given.saturating_sub(removed) {
+        _ if removed == 0 => format!("Nothing was changed: {list} has no such address."),
+        0 => format!("Removed {} from {list}.", counted(removed)),
+        absent => format!("Removed {} from {list}; {absent} not found.", counted(removed)),
+    };
+    let data = json!({"removed": removed});
+    Ok(output.answer(&CommandOutput { text: String::new(), data, message })?)
+}
+
+async fn check(
+    mut client: Client,
+    output: &Output,
+    address: String,
+    tenant: String,
+) -> CommandStatus {
+    let request = CheckSuppressionRequest { tenant: tenant.clone(), address: address.clone() };
+    let entries = client.check(request).await?.into_inner().entries;
+    let verdict = match &entries[..] {
+        [] if tenant.is_empty() => "is not suppressed on the global list".to_owned(),
+        [] => format!("is not suppressed for tenant {tenant}"),
+        _ if entries.iter().all(|entry| entry.allows_transactional) => {
+            "is suppressed, except for transactional mail".to_owned()
+        }
+        _ => "is suppressed".to_owned(),
+    };
+    let found: Vec<_> = entries.iter().map(entry::data).collect();
+    let data = json!({"address": address, "suppressed": !found.is_empty(), "entry": found});
+    let (text, message) = (entry::table(&entries), plain(&format!("{address} {verdict}.")));
+    Ok(output.answer(&CommandOutput { text, data, message })?)
+}
+
+/// Describes the result of storing entries.
+fn stored(changed: u64, unchanged: u64, tenant: &str) -> String {
+    let list = list_name(tenant);
+    match (changed, unchanged) {
+        (0, 0) => "Nothing was changed.".to_owned(),
+        (0, _) => format!("Nothing was changed: {list} already has {}.", counted(unchanged)),
+        (_, 0) => format!("Added {} to {list}.", counted(changed)),
+        _ => format!("Added {} to {list}; it already had {unchanged}.", counted(changed)),
+    }
+}
+
+fn list_name(tenant: &str) -> String {
+    match tenant {
+        "" => "the global list".to_owned(),
+        _ => format!("the list of tenant {}", plain(tenant)),
+    }
+}
+
+fn counted(count: u64) -> String {
+    format!("{count} address{}", if count == 1 { "" } else { "es" })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::cli::Cli;
+
+    #[test]
+    fn valid_command_lines_parse_and_invalid_ones_fail() {
+        for (line, good) in [
+            ("su add a@b c@d --tenant t --reason r --source s --expires 30d", true),
+            ("suppress add a@b --expires 2999-01-31 --allow-transactional", true),
+            ("suppress add a@b --expires 2001-01-31", false),
+            ("suppress add a@b --expires 30", false),
+            ("suppress add a@b --tenant=", false),
+            ("suppress add", false),
+            ("suppress import - --replace", true),
+            ("suppress export", true),
+            ("sh ver", true),
+        ] {
+            let arguments = ["mtactl"].into_iter().chain(line.split(' '));
+            assert_eq!(Cli::read(arguments).is_ok(), good, "{line}");
+        }
+    }
+}

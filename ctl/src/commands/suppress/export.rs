@@ -1,0 +1,91 @@
+//! The `suppress list` and `suppress export` commands.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+
+use super::progress::Progress;
+use super::transfer::{Download, MAX_ENTRIES};
+use super::{counted, entry, list_name};
+use crate::commands::CommandStatus;
+use crate::commands::backup::new_file::NewFile;
+use crate::error::Error;
+use crate::format::plain;
+use crate::output::{CommandOutput, Output};
+
+/// Prints up to `maxitems` entries, or all if that is 0. In text, each page is a table.
+pub(super) async fn list(mut download: Download, output: &Output, maxitems: u64) -> CommandStatus {
+    let mut items = output.items("entry");
+    let (limit, mut shown) = (if maxitems == 0 { u64::MAX } else { maxitems }, 0);
+    while shown < limit {
+        let size = u32::try_from(limit - shown).unwrap_or(u32::MAX).min(MAX_ENTRIES);
+        let entries = match download.next(size).await {
+            Ok(Some(entries)) => entries,
+            Ok(None) => break,
+            Err(status) if shown > 0 && output.is_machine_readable() => {
+                let fault = Error::from(status).to_string();
+                output.raw(&items.end(&json!({}), Some(&fault)))?;
+                return Err(Error::Found(fault));
+            }
+            Err(status) => return Err(status.into()),
+        };
+        shown += entries.len() as u64;
+        output.raw(&if output.is_machine_readable() {
+            entries.iter().map(|entry| items.next(&entry::data(entry))).collect()
+        } else {
+            entry::table(&entries)
+        })?;
+    }
+    let end = match download.token {
+        after if output.is_machine_readable() => {
+            items.end(&json!({"more": after.is_some(), "after": after.unwrap_or_default()}), None)
+        }
+        Some(after) => format!("More entries follow: add --after {}\n", plain(&after)),
+        None if shown == 0 => format!("No entries found on {}.\n", list_name(&download.tenant)),
+        None => String::new(),
+    };
+    Ok(output.raw(&end)?)
+}
+
+pub(super) async fn export(
+    mut download: Download,
+    output: &Output,
+    file: Option<PathBuf>,
+) -> CommandStatus {
+    let Some(path) = file.filter(|file| file != Path::new("-")) else {
+        if output.is_machine_readable() {
+            return list(download, output, 0).await;
+        }
+        return write_csv(&mut download, &mut io::stdout(), |_| {}).await.map(drop);
+    };
+    let failed = |error: io::Error| Error::Local(format!("{}: {error}", path.display()));
+    let (mut file, mut progress) = (NewFile::create(&path).map_err(failed)?, Progress::new());
+    let report = move |count| progress.update(|| format!("{} written", counted(count)));
+    let count = match write_csv(&mut download, &mut file, report).await {
+        Err(Error::Output(error)) => Err(failed(error)),
+        written => written,
+    }?;
+    file.commit().map_err(failed)?;
+    let list = list_name(&download.tenant);
+    let message = format!("Wrote {} from {list} to {}.", counted(count), path.display());
+    let data = json!({"file": path.to_string_lossy(), "entries": count});
+    Ok(output.answer(&CommandOutput { text: String::new(), data, message })?)
+}
+
+/// Writes a list, and returns the number of its entries.
+async fn write_csv(
+    download: &mut Download,
+    out: &mut impl Write,
+    mut report: impl FnMut(u64),
+) -> Result<u64, Error> {
+    let (mut text, mut count) = (entry::CSV_HEADER.to_owned(), 0);
+    while let Some(entries) = download.next(MAX_ENTRIES).await? {
+        entries.iter().for_each(|entry| entry::push_csv(&mut text, entry));
+        out.write_all(text.as_bytes())?;
+        text.clear();
+        count += entries.len() as u64;
+        report(count);
+    }
+    Ok(count)
+}

@@ -1,0 +1,130 @@
+//! A streaming reader for lists of addresses, as other programs export them and people edit them.
+//!
+//! A line that is neither blank, a comment, a title nor the header yields an entry or is reported.
+
+mod cells;
+mod layout;
+mod lines;
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::io::{self, Read};
+
+use convoy_proto::csv_cell;
+use convoy_proto::objects::Suppression;
+
+use self::layout::{Header, Layout};
+use self::lines::Lines;
+use super::entry::parse_time;
+use super::transfer::Skipped;
+
+/// The number of characters of a skipped line that its report quotes.
+const QUOTED_CHARS: usize = 60;
+/// The number of characters of a reason or source that are sent. The node keeps fewer.
+const MAX_TEXT_CHARS: usize = 1000;
+
+pub(super) struct ListReader<'a> {
+    lines: Lines<'a>,
+    layout: Layout,
+    /// The values for which a line has no cell.
+    template: Suppression,
+    /// The entries of the current line that have not been returned yet.
+    found: VecDeque<(u64, Suppression)>,
+    pub(super) skipped: Skipped,
+}
+
+impl<'a> ListReader<'a> {
+    /// Reads the start of the input, to detect its encoding and layout.
+    pub(super) fn new(input: impl Read + 'a, template: Suppression) -> io::Result<Self> {
+        let mut lines = Lines::new(input)?;
+        let layout =
+            Layout::detect(&lines.peek(layout::SAMPLE_LINES)?).map_err(io::Error::other)?;
+        Ok(Self { lines, layout, template, found: VecDeque::new(), skipped: Skipped::default() })
+    }
+
+    /// The next entry, with its line number.
+    pub(super) fn next(&mut self) -> io::Result<Option<(u64, Suppression)>> {
+        while self.found.is_empty() {
+            let Some((number, record)) = self.lines.record(self.layout.separator)? else { break };
+            match self.entries(number, &record) {
+                Ok(entries) => self.found.extend(entries.into_iter().map(|entry| (number, entry))),
+                Err(reason) => self.skipped.note(number, reason),
+            }
+        }
+        Ok(self.found.pop_front())
+    }
+
+    fn entries(&self, number: u64, record: &str) -> Result<Vec<Suppression>, String> {
+        let cells = cells::split(record, self.layout.separator);
+        if record.trim_start().starts_with('#') || cells.iter().all(|cell| cell.is_empty()) {
+            return Ok(Vec::new());
+        }
+        let invalid = || format!("no mail address in {}", quoted(record));
+        let Some(header) = &self.layout.header else {
+            let addresses = self.layout.addresses(record, &cells);
+            let entry = |address| Suppression { address, ..self.template.clone() };
+            let entries = Vec::from_iter(addresses.into_iter().map(entry));
+            return if entries.is_empty() { Err(invalid()) } else { Ok(entries) };
+        };
+        if number < header.line && record.contains('@') {
+            return Err(format!("{} is above the header line", quoted(record)));
+        }
+        match cells.get(header.address).and_then(|cell| cells::address(cell)) {
+            Some(address) => Ok(vec![self.entry(address, header, &cells)?]),
+            None if number < header.line || header.is_repeated_by(&cells) => Ok(Vec::new()),
+            None if record.contains('@') && cells.len() > 1 => Err(format!(
+                "no mail address in column {} of {}",
+                header.address + 1,
+                quoted(record)
+            )),
+            None => Err(invalid()),
+        }
+    }
+
+    /// Builds the entry for a line under a header.
+    fn entry(
+        &self,
+        address: &str,
+        header: &Header,
+        cells: &[Cow<'_, str>],
+    ) -> Result<Suppression, String> {
+        let cell = |column: Option<usize>| Some(&**cells.get(column?)?).filter(|c| !c.is_empty());
+        let text = |column, default: &String| match cell(column) {
+            Some(text) => csv_cell::unescape(text).chars().take(MAX_TEXT_CHARS).collect(),
+            None => default.clone(),
+        };
+        let template = &self.template;
+        Ok(Suppression {
+            tenant: template.tenant.clone(),
+            address: address.to_owned(),
+            reason: text(header.reason, &template.reason),
+            source: text(header.source, &template.source),
+            // The creation time is only shown, so an unclear one does not cost the entry.
+            created_at: cell(header.created).and_then(parse_time).unwrap_or_default(),
+            expires_at: cell(header.expires).map_or(Ok(template.expires_at), expiry)?,
+            allows_transactional: cell(header.allows_transactional)
+                .map_or(template.allows_transactional, |cell| {
+                    is_one_of(cell, &["yes", "true", "1"])
+                }),
+        })
+    }
+}
+
+fn expiry(cell: &str) -> Result<Option<u64>, String> {
+    if is_one_of(cell, &["never", "none", "null", "\\N", "n/a", "na", "nan", "-", "0"]) {
+        return Ok(None);
+    }
+    let unclear = || format!("the expiry time {} is unclear: write 2031-01-31", quoted(cell));
+    parse_time(cell).map(Some).ok_or_else(unclear)
+}
+
+fn is_one_of(cell: &str, words: &[&str]) -> bool {
+    words.iter().any(|word| cell.eq_ignore_ascii_case(word))
+}
+
+fn quoted(text: &str) -> String {
+    format!("{:?}", text.trim().chars().take(QUOTED_CHARS).collect::<String>())
+}
+
+#[cfg(test)]
+mod tests;

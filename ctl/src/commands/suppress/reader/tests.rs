@@ -1,0 +1,116 @@
+//! Tests of reading lists in the forms in which they are exported and edited.
+
+use super::*;
+use crate::commands::suppress::entry::{CSV_HEADER, push_csv};
+
+/// The entries of a file, and the numbers of its skipped lines.
+fn read(bytes: &[u8]) -> (Vec<Suppression>, Vec<u64>) {
+    let mut reader = ListReader::new(bytes, Suppression::default()).unwrap();
+    let entries = std::iter::from_fn(|| reader.next().unwrap()).map(|(_, entry)| entry).collect();
+    (entries, reader.skipped.first.into_keys().collect())
+}
+
+/// The local parts in a file, and the numbers of its skipped lines.
+fn names(bytes: &[u8]) -> (String, Vec<u64>) {
+    let (entries, skipped) = read(bytes);
+    let local = |entry: &Suppression| entry.address.to_lowercase().replace("@x.example", "");
+    (Vec::from_iter(entries.iter().map(local)).join(" "), skipped)
+}
+
+#[test]
+fn every_layout_gives_the_same_addresses() {
+    for text in [
+        "ann@x.example\nBOB@X.example",
+        "Email\n\n  ann@x.example \u{a0}\n# old@x.example\n\u{200b}bob@x.example\n,,\n",
+        "E-Mail Address,Name\nann@x.example,\"Doe, Ann\"\nbob@x.example,Bob\n",
+        "sep=;\nName;E-Mail\nDoe, Ann;ann@x.example\nBob;\"bob@x.example\"\n",
+        "1\tann@x.example\t2020-01-31\n2\tbob@x.example\t\n",
+        "id|email\n1|ann@x.example\n2|bob@x.example\n",
+        "| 1 | ann@x.example |\n| 2 | bob@x.example |\n",
+        "\"Doe, Ann\" <ann@x.example>\nDoe, Bob <bob@x.example>,\n",
+        "'ann@x.example'\n“bob@x.example”\n",
+        "mailto:ann@x.example\n=\"bob@x.example\"\n",
+        "Ann <ann@x.example>; Bob <bob@x.example>",
+        "ann@x.example, bob@x.example",
+        "ann@x.example bob@x.example",
+        "ann@x.example,bounced\n2|bob@x.example\n",
+        "ann@x.example (Ann)\nbob@x.example  # asked by eve@x.example\n",
+        "news@y.example,ann@x.example\nnews@y.example,bob@x.example\n",
+        "From email,To\na@y.example,ann@x.example\nb@y.example,bob@x.example\n",
+        "Address,Customer mail\n1 High Street,ann@x.example\n2 Low Road,bob@x.example\n",
+        "Kunde;Empfänger\nAnn;ann@x.example\nBob;bob@x.example\n",
+        "Email list,,\n\n#,email,name\n1,ann@x.example,\n#,email,name\n2,bob@x.example,\n",
+        "email,error\nann@x.example,\"550 no\n<eve@x.example>, \"\"sorry\"\"\"\nbob@x.example,\n",
+        "email,name\nann@x.example,\"Ann\nbob@x.example,Bob\"\n",
+    ] {
+        assert_eq!(names(text.as_bytes()), ("ann bob".to_owned(), vec![]), "{text}");
+    }
+}
+
+#[test]
+fn every_encoding_and_line_end_gives_the_same_entries() {
+    for end in ["\n", "\r\n", "\r", "\r\r\n"] {
+        for (mark, tail) in [("", ""), ("\u{feff}", "\x1a")] {
+            let text = format!("{mark}email;note{end}junk{end}jörg@x.example;{end}{tail}");
+            let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            let legacy = encoding_rs::WINDOWS_1252.encode(&text[mark.len()..]).0;
+            for bytes in [text.as_bytes(), &little, &big, &legacy] {
+                assert_eq!(names(bytes), ("jörg".to_owned(), vec![2]), "{bytes:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn lines_without_an_entry_are_reported_by_number() {
+    for (text, skipped) in [
+        ("not-an-email\nann@x.example\nbob@x,example\nwrite to eve@x.example\n", vec![1, 3, 4]),
+        ("\"eve@x.example\nann@x.example\n", vec![1]),
+        ("email,note\nann@x.example,\"two\nlines\"\n,eve@x.example\nbad,email\n", vec![4, 5]),
+        ("email,expires\nann@x.example,never\nbob@x.example,01/02/2031\n", vec![3]),
+    ] {
+        assert_eq!(names(text.as_bytes()), ("ann".to_owned(), skipped), "{text}");
+    }
+}
+
+#[test]
+fn a_file_that_cannot_be_read_is_refused_with_the_cause() {
+    let long = vec![b'a'; 3 << 20];
+    for (bytes, cause) in [
+        (&b"PK\x03\x04\x14\0\0\0\0"[..], ".xlsx"),
+        (b"one,two\na@x.example,b@x.example\n", "name that of the recipients"),
+        (&long, "line 1 is longer"),
+    ] {
+        let error = ListReader::new(bytes, Suppression::default()).err().unwrap().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn lines_are_counted_across_chunks() {
+    let note = "n".repeat(1000);
+    let text: String = (0..2500).map(|n| format!("u{n}@x.example,{note}\r\n")).collect();
+    let (entries, skipped) = read((text + "junk").as_bytes());
+    assert_eq!((entries.len(), skipped), (2500, vec![2501]));
+}
+
+#[test]
+fn an_export_is_safe_for_spreadsheets_and_is_read_back() {
+    let entry = |address: &str| Suppression {
+        address: address.into(),
+        reason: "=1+1, \"said\" a@x.example".into(),
+        source: "bounce".into(),
+        created_at: 1_700_000_000_000,
+        expires_at: Some(4_000_000_000_000).filter(|_| address.len() > 12),
+        allows_transactional: address.len() > 12,
+        ..Suppression::default()
+    };
+    let addresses =
+        ["a@localhost", "#a@x.example", "=a@x.example", "\"a, b\"@x.example", "a|b@x.y"];
+    let mut text = CSV_HEADER.to_owned();
+    addresses.iter().for_each(|address| push_csv(&mut text, &entry(address)));
+    assert!(!text.contains("\"=") && !text.contains("\n="), "{text}");
+    assert_eq!(read(text.as_bytes()), (addresses.map(entry).into(), vec![]), "{text}");
+    assert_eq!(read(CSV_HEADER.as_bytes()), (vec![], vec![]));
+}

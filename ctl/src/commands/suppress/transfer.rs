@@ -1,0 +1,174 @@
+//! Moves whole lists to and from the node, in batches and pages, with bounded memory.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use convoy_proto::objects::{
+    AddSuppressionsReply, AddSuppressionsRequest, ListSuppressionsRequest, Suppression,
+};
+use prost::Message as _;
+use tokio::task::JoinHandle;
+use tonic::{Code, Status};
+
+use super::Client;
+use crate::client::Connection;
+
+/// The maximum number of entries in a request or a page.
+pub(crate) const MAX_ENTRIES: u32 = 10_000;
+/// The size at which a batch is sent.
+const BATCH_BYTES: usize = 768 << 10;
+/// The number of batches in flight, so that reading, replicating and applying overlap.
+const IN_FLIGHT: usize = 3;
+/// How often a batch is sent while the cluster has no leader.
+const ATTEMPTS: u32 = 5;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The maximum size of a reply: a page, or the reasons for a whole batch of invalid entries.
+const MAX_REPLY_BYTES: usize = 16 << 20;
+/// The number of skipped lines whose reasons are kept.
+const MAX_REPORTED: usize = 100;
+
+/// Entries for one request.
+#[derive(Default)]
+pub(crate) struct Batch {
+    entries: Vec<Suppression>,
+    /// The line number of each entry.
+    lines: Vec<u64>,
+    bytes: usize,
+}
+
+impl Batch {
+    /// Adds an entry. Returns the batch once it is full, and starts a new one.
+    pub(crate) fn push(&mut self, line: u64, entry: Suppression) -> Option<Self> {
+        self.bytes += entry.encoded_len();
+        self.entries.push(entry);
+        self.lines.push(line);
+        let is_full = self.entries.len() >= MAX_ENTRIES as usize || self.bytes >= BATCH_BYTES;
+        is_full.then(|| std::mem::take(self))
+    }
+}
+
+/// The lines that were not stored.
+#[derive(Debug, Default)]
+pub(crate) struct Skipped {
+    pub(crate) count: u64,
+    /// The reasons for the first lines, by line number.
+    pub(crate) first: BTreeMap<u64, String>,
+}
+
+impl Skipped {
+    pub(super) fn note(&mut self, line: u64, reason: String) {
+        self.count += 1;
+        self.first.insert(line, reason);
+        if self.first.len() > MAX_REPORTED {
+            self.first.pop_last();
+        }
+    }
+
+    pub(super) fn merge(&mut self, other: Self) {
+        self.count += other.count - other.first.len() as u64;
+        other.first.into_iter().for_each(|(line, reason)| self.note(line, reason));
+    }
+}
+
+/// The line numbers of a batch that was sent, and the task that waits for the reply.
+type Sent = (Vec<u64>, JoinHandle<Result<AddSuppressionsReply, Status>>);
+
+/// A series of batches, and the results that the node has confirmed so far.
+pub(crate) struct Upload {
+    client: Client,
+    replaces: bool,
+    sent: VecDeque<Sent>,
+    pub(crate) changed: u64,
+    pub(crate) unchanged: u64,
+    pub(crate) skipped: Skipped,
+}
+
+impl Upload {
+    /// Starts an upload. Unless it `replaces` entries, it never weakens one.
+    pub(crate) fn new(connection: Connection, replaces: bool) -> Self {
+        let client = Client::new(connection).max_decoding_message_size(MAX_REPLY_BYTES);
+        let (sent, skipped) = Default::default();
+        Self { client, replaces, sent, changed: 0, unchanged: 0, skipped }
+    }
+
+    /// Sends a batch, after waiting until fewer than [`IN_FLIGHT`] are unconfirmed.
+    pub(crate) async fn send(&mut self, batch: Batch) -> Result<(), Status> {
+        if batch.entries.is_empty() {
+            return Ok(());
+        }
+        self.confirm(IN_FLIGHT - 1).await?;
+        let request = AddSuppressionsRequest { entries: batch.entries };
+        let call = tokio::spawn(store(self.client.clone(), request, self.replaces));
+        self.sent.push_back((batch.lines, call));
+        Ok(())
+    }
+
+    /// Waits until all batches are confirmed.
+    pub(crate) async fn finish(&mut self) -> Result<(), Status> {
+        self.confirm(0).await
+    }
+
+    async fn confirm(&mut self, unconfirmed: usize) -> Result<(), Status> {
+        while self.sent.len() > unconfirmed
+            && let Some((lines, call)) = self.sent.pop_front()
+        {
+            let reply = call.await.map_err(|error| Status::internal(error.to_string()))??;
+            self.changed += reply.changed;
+            self.unchanged += reply.unchanged;
+            for entry in reply.skipped {
+                let line = lines.get(entry.position as usize).copied().unwrap_or_default();
+                self.skipped.note(line, entry.reason);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Stores one batch. Storing it twice does no harm, so it is sent again after a leader change.
+async fn store(
+    mut client: Client,
+    request: AddSuppressionsRequest,
+    replaces: bool,
+) -> Result<AddSuppressionsReply, Status> {
+    let mut attempts = 1;
+    loop {
+        let request = request.clone();
+        let reply = if replaces { client.add(request).await } else { client.import(request).await };
+        match reply {
+            Err(status) if status.code() == Code::Unavailable && attempts < ATTEMPTS => {
+                attempts += 1;
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            reply => return reply.map(tonic::Response::into_inner),
+        }
+    }
+}
+
+/// A reader of one list, page by page.
+pub(crate) struct Download {
+    client: Client,
+    pub(super) tenant: String,
+    /// The token of the next page; `None` after the last.
+    pub(super) token: Option<String>,
+}
+
+impl Download {
+    /// Starts reading a list after the given address.
+    pub(crate) fn new(connection: Connection, tenant: String, after: String) -> Self {
+        let client = Client::new(connection).max_decoding_message_size(MAX_REPLY_BYTES);
+        Self { client, tenant, token: Some(after) }
+    }
+
+    /// Up to `page_size` further entries; `None` after the last page.
+    pub(crate) async fn next(
+        &mut self,
+        page_size: u32,
+    ) -> Result<Option<Vec<Suppression>>, Status> {
+        let Some(page_token) = self.token.take() else { return Ok(None) };
+        let request =
+            ListSuppressionsRequest { tenant: self.tenant.clone(), page_token, page_size };
+        let page = self.client.list(request).await?.into_inner();
+        self.token = Some(page.next_page_token).filter(|token| !token.is_empty());
+        Ok(Some(page.entries))
+    }
+}
