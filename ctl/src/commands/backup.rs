@@ -1,27 +1,33 @@
 //! The `backup` and `restore` commands, which save and restore replicated state other than queued
 //! mail.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+mod lists;
+pub(super) mod new_file;
+
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use convoy_proto::MAX_BACKUP_BYTES;
 use convoy_proto::admin::ConfigOutcome;
 use convoy_proto::backup::backups_client::BackupsClient;
-use convoy_proto::backup::{Count, RestoreReply, RestoreRequest, SaveRequest};
+use convoy_proto::backup::{Count, RestoreReply, RestoreRequest, SaveReply, SaveRequest};
 use serde_json::{Value, json};
+use tonic::Code;
 
+use self::lists::{ListWriter, Sections};
+use self::new_file::NewFile;
 use super::CommandStatus;
 use super::config::push;
+use super::suppress::transfer::{Batch, Download, MAX_ENTRIES, Upload};
 use crate::client::Connection;
 use crate::error::Error;
 use crate::format::{plain, time, time_zoned};
 use crate::output::{CommandOutput, Output};
 
-/// Allowance, in bytes, for the fields of a reply other than the backup file.
-const REPLY_OVERHEAD: usize = 64 << 10;
+/// Allowance, in bytes, for the fields of a reply other than the backup file. The largest has
+/// the name of every tenant with a suppression list.
+const REPLY_OVERHEAD: usize = 8 << 20;
 
 /// Options of `backup`.
 #[derive(Args, Debug)]
@@ -30,8 +36,8 @@ const REPLY_OVERHEAD: usize = 64 << 10;
   mtactl --local backup convoy.backup
 
 The file holds the pushed configuration with its history and passwords, pauses, back-off modes,
-disabled sources, warm-up counts and TLS state. It holds no queued mail. --local saves the connected
-node's copy of the state, even without a quorum.")]
+disabled sources, warm-up counts, TLS state, tenants, users, keys and suppression lists. It holds no
+queued mail. --local saves the connected node's copy of the state, even without a quorum.")]
 pub(crate) struct Backup {
     /// The file to write, with mode 0600; an existing one is replaced
     file: PathBuf,
@@ -59,12 +65,16 @@ pub(super) async fn backup(
 ) -> CommandStatus {
     let path = &options.file;
     let failed = |error| file_error(path, &error);
-    let target = replaceable(path).map_err(failed)?;
-    let mut client =
-        BackupsClient::new(connection).max_decoding_message_size(MAX_BACKUP_BYTES + REPLY_OVERHEAD);
-    let reply = client.save(SaveRequest {}).await?.into_inner();
-    write_atomically(&target, &reply.file).map_err(failed)?;
-    let bytes = reply.file.len();
+    let mut file = NewFile::create(path).map_err(failed)?;
+    let mut client = BackupsClient::new(connection.clone())
+        .max_decoding_message_size(MAX_BACKUP_BYTES + REPLY_OVERHEAD);
+    let mut reply = client.save(SaveRequest { appends_lists: true }).await?.into_inner();
+    let addresses = match write(&connection, &reply, &mut file).await {
+        Err(Error::Output(error)) => Err(failed(error)),
+        written => written,
+    }?;
+    reply.saved.push(suppressions(addresses));
+    let bytes = file.commit().map_err(failed)?;
     let mut message = format!("Wrote {} ({bytes} bytes).", path.display());
     if reply.saved.iter().any(|count| count.key == "configurations" && count.items == 0) {
         message += " No configuration has been pushed, so the backup holds none: copy the node's \
@@ -75,14 +85,92 @@ pub(super) async fn backup(
     Ok(output.answer(&CommandOutput { text: lines("Saved", &reply.saved), data, message })?)
 }
 
+/// Writes the node's part of a backup and the suppression lists, and returns the number of their
+/// entries.
+async fn write(
+    connection: &Connection,
+    reply: &SaveReply,
+    file: &mut NewFile,
+) -> Result<u64, Error> {
+    if reply.suppression_lists.is_empty() {
+        file.write_all(&reply.file)?;
+        return Ok(0);
+    }
+    let (mut writer, mut count) = (ListWriter::new(file, &reply.file)?, 0);
+    for tenant in &reply.suppression_lists {
+        let mut list = Download::new(connection.clone(), tenant.clone(), String::new());
+        while let Some(entries) = match list.next(MAX_ENTRIES).await {
+            // The tenant was deleted after the node had listed it.
+            Err(status) if status.code() == Code::NotFound => None,
+            page => page?,
+        } {
+            count += entries.len() as u64;
+            writer.section(entries)?;
+        }
+    }
+    writer.finish()?;
+    Ok(count)
+}
+
+fn suppressions(items: u64) -> Count {
+    Count { key: "suppressions".to_owned(), name: "suppressed addresses".to_owned(), items }
+}
+
+/// Restores the suppression lists after their tenants and before the configuration, with which a
+/// new cluster begins to accept mail.
+async fn restore_all(connection: Connection, options: &Restore) -> Result<RestoreReply, Error> {
+    let path = &options.file;
+    let (head, sections) = lists::open(path).map_err(|error| file_error(path, &error))?;
+    let request = RestoreRequest {
+        file: head.into(),
+        skip_unreachable: options.skip_unreachable,
+        before_lists: sections.is_some(),
+    };
+    let mut client = BackupsClient::new(connection.clone());
+    let first = client.restore(request.clone()).await?.into_inner();
+    let is_acceptable =
+        first.configuration.iter().all(|c| c.outcome() == ConfigOutcome::Acceptable);
+    let Some(sections) = sections.filter(|_| is_acceptable) else { return Ok(first) };
+    let addresses = restore_lists(Upload::new(connection, false), sections, path).await?;
+    let mut last =
+        client.restore(RestoreRequest { before_lists: false, ..request }).await?.into_inner();
+    if last.restored.is_empty() {
+        return Err(Error::Local(
+            "The restore is incomplete: not every node has accepted the configuration. Repeat the \
+             command."
+                .to_owned(),
+        ));
+    }
+    for (count, earlier) in last.restored.iter_mut().zip(first.restored) {
+        count.items += earlier.items;
+    }
+    last.restored.push(suppressions(addresses));
+    Ok(last)
+}
+
+/// Imports the saved entries, and returns how many changed. The node skips those that have expired.
+async fn restore_lists(
+    mut upload: Upload,
+    mut sections: Sections,
+    path: &Path,
+) -> Result<u64, Error> {
+    let mut batch = Batch::default();
+    while let Some(entries) = sections.next().map_err(|error| file_error(path, &error))? {
+        for full in entries.into_iter().filter_map(|entry| batch.push(0, entry)) {
+            upload.send(full).await?;
+        }
+    }
+    upload.send(batch).await?;
+    upload.finish().await?;
+    Ok(upload.changed)
+}
+
 pub(super) async fn restore(
     connection: Connection,
     output: &Output,
     options: &Restore,
 ) -> CommandStatus {
-    let file = read(&options.file).map_err(|error| file_error(&options.file, &error))?;
-    let request = RestoreRequest { file: file.into(), skip_unreachable: options.skip_unreachable };
-    let reply = BackupsClient::new(connection).restore(request).await?.into_inner();
+    let reply = restore_all(connection, options).await?;
     let verdict = summary(&reply);
     let data = json!({
         "made": time_zoned(reply.made_at),
@@ -157,44 +245,4 @@ fn keyed(counts: &[Count]) -> Value {
 
 fn file_error(path: &Path, error: &io::Error) -> Error {
     Error::Local(format!("{}: {error}", path.display()))
-}
-
-fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let source: Box<dyn io::Read> =
-        if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
-    let mut bytes = Vec::new();
-    source.take(MAX_BACKUP_BYTES as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > MAX_BACKUP_BYTES {
-        let most = MAX_BACKUP_BYTES >> 20;
-        return Err(io::Error::other(format!("not a Convoy backup: it is larger than {most} MiB")));
-    }
-    Ok(bytes)
-}
-
-/// Resolves `path` to the regular file that the backup replaces, so that the rename never replaces
-/// a symbolic link or a device.
-fn replaceable(path: &Path) -> io::Result<PathBuf> {
-    let no_file = || io::Error::other("a backup can only be written to a regular file");
-    match fs::metadata(path) {
-        _ if path == Path::new("-") => Err(no_file()),
-        Ok(existing) if existing.is_file() => fs::canonicalize(path),
-        Ok(_) => Err(no_file()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => std::path::absolute(path),
-        Err(error) => Err(error),
-    }
-}
-
-/// Writes `bytes` to `path`, which must be absolute. After a crash or an error, the file holds
-/// either its old content or all of `bytes`.
-fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(format!(".{}.tmp", jiff::Timestamp::now().as_nanosecond()));
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let written = file.write_all(bytes).and_then(|()| file.sync_all());
-    if let Err(error) = written.and_then(|()| fs::rename(&temporary, path)) {
-        // A failure to clean up is ignored, so that the caller sees the original error.
-        let _ = fs::remove_file(&temporary);
-        return Err(error);
-    }
-    File::open(path.parent().unwrap_or(path))?.sync_all()
 }

@@ -3,6 +3,7 @@
 mod check;
 mod file;
 mod history;
+mod objects;
 mod plan;
 pub mod service;
 

@@ -11,7 +11,7 @@ use convoy_state::meta::model::{BrokenHost, Configuration, OperatorCertRecord, R
 use convoy_state::meta::queue_pattern::QueuePattern;
 use prost::Message;
 
-use super::Backup;
+use super::{Backup, objects};
 
 /// The largest single item: a configuration of 2 MiB, with its names and its comment.
 pub(super) const ITEM_BYTES: usize = (2 << 20) + (64 << 10);
@@ -29,6 +29,8 @@ pub(super) fn check(backup: &Backup) -> Result<(), String> {
     })?;
     each("paused queue", &backup.paused_queues, |pattern| is_pattern(pattern))?;
     each("paused job", &backup.paused_jobs, |_| true)?;
+    each("paused tenant", &backup.paused_tenants, |_| true)?;
+    each("tenant, user or key", &backup.objects, objects::is_valid)?;
     each("back-off or source setting", &backup.restraints, |row| {
         is_pattern(&row.queues) && read_word(row.clone()).is_ok()
     })?;

@@ -1,21 +1,15 @@
-//! The backup file format.
-//!
-//! A file consists of [`MAGIC`], the version (4 bytes), the length of the content (8 bytes), the
-//! content, and the SHA-256 of everything before it. Numbers are big-endian.
+//! The head of a backup file, whose layout [`convoy_proto::backup_file`] describes.
 
+use convoy_proto::backup_file::{
+    CHECKSUM_BYTES, HEADER_BYTES, MAGIC, PLAIN, WITH_LISTS, WITH_OBJECTS,
+};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use super::{Backup, check};
 
-/// The maximum size of a backup file.
+/// The maximum size of a backup file, without its suppression lists.
 pub const MAX_FILE_BYTES: usize = convoy_proto::MAX_BACKUP_BYTES;
-
-const MAGIC: &[u8] = b"Convoy backup\n";
-/// The file format version that is written, and the only one that can be read.
-const VERSION: u32 = 1;
-const HEADER_BYTES: usize = MAGIC.len() + 4 + 8;
-const CHECKSUM_BYTES: usize = 32;
 
 /// Why a backup file cannot be decoded or encoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,8 +24,11 @@ pub enum BackupFileError {
     #[error("the backup is damaged: its checksum does not match")]
     Damaged,
     /// The file has an unsupported format version.
-    #[error("the backup has file version {0}, and this mtad reads version {VERSION}")]
+    #[error("the backup has file version {0}, and this mtad reads versions up to {WITH_LISTS}")]
     Version(u32),
+    /// The caller has sent the suppression lists together with the head.
+    #[error("the backup has suppression lists, which this mtactl cannot restore: use a newer one")]
+    Lists,
     /// The checksum is right, but no node would have written this content.
     #[error("the backup is invalid: {0}")]
     Invalid(String),
@@ -50,11 +47,22 @@ pub fn encode(backup: &Backup) -> Result<Vec<u8>, BackupFileError> {
     if HEADER_BYTES + length + CHECKSUM_BYTES > MAX_FILE_BYTES {
         return Err(BackupFileError::TooLarge);
     }
-    let mut file = [MAGIC, &VERSION.to_be_bytes(), &(length as u64).to_be_bytes()].concat();
+    let mut file = [MAGIC, &version(backup).to_be_bytes(), &(length as u64).to_be_bytes()].concat();
     file.extend(backup.encode_to_vec());
     let checksum = Sha256::digest(&file);
     file.extend_from_slice(&checksum);
     Ok(file)
+}
+
+/// The lowest file version for a backup. A node refuses a version that it cannot restore whole.
+const fn version(backup: &Backup) -> u32 {
+    if !backup.suppression_lists.is_empty() {
+        WITH_LISTS
+    } else if backup.objects.is_empty() && backup.paused_tenants.is_empty() {
+        PLAIN
+    } else {
+        WITH_OBJECTS
+    }
 }
 
 /// Decodes a backup file and validates it, so that every item can safely be proposed.
@@ -73,7 +81,10 @@ pub fn decode(file: &[u8]) -> Result<Backup, BackupFileError> {
         return Err(if is_short { truncated() } else { BackupFileError::Damaged });
     }
     match u32::from_be_bytes(*version) {
-        VERSION => {}
+        WITH_LISTS if content.len() as u64 > u64::from_be_bytes(*length) => {
+            return Err(BackupFileError::Lists);
+        }
+        PLAIN..=WITH_LISTS => {}
         other => return Err(BackupFileError::Version(other)),
     }
     let backup =

@@ -17,7 +17,7 @@ use convoy_state::meta::pause::{PauseAction, PauseChange, PauseKind};
 use convoy_state::meta::queue_pattern::QueuePattern;
 use prost::Message;
 
-use super::{Backup, Versions};
+use super::{Backup, Versions, objects};
 
 /// The size limit of one restore command. A single item that is larger gets a command of its own.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
@@ -46,6 +46,14 @@ pub enum Kind {
     Operators,
     /// The replication factor, if it was ever set.
     ReplicationFactor,
+    /// Tenants.
+    Tenants,
+    /// SMTP users that are objects.
+    Users,
+    /// API keys that are objects.
+    ApiKeys,
+    /// Replicated DKIM keys.
+    DkimKeys,
 }
 
 impl Kind {
@@ -63,6 +71,10 @@ impl Kind {
             Self::TlsReports => ("tlsReports", "TLS reports"),
             Self::Operators => ("operators", "operator credentials"),
             Self::ReplicationFactor => ("replicationFactor", "replication factor"),
+            Self::Tenants => ("tenants", "tenants"),
+            Self::Users => ("users", "users"),
+            Self::ApiKeys => ("apiKeys", "API keys"),
+            Self::DkimKeys => ("dkimKeys", "DKIM keys"),
         }
     }
 }
@@ -92,7 +104,7 @@ impl RestorePlan {
     /// Counts the items in a backup, by kind.
     #[must_use]
     pub fn contents(backup: &Backup) -> Counts {
-        Counts::from([
+        let mut counts = Counts::from([
             (Kind::Configurations, backup.configurations.len()),
             (Kind::PausedQueues, backup.paused_queues.len()),
             (Kind::PausedJobs, backup.paused_jobs.len()),
@@ -103,7 +115,10 @@ impl RestorePlan {
             (Kind::TlsReports, backup.tls_days.len()),
             (Kind::Operators, backup.operators.len()),
             (Kind::ReplicationFactor, usize::from(backup.replication_factor != 0)),
-        ])
+        ]);
+        let count = |kind| (kind, objects::of_kind(&backup.objects, kind).len());
+        counts.extend(objects::KINDS.map(count));
+        counts
     }
 
     /// Plans the restore of the validated backup `saved` onto the state `current` at time `now`.
@@ -119,6 +134,13 @@ impl RestorePlan {
             PauseKind::PausedJobs,
             (&saved.paused_jobs, &current.paused_jobs),
         );
+        for kind in objects::KINDS {
+            plan.add(
+                kind,
+                objects::edits(&saved.objects, &current.objects, kind),
+                objects::command,
+            );
+        }
         plan.restraints(saved, current);
         plan.warm_ups(saved, current, day_of(now));
         plan.sts_policies(saved, current, now);

@@ -45,7 +45,7 @@ impl Backups for Service {
     async fn save(&self, request: Request<proto::SaveRequest>) -> Reply<proto::SaveReply> {
         let is_local = request.metadata().contains_key(LOCAL_KEY);
         let who = caller::name(&request).await;
-        reply(self.create_backup(is_local, who)).await
+        reply(self.create_backup(is_local, request.into_inner(), who)).await
     }
 
     async fn restore(&self, request: Request<proto::RestoreRequest>) -> Reply<proto::RestoreReply> {
@@ -55,17 +55,29 @@ impl Backups for Service {
 }
 
 impl Service {
-    async fn create_backup(&self, is_local: bool, who: String) -> Result<proto::SaveReply, Status> {
+    async fn create_backup(
+        &self,
+        is_local: bool,
+        request: proto::SaveRequest,
+        who: String,
+    ) -> Result<proto::SaveReply, Status> {
         if !is_local {
             let hint = "; `mtactl --local backup` saves this node's copy, which may be out of date";
             self.catch_up(hint).await?;
         }
         let state = self.export().await?;
+        let suppression_lists = state.suppression_lists.clone();
+        if !suppression_lists.is_empty() && !request.appends_lists {
+            return Err(Status::failed_precondition(
+                "the cluster has suppression lists, which this client does not save: use a newer \
+                 mtactl",
+            ));
+        }
         let saved = counts(RestorePlan::contents(&state));
         let file = off_thread(move || backup::encode(&state)).await?;
         let file = file.map_err(|error| Status::failed_precondition(error.to_string()))?;
         tracing::info!("a backup of {} bytes was made for {who}", file.len());
-        Ok(proto::SaveReply { file: file.into(), saved })
+        Ok(proto::SaveReply { file: file.into(), saved, suppression_lists })
     }
 
     async fn restore_backup(
@@ -73,7 +85,7 @@ impl Service {
         request: proto::RestoreRequest,
         who: String,
     ) -> Result<proto::RestoreReply, Status> {
-        let proto::RestoreRequest { file, skip_unreachable } = request;
+        let proto::RestoreRequest { file, skip_unreachable, before_lists } = request;
         let saved = Arc::new(off_thread(move || backup::decode(&file)).await?.map_err(refused)?);
         let plan = self.plan(&saved).await?;
         self.check_level()?;
@@ -83,16 +95,18 @@ impl Service {
             return Ok(reply);
         }
         tracing::info!("{who} restores a backup");
-        // Restore pauses and limits before the configuration. A new cluster accepts mail as soon as
-        // it has a configuration, so they must be in place by then.
+        // Restore pauses, limits and suppression lists before the configuration. A new cluster
+        // accepts mail as soon as it has a configuration, so they must be in place by then.
         for switch in plan.switches {
             self.queue.switch(switch).await.map_err(not_recorded)?;
         }
         for change in plan.changes {
             self.queue.change(change).await.map_err(not_recorded)?;
         }
-        self.add_versions(&plan.versions, reply.configuration.as_mut()).await?;
-        if let Some(factor) = plan.replication_factor {
+        if !before_lists {
+            self.add_versions(&plan.versions, reply.configuration.as_mut()).await?;
+        }
+        if let Some(factor) = plan.replication_factor.filter(|_| !before_lists) {
             reply.replication_factor_refused = self.set_factor(factor).await?.unwrap_or_default();
         }
         // The state machine drops items that exceed its limits. Planning the restore again shows

@@ -2,11 +2,13 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
+use convoy_proto::objects::{ApiKey, DkimKey, StoredObject, Tenant, User};
 use convoy_proto::storage as proto;
 use convoy_state::command::{Draft, entry};
 use convoy_state::machine::Memory;
 use convoy_state::machine::{CommandResult, CommittedEntry, StateMachine as _, Table, View as _};
 use convoy_state::meta::apply::{MetaMachine, MetaView, export};
+use convoy_state::meta::directory::{self, Object as _};
 use convoy_state::meta::model::tls::day_start;
 use convoy_state::meta::model::{Change, Configuration, Serial};
 use prost::Message as _;
@@ -195,6 +197,51 @@ fn revocations_are_restored_and_never_undone() {
     assert!([1, 2].iter().all(|n| meta.view.cluster.borrow().is_revoked(&Serial(vec![*n]))));
 }
 
+/// A tenant with one object of each other kind, and the tenant last.
+fn tenant_with_objects() -> Vec<StoredObject> {
+    let (name, tenant) = (|| "one".to_owned(), || "acme".to_owned());
+    vec![
+        User { name: name(), tenant: tenant(), ..Default::default() }.stored("hash".into()),
+        ApiKey { name: name(), tenant: tenant(), ..Default::default() }.stored("digest".into()),
+        DkimKey { name: name(), tenant: tenant(), ..Default::default() }.stored("sealed".into()),
+        Tenant { name: tenant(), weight: 5, ..Default::default() }.stored("".into()),
+    ]
+}
+
+#[test]
+fn objects_are_restored_with_their_secrets() {
+    let mut old = Meta::new();
+    assert_eq!(old.restore(&Backup { objects: tenant_with_objects(), ..Backup::default() }), 4);
+    let mut new = Meta::new();
+    new.push("a configuration that shifts the versions of the objects");
+    assert_eq!(new.restore(&old.export()), 4);
+    let secrets: Vec<_> = new.export().objects.into_iter().map(|row| row.secret).collect();
+    assert_eq!(secrets, ["", "hash", "digest", "sealed"]);
+}
+
+#[test]
+fn a_suspension_or_a_revoked_key_is_not_undone() {
+    let (saved, mut meta) = (Backup { objects: tenant_with_objects(), ..full() }, Meta::new());
+    meta.restore(&saved);
+    let tenant = Tenant { name: "acme".into(), suspended: true, ..Default::default() };
+    let key = ApiKey { name: "one".into(), revoked: true, ..Default::default() };
+    let edits = vec![directory::put(tenant, "".into(), None), directory::put(key, "".into(), None)];
+    meta.change(&Change::objects(edits));
+    assert_eq!(meta.restore(&saved), 1);
+    let directory = meta.view.cluster.borrow().directory.clone();
+    let tenant = directory.get::<Tenant>("acme").unwrap();
+    assert_eq!((tenant.value.suspended, tenant.value.weight), (true, 5));
+    assert!(directory.get::<ApiKey>("one").unwrap().value.revoked);
+}
+
+#[test]
+fn the_file_version_is_the_lowest_that_covers_the_content() {
+    let version = |backup: Backup| encode(&backup).unwrap()[17];
+    assert_eq!(version(full()), 1);
+    assert_eq!(version(Backup { objects: tenant_with_objects(), ..full() }), 2);
+    assert_eq!(version(Backup { suppression_lists: vec![String::new()], ..full() }), 3);
+}
+
 #[test]
 fn operators_of_another_cluster_are_listed_but_not_restored() {
     let plan = Meta::new().plan(&Backup { cluster_id: "other".into(), ..full() });
@@ -235,10 +282,10 @@ fn every_flipped_bit_and_every_truncation_is_refused() {
 fn a_newer_file_version_is_reported() {
     let mut file = encode(&full()).unwrap();
     file.truncate(file.len() - 32);
-    file[17] = 2;
+    file[17] = 4;
     let checksum = Sha256::digest(&file);
     file.extend_from_slice(&checksum);
-    assert_eq!(decode(&file), Err(BackupFileError::Version(2)));
+    assert_eq!(decode(&file), Err(BackupFileError::Version(4)));
 }
 
 #[test]

@@ -1,12 +1,13 @@
 //! Backup export: converts the rows of the meta group into the content of a backup.
 //!
 //! Members, placements, join tokens, the CA and the session ticket secrets are left out: they
-//! describe the hosts of one cluster, and a new cluster has its own.
+//! describe the hosts of one cluster, and a new cluster has its own. The entries of the suppression
+//! lists are in another table, and are read in pages.
 
 use convoy_proto::backup::Backup;
 use convoy_proto::storage as proto;
 
-use super::{SWITCHES, decode, keys};
+use super::{SWITCHES, decode, keys, suppression};
 use crate::machine::{MachineError, Row};
 use crate::meta::model::BadRow;
 
@@ -33,6 +34,10 @@ pub fn export(state: Vec<Row>) -> Result<Backup, MachineError> {
             key if key.starts_with(keys::BROKEN) => backup.broken_tls.push(decode(value)?),
             key if key.starts_with(keys::TLS_DAYS) => backup.tls_days.push(decode(value)?),
             key if key.starts_with(keys::OPERATOR_CERTS) => backup.operators.push(decode(value)?),
+            key if key.starts_with(keys::OBJECTS) => backup.objects.push(decode(value)?),
+            key if key.starts_with(suppression::LISTS) => {
+                backup.suppression_lists.push(suppression::list_name(value)?);
+            }
             _ => {}
         }
     }

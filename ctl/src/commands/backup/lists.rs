@@ -1,0 +1,190 @@
+//! The suppression lists in a backup file, which are too large for one gRPC message.
+//!
+//! They follow the head that the node writes, as sections: a length (4 bytes, big-endian) and a
+//! `SuppressionPage`. A length of 0 and the SHA-256 of everything before it end the file.
+
+use std::fs::File;
+use std::io::{self, Read, Seek as _, SeekFrom, Write};
+use std::path::Path;
+
+use convoy_proto::MAX_BACKUP_BYTES;
+use convoy_proto::backup_file::{CHECKSUM_BYTES, HEADER_BYTES, head_before_lists};
+use convoy_proto::objects::{Suppression, SuppressionPage};
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+
+use super::new_file::{in_temporary_file, unnamed_file};
+
+/// The maximum size of a section, which holds one page of a list.
+const MAX_SECTION_BYTES: usize = 16 << 20;
+
+/// A writer of a backup file with suppression lists.
+pub(super) struct ListWriter<W> {
+    file: W,
+    checksum: Sha256,
+}
+
+impl<W: Write> ListWriter<W> {
+    /// Writes the head.
+    pub(super) fn new(file: W, head: &[u8]) -> io::Result<Self> {
+        let mut writer = Self { file, checksum: Sha256::new() };
+        writer.write(head)?;
+        Ok(writer)
+    }
+
+    /// Writes entries as one section.
+    pub(super) fn section(&mut self, entries: Vec<Suppression>) -> io::Result<()> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let page = SuppressionPage { entries, next_page_token: String::new() }.encode_to_vec();
+        self.write(&u32::try_from(page.len()).map_err(io::Error::other)?.to_be_bytes())?;
+        self.write(&page)
+    }
+
+    /// Writes the end of the file.
+    pub(super) fn finish(mut self) -> io::Result<()> {
+        self.write(&0u32.to_be_bytes())?;
+        self.file.write_all(&self.checksum.finalize())
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.checksum.update(bytes);
+        self.file.write_all(bytes)
+    }
+}
+
+/// The sections of a file whose checksum is right.
+pub(super) struct Sections(File);
+
+impl Sections {
+    /// The entries of the next section; `None` after the last.
+    pub(super) fn next(&mut self) -> io::Result<Option<Vec<Suppression>>> {
+        let section = read_section(&mut self.0)?;
+        let entries = SuppressionPage::decode(&section[..]).map_err(io::Error::other)?.entries;
+        Ok(Some(entries).filter(|entries| !entries.is_empty()))
+    }
+}
+
+/// Reads the part of a backup that the node checks. If suppression lists follow, verifies the whole
+/// file, so that a damaged one changes nothing.
+pub(super) fn open(path: &Path) -> io::Result<(Vec<u8>, Option<Sections>)> {
+    if path == Path::new("-") {
+        return read(io::stdin(), |_| None);
+    }
+    let file = File::open(path)?;
+    let is_regular = file.metadata()?.is_file();
+    read(file, |file| file.try_clone().ok().filter(|_| is_regular))
+}
+
+/// `as_file` returns the input as a file, if it can be read twice.
+fn read<R: Read>(
+    mut input: R,
+    as_file: impl FnOnce(&R) -> Option<File>,
+) -> io::Result<(Vec<u8>, Option<Sections>)> {
+    let mut head = Vec::new();
+    (&mut input).take(HEADER_BYTES as u64).read_to_end(&mut head)?;
+    let length = head_before_lists(&head);
+    let limit = length.unwrap_or(u64::MAX).min(MAX_BACKUP_BYTES as u64 + 1);
+    (&mut input).take(limit - HEADER_BYTES as u64).read_to_end(&mut head)?;
+    if head.len() > MAX_BACKUP_BYTES {
+        let most = MAX_BACKUP_BYTES >> 20;
+        return Err(io::Error::other(format!("not a Convoy backup: it is larger than {most} MiB")));
+    }
+    if length.is_none() {
+        return Ok((head, None));
+    }
+    let mut file =
+        as_file(&input).map_or_else(|| spool(&mut input).map_err(in_temporary_file), Ok)?;
+    let start = file.stream_position()?;
+    verify(&head, &mut file).map_err(|error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => io::Error::other("the backup is truncated"),
+        _ => error,
+    })?;
+    file.seek(SeekFrom::Start(start))?;
+    Ok((head, Some(Sections(file))))
+}
+
+/// Copies the rest of a pipe into a temporary file without a name.
+fn spool(input: &mut impl Read) -> io::Result<File> {
+    let mut file = unnamed_file()?;
+    io::copy(input, &mut file)?;
+    file.rewind().map(|()| file)
+}
+
+fn verify(head: &[u8], file: &mut File) -> io::Result<()> {
+    let mut checksum = Sha256::new_with_prefix(head);
+    loop {
+        let section = read_section(file)?;
+        checksum.update(u32::try_from(section.len()).map_err(io::Error::other)?.to_be_bytes());
+        checksum.update(&section);
+        if section.is_empty() {
+            break;
+        }
+    }
+    let mut stored = [0; CHECKSUM_BYTES];
+    file.read_exact(&mut stored)?;
+    if checksum.finalize()[..] == stored && file.read(&mut [0])? == 0 { Ok(()) } else { damaged() }
+}
+
+fn read_section(file: &mut File) -> io::Result<Vec<u8>> {
+    let mut length = [0; 4];
+    file.read_exact(&mut length)?;
+    let length = u32::from_be_bytes(length) as usize;
+    if length > MAX_SECTION_BYTES {
+        return damaged();
+    }
+    let mut section = vec![0; length];
+    file.read_exact(&mut section)?;
+    Ok(section)
+}
+
+fn damaged<T>() -> io::Result<T> {
+    Err(io::Error::other("the backup is damaged: its checksum does not match"))
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_proto::backup_file::{MAGIC, WITH_LISTS};
+
+    use super::*;
+
+    fn entries(address: &str) -> Vec<Suppression> {
+        vec![Suppression { address: address.into(), ..Suppression::default() }]
+    }
+
+    fn head() -> Vec<u8> {
+        [MAGIC, &WITH_LISTS.to_be_bytes(), &1u64.to_be_bytes(), &[7; 1 + CHECKSUM_BYTES]].concat()
+    }
+
+    fn file() -> Vec<u8> {
+        let mut file = Vec::new();
+        let mut writer = ListWriter::new(&mut file, &head()).unwrap();
+        for section in [entries("a@x.example"), Vec::new(), entries("b@x.example")] {
+            writer.section(section).unwrap();
+        }
+        writer.finish().unwrap();
+        file
+    }
+
+    #[test]
+    fn sections_are_read_back_from_a_pipe() {
+        let (read_head, sections) = read(&file()[..], |_| None).unwrap();
+        let mut sections = sections.unwrap();
+        assert_eq!(read_head, head());
+        let all: Vec<_> = std::iter::from_fn(|| sections.next().unwrap()).collect();
+        assert_eq!(all, [entries("a@x.example"), entries("b@x.example")]);
+    }
+
+    #[test]
+    fn damage_or_truncation_after_the_header_is_found_before_the_first_section() {
+        let file = file();
+        for at in HEADER_BYTES..file.len() {
+            let mut damaged = file.clone();
+            damaged[at] ^= 1;
+            assert!(read(&damaged[..], |_| None).is_err(), "byte {at}");
+            let error = read(&file[..at], |_| None).err().unwrap();
+            assert_eq!(error.to_string(), "the backup is truncated");
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Tenants, users, API keys and DKIM keys in a backup: their validation, and which of them a
+//! restore has to store.
+
+use std::collections::BTreeMap;
+
+use convoy_proto::objects::object_change::Edit;
+use convoy_proto::objects::object_change::edit::Action;
+use convoy_proto::objects::stored_object::Object as Any;
+use convoy_proto::objects::{DkimKeyState, ObjectChange, StoredObject};
+use convoy_proto::storage::cluster_change::Kind as Command;
+
+use super::Kind;
+use crate::objects::names;
+
+/// The kinds of object, in the order in which they are restored: the others refer to tenants.
+pub(super) const KINDS: [Kind; 4] = [Kind::Tenants, Kind::Users, Kind::ApiKeys, Kind::DkimKeys];
+
+/// The kind and the name of an object.
+fn identity(row: &StoredObject) -> Option<(Kind, &str)> {
+    Some(match row.object.as_ref()? {
+        Any::Tenant(tenant) => (Kind::Tenants, &tenant.name),
+        Any::User(user) => (Kind::Users, &user.name),
+        Any::ApiKey(key) => (Kind::ApiKeys, &key.name),
+        Any::DkimKey(key) => (Kind::DkimKeys, &key.name),
+    })
+}
+
+pub(super) fn is_valid(row: &StoredObject) -> bool {
+    identity(row).is_some_and(|(kind, name)| match kind {
+        Kind::Tenants => names::check("tenant", name).is_ok(),
+        _ => !name.is_empty(),
+    })
+}
+
+/// The objects of one kind, by name.
+pub(super) fn of_kind(rows: &[StoredObject], wanted: Kind) -> BTreeMap<&str, &StoredObject> {
+    let named = rows.iter().filter_map(|row| Some((identity(row)?, row)));
+    named.filter(|((kind, _), _)| *kind == wanted).map(|((_, name), row)| (name, row)).collect()
+}
+
+/// The edits that store the saved objects of one kind which are missing or different.
+pub(super) fn edits(saved: &[StoredObject], current: &[StoredObject], kind: Kind) -> Vec<Edit> {
+    let current = of_kind(current, kind);
+    let edit = |(name, saved): (&str, &StoredObject)| {
+        let (row, version) = match current.get(name) {
+            Some(current) => replacement(saved, current)?,
+            None => (saved.clone(), 0),
+        };
+        Some(Edit { expected_version: Some(version), action: Some(Action::Put(row)) })
+    };
+    of_kind(saved, kind).into_iter().filter_map(edit).collect()
+}
+
+pub(super) const fn command(edits: Vec<Edit>) -> Command {
+    Command::Objects(ObjectChange { edits })
+}
+
+/// The object that replaces `current`, if it differs, and the version of `current`. A restore does
+/// not undo a suspension, a revocation, or the activation or retirement of a DKIM key.
+fn replacement(saved: &StoredObject, current: &StoredObject) -> Option<(StoredObject, u64)> {
+    let mut row = saved.clone();
+    let (revision, current_revision) = match (row.object.as_mut()?, current.object.as_ref()?) {
+        (Any::Tenant(new), Any::Tenant(old)) => {
+            new.suspended |= old.suspended;
+            (&mut new.revision, old.revision)
+        }
+        (Any::User(new), Any::User(old)) if !old.revoked => (&mut new.revision, old.revision),
+        (Any::ApiKey(new), Any::ApiKey(old)) if !old.revoked => (&mut new.revision, old.revision),
+        (Any::DkimKey(new), Any::DkimKey(old)) if old.state() == DkimKeyState::Pending => {
+            (&mut new.revision, old.revision)
+        }
+        _ => return None,
+    };
+    *revision = current_revision;
+    (row != *current).then(|| (row, current_revision.unwrap_or_default().version))
+}
