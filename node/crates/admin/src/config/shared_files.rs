@@ -1,0 +1,143 @@
+//! Compares files on this machine with the shared configuration, which holds copies of its files.
+
+use std::io;
+use std::path::Path;
+
+use convoy_config::diagnostic::has_masked_secret;
+use convoy_config::{Bundle, BundleError, Files, text};
+
+/// Reads a shared configuration as `mtactl config push` does, and checks what a push checks before
+/// the members see the configuration. Files that cannot be read are left out: loading the
+/// configuration reports them, with their positions.
+///
+/// # Errors
+///
+/// Returns the reason for which a push would be refused.
+pub fn check_push(main: &Path, files: &dyn Files) -> Result<(), String> {
+    let root = main.parent().unwrap_or(main);
+    let mut gathered = Gathered { root, files, texts: Vec::new(), bytes: 0 };
+    gathered.add(Path::new(main.file_name().unwrap_or_default()));
+    if gathered.texts.is_empty() {
+        return Ok(());
+    }
+    let bundle = gathered.complete().map_err(|error| error.to_string())?;
+    if bundle.is_blank() {
+        return Err("the configuration is empty".to_owned());
+    }
+    match bundle.files().iter().find(|(_, text)| text.lines().any(has_masked_secret)) {
+        Some((name, _)) => Err(format!("{name} has ******** instead of a secret")),
+        None => Ok(()),
+    }
+}
+
+/// Returns the files of a bundle that exist on this node with another content. Relative names are
+/// looked up beside `own`, the node's own file.
+#[must_use]
+pub fn edited(bundle: &Bundle, own: &Path, files: &dyn Files) -> Vec<String> {
+    let differs = |(name, pushed): &(String, String)| {
+        let path = own.parent().unwrap_or(own).join(name);
+        let (local, _) = read(&path, files).ok().filter(|_| path != own)?;
+        (!local.lines().eq(pushed.lines())).then(|| path.display().to_string())
+    };
+    bundle.files().iter().filter_map(differs).collect()
+}
+
+/// The text of a regular file, and its size before decoding.
+fn read(path: &Path, files: &dyn Files) -> io::Result<(String, usize)> {
+    files.check_included(path)?;
+    let bytes = files.read(path)?;
+    Ok((text::decode(&bytes)?.text.into_owned(), bytes.len()))
+}
+
+/// The files of a configuration that have been read so far.
+struct Gathered<'a> {
+    /// The directory of the main file.
+    root: &'a Path,
+    files: &'a dyn Files,
+    texts: Vec<(String, String)>,
+    /// The size of the files before decoding.
+    bytes: usize,
+}
+
+impl Gathered<'_> {
+    fn add(&mut self, path: &Path) {
+        let name = path.to_string_lossy();
+        if self.bytes <= Bundle::MAX_BYTES
+            && self.texts.iter().all(|(known, _)| *known != name)
+            && let Ok((text, bytes)) = read(&self.root.join(path), self.files)
+        {
+            self.bytes += bytes;
+            self.texts.push((name.into_owned(), text));
+        }
+    }
+
+    /// Adds the files that the configuration names, until none is missing.
+    fn complete(mut self) -> Result<Bundle, BundleError> {
+        let mut asked = Vec::new();
+        loop {
+            if self.bytes > Bundle::MAX_BYTES {
+                return Err(BundleError::TooLarge);
+            }
+            let bundle = Bundle::new(self.texts.clone())?;
+            let missing = bundle.missing(&asked);
+            if missing.is_empty() {
+                return Ok(bundle);
+            }
+            missing.iter().for_each(|name| self.add_matching(name));
+            asked.extend(missing);
+        }
+    }
+
+    fn add_matching(&mut self, name: &str) {
+        if !name.contains(['*', '?', '[']) {
+            return self.add(Path::new(name));
+        }
+        let literal = |c: char| if "*?[]".contains(c) { format!("[{c}]") } else { c.to_string() };
+        let root: String = self.root.to_string_lossy().chars().map(literal).collect();
+        for path in self.files.glob(&Path::new(&root).join(name)).unwrap_or_default() {
+            self.add(path.strip_prefix(self.root).unwrap_or(&path));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use convoy_config::SystemFiles;
+
+    use super::*;
+
+    const MAIN: &str =
+        "include d/*.conf\n<address-list gone>\n address-file gone\n</address-list>\n";
+
+    #[test]
+    fn the_limits_of_a_push_cover_every_named_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
+        let check = || check_push(&dir.path().join("cluster.conf"), &SystemFiles);
+        write("cluster.conf", "# nothing\n");
+        assert!(check().unwrap_err().contains("empty"));
+        write("cluster.conf", MAIN);
+        write("gone", &"ann@example.com\n".repeat(140_000));
+        assert!(check().unwrap_err().contains("2 MiB"));
+        write("gone", "ann@example.com\n");
+        fs::create_dir(dir.path().join("d")).unwrap();
+        (0..998).for_each(|n| write(&format!("d/{n}.conf"), ""));
+        assert_eq!(check(), Ok(()));
+        write("d/last.conf", "");
+        assert!(check().unwrap_err().contains("1000 files"));
+    }
+
+    #[test]
+    fn a_local_file_that_differs_from_its_pushed_copy_is_found() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, text) in [("own", "b\n"), ("same", "a\r\n"), ("gone", "a\nb\n")] {
+            fs::write(dir.path().join(name), text).unwrap();
+        }
+        let pushed = ["own", "same", "gone", "absent"].map(|name| (name.into(), "a\n".into()));
+        let found =
+            edited(&Bundle::new(pushed.into()).unwrap(), &dir.path().join("own"), &SystemFiles);
+        assert_eq!(found, [dir.path().join("gone").display().to_string()]);
+    }
+}
