@@ -5,6 +5,7 @@ pub mod check;
 pub(crate) mod diagnostic;
 mod dsn_template;
 pub(crate) mod reload;
+mod sealing_key;
 pub mod split;
 pub(crate) mod versions;
 mod writable;

@@ -19,6 +19,7 @@ use convoy_accounting::files::naming::Naming;
 use convoy_admin::Ports;
 use convoy_admin::node::probes::Probes;
 use convoy_admin::node::sampler;
+use convoy_admin::objects::signing_keys;
 use convoy_admin::ports::RunState;
 use convoy_base::clock::Timestamp;
 use convoy_cluster::membership::reconciler::{Reconciler, TransferSummary};
@@ -505,7 +506,7 @@ fn spawn_readiness(
 fn spawn_background_tasks(
     components: &Components,
     controls: &Controls,
-    admin_ports: &Ports,
+    admin_ports: &Arc<Ports>,
 ) -> Vec<JoinHandle<()>> {
     let Components { runtime, queue, delivery, config, resolvers, .. } = components;
     let (ingress, sending) = (Arc::clone(&admin_ports.ingress), Arc::clone(&admin_ports.delivery));
@@ -520,6 +521,7 @@ fn spawn_background_tasks(
     let mut tasks = components.tls.spawn_tasks(runtime);
     tasks.extend([
         runtime.spawn(sampler::run(Arc::clone(&admin_ports.monitor), ingress, sending)),
+        runtime.spawn(signing_keys::upkeep::run(Arc::clone(admin_ports))),
         runtime.spawn(watch_actors(Arc::clone(&components.ingress))),
         runtime.spawn(components.ingress.watch_memory()),
         runtime.spawn(precache::refresh_forever(Arc::clone(config), resolver)),

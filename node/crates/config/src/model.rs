@@ -15,6 +15,7 @@ pub mod processors;
 pub mod pseudo_queues;
 pub mod rewriting;
 pub mod rollups;
+pub mod sealing;
 pub mod smart_host;
 pub(crate) mod smtp_hosts;
 pub mod smtp_patterns;

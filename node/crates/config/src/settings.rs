@@ -22,6 +22,7 @@ use crate::model::pattern_list::PatternLists;
 use crate::model::processors::Processors;
 use crate::model::rewriting::RewriteList;
 use crate::model::rollups::Rollups;
+use crate::model::sealing::Sealing;
 use crate::model::smart_host::{ImplicitTls, OAuth};
 use crate::model::smtp_patterns::ReplyPatterns;
 use crate::model::tls_groups::KeyGroup;
@@ -70,6 +71,8 @@ pub struct Config {
     /// The private keys of `domain_keys`. Parsing leaves this empty; the code that loads the
     /// referenced files fills it in.
     pub signing_keys: SigningKeys,
+    /// The keys that open replicated DKIM keys.
+    pub sealing: Sealing,
     /// The files that directives name, so that the caller can check that they exist.
     pub file_positions: Vec<FileReference>,
     /// The cipher lists that directives give, so that the caller can check that each selects a

@@ -20,7 +20,7 @@ pub use self::canon::{BodyHash, Canon};
 pub use self::field::{Draft, SignatureOptions, draft, is_field_name};
 pub use self::from_address::{first_from_address, responsible_address};
 pub use self::key::{Algorithm, Key, UnsupportedKey};
-pub use self::record::{record, record_problems};
+pub use self::record::{published_problems, record, record_problems};
 pub use self::verify::{Keys, Signature, signatures, verify};
 
 /// Why a message cannot be signed.

@@ -5,4 +5,5 @@ pub mod lockout;
 pub mod login;
 pub mod password;
 pub mod recipient_token;
+pub mod seal;
 pub mod token;

@@ -12,7 +12,7 @@ use convoy_config::{Bundle, Config, Diagnostic, Files, Loaded, Severity, SystemF
 use convoy_http::config_check;
 use convoy_tls as tls;
 
-use super::{dsn_template, writable};
+use super::{dsn_template, sealing_key, writable};
 use crate::runtime::print_line;
 use crate::runtime::servers::sink;
 
@@ -103,6 +103,7 @@ fn check_referenced_files(loaded: Loaded, unwritable: Severity) -> Checked {
     let (keys, found) = tls::cert::dkim_keys::load(&config);
     config.signing_keys = keys;
     diagnostics.extend(found);
+    diagnostics.extend(sealing_key::load(&mut config));
     diagnostics.extend(dsn_template::load(&mut config));
     diagnostics.extend(sink::check(&config));
     diagnostics.extend(writable::check_own(&config.server, unwritable));

@@ -47,6 +47,7 @@ use crate::model::address_list::{AddressSet, address_key};
 use crate::model::bounce_categories::BounceCategories;
 use crate::model::logins::PasswordForms;
 use crate::model::processors::ProcessorKind;
+use crate::model::sealing::Sealing;
 use crate::model::smtp_patterns::{ReplyPatterns, ReplyRule, parse_actions};
 use crate::schema::checker::{Checked, Setting};
 use crate::schema::directive::{Kind, Scope};
@@ -96,6 +97,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         headers: headers(&acct_files),
         report_fields: report_fields(&acct_files),
     };
+    let sealing_key_file = View::new(Scope::Global, vec![&global]).path("sealing-key-file");
     let mut config = Config {
         listeners,
         api: api::api(root, &global, diagnostics),
@@ -114,6 +116,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         processors,
         domain_keys: domain_keys::domain_keys(root, &global, &macros, diagnostics),
         signing_keys: HashMap::new(),
+        sealing: Sealing { file: sealing_key_file, ..Sealing::default() },
         file_positions: file_positions(root),
         cipher_positions: cipher_positions(root),
         server,

@@ -26,6 +26,7 @@ mod logging;
 mod processors;
 mod proxy;
 mod secrets;
+mod sealing;
 mod sections;
 mod server;
 mod server_tls;
@@ -67,6 +68,7 @@ pub const TABLES: &[&[Directive]] = &[
     logging::TABLE,
     convoy::TABLE,
     learning::TABLE,
+    sealing::TABLE,
     virtual_mta::MEMBERS,
     virtual_mta::POOL_LINES,
     proxy::TABLE,

@@ -184,9 +184,10 @@ fn check_dsn_variables(all: &[&Checked], diagnostics: &mut Diagnostics) {
 
 /// Warns about DKIM identities whose domain has no key, because their mail would be sent unsigned.
 fn identities(all: &[&Checked], config: &Config, diagnostics: &mut Diagnostics) {
-    // With `process-x-dkim-key`, messages may supply their own keys.
+    // With `process-x-dkim-key`, messages may supply their own keys. With
+    // `sealing-key-file`, there may be replicated keys.
     let is_allowed = |setting: &Setting| setting.value(0) == Some(&Value::Bool(true));
-    if lines(all, "process-x-dkim-key").any(is_allowed) {
+    if lines(all, "process-x-dkim-key").any(is_allowed) || config.sealing.file.is_some() {
         return;
     }
     let has_key = config.domain_keys.any_matches();

@@ -1,5 +1,7 @@
 //! DKIM private keys: RSA and Ed25519.
 
+mod pkcs8;
+
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::encoding::{AsDer as _, PublicKeyX509Der};
 use aws_lc_rs::rand::SystemRandom;

@@ -42,6 +42,14 @@ pub(super) fn tags(text: &str) -> Vec<(&str, String)> {
 /// 3).
 #[must_use]
 pub fn record_problems(key: &Key, published: &[String], signs_reports: bool) -> Vec<String> {
+    published_problems(&record(key), published, signs_reports)
+}
+
+/// Like [`record_problems`], for a key of which only the [`record`] is known.
+#[must_use]
+pub fn published_problems(ours: &str, published: &[String], signs_reports: bool) -> Vec<String> {
+    let ours = tags(ours);
+    let own = |name| ours.iter().find(|(n, _)| *n == name).map_or("", |(_, value)| value.as_str());
     let record = match published {
         [] => return vec!["there is no such record".to_owned()],
         [record] => record,
@@ -67,7 +75,7 @@ pub fn record_problems(key: &Key, published: &[String], signs_reports: bool) -> 
         }
     };
     let value = tag("p");
-    let public = key.public().unwrap_or_default();
+    let public = BASE64.decode(own("p")).unwrap_or_default();
     // Some domains publish a bare RSA key without the `SubjectPublicKeyInfo` wrapper. Receivers
     // accept that, so it also counts as a match.
     let same = |found: Vec<u8>| {
@@ -80,7 +88,7 @@ pub fn record_problems(key: &Key, published: &[String], signs_reports: bool) -> 
     );
     check(value != Some(""), "the key is revoked: p is empty");
     check(value == Some("") || is_ours, "the published key does not match the private key");
-    check(tag("k").unwrap_or("rsa") == kind(key), "the k= tag names a different key type");
+    check(tag("k").unwrap_or("rsa") == own("k"), "the k= tag names a different key type");
     check(lists("h", &["sha256"]), "the h= tag does not allow sha256");
     let allows_mail = lists("s", &["*", "email"]) || signs_reports && lists("s", &["tlsrpt"]);
     check(allows_mail, "the s= tag does not allow email");
