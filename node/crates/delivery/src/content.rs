@@ -11,6 +11,7 @@ pub(crate) mod workers;
 use std::sync::Arc;
 
 use convoy_config::Config;
+use convoy_state::meta::directory::Directory;
 
 use self::body_cache::BodyCache;
 use self::dkim::Signer;
@@ -26,10 +27,10 @@ pub(crate) struct MessageContent {
 }
 
 impl MessageContent {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config, directory: Directory) -> Self {
         Self {
             bodies: BodyCache::new(config.server.max_bytes_in_delivery),
-            signer: Arc::default(),
+            signer: Arc::new(Signer::new(directory)),
             workers: Workers::default(),
             file_writers: FileWriters::default(),
         }

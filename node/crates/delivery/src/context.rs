@@ -77,7 +77,8 @@ impl SharedContext {
         let status = Arc::clone(&observer.status);
         let store = QueueStore::new(deps.work, deps.doubts, status, Arc::clone(&runtime));
         let backoff = BackoffState::new(store.source.restraints());
-        let content = MessageContent::new(&config.load());
+        let keys = store.source.restraints().borrow().directory.clone();
+        let content = MessageContent::new(&config.load(), keys);
         let limits = Limits::new(&config.load(), deps.shared);
         Self {
             config,

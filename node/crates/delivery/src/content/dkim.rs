@@ -7,6 +7,8 @@
 mod choice;
 mod hashes;
 mod message_keys;
+mod replicated_keys;
+mod tenant;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -20,12 +22,15 @@ use convoy_config::{Config, DomainSettings};
 use convoy_mailauth::dkim::{self, BodyHash, Canon, SignError, SignatureOptions};
 use convoy_message::headers::Headers;
 use convoy_message::{MessageDkimOptions, Origin};
+use convoy_secret::seal::SealError;
 use convoy_state::excerpt::Excerpt;
+use convoy_state::meta::directory::Directory;
 use parking_lot::Mutex;
 
-use self::choice::{KeySelector, SelectedKey};
+use self::choice::{KeySelector, PrivateKey, SelectedKey};
 use self::hashes::BodyHashCache;
 use self::message_keys::MessageKeyCache;
+use self::replicated_keys::ReplicatedKeyCache;
 use super::rewrite::HeaderSection;
 
 /// Maximum number of failure reasons remembered so that each is logged only once.
@@ -41,7 +46,8 @@ const LARGE_KEY_BITS: usize = 2048;
 const LARGE_KEY_TEXT_BYTES: usize = 2000;
 
 /// The names of the causes of missing signatures in metrics, indexed by [`SigningFailure::cause`].
-const CAUSES: [&str; 5] = ["no-key", "no-from", "bad-key", "malformed-header", "signing-failed"];
+const CAUSES: [&str; 6] =
+    ["no-key", "no-from", "bad-key", "malformed-header", "signing-failed", "sealed-key"];
 
 /// Why a requested signature could not be made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +56,10 @@ pub(crate) enum SigningFailure {
     NoAuthor,
     #[error("no domain-key matches {0}")]
     NoKey(String),
+    #[error("the tenant {tenant} has no active DKIM key for {domain}")]
+    NoTenantKey { tenant: String, domain: String },
+    #[error("this node cannot open the DKIM key {name}: {cause}")]
+    Sealed { name: String, cause: SealError },
     #[error("cannot use the message's x-dkim-key: {0}")]
     BadKey(String),
     #[error(transparent)]
@@ -59,11 +69,12 @@ pub(crate) enum SigningFailure {
 impl SigningFailure {
     const fn cause(&self) -> usize {
         match self {
-            Self::NoKey(_) => 0,
+            Self::NoKey(_) | Self::NoTenantKey { .. } => 0,
             Self::NoAuthor | Self::Unsignable(SignError::NoFrom) => 1,
             Self::BadKey(_) => 2,
             Self::Unsignable(SignError::Malformed) => 3,
             Self::Unsignable(SignError::Failed) => 4,
+            Self::Sealed { .. } => 5,
         }
     }
 }
@@ -82,35 +93,8 @@ pub(crate) struct SigningInput {
     message: Bytes,
     /// The rewritten header section, if it differs from the stored one.
     section: Option<HeaderSection>,
-}
-
-impl SigningInput {
-    /// Returns `None` if no signature is requested for the message.
-    pub(crate) fn if_requested(
-        (config, settings): (Arc<Config>, Arc<DomainSettings>),
-        vmta: &str,
-        stored: &Excerpt,
-        message: &Bytes,
-        section: Option<&HeaderSection>,
-    ) -> Option<Self> {
-        let envelope = &stored.envelope;
-        let is_internal = envelope.origin == Origin::Internal;
-        let has_field = |name: &str| Headers::parse(message).count(name) > 0;
-        let is_asked = || envelope.dkim.is_some() || has_field(OPTIONS_FIELD);
-        let is_requested = settings.signatures.iter().any(|s| is_wanted(s, is_asked))
-            || (is_internal && has_field(REPORT_FIELD));
-        is_requested.then(|| Self {
-            config,
-            settings,
-            vmta: vmta.to_owned(),
-            locator: stored.locator,
-            options: envelope.dkim.clone(),
-            is_internal,
-            has_null_sender: envelope.sender.address().is_none(),
-            message: message.clone(),
-            section: section.cloned(),
-        })
-    }
+    /// For a tenant's message: the only keys that sign it, or why there are none.
+    tenant_keys: Option<Result<Vec<SelectedKey>, SigningFailure>>,
 }
 
 /// One attempt's form of a message that is being signed.
@@ -135,13 +119,16 @@ pub(crate) struct Signatures {
     pub(crate) fields: String,
     /// One line for the SMTP transcript per requested signature, whether or not it was made.
     pub(crate) lines: Vec<String>,
-    /// The reason why the message must not be sent, under `dkim-hold-unsigned`.
+    /// The reason why the message must not be sent: a key cannot be opened, or a signature is
+    /// missing under `dkim-hold-unsigned`.
     pub(crate) held: Option<SigningFailure>,
 }
 
 /// Signs messages, caching their body hashes.
 #[derive(Default)]
 pub(crate) struct Signer {
+    directory: Directory,
+    replicated_keys: ReplicatedKeyCache,
     message_keys: MessageKeyCache,
     hashes: Mutex<BodyHashCache>,
     logged: Mutex<HashSet<String>>,
@@ -154,6 +141,47 @@ pub(crate) struct Signer {
 }
 
 impl Signer {
+    /// Creates a signer that finds replicated keys in `directory`.
+    pub(crate) fn new(directory: Directory) -> Self {
+        Self { directory, ..Self::default() }
+    }
+
+    /// Collects what [`Self::sign`] needs. Returns `None` if no signature is requested for the
+    /// message, and it has no tenant with a key for it.
+    pub(crate) fn input(
+        &self,
+        (config, settings): (Arc<Config>, Arc<DomainSettings>),
+        vmta: &str,
+        stored: &Excerpt,
+        message: &Bytes,
+        section: Option<&HeaderSection>,
+    ) -> Option<SigningInput> {
+        let envelope = &stored.envelope;
+        let is_internal = envelope.origin == Origin::Internal;
+        let tenant_keys = envelope.tenant.as_deref().map(|tenant| {
+            let headers = Headers::parse(section.map_or(message, |s| &s.text));
+            tenant::keys(&self.directory, tenant, &headers)
+        });
+        let has_field = |name: &str| Headers::parse(message).count(name) > 0;
+        let is_asked = || envelope.dkim.is_some() || has_field(OPTIONS_FIELD);
+        let is_requested =
+            tenant_keys.as_ref().is_some_and(|keys| keys.is_ok() || settings.dkim_hold_unsigned)
+                || settings.signatures.iter().any(|s| is_wanted(s, is_asked))
+                || (is_internal && has_field(REPORT_FIELD));
+        is_requested.then(|| SigningInput {
+            config,
+            settings,
+            vmta: vmta.to_owned(),
+            locator: stored.locator,
+            options: envelope.dkim.clone(),
+            is_internal,
+            has_null_sender: envelope.sender.address().is_none(),
+            message: message.clone(),
+            section: section.cloned(),
+            tenant_keys,
+        })
+    }
+
     /// The number of signatures made, and the number that were requested but could not be made.
     pub(crate) fn counts(&self) -> (u64, u64) {
         (self.made.load(Ordering::Relaxed), self.missing.load(Ordering::Relaxed))
@@ -183,8 +211,11 @@ impl Signer {
     /// Whether a signature of the message may use a large key. A key that the message supplies is
     /// judged by its length, because parsing it is slow too.
     pub(crate) fn has_large_key(&self, input: &SigningInput) -> bool {
+        if let Some(keys) = &input.tenant_keys {
+            return keys.iter().flatten().any(|choice| choice.key.bits() > LARGE_KEY_BITS);
+        }
         let headers = Headers::parse(input.section.as_ref().map_or(&input.message, |s| &s.text));
-        let mut chooser = KeySelector::new(input, &headers, &self.message_keys);
+        let mut chooser = KeySelector::new(input, &headers, &self.message_keys, &self.directory);
         let supplied = input.options.as_ref().and_then(|options| options.key.as_ref());
         let all = input.settings.signatures.iter().enumerate();
         all.filter(|(_, settings)| is_wanted(settings, || true)).any(|(n, settings)| match supplied
@@ -218,7 +249,27 @@ impl Signer {
         };
         let is_adapted = adapted.is_some();
         let mut attempt = Attempt { input, headers, body, is_adapted, hash: None, is_report, now };
-        let mut chooser = KeySelector::new(input, headers, &self.message_keys);
+        let first = &input.settings.signatures[0];
+        let results = match &input.tenant_keys {
+            Some(Ok(keys)) => {
+                keys.iter().map(|key| self.signature(&mut attempt, first, key)).collect()
+            }
+            Some(Err(reason)) => vec![Err(reason.clone())],
+            None => self.configured_signatures(&mut attempt, &stored),
+        };
+        // Generated mail is never held: no sender would learn that it has expired.
+        let is_generated = is_report || (input.is_internal && input.has_null_sender);
+        self.collect(results, input.settings.dkim_hold_unsigned && !is_generated)
+    }
+
+    /// Makes the signatures of a message without a tenant.
+    fn configured_signatures(
+        &self,
+        attempt: &mut Attempt<'_>,
+        stored: &Headers<'_>,
+    ) -> Vec<Result<(String, String), SigningFailure>> {
+        let Attempt { input, headers, is_report, .. } = *attempt;
+        let mut chooser = KeySelector::new(input, headers, &self.message_keys, &self.directory);
         // Check the stored headers, since the field that requests a signature may have been removed
         // for sending.
         let is_asked = || input.options.is_some() || stored.count(OPTIONS_FIELD) > 0;
@@ -227,24 +278,24 @@ impl Signer {
             // Always sign TLS reports, because receivers ignore unsigned ones (RFC 8460 3).
             if (is_report && n == 0) || is_wanted(settings, is_asked) {
                 let choice = chooser.choose(settings, n == 0);
-                results.push(choice.and_then(|key| self.signature(&mut attempt, settings, &key)));
+                results.push(choice.and_then(|key| self.signature(attempt, settings, &key)));
             }
         }
-        // Generated mail is never held: no sender would learn that it has expired.
-        let is_generated = is_report || (input.is_internal && input.has_null_sender);
-        self.collect(results, input.settings.dkim_hold_unsigned && !is_generated)
+        results
     }
 
     /// Combines and counts the signatures of one message. If one is missing although all are
-    /// required, nothing is counted, because the message is not sent.
+    /// required, or if a key cannot be opened, nothing is counted, because the message is not sent.
     fn collect(
         &self,
         results: Vec<Result<(String, String), SigningFailure>>,
         are_required: bool,
     ) -> Signatures {
         let mut signatures = Signatures::default();
-        if let Some(reason) = results.iter().find_map(|result| result.as_ref().err()) {
-            if are_required {
+        let failures = || results.iter().filter_map(|result| result.as_ref().err());
+        let sealed = failures().find(|reason| matches!(reason, SigningFailure::Sealed { .. }));
+        if let Some(reason) = sealed.or_else(|| failures().next()) {
+            if are_required || sealed.is_some() {
                 return Signatures { held: Some(reason.clone()), ..signatures };
             }
             self.unsigned[reason.cause()].fetch_add(1, Ordering::Relaxed);
@@ -269,15 +320,23 @@ impl Signer {
         settings: &SignatureSettings,
         choice: &SelectedKey,
     ) -> Result<(String, String), SigningFailure> {
+        let key = match &choice.key {
+            PrivateKey::Parsed(key) => Arc::clone(key),
+            PrivateKey::Sealed(key) => {
+                let failed = |cause| SigningFailure::Sealed { name: key.value.name.clone(), cause };
+                let sealing = &attempt.input.config.sealing.keys;
+                self.replicated_keys.open(key, sealing, attempt.now).map_err(failed)?
+            }
+        };
         let hash = self.hash(attempt, settings.body_canon);
         let terms = SignatureOptions {
-            algorithm: choice.key.algorithm(),
+            algorithm: key.algorithm(),
             headers_canon: settings.headers_canon,
             body_canon: settings.body_canon,
             domain: &choice.domain,
             selector: &choice.selector,
             identity: choice.identity.as_deref(),
-            query_method: choice.query_method.as_deref(),
+            query_method: choice.query_method.as_deref().or(settings.query_method.as_deref()),
             at: settings.add_timestamp.then_some(attempt.now),
             expires_at: settings.expire_after.map(|time| attempt.now + time),
             // TLS reports must not use the `l=` tag (RFC 8460 3).
@@ -285,7 +344,7 @@ impl Signer {
             further_fields: &settings.headers,
             closed_fields: &settings.closed_headers,
         };
-        let field = dkim::draft(&terms, &hash, attempt.headers)?.sign(&choice.key)?;
+        let field = dkim::draft(&terms, &hash, attempt.headers)?.sign(&key)?;
         let (algorithm, domain) = (terms.algorithm.name(), terms.domain);
         Ok((field, format!("dkim:signed by d={domain} s={} ({algorithm})", terms.selector)))
     }
@@ -329,5 +388,7 @@ fn is_wanted(settings: &SignatureSettings, is_asked: impl FnOnce() -> bool) -> b
     }
 }
 
+#[cfg(test)]
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;

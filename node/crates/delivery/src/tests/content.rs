@@ -12,6 +12,7 @@ use convoy_tls::cert::dkim_keys;
 use tempfile::TempDir;
 
 use super::{Harness, configuration, domain};
+use crate::content::dkim::testing::{sealed, sealing};
 use crate::content::workers::Cost;
 use crate::testing::{Behaviour, Message, Sink, Tls, tls_acceptor};
 
@@ -200,4 +201,31 @@ async fn indented_newsletters_with_leading_dots_arrive_unchanged_and_signed() {
         assert!(message.data.ends_with(body));
         assert_signed(&message.data, &record);
     }
+}
+
+#[actix_rt::test]
+async fn mail_whose_key_cannot_be_opened_waits_beyond_bounce_after() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let text = domain("x.example", &sink, "bounce-after 1h");
+    let site = Harness::start(&text);
+    let key = dkim::Key::generate(dkim::Algorithm::RsaSha256, 2048).unwrap();
+    site.delivery.shared.content.signer.insert(sealed("acme", "client.example/s1", &key));
+    let body = format!("{FROM}\r\nhello\r\n");
+    let submit = |age_s| {
+        let locator = site.queue.submit(Message { age_s, ..message(&body) });
+        site.queue.change_envelope(locator, |envelope| envelope.tenant = Some("acme".into()));
+    };
+    submit(7200);
+    let outcome = site.queue.until(|state| state.outcomes().pop()).await;
+    assert_eq!((outcome.class, outcome.status), (Class::Deferred, Status(4, 7, 5)));
+    let reason = "cannot open the DKIM key client.example/s1: sealing-key-file is not set";
+    assert!(outcome.reason.ends_with(reason), "{}", outcome.reason);
+    assert_eq!(site.delivery.unsigned_messages()[5], ("sealed-key", 0, 1));
+    assert!(sink.messages().is_empty());
+    let mut config = configuration(&text);
+    config.sealing.keys = sealing(1);
+    site.config.store(Arc::new(config));
+    submit(0);
+    site.queue.until(|state| (state.outcomes().len() == 2).then_some(())).await;
+    assert_signed(&sink.messages()[0].data, &dkim::record(&key));
 }

@@ -4,6 +4,7 @@
 //! objects there are. A [`Directory`] is a handle that stays current for the life of the node.
 
 mod objects;
+mod signing;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;

@@ -3,48 +3,85 @@
 
 use std::sync::Arc;
 
-use convoy_config::model::domain_keys::KeyMatch;
 use convoy_config::settings::{Identity, SignatureSettings};
-use convoy_mailauth::dkim::{self, Key};
+use convoy_mailauth::dkim::{self, Algorithm, Key};
 use convoy_message::address::Address;
 use convoy_message::headers::Headers;
 use convoy_message::{KeyText, MessageDkimOptions};
+use convoy_proto::objects::DkimKeyState;
+use convoy_state::meta::directory::Directory;
 
 use super::message_keys::MessageKeyCache;
+use super::replicated_keys::SealedKey;
 use super::{SigningFailure, SigningInput};
 
 /// Maximum length of an identity or query method from a message. Even fully escaped, such a tag
 /// fits into one line.
 const MAX_TAG_BYTES: usize = 320;
 
+/// A key that can sign. Choosing one is cheap, because a replicated key is opened only to sign.
+#[derive(Clone, Debug)]
+pub(super) enum PrivateKey {
+    /// A key of the configuration or of the message.
+    Parsed(Arc<Key>),
+    /// A replicated key.
+    Sealed(SealedKey),
+}
+
+impl PrivateKey {
+    pub(super) fn bits(&self) -> usize {
+        match self {
+            Self::Parsed(key) => key.bits(),
+            Self::Sealed(key) => key.value.bits as usize,
+        }
+    }
+
+    fn is_rsa(&self) -> bool {
+        match self {
+            Self::Parsed(key) => key.algorithm() == Algorithm::RsaSha256,
+            Self::Sealed(key) => key.value.algorithm == "rsa",
+        }
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Parsed(one), Self::Parsed(other)) => Arc::ptr_eq(one, other),
+            (Self::Sealed(one), Self::Sealed(other)) => Arc::ptr_eq(one, other),
+            _ => false,
+        }
+    }
+}
+
 /// The key, selector and identity chosen for one signature.
 #[derive(Debug)]
 pub(super) struct SelectedKey {
-    pub(super) key: Arc<Key>,
+    pub(super) key: PrivateKey,
     pub(super) selector: String,
     pub(super) domain: String,
     pub(super) identity: Option<String>,
+    /// The query method that the message asks for.
     pub(super) query_method: Option<String>,
 }
 
 /// The identity on whose behalf a message is signed: a local part, which may be empty, and a
 /// domain.
 #[derive(Clone, Debug)]
-struct SigningIdentity {
+pub(super) struct SigningIdentity {
     local: String,
-    domain: String,
+    pub(super) domain: String,
     /// If true, the key of a parent domain may not be used.
     is_strict: bool,
 }
 
-/// Selects the keys for the signatures of one message.
+/// Selects the keys for the signatures of one message that has no tenant.
 pub(super) struct KeySelector<'a> {
     input: &'a SigningInput,
     message_keys: &'a MessageKeyCache,
+    directory: &'a Directory,
     headers: &'a Headers<'a>,
     author: Option<Address>,
     /// The key used for the previous signature.
-    previous_key: Option<Arc<Key>>,
+    previous_key: Option<PrivateKey>,
 }
 
 impl<'a> KeySelector<'a> {
@@ -52,10 +89,12 @@ impl<'a> KeySelector<'a> {
         input: &'a SigningInput,
         headers: &'a Headers<'a>,
         message_keys: &'a MessageKeyCache,
+        directory: &'a Directory,
     ) -> Self {
         Self {
             input,
             message_keys,
+            directory,
             headers,
             author: dkim::responsible_address(headers),
             previous_key: None,
@@ -85,9 +124,8 @@ impl<'a> KeySelector<'a> {
             choice = self.matching_key(&MessageDkimOptions::default(), Some(&who));
         }
         let mut choice = choice?;
-        let query_method = options.query_method.filter(|method| method.len() <= MAX_TAG_BYTES);
-        choice.query_method = query_method.or_else(|| settings.query_method.clone());
-        self.previous_key = Some(Arc::clone(&choice.key));
+        choice.query_method = options.query_method.filter(|method| method.len() <= MAX_TAG_BYTES);
+        self.previous_key = Some(choice.key.clone());
         Ok(choice)
     }
 
@@ -106,8 +144,9 @@ impl<'a> KeySelector<'a> {
         }
     }
 
-    /// The first matching key. If the previous signature already used it, a matching key with
-    /// another algorithm is preferred.
+    /// The first matching key of the configuration, or else of the replicated keys without a
+    /// tenant. If the previous signature already used it, a matching key with another algorithm is
+    /// preferred.
     fn matching_key(
         &self,
         options: &MessageDkimOptions,
@@ -122,21 +161,33 @@ impl<'a> KeySelector<'a> {
             None => config.domain_keys.fitting(&self.input.vmta, &domain),
         };
         let is_strict = who.is_some_and(|who| who.is_strict);
-        let wanted = |fit: &KeyMatch<'_>| {
+        let wanted = |choice: &SelectedKey| {
             let selector = options.selector.as_ref();
-            selector.is_none_or(|selector| selector.eq_ignore_ascii_case(&fit.key.selector))
-                && (!is_strict || fit.domain == domain)
+            selector.is_none_or(|selector| selector.eq_ignore_ascii_case(&choice.selector))
+                && (!is_strict || choice.domain == domain)
         };
-        let mut fits = fits.into_iter().filter(wanted).filter_map(|fit| {
-            let key = config.signing_keys.get(&fit.key.file.path)?;
-            Some((fit, key))
+        let configured = fits.into_iter().filter_map(|fit| {
+            let key = Arc::clone(config.signing_keys.get(&fit.key.file.path)?);
+            Some(choice(PrivateKey::Parsed(key), fit.key.selector.clone(), fit.domain, who))
         });
+        // The directory is read only if the configuration's keys do not suffice.
+        let active = |domain| self.directory.matching_dkim_keys("", domain, DkimKeyState::Active);
+        let shared = options.key_list.is_none().then_some(domain.as_str()).into_iter();
+        let shared = shared.flat_map(active).map(|key| replicated(key, who));
+        let mut fits = configured.chain(shared).filter(wanted);
         let first = fits.next().ok_or_else(|| SigningFailure::NoKey(domain.clone()))?;
-        let again = self.previous_key.as_ref().filter(|taken| Arc::ptr_eq(taken, first.1));
-        let other = again.and_then(|taken| fits.find(|f| f.1.algorithm() != taken.algorithm()));
-        let (fit, key) = other.unwrap_or(first);
-        Ok(choice(Arc::clone(key), fit.key.selector.clone(), fit.domain, who))
+        let again = self.previous_key.as_ref().filter(|taken| taken.is_same(&first.key));
+        let other = again.and_then(|taken| fits.find(|fit| fit.key.is_rsa() != taken.is_rsa()));
+        Ok(other.unwrap_or(first))
     }
+}
+
+/// Selects a replicated key. An identity in a subdomain is omitted, so that the signature also
+/// verifies if the key's record has `t=s`.
+pub(super) fn replicated(key: SealedKey, who: Option<&SigningIdentity>) -> SelectedKey {
+    let (selector, domain) = (key.value.selector.clone(), key.value.domain.clone());
+    let who = who.filter(|who| who.domain == domain);
+    choice(PrivateKey::Sealed(key), selector, domain, who)
 }
 
 /// Uses the private key supplied with the message.
@@ -153,12 +204,12 @@ fn message_key(
         selector.ok_or_else(|| SigningFailure::BadKey("no selector is given".to_owned()))?;
     let domain = options.domain.clone().or_else(|| who.map(|who| who.domain.clone()));
     let domain = domain.filter(|domain| is_name(domain)).ok_or(SigningFailure::NoAuthor)?;
-    Ok(choice(key, selector, domain, who))
+    Ok(choice(PrivateKey::Parsed(key), selector, domain, who))
 }
 
 /// Whether `text` is a plausible domain or selector. Names from the message are copied into the
 /// signature, so they must not contain other syntax.
-fn is_name(text: &str) -> bool {
+pub(super) fn is_name(text: &str) -> bool {
     let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     !text.is_empty() && text.len() <= 253 && text.bytes().all(letter)
 }
@@ -166,7 +217,7 @@ fn is_name(text: &str) -> bool {
 /// Builds the `SelectedKey`. The identity is omitted unless it is within the signing domain (RFC
 /// 6376 3.5).
 fn choice(
-    key: Arc<Key>,
+    key: PrivateKey,
     selector: String,
     domain: String,
     who: Option<&SigningIdentity>,
@@ -181,7 +232,7 @@ fn choice(
 }
 
 impl SigningIdentity {
-    fn of(address: &Address) -> Self {
+    pub(super) fn of(address: &Address) -> Self {
         let (local, domain) = (address.standard_local().into_owned(), address.domain_key());
         Self { local, domain, is_strict: false }
     }

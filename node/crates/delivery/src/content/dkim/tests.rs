@@ -42,7 +42,7 @@ fn sign_sent(
     let stored = Message::default().stored(locator, Timestamp(at));
     let settings = (Arc::clone(config), config.queue("x.example", "v1"));
     let message = Bytes::copy_from_slice(text);
-    let input = SigningInput::if_requested(settings, "v1", &stored, &message, section);
+    let input = signer.input(settings, "v1", &stored, &message, section);
     input.map(|input| signer.sign(&input, None, Timestamp(at))).unwrap_or_default()
 }
 
@@ -169,8 +169,7 @@ fn only_mail_that_gets_a_signature_needs_a_worker() {
         let config =
             Arc::new(Config::from_text(&format!("<domain *>\n{line}\n</domain>\n")).unwrap());
         let (settings, text) = (config.queue("x.example", "v1"), format!("{field}: s=1\r\n\r\n"));
-        let input =
-            SigningInput::if_requested((config, settings), "v1", &stored, &text.into(), None);
+        let input = Signer::default().input((config, settings), "v1", &stored, &text.into(), None);
         assert_eq!(input.is_some(), expected, "{line}, {field}");
     }
 }
@@ -187,7 +186,7 @@ fn only_a_key_over_2048_bits_is_large() {
         let stored = Message::default().stored(locator, Timestamp(0));
         let settings = (Arc::clone(&config), config.queue("x.example", "v1"));
         let message = Bytes::from_static(b"From: a@mta.example\r\n\r\nhello\r\n");
-        let input = SigningInput::if_requested(settings, "v1", &stored, &message, None).unwrap();
+        let input = Signer::default().input(settings, "v1", &stored, &message, None).unwrap();
         assert_eq!(Signer::default().has_large_key(&input), is_large, "{bits}");
     }
 }

@@ -13,6 +13,7 @@ use crate::outcome::damaged_body;
 use crate::outcome::record::{Attempt, DeliveryPath};
 use crate::outcome::records_and_dsns::{self, RecipientOutcome};
 use crate::outcome::results::AttemptResults;
+use crate::outcome::sealed_key;
 use crate::session::SessionContext;
 use crate::session::send::prepare::LoadedBatch;
 use crate::store::commit::commit_results;
@@ -52,6 +53,19 @@ pub(crate) async fn report_fault(
     let (settings, path) = (session.settings_now(), DeliveryPath::default());
     let attempt = attempt(session, &settings, loaded, &path);
     let results = damaged_body::results(&attempt, loaded.waiting.iter(), fault);
+    record(session, &settings, batch, loaded, results).await
+}
+
+/// Defers a message whose DKIM key this node cannot open.
+pub(crate) async fn report_sealed_key(
+    session: &SessionContext,
+    batch: &Batch,
+    loaded: &LoadedBatch,
+    outcome: &Outcome,
+) -> BatchEnd {
+    let (settings, path) = (session.settings_now(), DeliveryPath::default());
+    let attempt = attempt(session, &settings, loaded, &path);
+    let results = sealed_key::results(&attempt, &loaded.waiting, outcome);
     record(session, &settings, batch, loaded, results).await
 }
 

@@ -8,11 +8,13 @@ use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
 
 use super::prepare::{LoadedBatch, Unsendable};
 use super::transfer;
+use crate::content::dkim::SigningFailure;
 use crate::destination::cursor::Batch;
 use crate::messages::BatchEnd;
 use crate::outcome::classify;
 use crate::outcome::record::DeliveryPath;
 use crate::session::SessionContext;
+use crate::session::result::record::report_sealed_key;
 use crate::store::commit::commit_reports;
 
 /// Processes a batch from a pseudo-queue, whose name determines the action.
@@ -78,6 +80,7 @@ pub(crate) async fn defer_unsendable(
     loaded: &LoadedBatch,
     reason: Unsendable,
 ) -> BatchEnd {
+    let is_sealed = matches!(reason, Unsendable::Unsigned(SigningFailure::Sealed { .. }));
     let (status, reason) = match reason {
         Unsendable::Unsigned(reason) => {
             session.shared.content.signer.count_held(&reason);
@@ -86,6 +89,9 @@ pub(crate) async fn defer_unsendable(
         Unsendable::NotAdapted => (Status(4, 3, 0), "the message could not be prepared".into()),
     };
     let outcome = classify::local_outcome(Class::Deferred, status, reason);
+    if is_sealed {
+        return report_sealed_key(session, batch, loaded, &outcome).await;
+    }
     let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), false)).collect();
     transfer::report(session, batch, loaded, &DeliveryPath::default(), all).await
 }

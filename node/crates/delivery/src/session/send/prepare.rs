@@ -21,7 +21,7 @@ use super::transfer::{NextStep, TransferResult, fit, is_disabled};
 use super::{no_attempt, personal, requiretls, spf_check, suppression};
 use crate::content::adapt;
 use crate::content::body_cache::SMALL_BODY_BYTES;
-use crate::content::dkim::{Signatures, SigningFailure, SigningInput};
+use crate::content::dkim::{Signatures, SigningFailure};
 use crate::content::rewrite::{self, HeaderSection};
 use crate::content::workers::{Cost, Job};
 use crate::destination::cursor::Batch;
@@ -314,12 +314,12 @@ fn start_job(
     let width = if converts { Width::SevenBit } else { Width::EightBit };
     let unfit = Some(loaded.pieces()).filter(|pieces| !adapt::fits(pieces, width));
     let (vmta, section) = (&session.queue.vmta, loaded.section.as_ref());
-    let input =
-        SigningInput::if_requested((config, settings), vmta, &loaded.stored, &loaded.body, section);
+    let signer = &session.shared.content.signer;
+    let input = signer.input((config, settings), vmta, &loaded.stored, &loaded.body, section);
     if unfit.is_none() && input.is_none() {
         return None;
     }
-    let signer = Arc::clone(&session.shared.content.signer);
+    let signer = Arc::clone(signer);
     let has_large_key = input.as_ref().is_some_and(|input| signer.has_large_key(input));
     let cost = Cost::of(loaded.body.len(), unfit.is_some(), has_large_key);
     Some(session.shared.content.workers.run(cost, move || {
@@ -421,7 +421,7 @@ async fn complete(
 
 /// Why a message cannot be sent in this attempt.
 pub(crate) enum Unsendable {
-    /// A signature is missing, and `dkim-hold-unsigned` applies.
+    /// A signature is missing, and `dkim-hold-unsigned` applies or its key cannot be opened.
     Unsigned(SigningFailure),
     /// The job that folds, converts and signs the message did not finish.
     NotAdapted,

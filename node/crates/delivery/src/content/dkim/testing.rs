@@ -1,0 +1,39 @@
+//! Sealing keys and replicated DKIM keys for tests.
+
+use convoy_mailauth::dkim::{self, Algorithm, Key};
+use convoy_proto::objects::{DkimKey, DkimKeyState};
+use convoy_secret::seal::{Owner, SealingKeys};
+use convoy_state::meta::directory::Entry;
+
+use super::Signer;
+
+impl Signer {
+    /// Stores a replicated key.
+    pub(crate) fn insert(&self, key: Entry<DkimKey>) {
+        self.directory.insert(key.value, key.secret);
+    }
+}
+
+/// Sealing key number `n`.
+pub(crate) fn sealing(n: u8) -> SealingKeys {
+    SealingKeys::parse(format!("{n:064x}").as_bytes()).unwrap()
+}
+
+/// An active key called `DOMAIN/SELECTOR`, sealed with sealing key 1.
+pub(crate) fn sealed(tenant: &str, name: &str, key: &Key) -> Entry<DkimKey> {
+    let (domain, selector) = name.split_once('/').unwrap();
+    let (id, secret) = sealing(1).seal(Owner { tenant, name }, &key.to_pkcs8().unwrap()).unwrap();
+    let value = DkimKey {
+        name: name.into(),
+        tenant: tenant.into(),
+        domain: domain.into(),
+        selector: selector.into(),
+        algorithm: if key.algorithm() == Algorithm::RsaSha256 { "rsa" } else { "ed25519" }.into(),
+        bits: key.bits().try_into().unwrap(),
+        dns_record: dkim::record(key),
+        state: DkimKeyState::Active.into(),
+        sealed_with: id,
+        ..DkimKey::default()
+    };
+    Entry { value, secret: secret.into() }
+}

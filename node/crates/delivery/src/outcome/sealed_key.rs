@@ -1,0 +1,38 @@
+//! Defers messages whose DKIM key this node cannot open.
+//!
+//! The fault is in the node's configuration, so the deferral bypasses the retry schedule: it does
+//! not count as an attempt and never expires a recipient.
+
+use std::time::Duration;
+
+use convoy_message::Outcome;
+use convoy_state::model::{OpenRecipient, RecipientResult};
+
+use super::record::Attempt;
+use super::results::{AttemptResults, Pending};
+
+/// Delay before the first retry, by when a reload of all nodes has usually finished.
+const FIRST_WAIT: Duration = Duration::from_secs(10);
+/// Delay before each later retry.
+const LATER_WAIT: Duration = Duration::from_secs(60);
+
+/// Builds the deferrals. Only the first one of a recipient gets an accounting row.
+pub(crate) fn results<'a>(
+    attempt: &Attempt<'a>,
+    recipients: &'a [OpenRecipient],
+    outcome: &Outcome,
+) -> AttemptResults<'a> {
+    let defer = |waiting: &'a OpenRecipient| {
+        let is_first = waiting.last.as_ref() != Some(outcome);
+        let result = RecipientResult {
+            recipient: waiting.recipient,
+            outcome: outcome.clone(),
+            next_due: attempt.now + if is_first { FIRST_WAIT } else { LATER_WAIT },
+            counts_as_attempt: false,
+            moved_to: None,
+            record: None,
+        };
+        Pending { result, row_for: is_first.then_some(waiting), dsn: None }
+    };
+    AttemptResults::new(attempt, recipients.iter().map(defer).collect())
+}
