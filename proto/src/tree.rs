@@ -80,6 +80,7 @@ pub fn status(reply: &StatusReply) -> Value {
         "node": reply.nodes.iter().map(status).collect::<Vec<_>>(),
         "missing": missing(&reply.missing),
         "damage": damage(&reply.damage),
+        "sealingWarning": reply.sealing_warnings,
     })
 }
 

@@ -7,3 +7,4 @@ pub(crate) mod page;
 pub mod tenants;
 pub(crate) mod usage;
 pub mod suppressions;
+pub mod signing_keys;

@@ -11,6 +11,7 @@ use crate::cluster::{audit, bootstrap, ca, members, upgrade};
 use crate::config::{push, versions};
 use crate::diagnose::{check_sources, dkim, resolve, spf};
 use crate::node::{control, status};
+use crate::objects::signing_keys::sealing;
 use crate::objects::{commit, tenants};
 pub(crate) use crate::ports::Ports;
 use crate::queues::delete::{self, Dsn};
@@ -184,6 +185,13 @@ impl Admin for Service {
         request: Request<proto::ObjectsAwaitRequest>,
     ) -> Reply<proto::ObjectsAwaitReply> {
         reply(commit::applied_here(&self.ports, request.into_inner())).await
+    }
+
+    async fn sealing_key_ids(
+        &self,
+        _: Request<proto::SealingKeyIdsRequest>,
+    ) -> Reply<proto::SealingKeyIdsReply> {
+        Ok(Response::new(sealing::ids_here(&self.ports)))
     }
 
     async fn set_queue_mode(

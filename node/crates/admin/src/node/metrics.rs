@@ -234,7 +234,7 @@ fn mail(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
     page.family(
         "convoy_dkim_held_messages_total",
         "counter",
-        "Messages deferred by dkim-hold-unsigned since startup; each deferral counts.",
+        "Messages deferred for lack of a DKIM signature since startup; each deferral counts.",
         figures.unsigned.iter().map(|(cause, _, held)| (label("cause", cause), *held)),
     );
 }

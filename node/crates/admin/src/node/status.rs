@@ -9,6 +9,7 @@ use convoy_proto::admin as proto;
 use convoy_state::model::{Pressure, QueueStats};
 
 use super::window::{Tally, Windows};
+use crate::objects::signing_keys::sealing;
 use crate::ports::{ConnectionCounts, NodeSnapshot, RunState};
 use crate::rpc::fan_out::{self, Scope};
 use crate::service::Ports;
@@ -79,6 +80,8 @@ fn here(ports: &Ports) -> proto::StatusReply {
         tunnels: Some(node.tunnels),
         damage,
         queue_types: types,
+        sealing_key: sealing::ids_here(ports).ids.into_iter().next().unwrap_or_default(),
+        sealing_warnings: sealing::warnings_here(ports),
     }
 }
 
@@ -133,6 +136,7 @@ fn total(mut nodes: Vec<proto::StatusReply>, missing: Vec<proto::Missing>) -> pr
     sum.queue_types = sum_types(&mut nodes);
     nodes.sort_by_key(|node| node.node);
     sum.damage = nodes.iter().flat_map(|node| node.damage.clone()).collect();
+    sum.sealing_warnings = sealing::warnings_of(&nodes);
     proto::StatusReply { nodes, missing, smtp_domains: vec![], other_domains: vec![], ..sum }
 }
 

@@ -108,8 +108,14 @@ mod tests {
     use super::*;
 
     /// Calls that only nodes may make.
-    const BETWEEN_NODES: &[&str] =
-        &["ConfigVerify", "ConfigAwait", "ObjectsAwait", "OldestMail", "PauseAwait"];
+    const BETWEEN_NODES: &[&str] = &[
+        "ConfigVerify",
+        "ConfigAwait",
+        "ObjectsAwait",
+        "OldestMail",
+        "PauseAwait",
+        "SealingKeyIds",
+    ];
 
     #[test]
     fn every_rpc_has_exactly_one_table_entry() {

@@ -1,0 +1,103 @@
+//! Compares a key with its DNS record, and activates a pending key whose record matches.
+
+use std::time::Duration;
+
+use convoy_dns::DnsError;
+use convoy_mailauth::dkim::published_problems;
+use convoy_proto::objects::{DkimKey, DkimKeyReply, DkimKeyState};
+use convoy_state::meta::directory::{self, Entry, Object as _};
+use convoy_state::meta::model::{Change, ChangeOutcome};
+use tonic::Status;
+
+use super::names::record_name;
+use crate::objects::commit;
+use crate::ports::Ports;
+
+/// How long a lookup may take.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often an activation is tried while other calls change the keys.
+const ATTEMPTS: usize = 4;
+
+/// The result of looking up a key's record.
+pub(crate) struct Lookup {
+    /// The name of the record.
+    pub(crate) name: String,
+    pub(crate) published: Vec<String>,
+    /// Empty if receivers can verify the key's signatures.
+    pub(crate) problems: Vec<String>,
+}
+
+/// Looks up a key's record, bypassing this node's cache.
+pub(crate) async fn look_up(ports: &Ports, key: &DkimKey) -> Lookup {
+    let name = record_name(&key.selector, &key.domain);
+    ports.dns.forget(&name);
+    let answer = tokio::time::timeout(LOOKUP_TIMEOUT, ports.dns.texts(name.clone())).await;
+    let published = match answer.unwrap_or_else(|_| Err(DnsError::Temporary("timed out".into()))) {
+        Ok(published) => published,
+        Err(DnsError::NoSuchDomain | DnsError::NoRecords) => Vec::new(),
+        Err(DnsError::Temporary(why)) => {
+            let problems = vec![format!("the DNS lookup failed: {why}")];
+            return Lookup { name, published: Vec::new(), problems };
+        }
+    };
+    let problems = published_problems(&key.dns_record, &published, signs_reports(ports, key));
+    Lookup { name, published, problems }
+}
+
+/// Whether the key is for the domain that TLS reports are sent from.
+fn signs_reports(ports: &Ports, key: &DkimKey) -> bool {
+    let config = ports.runtime.config();
+    let author =
+        config.server.tls_report.as_ref().and_then(|report| report.author.rsplit_once('@'));
+    key.tenant.is_empty() && author.is_some_and(|(_, from)| from.eq_ignore_ascii_case(&key.domain))
+}
+
+/// Looks up the record of the key `name`, and activates the key if it is pending and the record
+/// matches. No other key changes its state, whatever the lookup returns.
+pub(super) async fn verify(
+    ports: &Ports,
+    name: &str,
+    expected_version: Option<u64>,
+) -> Result<DkimKeyReply, Status> {
+    let mut entry = commit::find::<DkimKey>(ports, name)?;
+    commit::check_version(&entry.value, expected_version)?;
+    let record = entry.value.dns_record.clone();
+    let dns_problem = look_up(ports, &entry.value).await.problems.join("; ");
+    let mut changed = false;
+    for _ in 0..ATTEMPTS {
+        // The key may have been deleted and created again since the lookup.
+        if entry.value.dns_record != record {
+            break;
+        }
+        if changed || !dns_problem.is_empty() || entry.value.state() != DkimKeyState::Pending {
+            return Ok(DkimKeyReply { key: Some(entry.value.clone()), changed, dns_problem });
+        }
+        commit::check_version(&entry.value, expected_version)?;
+        changed = activate(ports, &entry).await?;
+        entry = commit::find(ports, name)?;
+    }
+    Err(Status::aborted(format!("another call changed the DKIM key {name:?}; try again")))
+}
+
+/// Activates a key and retires the key that it replaces, in one command. Returns false if one of
+/// them has changed in the meantime.
+async fn activate(ports: &Ports, pending: &Entry<DkimKey>) -> Result<bool, Status> {
+    let put = |value: DkimKey, old: &Entry<DkimKey>| {
+        directory::put(value, old.secret.clone(), Some(old.value.revision().version))
+    };
+    let mut new = pending.value.clone();
+    mark_active(ports, &mut new);
+    let old = commit::directory(ports).get::<DkimKey>(&format!("{}/{}", new.domain, new.replaces));
+    let old = old.filter(|old| old.value.tenant == new.tenant);
+    let retire = old
+        .filter(|old| old.value.state() == DkimKeyState::Active)
+        .map(|old| put(DkimKey { state: DkimKeyState::Retired.into(), ..old.value.clone() }, &old));
+    let edits = std::iter::once(put(new, pending)).chain(retire).collect();
+    Ok(commit::commit(ports, Change::objects(edits)).await? != ChangeOutcome::Refused)
+}
+
+/// Marks a key as verified now.
+pub(super) fn mark_active(ports: &Ports, key: &mut DkimKey) {
+    key.set_state(DkimKeyState::Active);
+    key.verified_at = Some(ports.meta.now().as_millis());
+}
