@@ -288,9 +288,10 @@ pub(crate) enum Command {
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl sts show\n  mtactl sts refresh example.com")]
     Sts(Sts),
-    /// Check the DNS records of DKIM signing keys
+    /// Create, import and rotate DKIM signing keys, and check their DNS records
     #[command(subcommand, infer_subcommands = true)]
-    #[command(after_help = "Examples:\n  mtactl dkim check example.com")]
+    #[command(after_help = "Examples:\n  mtactl dkim create example.com --tenant acme\n  \
+                            mtactl dkim check example.com")]
     Dkim(Dkim),
     /// Show TLS reports (TLSRPT): those received, those sent, and today's counts
     #[command(subcommand, infer_subcommands = true)]

@@ -8,6 +8,7 @@ mod config;
 mod control;
 pub(crate) mod credentials;
 pub(crate) mod diagnose;
+mod dkim_keys;
 pub(crate) mod queues;
 mod shell;
 mod status;
@@ -64,6 +65,9 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
         Command::Apikey(what) => {
             return api_key::run(open(&target()?, cli.local).await?, output, what).await;
         }
+        Command::Dkim(what) => {
+            return dkim::run(open(&target()?, cli.local).await?, output, what).await;
+        }
         _ => connect(&target()?, cli.local).await?,
     };
     run_connected(client, output, cli.command).await
@@ -101,7 +105,6 @@ async fn run_connected(client: Client, output: &mut Output, command: Command) ->
         Command::Cert(what) => cert::run(client, output, what).await,
         Command::Drain => control::drain(client, output).await,
         Command::Sts(what) => sts::run(client, output, what).await,
-        Command::Dkim(what) => dkim::run(client, output, what).await,
         Command::Tlsrpt(what) => tlsrpt::run(client, output, what).await,
         // `run` handles these commands itself.
         Command::Backup(_)
@@ -110,6 +113,7 @@ async fn run_connected(client: Client, output: &mut Output, command: Command) ->
         | Command::User(_)
         | Command::Apikey(_)
         | Command::Suppress(_)
+        | Command::Dkim(_)
         | Command::Completions { .. }
         | Command::Man
         | Command::Acct(Acct::Find(_) | Acct::Stats(_)) => Ok(()),

@@ -65,7 +65,9 @@ fn text(reply: &StatusReply) -> String {
 
 /// Renders what follows the status block.
 fn details(reply: &StatusReply) -> String {
-    status_text::refusal(reply) + &nodes_text(reply) + &damage_text(&reply.damage)
+    let warning = |text: &String| format!("\nWarning: {}\n", plain(text));
+    let warnings: String = reply.sealing_warnings.iter().map(warning).collect();
+    status_text::refusal(reply) + &nodes_text(reply) + &damage_text(&reply.damage) + &warnings
 }
 
 /// Renders a blank line followed by one line per damaged file. Returns an empty string if no file

@@ -1,13 +1,16 @@
-//! The `dkim check` command, which compares DKIM signing keys with their DNS records.
+//! The subcommands of `dkim`, and `dkim check`, which compares DKIM signing keys with their DNS
+//! records.
 
 use std::fmt::Write as _;
 
 use clap::Subcommand;
+use convoy_proto::admin::admin_client::AdminClient;
 use convoy_proto::admin::{DkimKey, DkimKeysReply, DkimKeysRequest};
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use crate::client::Connection;
 use crate::commands::CommandStatus;
+use crate::commands::dkim_keys::{self, KeyCommand};
 use crate::error::Error;
 use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
@@ -24,24 +27,43 @@ pub(crate) enum Dkim {
     /// has a problem. For each missing or wrong record, the correct one is printed in zone file
     /// format.
     #[command(after_help = "Examples:\n  mtactl dkim check example.com\n  mtactl dkim check \
-                            example.com --vmta news-1")]
+                            example.com --vmta news-1\n  mtactl dkim check example.com \
+                            --tenant acme")]
+    // The alias `c` keeps that abbreviation, which would otherwise also match `create`.
+    #[command(alias = "c")]
     Check {
         /// Domain of the From address
         domain: String,
         /// Virtual MTA that sends the mail
         #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
         vmta: String,
+        /// Check only the keys that sign this tenant's mail
+        #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
+        tenant: String,
     },
+    #[command(flatten)]
+    Key(KeyCommand),
 }
 
-pub(crate) async fn run(mut client: Client, output: &Output, what: Dkim) -> CommandStatus {
-    let Dkim::Check { domain, vmta } = what;
-    let request = DkimKeysRequest { domain: domain.clone(), vmta };
-    let reply = client.dkim_keys(request).await?.into_inner();
+pub(crate) async fn run(connection: Connection, output: &Output, what: &Dkim) -> CommandStatus {
+    match what {
+        Dkim::Check { domain, vmta, tenant } => {
+            let (domain, vmta, tenant) = (domain.clone(), vmta.clone(), tenant.clone());
+            check(connection, output, DkimKeysRequest { domain, vmta, tenant }).await
+        }
+        Dkim::Key(command) => Box::pin(dkim_keys::run(connection, output, command)).await,
+    }
+}
+
+async fn check(connection: Connection, output: &Output, request: DkimKeysRequest) -> CommandStatus {
+    let reply = AdminClient::new(connection).dkim_keys(request.clone()).await?.into_inner();
+    let DkimKeysRequest { domain, tenant, .. } = request;
     let Some(first) = reply.keys.first() else {
-        return Err(Error::Local(format!(
-            "no domain-key matches {domain}: its mail is not signed"
-        )));
+        let none = match tenant.as_str() {
+            "" => "no domain-key".to_owned(),
+            tenant => format!("no DKIM key of {tenant}"),
+        };
+        return Err(Error::Local(format!("{none} matches {domain}: its mail is not signed")));
     };
     let answer = render(&reply);
     if first.faults.is_empty() {
@@ -66,17 +88,18 @@ fn render(reply: &DkimKeysReply) -> CommandOutput {
     }
     let mut text = table.text();
     for key in reply.keys.iter().filter(|key| !key.faults.is_empty()) {
-        write!(text, "\n{}\n", zone_line(key)).expect("writing to a string does not fail");
+        let line = zone_line(&key.name, &key.record);
+        write!(text, "\n{line}\n").expect("writing to a string does not fail");
     }
     CommandOutput::data(text, json!({"key": reply.keys.iter().map(data).collect::<Vec<_>>()}))
 }
 
-/// Formats the key's TXT record as a zone file line.
-fn zone_line(key: &DkimKey) -> String {
-    let texts = key.record.as_bytes().chunks(TEXT_MAX);
+/// Formats a TXT record as a zone file line.
+pub(crate) fn zone_line(name: &str, record: &str) -> String {
+    let texts = record.as_bytes().chunks(TEXT_MAX);
     let texts: Vec<_> =
         texts.map(|text| format!("\"{}\"", String::from_utf8_lossy(text))).collect();
-    format!("{}. IN TXT ( {} )", key.name, texts.join(" "))
+    format!("{name}. IN TXT ( {} )", texts.join(" "))
 }
 
 fn data(key: &DkimKey) -> Value {
