@@ -188,7 +188,7 @@ pub(crate) enum Command {
         after_help = "Examples:\n  mtactl resume queue 'yahoo.com/*'\n  mtactl resume job spring"
     )]
     Resume(Resume),
-    /// Switch queues between normal and back-off mode
+    /// Switch queues between normal and back-off mode, or change the priority of mail
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl set queue --mode=backoff yahoo.com/customer1")]
     Set(Set),
@@ -432,6 +432,9 @@ mod tests {
             ("check spf here mx1.example.com", false),
             ("check sources", true),
             ("check sources v1 --blocklist a.example,b.example", true),
+            ("set priority 100 --jobId spring --queue a.example", true),
+            ("set priority 101", false),
+            ("list --priority --p", true),
             ("why yahoo.com", true),
             ("why", false),
             ("acct status", true),

@@ -240,6 +240,7 @@ pub fn recipient(row: &ListRow) -> Value {
         "lastError": row.last_error,
         "unknown": unknown,
         "waitingFor": row.next,
+        "priority": row.priority,
     })
 }
 

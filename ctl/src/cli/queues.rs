@@ -1,14 +1,21 @@
-//! Options of `pause`, `resume`, `set queue` and `schedule`.
+//! Options of `pause`, `resume`, `set` and `schedule`.
 
 use clap::{Args, Subcommand};
 
-use super::Mode;
+use super::{Filter, Mode};
 
 /// Help for a queue pattern. It warns that a bare domain does not select all mail for that domain.
 pub(super) const QUEUE_PATTERN_HELP: &str =
     "Queue pattern; a bare domain means DOMAIN/{default}, and 'DOMAIN/*' all queues of the domain";
 /// Help for an argument that names a single queue instead of a pattern.
 pub(super) const QUEUE_NAME_HELP: &str = "Queue name; a bare domain means DOMAIN/{default}";
+
+const PRIORITY_EXAMPLES: &str = "Examples:
+  mtactl set priority 10 --jobid spring
+  mtactl set priority 90 --queue 'yahoo.com/*' --rcpt ann@yahoo.com
+
+Without a filter, all queued recipients are changed. Mail that arrives later is not affected, and a
+deferred recipient keeps its retry time. `mtactl list --priority` shows the priorities.";
 
 const PAUSE_EXAMPLES: &str = "Examples:
   mtactl pause queue 'yahoo.com/*'
@@ -94,6 +101,15 @@ pub(crate) enum Set {
         mode: Mode,
         #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
         pattern: String,
+    },
+    /// Change the priority of queued recipients within their queues
+    #[command(after_help = PRIORITY_EXAMPLES)]
+    Priority {
+        /// New priority, from 0 to 100; mail has 50 by default, and a higher number is sent first
+        #[arg(value_name = "N", value_parser = clap::value_parser!(u32).range(0..=100))]
+        priority: u32,
+        #[command(flatten)]
+        filter: Filter,
     },
 }
 

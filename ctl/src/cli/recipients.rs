@@ -71,6 +71,9 @@ pub(crate) struct List {
     /// Only recipients whose last attempt has an unknown result because the sending node stopped
     #[arg(long)]
     pub(crate) unknown: bool,
+    /// Add a column with each recipient's priority
+    #[arg(long)]
+    pub(crate) priority: bool,
     /// Maximum number of recipients to list or change; 0 means all
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) maxitems: u64,
@@ -84,7 +87,8 @@ pub(crate) struct List {
     #[arg(long, group = "action")]
     pub(crate) retry_now: bool,
     /// Ignored, for compatibility with PowerMTA scripts: recipients in flight are always shown
-    #[arg(long)]
+    // Without the alias, `--p` would be an ambiguous prefix of `--pause` and `--priority`.
+    #[arg(long, alias = "p")]
     #[allow(dead_code, reason = "accepted for compatibility with PowerMTA")]
     pause: bool,
     /// Ignored, for compatibility with PowerMTA scripts: the next attempt is always shown

@@ -75,7 +75,12 @@ fn print_tenant_resumed(output: &Output, reply: &SwitchReply) -> CommandStatus {
 }
 
 pub(crate) async fn set(mut client: Client, output: &Output, what: Set) -> CommandStatus {
-    let Set::Queue { mode: chosen, pattern } = what;
+    let (chosen, pattern) = match what {
+        Set::Queue { mode, pattern } => (mode, pattern),
+        Set::Priority { priority, filter } => {
+            return super::recipients::set_priority(client, output, priority, filter).await;
+        }
+    };
     let request = SetQueueModeRequest { pattern: pattern.clone(), mode: mode(chosen).into() };
     let reply = client.set_queue_mode(request).await?.into_inner();
     print_result(

@@ -1,5 +1,5 @@
-//! The `list`, `reroute` and `delete` commands. Replies are streamed, and never held in memory as a
-//! whole.
+//! The `list`, `reroute`, `set priority` and `delete` commands. Replies are streamed, and never
+//! held in memory as a whole.
 
 use std::collections::HashMap;
 use std::io::{self, IsTerminal, Write};
@@ -57,8 +57,25 @@ pub(crate) async fn list(client: Client, output: &Output, options: List) -> Comm
         action: action(&options).into(),
         filter: Some(conditions(options.filter, options.unknown)),
         vmta: String::new(),
+        priority: None,
     };
-    show_or_change(client, output, request, options.unknown).await
+    let rows = RowPrinter::new(output, options.unknown, options.priority);
+    show_or_change(client, request, rows).await
+}
+
+pub(super) async fn set_priority(
+    client: Client,
+    output: &Output,
+    priority: u32,
+    filter: Filter,
+) -> CommandStatus {
+    let request = ListRequest {
+        action: ListAction::SetPriority.into(),
+        filter: Some(conditions(filter, false)),
+        priority: Some(priority),
+        ..ListRequest::default()
+    };
+    show_or_change(client, request, RowPrinter::new(output, false, false)).await
 }
 
 pub(crate) async fn reroute(client: Client, output: &Output, options: Reroute) -> CommandStatus {
@@ -67,19 +84,18 @@ pub(crate) async fn reroute(client: Client, output: &Output, options: Reroute) -
         action: ListAction::Reroute.into(),
         filter: Some(conditions(options.filter, false)),
         vmta: options.to,
+        priority: None,
     };
-    show_or_change(client, output, request, false).await
+    show_or_change(client, request, RowPrinter::new(output, false, false)).await
 }
 
 async fn show_or_change(
     mut client: Client,
-    output: &Output,
     request: ListRequest,
-    unknown: bool,
+    mut rows: RowPrinter<'_>,
 ) -> CommandStatus {
-    let action = request.action();
+    let (action, output) = (request.action(), rows.output);
     let mut items = client.list(request).await?.into_inner();
-    let mut rows = RowPrinter::new(output, unknown);
     loop {
         match items.message().await?.and_then(|item| item.item) {
             Some(Item::Row(_)) if action != ListAction::Show => {
@@ -108,14 +124,16 @@ struct RowPrinter<'a> {
     /// Whether the rows are printed as the table of `list --unknown`, which shows delivery attempts
     /// whose result is unknown.
     unknown: bool,
+    /// Whether the table has a column for the priority.
+    priority: bool,
     /// Whether any rows have been printed.
     has_printed: bool,
 }
 
 impl<'a> RowPrinter<'a> {
-    const fn new(output: &'a Output, unknown: bool) -> Self {
+    const fn new(output: &'a Output, unknown: bool, priority: bool) -> Self {
         let items = output.items("recipient");
-        Self { output, waiting: Vec::new(), items, unknown, has_printed: false }
+        Self { output, waiting: Vec::new(), items, unknown, priority, has_printed: false }
     }
 
     fn add(&mut self, row: ListRow) -> io::Result<()> {
@@ -131,6 +149,7 @@ impl<'a> RowPrinter<'a> {
         let continues = std::mem::replace(&mut self.has_printed, true);
         self.output.raw(&match (self.unknown, self.output.is_pmta()) {
             (true, _) => unknown_text(&rows),
+            (false, is_pmta) if self.priority => priority_text(&rows, is_pmta, continues),
             (false, true) => pmta_text(&rows, continues),
             (false, false) => text(&rows),
         })
@@ -166,6 +185,10 @@ fn changed(action: ListAction, done: &ListDone) -> CommandOutput {
         ListAction::Release => "released",
         ListAction::ScheduleNow => "scheduled",
         ListAction::Reroute => "rerouted",
+        ListAction::SetPriority if done.recipients == 0 => {
+            "changed: none matches, or all have that priority already"
+        }
+        ListAction::SetPriority => "changed",
     };
     let more = match done.in_work {
         0 if done.more => "; there are more, see --maxitems".to_owned(),
@@ -221,6 +244,25 @@ fn text(rows: &[ListRow]) -> String {
 fn pmta_text(rows: &[ListRow], continues: bool) -> String {
     let text = tables::table(COLUMNS.map(|(heading, _)| heading), cells(rows));
     text.split_inclusive('\n').skip(if continues { 2 } else { 0 }).collect()
+}
+
+/// Renders rows like [`text`] or [`pmta_text`], with the priority before the last column.
+fn priority_text(rows: &[ListRow], is_pmta: bool, continues: bool) -> String {
+    let columns = before_last(COLUMNS, ("priority", Align::Right));
+    let priority =
+        |row: &ListRow| row.priority.map(|number| number.to_string()).unwrap_or_default();
+    let cells = cells(rows).zip(rows).map(|(cells, row)| before_last(cells, priority(row)));
+    if is_pmta {
+        let text = tables::table(columns.map(|(heading, _)| heading), cells);
+        return text.split_inclusive('\n').skip(if continues { 2 } else { 0 }).collect();
+    }
+    let mut table = Table::new(&columns);
+    cells.for_each(|row| table.row(row));
+    table.text()
+}
+
+fn before_last<T>([a, b, c, d, e, f, g, h, i, last]: [T; 10], added: T) -> [T; 11] {
+    [a, b, c, d, e, f, g, h, i, added, last]
 }
 
 /// Formats the time of a recipient's next attempt. A recipient that is already due has no time of
@@ -370,6 +412,13 @@ message  rcpt         orig           queue                kbytes  tries  st  nex
         let done = |more| ListDone { recipients: 1, more, ..ListDone::default() };
         assert_eq!(footer(&done(false)), "1 recipient(s) shown.\n");
         assert_eq!(footer(&done(true)), "1 recipient(s) shown; there are more, see --maxitems.\n");
+    }
+
+    #[test]
+    fn the_priority_has_a_column_on_request() {
+        let text = priority_text(&[ListRow { priority: Some(75), ..row() }], false, false);
+        assert!(text.contains("job-id  priority  last error\n"), "{text}");
+        assert!(text.ends_with("spring        75  421 busy\n"), "{text}");
     }
 
     #[test]

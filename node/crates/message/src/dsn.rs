@@ -420,6 +420,7 @@ mod tests {
             address: address("user@example.org"),
             notify: Notify::Unspecified,
             orcpt: Some("rfc822;original@example.org".to_owned()),
+            priority: None,
             queue: "example.org/v1".parse::<QueueName>().unwrap(),
         };
         let sender = ReversePath::Address(address("sender@example.com"));

@@ -163,6 +163,8 @@ pub struct Recipient {
     pub orcpt: Option<String>,
     /// The queue that holds this recipient.
     pub queue: QueueName,
+    /// The [priority](crate::priority) given at submission, if any.
+    pub priority: Option<u8>,
 }
 
 /// Protocol version and cipher suite of a TLS connection, with the OpenSSL names that accounting

@@ -15,6 +15,7 @@ pub mod headers;
 pub mod learning;
 pub mod loose_address;
 pub mod outcome;
+pub mod priority;
 pub mod received;
 pub mod record;
 pub mod report;

@@ -11,7 +11,9 @@ mod peers;
 mod submit;
 mod suppressions;
 
-pub use self::delivery::{DeliverySource, InDoubtHandle, MarkUnknown, ReportError, TrackInDoubt};
+pub use self::delivery::{
+    DeliverySource, InDoubtHandle, LanePage, MarkUnknown, ReportError, TrackInDoubt,
+};
 pub use self::departures::{Departure, Departures};
 pub use self::export::Export;
 pub use self::inspect::{AuditError, AuditPartitions, AuditPoint, Inspect, Located};

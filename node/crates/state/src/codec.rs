@@ -24,6 +24,7 @@ use prost::Message as _;
 pub use self::pause::{read_switch_change, read_switches, switch_change, switches};
 pub(crate) use self::record::flag_possible_duplicate;
 pub use self::record::{encode_record, read_record, record};
+use crate::lane::Lane;
 use crate::model::{
     AttemptReport, FinalDot, OpenRecipient, Operation, RecipientResult, Submission, Target,
     UnknownAttempt,
@@ -219,6 +220,7 @@ fn recipient(r: &Recipient) -> proto::Recipient {
         },
         orcpt: r.orcpt.clone(),
         queue: Some(queue_name(&r.queue)),
+        priority: r.priority.map(u32::from),
     }
 }
 
@@ -237,7 +239,12 @@ fn read_recipient(r: proto::Recipient) -> Result<Recipient> {
         },
         orcpt: r.orcpt,
         queue: read_queue_name(r.queue)?,
+        priority: r.priority.map(read_priority).transpose()?,
     })
+}
+
+pub(crate) fn read_priority(priority: u32) -> Result<u8> {
+    u8::try_from(priority).map_err(|_| Unreadable("priority"))
 }
 
 // ---- Outcome ----
@@ -355,7 +362,7 @@ pub fn read_recipient_number(number: u32) -> Result<u16> {
 /// Encodes an operator command.
 #[must_use]
 pub fn operation(operation: &Operation) -> proto::Operation {
-    use proto::operation::{Delete, Hold, Kind, Schedule};
+    use proto::operation::{Delete, Hold, Kind, Schedule, SetPriority};
     let all = |targets: &[Target]| targets.iter().map(target).collect();
     let kind = match operation {
         Operation::Delete { targets } => Kind::Delete(Delete { targets: all(targets) }),
@@ -364,6 +371,9 @@ pub fn operation(operation: &Operation) -> proto::Operation {
         }
         Operation::Hold { targets, held } => {
             Kind::Hold(Hold { targets: all(targets), held: *held })
+        }
+        Operation::SetPriority { targets, priority } => {
+            Kind::SetPriority(SetPriority { targets: all(targets), priority: (*priority).into() })
         }
     };
     proto::Operation { kind: Some(kind) }
@@ -378,6 +388,7 @@ pub fn read_waiting(recipient: u16, row: proto::RecipientRow) -> Result<OpenReci
         first_attempt_at: row.first_attempt_at.map(Timestamp),
         last: row.last.map(read_outcome).transpose()?,
         held: row.held,
+        priority: Lane::from_stored(row.lane).priority(),
         unknown: row.unknown.map(|unknown| UnknownAttempt {
             node: NodeId(unknown.node_id),
             term: unknown.term,
@@ -411,6 +422,7 @@ mod tests {
         rich.transactional = true;
         let span = |from, until| Span { from: Timestamp(from), until: Timestamp(until) };
         rich.schedule = Schedule::new(vec![span(1, 2), span(5, 9)]).map(Box::new);
+        rich.recipients[1].priority = Some(0);
         rich.recipients[0].notify = Notify::Never;
         rich.recipients[1].notify = Notify::On { success: true, failure: false, delay: true };
         rich.recipients[2].orcpt = Some("rfc822;z@z.example".to_owned());

@@ -15,6 +15,7 @@ use prost::Message;
 use crate::codec;
 use crate::codec::entry_size::MAX_ENTRY_BYTES;
 use crate::idempotency::{IDEMPOTENCY_FORMAT, KeyedRequest};
+use crate::lane::LANES_FORMAT;
 use crate::meta::model::Change;
 use crate::meta::pause::PauseChange;
 use crate::model::{AttemptReport, FinalDot, Operation, OutboxPosition, Submission};
@@ -150,10 +151,16 @@ impl Draft {
     pub fn operation(operation: &Operation) -> Self {
         let rows = match operation {
             Operation::Delete { targets } => targets.len(),
-            Operation::Schedule { .. } | Operation::Hold { .. } => 0,
+            Operation::Schedule { .. } | Operation::Hold { .. } | Operation::SetPriority { .. } => {
+                0
+            }
         };
+        let is_priority = matches!(operation, Operation::SetPriority { .. });
         let kind = proto::command::Kind::Operation(codec::operation(operation));
-        Self::new(kind, Vec::new(), rows)
+        Self {
+            format: if is_priority { LANES_FORMAT } else { 0 },
+            ..Self::new(kind, Vec::new(), rows)
+        }
     }
 
     /// A command that deletes the outbox rows that the collector has stored.

@@ -9,6 +9,7 @@ pub mod excerpt;
 pub mod format;
 pub mod idempotency;
 pub mod learning;
+pub mod lane;
 pub mod machine;
 pub mod meta;
 pub mod model;

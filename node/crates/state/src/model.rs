@@ -10,6 +10,8 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, NodeId, QueueName};
 use convoy_message::{Class, Envelope, Outcome, Outcomes, Record};
 
+use crate::lane::Lane;
+
 /// A received message to be stored.
 #[derive(Clone, Debug)]
 pub struct Submission {
@@ -97,6 +99,8 @@ pub struct Due {
     pub locator: Locator,
     /// Number of the recipient in the envelope, from 0.
     pub recipient: u16,
+    /// The recipient's lane.
+    pub lane: Lane,
 }
 
 /// The position at which a read of the due index starts.
@@ -137,6 +141,8 @@ pub struct OpenRecipient {
     pub held: bool,
     /// An attempt with an unknown result, if no result has been recorded since.
     pub unknown: Option<UnknownAttempt>,
+    /// The priority within its queue.
+    pub priority: u8,
 }
 
 /// An attempt that may have succeeded: the sending node failed between the final dot and recording
@@ -296,6 +302,13 @@ pub enum Operation {
         targets: Vec<Target>,
         /// True to hold, false to release.
         held: bool,
+    },
+    /// Change the priority of recipients. Needs [`crate::lane::LANES_FORMAT`].
+    SetPriority {
+        /// The recipients to change.
+        targets: Vec<Target>,
+        /// The new priority.
+        priority: u8,
     },
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn envelope(id: u128, recipients: &[&str]) -> Envelope {
     let recipient = |address: &&str| {
         let address = Address::parse(address).unwrap();
         let queue = QueueName { domain: address.domain_key(), vmta: "v1".to_owned() };
-        Recipient { address, notify: Notify::Unspecified, orcpt: None, queue }
+        Recipient { address, notify: Notify::Unspecified, orcpt: None, queue, priority: None }
     };
     let sender = ReversePath::Address(Address::parse("from@sender.example").unwrap());
     let recipients = recipients.iter().map(recipient).collect();
@@ -97,4 +97,11 @@ pub fn result(recipient: u16, class: Class) -> RecipientResult {
 
 pub fn report(locator: Locator, results: Vec<RecipientResult>) -> AttemptReport {
     AttemptReport::of(locator, results)
+}
+
+/// Adds a tenant with this weight to a directory.
+pub fn add_tenant(directory: &crate::meta::directory::Directory, name: &str, weight: u32) {
+    let tenant =
+        convoy_proto::objects::Tenant { name: name.to_owned(), weight, ..Default::default() };
+    directory.insert(tenant, Bytes::new());
 }

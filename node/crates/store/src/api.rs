@@ -7,6 +7,7 @@ mod export;
 mod idempotency;
 mod in_doubt;
 mod inspect;
+mod lanes;
 pub(crate) mod meta;
 pub(crate) mod reads;
 pub(crate) mod status;

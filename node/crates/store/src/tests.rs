@@ -4,6 +4,7 @@ mod crash;
 mod damage;
 mod entry_size;
 mod idempotency;
+mod lanes;
 mod restart;
 mod sharing;
 mod tenants;

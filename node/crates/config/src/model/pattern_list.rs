@@ -1,4 +1,5 @@
-//! Virtual MTA selection with `<pattern-list>`, by a message's headers, sender and recipients.
+//! Selection of virtual MTAs and priorities with `<pattern-list>`, by a message's headers, sender
+//! and recipients.
 //!
 //! The first matching line applies. If it calls another list, that list alone decides: evaluation
 //! does not return to the caller.
@@ -48,13 +49,15 @@ pub(crate) struct Line {
     /// A valid regular expression.
     pub(crate) pattern: String,
     pub(crate) outcome: Outcome,
+    /// `recipient-priority`.
+    pub(crate) priority: Option<u8>,
 }
 
 /// One compiled list. Lines are numbered, and lines that match the same part of the message are
 /// evaluated together.
 #[derive(Clone, Debug)]
 struct PatternList {
-    outcomes: Vec<Outcome>,
+    outcomes: Vec<(Outcome, Option<u8>)>,
     recipients: OrderedRegexSet,
     senders: OrderedRegexSet,
     headers: Vec<(String, OrderedRegexSet)>,
@@ -77,7 +80,7 @@ impl PatternList {
             }
         }
         Self {
-            outcomes: lines.iter().map(|line| line.outcome.clone()).collect(),
+            outcomes: lines.iter().map(|line| (line.outcome.clone(), line.priority)).collect(),
             recipients: about(&MatchTarget::Recipient),
             senders: about(&MatchTarget::Sender),
             headers,
@@ -102,38 +105,62 @@ pub struct PatternLists {
     lists: Vec<PatternList>,
     /// The index of each named list.
     names: HashMap<String, usize>,
+    has_priorities: bool,
 }
 
 impl PatternLists {
     /// Compiles the lists, which must not contain call cycles.
     pub(crate) fn new(lists: &[Vec<Line>], names: HashMap<String, usize>) -> Self {
-        Self { lists: lists.iter().map(|lines| PatternList::new(lines)).collect(), names }
+        let has_priorities = lists.iter().flatten().any(|line| line.priority.is_some());
+        let lists = lists.iter().map(|lines| PatternList::new(lines)).collect();
+        Self { lists, names, has_priorities }
     }
 
     /// The virtual MTA or pool that a list selects for a message. The first recipient for which the
     /// list selects one decides for the whole message.
     #[must_use]
     pub fn choose(&self, list: &str, message: &PatternListInput<'_>) -> Option<&str> {
-        let first = *self.names.get(list)?;
+        self.results(list, message).find_map(|(vmta, _)| vmta)
+    }
+
+    /// Whether any line sets a priority.
+    #[must_use]
+    pub const fn has_priorities(&self) -> bool {
+        self.has_priorities
+    }
+
+    /// The priority that a list gives each recipient. A called list overrides the calling line.
+    #[must_use]
+    pub fn priorities(&self, list: &str, message: &PatternListInput<'_>) -> Vec<Option<u8>> {
+        self.results(list, message).map(|(_, priority)| priority).collect()
+    }
+
+    /// The virtual MTA and the priority that a list selects for each recipient.
+    fn results<'a>(
+        &'a self,
+        list: &str,
+        message: &PatternListInput<'_>,
+    ) -> impl Iterator<Item = (Option<&'a str>, Option<u8>)> {
+        let first = self.names.get(list).copied();
         // Lines that do not depend on the recipient are evaluated only once per list.
         let mut for_all: Vec<Option<Option<usize>>> = vec![None; self.lists.len()];
-        message.recipients.iter().find_map(|recipient| {
+        message.recipients.iter().map(move |recipient| {
             let recipient = unquoted(recipient);
-            let mut number = first;
-            loop {
+            let (mut next, mut priority) = (first, None);
+            while let Some(number) = next.take() {
                 let list = &self.lists[number];
                 let known = for_all[number].get_or_insert_with(|| list.first_common_match(message));
-                let line = known
-                    .iter()
-                    .copied()
-                    .chain(list.recipients.first_for_addresses(&recipient))
-                    .min()?;
-                match &list.outcomes[line] {
-                    Outcome::Vmta(name) => return Some(name.as_str()),
-                    Outcome::List(next) => number = *next,
-                    Outcome::Nothing => return None,
+                let own = list.recipients.first_for_addresses(&recipient);
+                let Some(line) = known.iter().copied().chain(own).min() else { break };
+                let (outcome, given) = &list.outcomes[line];
+                priority = given.or(priority);
+                match outcome {
+                    Outcome::Vmta(name) => return (Some(name.as_str()), priority),
+                    Outcome::List(called) => next = Some(*called),
+                    Outcome::Nothing => {}
                 }
             }
+            (None, priority)
         })
     }
 }
@@ -174,7 +201,7 @@ mod tests {
     use super::*;
 
     fn line(subject: MatchTarget, pattern: &str, outcome: Outcome) -> Line {
-        Line { subject, pattern: pattern.to_owned(), outcome }
+        Line { subject, pattern: pattern.to_owned(), outcome, priority: None }
     }
 
     fn to(name: &str) -> Outcome {

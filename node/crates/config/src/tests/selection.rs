@@ -30,11 +30,7 @@ fn names_and_results_are_checked() {
             "rcpt-to /x/ call-to:l",
             &["2:22 error <pattern-list l> calls itself, directly or indirectly"],
         ),
-        (
-            "rcpt-to /x/ virtual-mta=news, recipient-priority=90",
-            &["2:32 warning `recipient-priority` has no effect: mail in a queue is sent as it \
-                 becomes due; use queue-priority to order queues"],
-        ),
+        ("rcpt-to /x/ virtual-mta=news, recipient-priority=90", &[]),
         ("rcpt-to /x/ priority=101", &["2:23 error `101` is not a whole number from 0 to 100"]),
         (
             "rcpt-to /x/ vmta=news",

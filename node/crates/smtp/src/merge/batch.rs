@@ -196,6 +196,7 @@ impl Batch {
                 job: given("*jobid"),
                 envid: given("*envid"),
                 schedule: given("*schedule"),
+                priority: given("*priority").and_then(|number| number.parse().ok()),
                 sender,
                 is_copy: false,
             },

@@ -107,6 +107,8 @@ pub struct MessageOverrides {
     pub envid: Option<String>,
     /// The sending schedule, in the format of `x-schedule:`.
     pub schedule: Option<String>,
+    /// The priority of the recipients within their queues.
+    pub priority: Option<u8>,
     /// The sender as the client gave it, if VERP has changed the return path.
     pub sender: Option<ReversePath>,
     /// Whether this is a separate `bcc` copy, which goes only to the `bcc` address.

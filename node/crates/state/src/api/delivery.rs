@@ -9,6 +9,7 @@ use convoy_message::Record;
 use futures_util::future::BoxFuture;
 
 use crate::excerpt::Excerpt;
+use crate::lane::{DueLanes, LaneRead};
 use crate::meta::model::Cluster;
 use crate::model::{
     AttemptReport, BodyFault, Due, DueCursor, FinalDot, LoadedMessage, PauseRules, Stored, Wake,
@@ -27,6 +28,9 @@ pub enum ReportError {
     #[error("too large to replicate")]
     TooLarge,
 }
+
+/// Due recipients of one lane and, if the page is not full, the lane's next due time.
+pub type LanePage = (Vec<Due>, Option<Timestamp>);
 
 /// The interface through which delivery fetches due recipients and records results.
 pub trait DeliverySource: Send + Sync + 'static {
@@ -51,8 +55,8 @@ pub trait DeliverySource: Send + Sync + 'static {
         limit: usize,
     ) -> BoxFuture<'_, Vec<Due>>;
 
-    /// Like `due`, but can start at a given message. If fewer than `limit` recipients are due, it
-    /// also returns the earliest due time after `now`.
+    /// Like `due`, but reads only the default lane, and can start at a given message. If fewer than
+    /// `limit` recipients are due, it also returns the lane's earliest due time after `now`.
     fn due_page(
         &self,
         group: GroupId,
@@ -61,6 +65,35 @@ pub trait DeliverySource: Send + Sync + 'static {
         now: Timestamp,
         limit: usize,
     ) -> BoxFuture<'_, (Vec<Due>, Option<Timestamp>)>;
+
+    /// The other lanes of `queue` that have recipients due between `from` and `now` inclusive. The
+    /// default implementation keeps all recipients in the default lane.
+    fn due_lanes(
+        &self,
+        _group: GroupId,
+        _queue: QueueName,
+        _from: Timestamp,
+        _now: Timestamp,
+    ) -> BoxFuture<'_, DueLanes> {
+        Box::pin(std::future::ready(DueLanes::default()))
+    }
+
+    /// Like `due_page`, for several other lanes. Returns the pages in the order of `reads`; a
+    /// missing page is empty.
+    fn lane_pages(
+        &self,
+        _group: GroupId,
+        _queue: QueueName,
+        _reads: Vec<LaneRead>,
+        _now: Timestamp,
+    ) -> BoxFuture<'_, Vec<LanePage>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
+    /// A number that changes whenever the priority of a recipient in the queue does.
+    fn priority_changes(&self, _queue: &QueueName) -> u64 {
+        0
+    }
 
     /// When the oldest message of a partition was received, across all queues.
     fn first_received(&self, group: GroupId) -> BoxFuture<'_, Option<Timestamp>>;

@@ -7,6 +7,7 @@
 mod bases;
 mod duplicates;
 mod idempotency;
+mod lanes;
 pub mod machine;
 mod operate;
 mod results;

@@ -11,7 +11,6 @@ mod tenants;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator};
 use convoy_proto::storage as proto;
 use prost::Message;
@@ -354,7 +353,7 @@ impl AuditRun<'_> {
             if read.held {
                 work.found.held += 1;
             } else {
-                expected.add(&due_key(at, number, &read)?);
+                due_keys(at, number, &read)?.iter().for_each(|key| expected.add(key));
             }
             Ok(())
         })?;
@@ -370,11 +369,11 @@ impl AuditRun<'_> {
 
     fn due(&mut self, expected: KeySetDigest, digest: &mut Sha256) -> Result<()> {
         let mut waiting = KeySetDigest::default();
-        self.each(Table::Due, digest, |_, row| {
+        self.each(Table::Due, digest, |work, row| {
             waiting.add(&row.key);
+            work.found.due += u64::from(!keys::is_due_by_time(&row.key));
             Ok(())
         })?;
-        self.found.due = waiting.count;
         if waiting == expected { Ok(()) } else { self.report_due_mismatches() }
     }
 
@@ -386,10 +385,13 @@ impl AuditRun<'_> {
         self.each(Table::Recipient, &mut ignored, |work, row| {
             let (at, number) = work.key_of_recipient(row)?;
             let read: proto::RecipientRow = decode(&row.value)?;
-            let waits = work.source.view.get(Table::Due, &due_key(at, number, &read)?)?.is_some();
-            if waits == read.held {
-                let how = if waits { "is held but scheduled" } else { "is not scheduled" };
-                work.finding(format!("recipient {number} of {at} {how} in its queue"));
+            for key in due_keys(at, number, &read)? {
+                let waits = work.source.view.get(Table::Due, &key)?.is_some();
+                if waits == read.held {
+                    let how = if waits { "is held but scheduled" } else { "is not scheduled" };
+                    work.finding(format!("recipient {number} of {at} {how} in its queue"));
+                    break;
+                }
             }
             Ok(())
         })?;
@@ -400,10 +402,10 @@ impl AuditRun<'_> {
             };
             let key = keys::recipient(due.locator, due.recipient);
             let of = match work.source.view.get(Table::Recipient, &key)? {
-                Some(value) => Some(due_key(due.locator, due.recipient, &decode(&value)?)?),
-                None => None,
+                Some(value) => due_keys(due.locator, due.recipient, &decode(&value)?)?,
+                None => Vec::new(),
             };
-            if of.as_ref() != Some(&row.key) {
+            if !of.contains(&row.key) {
                 let Due { locator, recipient, .. } = due;
                 work.finding(format!(
                     "the due index has a stray entry for recipient {recipient} of {locator}"
@@ -448,9 +450,9 @@ impl AuditRun<'_> {
     }
 }
 
-fn due_key(at: Locator, number: u16, row: &proto::RecipientRow) -> Result<Vec<u8>> {
+fn due_keys(at: Locator, number: u16, row: &proto::RecipientRow) -> Result<Vec<Vec<u8>>> {
     let queue = codec::read_queue_name(row.queue.clone())?;
-    Ok(keys::due(&queue, &Due { at: Timestamp(row.due), locator: at, recipient: number }))
+    Ok(keys::due_keys(&queue, &keys::due_of(at, number, row)).collect())
 }
 
 #[cfg(test)]

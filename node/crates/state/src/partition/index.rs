@@ -6,8 +6,9 @@
 //! Memory grows with the number of queues and jobs, not with the number of messages.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, QueueName};
@@ -32,6 +33,8 @@ pub(crate) enum Effect {
     Closed { queue: QueueName, job: String, bytes: u64 },
     /// A recipient was rescheduled.
     Due { queue: QueueName, due: Timestamp },
+    /// The priority of a recipient in this queue was changed.
+    Priority(QueueName),
     /// The outbox has a new row.
     Outbox,
 }
@@ -93,6 +96,8 @@ pub struct Index {
     pub unknown: AtomicU64,
     /// The counters per tenant.
     pub tenants: Arc<TenantIndex>,
+    /// The numbers of changes to priorities, by the hash of their queue's name.
+    priority_changes: [AtomicU64; 32],
 }
 
 impl Index {
@@ -167,9 +172,15 @@ impl Index {
             let figures = groups.entry(group).or_default();
             for effect in effects {
                 outbox |= effect == Effect::Outbox;
+                if let Effect::Priority(queue) = &effect {
+                    self.priority_counter(queue).fetch_add(1, Ordering::Release);
+                }
                 let arrival = match &effect {
                     Effect::Opened { due, .. } => due.clone(),
-                    Effect::Closed { .. } | Effect::Due { .. } | Effect::Outbox => None,
+                    Effect::Closed { .. }
+                    | Effect::Due { .. }
+                    | Effect::Priority(_)
+                    | Effect::Outbox => None,
                 };
                 if let Some((queue, due)) = figures.add(effect)?
                     && let Some(term) = led
@@ -187,6 +198,16 @@ impl Index {
             self.outbox.notify_one();
         }
         Ok(())
+    }
+
+    /// A number that changes whenever the priority of a recipient in `queue` does.
+    pub fn priority_changes(&self, queue: &QueueName) -> u64 {
+        self.priority_counter(queue).load(Ordering::Acquire)
+    }
+
+    fn priority_counter(&self, queue: &QueueName) -> &AtomicU64 {
+        let [hash, ..] = BuildHasherDefault::<DefaultHasher>::new().hash_one(queue).to_le_bytes();
+        &self.priority_changes[usize::from(hash) % self.priority_changes.len()]
     }
 
     /// Groups that this node leads, with their terms.
@@ -384,7 +405,7 @@ impl GroupStats {
                 }
                 Ok(Some((queue, due)))
             }
-            Effect::Outbox => Ok(None),
+            Effect::Priority(_) | Effect::Outbox => Ok(None),
         }
     }
 }

@@ -5,7 +5,9 @@
 //! | Message | index, slot, 0 | `MessageRow` |
 //! | Message | index, slot, 1 | number of open recipients; absent for a single-recipient message |
 //! | Recipient | index, slot, recipient | `RecipientRow` |
-//! | Due | queue, time, index, slot, recipient | empty; absent while the recipient is held |
+//! | Due | queue, time, index, slot, recipient | empty: a recipient in the default lane |
+//! | Due | 1, queue, time, index, slot, recipient, lane | empty: one in another lane (format 2) |
+//! | Due | 2, queue, lane, time, index, slot, recipient | empty: the same, by lane (format 2) |
 //! | Outbox | index, n | `Record` |
 //! | Token | `i`, message id | `TokenRow`: a deduplication key |
 //! | Token | `t`, time, message id | empty: deduplication keys by age |
@@ -20,10 +22,14 @@
 //! | State | `f`, index, slot, recipient | `Tombstone` of a finished recipient (format 2) |
 //! | State | `g`, number | the key of the tombstone in this slot of the ring buffer (format 2) |
 //! | State | `n`, tenant | `TenantRow`, defined in `tenants` (format 2) |
+//!
+//! A held recipient has no row in Due.
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
+use convoy_proto::storage::RecipientRow;
 
+use crate::lane::Lane;
 use crate::machine::BodyPart;
 use crate::model::{Due, DueCursor, OutboxPosition};
 
@@ -39,6 +45,10 @@ const TOKEN_BY_ID: u8 = b'i';
 const TOKEN_BY_TIME: u8 = b't';
 const OPEN_BY_ID: u8 = b'm';
 const IDEMPOTENCY_KEY: u8 = b'k';
+/// The first bytes of due index keys outside the default lane. A key of the default lane begins
+/// with 0, the high byte of a length.
+const DUE_BY_TIME: u8 = 1;
+const DUE_BY_LANE: u8 = 2;
 
 /// The size of a message's position (log index and slot) in a key.
 const POSITION_BYTES: usize = 10;
@@ -111,10 +121,12 @@ pub fn read_recipient(group: GroupId, key: &[u8]) -> Option<(Locator, u16)> {
     Some((Locator { group, index, slot }, number))
 }
 
-fn queue_prefix(queue: &QueueName) -> Vec<u8> {
+fn queue_prefix(kind: Option<u8>, queue: &QueueName) -> Vec<u8> {
     // Use length prefixes instead of separators, so that one queue's prefix can never be a prefix
     // of another's.
-    let mut key = Vec::with_capacity(queue.domain.len() + queue.vmta.len() + 32);
+    let room = if kind.is_some() { 64 } else { 32 };
+    let mut key = Vec::with_capacity(queue.domain.len() + queue.vmta.len() + room);
+    key.extend(kind);
     for part in [&queue.domain, &queue.vmta] {
         let length = u32::try_from(part.len()).unwrap_or(u32::MAX);
         key.extend_from_slice(&length.to_be_bytes());
@@ -123,44 +135,102 @@ fn queue_prefix(queue: &QueueName) -> Vec<u8> {
     key
 }
 
-/// The key of a recipient in the due index.
-pub fn due(queue: &QueueName, due: &Due) -> Vec<u8> {
-    let mut key = due_from(queue, due.at);
-    key.extend_from_slice(&place(due.locator.index, due.locator.slot));
-    key.extend_from_slice(&due.recipient.to_be_bytes());
-    key
+/// What follows the queue's name at the start of `key`.
+fn after_queue(key: &[u8]) -> Option<&[u8]> {
+    (0..2).try_fold(key, |key, _| {
+        let (length, rest) = key.split_first_chunk()?;
+        rest.get(usize::try_from(u32::from_be_bytes(*length)).ok()?..)
+    })
 }
 
-/// The first key of recipients of a queue that are due at `at` or later.
-pub fn due_from(queue: &QueueName, at: Timestamp) -> Vec<u8> {
-    let mut key = queue_prefix(queue);
-    key.extend_from_slice(&at.0.to_be_bytes());
-    key
-}
+/// A part of the due index whose keys are in due order.
+#[derive(Clone, Debug)]
+pub struct DueRange(Vec<u8>);
 
-/// The first due index key to read for a queue, optionally starting at a given message.
-pub fn due_start(queue: &QueueName, from: DueCursor) -> Vec<u8> {
-    let mut key = due_from(queue, from.at);
-    if let Some(first) = from.message {
-        key.extend_from_slice(&place(first.index, first.slot));
+impl DueRange {
+    /// One lane of a queue.
+    pub fn lane(queue: &QueueName, lane: &Lane) -> Self {
+        let mut prefix = queue_prefix((!lane.is_default()).then_some(DUE_BY_LANE), queue);
+        prefix.extend_from_slice(lane.stored());
+        Self(prefix)
     }
-    key
+
+    /// All lanes of a queue together, except for the default lane.
+    pub fn other_lanes(queue: &QueueName) -> Self {
+        Self(queue_prefix(Some(DUE_BY_TIME), queue))
+    }
+
+    /// The first key to read from a position.
+    pub fn start(&self, from: DueCursor) -> Vec<u8> {
+        let message = from.message.map(|first| place(first.index, first.slot));
+        let message = message.as_ref().map_or(&[][..], |place| place);
+        [&self.0, from.at.0.to_be_bytes().as_slice(), message].concat()
+    }
+
+    /// A key between the recipients that are due at `at` and those that are due later.
+    pub fn after(&self, at: Timestamp) -> Vec<u8> {
+        [&self.0, at.0.to_be_bytes().as_slice(), &[u8::MAX; POSITION_BYTES + 3]].concat()
+    }
+
+    fn key(self, due: &Due) -> Vec<u8> {
+        let mut key = self.0;
+        key.extend_from_slice(&due.at.0.to_be_bytes());
+        key.extend_from_slice(&place(due.locator.index, due.locator.slot));
+        key.extend_from_slice(&due.recipient.to_be_bytes());
+        key
+    }
 }
 
-/// The first key after all recipients of a queue.
-pub fn due_end(queue: &QueueName) -> Vec<u8> {
-    let mut key = due_from(queue, Timestamp(u64::MAX));
-    key.extend_from_slice(&[u8::MAX; POSITION_BYTES + 2]);
-    key.push(0);
-    key
+/// The half-open key range of all lanes of a queue but the default lane, ordered by lane.
+pub fn lanes(queue: &QueueName) -> (Vec<u8>, Vec<u8>) {
+    let start = queue_prefix(Some(DUE_BY_LANE), queue);
+    // A lane begins with its priority, which is at most 100.
+    let end = [start.as_slice(), &[u8::MAX]].concat();
+    (start, end)
+}
+
+/// The entry in the due index that a recipient with this row has unless it is held.
+pub fn due_of(locator: Locator, recipient: u16, row: &RecipientRow) -> Due {
+    Due { at: Timestamp(row.due), locator, recipient, lane: Lane::from_stored(row.lane.clone()) }
+}
+
+/// The key of a recipient in its lane.
+pub fn due(queue: &QueueName, due: &Due) -> Vec<u8> {
+    DueRange::lane(queue, &due.lane).key(due)
+}
+
+/// The second key of a recipient outside the default lane, in [`DueRange::other_lanes`].
+pub fn due_by_time(queue: &QueueName, due: &Due) -> Option<Vec<u8>> {
+    (!due.lane.is_default()).then(|| {
+        let mut key = DueRange::other_lanes(queue).key(due);
+        key.extend_from_slice(due.lane.stored());
+        key
+    })
+}
+
+/// All keys of a recipient in the due index.
+pub fn due_keys(queue: &QueueName, entry: &Due) -> impl Iterator<Item = Vec<u8>> + use<> {
+    std::iter::once(due(queue, entry)).chain(due_by_time(queue, entry))
+}
+
+/// Whether a key of the due index is the second key of its recipient.
+pub fn is_due_by_time(key: &[u8]) -> bool {
+    key.first() == Some(&DUE_BY_TIME)
 }
 
 /// Decodes a key of the due index.
 pub fn read_due(group: GroupId, key: &[u8]) -> Option<Due> {
-    let tail = key.len().checked_sub(8 + POSITION_BYTES + 2)?;
-    let at = u64::from_be_bytes(key.get(tail..tail + 8)?.try_into().ok()?);
-    let (locator, recipient) = read_recipient(group, key.get(tail + 8..)?)?;
-    Some(Due { at: Timestamp(at), locator, recipient })
+    let (lane, entry) = match key.split_first()? {
+        (&DUE_BY_LANE, rest) => Lane::split_off(after_queue(rest)?)?,
+        (&DUE_BY_TIME, rest) => {
+            let (entry, lane) = after_queue(rest)?.split_at_checked(8 + POSITION_BYTES + 2)?;
+            (Lane::split_off(lane)?.0, entry)
+        }
+        _ => (Lane::default(), after_queue(key)?),
+    };
+    let (at, rest) = entry.split_first_chunk()?;
+    let (locator, recipient) = read_recipient(group, rest)?;
+    Some(Due { at: Timestamp(u64::from_be_bytes(*at)), locator, recipient, lane })
 }
 
 /// The key of an outbox row.
@@ -251,8 +321,11 @@ mod tests {
         assert_eq!(read_message(GROUP, &open_count(at)), None);
         assert_eq!(read_recipient(GROUP, &recipient(at, 9)), Some((at, 9)));
         let queue: QueueName = "x.example/v".parse().unwrap();
-        let row = Due { at: Timestamp(77), locator: at, recipient: 3 };
-        assert_eq!(read_due(GROUP, &due(&queue, &row)), Some(row));
+        for (lane, count) in [(Lane::default(), 1), (Lane::new(75, "acme", "j"), 2)] {
+            let row = Due { at: Timestamp(77), locator: at, recipient: 3, lane };
+            let read: Vec<_> = due_keys(&queue, &row).map(|key| read_due(GROUP, &key)).collect();
+            assert_eq!(read, vec![Some(row); count]);
+        }
         let position = OutboxPosition { index: 4, n: 5 };
         assert_eq!(read_outbox(&outbox(position)), Some(position));
         let part = BodyPart { index: 6, part: 7 };
@@ -269,8 +342,8 @@ mod tests {
         let names = [queue("a", "bc"), queue("ab", "c"), queue("a", ""), queue("", "a")];
         for (i, a) in names.iter().enumerate() {
             for b in &names[i + 1..] {
-                assert!(!queue_prefix(a).starts_with(&queue_prefix(b)), "{a} {b}");
-                assert!(!queue_prefix(b).starts_with(&queue_prefix(a)), "{a} {b}");
+                assert!(!queue_prefix(None, a).starts_with(&queue_prefix(None, b)), "{a} {b}");
+                assert!(!queue_prefix(None, b).starts_with(&queue_prefix(None, a)), "{a} {b}");
             }
         }
     }
@@ -284,11 +357,24 @@ mod tests {
         assert!(message(at(1, 2)) < message_after(at(1, 2)));
         assert!(message_after(at(1, 2)) < message(at(1, 3)));
         let queue: QueueName = "x/v".parse().unwrap();
-        let last =
-            Due { at: Timestamp(u64::MAX), locator: at(u64::MAX, u16::MAX), recipient: u16::MAX };
-        assert!(due(&queue, &last) < due_end(&queue));
-        let row = |slot, recipient| Due { at: Timestamp(7), locator: at(1, slot), recipient };
-        let from = due_start(&queue, DueCursor::from(&row(2, 9)));
-        assert!(due(&queue, &row(1, u16::MAX)) < from && from < due(&queue, &row(2, 0)));
+        for lane in [Lane::default(), Lane::new(100, "acme", "j")] {
+            let entry = |at, locator, recipient| Due { at, locator, recipient, lane: lane.clone() };
+            let (range, end) = (DueRange::lane(&queue, &lane), Timestamp(u64::MAX));
+            let last = entry(end, at(u64::MAX, u16::MAX), u16::MAX);
+            assert!(due(&queue, &last) < range.after(end));
+            assert!(due_by_time(&queue, &last) < Some(DueRange::other_lanes(&queue).after(end)));
+            let row = |slot, recipient| entry(Timestamp(7), at(1, slot), recipient);
+            let from = range.start(DueCursor::from(&row(2, 9)));
+            assert!(due(&queue, &row(1, u16::MAX)) < from && from < due(&queue, &row(2, 0)));
+            assert!(range.after(Timestamp(6)) < due(&queue, &row(0, 0)));
+        }
+    }
+
+    #[test]
+    fn the_default_lane_has_the_key_of_format_1() {
+        let locator = Locator { group: GROUP, index: 2, slot: 3 };
+        let row = Due { at: Timestamp(1), locator, recipient: 4, lane: Lane::default() };
+        let expected = b"\0\0\0\x01x\0\0\0\x01v\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\x03\0\x04";
+        assert_eq!(due(&"x/v".parse().unwrap(), &row), expected);
     }
 }

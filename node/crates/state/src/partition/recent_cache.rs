@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, Locator};
+use convoy_message::{Recipient, priority};
 use convoy_proto::storage as proto;
 use parking_lot::Mutex;
 
@@ -52,7 +53,7 @@ impl CachedMessage {
     /// Decodes the message into the form in which delivery would load it from the store.
     fn read(self, locator: Locator) -> Result<(Stored, CachedBody), Unreadable> {
         let envelope = codec::read_envelope(&self.envelope)?;
-        let waiting = |(recipient, _)| OpenRecipient {
+        let waiting = |(recipient, named): (u16, &Recipient)| OpenRecipient {
             recipient,
             due: self.due,
             attempts: 0,
@@ -60,6 +61,7 @@ impl CachedMessage {
             last: None,
             held: false,
             unknown: None,
+            priority: priority::effective(named.priority, envelope.transactional),
         };
         let waiting = (0..).zip(&envelope.recipients).map(waiting).collect();
         Ok((Stored { locator, envelope, waiting }, self.body))

@@ -8,16 +8,18 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_message::Record;
-use convoy_state::api::{DeliverySource, Outbox, Propose, ReportError};
+use convoy_state::api::{DeliverySource, LanePage, Outbox, Propose, ReportError};
 use convoy_state::codec::entry_size::{self, MAX_ENTRY_BYTES};
 use convoy_state::command::{Draft, ENTRY_ROWS, Proposal};
 use convoy_state::excerpt::Excerpt;
+use convoy_state::lane::{DueLanes, Lane, LaneRead};
 use convoy_state::machine::MachineError;
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::{
     AttemptReport, BodyFault, Due, DueCursor, LoadedMessage, Operation, OutboxPosition, OutboxRow,
     PauseRules, Stored, Submission, Target, Wake,
 };
+use convoy_state::partition::keys::DueRange;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
@@ -52,15 +54,6 @@ impl Queue {
         let read = self.reader.read(move |db| read(&StateReader::new(db, group, epoch)));
         read.await.unwrap_or_else(|error| self.read_failed(&error))
     }
-
-    /// If a queue was read from its start, updates its next due time from the first row.
-    fn update_next_due(&self, group: GroupId, queue: &QueueName, from: DueCursor, due: &[Due]) {
-        if from == DueCursor::default()
-            && let Some(first) = due.first()
-        {
-            self.index.saw_due(group, queue, first.at);
-        }
-    }
 }
 
 impl DeliverySource for Queue {
@@ -83,9 +76,11 @@ impl DeliverySource for Queue {
         limit: usize,
     ) -> BoxFuture<'_, Vec<Due>> {
         Box::pin(async move {
-            let (of, from) = (queue.clone(), DueCursor::from(from));
+            let of = queue.clone();
             let due = self.read(group, move |state| state.due(&of, from, now, limit)).await;
-            self.update_next_due(group, &queue, from, &due);
+            if let Some(first) = due.first().filter(|_| from == Timestamp(0)) {
+                self.index.saw_due(group, &queue, first.at);
+            }
             due
         })
     }
@@ -101,18 +96,52 @@ impl DeliverySource for Queue {
         Box::pin(async move {
             let of = queue.clone();
             let read = self.read(group, move |state| {
-                let due = state.due(&of, from, now, limit)?;
-                let after = now.0.checked_add(1).filter(|_| due.len() < limit);
-                let later = match after {
-                    Some(after) => state.due(&of, Timestamp(after), Timestamp(u64::MAX), 1)?,
-                    None => Vec::new(),
-                };
-                Ok((due, later.first().map(|due| due.at)))
+                let range = DueRange::lane(&of, &Lane::default());
+                let due = state.due_in(&range, from, now, limit)?;
+                let later = if due.len() < limit { state.due_after(&range, now)? } else { None };
+                // A read from the start corrects the next due time, which covers all lanes.
+                let mut first =
+                    due.first().map(|row| row.at).filter(|_| from == DueCursor::default());
+                if let Some(first) = &mut first
+                    && let Some(other) =
+                        state.first_due(&DueRange::other_lanes(&of), Timestamp(0))?
+                {
+                    *first = other.min(*first);
+                }
+                Ok((due, later, first))
             });
-            let (due, later) = read.await;
-            self.update_next_due(group, &queue, from, &due);
+            let (due, later, first) = read.await;
+            if let Some(first) = first {
+                self.index.saw_due(group, &queue, first);
+            }
             (due, later)
         })
+    }
+
+    fn due_lanes(
+        &self,
+        group: GroupId,
+        queue: QueueName,
+        from: Timestamp,
+        now: Timestamp,
+    ) -> BoxFuture<'_, DueLanes> {
+        Box::pin(self.read(group, move |state| state.due_lanes(&queue, from, now)))
+    }
+
+    fn lane_pages(
+        &self,
+        group: GroupId,
+        queue: QueueName,
+        reads: Vec<LaneRead>,
+        now: Timestamp,
+    ) -> BoxFuture<'_, Vec<LanePage>> {
+        Box::pin(self.read(group, move |state| {
+            reads.iter().map(|read| state.lane_page(&queue, read, now)).collect()
+        }))
+    }
+
+    fn priority_changes(&self, queue: &QueueName) -> u64 {
+        self.index.priority_changes(queue)
     }
 
     fn first_received(&self, group: GroupId) -> BoxFuture<'_, Option<Timestamp>> {

@@ -200,6 +200,9 @@ fn split(operation: Operation) -> Vec<(GroupId, Operation)> {
         Operation::Hold { targets, held } => {
             (targets, Box::new(move |targets| Operation::Hold { targets, held }))
         }
+        Operation::SetPriority { targets, priority } => {
+            (targets, Box::new(move |targets| Operation::SetPriority { targets, priority }))
+        }
     };
     let mut groups: BTreeMap<GroupId, Vec<Target>> = BTreeMap::new();
     for target in targets {

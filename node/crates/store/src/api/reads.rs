@@ -7,12 +7,12 @@ use convoy_message::Envelope;
 use convoy_proto::storage as proto;
 use convoy_state::codec;
 use convoy_state::codec::entry_size::OUTBOX_PAGE_BYTES;
+use convoy_state::lane::Lane;
 use convoy_state::machine::{BodyPart, MachineError, Row, Table, View};
 use convoy_state::model::{
-    BodyFault, Due, DueCursor, LoadedMessage, Oldest, OpenRecipient, OutboxPosition, OutboxRow,
-    Stored,
+    BodyFault, Due, LoadedMessage, Oldest, OpenRecipient, OutboxPosition, OutboxRow, Stored,
 };
-use convoy_state::partition::keys;
+use convoy_state::partition::keys::{self, DueRange};
 use prost::Message;
 
 use crate::db::database::Database;
@@ -42,7 +42,7 @@ const SCRUB_ROWS: usize = 256;
 /// Read access to the state of a partition.
 pub(crate) struct StateReader<'a> {
     pub(super) database: &'a Database,
-    group: GroupId,
+    pub(super) group: GroupId,
     view: Overlay<'a>,
 }
 
@@ -82,23 +82,19 @@ impl<'a> StateReader<'a> {
         self.view.scan(table, from, to, limit)
     }
 
-    /// Recipients of a queue due from `from` to `to`, both included.
+    /// Recipients in all lanes of a queue that are due from `from` to `to`, both included.
     pub(crate) fn due(
         &self,
         queue: &QueueName,
-        from: impl Into<DueCursor>,
+        from: Timestamp,
         to: Timestamp,
         limit: usize,
     ) -> Result<Vec<Due>> {
-        let end = match to.0.checked_add(1) {
-            Some(next) => keys::due_from(queue, Timestamp(next)),
-            None => keys::due_end(queue),
-        };
-        let found =
-            self.view.scan(Table::Due, &keys::due_start(queue, from.into()), &end, limit)?;
-        let read =
-            |key: &[u8]| keys::read_due(self.group, key).ok_or_else(|| malformed_key("a due time"));
-        found.iter().map(|row| read(&row.key)).collect()
+        let mut due = self.due_in(&DueRange::lane(queue, &Lane::default()), from, to, limit)?;
+        due.extend(self.due_in(&DueRange::other_lanes(queue), from, to, limit)?);
+        due.sort();
+        due.truncate(limit);
+        Ok(due)
     }
 
     /// Looks up a message by its id. The second value is true if the id index covers messages of

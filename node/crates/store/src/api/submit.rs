@@ -153,6 +153,7 @@ impl Queue {
         if count > MAX_RECIPIENTS {
             return Err(SubmitError::TooLarge);
         }
+        self.warn_of_ignored_priority(&submission.envelope);
         let id = submission.envelope.id;
         let logged = submission.records.iter().flat_map(|record| &record.headers);
         let logged_bytes: usize = logged.map(|(_, value)| value.len()).sum();

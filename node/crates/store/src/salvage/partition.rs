@@ -14,7 +14,7 @@ use convoy_state::codec;
 use convoy_state::machine::{
     BodyPart, Changes, MachineError, Row, StateMachine as _, Table, View as _,
 };
-use convoy_state::model::{Due, OutboxPosition};
+use convoy_state::model::OutboxPosition;
 use convoy_state::partition::apply::machine::PartitionMachine;
 use convoy_state::partition::keys as partition_keys;
 use convoy_state::partition::tenants::{self, OpenByTenant, TenantRows};
@@ -348,12 +348,10 @@ impl Reconciling<'_> {
         let recipient: proto::RecipientRow = decode(&row.value)?;
         self.census.open_by_tenant.add(&recipient);
         if !recipient.held {
-            let due = Due { at: Timestamp(recipient.due), locator: at, recipient: number };
-            state.put(
-                Table::Due,
-                &partition_keys::due(&codec::read_queue_name(recipient.queue)?, &due),
-                &[],
-            );
+            let due = partition_keys::due_of(at, number, &recipient);
+            for key in partition_keys::due_keys(&codec::read_queue_name(recipient.queue)?, &due) {
+                state.put(Table::Due, &key, &[]);
+            }
         }
         self.census.recipients += 1;
         Ok(())

@@ -1,5 +1,5 @@
 //! Compiles `<pattern-list>` lines such as `mail-from /^news@/ virtual-mta=news` into lists that
-//! select a virtual MTA.
+//! select a virtual MTA and a priority.
 
 use std::collections::HashMap;
 
@@ -16,12 +16,10 @@ pub(crate) enum PatternAction {
     List(Text),
     /// A nested `<pattern-list>`, which extends to its closing tag.
     Nested(Text),
-    /// `recipient-priority=N`; holds the whole action text.
-    Priority(Text),
+    /// `recipient-priority=N`; holds the number.
+    Priority(u8),
 }
 
-const NO_PRIORITY: &str =
-    "mail in a queue is sent as it becomes due; use queue-priority to order queues";
 const VALID_ACTIONS: &str = "virtual-mta=NAME, call-to:PATTERN-LIST, recipient-priority=N";
 
 /// Parses the actions that a pattern list line applies to matching messages.
@@ -45,7 +43,7 @@ fn parse_action(text: &Text) -> Result<PatternAction, Diagnostic> {
         "virtual-mta" => Ok(PatternAction::Vmta(value)),
         "call-to" => Ok(PatternAction::List(value)),
         "recipient-priority" | "priority" => match parse_integer(value.as_str(), 0, 100) {
-            Ok(_) => Ok(PatternAction::Priority(text.clone())),
+            Ok(number) => Ok(PatternAction::Priority(u8::try_from(number).unwrap_or(u8::MAX))),
             Err(message) => Err(Diagnostic::error(&value, message)),
         },
         _ => Err(wrong()),
@@ -98,8 +96,12 @@ impl Reader<'_> {
         let mut nested = section.sections.iter();
         for setting in &section.settings {
             let Some(orders) = self.diagnostics.keep(pattern_actions(setting)) else { continue };
+            let priority = orders.iter().rev().find_map(|order| match order {
+                PatternAction::Priority(priority) => Some(*priority),
+                PatternAction::Vmta(_) | PatternAction::List(_) | PatternAction::Nested(_) => None,
+            });
             let outcome = self.outcome(orders, number, &mut nested);
-            let line = self.line(setting, outcome);
+            let line = self.line(setting, outcome, priority);
             self.lists[number].push(line);
         }
     }
@@ -134,12 +136,7 @@ impl Reader<'_> {
                     }
                     (tag, Outcome::List(list))
                 }
-                PatternAction::Priority(text) => {
-                    let (name, _) = text.as_str().split_once(['=', ':']).unwrap_or_default();
-                    let message = format!("`{}` has no effect: {NO_PRIORITY}", name.trim());
-                    self.diagnostics.warning(&text, message);
-                    continue;
-                }
+                PatternAction::Priority(_) => continue,
             };
             if outcome != Outcome::Nothing {
                 self.diagnostics.error(&at, "a line may select only one virtual MTA or one list");
@@ -149,7 +146,7 @@ impl Reader<'_> {
         outcome
     }
 
-    fn line(&mut self, setting: &Setting, outcome: Outcome) -> Line {
+    fn line(&mut self, setting: &Setting, outcome: Outcome, priority: Option<u8>) -> Line {
         let text = |index| setting.text(index).unwrap_or_default().to_owned();
         let (subject, pattern) = match setting.row.name {
             "mail-from" => (MatchTarget::Sender, text(0)),
@@ -166,7 +163,7 @@ impl Reader<'_> {
             }
             _ => (MatchTarget::Anything, String::new()),
         };
-        Line { subject, pattern, outcome }
+        Line { subject, pattern, outcome, priority }
     }
 }
 

@@ -53,8 +53,8 @@ pub(super) const TABLE: &[Directive] = &[
          applied to everything after the colon, including the leading space and folded lines. \
          RESULT says what happens on a match: \"virtual-mta=NAME\" selects a virtual MTA or pool, \
          \"call-to:PATTERN-LIST\" continues with another list, and \"<pattern-list>\" continues \
-         with the nested lines up to the closing tag. The result \"recipient-priority=N\" has no \
-         effect; use queue-priority to order queues.",
+         with the nested lines up to the closing tag. The result \"recipient-priority=N\", \
+         alone or after a comma, sets the recipient's priority within its queue, from 0 to 100.",
     ),
     Directive::new(
         "mail-from",

@@ -108,10 +108,11 @@ fn each_recipient_gets_its_own_envelope() {
     assert_eq!(choices.sender.unwrap().to_string(), "news@b.example");
     check(verp, "*from=own@b.example", "own@b.example");
     check("XMRG FROM:<> VERP", "", "");
-    let choices = check(BEGIN, "*vmta=v *jobid=j *envid=", "news@b.example");
+    let choices = check(BEGIN, "*vmta=v *jobid=j *priority=7 *envid=", "news@b.example");
     let expected = MessageOverrides {
         vmta: Some("v".into()),
         job: Some("j".into()),
+        priority: Some(7),
         ..MessageOverrides::default()
     };
     assert_eq!(choices, expected);

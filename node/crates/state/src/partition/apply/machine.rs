@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_proto::storage as proto;
 use prost::Message;
@@ -13,7 +12,7 @@ use crate::machine::{
     BodyPart, Changes, CommandResult, CommittedEntry, LiveBodies, MachineError, StateMachine,
     Table, View,
 };
-use crate::model::OutboxPosition;
+use crate::model::{Due, OutboxPosition};
 use crate::partition::count::Uncounted;
 use crate::partition::index::{Effect, Index};
 use crate::partition::keys;
@@ -339,15 +338,12 @@ impl ApplyContext<'_> {
         value.map(|value| decode(value.as_slice())).transpose()
     }
 
-    /// Returns a recipient's queue and its key in the due index.
-    pub(super) fn due_key(
+    /// Returns a recipient's queue and its entry in the due index.
+    pub(super) fn due_entry(
         at: Locator,
         number: u16,
         row: &proto::RecipientRow,
-    ) -> Result<(QueueName, Vec<u8>), MachineError> {
-        let queue = codec::read_queue_name(row.queue.clone())?;
-        let due = crate::model::Due { at: Timestamp(row.due), locator: at, recipient: number };
-        let key = keys::due(&queue, &due);
-        Ok((queue, key))
+    ) -> Result<(QueueName, Due), MachineError> {
+        Ok((codec::read_queue_name(row.queue.clone())?, keys::due_of(at, number, row)))
     }
 }

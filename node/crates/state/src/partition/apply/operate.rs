@@ -35,6 +35,9 @@ impl ApplyContext<'_> {
             Kind::Hold(hold) => self.each(&hold.targets, |run, at, number, row, _| {
                 run.change(at, number, &row, |new| new.held = hold.held)
             })?,
+            Kind::SetPriority(set) => self.each(&set.targets, |run, at, number, row, _| {
+                run.set_priority(at, number, &row, set.priority)
+            })?,
         };
         Ok(CommandResult::Changed(changed))
     }

@@ -11,7 +11,6 @@ use super::machine::{ApplyContext, decode, ensure, part_of};
 use super::tenants::Ending;
 use crate::codec;
 use crate::machine::{CommandResult, MachineError, Table};
-use crate::model::Due;
 use crate::partition::index::Effect;
 use crate::partition::keys;
 use crate::partition::recent_cache::CacheUpdate;
@@ -92,8 +91,8 @@ impl ApplyContext<'_> {
         let key = keys::recipient(at, number);
         self.changes.put(Table::Recipient, &key, &new.encode_to_vec());
         if !new.held {
-            let (queue, due) = Self::due_key(at, number, new)?;
-            self.changes.put(Table::Due, &due, &[]);
+            let (queue, due) = Self::due_entry(at, number, new)?;
+            keys::due_keys(&queue, &due).for_each(|key| self.changes.put(Table::Due, &key, &[]));
             self.effects.push(Effect::Due { queue, due: Timestamp(new.due) });
         }
         Ok(())
@@ -112,9 +111,9 @@ impl ApplyContext<'_> {
         self.leave_queue(at, number, old)?;
         let key = keys::recipient(at, number);
         self.changes.put(Table::Recipient, &key, &new.encode_to_vec());
-        let (queue, due) = Self::due_key(at, number, &new)?;
+        let (queue, due) = Self::due_entry(at, number, &new)?;
         if !new.held {
-            self.changes.put(Table::Due, &due, &[]);
+            keys::due_keys(&queue, &due).for_each(|key| self.changes.put(Table::Due, &key, &[]));
         }
         if !self.is_counted(at, number) {
             let due = Timestamp(new.due);
@@ -130,11 +129,7 @@ impl ApplyContext<'_> {
             queue,
             job: new.job,
             bytes: new.size_bytes,
-            due: (!new.held).then_some(Due {
-                at: Timestamp(new.due),
-                locator: at,
-                recipient: number,
-            }),
+            due: (!new.held).then_some(due),
         });
         Ok(())
     }
@@ -149,8 +144,9 @@ impl ApplyContext<'_> {
         row: &proto::RecipientRow,
     ) -> Result<(), MachineError> {
         self.cache_updates.push(CacheUpdate::Changed(at));
-        let (queue, due) = Self::due_key(at, number, row)?;
-        let waits = self.changes.get(Table::Due, &due)?.is_some();
+        let (queue, due) = Self::due_entry(at, number, row)?;
+        let key = keys::due(&queue, &due);
+        let waits = self.changes.get(Table::Due, &key)?.is_some();
         ensure(waits != row.held, || {
             format!(
                 "recipient {number} of {at} in {queue}: held {}, in due index {waits}",
@@ -158,7 +154,10 @@ impl ApplyContext<'_> {
             )
         })?;
         if waits {
-            self.changes.delete(Table::Due, &due);
+            self.changes.delete(Table::Due, &key);
+            if let Some(key) = keys::due_by_time(&queue, &due) {
+                self.changes.delete(Table::Due, &key);
+            }
         }
         Ok(())
     }

@@ -85,7 +85,10 @@ impl ApplyContext<'_> {
             self.changes.insert(Table::Message, keys::open_count(at), open);
         }
         for (number, recipient) in (0..).zip(envelope.recipients) {
+            let lane =
+                self.lane(&envelope.tenant, &envelope.job, envelope.transactional, &recipient)?;
             let row = proto::RecipientRow {
+                lane: lane.stored().clone(),
                 due: self.proposed_at,
                 attempts: 0,
                 first_attempt_at: None,
@@ -101,8 +104,10 @@ impl ApplyContext<'_> {
             let key = keys::recipient(at, number);
             self.changes.insert(Table::Recipient, key, row.encode_to_vec());
             let queue = codec::read_queue_name(row.queue)?;
-            let waits = Due { at: Timestamp(row.due), locator: at, recipient: number };
-            self.changes.insert(Table::Due, keys::due(&queue, &waits), Vec::new());
+            let waits = Due { at: Timestamp(row.due), locator: at, recipient: number, lane };
+            for key in keys::due_keys(&queue, &waits) {
+                self.changes.insert(Table::Due, key, Vec::new());
+            }
             self.effects.push(Effect::Opened {
                 queue,
                 job: row.job,

@@ -1,0 +1,143 @@
+//! Lanes: the parts of a queue that take turns. A lane holds the recipients of one priority, tenant
+//! and job.
+
+use bytes::{BufMut as _, Bytes};
+use convoy_base::clock::Timestamp;
+use convoy_message::priority;
+use convoy_proto::objects::Tenant;
+
+use crate::meta::directory::Directory;
+use crate::model::DueCursor;
+
+/// The first format version in which recipients have lanes.
+pub const LANES_FORMAT: u32 = 2;
+
+/// Job ids are hashed to this many values, so that a sender that gives each message its own job id
+/// has a bounded number of lanes.
+const JOB_LANES: u32 = 1024;
+
+/// The weight of mail without a tenant, and of a tenant whose weight is not set.
+pub const DEFAULT_WEIGHT: u32 = 10;
+
+/// The bytes of an encoded lane besides the tenant's name.
+const FIXED_BYTES: usize = 4;
+
+/// A lane, in its stored form: priority (1 byte), length of the tenant's name (1), the name, and
+/// the job's hash (2). The default lane, with the default priority and no tenant or job, is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Lane(Bytes);
+
+impl Lane {
+    /// The lane of a recipient. An empty name means no tenant or no job.
+    #[must_use]
+    pub fn new(priority: u8, tenant: &str, job: &str) -> Self {
+        if priority == priority::DEFAULT && tenant.is_empty() && job.is_empty() {
+            return Self::default();
+        }
+        let length = u8::try_from(tenant.len()).unwrap_or(u8::MAX);
+        let mut bytes = Vec::with_capacity(FIXED_BYTES + usize::from(length));
+        bytes.extend([priority, length]);
+        bytes.extend(&tenant.as_bytes()[..usize::from(length)]);
+        bytes.put_u16(job_hash(job));
+        Self(bytes.into())
+    }
+
+    /// The lane that a recipient's row names.
+    #[must_use]
+    pub const fn from_stored(bytes: Bytes) -> Self {
+        Self(bytes)
+    }
+
+    /// The value for a recipient's row.
+    #[must_use]
+    pub const fn stored(&self) -> &Bytes {
+        &self.0
+    }
+
+    /// Splits a lane other than the default lane off the start of `bytes`.
+    pub(crate) fn split_off(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let (lane, rest) = bytes.split_at_checked(FIXED_BYTES + usize::from(*bytes.get(1)?))?;
+        Some((Self(Bytes::copy_from_slice(lane)), rest))
+    }
+
+    /// Whether this is the default lane.
+    #[must_use]
+    pub fn is_default(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The priority of the lane's recipients.
+    #[must_use]
+    pub fn priority(&self) -> u8 {
+        self.0.first().copied().unwrap_or(priority::DEFAULT)
+    }
+
+    /// The name of the tenant; empty if there is none.
+    #[must_use]
+    pub fn tenant(&self) -> &str {
+        let name = self.0.get(2..self.0.len().saturating_sub(2)).unwrap_or_default();
+        std::str::from_utf8(name).unwrap_or_default()
+    }
+
+    /// The weight of the tenant.
+    #[must_use]
+    pub fn weight(&self, directory: &Directory) -> u32 {
+        let weight = directory.get::<Tenant>(self.tenant()).map(|tenant| tenant.value.weight);
+        weight.filter(|weight| *weight > 0).unwrap_or(DEFAULT_WEIGHT)
+    }
+}
+
+/// FNV-1a, folded to 1 to [`JOB_LANES`]; 0 for no job. Every replica stores the result, so it must
+/// be the same in all versions.
+fn job_hash(job: &str) -> u16 {
+    if job.is_empty() {
+        return 0;
+    }
+    let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    let hash = job.bytes().fold(0x811c_9dc5, step);
+    u16::try_from((hash ^ (hash >> 16)) % JOB_LANES + 1).unwrap_or(1)
+}
+
+/// The lanes of a queue that have recipients due in some period, without the default lane.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DueLanes {
+    /// Each lane with its earliest due time in the period.
+    pub lanes: Vec<(Lane, Timestamp)>,
+    /// The earliest due time after the period, outside the default lane.
+    pub later: Option<Timestamp>,
+}
+
+/// A request for one page of a lane other than the default lane.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LaneRead {
+    /// The lane.
+    pub lane: Lane,
+    /// Where the page starts.
+    pub from: DueCursor,
+    /// The maximum number of recipients.
+    pub limit: usize,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn a_lane_keeps_its_priority_and_tenant() {
+        assert!(Lane::new(50, "", "").is_default());
+        for (priority, tenant, job) in [(50, "", ""), (0, "", ""), (50, "a", ""), (99, "ab", "j")] {
+            let lane = Lane::new(priority, tenant, job);
+            assert_eq!((lane.priority(), lane.tenant()), (priority, tenant));
+        }
+    }
+
+    #[test]
+    fn job_ids_share_a_fixed_number_of_lanes() {
+        let hashes: HashSet<u16> = (0..50_000).map(|n| job_hash(&format!("job-{n}"))).collect();
+        assert_eq!(hashes, (1..=1024).collect());
+        // The FNV-1a hash of "a" is 0xe40c292c.
+        assert_eq!([job_hash(""), job_hash("a")], [0, 0x121]);
+    }
+}

@@ -1,0 +1,48 @@
+//! Assigning recipients to lanes, at submission and when an operator changes their priority.
+
+use convoy_base::id::Locator;
+use convoy_message::priority;
+use convoy_proto::storage as proto;
+
+use super::machine::ApplyContext;
+use crate::codec;
+use crate::lane::{LANES_FORMAT, Lane};
+use crate::machine::MachineError;
+use crate::partition::index::Effect;
+
+impl ApplyContext<'_> {
+    /// The lane of a new recipient.
+    pub(super) fn lane(
+        &self,
+        tenant: &str,
+        job: &str,
+        is_transactional: bool,
+        recipient: &proto::RecipientOutline,
+    ) -> Result<Lane, MachineError> {
+        if self.format < LANES_FORMAT {
+            return Ok(Lane::default());
+        }
+        let given = recipient.priority.map(codec::read_priority).transpose()?;
+        let priority = priority::effective(given, is_transactional).min(priority::MAX);
+        Ok(Lane::new(priority, tenant, job))
+    }
+
+    /// Moves a recipient to the lane with this priority. Returns false if it has that priority.
+    pub(super) fn set_priority(
+        &mut self,
+        at: Locator,
+        number: u16,
+        row: &proto::RecipientRow,
+        priority: u32,
+    ) -> Result<bool, MachineError> {
+        let priority = codec::read_priority(priority)?.min(priority::MAX);
+        let old = Lane::from_stored(row.lane.clone());
+        if old.priority() == priority {
+            return Ok(false);
+        }
+        let lane = Lane::new(priority, old.tenant(), &row.job).stored().clone();
+        self.effects.push(Effect::Priority(codec::read_queue_name(row.queue.clone())?));
+        self.replace(at, number, row, &proto::RecipientRow { lane, ..row.clone() })?;
+        Ok(true)
+    }
+}
