@@ -1,25 +1,26 @@
 //! The destination actor, which runs one queue (`domain/vmta`) while it has work.
 //!
-//! It owns the queue's read position in the store, its limits, its list of skipped hosts and its
-//! sessions. It handles `WorkAvailable`, [`FromSession`], [`Refresh`] and [`TryNow`], sends batches
-//! to sessions, and sends [`Idle`] to the scheduler. It reads only as much from the queue as its
-//! sessions can send soon. Every handler ends by calling [`Destination::pump`], which decides what
-//! to do next.
+//! It owns the queue's lanes, its limits, its list of skipped hosts and its sessions. It handles
+//! `WorkAvailable`, [`FromSession`], [`Refresh`] and [`TryNow`], sends batches to sessions, and
+//! sends [`Idle`] to the scheduler. It reads only as much from the queue as its sessions can send
+//! soon. Every handler ends by calling [`Destination::pump`], which decides what to do next.
 
 mod bulk;
 pub(crate) mod can_send;
 pub(crate) mod claims;
 pub(crate) mod cursor;
+mod lanes;
 pub(crate) mod next_connection;
 mod pool;
 mod ramp_up;
 mod rate_budget;
+mod reading;
 pub(crate) mod reconnects;
 mod rollup;
 mod session_events;
 mod skipped_hosts;
+mod turns;
 
-use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -31,17 +32,14 @@ use actix::{
 };
 use actix_rt::Arbiter;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
-use convoy_base::id::{GroupId, QueueName};
+use convoy_base::id::QueueName;
 use convoy_config::settings::{DeliveryType, Priority};
 use convoy_config::{Config, DomainSettings};
 use convoy_state::activity::EventKind;
-use convoy_state::api::DeliverySource;
 use convoy_state::meta::queue_pattern::PauseMatcher;
-use convoy_state::model::Arrivals;
-use futures_util::future::join_all;
 use tokio::sync::{Notify, watch};
 
-use self::cursor::{Batch, DuePageRequest, Page, QueueReader};
+use self::lanes::Lanes;
 use self::pool::SessionPool;
 use self::ramp_up::RampUp;
 use self::rollup::RollupStatus;
@@ -55,8 +53,8 @@ use crate::observe::status::StatusTable;
 use crate::scheduler::Scheduler;
 use crate::scheduler::due_queues::QueueSchedule;
 
-/// Low-water mark for ready batches: the next page is read when there are fewer than this.
-const READY_LOW: usize = 16;
+/// The number of ready batches from which a queue has a backlog.
+const BACKLOG_BATCHES: usize = 16;
 /// Maximum delay before opening another connection when one has failed but others are working.
 const CONNECT_HOLD_MAX: Duration = Duration::from_secs(60);
 /// Delay before reading again after work was lost to another node or a sweep made no progress.
@@ -110,8 +108,9 @@ pub(crate) struct Destination {
     /// yet due.
     must_move: bool,
     rollup: RollupStatus,
-    reader: QueueReader,
-    ready: VecDeque<Batch>,
+    lanes: Lanes,
+    /// The store's count of priority changes when the ready batches were read.
+    priority_changes: u64,
     sessions: SessionPool,
     skipped_hosts: SkippedHosts,
     reachability: Reachability,
@@ -162,12 +161,14 @@ impl Destination {
     ) -> Self {
         let config = shared.config.load_full();
         let settings = config.queue(&queue.domain, &queue.vmta);
-        let mut reader = QueueReader::new(Arc::clone(&shared.store.claims));
+        let directory = shared.store.source.restraints().borrow().directory.clone();
+        let mut lanes = Lanes::new(Arc::clone(&shared.store.claims), directory);
         for (group, due) in &rest.due {
-            reader.add_work(*group, *due);
+            lanes.add_work(*group, *due);
         }
         let mut destination = Self {
-            reader,
+            lanes,
+            priority_changes: shared.store.source.priority_changes(&queue),
             scheduler,
             queue,
             config,
@@ -177,7 +178,6 @@ impl Destination {
             reroute_targets: Vec::new(),
             must_move: false,
             rollup: RollupStatus::Here,
-            ready: VecDeque::new(),
             sessions: SessionPool::default(),
             skipped_hosts: SkippedHosts::default(),
             reachability: Reachability::Probing,
@@ -212,8 +212,10 @@ impl Destination {
     /// Advances the destination: reads pages, assigns batches, opens and closes sessions, and sets
     /// the timer.
     fn pump(&mut self, ctx: &mut Context<Self>) {
+        self.lanes.set_time(Timestamp::now());
         self.sync_mode();
         self.reap();
+        self.follow_priorities();
         self.reread_claimed();
         // Clear `message_hold`; it is recomputed below if a rate limit still applies. A deadline
         // left in the past would make the timer fire continuously.
@@ -231,6 +233,8 @@ impl Destination {
                 self.reroute(ctx);
             } else if self.check_rollup(ctx) {
                 self.assign();
+                // The turn may have passed to a lane that has no batch ready.
+                self.read(ctx);
                 self.open(ctx);
             }
         }
@@ -256,7 +260,7 @@ impl Destination {
     /// Removes sessions whose task panicked, and re-reads their work.
     fn reap(&mut self) {
         if self.sessions.reap() {
-            self.reader.rewind();
+            self.lanes.rewind();
         }
     }
 
@@ -264,11 +268,11 @@ impl Destination {
     /// sessions get batches too, so that they can pipeline the next message.
     fn assign(&mut self) {
         self.drop_unsendable_batches();
-        if self.ready.is_empty() {
+        if self.lanes.ready() == 0 {
             return;
         }
         self.assign_to(self.sessions.idle());
-        let is_backlog = self.ready.len() >= READY_LOW.max(self.sessions.len());
+        let is_backlog = self.lanes.ready() >= BACKLOG_BATCHES.max(self.sessions.len());
         // Do not assign batches in advance under a rate limit. A batch is charged to the limit when
         // it is assigned, so it must be sent at that moment.
         if is_backlog && self.limits.messages.is_empty() && !self.limits.needs_sizes {
@@ -279,18 +283,21 @@ impl Destination {
     fn assign_to(&mut self, sessions: Vec<(u64, Option<IpAddr>)>) {
         let now = monotonic();
         for (number, source) in sessions {
-            let Some(mut batch) = self.ready.pop_front() else { return };
+            let Some(mut batch) = self.lanes.pop() else { return };
             if let Err(when) = self.may_send(&mut batch, source, now) {
                 // A session with a different source address may still be within its limits.
                 self.message_hold = Some(self.message_hold.map_or(when, |hold| hold.min(when)));
-                self.ready.push_front(batch);
+                self.lanes.put_back(batch);
                 continue;
             }
+            let (lane, recipients) = (batch.lane.clone(), batch.claim.recipients.len());
             if let Err(mut batch) = self.sessions.give(number, batch) {
                 // The session is closing. Refund the batch's volume charges; it is charged again
                 // when another session takes it.
                 batch.volumes.clear();
-                self.ready.push_front(batch);
+                self.lanes.put_back(batch);
+            } else {
+                self.lanes.end_turn(&lane, recipients);
             }
         }
     }
@@ -306,25 +313,25 @@ impl Destination {
             Reachability::Waiting(_) | Reachability::DeferredByPattern(_) => 0,
         };
         let enough =
-            self.ready.len() <= self.sessions.available() || self.sessions.len() >= max_sessions;
+            self.lanes.ready() <= self.sessions.available() || self.sessions.len() >= max_sessions;
         let is_served = self.settings.delivery_type == DeliveryType::Smtp
-            && !self.ready.is_empty()
+            && self.lanes.ready() > 0
             && self.sessions.working() > 0;
-        self.ramp_hold = self.ramp_up.hold(self.ready.len(), is_served, now).filter(|_| !enough);
+        self.ramp_hold = self.ramp_up.hold(self.lanes.ready(), is_served, now).filter(|_| !enough);
         let holds = [self.connect_hold, self.message_hold, self.ramp_hold];
         let held = holds.into_iter().flatten().any(|hold| hold > now);
         if self.acquiring || enough || held || self.is_rate_limited(now) {
             return;
         }
         self.acquiring = true;
-        let more = (self.ready.len() - self.sessions.available())
+        let more = (self.lanes.ready() - self.sessions.available())
             .min(max_sessions - self.sessions.len()) as u64;
         let acquiring = self.acquire_permit(more);
         ctx.spawn(acquiring.into_actor(self).map(|permit, this, ctx| {
             this.acquiring = false;
             if let Some(permit) = permit
                 && this.may_work()
-                && !this.ready.is_empty()
+                && this.lanes.ready() > 0
             {
                 match this.shared.limits.spend(&this.limits.charged_upfront, 1, monotonic()) {
                     Ok(()) => this.start_session(permit, ctx),
@@ -373,16 +380,15 @@ impl Destination {
     /// Closes sessions that have been idle too long, and releases batches that cannot be sent now.
     fn release(&mut self) {
         let stopping = self.paused || self.shared.runtime.is_stopping();
-        if !self.may_work() && !self.ready.is_empty() {
-            self.ready.clear();
-            self.reader.rewind();
+        if !self.may_work() && self.lanes.ready() > 0 {
+            self.lanes.restart(|_| false);
         }
         let idle_timeout = if stopping { Duration::ZERO } else { self.idle_timeout() };
         self.sessions.close_idle(idle_timeout, monotonic());
         let has_work = self.has_due_mail() && self.may_work();
         self.has_backlog.send_if_modified(|old| {
             // A read continues a backlog but starts none, or each would wake all idle sessions.
-            let has_backlog = has_work && (*old || !self.ready.is_empty());
+            let has_backlog = has_work && (*old || self.lanes.ready() > 0);
             std::mem::replace(old, has_backlog) != has_backlog
         });
         if self.acquiring && !has_work {
@@ -402,9 +408,7 @@ impl Destination {
 
     /// Whether the queue has, or is about to read, due mail that is not assigned to a session.
     fn has_due_mail(&self) -> bool {
-        !self.ready.is_empty()
-            || self.reading
-            || self.reader.next().is_some_and(|at| at <= Timestamp::now())
+        self.reading || self.lanes.has_due_mail(Timestamp::now())
     }
 
     /// Notifies the scheduler when the destination has nothing to do, and stops the actor if the
@@ -412,22 +416,22 @@ impl Destination {
     fn report_idle(&mut self, ctx: &mut Context<Self>) {
         let active = self.reading || self.sweeping || self.acquiring || self.going_idle;
         let now = Timestamp::now();
-        let soon = self.may_work() && self.reader.next().is_some_and(|at| at <= now);
-        if active || soon || !self.ready.is_empty() || self.sessions.len() > 0 {
+        let soon = self.may_work() && self.lanes.has_due_mail(now);
+        if active || soon || self.lanes.ready() > 0 || self.sessions.len() > 0 {
             return;
         }
         // Another task, perhaps a session of this queue's previous destination actor, has claimed
         // some of the mail. Keep this actor running so that it re-reads those rows soon.
-        if self.may_work() && self.reader.has_foreign_claims() {
+        if self.may_work() && self.lanes.has_foreign_claims() {
             return;
         }
         if self.may_work() && self.linger_until.is_some() {
             return;
         }
-        self.reader.reread_claimed();
+        self.lanes.reread_claimed();
         self.going_idle = true;
         let rest = QueueSchedule {
-            due: self.reader.due_times(),
+            due: self.lanes.due_times(),
             not_before: self.waits_until().unwrap_or_default(),
             failures: self.failures,
             has_paused: self.has_paused,
@@ -451,15 +455,16 @@ impl Destination {
     fn arm_timer(&mut self, ctx: &mut Context<Self>) {
         let now = monotonic();
         let until = |at: Timestamp| now + at.since(Timestamp::now());
-        let next_read = self.reader.next().filter(|_| self.may_work() && !self.reading).map(until);
-        let next_read = next_read.map(|at| self.read_hold.map_or(at, |hold| hold.max(at)));
-        let full = self.ready.len() >= READY_LOW;
+        let next_read =
+            if self.may_work() && !self.reading { self.lanes.next_read() } else { None };
+        let next_read =
+            next_read.map(until).map(|at| self.read_hold.map_or(at, |hold| hold.max(at)));
         let times = [
-            next_read.filter(|_| !full),
+            next_read,
             self.reread_at,
             self.reachability.until().map(until),
             self.mode_until.map(until),
-            self.connect_hold.filter(|_| !self.ready.is_empty()),
+            self.connect_hold.filter(|_| self.lanes.ready() > 0),
             self.message_hold,
             self.ramp_hold,
             self.linger_until,
@@ -496,7 +501,7 @@ impl Actor for Destination {
         // mailbox.
         ctx.set_mailbox_capacity(64);
         // A destination that starts without work is about to receive `WorkAvailable`.
-        if self.reader.next().is_some() {
+        if !self.lanes.due_times().is_empty() {
             self.pump(ctx);
         }
     }
@@ -508,8 +513,9 @@ impl Handler<WorkAvailable> for Destination {
     fn handle(&mut self, message: WorkAvailable, ctx: &mut Self::Context) {
         let WorkAvailable { number, group, due, arrivals } = message;
         self.last_wake = number;
-        if !arrivals.is_some_and(|arrivals| self.accept_arrivals(group, &arrivals)) {
-            self.reader.add_work(group, due);
+        match arrivals {
+            Some(arrivals) => self.accept_arrivals(group, &arrivals),
+            None => self.lanes.add_work(group, due),
         }
         self.pump(ctx);
     }
@@ -521,7 +527,7 @@ impl Handler<Refresh> for Destination {
     fn handle(&mut self, _: Refresh, ctx: &mut Self::Context) {
         self.refresh();
         if std::mem::take(&mut self.has_paused) {
-            self.reader.rewind();
+            self.lanes.rewind();
         }
         self.pump(ctx);
     }
@@ -681,92 +687,4 @@ impl Destination {
             }
         }
     }
-}
-
-// How a destination gets its work: by reading pages of its queue or, under light load, directly
-// from new-mail notifications.
-
-/// High-water mark for ready batches: above it, new recipients stay in the store until a page read
-/// reaches them.
-const READY_HIGH: usize = 128;
-
-impl Destination {
-    /// Fast path: makes newly arrived recipients ready without reading the queue, since most mail
-    /// arrives at an empty queue. Returns false if they must be read from the store instead.
-    fn accept_arrivals(&mut self, group: GroupId, arrivals: &Arrivals) -> bool {
-        let is_free = !self.reading && self.ready.len() < READY_HIGH && self.may_work();
-        // Volume limits need message sizes, which are only looked up after a page read.
-        if !is_free || self.limits.needs_sizes || !self.reroute_targets.is_empty() {
-            return false;
-        }
-        let taken =
-            self.reader.claim_arrivals(group, arrivals, Timestamp::now(), self.limits.batch_max);
-        let is_taken = taken.is_some();
-        self.ready.extend(taken.into_iter().flatten());
-        is_taken
-    }
-
-    /// After a delay, re-reads the rows that were skipped because another task had claimed them. A
-    /// task that moves mail into this queue releases its claim shortly after the move, but does not
-    /// notify the destination.
-    fn reread_claimed(&mut self) {
-        let now = monotonic();
-        if self.reread_at.is_some_and(|at| at <= now) {
-            self.reread_at = None;
-            self.reader.reread_claimed();
-        } else if self.reread_at.is_none() && self.reader.has_foreign_claims() {
-            self.reread_at = Some(now + PAUSE);
-        }
-    }
-
-    /// Reads the next pages if few batches are ready.
-    fn read(&mut self, ctx: &mut Context<Self>) {
-        let held = self.read_hold.is_some_and(|hold| hold > monotonic());
-        if self.reading || held || self.ready.len() >= READY_LOW {
-            return;
-        }
-        let in_flight = self.ready.iter().map(|batch| batch.claim.recipients.len()).sum::<usize>()
-            + self.sessions.recipients();
-        let now = Timestamp::now();
-        let requests = self.reader.requests(now, in_flight);
-        if requests.is_empty() {
-            return;
-        }
-        self.reading = true;
-        let pages = pages(Arc::clone(&self.shared.store.source), self.queue.clone(), requests, now);
-        ctx.spawn(pages.into_actor(self).map(|pages, this, ctx| {
-            this.reading = false;
-            let before = this.ready.len();
-            for page in pages {
-                this.ready.extend(this.reader.take(&page, this.limits.batch_max));
-            }
-            if this.limits.needs_sizes {
-                let new = this.ready.split_off(before);
-                this.load_sizes(new, ctx);
-            }
-            this.pump(ctx);
-        }));
-    }
-}
-
-/// Reads the requested pages from the store.
-async fn pages(
-    source: Arc<dyn DeliverySource>,
-    queue: QueueName,
-    requests: Vec<DuePageRequest>,
-    now: Timestamp,
-) -> Vec<Page> {
-    let terms: BTreeMap<GroupId, u64> = source.led().into_iter().collect();
-    let read = |request: DuePageRequest| {
-        let (source, queue, term) = (&source, queue.clone(), terms.get(&request.group).copied());
-        async move {
-            let DuePageRequest { group, from, limit } = request;
-            if term.is_none() {
-                return Page { request, term, rows: Vec::new(), later: None };
-            }
-            let (rows, later) = source.due_page(group, queue, from, now, limit).await;
-            Page { request, term, rows, later }
-        }
-    };
-    join_all(requests.into_iter().map(read)).await
 }

@@ -13,10 +13,11 @@ use convoy_message::address::{Address, ReversePath};
 use convoy_message::{
     Class, Envelope, Notify, Outcome, Recipient, Record, RequireTls, Schedule, Span,
 };
-use convoy_state::api::{DeliverySource, InDoubtHandle, ReportError, TrackInDoubt};
+use convoy_state::api::{DeliverySource, InDoubtHandle, LanePage, ReportError, TrackInDoubt};
 use convoy_state::codec;
 use convoy_state::excerpt::Excerpt;
 use convoy_state::meta::model::Cluster;
+use convoy_state::lane::{DueLanes, Lane, LaneRead};
 use convoy_state::model::{
     Arrivals, AttemptReport, BodyFault, Due, DueCursor, FinalDot, LoadedMessage, OpenRecipient,
     PauseRules, Stored, Wake,
@@ -45,6 +46,7 @@ pub(crate) struct State {
     pub(crate) peak_in_doubt: usize,
     wakes: Vec<Wake>,
     next: u64,
+    priority_changes: u64,
 }
 
 impl State {
@@ -153,7 +155,8 @@ impl FakeQueue {
         let tells = *self.sends_arrivals.lock();
         for (number, recipient) in (0..).zip(&stored.envelope.recipients) {
             let queue = recipient.queue.clone();
-            let rows = vec![Due { at: due, locator, recipient: number }];
+            let lane = lane(&stored, &stored.waiting[usize::from(number)]);
+            let rows = vec![Due { at: due, locator, recipient: number, lane }];
             let arrivals = tells.then_some(Arrivals { term: TERM, rows });
             state.wakes.push(Wake { group: GROUP, queue, due, is_new: true, arrivals });
         }
@@ -169,6 +172,17 @@ impl FakeQueue {
         let mut state = self.state.lock();
         let (stored, _) = state.messages.get_mut(&locator).unwrap();
         stored.waiting.iter_mut().for_each(|waiting| waiting.due = due);
+    }
+
+    /// Changes the priority of a message with one recipient, as `mtactl set priority` does.
+    pub(crate) fn set_priority(&self, locator: Locator, priority: u8) {
+        let mut state = self.state.lock();
+        let (stored, _) = state.messages.get_mut(&locator).unwrap();
+        stored.waiting[0].priority = priority;
+        let (queue, due) = (stored.envelope.recipients[0].queue.clone(), stored.waiting[0].due);
+        state.priority_changes += 1;
+        state.wakes.push(Wake { group: GROUP, queue, due, is_new: false, arrivals: None });
+        self.woken.notify_one();
     }
 
     /// Applies `change` to each pending recipient of a message.
@@ -220,7 +234,12 @@ impl FakeQueue {
                 let recipient = &stored.envelope.recipients[usize::from(waiting.recipient)];
                 if recipient.queue == *queue {
                     let (at, recipient) = (waiting.due, waiting.recipient);
-                    rows.push(Due { at, locator: *locator, recipient });
+                    rows.push(Due {
+                        at,
+                        locator: *locator,
+                        recipient,
+                        lane: lane(stored, waiting),
+                    });
                 }
             }
         }
@@ -261,6 +280,32 @@ impl FakeQueue {
         self.changed.notify_waiters();
         self.woken.notify_one();
     }
+}
+
+fn lane(Stored { envelope, .. }: &Stored, waiting: &OpenRecipient) -> Lane {
+    let [tenant, job] = [&envelope.tenant, &envelope.job].map(Option::as_deref);
+    Lane::new(waiting.priority, tenant.unwrap_or_default(), job.unwrap_or_default())
+}
+
+/// The lanes among `rows`, which are in due order, as the store finds them.
+pub(crate) fn due_lanes(mut rows: Vec<Due>, from: Timestamp, now: Timestamp) -> DueLanes {
+    rows.retain(|row| !row.lane.is_default() && row.at >= from);
+    let later = rows.iter().map(|row| row.at).find(|at| *at > now);
+    let mut lanes = BTreeMap::new();
+    lanes.extend(rows.into_iter().rev().filter(|row| row.at <= now).map(|row| (row.lane, row.at)));
+    DueLanes { lanes: lanes.into_iter().collect(), later }
+}
+
+/// One page of `rows`, which are in due order, as the store reads it.
+pub(crate) fn lane_page<'a>(
+    rows: impl IntoIterator<Item = &'a Due>,
+    read: &LaneRead,
+    now: Timestamp,
+) -> LanePage {
+    let wanted = |row: &&Due| row.lane == read.lane && DueCursor::from(*row) >= read.from;
+    let rows = rows.into_iter().filter(wanted).take(read.limit).cloned();
+    let (due, later): (Vec<_>, Vec<_>) = rows.partition(|row| row.at <= now);
+    (due, later.first().map(|row| row.at))
 }
 
 impl TrackInDoubt for FakeQueue {
@@ -325,15 +370,33 @@ impl DeliverySource for FakeQueue {
         now: Timestamp,
         limit: usize,
     ) -> BoxFuture<'_, (Vec<Due>, Option<Timestamp>)> {
-        let later = self.rows(&queue).into_iter().map(|row| row.at).find(|at| *at > now);
-        let due = self.due(group, queue, from.at, now, usize::MAX);
-        due.map(move |mut rows| {
-            rows.retain(|row| DueCursor::from(row) >= from);
-            rows.truncate(limit);
-            let later = later.filter(|_| rows.len() < limit);
-            (rows, later)
-        })
-        .boxed()
+        let read = LaneRead { lane: Lane::default(), from, limit };
+        self.lane_pages(group, queue, vec![read], now).map(|mut pages| pages.remove(0)).boxed()
+    }
+
+    fn due_lanes(
+        &self,
+        _: GroupId,
+        queue: QueueName,
+        from: Timestamp,
+        now: Timestamp,
+    ) -> BoxFuture<'_, DueLanes> {
+        std::future::ready(due_lanes(self.rows(&queue), from, now)).boxed()
+    }
+
+    fn lane_pages(
+        &self,
+        group: GroupId,
+        queue: QueueName,
+        reads: Vec<LaneRead>,
+        now: Timestamp,
+    ) -> BoxFuture<'_, Vec<LanePage>> {
+        let rows = self.due(group, queue, Timestamp(0), Timestamp(u64::MAX), usize::MAX);
+        rows.map(move |rows| reads.iter().map(|read| lane_page(&rows, read, now)).collect()).boxed()
+    }
+
+    fn priority_changes(&self, _: &QueueName) -> u64 {
+        self.state.lock().priority_changes
     }
 
     fn first_received(&self, _: GroupId) -> BoxFuture<'_, Option<Timestamp>> {
@@ -474,7 +537,7 @@ impl Message<'_> {
             let address = Address::parse(to).unwrap();
             let domain = self.queue_domain.map_or_else(|| address.domain_key(), str::to_owned);
             let queue = QueueName { domain, vmta: self.vmta.to_owned() };
-            Recipient { address, notify: self.notify, orcpt: None, queue }
+            Recipient { address, notify: self.notify, orcpt: None, queue, priority: None }
         };
         let recipients: Vec<_> = self.to.iter().map(recipient).collect();
         let waiting = |recipient| OpenRecipient {
@@ -485,6 +548,7 @@ impl Message<'_> {
             last: None,
             held: false,
             unknown: None,
+            priority: convoy_message::priority::DEFAULT,
         };
         let count = u16::try_from(recipients.len()).unwrap();
         let id = MessageId::new(received_at, u128::from(locator.index));

@@ -1,6 +1,7 @@
 mod alternatives;
 mod content;
 mod egress;
+mod fairness;
 mod faults;
 mod http_delivery;
 mod local_delivery;

@@ -22,8 +22,7 @@ impl Destination {
         path: Box<DeliveryPath>,
         ctx: &mut Context<Self>,
     ) {
-        self.ready.clear();
-        self.reader.rewind();
+        self.lanes.restart(|_| false);
         self.sweeping = true;
         let (bounces_all, is_ordered) = (failure.bounces_all(), failure.is_from_pattern());
         let sweep = Sweep::after_failure(
@@ -53,7 +52,7 @@ impl Destination {
             outcome: failure.while_waiting(),
             wait: self.reachability.until().unwrap_or_default().since(Timestamp::now()),
         };
-        let groups = self.reader.groups();
+        let groups = self.lanes.groups();
         let decides = matches!(failure, QueueFailure::Bounce { .. } | QueueFailure::BounceQueue(_));
         let is_due = decides || self.sweep_hold.is_none_or(|hold| hold <= monotonic());
         let running = async move {
@@ -82,7 +81,7 @@ impl Destination {
 
     /// Moves all mail, including messages that are not yet due, to the reroute targets.
     pub(super) fn reroute(&mut self, ctx: &mut Context<Self>) {
-        if !std::mem::take(&mut self.must_move) && self.ready.is_empty() {
+        if !std::mem::take(&mut self.must_move) && self.lanes.ready() == 0 {
             return;
         }
         let sweep = Sweep::rerouting(
@@ -98,11 +97,10 @@ impl Destination {
     /// Runs a sweep that moves mail. `how` describes the target in the queue event that operators
     /// see.
     pub(super) fn move_all(&mut self, sweep: Sweep, how: String, ctx: &mut Context<Self>) {
-        self.ready.clear();
-        self.reader.rewind();
+        self.lanes.restart(|_| false);
         self.shared.schedule.no_source.remove(&self.queue);
         self.sweeping = true;
-        let moving = sweep.run(self.reader.groups()).into_actor(self);
+        let moving = sweep.run(self.lanes.groups()).into_actor(self);
         ctx.spawn(moving.map(move |SweepResult { done: moved, .. }, this, ctx| {
             this.sweeping = false;
             if moved == 0 {

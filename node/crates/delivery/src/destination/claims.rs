@@ -6,10 +6,12 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use convoy_base::id::Locator;
+use convoy_state::lane::Lane;
 use parking_lot::Mutex;
 
 /// A recipient of a stored message.
@@ -17,10 +19,18 @@ pub(crate) type Key = (Locator, u16);
 
 /// Identifies the owner of a claim, to distinguish a queue's own sessions from other claimants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ClaimOwner(u64);
+pub(crate) struct ClaimOwner(u64, u64);
+
+impl ClaimOwner {
+    /// The owner for one lane of the same queue. Each lane is a different owner, so that it reads
+    /// a recipient again that was in flight for another lane when its priority changed.
+    pub(crate) fn of_lane(self, lane: &Lane) -> Self {
+        Self(self.0, BuildHasherDefault::<DefaultHasher>::new().hash_one(lane))
+    }
+}
 
 /// The owner id used for every claim that is not made by a `QueueReader`.
-const ANONYMOUS: ClaimOwner = ClaimOwner(0);
+const ANONYMOUS: ClaimOwner = ClaimOwner(0, 0);
 
 /// All claims of a node, one per recipient in flight. The connection limits bound their number.
 #[derive(Debug, Default)]
@@ -32,7 +42,7 @@ pub(crate) struct Claims {
 impl Claims {
     /// Allocates a new owner id for a queue reader.
     pub(crate) fn new_owner(&self) -> ClaimOwner {
-        ClaimOwner(self.holders.fetch_add(1, Ordering::Relaxed) + 1)
+        ClaimOwner(self.holders.fetch_add(1, Ordering::Relaxed) + 1, 0)
     }
 
     /// Claims the unclaimed ones among `recipients`. Returns `None` if all of them are already

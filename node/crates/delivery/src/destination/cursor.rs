@@ -1,4 +1,4 @@
-//! The read cursor of a queue: one position per partition, so that rows are not read twice and
+//! The read cursor of a lane: one position per partition, so that rows are not read twice and
 //! memory use does not grow with the queue.
 
 use std::collections::{BTreeMap, HashMap};
@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_state::model::{Arrivals, Due, DueCursor};
+use convoy_state::lane::Lane;
+use convoy_state::model::{Due, DueCursor};
 
 use super::claims::{Claim, ClaimOwner, Claims, Key};
 use crate::limits::VolumeCharge;
 
 /// Number of rows requested per page.
-const PAGE_ROWS: usize = 128;
+pub(super) const PAGE_ROWS: usize = 128;
 /// Maximum number of extra rows requested so that all recipients of one message fit in a page.
 const EXTRA_ROWS_MAX: usize = 4096;
 /// Maximum number of recipients of paused jobs that are remembered after the cursor has passed
@@ -27,6 +28,8 @@ pub(crate) struct Batch {
     pub(crate) term: u64,
     /// The due time of the recipients.
     pub(crate) due: Timestamp,
+    /// The lane from which the recipients were read.
+    pub(crate) lane: Lane,
     /// The claim on the message's recipients.
     pub(crate) claim: Claim,
     /// The message size, or 0 if no limit depends on it.
@@ -37,8 +40,8 @@ pub(crate) struct Batch {
 
 impl Batch {
     /// Creates a batch whose message size is not known.
-    pub(crate) const fn new(term: u64, due: Timestamp, claim: Claim) -> Self {
-        Self { term, due, claim, size_bytes: 0, volumes: Vec::new() }
+    pub(crate) fn new(term: u64, due: Timestamp, claim: Claim) -> Self {
+        Self { term, due, lane: Lane::default(), claim, size_bytes: 0, volumes: Vec::new() }
     }
 
     /// Keeps the batch's data volume charges from being refunded, because the message was delivered
@@ -101,12 +104,13 @@ impl Page {
     }
 }
 
-/// Reads one queue, with a cursor for each partition in which it has work.
+/// Reads one lane of a queue, with a cursor for each partition in which it has work.
 #[derive(Debug)]
 pub(crate) struct QueueReader {
     claims: Arc<Claims>,
     holder: ClaimOwner,
-    cursors: BTreeMap<GroupId, Cursor>,
+    /// Boxed, because a map allocates room for several values and a queue may have many lanes.
+    cursors: BTreeMap<GroupId, Box<Cursor>>,
     /// For each partition, the earliest due time of rows that were skipped because another owner
     /// had claimed them. The reader is not notified when such a claim ends.
     foreign_claims: BTreeMap<GroupId, Timestamp>,
@@ -119,11 +123,17 @@ impl QueueReader {
         Self { claims, holder, cursors, foreign_claims }
     }
 
+    /// Creates a reader for another lane of the same queue.
+    pub(crate) fn for_lane(&self, lane: &Lane) -> Self {
+        let (claims, holder) = (Arc::clone(&self.claims), self.holder.of_lane(lane));
+        Self { claims, holder, cursors: BTreeMap::new(), foreign_claims: BTreeMap::new() }
+    }
+
     /// Records new work, given either as a due time or as the position of a message that is still
     /// due.
     pub(crate) fn add_work(&mut self, group: GroupId, work: impl Into<DueCursor>) {
         let work = work.into();
-        let cursor = self.cursors.entry(group).or_insert_with(|| Cursor::new(work));
+        let cursor = self.cursors.entry(group).or_insert_with(|| Box::new(Cursor::new(work)));
         cursor.from = cursor.from.min(work);
         cursor.add_work(work);
     }
@@ -146,14 +156,14 @@ impl QueueReader {
         }
     }
 
-    /// The page requests for all partitions that have rows due. `in_flight` is the number of this
-    /// queue's recipients that have been handed out but are still in the store.
-    pub(crate) fn requests(&mut self, now: Timestamp, in_flight: usize) -> Vec<DuePageRequest> {
+    /// The page requests for all partitions that have rows due. `rows` should allow for the
+    /// recipients that have been handed out but are still in the store.
+    pub(crate) fn requests(&mut self, now: Timestamp, rows: usize) -> Vec<DuePageRequest> {
         let mut requests = Vec::new();
         for (group, cursor) in &mut self.cursors {
             if matches!(cursor.more, NextRead::At(at) if at <= now) {
                 cursor.noted = None;
-                let limit = PAGE_ROWS + cursor.extra + in_flight + cursor.paused_ahead();
+                let limit = rows + cursor.extra + cursor.paused_ahead();
                 requests.push(DuePageRequest { group: *group, from: cursor.from, limit });
             }
         }
@@ -209,22 +219,24 @@ impl QueueReader {
     pub(crate) fn claim_arrivals(
         &mut self,
         group: GroupId,
-        arrivals: &Arrivals,
+        term: u64,
+        rows: &[Due],
         now: Timestamp,
         batch_max: usize,
     ) -> Option<Vec<Batch>> {
-        let places = || arrivals.rows.iter().map(DueCursor::from);
+        let places = || rows.iter().map(DueCursor::from);
         let (first, last) = (places().min()?, places().max()?);
         if last.at > now || self.next().is_some_and(|at| at <= now) {
             return None;
         }
-        let cursor = self.cursors.entry(group).or_insert_with(|| Cursor::new(last.at.into()));
+        let cursor =
+            self.cursors.entry(group).or_insert_with(|| Box::new(Cursor::new(last.at.into())));
         if first <= cursor.seen {
             return None;
         }
-        let rows: Vec<&Due> = arrivals.rows.iter().collect();
+        let rows: Vec<&Due> = rows.iter().collect();
         let mut taken = ClaimedRows::default();
-        taken.claim((&self.claims, self.holder), arrivals.term, &rows, batch_max);
+        taken.claim((&self.claims, self.holder), term, &rows, batch_max);
         if taken.foreign_claims.is_some() {
             // The task that moved these recipients into this queue still holds its claim. It will
             // release the claim shortly, but without notifying this reader.
@@ -249,25 +261,12 @@ impl QueueReader {
 
     /// The earliest time at which there is more to read.
     pub(crate) fn next(&self) -> Option<Timestamp> {
-        let at = |cursor: &Cursor| match cursor.more {
-            NextRead::At(at) => Some(at),
-            NextRead::Never => None,
-        };
-        self.cursors.values().filter_map(at).min()
+        self.cursors.values().filter_map(|cursor| cursor.next()).min()
     }
 
     /// Per partition, the earliest time at which there is more to read.
     pub(crate) fn due_times(&self) -> BTreeMap<GroupId, Timestamp> {
-        let at = |(group, cursor): (&GroupId, &Cursor)| match cursor.more {
-            NextRead::At(at) => Some((*group, at)),
-            NextRead::Never => None,
-        };
-        self.cursors.iter().filter_map(at).collect()
-    }
-
-    /// The partitions in which the queue has or had work.
-    pub(crate) fn groups(&self) -> Vec<GroupId> {
-        self.cursors.keys().copied().collect()
+        self.cursors.iter().filter_map(|(group, cursor)| Some((*group, cursor.next()?))).collect()
     }
 }
 
@@ -305,7 +304,9 @@ impl ClaimedRows {
                     self.foreign_claims =
                         Some(self.foreign_claims.map_or(due, |first| first.min(due)));
                 }
-                self.batches.extend(claim.map(|claim| Batch::new(term, due, claim)));
+                let batch =
+                    |claim| Batch { lane: part[0].lane.clone(), ..Batch::new(term, due, claim) };
+                self.batches.extend(claim.map(batch));
             }
         }
     }
@@ -324,6 +325,13 @@ impl Cursor {
             more: NextRead::Never,
             extra: 0,
             noted: None,
+        }
+    }
+
+    const fn next(&self) -> Option<Timestamp> {
+        match self.more {
+            NextRead::At(at) => Some(at),
+            NextRead::Never => None,
         }
     }
 
@@ -350,9 +358,11 @@ impl Cursor {
     fn advance(&mut self, page: &Page, nothing_new: bool) {
         if let Some(last) = page.rows.last() {
             let next = DueCursor::from(last);
-            let stuck = nothing_new && page.is_full() && next == self.from;
+            if nothing_new && page.is_full() && next == self.from {
+                // The page holds only claimed recipients of one message, so read a longer one.
+                self.extra = page.request.limit;
+            }
             self.seen = self.seen.max(next);
-            let next = if stuck { Timestamp(last.at.0 + 1).into() } else { next };
             // Do not move past work that was added during the read: it may be due before the end of
             // the page and yet be missing from it.
             self.move_to(self.noted.map_or(next, |noted| noted.min(next)));

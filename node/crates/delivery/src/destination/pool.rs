@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::GroupId;
+use convoy_state::lane::Lane;
 use tokio::sync::mpsc;
 
 use super::claims::Key;
@@ -16,11 +17,15 @@ use crate::session::MAX_IN_DOUBT;
 /// Maximum batches assigned to one session: one that is finishing, one pipelined after it, and one
 /// to start when the first has finished.
 const MAX_ASSIGNED: usize = 3;
+/// Sessions get no batches in advance while a batch takes longer than this on average. Urgent mail
+/// thus waits less than a second for the two batches that a session may hold in advance.
+const SLOW_BATCH: Duration = Duration::from_millis(400);
 
 /// A batch that has been assigned to a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AssignedBatch {
     pub(super) group: GroupId,
+    pub(super) lane: Lane,
     pub(super) due: Timestamp,
     pub(super) recipients: Vec<Key>,
 }
@@ -49,6 +54,8 @@ pub(super) struct PooledSession {
     is_open: bool,
     /// The batches assigned to the session, oldest first.
     tasks: VecDeque<AssignedBatch>,
+    /// When the session began its oldest batch.
+    began: Instant,
     /// How many batches the session has been given in total.
     given: u32,
     /// The session's source address, if limits depend on it.
@@ -61,6 +68,7 @@ impl PooledSession {
     fn give(&mut self, batch: Batch) -> Result<(), Batch> {
         let task = AssignedBatch {
             group: batch.claim.locator.group,
+            lane: batch.lane.clone(),
             due: batch.due,
             recipients: batch.claim.recipients.iter().map(|r| (batch.claim.locator, *r)).collect(),
         };
@@ -70,6 +78,9 @@ impl PooledSession {
         };
         self.state = if given.is_ok() { State::Busy } else { State::Leaving };
         if given.is_ok() {
+            if self.tasks.is_empty() {
+                self.began = monotonic();
+            }
             self.tasks.push_back(task);
             self.given = self.given.saturating_add(1);
         }
@@ -91,6 +102,8 @@ pub(super) struct SessionPool {
     /// Sorted by session number. A `Vec` suits this, since every event scans all sessions.
     slots: Vec<PooledSession>,
     next: u64,
+    /// The moving average of the time that a session takes for a batch.
+    batch_time: Option<Duration>,
 }
 
 impl SessionPool {
@@ -116,6 +129,7 @@ impl SessionPool {
             state: State::Opening,
             is_open: false,
             tasks: VecDeque::new(),
+            began: monotonic(),
             given: 0,
             source: None,
             recent_recipients: [0; MAX_IN_DOUBT],
@@ -167,6 +181,9 @@ impl SessionPool {
     /// per connection. Sessions whose source address has its own limits are excluded: a batch is
     /// charged to those limits when it is assigned, so it must not be sent later.
     pub(super) fn prefetchable(&self, max_messages: Option<u32>) -> Vec<(u64, Option<IpAddr>)> {
+        if self.batch_time.is_some_and(|time| time > SLOW_BATCH) {
+            return Vec::new();
+        }
         let can = |slot: &PooledSession| {
             let allowed = max_messages.is_none_or(|max_messages| slot.given < max_messages);
             let is_free = slot.source.is_none() && slot.tasks.len() < MAX_ASSIGNED;
@@ -211,6 +228,9 @@ impl SessionPool {
         }
         slot.recent_recipients.rotate_right(1);
         slot.recent_recipients[0] = task.as_ref().map_or(0, |task| task.recipients.len());
+        let now = monotonic();
+        let time = now.saturating_duration_since(std::mem::replace(&mut slot.began, now));
+        self.batch_time = Some(self.batch_time.map_or(time, |mean| (mean * 7 + time) / 8));
         task
     }
 

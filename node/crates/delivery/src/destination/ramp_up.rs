@@ -9,7 +9,7 @@ use convoy_base::clock::Instant;
 /// How long batches may wait for busy connections before more are opened.
 const PATIENCE: Duration = Duration::from_millis(100);
 /// The number of waiting batches at which more connections are opened at once.
-const BACKLOG: usize = super::READY_LOW;
+const BACKLOG: usize = super::BACKLOG_BATCHES;
 
 /// Tracks since when batches have been waiting for working connections without interruption.
 #[derive(Debug, Default)]

@@ -1,12 +1,10 @@
 //! Rate limiting for a queue: decides whether its recipient and data volume limits allow a message
 //! now, and tells the other nodes when the queue has no use for its share of a limit.
 
-use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
 use convoy_base::clock::{Instant, monotonic};
 use convoy_base::id::Locator;
 use convoy_state::api::DeliverySource;
@@ -38,9 +36,8 @@ impl Destination {
             || !self.limits.charged_upfront.is_empty();
         let source = &self.shared.store.source;
         let may_begin = |batch: &Batch| source.may_begin(batch.claim.locator.group, batch.term);
-        if is_limited && self.ready.front().is_some_and(|batch| !may_begin(batch)) {
-            self.ready.retain(may_begin);
-            self.reader.rewind();
+        if is_limited && self.lanes.peek().is_some_and(|batch| !may_begin(batch)) {
+            self.lanes.restart(may_begin);
             self.read_hold = Some(monotonic() + REREAD_DELAY);
         }
     }
@@ -119,30 +116,15 @@ impl Destination {
 
     /// Whether mail is waiting because other nodes hold all of a message rate.
     fn awaits_turn(&self) -> bool {
-        !self.ready.is_empty()
+        self.lanes.ready() > 0
             && self.limits.messages.iter().any(|bound| self.shared.limits.lacks_share(bound))
-    }
-
-    /// Looks up the message size of each batch, then adds the batches to the ready list.
-    pub(super) fn load_sizes(&mut self, batches: VecDeque<Batch>, ctx: &mut Context<Self>) {
-        if batches.is_empty() {
-            return;
-        }
-        self.reading = true;
-        let loading = with_sizes(Arc::clone(&self.shared.store.source), batches);
-        ctx.spawn(loading.into_actor(self).map(|batches, this, ctx| {
-            this.reading = false;
-            this.ready.extend(batches);
-            this.pump(ctx);
-        }));
     }
 
     /// Discards the ready batches so that they are read again with their sizes, after a volume
     /// limit was added.
     pub(super) fn reload_with_sizes(&mut self) {
-        if !self.ready.is_empty() {
-            self.ready.clear();
-            self.reader.rewind();
+        if self.lanes.ready() > 0 {
+            self.lanes.restart(|_| false);
         }
     }
 }
@@ -160,10 +142,10 @@ pub(super) async fn await_connect_shares(limits: &Limits, bounds: &[LimitSpec]) 
 }
 
 /// Looks up the size of each message without reading its body.
-async fn with_sizes(
+pub(super) async fn with_sizes(
     source: Arc<dyn DeliverySource>,
-    mut batches: VecDeque<Batch>,
-) -> VecDeque<Batch> {
+    mut batches: Vec<Batch>,
+) -> Vec<Batch> {
     // Batches of the same message are adjacent, so remember the last size.
     let mut last: Option<(Locator, u32)> = None;
     for batch in &mut batches {

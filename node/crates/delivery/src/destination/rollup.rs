@@ -37,7 +37,7 @@ impl Destination {
             RollupStatus::Here => true,
             RollupStatus::HereUntil(until) if monotonic() < until => true,
             // No lookup is needed while there is nothing to send.
-            RollupStatus::HereUntil(_) | RollupStatus::Unknown if self.ready.is_empty() => true,
+            RollupStatus::HereUntil(_) | RollupStatus::Unknown if self.lanes.ready() == 0 => true,
             RollupStatus::HereUntil(_) | RollupStatus::Unknown => {
                 self.find_rollup(ctx);
                 false

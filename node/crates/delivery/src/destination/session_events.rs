@@ -59,16 +59,16 @@ impl Destination {
         self.must_move |= !self.reroute_targets.is_empty();
         match (result, key) {
             (BatchEnd::Reported { later: Some(later) }, Some(key)) => {
-                self.reader.add_work(key.group, later);
+                self.lanes.add_work(key.group, later);
             }
             (BatchEnd::Reported { .. }, _) | (BatchEnd::JobPaused, None) => {}
             (BatchEnd::JobPaused, Some(key)) => {
                 self.has_paused = true;
-                self.reader.skip_paused(key.group, key.due, &key.recipients);
+                self.lanes.skip_paused(&key.lane, key.group, key.due, &key.recipients);
             }
             (BatchEnd::NotTried, key) => self.read_again(key),
             (BatchEnd::Lost, _) => {
-                self.reader.rewind();
+                self.lanes.rewind();
                 self.read_hold = Some(monotonic() + PAUSE);
             }
         }
@@ -78,9 +78,9 @@ impl Destination {
     /// batches, because the earlier rows may mostly belong to a paused job and would be read for
     /// nothing.
     fn read_again(&mut self, left: impl IntoIterator<Item = AssignedBatch>) {
-        for AssignedBatch { group, due: at, recipients } in left {
+        for AssignedBatch { group, lane, due: at, recipients } in left {
             let message = recipients.first().map(|(message, _)| *message);
-            self.reader.add_work(group, DueCursor { at, message });
+            self.lanes.add_lane_work(&lane, group, DueCursor { at, message });
         }
     }
 
@@ -89,7 +89,7 @@ impl Destination {
         let left = self.sessions.remove(number);
         let had_batch = !left.is_empty();
         self.read_again(left);
-        let has_waited = self.ready.is_empty() || self.message_hold.is_some();
+        let has_waited = self.lanes.ready() == 0 || self.message_hold.is_some();
         match end {
             SessionEnd::Finished => {}
             SessionEnd::PassedOn => self.linger_until = Some(monotonic() + MIN_IDLE),
@@ -183,7 +183,7 @@ impl Destination {
         let row = record::of_queue(&self.config, &self.settings, &self.queue, path, outcome, now);
         let led: Vec<GroupId> =
             self.shared.store.source.led().into_iter().map(|(group, _)| group).collect();
-        let of_queue = self.reader.groups().into_iter().find(|group| led.contains(group));
+        let of_queue = self.lanes.groups().into_iter().find(|group| led.contains(group));
         let (Some(row), Some(group)) = (row, of_queue) else { return };
         let work = Arc::clone(&self.shared.store.source);
         let recording = async move {

@@ -250,6 +250,7 @@ pub(crate) fn internal_envelope(
         address: to.clone(),
         notify: Notify::Never,
         orcpt: None,
+        priority: None,
         queue: QueueName { domain, vmta: DEFAULT_VMTA.to_owned() },
     };
     let body_type = if body.is_ascii() { BodyType::SevenBit } else { BodyType::EightBitMime };

@@ -14,7 +14,7 @@ impl Rows {
     fn add(&mut self, at: u64, index: u64, recipients: u16) {
         let locator = Locator { group: GROUP, index, slot: 0 };
         for recipient in 0..recipients {
-            self.0.insert(Due { at: Timestamp(at), locator, recipient });
+            self.0.insert(Due { at: Timestamp(at), locator, recipient, lane: Lane::default() });
         }
     }
 
@@ -32,7 +32,7 @@ impl Rows {
     }
 
     fn read(&self, reader: &mut QueueReader, now: u64, in_flight: usize) -> Vec<Batch> {
-        let requests = reader.requests(Timestamp(now), in_flight);
+        let requests = reader.requests(Timestamp(now), PAGE_ROWS + in_flight);
         requests.into_iter().flat_map(|r| reader.take(&self.page(r, now), 100)).collect()
     }
 }
@@ -66,7 +66,7 @@ fn batches_are_split_at_the_recipient_limit_of_a_transaction() {
     let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 5);
     reader.add_work(GROUP, Timestamp(5));
-    let request = reader.requests(Timestamp(5), 0)[0];
+    let request = reader.requests(Timestamp(5), PAGE_ROWS)[0];
     let batches = reader.take(&rows.page(request, 5), 2);
     assert_eq!(batches.iter().map(|b| b.claim.recipients.len()).collect::<Vec<_>>(), [2, 2, 1]);
 }
@@ -82,7 +82,7 @@ fn a_message_is_not_split_at_a_page_boundary() {
         let mut held: Vec<Batch> = Vec::new();
         for _ in 0..100 {
             let in_flight = recipients(&held);
-            for request in reader.requests(Timestamp(6), in_flight) {
+            for request in reader.requests(Timestamp(6), PAGE_ROWS + in_flight) {
                 held.extend(reader.take(&rows.page(request, 6), batch_max));
             }
         }
@@ -159,7 +159,7 @@ fn mail_due_at_the_same_time_as_a_large_paused_job_is_found() {
     reader.add_work(GROUP, Timestamp(5));
     let (mut looks, mut most, mut sent, mut given_back) = (0, 0, 0, 0);
     while reader.next().is_some() {
-        let requests = reader.requests(Timestamp(6), 0);
+        let requests = reader.requests(Timestamp(6), PAGE_ROWS);
         most = requests.iter().map(|request| request.limit).fold(most, usize::max);
         let pages = requests.into_iter().map(|request| rows.page(request, 6));
         let batches: Vec<_> = pages.flat_map(|page| reader.take(&page, 100)).collect();
@@ -212,10 +212,10 @@ fn earlier_work_moves_the_cursor_back_and_a_lost_partition_is_dropped() {
     reader.add_work(GROUP, Timestamp(20));
     assert_eq!(recipients(&rows.read(&mut reader, 60, 1)), 1);
     reader.rewind();
-    let request = reader.requests(Timestamp(60), 0)[0];
+    let request = reader.requests(Timestamp(60), PAGE_ROWS)[0];
     let lost = Page { term: None, ..rows.page(request, 60) };
     assert!(reader.take(&lost, 10).is_empty());
-    assert!(reader.groups().is_empty());
+    assert!(reader.cursors.is_empty());
 }
 
 #[test]
@@ -223,7 +223,7 @@ fn work_added_during_a_page_read_is_not_lost() {
     let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 1);
     reader.add_work(GROUP, Timestamp(5));
-    let request = reader.requests(Timestamp(6), 0)[0];
+    let request = reader.requests(Timestamp(6), PAGE_ROWS)[0];
     let page = rows.page(request, 6);
     rows.add(6, 2, 1);
     reader.add_work(GROUP, Timestamp(6));
@@ -241,7 +241,7 @@ fn a_message_committed_out_of_due_order_is_not_skipped() {
     rows.add(5, 1, 1);
     rows.add(9, 2, 1);
     reader.add_work(GROUP, Timestamp(5));
-    let request = reader.requests(Timestamp(9), 0)[0];
+    let request = reader.requests(Timestamp(9), PAGE_ROWS)[0];
     let page = rows.page(request, 9);
     // This message was received earlier but committed later, for example because it is larger.
     rows.add(7, 3, 1);
@@ -259,7 +259,7 @@ fn work_added_during_a_read_that_finds_no_leadership_is_read_again() {
     let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 1);
     reader.add_work(GROUP, Timestamp(5));
-    let request = reader.requests(Timestamp(5), 0)[0];
+    let request = reader.requests(Timestamp(5), PAGE_ROWS)[0];
     let lost = Page { term: None, rows: Vec::new(), ..rows.page(request, 5) };
     // The node becomes leader again and is notified of all queued work.
     reader.add_work(GROUP, Timestamp(5));
@@ -271,15 +271,17 @@ fn work_added_during_a_read_that_finds_no_leadership_is_read_again() {
 fn new_arrivals_bypass_the_page_read_unless_earlier_rows_are_pending() {
     let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 2);
-    let all = |rows: &Rows| Arrivals { term: 7, rows: rows.0.iter().cloned().collect() };
-    let taken = reader.claim_arrivals(GROUP, &all(&rows), Timestamp(9), 100).unwrap();
+    let all = |rows: &Rows| Vec::from_iter(rows.0.iter().cloned());
+    let taken = reader.claim_arrivals(GROUP, 7, &all(&rows), Timestamp(9), 100).unwrap();
     assert_eq!((taken.len(), recipients(&taken), taken[0].term), (1, 2, 7));
     assert_eq!(reader.next(), None, "there is nothing to read");
     drop(taken);
     let arrive = |reader: &mut QueueReader, at| {
         let mut new = Rows::default();
         new.add(at, 3, 1);
-        reader.claim_arrivals(GROUP, &all(&new), Timestamp(9), 100).map(|taken| recipients(&taken))
+        reader
+            .claim_arrivals(GROUP, 7, &all(&new), Timestamp(9), 100)
+            .map(|taken| recipients(&taken))
     };
     assert_eq!(arrive(&mut reader, 5), Some(1), "a different message with the same due time");
     assert_eq!(arrive(&mut reader, 5), None, "the row was just handed out");
@@ -299,9 +301,9 @@ fn new_arrivals_bypass_the_page_read_unless_earlier_rows_are_pending() {
 fn new_arrivals_claimed_by_another_owner_are_read_from_the_store() {
     let (mut rows, mut reader) = (Rows::default(), reader());
     rows.add(5, 1, 2);
-    let arrivals = Arrivals { term: 7, rows: rows.0.iter().cloned().collect() };
-    let held = reader.claims.take(arrivals.rows[0].locator, [0]);
-    assert!(reader.claim_arrivals(GROUP, &arrivals, Timestamp(9), 100).is_none());
+    let arrivals = Vec::from_iter(rows.0.iter().cloned());
+    let held = reader.claims.take(arrivals[0].locator, [0]);
+    assert!(reader.claim_arrivals(GROUP, 7, &arrivals, Timestamp(9), 100).is_none());
     drop(held);
     reader.add_work(GROUP, Timestamp(5));
     assert_eq!(recipients(&rows.read(&mut reader, 9, 0)), 2);

@@ -113,6 +113,7 @@ mod tests {
                     last: Some(outcome.clone()),
                     held: false,
                     unknown: None,
+                    priority: convoy_message::priority::DEFAULT,
                 };
                 assert_eq!(source_of(&sources, &waiting), expected.map(address), "{reply}");
             }

@@ -85,6 +85,7 @@ pub(crate) mod tests {
             address: Address::parse(recipient).unwrap(),
             notify: Notify::Unspecified,
             orcpt: None,
+            priority: None,
             queue: QueueName { domain: String::new(), vmta: String::new() },
         };
         let sender = ReversePath::parse("A@Client.example").unwrap();

@@ -1,0 +1,431 @@
+//! The lanes of a queue that have mail due, each with its read cursor and its ready batches.
+//!
+//! Every recipient that is due and not in flight is in a ready batch, ahead of its lane's cursor,
+//! or covered by a pending search for lanes. A lane without mail due can therefore be forgotten.
+//! The default lane is kept, and takes no turns while it is the only one.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::GroupId;
+use convoy_state::lane::{DueLanes, Lane};
+use convoy_state::meta::directory::Directory;
+use convoy_state::model::{Arrivals, DueCursor};
+
+use super::claims::{Claims, Key};
+use super::cursor::{Batch, DuePageRequest, PAGE_ROWS, Page, QueueReader};
+use super::turns::Turns;
+
+/// High-water mark for the ready batches of a lane: above it, new recipients stay in the store
+/// until a page read reaches them.
+const READY_HIGH: usize = 128;
+/// Above this many ready batches in all lanes, a lane gives up its batches after its turn.
+const READY_MAX: usize = 16_384;
+/// The maximum number of lanes that are read together.
+const READ_LANES: usize = 64;
+/// The rows that the pages of all lanes share, per partition, and the minimum for one page.
+const SHARED_ROWS: usize = 4 * PAGE_ROWS;
+const MIN_PAGE_ROWS: usize = 4;
+
+/// The earliest time in each partition.
+type Times = BTreeMap<GroupId, Timestamp>;
+
+fn note(times: &mut Times, group: GroupId, at: Timestamp) {
+    let known = times.entry(group).or_insert(at);
+    *known = at.min(*known);
+}
+
+#[derive(Debug)]
+struct LaneState {
+    reader: QueueReader,
+    ready: VecDeque<Batch>,
+    is_reading: bool,
+}
+
+impl LaneState {
+    const fn new(reader: QueueReader) -> Self {
+        Self { reader, ready: VecDeque::new(), is_reading: false }
+    }
+
+    fn has_unread(&self, now: Timestamp) -> bool {
+        self.reader.next().is_some_and(|at| at <= now)
+    }
+
+    fn has_mail(&self, now: Timestamp) -> bool {
+        !self.ready.is_empty() || self.is_reading || self.has_unread(now)
+    }
+
+    /// Gives up the ready batches, to be read again.
+    fn release(&mut self) {
+        for Batch { due: at, claim, .. } in std::mem::take(&mut self.ready) {
+            let message = Some(claim.locator);
+            self.reader.add_work(claim.locator.group, DueCursor { at, message });
+        }
+    }
+}
+
+/// The mail of one queue between the store and the sessions.
+#[derive(Debug)]
+pub(super) struct Lanes {
+    default: LaneState,
+    others: HashMap<Lane, LaneState>,
+    turns: Turns,
+    directory: Directory,
+    /// The due time from which each partition must be searched for lanes.
+    searches: Times,
+    /// Possible work for the default lane, which gets it after the next search. If it got the work
+    /// at once, a stream of wake-ups could keep it at the head of the turns with nothing to send.
+    after_search: Times,
+    /// The other lanes that skipped rows because another owner had claimed them.
+    contested: HashSet<Lane>,
+    /// The last row that was read from any other lane. A notification of new mail up to this row
+    /// may be stale.
+    seen: BTreeMap<GroupId, DueCursor>,
+    /// The lanes that are being read.
+    reading: Vec<Lane>,
+    groups: BTreeSet<GroupId>,
+    ready: usize,
+    now: Timestamp,
+}
+
+impl Lanes {
+    pub(super) fn new(claims: Arc<Claims>, directory: Directory) -> Self {
+        Self {
+            default: LaneState::new(QueueReader::new(claims)),
+            others: HashMap::new(),
+            turns: Turns::default(),
+            directory,
+            searches: Times::new(),
+            after_search: Times::new(),
+            contested: HashSet::new(),
+            seen: BTreeMap::new(),
+            reading: Vec::new(),
+            groups: BTreeSet::new(),
+            ready: 0,
+            now: Timestamp(0),
+        }
+    }
+
+    /// Sets the time up to which mail is due.
+    pub(super) fn set_time(&mut self, now: Timestamp) {
+        let has_gone_back = now < std::mem::replace(&mut self.now, now);
+        if has_gone_back {
+            self.each(|_| {});
+        }
+    }
+
+    fn get(&self, lane: &Lane) -> Option<&LaneState> {
+        if lane.is_default() { Some(&self.default) } else { self.others.get(lane) }
+    }
+
+    /// Changes a lane, and then lets it take turns or forgets it.
+    fn update<T>(&mut self, lane: &Lane, change: impl FnOnce(&mut LaneState) -> T) -> T {
+        let state = if lane.is_default() {
+            &mut self.default
+        } else {
+            let new = || LaneState::new(self.default.reader.for_lane(lane));
+            self.others.entry(lane.clone()).or_insert_with(new)
+        };
+        self.ready -= state.ready.len();
+        let result = change(state);
+        self.ready += state.ready.len();
+        if lane.is_default() {
+            return result;
+        }
+        let is_contested = state.reader.has_foreign_claims();
+        if is_contested {
+            self.contested.insert(lane.clone());
+        } else {
+            self.contested.remove(lane);
+        }
+        if state.has_mail(self.now) {
+            self.turns.enter(lane);
+            return result;
+        }
+        for (group, later) in state.reader.due_times() {
+            note(&mut self.searches, group, later);
+        }
+        if !is_contested {
+            self.others.remove(lane);
+        }
+        result
+    }
+
+    fn each(&mut self, change: impl Fn(&mut LaneState)) {
+        let lanes: Vec<Lane> = self.others.keys().cloned().chain([Lane::default()]).collect();
+        for lane in &lanes {
+            self.update(lane, &change);
+        }
+    }
+
+    /// The lane whose turn it is. It may have to be read first.
+    fn first(&mut self) -> Option<Lane> {
+        let has_default = self.default.has_mail(self.now);
+        if self.others.is_empty() {
+            return has_default.then(Lane::default);
+        }
+        if has_default {
+            self.turns.enter(&Lane::default());
+        }
+        self.turns.first(|lane| match self.others.get(lane) {
+            Some(state) => state.has_mail(self.now),
+            None => has_default && lane.is_default(),
+        })
+    }
+
+    /// The partitions in which the queue has or had work.
+    pub(super) fn groups(&self) -> Vec<GroupId> {
+        self.groups.iter().copied().collect()
+    }
+
+    /// Whether any due mail is ready, being read or still to be read.
+    pub(super) fn has_due_mail(&self, now: Timestamp) -> bool {
+        let has_mail = |lane| self.others.get(lane).is_some_and(|state| state.has_mail(now));
+        self.default.has_mail(now)
+            || self.others.len() > self.contested.len()
+            || self.contested.iter().any(has_mail)
+            || self.searches.values().any(|at| *at <= now)
+    }
+
+    /// Per partition, the earliest time at which there is more to read.
+    pub(super) fn due_times(&self) -> Times {
+        let mut times = self.searches.clone();
+        for state in self.others.values().chain([&self.default]) {
+            for (group, at) in state.reader.due_times() {
+                note(&mut times, group, at);
+            }
+        }
+        times
+    }
+}
+
+// New work.
+
+impl Lanes {
+    /// Records work in unknown lanes that is due at `due` or later.
+    pub(super) fn add_work(&mut self, group: GroupId, due: Timestamp) {
+        self.groups.insert(group);
+        note(&mut self.searches, group, due);
+        if self.others.is_empty() {
+            self.default.reader.add_work(group, due);
+        } else {
+            note(&mut self.after_search, group, due);
+        }
+    }
+
+    /// Records work in one lane.
+    pub(super) fn add_lane_work(&mut self, lane: &Lane, group: GroupId, work: DueCursor) {
+        self.update(lane, |state| state.reader.add_work(group, work));
+    }
+
+    /// Records new recipients. Fast path: with a `batch_max`, they become ready without a read if
+    /// their lane has no earlier mail, since most mail arrives at an empty lane.
+    pub(super) fn add_arrivals(
+        &mut self,
+        group: GroupId,
+        arrivals: &Arrivals,
+        batch_max: Option<usize>,
+    ) {
+        self.groups.insert(group);
+        for rows in arrivals.rows.chunk_by(|a, b| a.lane == b.lane) {
+            let (lane, now) = (&rows[0].lane, self.now);
+            let first = rows.iter().map(DueCursor::from).min().unwrap_or_default();
+            let is_stale = !lane.is_default() && Some(&first) <= self.seen.get(&group);
+            let batch_max = batch_max.filter(|_| !is_stale && self.ready < READY_MAX);
+            self.update(lane, |state| {
+                let is_free = !state.is_reading && state.ready.len() < READY_HIGH;
+                let claim = |max| state.reader.claim_arrivals(group, arrivals.term, rows, now, max);
+                match batch_max.filter(|_| is_free).and_then(claim) {
+                    Some(batches) => state.ready.extend(batches),
+                    None => state.reader.add_work(group, first.at),
+                }
+            });
+        }
+    }
+
+    /// Restarts reading from the beginning, to pick up unfinished and paused recipients again.
+    pub(super) fn rewind(&mut self) {
+        self.each(|state| state.reader.rewind());
+        self.searches.extend(self.groups.iter().map(|group| (*group, Timestamp(0))));
+    }
+
+    /// Remembers recipients that are due but belong to a paused job, so that reads skip them.
+    pub(super) fn skip_paused(
+        &mut self,
+        lane: &Lane,
+        group: GroupId,
+        due: Timestamp,
+        keys: &[Key],
+    ) {
+        self.update(lane, |state| state.reader.skip_paused(group, due, keys));
+    }
+
+    /// Whether any rows were skipped because another owner had claimed them.
+    pub(super) fn has_foreign_claims(&self) -> bool {
+        self.default.reader.has_foreign_claims() || !self.contested.is_empty()
+    }
+
+    /// Schedules the rows that another owner had claimed to be read again.
+    pub(super) fn reread_claimed(&mut self) {
+        self.default.reader.reread_claimed();
+        for lane in std::mem::take(&mut self.contested) {
+            self.update(&lane, |state| state.reader.reread_claimed());
+        }
+    }
+}
+
+// Reading.
+
+impl Lanes {
+    /// Removes and returns the searches that are due. Each must be answered with [`Self::found`].
+    pub(super) fn take_searches(&mut self) -> Vec<(GroupId, Timestamp)> {
+        let due = self.searches.iter().filter(|(_, at)| **at <= self.now);
+        let due: Vec<_> = due.map(|(group, at)| (*group, *at)).collect();
+        self.searches.retain(|_, at| *at > self.now);
+        due
+    }
+
+    /// Records the result of a search.
+    pub(super) fn found(&mut self, group: GroupId, found: DueLanes) {
+        if let Some(due) = self.after_search.remove(&group) {
+            self.default.reader.add_work(group, due);
+        }
+        for (lane, due) in found.lanes {
+            self.add_lane_work(&lane, group, due.into());
+        }
+        if let Some(later) = found.later {
+            note(&mut self.searches, group, later);
+        }
+    }
+
+    fn page_rows(&self, lane: &Lane) -> usize {
+        let share = SHARED_ROWS / self.others.len().max(1);
+        if lane.is_default() { PAGE_ROWS } else { share.clamp(MIN_PAGE_ROWS, PAGE_ROWS) }
+    }
+
+    /// Whether a lane has unread mail and less than an eighth of a page ready.
+    fn is_low(&self, lane: &Lane) -> bool {
+        let low = self.page_rows(lane).div_ceil(8);
+        self.get(lane).is_some_and(|state| state.ready.len() < low && state.has_unread(self.now))
+    }
+
+    /// When the store must next be searched or read, unless a batch is taken before then.
+    pub(super) fn next_read(&mut self) -> Option<Timestamp> {
+        if self.first().is_some_and(|lane| self.is_low(&lane)) {
+            return Some(self.now);
+        }
+        let later = self.default.reader.next().filter(|at| *at > self.now);
+        self.searches.values().copied().chain(later).min()
+    }
+
+    /// If the lane whose turn it is runs low, the page requests for it and for the lanes after it.
+    /// `in_sessions` counts the recipients that sessions hold. The caller must pass the pages to
+    /// [`Self::take`], and their batches to [`Self::end_read`].
+    pub(super) fn requests(
+        &mut self,
+        in_sessions: impl Fn() -> usize,
+    ) -> Vec<(Lane, DuePageRequest)> {
+        let Some(first) = self.first().filter(|lane| self.is_low(lane)) else { return Vec::new() };
+        let lanes = if self.others.is_empty() || self.ready >= READY_MAX {
+            vec![first]
+        } else {
+            let upcoming = self.turns.upcoming().take(READ_LANES);
+            upcoming.filter(|lane| self.is_low(lane)).cloned().collect()
+        };
+        let (mut requests, in_sessions, now) = (Vec::new(), in_sessions(), self.now);
+        for lane in &lanes {
+            let rows = self.page_rows(lane);
+            let of_lane = self.update(lane, |state| {
+                state.is_reading = true;
+                let ready: usize = state.ready.iter().map(|one| one.claim.recipients.len()).sum();
+                // A page may begin with recipients in flight. Among many lanes, each has few.
+                let in_flight = ready + if rows == PAGE_ROWS { in_sessions } else { 0 };
+                state.reader.requests(now, rows + in_flight)
+            });
+            requests.extend(of_lane.into_iter().map(|request| (lane.clone(), request)));
+        }
+        self.reading = lanes;
+        requests
+    }
+
+    /// Claims the rows of pages, in batches of at most `batch_max`.
+    pub(super) fn take(&mut self, pages: &[(Lane, Page)], batch_max: usize) -> Vec<Batch> {
+        let mut batches = Vec::new();
+        for (lane, page) in pages {
+            if let Some(last) = page.rows.last().filter(|_| !lane.is_default()) {
+                let seen = self.seen.entry(page.request.group).or_default();
+                *seen = DueCursor::from(last).max(*seen);
+            }
+            batches.extend(self.update(lane, |state| state.reader.take(page, batch_max)));
+        }
+        // A lane that gives up its batches after one turn must have sent the earliest of them.
+        // Otherwise a partition's batches stay together, so that their results share log entries.
+        if self.others.len() * PAGE_ROWS > SHARED_ROWS {
+            batches.sort_by_key(|batch| batch.due);
+        }
+        batches
+    }
+
+    /// Makes the batches of a read ready.
+    pub(super) fn end_read(&mut self, batches: Vec<Batch>) {
+        for batch in batches {
+            self.update(&batch.lane.clone(), |state| state.ready.push_back(batch));
+        }
+        for lane in std::mem::take(&mut self.reading) {
+            self.update(&lane, |state| state.is_reading = false);
+        }
+    }
+}
+
+// Ready batches.
+
+impl Lanes {
+    /// The number of ready batches.
+    pub(super) const fn ready(&self) -> usize {
+        self.ready
+    }
+
+    /// The batch that [`Self::pop`] would return.
+    pub(super) fn peek(&mut self) -> Option<&Batch> {
+        let lane = self.first()?;
+        self.get(&lane)?.ready.front()
+    }
+
+    /// Takes the next batch, or none if the lane whose turn it is must be read first. The caller
+    /// must next call [`Self::put_back`] or [`Self::end_turn`].
+    pub(super) fn pop(&mut self) -> Option<Batch> {
+        let lane = self.first()?;
+        self.update(&lane, |state| state.ready.pop_front())
+    }
+
+    /// Returns a batch that no session has taken.
+    pub(super) fn put_back(&mut self, batch: Batch) {
+        self.update(&batch.lane.clone(), |state| state.ready.push_front(batch));
+    }
+
+    /// Charges a lane for the batch that a session has taken.
+    pub(super) fn end_turn(&mut self, lane: &Lane, recipients: usize) {
+        if lane.is_default() && self.others.is_empty() {
+            return;
+        }
+        self.turns.charge_first(recipients, lane.weight(&self.directory));
+        if self.ready > READY_MAX && !lane.is_default() {
+            self.update(lane, LaneState::release);
+        }
+    }
+
+    /// Gives up all ready batches, to be read again.
+    pub(super) fn release(&mut self) {
+        self.each(LaneState::release);
+    }
+
+    /// Drops the ready batches that do not pass `keep`, and restarts reading from the beginning.
+    pub(super) fn restart(&mut self, keep: impl Fn(&Batch) -> bool) {
+        self.rewind();
+        self.each(|state| state.ready.retain(&keep));
+    }
+}
+
+#[cfg(test)]
+mod tests;
