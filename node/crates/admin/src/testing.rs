@@ -69,6 +69,7 @@ pub(crate) fn stored(n: u64, at_ms: u64) -> Stored {
         address: Address::parse(address).unwrap(),
         notify: Notify::Unspecified,
         orcpt: None,
+        priority: None,
         queue: queue.parse().unwrap(),
     };
     let at = Timestamp(at_ms);
@@ -99,6 +100,7 @@ pub(crate) fn stored(n: u64, at_ms: u64) -> Stored {
         last: None,
         held: false,
         unknown: None,
+        priority: convoy_message::priority::DEFAULT,
     };
     Stored {
         locator: Locator { group: GroupId::partition(0), index: n, slot: 0 },
@@ -127,7 +129,9 @@ impl Store {
             Operation::Delete { targets } => {
                 targets.iter().filter_map(|t| t.record.clone()).collect()
             }
-            Operation::Schedule { .. } | Operation::Hold { .. } => Vec::new(),
+            Operation::Schedule { .. } | Operation::Hold { .. } | Operation::SetPriority { .. } => {
+                Vec::new()
+            }
         };
         self.operations.lock().iter().flat_map(rows).collect()
     }
@@ -137,6 +141,7 @@ impl Store {
         let targets = match operation {
             Operation::Delete { targets }
             | Operation::Schedule { targets, .. }
+            | Operation::SetPriority { targets, .. }
             | Operation::Hold { targets, .. } => targets,
         };
         for target in targets {
@@ -147,6 +152,11 @@ impl Store {
                 Operation::Schedule { at, .. } => {
                     stored.waiting.iter_mut().filter(|w| w.recipient == number).for_each(|w| {
                         w.due = *at;
+                    });
+                }
+                Operation::SetPriority { priority, .. } => {
+                    stored.waiting.iter_mut().filter(|w| w.recipient == number).for_each(|w| {
+                        w.priority = *priority;
                     });
                 }
                 Operation::Hold { held, .. } => {

@@ -5,6 +5,7 @@ mod alias;
 pub(crate) mod dedup;
 mod header_options;
 mod logged;
+mod priority;
 pub(crate) mod pseudo_queues;
 mod report_processor;
 pub(crate) mod sharing;
@@ -149,6 +150,7 @@ impl Reception<'_> {
 
         let mut envelope = self.envelope(&incoming, wishes, &reports);
         logged::check(self.config, &shown, &section, envelope.recipients.len())?;
+        self.prioritise(&incoming, &headers, &mut envelope);
         envelope.require_tls = require_tls(incoming.mail.require_tls, &headers);
         envelope.dkim = dkim_options(settings, &headers).map(Box::new);
         envelope.dated_when_sent = settings.dates_when_sent && adds_date(settings, &headers);
@@ -242,11 +244,7 @@ impl Reception<'_> {
     /// The virtual MTA or pool that the source's `<pattern-list>` selects.
     fn select_by_pattern(&self, incoming: &Incoming, headers: &Headers<'_>) -> Option<&str> {
         incoming.settings.pattern_list.as_ref()?;
-        let text = |name: &str| {
-            let text = headers.text(name)?;
-            let start = &text[..text.len().min(MAX_MATCHED_BYTES)];
-            Some(String::from_utf8_lossy(start).into_owned())
-        };
+        let text = |name: &str| matched_text(headers, name);
         let recipients: Vec<String> =
             incoming.recipients.iter().map(|rcpt| rcpt.address.to_string()).collect();
         let sender = incoming.choices.sender.as_ref().unwrap_or(&incoming.mail.path).to_string();
@@ -417,6 +415,7 @@ impl Reception<'_> {
                     address: self.resolve_postmaster(&rcpt.address),
                     notify: Notify::Never,
                     orcpt: None,
+                    priority: None,
                     queue: QueueName {
                         domain: reads.queue_domain().to_owned(),
                         vmta: DEFAULT_VMTA.to_owned(),
@@ -456,7 +455,7 @@ impl Reception<'_> {
             None => self.config.queue_domain(&domain, &vmta),
         };
         let queue = QueueName { domain, vmta };
-        Recipient { address, notify: rcpt.notify, orcpt: rcpt.orcpt.clone(), queue }
+        Recipient { address, notify: rcpt.notify, orcpt: rcpt.orcpt.clone(), queue, priority: None }
     }
 
     fn records(&self, envelope: &Envelope, headers: &[(String, String)]) -> Vec<Record> {
@@ -476,6 +475,12 @@ impl Reception<'_> {
         };
         numbers.map(record).collect()
     }
+}
+
+/// The part of a header field that a `<pattern-list>` matches against.
+fn matched_text(headers: &Headers<'_>, name: &str) -> Option<String> {
+    let text = headers.text(name)?;
+    Some(String::from_utf8_lossy(&text[..text.len().min(MAX_MATCHED_BYTES)]).into_owned())
 }
 
 /// Returns a copy of a message and its headroom if its header needs a repair.

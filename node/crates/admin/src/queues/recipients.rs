@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_message::Recipient;
+use convoy_message::{Recipient, priority};
 use convoy_proto::admin as proto;
 use convoy_proto::admin::list_item::Item;
 use convoy_state::meta::queue_pattern::PauseMatcher;
@@ -31,6 +31,7 @@ pub(crate) fn list(
     let filter = Filter::read(request.filter.as_ref()).map_err(refused)?;
     filter.check_format(ports)?;
     filter.normalise(&mut request.filter);
+    check_priority(ports, &request)?;
     let goals = reroute::target_vmtas(ports, &filter, &request)?;
     if goals.is_some() {
         request.max_items = 0;
@@ -54,6 +55,27 @@ pub(crate) fn list(
         let _gone = items.send(Ok(proto::ListItem { item: Some(Item::Done(done)) })).await;
         Ok(())
     }))
+}
+
+/// Refuses a request to set a priority that is out of range or cannot be stored.
+fn check_priority(ports: &Ports, request: &proto::ListRequest) -> Result<(), Status> {
+    if request.action() != proto::ListAction::SetPriority {
+        return Ok(());
+    }
+    new_priority(request)?;
+    if !ports.meta.cluster().borrow().supports_objects() {
+        return Err(Status::failed_precondition(
+            "priorities cannot be stored in format 1: upgrade all nodes, then run `mtactl cluster \
+             upgrade --finish`",
+        ));
+    }
+    Ok(())
+}
+
+fn new_priority(request: &proto::ListRequest) -> Result<u8, Status> {
+    let given = request.priority.and_then(|number| u8::try_from(number).ok());
+    let wrong = || Status::invalid_argument("the priority must be a whole number from 0 to 100");
+    given.filter(|number| *number <= priority::MAX).ok_or_else(wrong)
 }
 
 const fn shows(action: proto::ListAction) -> bool {
@@ -152,7 +174,7 @@ async fn list_here(
                 }
             }
         }
-        done.recipients += change(ports, action, targets, now).await?;
+        done.recipients += change(ports, request, targets, now).await?;
         if scope == Scope::Here {
             let examined = Some(Item::Examined(walk.examined));
             let _gone = items.send(Ok(proto::ListItem { item: examined })).await;
@@ -164,15 +186,15 @@ async fn list_here(
     Ok(done)
 }
 
-/// Holds, releases or schedules the targets. Returns how many were changed.
+/// Applies the request's action to the targets. Returns how many were changed.
 async fn change(
     ports: &Ports,
-    action: proto::ListAction,
+    request: &proto::ListRequest,
     targets: Vec<Target>,
     at: Timestamp,
 ) -> Result<u64, Status> {
     let queue = ports.queue.as_ref();
-    match action {
+    match request.action() {
         // Rerouting is handled elsewhere and never reaches this function.
         proto::ListAction::Unspecified | proto::ListAction::Show | proto::ListAction::Reroute => {
             Ok(0)
@@ -185,6 +207,10 @@ async fn change(
         }
         proto::ListAction::ScheduleNow => {
             operate(queue, targets, |targets| Operation::Schedule { targets, at }).await
+        }
+        proto::ListAction::SetPriority => {
+            let priority = new_priority(request)?;
+            operate(queue, targets, |targets| Operation::SetPriority { targets, priority }).await
         }
     }
 }
@@ -214,6 +240,7 @@ fn row(
         bytes: envelope.size_bytes,
         attempts: waiting.attempts,
         held: waiting.held,
+        priority: Some(waiting.priority.into()),
         last_error: waiting.last.as_ref().map(message::explanation).unwrap_or_default(),
         unknown: waiting.unknown.map(message::unknown),
         next: message::waiting_for(stored, waiting, recipient, held, now),
@@ -222,3 +249,6 @@ fn row(
 
 /// Timeout for another node to change the recipients of one page.
 pub(super) const CHANGE_DEADLINE: Duration = Duration::from_secs(20);
+
+#[cfg(test)]
+mod tests;

@@ -380,6 +380,7 @@ async fn reroute_skips_recipients_in_flight_or_already_on_the_target() {
         filter: of_queue(queue),
         action: proto::ListAction::Reroute.into(),
         vmta: to.into(),
+        priority: None,
         max_items: 0,
     };
     // One of each message's three recipients already uses vm1. The first message is in flight.
@@ -454,6 +455,7 @@ async fn log_entries_of_a_deletion_are_bounded_in_size() {
     let sizes = operations.iter().map(|operation| match operation {
         convoy_state::model::Operation::Delete { targets } => targets.len(),
         convoy_state::model::Operation::Schedule { .. }
+        | convoy_state::model::Operation::SetPriority { .. }
         | convoy_state::model::Operation::Hold { .. } => panic!("unexpected operation"),
     });
     let sizes: Vec<usize> = sizes.collect();

@@ -135,6 +135,7 @@ async fn queued_recipients(
         max_items: rows(ask.most.unwrap_or(DEFAULT_RECIPIENTS)).into(),
         action: proto::ListAction::Show.into(),
         vmta: String::new(),
+        priority: None,
     };
     // The scan stops when the stream is dropped.
     let items = recipients::list(ports, scope, request)?;

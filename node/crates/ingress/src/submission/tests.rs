@@ -330,6 +330,24 @@ fn a_pattern_list_also_matches_the_envelope() {
 }
 
 #[test]
+fn each_recipient_gets_the_priority_of_its_pattern_or_of_the_merge_variable() {
+    let text = "<pattern-list vip>\n rcpt-to /^a@/ priority=90\n</pattern-list>\n\
+        <pattern-list l>\n rcpt-to /^c@/ recipient-priority=0\n\
+        header x-kind /reset/ recipient-priority=70, call-to:vip\n</pattern-list>\n\
+        <source 0/0>\n pattern-list l\n</source>\n";
+    let case = Case { config: Config::from_text(text).unwrap(), ..case("") };
+    let priorities = |text, merged| {
+        let mut incoming = case.incoming(&["a@d.example", "b@d.example", "c@d.example"], text);
+        incoming.choices.priority = merged;
+        let recipients = case.compose(incoming).unwrap().envelope.recipients;
+        recipients.iter().map(|one| one.priority).collect::<Vec<_>>()
+    };
+    assert_eq!(priorities("A: b\r\n\r\n", None), [None, None, Some(0)]);
+    assert_eq!(priorities("X-Kind: reset\r\n\r\n", None), [Some(90), Some(70), Some(0)]);
+    assert_eq!(priorities("X-Kind: reset\r\n\r\n", Some(5)), [Some(5); 3]);
+}
+
+#[test]
 fn the_bcc_address_gets_one_copy_of_each_message() {
     let case = case("bcc Archive@d.example");
     let accept = |to: &[&str]| {
