@@ -23,6 +23,8 @@ DKIMPY_VERSION := 1.1.8
 SPARKPOST_VERSION := 1.3.10
 CODESPELL_VERSION := 2.4.1
 GRPCIO_VERSION := 1.86.0
+SCHEMATHESIS_VERSION := 4.32.5
+OPENAPI_CLIENT_VERSION := 0.29.1
 
 # What the build needs (bindgen for RocksDB wants libclang), and the programs that tests talk to.
 BUILD_PACKAGES := build-essential libclang-dev xz-utils
@@ -239,7 +241,7 @@ setup-build:
 	@$(call install,$(BUILD_PACKAGES))
 
 .PHONY: setup-test
-setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/sparkpost-$(SPARKPOST_VERSION)
+setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/schemathesis-$(SCHEMATHESIS_VERSION) $(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION) $(VENV)/sparkpost-$(SPARKPOST_VERSION) $(VENV)/grpcio-$(GRPCIO_VERSION)
 	@$(call install,$(TEST_PACKAGES) $(CHAOS_PACKAGES))
 
 # Writes the manual pages of the programs in $(1).
@@ -316,13 +318,20 @@ $(VENV)/dkimpy-$(DKIMPY_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	$(VENV)/bin/pip install --quiet "dkimpy[ed25519]==$(DKIMPY_VERSION)"
 	touch $@
 
-setup-test: $(VENV)/grpcio-$(GRPCIO_VERSION)
 $(VENV)/grpcio-$(GRPCIO_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	$(VENV)/bin/pip install --quiet grpcio-reflection==$(GRPCIO_VERSION)
 	touch $@
 
 $(VENV)/sparkpost-$(SPARKPOST_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	$(VENV)/bin/pip install --quiet sparkpost==$(SPARKPOST_VERSION)
+	touch $@
+
+$(VENV)/schemathesis-$(SCHEMATHESIS_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet schemathesis==$(SCHEMATHESIS_VERSION)
+	touch $@
+
+$(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet openapi-python-client==$(OPENAPI_CLIENT_VERSION)
 	touch $@
 
 $(VENV)/codespell-$(CODESPELL_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use convoy_base::clock::monotonic;
 use convoy_base::descriptors::{self, Consumer};
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HeaderValue};
@@ -33,6 +35,9 @@ const MAX_UNKNOWN_CONNECTIONS: usize = 16;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum lifetime of a connection, even a busy one, so that its slot is freed for other clients.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
+/// The age from which a connection is closed after a [`Mount`]'s response. A client that reuses
+/// connections therefore has over 30 seconds of [`CONNECTION_TIMEOUT`] left for each request.
+const REUSE_LIMIT: Duration = Duration::from_secs(10);
 /// Maximum size of a request's head.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 /// Delay after a failed accept, for example when file descriptors have run out.
@@ -54,6 +59,17 @@ pub(crate) struct HttpRequest {
     pub(crate) headers: HeaderMap,
     /// The POST body, if the site accepts one. `None` if it was too large or incomplete.
     pub(crate) content: Option<Bytes>,
+}
+
+/// The handler of a part of a site that reads request bodies itself.
+pub(crate) trait Mount: Send + Sync {
+    /// Handles one request.
+    fn answer(
+        &self,
+        request: Request<Incoming>,
+        client: IpAddr,
+        encrypted: bool,
+    ) -> BoxFuture<'_, HttpResponse>;
 }
 
 /// The request handler of a listener.
@@ -78,6 +94,11 @@ pub(crate) trait Site: Send + Sync + 'static {
 
     /// Called with the result of a client's TLS handshake.
     fn on_handshake(&self, _client: IpAddr, _ended: Result<&ServerConnection, &io::Error>) {}
+
+    /// The handler that takes the requests for `path` instead of [`Site::answer`], if any.
+    fn mount(&self, _path: &str) -> Option<&dyn Mount> {
+        None
+    }
 
     /// Handles one request.
     fn answer(&self, asked: HttpRequest) -> impl Future<Output = HttpResponse> + Send;
@@ -176,9 +197,17 @@ where
     S: Site,
     T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
+    let opened = monotonic();
     let service = service_fn(move |request: Request<Incoming>| {
         let site = Arc::clone(&site);
         async move {
+            if let Some(mount) = site.mount(request.uri().path()) {
+                let mut response = mount.answer(request, client, encrypted).await;
+                if monotonic().duration_since(opened) >= REUSE_LIMIT {
+                    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                return Ok(response);
+            }
             let (head, body) = request.into_parts();
             let (method, uri, headers) = (head.method, head.uri, head.headers);
             let content = match method == Method::POST && S::CONTENT_MAX > 0 {

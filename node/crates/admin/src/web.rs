@@ -15,6 +15,7 @@ mod html;
 mod key_check;
 mod pages;
 mod request;
+mod rest_api;
 mod show;
 
 use std::io;
@@ -40,7 +41,9 @@ use tracing::{error, info};
 
 use self::pages::Frame;
 use self::request::{PageRequest, ResponseFormat, Route, Topic};
-use crate::http::{HttpRequest, HttpResponse, Listener, PLAIN, Site, reply};
+use self::rest_api::MountedApi;
+pub use self::rest_api::{API_PREFIX, Client, RestPort};
+use crate::http::{HttpRequest, HttpResponse, Listener, Mount, PLAIN, Site, reply};
 use crate::service::Ports;
 
 /// Maximum number of responses rendered concurrently; further requests wait. With many queues,
@@ -78,6 +81,7 @@ pub struct Pages {
     token: Arc<str>,
     /// The clients that have sent wrong API keys.
     lockout: Lockout,
+    api: Option<MountedApi>,
 }
 
 impl Pages {
@@ -88,15 +92,13 @@ impl Pages {
             [MAX_CONCURRENT_RENDERS, MAX_CONCURRENT_RENDERS, MAX_CONCURRENT_COMMANDS]
                 .map(|most| Arc::new(Semaphore::new(most)));
         let token = format!("{:032x}", rand::random::<u128>()).into();
-        Self {
-            ports,
-            port,
-            render_permits,
-            scan_permits,
-            command_permits,
-            token,
-            lockout: Lockout::default(),
-        }
+        Self { ports, port, render_permits, scan_permits, command_permits, token, lockout: Lockout::default(), api: None }
+    }
+
+    /// Also serves the REST API, below [`API_PREFIX`].
+    #[must_use]
+    pub fn with_api(self, api: Arc<dyn RestPort>) -> Self {
+        Self { api: Some(MountedApi::new(api, Arc::clone(&self.port))), ..self }
     }
 }
 
@@ -142,6 +144,11 @@ impl Site for Pages {
         self.port.shook_hands(client, ended);
     }
 
+    fn mount(&self, path: &str) -> Option<&dyn Mount> {
+        let api = self.api.as_ref()?;
+        if rest_api::is_api_path(path) { Some(api) } else { None }
+    }
+
     async fn answer(&self, mut asked: HttpRequest) -> HttpResponse {
         let config = self.port.config();
         let web = &config.server.web;
@@ -159,20 +166,7 @@ impl Site for Pages {
             let Ok(sent) = answer.body().clone().collect().await;
             self.log(asked.client, "<<<", &sent.to_bytes());
         }
-        let headers = answer.headers_mut();
-        headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-        // URLs contain queue names, which must not leak to other sites.
-        headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
-        if let Ok(policy) = HeaderValue::from_str(&html::POLICY) {
-            headers.insert(CONTENT_SECURITY_POLICY, policy);
-        }
-        let age = format!("max-age={}", web.strict_transport_s);
-        if asked.encrypted
-            && web.strict_transport_s > 0
-            && let Ok(age) = HeaderValue::from_str(&age)
-        {
-            headers.insert(STRICT_TRANSPORT_SECURITY, age);
-        }
+        add_security_headers(&mut answer, web, asked.encrypted);
         answer
     }
 }
@@ -229,6 +223,24 @@ impl Pages {
             Route::Unknown => reply(StatusCode::NOT_FOUND, PLAIN, "no such page\n".to_owned()),
             Route::BadRequest(text) => reply(StatusCode::BAD_REQUEST, PLAIN, text + "\n"),
         }
+    }
+}
+
+/// Adds the headers that restrict what a browser does with a response.
+fn add_security_headers(answer: &mut HttpResponse, web: &WebMonitor, encrypted: bool) {
+    let headers = answer.headers_mut();
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    // URLs contain queue names, which must not leak to other sites.
+    headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+    if let Ok(policy) = HeaderValue::from_str(&html::POLICY) {
+        headers.insert(CONTENT_SECURITY_POLICY, policy);
+    }
+    let age = format!("max-age={}", web.strict_transport_s);
+    if encrypted
+        && web.strict_transport_s > 0
+        && let Ok(age) = HeaderValue::from_str(&age)
+    {
+        headers.insert(STRICT_TRANSPORT_SECURITY, age);
     }
 }
 

@@ -30,6 +30,26 @@ impl WebPort for Settings {
     fn shook_hands(&self, _: IpAddr, _: Result<&ServerConnection, &io::Error>) {}
 }
 
+/// A REST API that describes each request, and refuses all tokens.
+struct Echo;
+
+impl RestPort for Echo {
+    fn answer(
+        &self,
+        request: hyper::Request<hyper::body::Incoming>,
+        client: Client,
+    ) -> futures_util::future::BoxFuture<'_, HttpResponse> {
+        Box::pin(async move {
+            if request.headers().contains_key("authorization") {
+                let text = client.has_failed_too_often.to_string();
+                return reply(StatusCode::UNAUTHORIZED, PLAIN, text);
+            }
+            let length = request.into_body().collect().await.unwrap().to_bytes().len();
+            reply(StatusCode::OK, PLAIN, format!("{} {:?} {length}", client.address, client.role))
+        })
+    }
+}
+
 struct Site {
     web: Web,
     store: Arc<Store>,
@@ -54,6 +74,7 @@ impl Site {
         let runtime = Arc::new(Runtime::new(config.clone()));
         let ports = Ports { queue: store.clone(), delivery, ..ports(runtime) };
         let pages = Pages::new(Arc::new(ports), Arc::new(Settings(Arc::new(config))));
+        let pages = pages.with_api(Arc::new(Echo));
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         socket.set_nonblocking(true).unwrap();
         Self { web: Web::start(socket, &Arc::new(pages)).unwrap(), store }
@@ -91,6 +112,30 @@ impl Site {
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
         let status = head.split(' ').nth(1).unwrap().parse().unwrap();
         Reply { status, head: head.to_ascii_lowercase(), body: body.to_owned() }
+    }
+}
+
+#[tokio::test]
+async fn the_rest_api_gets_its_own_paths_with_the_role_of_the_address() {
+    let site = Site::start(&format!("http-access 127.0.0.1 monitor\nhttp-api-key {KEY}\n"));
+    let put = "PUT /api/v1/x HTTP/1.1\r\nConnection: close\r\nContent-Length: 5000\r\n\r\n";
+    let reply = site.exchange("127.0.0.1", &format!("{put}{}", "x".repeat(5000))).await;
+    assert_eq!(reply.body, "127.0.0.1 Some(Monitor) 5000");
+    assert!(reply.head.contains("x-content-type-options: nosniff"), "{}", reply.head);
+    let key = format!("X-API-Key: {KEY}\r\n");
+    assert_eq!(site.ask("127.0.0.2", "GET", "/api/v1", &key).await.body, "127.0.0.2 None 0");
+    assert_eq!(site.get("/api/v10").await.status, 404);
+    assert_eq!(site.ask("127.0.0.2", "GET", "/api/v10", "").await.status, 403);
+}
+
+#[tokio::test]
+async fn tokens_that_the_rest_api_refuses_are_counted_per_address() {
+    let source = "<source 0/0>\n smtp-max-auth-failure-rate 2/h\n</source>\n";
+    let site = Site::start(&format!("http-access 127.0.0.1 monitor\n{source}"));
+    for (host, too_often) in [(1, "false"), (1, "false"), (1, "true"), (2, "false")] {
+        let from = format!("127.0.0.{host}");
+        let reply = site.ask(&from, "GET", "/api/v1", "Authorization: Bearer x\r\n").await;
+        assert_eq!(reply.body, too_often);
     }
 }
 
