@@ -1,1 +1,21 @@
 //! The REST API under `/api/v1`.
+//!
+//! A route converts its request, calls the gRPC service in process and converts the reply. The
+//! services validate and decide. The OpenAPI description is generated from the routes.
+
+mod access;
+mod api;
+mod error;
+mod extract;
+mod operation;
+mod routes;
+mod services;
+mod timeouts;
+mod values;
+
+pub use self::api::Api;
+pub use self::routes::description;
+pub use self::services::{QueueCommands, Services};
+
+#[cfg(test)]
+mod tests;

@@ -58,7 +58,8 @@ pub(crate) fn start(
     mut reloads: watch::Receiver<ActiveConfigVersion>,
 ) -> (Vec<SocketAddr>, JoinHandle<()>) {
     let config = Arc::clone(&adapter.config);
-    let pages = Arc::new(Pages::new(Arc::clone(admin_ports), Arc::new(adapter)));
+    let pages = Pages::new(Arc::clone(admin_ports), Arc::new(adapter));
+    let pages = Arc::new(pages.with_api(Arc::new(super::rest::api(admin_ports))));
     let mut wanted = config.load().server.web.addresses();
     let mut open = listen(&wanted, &pages);
     let addresses = open.iter().map(Web::address).collect();

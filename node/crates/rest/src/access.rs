@@ -1,0 +1,136 @@
+//! Authentication by API key, and what a key may do.
+//!
+//! An address alone never gives access to a call. A browser does not add a bearer token to a
+//! request that another site causes, so the API needs no CSRF token.
+
+use axum::http::HeaderMap;
+use axum::http::header::AUTHORIZATION;
+use convoy_admin::rpc::access::{role_for, role_for_objects};
+use convoy_admin::web::Client;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{Peer, Role};
+use convoy_proto::objects::{ApiKey, Scope};
+use convoy_state::meta::directory::Directory;
+use tracing::warn;
+
+use crate::error::{ErrorCode, Result};
+
+/// What a call requires of a key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Requirement {
+    role: Role,
+    /// Whether the scope `suppress` can stand in for the role.
+    is_suppression: bool,
+}
+
+impl Requirement {
+    /// The requirement of a gRPC call.
+    ///
+    /// # Panics
+    ///
+    /// If operators cannot make the call. The tests build all routes.
+    pub(crate) fn of(service: &str, call: &str) -> Self {
+        let role =
+            if service == "Admin" { role_for(call) } else { role_for_objects(service, call) };
+        let role = role.unwrap_or_else(|| panic!("{service}/{call} has no role"));
+        Self { role, is_suppression: service == "Suppressions" }
+    }
+
+    /// The scopes that meet the requirement, as a phrase.
+    pub(crate) fn scopes(self) -> String {
+        let roles = match self.role {
+            Role::Monitor => "`monitor`, `operator` or `admin`",
+            Role::Operator => "`operator` or `admin`",
+            Role::Admin => "`admin`",
+        };
+        format!("{}{roles}", if self.is_suppression { "`suppress`, " } else { "" })
+    }
+}
+
+/// The valid API key of a request.
+#[derive(Clone, Debug)]
+pub(crate) struct Key(ApiKey);
+
+impl Key {
+    /// Finds the key whose token the request carries.
+    pub(crate) fn authenticate(
+        directory: &Directory,
+        headers: &HeaderMap,
+        client: Client,
+    ) -> Result<Self> {
+        let address = client.address;
+        if !may_send_tokens(client) {
+            return Err(ErrorCode::TlsRequired.because(format!(
+                "use HTTPS: plaintext is accepted only from loopback and from addresses with the \
+                 http-access level admin, not from {address}"
+            )));
+        }
+        let Some(header) = headers.get(AUTHORIZATION) else {
+            let text = "send an API key in the header `Authorization: Bearer TOKEN`";
+            return Err(ErrorCode::Unauthenticated.because(text));
+        };
+        let token = header.to_str().ok().and_then(bearer_token);
+        let entry = token.and_then(|t| directory.authenticate(t.as_bytes(), Timestamp::now()));
+        entry.map(|entry| Self(entry.value.clone())).ok_or_else(|| {
+            warn!("login failed: client={address} protocol=api reason=invalid");
+            ErrorCode::Unauthenticated.because(match token {
+                Some(_) => "the API key is unknown, revoked or expired",
+                None => "the Authorization header must have the form `Bearer TOKEN`",
+            })
+        })
+    }
+
+    /// Checks that the key may make a call.
+    pub(crate) fn authorise(&self, needed: Requirement) -> Result<Caller> {
+        let Self(key) = self;
+        let tenant = Some(key.tenant.clone()).filter(|tenant| !tenant.is_empty());
+        // Roles cover all tenants, so a tenant's key has none, whatever its scopes are.
+        let role = key.scopes().filter_map(role_of).max().filter(|_| tenant.is_none());
+        let suppresses = needed.is_suppression && key.scopes().any(|s| s == Scope::Suppress);
+        let role = role.filter(|role| *role >= needed.role).or(suppresses.then_some(needed.role));
+        let role = role.ok_or_else(|| {
+            let text = format!("this needs an API key with the scope {}", needed.scopes());
+            ErrorCode::PermissionDenied.because(text)
+        })?;
+        Ok(Caller { name: format!("API key {}", key.name), role, tenant })
+    }
+}
+
+/// A key that may make the call of the matched route.
+#[derive(Clone, Debug)]
+pub(crate) struct Caller {
+    pub(crate) name: String,
+    role: Role,
+    /// The tenant to which the caller is confined.
+    pub(crate) tenant: Option<String>,
+}
+
+impl Caller {
+    /// A gRPC request from this caller.
+    pub(crate) fn request<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        let peer = Peer::Operator { name: self.name.clone(), role: self.role };
+        request.extensions_mut().insert(peer);
+        request
+    }
+}
+
+/// Whether the connection protects a token. A network with the level `admin` is trusted already,
+/// and may contain a proxy that terminates TLS.
+fn may_send_tokens(client: Client) -> bool {
+    client.encrypted || client.address.is_loopback() || client.role == Some(Role::Admin)
+}
+
+fn bearer_token(header: &str) -> Option<&str> {
+    let (scheme, token) = header.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+const fn role_of(scope: Scope) -> Option<Role> {
+    match scope {
+        Scope::Monitor => Some(Role::Monitor),
+        Scope::Operator => Some(Role::Operator),
+        Scope::Admin => Some(Role::Admin),
+        Scope::Unspecified | Scope::Send | Scope::Suppress => None,
+    }
+}

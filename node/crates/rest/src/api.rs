@@ -1,0 +1,146 @@
+//! The path of every request: authentication, the limits on its body, then its route.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::DefaultBodyLimit;
+use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_TYPE};
+use axum::http::{HeaderValue, Method, Request, Uri};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use axum::{BoxError, Router};
+use bytes::Bytes;
+use convoy_admin::web::{Client, RestPort};
+use convoy_state::meta::directory::Directory;
+use futures_util::future::BoxFuture;
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use hyper::body::Incoming;
+use tokio::time::timeout;
+use tower::ServiceExt as _;
+
+use crate::access::Key;
+use crate::error::{Error, ErrorCode, Result};
+use crate::routes;
+use crate::services::Services;
+use crate::timeouts::Timeouts;
+
+const DESCRIPTION_PATH: &str = "/api/v1/openapi.json";
+
+const MAX_BODY_BYTES: usize = 4 << 20;
+/// The maximum size of a body without a valid key, and the time in which it must arrive. It is read
+/// only so that closing the connection does not reset it before the client has the response.
+const ANONYMOUS_BODY_LIMITS: (usize, Duration) = (64 << 10, Duration::from_secs(1));
+
+/// The REST API of a node.
+pub struct Api {
+    router: Router,
+    directory: Directory,
+    body_timeout: Duration,
+}
+
+impl Api {
+    /// Creates the API on top of `services`, for the API keys in `directory`.
+    #[must_use]
+    pub fn new(services: Services, directory: Directory) -> Self {
+        Self::with_timeouts(services, directory, Timeouts::DEFAULT)
+    }
+
+    pub(crate) fn with_timeouts(
+        services: Services,
+        directory: Directory,
+        timeouts: Timeouts,
+    ) -> Self {
+        let (router, description) = routes::all().split_for_parts();
+        let json = Bytes::from(description.to_json().expect("a description is plain data"));
+        let describe = async move || ([(CONTENT_TYPE, "application/json")], json);
+        let router = router
+            .route(DESCRIPTION_PATH, get(describe))
+            .fallback(unknown_path)
+            .method_not_allowed_fallback(unknown_method)
+            .layer(DefaultBodyLimit::disable())
+            .with_state(Arc::new(routes::Backend::new(services, timeouts)));
+        Self { router, directory, body_timeout: timeouts.body }
+    }
+
+    /// Handles one request.
+    pub async fn respond<B>(&self, request: Request<B>, client: Client) -> Response<Full<Bytes>>
+    where
+        B: HttpBody<Data = Bytes, Error: Into<BoxError>>,
+    {
+        let (mut head, body) = request.into_parts();
+        // A client that may read the web monitor may also read the description.
+        let is_open = head.uri.path() == DESCRIPTION_PATH
+            && client.role.is_some()
+            && !head.headers.contains_key(AUTHORIZATION);
+        let key = (!is_open).then(|| Key::authenticate(&self.directory, &head.headers, client));
+        let limits = match key {
+            Some(Ok(_)) => (MAX_BODY_BYTES, self.body_timeout),
+            _ => ANONYMOUS_BODY_LIMITS,
+        };
+        let body = read(body, limits).await;
+        let is_unread = body.is_err();
+        let response = match (key.transpose(), body) {
+            (Err(error), _) | (_, Err(error)) => error.into_response(),
+            (Ok(key), Ok(body)) => {
+                if let Some(key) = key {
+                    head.extensions.insert(key);
+                }
+                let request = Request::from_parts(head, Body::from(body));
+                let Ok(response) = self.router.clone().oneshot(request).await;
+                response
+            }
+        };
+        let (mut head, body) = response.into_parts();
+        head.headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        if is_unread {
+            head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        // Every response body is in memory, so reading it cannot fail.
+        let body = body.collect().await.unwrap_or_default().to_bytes();
+        Response::from_parts(head, Full::new(body))
+    }
+}
+
+impl RestPort for Api {
+    fn answer(
+        &self,
+        request: Request<Incoming>,
+        client: Client,
+    ) -> BoxFuture<'_, Response<Full<Bytes>>> {
+        Box::pin(self.respond(request, client))
+    }
+}
+
+async fn read<B>(body: B, (max_bytes, max_time): (usize, Duration)) -> Result<Bytes>
+where
+    B: HttpBody<Data = Bytes, Error: Into<BoxError>>,
+{
+    let too_large = || {
+        let text = format!("the request body may have at most {max_bytes} bytes");
+        ErrorCode::BodyTooLarge.because(text)
+    };
+    if body.size_hint().lower() > max_bytes as u64 {
+        return Err(too_large());
+    }
+    match timeout(max_time, Limited::new(body, max_bytes).collect()).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
+        Ok(Err(error)) => Err(Error::invalid(format!("the request body is incomplete: {error}"))),
+        Err(_) => Err(ErrorCode::RequestTimeout
+            .because(format!("the request body must arrive within {} s", max_time.as_secs()))),
+    }
+}
+
+async fn unknown_path(uri: Uri) -> Error {
+    ErrorCode::NotFound.because(match uri.path() {
+        "/api/v1/transmissions" => "submit mail to a <transmissions-api-listener>".to_owned(),
+        _ => format!("there is no such route: see {DESCRIPTION_PATH}"),
+    })
+}
+
+/// axum adds the `Allow` header.
+async fn unknown_method(method: Method) -> Error {
+    let text = format!("this route does not support {method}: see the Allow header");
+    ErrorCode::MethodNotAllowed.because(text)
+}

@@ -1,0 +1,117 @@
+//! The one format of all error responses, and its relation to gRPC status codes.
+
+use axum::Json;
+use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use tonic::{Code, Status};
+use utoipa::ToSchema;
+
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
+/// The body of every response with a status of 400 or above.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ErrorResponse {
+    error: Error,
+}
+
+/// Why a request failed.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Error {
+    code: ErrorCode,
+    /// An explanation for people. Its wording may change.
+    message: String,
+}
+
+/// The kind of an error, for programs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ErrorCode {
+    InvalidRequest,
+    Unauthenticated,
+    PermissionDenied,
+    TlsRequired,
+    NotFound,
+    MethodNotAllowed,
+    RequestTimeout,
+    AlreadyExists,
+    VersionConflict,
+    WrongState,
+    LimitReached,
+    BodyTooLarge,
+    UnsupportedMediaType,
+    Internal,
+    Unavailable,
+}
+
+impl ErrorCode {
+    /// An error of this kind.
+    pub(crate) fn because(self, message: impl Into<String>) -> Error {
+        Error { code: self, message: message.into() }
+    }
+
+    const fn status(self) -> StatusCode {
+        match self {
+            Self::InvalidRequest => StatusCode::BAD_REQUEST,
+            Self::Unauthenticated => StatusCode::UNAUTHORIZED,
+            Self::PermissionDenied | Self::TlsRequired => StatusCode::FORBIDDEN,
+            Self::NotFound => StatusCode::NOT_FOUND,
+            Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
+            Self::RequestTimeout => StatusCode::REQUEST_TIMEOUT,
+            Self::AlreadyExists | Self::VersionConflict | Self::WrongState | Self::LimitReached => {
+                StatusCode::CONFLICT
+            }
+            Self::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::UnsupportedMediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            Self::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+}
+
+impl Error {
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        ErrorCode::InvalidRequest.because(message)
+    }
+
+    pub(crate) fn message(&self) -> &str {
+        &self.message
+    }
+}
+
+impl From<Status> for Error {
+    fn from(status: Status) -> Self {
+        let code = match status.code() {
+            Code::InvalidArgument | Code::OutOfRange => ErrorCode::InvalidRequest,
+            Code::Unauthenticated => ErrorCode::Unauthenticated,
+            Code::PermissionDenied => ErrorCode::PermissionDenied,
+            Code::NotFound => ErrorCode::NotFound,
+            Code::AlreadyExists => ErrorCode::AlreadyExists,
+            Code::Aborted => ErrorCode::VersionConflict,
+            Code::FailedPrecondition | Code::Unimplemented => ErrorCode::WrongState,
+            Code::ResourceExhausted => ErrorCode::LimitReached,
+            Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled => ErrorCode::Unavailable,
+            Code::Ok | Code::Unknown | Code::Internal | Code::DataLoss => ErrorCode::Internal,
+        };
+        code.because(status.message())
+    }
+}
+
+/// The response carries the [`ErrorCode`] as an extension.
+impl IntoResponse for Error {
+    fn into_response(self) -> Response {
+        let code = self.code;
+        let mut response = (code.status(), Json(ErrorResponse { error: self })).into_response();
+        let header = match code {
+            ErrorCode::Unauthenticated => Some((WWW_AUTHENTICATE, "Bearer")),
+            ErrorCode::Unavailable => Some((RETRY_AFTER, "1")),
+            _ => None,
+        };
+        if let Some((name, value)) = header {
+            response.headers_mut().insert(name, HeaderValue::from_static(value));
+        }
+        response.extensions_mut().insert(code);
+        response
+    }
+}

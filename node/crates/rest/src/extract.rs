@@ -1,0 +1,120 @@
+//! Extractors for the parts of a request. They fail with the API's own error format.
+
+use std::num::NonZeroU64;
+
+use axum::extract::rejection::JsonRejection;
+use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
+use axum::http::Uri;
+use axum::http::header::IF_MATCH;
+use axum::http::request::Parts;
+use serde::de::DeserializeOwned;
+use utoipa::IntoParams;
+
+use crate::access::Caller;
+use crate::error::{Error, ErrorCode, Result};
+use crate::values::MapOnly;
+
+/// A body that is a JSON object.
+pub(crate) struct Input<T>(pub(crate) T);
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Input<T> {
+    type Rejection = Error;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self> {
+        match axum::Json::from_request(request, state).await {
+            Ok(axum::Json(MapOnly(value))) => Ok(Self(value)),
+            Err(JsonRejection::MissingJsonContentType(_)) => Err(ErrorCode::UnsupportedMediaType
+                .because("send a JSON body with `Content-Type: application/json`")),
+            Err(other) => Err(invalid("body", &other.body_text())),
+        }
+    }
+}
+
+/// Query parameters.
+pub(crate) struct Params<T>(pub(crate) T);
+
+impl<T: DeserializeOwned> Params<T> {
+    pub(crate) fn of(uri: &Uri) -> Result<Self> {
+        let query = Query::try_from_uri(uri).map_err(|e| invalid("query", &e.body_text()))?;
+        Ok(Self(query.0))
+    }
+}
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
+        Self::of(&parts.uri)
+    }
+}
+
+/// The variable segments of the path.
+pub(crate) struct Segments<T>(pub(crate) T);
+
+impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Segments<T> {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
+        let path = Path::from_request_parts(parts, state).await;
+        Ok(Self(path.map_err(|error| invalid("path", &error.body_text()))?.0))
+    }
+}
+
+/// Replaces the introduction of axum's message, which speaks of Rust types.
+fn invalid(part: &str, rejection: &str) -> Error {
+    let cause = rejection.split_once(": ").map_or(rejection, |(_, cause)| cause);
+    Error::invalid(format!("invalid {part}: {cause}"))
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Caller {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
+        let unchecked = || ErrorCode::Internal.because("the route has no access rule");
+        parts.extensions.remove().ok_or_else(unchecked)
+    }
+}
+
+/// The version that the `If-Match` header requires.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
+pub(crate) struct IfMatch {
+    /// The object's `ETag`, which is its version in double quotes. The request fails with 412 if
+    /// the object has another version.
+    #[param(rename = "If-Match", value_type = Option<String>, nullable = false)]
+    #[param(pattern = r#"^(\*|"[1-9][0-9]{0,17}")$"#)]
+    pub(crate) version: Option<u64>,
+}
+
+impl IfMatch {
+    /// The expected version, which the body may also give.
+    pub(crate) fn or(self, field: Option<NonZeroU64>) -> Result<Option<u64>> {
+        match (self.version, field.map(NonZeroU64::get)) {
+            (Some(header), Some(field)) if header != field => {
+                Err(Error::invalid("If-Match and `version` name different versions"))
+            }
+            (header, field) => Ok(header.or(field)),
+        }
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for IfMatch {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
+        let mut headers = parts.headers.get_all(IF_MATCH).iter();
+        let version = match (headers.next(), headers.next()) {
+            (None, _) => return Ok(Self { version: None }),
+            (Some(any), None) if any == "*" => return Ok(Self { version: None }),
+            (Some(tag), None) => tag.to_str().ok().and_then(version_of),
+            (Some(_), Some(_)) => None,
+        };
+        let text = "If-Match must be * or one version in double quotes, such as \"42\"";
+        Ok(Self { version: Some(version.ok_or_else(|| Error::invalid(text))?) })
+    }
+}
+
+fn version_of(tag: &str) -> Option<u64> {
+    let digits = tag.strip_prefix('"')?.strip_suffix('"')?;
+    digits.parse().ok().filter(|_| digits.len() <= 18 && !digits.starts_with(['0', '+']))
+}

@@ -1,0 +1,87 @@
+//! The routes, one module per subject, and the OpenAPI description that is generated from them.
+
+#![allow(unused_qualifications, reason = "utoipa generates them for `params`")]
+
+mod api_keys;
+mod controls;
+mod dkim_keys;
+mod messages;
+mod objects;
+mod queues;
+mod recipients;
+mod scan;
+mod status;
+mod suppressions;
+mod tables;
+mod tenants;
+mod users;
+
+use std::sync::Arc;
+
+use convoy_admin::web::API_PREFIX;
+use utoipa::OpenApi;
+use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
+use utoipa_axum::router::OpenApiRouter;
+
+use self::scan::Scans;
+use crate::error::ErrorResponse;
+use crate::operation::error_responses;
+use crate::services::Services;
+use crate::timeouts::Timeouts;
+
+/// The state of all routes.
+pub(crate) struct Backend {
+    services: Services,
+    scans: Scans,
+}
+
+impl Backend {
+    pub(crate) fn new(services: Services, timeouts: Timeouts) -> Self {
+        Self { services, scans: Scans::new(timeouts) }
+    }
+}
+
+pub(crate) type Shared = Arc<Backend>;
+type Routes = OpenApiRouter<Shared>;
+
+#[derive(OpenApi)]
+#[openapi(
+    info(
+        title = "Convoy",
+        version = "1",
+        description = "Administration of a Convoy cluster, on the `http-mgmt-port` of any node. \
+                       Mail is submitted to `/api/v1/transmissions`, which has its own listener."
+    ),
+    security(("api_key" = [])),
+    components(schemas(ErrorResponse))
+)]
+struct Outline;
+
+/// All routes with their description.
+pub(crate) fn all() -> Routes {
+    let mut outline = Outline::openapi();
+    let components = outline.components.get_or_insert_default();
+    let bearer = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
+    components.add_security_scheme("api_key", bearer);
+    components.responses.extend(error_responses());
+    let subjects = [
+        tenants::routes(),
+        users::routes(),
+        api_keys::routes(),
+        dkim_keys::routes(),
+        suppressions::routes(),
+        status::routes(),
+        queues::routes(),
+        controls::routes(),
+        recipients::routes(),
+        messages::routes(),
+    ];
+    let routes = subjects.into_iter().fold(Routes::default(), Routes::merge);
+    Routes::with_openapi(outline).nest(API_PREFIX, routes)
+}
+
+/// The OpenAPI description of the REST API.
+#[must_use]
+pub fn description() -> utoipa::openapi::OpenApi {
+    all().into_openapi()
+}

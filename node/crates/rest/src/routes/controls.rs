@@ -1,0 +1,318 @@
+//! The commands for whole queues and jobs: pausing, retrying, back-off mode and source addresses.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use convoy_proto::admin as proto;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::queues::QueueMode;
+use super::scan::Outcome;
+use super::tables::MissingNode;
+use super::{Routes, Shared};
+use crate::access::Caller;
+use crate::error::Result;
+use crate::extract::{Input, Params};
+use crate::operation::calling;
+use crate::values::{Text, Time, each, int64};
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .routes(calling("Admin", "PauseQueue", routes!(pause_queues)))
+        .routes(calling("Admin", "ResumeQueue", routes!(resume_queues)))
+        .routes(calling("Admin", "SetQueueMode", routes!(set_queue_mode)))
+        .routes(calling("Admin", "Schedule", routes!(schedule_queues)))
+        .routes(calling("Admin", "PauseJob", routes!(pause_job)))
+        .routes(calling("Admin", "ResumeJob", routes!(resume_job)))
+        .routes(calling("Admin", "DisableSource", routes!(disable_source)))
+        .routes(calling("Admin", "EnableSource", routes!(enable_source)))
+        .routes(calling("Admin", "DisabledSources", routes!(list_disabled_sources)))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct QueuePattern {
+    /// `domain/vmta`, where `*` matches any characters.
+    pattern: Text,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ModeChange {
+    /// `domain/vmta`, where `*` matches any characters.
+    pattern: Text,
+    mode: QueueMode,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct QueueRetry {
+    /// `domain/vmta`, where `*` matches any characters.
+    pattern: Text,
+    /// Also retry the recipients that an SMTP reply deferred individually.
+    #[serde(default)]
+    retry_recipients: bool,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct JobId {
+    id: Text,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SourceToDisable {
+    /// An IP address.
+    source: Text,
+    /// `domain/vmta`, where `*` matches any characters.
+    pattern: Text,
+    /// By default, the address stays disabled until it is enabled.
+    #[schema(value_type = Option<u64>, minimum = 1)]
+    #[serde(default, deserialize_with = "int64")]
+    reenable_after_seconds: Option<NonZeroU64>,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SourceToEnable {
+    /// An IP address.
+    source: Text,
+    /// `domain/vmta`, where `*` matches any characters.
+    pattern: Text,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct SourceChoice {
+    /// `domain/vmta`, where `*` matches any characters. The default is all queues.
+    pattern: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Switched {
+    /// False if the requested state was already in effect.
+    changed: bool,
+    /// After resuming: the other patterns that still restrict some of the queues.
+    still_held_by: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct QueuesScheduled {
+    /// The number of queues that the pattern matches.
+    matching: u64,
+    /// The number of queues that were waiting and are due now.
+    scheduled: u64,
+    recipients: u64,
+    missing: Vec<MissingNode>,
+}
+
+/// A source address that some queues do not use.
+#[derive(Serialize, ToSchema)]
+struct DisabledSource {
+    source: String,
+    /// A queue or a pattern.
+    pattern: String,
+    since: Time,
+    until: Option<Time>,
+    reason: String,
+}
+
+#[derive(Serialize, ToSchema)]
+struct DisabledSources {
+    items: Vec<DisabledSource>,
+}
+
+/// Pause queues
+///
+/// The pause also applies to matching queues that are created later.
+#[utoipa::path(
+    post,
+    path = "/queues/pause",
+    tag = "queues",
+    request_body = QueuePattern,
+    responses((status = 200, description = "The result.", body = Switched))
+)]
+async fn pause_queues(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Input(body): Input<QueuePattern>,
+) -> Result<Json<Switched>> {
+    let request = caller.request(proto::QueueRequest { pattern: body.pattern.0 });
+    Ok(switched(backend.services.queue.pause_queue(request).await?))
+}
+
+/// Resume queues
+#[utoipa::path(
+    post,
+    path = "/queues/resume",
+    tag = "queues",
+    request_body = QueuePattern,
+    responses((status = 200, description = "The result.", body = Switched))
+)]
+async fn resume_queues(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Input(body): Input<QueuePattern>,
+) -> Result<Json<Switched>> {
+    let request = caller.request(proto::QueueRequest { pattern: body.pattern.0 });
+    Ok(switched(backend.services.queue.resume_queue(request).await?))
+}
+
+/// Put queues into normal or back-off mode
+#[utoipa::path(
+    post,
+    path = "/queues/mode",
+    tag = "queues",
+    request_body = ModeChange,
+    responses((status = 200, description = "The result.", body = Switched))
+)]
+async fn set_queue_mode(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Input(body): Input<ModeChange>,
+) -> Result<Json<Switched>> {
+    let mode = proto::QueueMode::from(body.mode).into();
+    let request = caller.request(proto::SetQueueModeRequest { pattern: body.pattern.0, mode });
+    Ok(switched(backend.services.queue.set_queue_mode(request).await?))
+}
+
+/// Retry queues now
+#[utoipa::path(
+    post,
+    path = "/queues/schedule",
+    tag = "queues",
+    request_body = QueueRetry,
+    responses(
+        (status = 200, description = "The result.", body = QueuesScheduled),
+        (status = 202, description = "The command continues, and its result will be in the log.")
+    )
+)]
+async fn schedule_queues(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Input(body): Input<QueueRetry>,
+) -> Result<Outcome<QueuesScheduled>> {
+    let request = caller.request(proto::ScheduleRequest {
+        pattern: body.pattern.0,
+        retry_recipients: body.retry_recipients,
+    });
+    let queue = Arc::clone(&backend.services.queue);
+    let change = async move {
+        let reply = queue.schedule(request).await?.into_inner();
+        let proto::ScheduleReply { matching, scheduled, recipients, missing, .. } = reply;
+        Ok(QueuesScheduled { matching, scheduled, recipients, missing: each(missing) })
+    };
+    backend.scans.change(&caller, "schedule", change).await
+}
+
+/// Pause a job
+#[utoipa::path(
+    post,
+    path = "/jobs/pause",
+    tag = "queues",
+    request_body = JobId,
+    responses((status = 200, description = "The result.", body = Switched))
+)]
+async fn pause_job(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Input(job): Input<JobId>,
+) -> Result<Json<Switched>> {
+    let request = caller.request(proto::JobRequest { id: job.id.0 });
+    Ok(switched(backend.services.queue.pause_job(request).await?))
+}
+
+/// Resume a job
+#[utoipa::path(
+    post,
+    path = "/jobs/resume",
+    tag = "queues",
+    request_body = JobId,
+    responses((status = 200, description = "The result.", body = Switched))
+)]
+async fn resume_job(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Input(job): Input<JobId>,
+) -> Result<Json<Switched>> {
+    let request = caller.request(proto::JobRequest { id: job.id.0 });
+    Ok(switched(backend.services.queue.resume_job(request).await?))
+}
+
+/// Stop queues from using a source address
+#[utoipa::path(
+    post,
+    path = "/sources/disable",
+    tag = "queues",
+    request_body = SourceToDisable,
+    responses((status = 200, description = "The result.", body = Switched))
+)]
+async fn disable_source(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Input(body): Input<SourceToDisable>,
+) -> Result<Json<Switched>> {
+    let request = caller.request(proto::DisableSourceRequest {
+        source: body.source.0,
+        pattern: body.pattern.0,
+        reenable_after_ms: body.reenable_after_seconds.map_or(0, |s| s.get().saturating_mul(1000)),
+    });
+    Ok(switched(backend.services.queue.disable_source(request).await?))
+}
+
+/// Let queues use a source address again
+#[utoipa::path(
+    post,
+    path = "/sources/enable",
+    tag = "queues",
+    request_body = SourceToEnable,
+    responses((status = 200, description = "The result.", body = Switched))
+)]
+async fn enable_source(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Input(body): Input<SourceToEnable>,
+) -> Result<Json<Switched>> {
+    let request = proto::EnableSourceRequest { source: body.source.0, pattern: body.pattern.0 };
+    Ok(switched(backend.services.queue.enable_source(caller.request(request)).await?))
+}
+
+/// List the disabled source addresses
+#[utoipa::path(
+    get,
+    path = "/sources/disabled",
+    tag = "queues",
+    params(SourceChoice),
+    responses((status = 200, description = "All of them.", body = DisabledSources))
+)]
+async fn list_disabled_sources(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Params(choice): Params<SourceChoice>,
+) -> Result<Json<DisabledSources>> {
+    let request = proto::DisabledSourcesRequest { pattern: choice.pattern.unwrap_or_default() };
+    let reply = backend.services.queue.disabled_sources(caller.request(request)).await?;
+    Ok(Json(DisabledSources { items: each(reply.into_inner().sources) }))
+}
+
+fn switched(reply: tonic::Response<proto::SwitchReply>) -> Json<Switched> {
+    let proto::SwitchReply { changed, still_held_by } = reply.into_inner();
+    Json(Switched { changed, still_held_by })
+}
+
+impl From<proto::DisabledSource> for DisabledSource {
+    fn from(disabled: proto::DisabledSource) -> Self {
+        Self {
+            source: disabled.source,
+            pattern: disabled.queues,
+            since: Time(disabled.since_ms),
+            until: Time::if_set(disabled.until_ms),
+            reason: disabled.reason,
+        }
+    }
+}

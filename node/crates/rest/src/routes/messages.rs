@@ -1,0 +1,151 @@
+//! `/messages`: what the cluster knows about one message.
+
+use axum::Json;
+use axum::extract::State;
+use convoy_proto::admin as proto;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::tables::MissingNode;
+use super::{Routes, Shared};
+use crate::access::Caller;
+use crate::error::Result;
+use crate::extract::Segments;
+use crate::operation::calling;
+use crate::values::{Time, each, non_empty};
+
+pub(super) fn routes() -> Routes {
+    Routes::default().routes(calling("Admin", "Message", routes!(get_message)))
+}
+
+/// A message. Once it has left the queue, only its id and its accounting rows may be known.
+#[derive(Serialize, ToSchema)]
+struct Message {
+    id: String,
+    /// All recipients are delivered, bounced or deleted.
+    finished: bool,
+    sender: Option<String>,
+    received_at: Option<Time>,
+    bytes: Option<u64>,
+    job_id: Option<String>,
+    envelope_id: Option<String>,
+    vmta_pool: Option<String>,
+    /// How the message was received.
+    origin: Option<String>,
+    partition: Option<String>,
+    /// The nodes that store the message.
+    replicas: Vec<u64>,
+    recipients: Vec<MessageRecipient>,
+    /// The results so far, from the accounting files.
+    history: Vec<AccountingRow>,
+    /// False if a file has no `messageId` column, or older files were not read.
+    history_complete: bool,
+    missing: Vec<MissingNode>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct MessageRecipient {
+    recipient: String,
+    queue: String,
+    /// The recipient is delivered, bounced or deleted.
+    finished: bool,
+    held: bool,
+    /// An attempt has an unknown outcome, so the remote server may have the message.
+    in_doubt: bool,
+    attempts: u32,
+    first_attempt_at: Option<Time>,
+    due_at: Option<Time>,
+    last_status: Option<String>,
+    last_reply: Option<String>,
+    last_mta: Option<String>,
+    /// Why the recipient is waiting.
+    waiting_for: Option<String>,
+}
+
+/// Some fields of an accounting row, as they are written in the file.
+#[derive(Serialize, ToSchema)]
+struct AccountingRow {
+    /// The field `type`, such as `d` for a delivery or `b` for a bounce.
+    record_type: String,
+    time_logged: String,
+    recipient: String,
+    status: String,
+    diagnostic: String,
+    mta: String,
+    file: String,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+struct MessagePath {
+    /// The id that the node gave the message when it accepted it.
+    id: String,
+}
+
+/// Show a message
+#[utoipa::path(
+    get,
+    path = "/messages/{id}",
+    tag = "recipients",
+    params(MessagePath),
+    responses((status = 200, description = "The message.", body = Message))
+)]
+async fn get_message(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(path): Segments<MessagePath>,
+) -> Result<Json<Message>> {
+    let request = caller.request(proto::MessageRequest { id: path.id, in_files: false });
+    let message = backend.services.queue.message(request).await?.into_inner();
+    Ok(Json(Message {
+        id: message.id,
+        finished: !message.finished.is_empty(),
+        sender: (message.received_ms > 0).then_some(message.orig),
+        received_at: Time::if_set(message.received_ms),
+        bytes: (message.received_ms > 0).then_some(message.bytes),
+        job_id: non_empty(message.job_id),
+        envelope_id: non_empty(message.env_id),
+        vmta_pool: non_empty(message.vmta_pool),
+        origin: non_empty(message.origin),
+        partition: non_empty(message.partition),
+        replicas: message.replicas,
+        recipients: each(message.recipients),
+        history: each(message.outcomes),
+        history_complete: !message.unnamed && !message.cut,
+        missing: each(message.missing),
+    }))
+}
+
+impl From<proto::RecipientState> for MessageRecipient {
+    fn from(state: proto::RecipientState) -> Self {
+        Self {
+            recipient: state.rcpt,
+            queue: state.queue,
+            finished: state.finished,
+            held: state.held,
+            in_doubt: state.unknown.is_some(),
+            attempts: state.attempts,
+            first_attempt_at: Time::if_set(state.first_attempt_ms),
+            due_at: Time::if_set(state.due_ms),
+            last_status: non_empty(state.last_status),
+            last_reply: non_empty(state.last_reply),
+            last_mta: non_empty(state.last_mta),
+            waiting_for: non_empty(state.waiting_for),
+        }
+    }
+}
+
+impl From<proto::AcctRow> for AccountingRow {
+    fn from(row: proto::AcctRow) -> Self {
+        Self {
+            record_type: row.kind,
+            time_logged: row.logged,
+            recipient: row.rcpt,
+            status: row.status,
+            diagnostic: row.diag,
+            mta: row.mta,
+            file: row.file,
+        }
+    }
+}

@@ -1,0 +1,301 @@
+//! `/suppressions`: the service `Suppressions`. A tenant's key is confined to that tenant's list.
+
+use std::num::NonZeroU32;
+
+use axum::Json;
+use axum::extract::State;
+use convoy_proto::objects as proto;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::{Routes, Shared};
+use crate::access::Caller;
+use crate::error::{ErrorCode, Result};
+use crate::extract::{Input, Params, Segments};
+use crate::operation::calling;
+use crate::values::{Text, Time, each, non_empty, objects};
+
+/// The source of an entry that names none.
+const DEFAULT_SOURCE: &str = "api";
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .routes(calling("Suppressions", "Add", routes!(add_suppressions)))
+        .routes(calling("Suppressions", "List", routes!(list_suppressions)))
+        .routes(calling("Suppressions", "Remove", routes!(remove_suppressions)))
+        .routes(calling("Suppressions", "Check", routes!(check_suppression)))
+        .routes(calling("Suppressions", "Remove", routes!(remove_suppression)))
+}
+
+/// An address to which no mail is sent.
+#[derive(Serialize, ToSchema)]
+struct Suppression {
+    /// Null for an entry of the global list.
+    tenant: Option<String>,
+    address: String,
+    reason: Option<String>,
+    /// Where the entry came from, such as `api`, `import`, `bounce`, `complaint` or `unsubscribe`.
+    source: String,
+    created_at: Time,
+    expires_at: Option<Time>,
+    /// Transactional mail is still sent.
+    allows_transactional: bool,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewSuppression {
+    address: String,
+    reason: Option<String>,
+    /// `api` by default.
+    source: Option<Text>,
+    /// The current time by default.
+    created_at: Option<Time>,
+    expires_at: Option<Time>,
+    /// Transactional mail is still sent.
+    #[serde(default)]
+    allows_transactional: bool,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewSuppressions {
+    #[serde(deserialize_with = "objects")]
+    #[schema(max_items = 10000)]
+    entries: Vec<NewSuppression>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct SuppressionsAdded {
+    /// The number of entries that are new or differ from the stored ones.
+    changed: u64,
+    unchanged: u64,
+    /// The invalid entries. The others are stored nevertheless.
+    skipped: Vec<SkippedEntry>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct SkippedEntry {
+    /// The index in `entries`, from 0.
+    position: u32,
+    reason: String,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Addresses {
+    #[schema(max_items = 10000)]
+    addresses: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct SuppressionsRemoved {
+    /// The number of addresses that were on the list.
+    removed: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct SuppressionCheck {
+    /// Whether the address is on the tenant's list or on the global one.
+    suppressed: bool,
+    /// The entries that apply. A tenant's key is not shown the entry of the global list.
+    entries: Vec<Suppression>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct SuppressionPage {
+    /// A page before the last one may have fewer items than requested, or none.
+    items: Vec<Suppression>,
+    /// Null on the last page.
+    next_page_token: Option<String>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct ListChoice {
+    /// The tenant whose list is meant. The default is the list of the API key's tenant, or the
+    /// global list if the key has no tenant.
+    #[param(value_type = Option<String>, min_length = 1)]
+    tenant: Option<Text>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct EntryPaging {
+    /// The maximum number of items; 100 by default.
+    #[param(value_type = Option<u32>, minimum = 1, maximum = 10000)]
+    page_size: Option<NonZeroU32>,
+    /// The `next_page_token` of the previous page.
+    page_token: Option<String>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+struct AddressPath {
+    /// An email address.
+    address: String,
+}
+
+/// Add or replace entries of a suppression list
+#[utoipa::path(
+    post,
+    path = "/suppressions",
+    tag = "suppressions",
+    params(ListChoice),
+    request_body = NewSuppressions,
+    responses((status = 200, description = "What was stored.", body = SuppressionsAdded))
+)]
+async fn add_suppressions(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Params(list): Params<ListChoice>,
+    Input(new): Input<NewSuppressions>,
+) -> Result<Json<SuppressionsAdded>> {
+    let tenant = list.tenant_for(&caller)?;
+    let entries = new.entries.into_iter().map(|entry| entry.on_list(&tenant)).collect();
+    let request = caller.request(proto::AddSuppressionsRequest { entries });
+    let reply = backend.services.suppressions.add(request).await?.into_inner();
+    let skipped = each(reply.skipped);
+    Ok(Json(SuppressionsAdded { changed: reply.changed, unchanged: reply.unchanged, skipped }))
+}
+
+/// List a suppression list by address
+#[utoipa::path(
+    get,
+    path = "/suppressions",
+    tag = "suppressions",
+    params(ListChoice, EntryPaging),
+    responses((status = 200, description = "One page.", body = SuppressionPage))
+)]
+async fn list_suppressions(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Params(list): Params<ListChoice>,
+    Params(paging): Params<EntryPaging>,
+) -> Result<Json<SuppressionPage>> {
+    let request = caller.request(proto::ListSuppressionsRequest {
+        tenant: list.tenant_for(&caller)?,
+        page_token: paging.page_token.unwrap_or_default(),
+        page_size: paging.page_size.map_or(0, NonZeroU32::get),
+    });
+    let page = backend.services.suppressions.list(request).await?.into_inner();
+    let next_page_token = non_empty(page.next_page_token);
+    Ok(Json(SuppressionPage { items: each(page.entries), next_page_token }))
+}
+
+/// Remove addresses from a suppression list
+#[utoipa::path(
+    post,
+    path = "/suppressions/remove",
+    tag = "suppressions",
+    params(ListChoice),
+    request_body = Addresses,
+    responses((status = 200, description = "What was removed.", body = SuppressionsRemoved))
+)]
+async fn remove_suppressions(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Params(list): Params<ListChoice>,
+    Input(body): Input<Addresses>,
+) -> Result<Json<SuppressionsRemoved>> {
+    remove(&backend, &caller, list, body.addresses).await
+}
+
+/// Check whether an address is suppressed
+#[utoipa::path(
+    get,
+    path = "/suppressions/{address}",
+    tag = "suppressions",
+    params(AddressPath, ListChoice),
+    responses((status = 200, description = "The result.", body = SuppressionCheck))
+)]
+async fn check_suppression(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(path): Segments<AddressPath>,
+    Params(list): Params<ListChoice>,
+) -> Result<Json<SuppressionCheck>> {
+    let tenant = list.tenant_for(&caller)?;
+    let request = caller.request(proto::CheckSuppressionRequest { tenant, address: path.address });
+    let mut entries = backend.services.suppressions.check(request).await?.into_inner().entries;
+    let suppressed = !entries.is_empty();
+    // The reason of a global entry can describe another tenant's mail.
+    entries.retain(|entry| caller.tenant.as_ref().is_none_or(|own| *own == entry.tenant));
+    Ok(Json(SuppressionCheck { suppressed, entries: each(entries) }))
+}
+
+/// Remove one address from a suppression list
+#[utoipa::path(
+    delete,
+    path = "/suppressions/{address}",
+    tag = "suppressions",
+    params(AddressPath, ListChoice),
+    responses((status = 200, description = "What was removed.", body = SuppressionsRemoved))
+)]
+async fn remove_suppression(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(path): Segments<AddressPath>,
+    Params(list): Params<ListChoice>,
+) -> Result<Json<SuppressionsRemoved>> {
+    remove(&backend, &caller, list, vec![path.address]).await
+}
+
+async fn remove(
+    backend: &Shared,
+    caller: &Caller,
+    list: ListChoice,
+    addresses: Vec<String>,
+) -> Result<Json<SuppressionsRemoved>> {
+    let request = proto::RemoveSuppressionsRequest { tenant: list.tenant_for(caller)?, addresses };
+    let reply = backend.services.suppressions.remove(caller.request(request)).await?;
+    Ok(Json(SuppressionsRemoved { removed: reply.into_inner().removed }))
+}
+
+impl ListChoice {
+    /// The tenant of the list; empty for the global one. The refusal of another tenant's list does
+    /// not depend on whether that tenant exists.
+    fn tenant_for(self, caller: &Caller) -> Result<String> {
+        match (&caller.tenant, self.tenant) {
+            (Some(own), Some(Text(named))) if *own != named => Err(ErrorCode::PermissionDenied
+                .because(format!("this API key can use only the list of the tenant {own:?}"))),
+            (Some(own), _) => Ok(own.clone()),
+            (None, named) => Ok(Text::or_empty(named)),
+        }
+    }
+}
+
+impl NewSuppression {
+    fn on_list(self, tenant: &str) -> proto::Suppression {
+        proto::Suppression {
+            tenant: tenant.to_owned(),
+            address: self.address,
+            reason: self.reason.unwrap_or_default(),
+            source: self.source.map_or_else(|| DEFAULT_SOURCE.to_owned(), |source| source.0),
+            created_at: self.created_at.map_or(0, |time| time.0),
+            expires_at: self.expires_at.map(|time| time.0),
+            allows_transactional: self.allows_transactional,
+        }
+    }
+}
+
+impl From<proto::Suppression> for Suppression {
+    fn from(entry: proto::Suppression) -> Self {
+        Self {
+            tenant: non_empty(entry.tenant),
+            address: entry.address,
+            reason: non_empty(entry.reason),
+            source: entry.source,
+            created_at: Time(entry.created_at),
+            expires_at: entry.expires_at.map(Time),
+            allows_transactional: entry.allows_transactional,
+        }
+    }
+}
+
+impl From<proto::SkippedEntry> for SkippedEntry {
+    fn from(entry: proto::SkippedEntry) -> Self {
+        Self { position: entry.position, reason: entry.reason }
+    }
+}

@@ -1,0 +1,353 @@
+//! `/tenants`: the service `Tenants`.
+
+use std::num::{NonZeroU32, NonZeroU64};
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use convoy_proto::objects as proto;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::objects::{Named, Paging, Versioned};
+use super::{Routes, Shared};
+use crate::access::Caller;
+use crate::error::Result;
+use crate::extract::{IfMatch, Input, Params, Segments};
+use crate::operation::calling;
+use crate::values::{Time, each, int64, non_empty, object, objects};
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .routes(calling("Tenants", "Create", routes!(create_tenant)))
+        .routes(calling("Tenants", "List", routes!(list_tenants)))
+        .routes(calling("Tenants", "Get", routes!(get_tenant)))
+        .routes(calling("Tenants", "Update", routes!(update_tenant)))
+        .routes(calling("Tenants", "Delete", routes!(delete_tenant)))
+        .routes(calling("Tenants", "Suspend", routes!(suspend_tenant)))
+        .routes(calling("Tenants", "Resume", routes!(resume_tenant)))
+}
+
+/// A customer or department whose mail has its own limits, keys and suppression list.
+#[derive(Serialize, ToSchema)]
+struct Tenant {
+    name: String,
+    /// Changes whenever the object does, and is never reused.
+    version: u64,
+    created_at: Time,
+    updated_at: Time,
+    /// Submissions get a temporary error, and queued mail waits.
+    suspended: bool,
+    settings: TenantSettings,
+    /// Present only when a single tenant is read, and only if every partition was counted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    usage: Option<TenantUsage>,
+}
+
+/// What a tenant may do. An absent limit means no limit.
+#[derive(Default, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct TenantSettings {
+    /// The domains that the tenant may send from. `*.example.com` matches all subdomains. An empty
+    /// list allows all domains.
+    #[serde(default)]
+    #[schema(max_items = 1000)]
+    sender_domains: Vec<String>,
+    /// The virtual MTAs and pools that the tenant may use, with its default first. An empty list
+    /// allows all.
+    #[serde(default)]
+    #[schema(max_items = 1000)]
+    vmtas: Vec<String>,
+    /// Limits on submitted messages. All of them apply.
+    #[serde(default, deserialize_with = "objects")]
+    max_message_rates: Vec<Rate>,
+    /// Limits on submitted recipients. All of them apply.
+    #[serde(default, deserialize_with = "objects")]
+    max_recipient_rates: Vec<Rate>,
+    #[serde(default, deserialize_with = "int64")]
+    max_queued_recipients: Option<u64>,
+    /// A message counts once for each of its queued recipients.
+    #[serde(default, deserialize_with = "int64")]
+    max_queued_bytes: Option<u64>,
+    /// The tenant's share of a queue relative to other tenants; 10 by default.
+    #[schema(value_type = Option<u32>, minimum = 1, maximum = 1000)]
+    weight: Option<NonZeroU32>,
+    /// Overrides the directive `suppress-hard-bounces`.
+    suppress_hard_bounces: Option<bool>,
+    /// Overrides the directive `suppress-complaints`.
+    suppress_complaints: Option<bool>,
+    /// Overrides the directive `one-click-unsubscribe`.
+    one_click_unsubscribe: Option<bool>,
+}
+
+/// A limit on submissions in a period.
+#[derive(Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Rate {
+    #[schema(minimum = 1, maximum = 1000000000)]
+    count: u64,
+    per: Period,
+}
+
+#[derive(Clone, Copy, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum Period {
+    Second = 1,
+    Minute = 60,
+    Hour = 3600,
+    Day = 86_400,
+}
+
+/// A tenant's mail in the queue.
+#[derive(Serialize, ToSchema)]
+struct TenantUsage {
+    queued_recipients: u64,
+    queued_bytes: u64,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewTenant {
+    #[schema(pattern = "^[a-z0-9][a-z0-9._-]*$", min_length = 1, max_length = 64)]
+    name: String,
+    #[serde(default, deserialize_with = "object")]
+    settings: TenantSettings,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct TenantUpdate {
+    /// The request fails with 409 if the tenant has another version.
+    #[schema(value_type = Option<u64>, minimum = 1)]
+    #[serde(default, deserialize_with = "int64")]
+    version: Option<NonZeroU64>,
+    #[serde(deserialize_with = "object")]
+    settings: TenantSettings,
+}
+
+#[derive(Serialize, ToSchema)]
+struct TenantPage {
+    items: Vec<Tenant>,
+    /// Null on the last page.
+    next_page_token: Option<String>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Cascade {
+    /// Delete the tenant even if it has users or keys, and those with it.
+    with_credentials: Option<bool>,
+}
+
+/// Create a tenant
+#[utoipa::path(
+    post,
+    path = "/tenants",
+    tag = "tenants",
+    request_body = NewTenant,
+    responses((status = 201, description = "The new tenant.", body = Tenant))
+)]
+async fn create_tenant(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Input(new): Input<NewTenant>,
+) -> Result<Versioned<Tenant>> {
+    let request = caller.request(new.settings.of_tenant(new.name));
+    Ok(versioned(backend.services.tenants.create(request).await?).created())
+}
+
+/// List tenants by name
+#[utoipa::path(
+    get,
+    path = "/tenants",
+    tag = "tenants",
+    params(Paging),
+    responses((status = 200, description = "One page.", body = TenantPage))
+)]
+async fn list_tenants(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Params(paging): Params<Paging>,
+) -> Result<Json<TenantPage>> {
+    let page = backend.services.tenants.list(caller.request(paging.list(None))).await?.into_inner();
+    Ok(Json(TenantPage {
+        items: each(page.tenants),
+        next_page_token: non_empty(page.next_page_token),
+    }))
+}
+
+/// Show a tenant and its queued mail
+#[utoipa::path(
+    get,
+    path = "/tenants/{name}",
+    tag = "tenants",
+    params(Named),
+    responses((status = 200, description = "The tenant.", body = Tenant))
+)]
+async fn get_tenant(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(named): Segments<Named>,
+) -> Result<Versioned<Tenant>> {
+    Ok(versioned(backend.services.tenants.get(caller.request(named.get())).await?))
+}
+
+/// Replace a tenant's settings
+///
+/// Absent settings return to their defaults.
+#[utoipa::path(
+    put,
+    path = "/tenants/{name}",
+    tag = "tenants",
+    params(Named, IfMatch),
+    request_body = TenantUpdate,
+    responses((status = 200, description = "The tenant.", body = Tenant))
+)]
+async fn update_tenant(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(named): Segments<Named>,
+    condition: IfMatch,
+    Input(update): Input<TenantUpdate>,
+) -> Result<Versioned<Tenant>> {
+    let request = proto::UpdateTenantRequest {
+        expected_version: condition.or(update.version)?,
+        tenant: Some(update.settings.of_tenant(named.name)),
+    };
+    Ok(versioned(backend.services.tenants.update(caller.request(request)).await?))
+}
+
+/// Delete a tenant and its suppression list
+///
+/// Fails while the tenant has queued mail.
+#[utoipa::path(
+    delete,
+    path = "/tenants/{name}",
+    tag = "tenants",
+    params(Named, Cascade, IfMatch),
+    responses((status = 204, description = "The tenant is deleted."))
+)]
+async fn delete_tenant(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(named): Segments<Named>,
+    Params(cascade): Params<Cascade>,
+    condition: IfMatch,
+) -> Result<StatusCode> {
+    let request = proto::DeleteTenantRequest {
+        name: named.name,
+        expected_version: condition.version,
+        with_credentials: cascade.with_credentials.unwrap_or_default(),
+    };
+    backend.services.tenants.delete(caller.request(request)).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Suspend a tenant
+///
+/// Its submissions get a temporary error, and its queued mail waits.
+#[utoipa::path(
+    post,
+    path = "/tenants/{name}/suspend",
+    tag = "tenants",
+    params(Named, IfMatch),
+    responses((status = 200, description = "The tenant.", body = Tenant))
+)]
+async fn suspend_tenant(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(named): Segments<Named>,
+    condition: IfMatch,
+) -> Result<Versioned<Tenant>> {
+    Ok(versioned(backend.services.tenants.suspend(caller.request(named.change(condition))).await?))
+}
+
+/// End a tenant's suspension
+#[utoipa::path(
+    post,
+    path = "/tenants/{name}/resume",
+    tag = "tenants",
+    params(Named, IfMatch),
+    responses((status = 200, description = "The tenant.", body = Tenant))
+)]
+async fn resume_tenant(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(named): Segments<Named>,
+    condition: IfMatch,
+) -> Result<Versioned<Tenant>> {
+    Ok(versioned(backend.services.tenants.resume(caller.request(named.change(condition))).await?))
+}
+
+fn versioned(reply: tonic::Response<proto::TenantReply>) -> Versioned<Tenant> {
+    let reply = reply.into_inner();
+    let usage = reply.usage.map(|usage| TenantUsage {
+        queued_recipients: usage.queued_recipients,
+        queued_bytes: usage.queued_bytes,
+    });
+    let tenant = Tenant { usage, ..reply.tenant.unwrap_or_default().into() };
+    Versioned::new(tenant.version, tenant)
+}
+
+impl TenantSettings {
+    fn of_tenant(self, name: String) -> proto::Tenant {
+        proto::Tenant {
+            name,
+            revision: None,
+            suspended: false,
+            sender_domains: self.sender_domains,
+            vmtas: self.vmtas,
+            max_message_rates: each(self.max_message_rates),
+            max_recipient_rates: each(self.max_recipient_rates),
+            max_queued_recipients: self.max_queued_recipients,
+            max_queued_bytes: self.max_queued_bytes,
+            weight: self.weight.map_or(0, NonZeroU32::get),
+            suppress_hard_bounces: self.suppress_hard_bounces,
+            suppress_complaints: self.suppress_complaints,
+            one_click_unsubscribe: self.one_click_unsubscribe,
+        }
+    }
+}
+
+impl From<proto::Tenant> for Tenant {
+    fn from(tenant: proto::Tenant) -> Self {
+        let revision = tenant.revision.unwrap_or_default();
+        let settings = TenantSettings {
+            sender_domains: tenant.sender_domains,
+            vmtas: tenant.vmtas,
+            max_message_rates: each(tenant.max_message_rates),
+            max_recipient_rates: each(tenant.max_recipient_rates),
+            max_queued_recipients: tenant.max_queued_recipients,
+            max_queued_bytes: tenant.max_queued_bytes,
+            weight: NonZeroU32::new(tenant.weight),
+            suppress_hard_bounces: tenant.suppress_hard_bounces,
+            suppress_complaints: tenant.suppress_complaints,
+            one_click_unsubscribe: tenant.one_click_unsubscribe,
+        };
+        Self {
+            name: tenant.name,
+            version: revision.version,
+            created_at: Time(revision.created_at),
+            updated_at: Time(revision.updated_at),
+            suspended: tenant.suspended,
+            settings,
+            usage: None,
+        }
+    }
+}
+
+impl From<Rate> for proto::Rate {
+    fn from(rate: Rate) -> Self {
+        Self { count: rate.count, period_seconds: rate.per as u64 }
+    }
+}
+
+impl From<proto::Rate> for Rate {
+    fn from(rate: proto::Rate) -> Self {
+        let mut periods = [Period::Second, Period::Minute, Period::Hour].into_iter();
+        let per = periods.find(|period| *period as u64 == rate.period_seconds);
+        Self { count: rate.count, per: per.unwrap_or(Period::Day) }
+    }
+}

@@ -1,0 +1,229 @@
+//! `/users`: the calls of the service `Credentials` for SMTP users.
+
+use std::num::NonZeroU64;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use convoy_proto::objects as proto;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use super::objects::{Named, Owner, Paging, Versioned};
+use super::{Routes, Shared};
+use crate::access::Caller;
+use crate::error::Result;
+use crate::extract::{IfMatch, Input, Params, Segments};
+use crate::operation::calling;
+use crate::values::{Text, Time, each, int64, non_empty};
+
+pub(super) fn routes() -> Routes {
+    Routes::default()
+        .routes(calling("Credentials", "CreateUser", routes!(create_user)))
+        .routes(calling("Credentials", "ListUsers", routes!(list_users)))
+        .routes(calling("Credentials", "GetUser", routes!(get_user)))
+        .routes(calling("Credentials", "UpdateUser", routes!(update_user)))
+        .routes(calling("Credentials", "DeleteUser", routes!(delete_user)))
+        .routes(calling("Credentials", "RevokeUser", routes!(revoke_user)))
+}
+
+/// An SMTP user.
+#[derive(Serialize, ToSchema)]
+struct User {
+    name: String,
+    /// Changes whenever the object does, and is never reused.
+    version: u64,
+    created_at: Time,
+    updated_at: Time,
+    tenant: Option<String>,
+    /// The `<source>` whose settings apply after the login.
+    source: Option<String>,
+    revoked: bool,
+    /// Present only if this request generated the password. It cannot be read again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    password: Option<String>,
+}
+
+/// With neither a password nor a hash, the node generates a password.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewUser {
+    name: Text,
+    tenant: Option<Text>,
+    /// The `<source>` whose settings apply after the login.
+    source: Option<Text>,
+    password: Option<String>,
+    /// An argon2id, bcrypt or SHA-crypt hash.
+    password_hash: Option<String>,
+}
+
+/// Absent fields keep their values. A new password makes a revoked user usable again.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct UserUpdate {
+    /// The request fails with 409 if the user has another version.
+    #[schema(value_type = Option<u64>, minimum = 1)]
+    #[serde(default, deserialize_with = "int64")]
+    version: Option<NonZeroU64>,
+    /// The empty string removes the source.
+    source: Option<String>,
+    password: Option<String>,
+    /// An argon2id, bcrypt or SHA-crypt hash.
+    password_hash: Option<String>,
+    #[serde(default)]
+    generate_password: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct UserPage {
+    items: Vec<User>,
+    /// Null on the last page.
+    next_page_token: Option<String>,
+}
+
+/// Create a user
+#[utoipa::path(
+    post,
+    path = "/users",
+    tag = "users",
+    request_body = NewUser,
+    responses((status = 201, description = "The new user.", body = User))
+)]
+async fn create_user(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Input(new): Input<NewUser>,
+) -> Result<Versioned<User>> {
+    let request = proto::CreateUserRequest {
+        name: new.name.0,
+        tenant: Text::or_empty(new.tenant),
+        source: Text::or_empty(new.source),
+        password: new.password,
+        password_hash: new.password_hash,
+    };
+    Ok(versioned(backend.services.credentials.create_user(caller.request(request)).await?)
+        .created())
+}
+
+/// List users by name
+#[utoipa::path(
+    get,
+    path = "/users",
+    tag = "users",
+    params(Owner, Paging),
+    responses((status = 200, description = "One page.", body = UserPage))
+)]
+async fn list_users(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Params(owner): Params<Owner>,
+    Params(paging): Params<Paging>,
+) -> Result<Json<UserPage>> {
+    let request = caller.request(paging.list(owner.tenant));
+    let page = backend.services.credentials.list_users(request).await?.into_inner();
+    Ok(Json(UserPage { items: each(page.users), next_page_token: non_empty(page.next_page_token) }))
+}
+
+/// Show a user
+#[utoipa::path(
+    get,
+    path = "/users/{name}",
+    tag = "users",
+    params(Named),
+    responses((status = 200, description = "The user.", body = User))
+)]
+async fn get_user(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(named): Segments<Named>,
+) -> Result<Versioned<User>> {
+    Ok(versioned(backend.services.credentials.get_user(caller.request(named.get())).await?))
+}
+
+/// Change a user's password or source
+#[utoipa::path(
+    patch,
+    path = "/users/{name}",
+    tag = "users",
+    params(Named, IfMatch),
+    request_body = UserUpdate,
+    responses((status = 200, description = "The user.", body = User))
+)]
+async fn update_user(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(named): Segments<Named>,
+    condition: IfMatch,
+    Input(update): Input<UserUpdate>,
+) -> Result<Versioned<User>> {
+    let request = proto::UpdateUserRequest {
+        name: named.name,
+        expected_version: condition.or(update.version)?,
+        source: update.source,
+        password: update.password,
+        password_hash: update.password_hash,
+        generate_password: update.generate_password,
+    };
+    Ok(versioned(backend.services.credentials.update_user(caller.request(request)).await?))
+}
+
+/// Delete a user
+#[utoipa::path(
+    delete,
+    path = "/users/{name}",
+    tag = "users",
+    params(Named, IfMatch),
+    responses((status = 204, description = "The user is deleted."))
+)]
+async fn delete_user(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(named): Segments<Named>,
+    condition: IfMatch,
+) -> Result<StatusCode> {
+    backend.services.credentials.delete_user(caller.request(named.change(condition))).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Revoke a user's password
+#[utoipa::path(
+    post,
+    path = "/users/{name}/revoke",
+    tag = "users",
+    params(Named, IfMatch),
+    responses((status = 200, description = "The user.", body = User))
+)]
+async fn revoke_user(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(named): Segments<Named>,
+    condition: IfMatch,
+) -> Result<Versioned<User>> {
+    let request = caller.request(named.change(condition));
+    Ok(versioned(backend.services.credentials.revoke_user(request).await?))
+}
+
+fn versioned(reply: tonic::Response<proto::UserReply>) -> Versioned<User> {
+    let reply = reply.into_inner();
+    let user =
+        User { password: non_empty(reply.password), ..reply.user.unwrap_or_default().into() };
+    Versioned::new(user.version, user)
+}
+
+impl From<proto::User> for User {
+    fn from(user: proto::User) -> Self {
+        let revision = user.revision.unwrap_or_default();
+        Self {
+            name: user.name,
+            version: revision.version,
+            created_at: Time(revision.created_at),
+            updated_at: Time(revision.updated_at),
+            tenant: non_empty(user.tenant),
+            source: non_empty(user.source),
+            revoked: user.revoked,
+            password: None,
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! A test double of all services. It records each call and gives a fixed reply.
+
+use std::fmt::Debug;
+use std::sync::Mutex;
+
+use convoy_base::id::Peer;
+use convoy_proto::admin::{self, job_item, list_item, queue_item};
+use convoy_proto::objects::credentials_server::Credentials;
+use convoy_proto::objects::signing_keys_server::SigningKeys;
+use convoy_proto::objects::suppressions_server::Suppressions;
+use convoy_proto::objects::tenants_server::Tenants;
+use convoy_proto::objects::*;
+use tokio::sync::mpsc;
+use tonic::{Code, Request, Response, Status};
+
+use crate::QueueCommands;
+use crate::services::{Pending, Stream};
+
+/// The number of rows in each table.
+const ROWS: u64 = 5;
+const REVISION: Option<Revision> = Some(Revision { version: 7, created_at: 1, updated_at: 1500 });
+
+pub(super) struct Call {
+    /// `Service.method`.
+    pub(super) name: String,
+    /// The request in debug format.
+    pub(super) request: String,
+    pub(super) peer: Peer,
+}
+
+#[derive(Default)]
+pub(super) struct Fake {
+    pub(super) calls: Mutex<Vec<Call>>,
+    /// The code with which every call fails.
+    pub(super) failure: Mutex<Option<Code>>,
+    /// The senders of the deletions with DSNs, which run until the test ends them.
+    pub(super) deletions: Mutex<Vec<mpsc::Sender<Result<admin::DeleteProgress, Status>>>>,
+}
+
+impl Fake {
+    fn call<T: Debug, R>(
+        &self,
+        name: String,
+        request: &Request<T>,
+        reply: impl FnOnce(&Self, &T) -> R,
+    ) -> Result<Response<R>, Status> {
+        let peer = request.extensions().get::<Peer>().unwrap().clone();
+        let call = Call { name, request: format!("{:?}", request.get_ref()), peer };
+        self.calls.lock().unwrap().push(call);
+        match *self.failure.lock().unwrap() {
+            Some(code) => Err(Status::new(code, "refused")),
+            None => Ok(Response::new(reply(self, request.get_ref()))),
+        }
+    }
+}
+
+macro_rules! fake {
+    ($service:ident: $($call:ident($request:ty) -> $reply:ty = $make:expr;)*) => {
+        #[tonic::async_trait]
+        impl $service for Fake {
+            $(async fn $call(&self, request: Request<$request>) -> Result<Response<$reply>, Status> {
+                let name = format!("{}.{}", stringify!($service), stringify!($call));
+                self.call(name, &request, |_, _| $make)
+            })*
+        }
+    };
+}
+
+fn tenant() -> TenantReply {
+    let tenant = Tenant {
+        name: "acme".into(),
+        revision: REVISION,
+        weight: 3,
+        max_message_rates: vec![Rate { count: 5, period_seconds: 3600 }],
+        ..Tenant::default()
+    };
+    TenantReply { tenant: Some(tenant), ..TenantReply::default() }
+}
+
+fake! { Tenants:
+    create(Tenant) -> TenantReply = tenant();
+    update(UpdateTenantRequest) -> TenantReply = tenant();
+    get(GetRequest) -> TenantReply = TenantReply { usage: Some(TenantUsage::default()), ..tenant() };
+    list(ListRequest) -> TenantPage =
+        TenantPage { tenants: Vec::from_iter(tenant().tenant), next_page_token: "acme".into() };
+    suspend(NameRequest) -> TenantReply = tenant();
+    resume(NameRequest) -> TenantReply = tenant();
+    delete(DeleteTenantRequest) -> DeleteReply = DeleteReply {};
+}
+
+fake! { Credentials:
+    create_user(CreateUserRequest) -> UserReply =
+        UserReply { password: "generated".into(), ..UserReply::default() };
+    update_user(UpdateUserRequest) -> UserReply = UserReply::default();
+    get_user(GetRequest) -> UserReply = UserReply::default();
+    list_users(ListRequest) -> UserPage = UserPage::default();
+    revoke_user(NameRequest) -> UserReply = UserReply::default();
+    delete_user(NameRequest) -> DeleteReply = DeleteReply {};
+    create_api_key(CreateApiKeyRequest) -> ApiKeyReply =
+        ApiKeyReply { token: "generated".into(), ..ApiKeyReply::default() };
+    get_api_key(GetRequest) -> ApiKeyReply = ApiKeyReply::default();
+    list_api_keys(ListRequest) -> ApiKeyPage = ApiKeyPage::default();
+    revoke_api_key(NameRequest) -> ApiKeyReply = ApiKeyReply::default();
+    delete_api_key(NameRequest) -> DeleteReply = DeleteReply {};
+}
+
+fake! { SigningKeys:
+    create(CreateDkimKeyRequest) -> DkimKeyReply = DkimKeyReply::default();
+    import(ImportDkimKeyRequest) -> DkimKeyReply = DkimKeyReply::default();
+    rotate(CreateDkimKeyRequest) -> DkimKeyReply = DkimKeyReply::default();
+    verify(NameRequest) -> DkimKeyReply = DkimKeyReply::default();
+    get(GetRequest) -> DkimKeyReply = DkimKeyReply::default();
+    list(ListRequest) -> DkimKeyPage = DkimKeyPage::default();
+    delete(NameRequest) -> DeleteReply = DeleteReply {};
+}
+
+/// An entry of the global list, and one of the tenant `acme`.
+fn entries() -> Vec<Suppression> {
+    let entry = |tenant: &str| Suppression { tenant: tenant.into(), ..Suppression::default() };
+    vec![entry(""), entry("acme")]
+}
+
+fake! { Suppressions:
+    add(AddSuppressionsRequest) -> AddSuppressionsReply = AddSuppressionsReply::default();
+    remove(RemoveSuppressionsRequest) -> RemoveSuppressionsReply =
+        RemoveSuppressionsReply { removed: 1 };
+    check(CheckSuppressionRequest) -> CheckSuppressionReply =
+        CheckSuppressionReply { entries: entries() };
+    list(ListSuppressionsRequest) -> SuppressionPage = SuppressionPage::default();
+}
+
+fn stream<T>(items: impl Iterator<Item = T>) -> Stream<T> {
+    let (sender, receiver) = mpsc::channel(64);
+    items.for_each(|item| sender.try_send(Ok(item)).unwrap());
+    Stream::new(receiver)
+}
+
+fn end(max_items: u32) -> admin::ListEnd {
+    admin::ListEnd { shown: ROWS.min(max_items.into()), total: ROWS, missing: Vec::new() }
+}
+
+fn queues(_: &Fake, request: &admin::QueuesRequest) -> Stream<admin::QueueItem> {
+    let end = end(request.max_items);
+    let row = |bytes| queue_item::Item::Row(admin::QueueRow { bytes, ..Default::default() });
+    let items = (0..end.shown).map(row).chain([queue_item::Item::End(end)]);
+    stream(items.map(|item| admin::QueueItem { item: Some(item) }))
+}
+
+fn jobs(_: &Fake, request: &admin::JobsRequest) -> Stream<admin::JobItem> {
+    let end = end(request.max_items);
+    let row = |bytes| job_item::Item::Row(admin::JobRow { bytes, ..Default::default() });
+    let items = (0..end.shown).map(row).chain([job_item::Item::End(end)]);
+    stream(items.map(|item| admin::JobItem { item: Some(item) }))
+}
+
+fn list(_: &Fake, request: &admin::ListRequest) -> Stream<admin::ListItem> {
+    let recipients = ROWS.min(request.max_items);
+    let done = admin::ListDone { recipients, more: recipients < ROWS, ..Default::default() };
+    let row = |bytes| list_item::Item::Row(admin::ListRow { bytes, ..Default::default() });
+    let items = (0..recipients).map(row).chain([list_item::Item::Done(done)]);
+    stream(items.map(|item| admin::ListItem { item: Some(item) }))
+}
+
+fn delete(_: &Fake, _: &admin::DeleteRequest) -> Stream<admin::DeleteProgress> {
+    let report = |deleted| admin::DeleteProgress {
+        deleted,
+        finished: deleted == ROWS,
+        ..Default::default()
+    };
+    stream((1..=ROWS).map(report))
+}
+
+fn endless(fake: &Fake, _: &admin::DeleteRequest) -> Stream<admin::DeleteProgress> {
+    let (sender, receiver) = mpsc::channel(1);
+    fake.deletions.lock().unwrap().push(sender);
+    Stream::new(receiver)
+}
+
+fn empty<T, R: Default>(_: &Fake, _: &T) -> R {
+    R::default()
+}
+
+macro_rules! fake_queue {
+    ($($call:ident($request:ident) -> $reply:ty = $make:ident;)*) => {
+        impl QueueCommands for Fake {
+            $(fn $call(&self, request: Request<admin::$request>) -> Pending<'_, $reply> {
+                let reply = self.call(format!("Admin.{}", stringify!($call)), &request, $make);
+                Box::pin(std::future::ready(reply))
+            })*
+        }
+    };
+}
+
+fake_queue! {
+    status(StatusRequest) -> admin::StatusReply = empty;
+    queues(QueuesRequest) -> Stream<admin::QueueItem> = queues;
+    jobs(JobsRequest) -> Stream<admin::JobItem> = jobs;
+    message(MessageRequest) -> admin::MessageReply = empty;
+    list(ListRequest) -> Stream<admin::ListItem> = list;
+    delete(DeleteRequest) -> Stream<admin::DeleteProgress> = delete;
+    delete_with_dsn(DeleteRequest) -> Stream<admin::DeleteProgress> = endless;
+    pause_queue(QueueRequest) -> admin::SwitchReply = empty;
+    resume_queue(QueueRequest) -> admin::SwitchReply = empty;
+    pause_job(JobRequest) -> admin::SwitchReply = empty;
+    resume_job(JobRequest) -> admin::SwitchReply = empty;
+    set_queue_mode(SetQueueModeRequest) -> admin::SwitchReply = empty;
+    disable_source(DisableSourceRequest) -> admin::SwitchReply = empty;
+    enable_source(EnableSourceRequest) -> admin::SwitchReply = empty;
+    disabled_sources(DisabledSourcesRequest) -> admin::DisabledSourcesReply = empty;
+    schedule(ScheduleRequest) -> admin::ScheduleReply = empty;
+}

@@ -1,0 +1,170 @@
+//! Tests that each route makes its call, for exactly the keys that may make it.
+
+use convoy_base::id::{Peer, Role};
+use serde_json::json;
+
+use super::Site;
+
+/// For each operation: the lowest scope, the call, a part of its request, and the HTTP request.
+const OPERATIONS: &str = r#"
+admin | Tenants.create | count: 5, period_seconds: 60 | POST /tenants {"name":"a","settings":{"max_message_rates":[{"count":5,"per":"minute"}]}}
+monitor | Tenants.list | page_token: "a", page_size: 2 | GET /tenants?page_size=2&page_token=a
+monitor | Tenants.get | name: "a" | GET /tenants/a
+admin | Tenants.update | expected_version: Some(4) | PUT /tenants/a {"version":4,"settings":{}}
+admin | Tenants.delete | with_credentials: true | DELETE /tenants/a?with_credentials=true
+operator | Tenants.suspend | name: "a" | POST /tenants/a/suspend
+operator | Tenants.resume | name: "a" | POST /tenants/a/resume {}
+admin | Credentials.create_user | tenant: "a" | POST /users {"name":"u","tenant":"a"}
+monitor | Credentials.list_users | tenant: Some("") | GET /users?tenant=
+monitor | Credentials.get_user | name: "u/@x" | GET /users/u%2F%40x
+admin | Credentials.update_user | generate_password: true | PATCH /users/u {"generate_password":true}
+admin | Credentials.delete_user | name: "u" | DELETE /users/u
+admin | Credentials.revoke_user | name: "u" | POST /users/u/revoke
+admin | Credentials.create_api_key | [Suppress], expires_at: Some(1000) | POST /api-keys {"name":"k","scopes":["suppress"],"expires_at":"1970-01-01T01:00:01+01:00"}
+monitor | Credentials.list_api_keys | tenant: None | GET /api-keys
+monitor | Credentials.get_api_key | name: "k" | GET /api-keys/k
+admin | Credentials.delete_api_key | name: "k" | DELETE /api-keys/k
+admin | Credentials.revoke_api_key | name: "k" | POST /api-keys/k/revoke
+admin | SigningKeys.create | algorithm: "ed25519" | POST /dkim-keys {"domain":"d","algorithm":"ed25519"}
+admin | SigningKeys.import | private_key: b"pem" | POST /dkim-keys/import {"domain":"d","selector":"s","private_key":"pem"}
+admin | SigningKeys.rotate | bits: 4096 | POST /dkim-keys/rotate {"domain":"d","bits":4096}
+monitor | SigningKeys.list | tenant: Some("a") | GET /dkim-keys?tenant=a
+monitor | SigningKeys.get | name: "d/s" | GET /dkim-keys/d/s
+admin | SigningKeys.delete | name: "d/s" | DELETE /dkim-keys/d/s
+operator | SigningKeys.verify | name: "d/s" | POST /dkim-keys/d/s/verify
+suppress | Suppressions.add | source: "api" | POST /suppressions {"entries":[{"address":"a@b"}]}
+suppress | Suppressions.list | page_size: 5000 | GET /suppressions?page_size=5000
+suppress | Suppressions.remove | ["a@b", "c@d"] | POST /suppressions/remove {"addresses":["a@b","c@d"]}
+suppress | Suppressions.check | address: "a+x@b" | GET /suppressions/a+x@b
+suppress | Suppressions.remove | ["a@b"] | DELETE /suppressions/a@b
+monitor | Admin.status | StatusRequest | GET /status
+monitor | Admin.queues | running: true | GET /queues?paused=false
+monitor | Admin.jobs | sort: Size | GET /jobs?sort=bytes
+monitor | Admin.message | id: "m" | GET /messages/m
+operator | Admin.pause_queue | pattern: "d/*" | POST /queues/pause {"pattern":"d/*"}
+operator | Admin.resume_queue | pattern: "d/*" | POST /queues/resume {"pattern":"d/*"}
+operator | Admin.set_queue_mode | mode: Backoff | POST /queues/mode {"pattern":"d","mode":"backoff"}
+operator | Admin.schedule | retry_recipients: true | POST /queues/schedule {"pattern":"d","retry_recipients":true}
+operator | Admin.pause_job | id: "j" | POST /jobs/pause {"id":"j"}
+operator | Admin.resume_job | id: "j" | POST /jobs/resume {"id":"j"}
+operator | Admin.disable_source | reenable_after_ms: 2000 | POST /sources/disable {"source":"::1","pattern":"d","reenable_after_seconds":2}
+operator | Admin.enable_source | source: "::1" | POST /sources/enable {"source":"::1","pattern":"d"}
+monitor | Admin.disabled_sources | pattern: "d" | GET /sources/disabled?pattern=d
+operator | Admin.list | older_than_ms: 3000 | GET /recipients?page_size=1&older_than_seconds=3
+operator | Admin.list | max_items: 2, action: Hold | POST /recipients/hold {"filter":{},"max_recipients":2}
+operator | Admin.list | max_items: 0, action: Release | POST /recipients/release {"filter":{}}
+operator | Admin.list | action: ScheduleNow | POST /recipients/schedule {"filter":{}}
+operator | Admin.list | action: Reroute, vmta: "v" | POST /recipients/reroute {"filter":{"queue":"d"},"vmta":"v"}
+operator | Admin.delete | job_id: "j" | POST /recipients/delete {"filter":{"job_id":"j"}}
+"#;
+
+fn operations() -> impl Iterator<Item = [&'static str; 4]> {
+    OPERATIONS.trim().lines().map(|line| Vec::from_iter(line.split(" | ")).try_into().unwrap())
+}
+
+#[tokio::test]
+async fn each_route_makes_its_call_for_the_keys_with_its_scope() {
+    let site = Site::new();
+    for [scope, name, part, line] in operations() {
+        let allowed: &[&str] = match scope {
+            "monitor" => &["monitor", "operator", "admin"],
+            "operator" => &["operator", "admin"],
+            "suppress" => &["suppress", "acme", "operator", "admin"],
+            _ => &["admin"],
+        };
+        for token in ["send", "suppress", "acme", "monitor", "operator", "admin"] {
+            let (reply, call) = (site.ask(token, line).await, site.call());
+            if !allowed.contains(&token) {
+                assert_eq!(reply.error(), (403, "permission_denied"), "{token}: {line}");
+                assert!(call.is_none(), "{token}: {line}");
+                continue;
+            }
+            assert!([200, 201, 204].contains(&reply.status), "{token}: {line}: {}", reply.body);
+            let call = call.unwrap();
+            assert_eq!(call.name, name, "{line}");
+            assert!(call.request.contains(part), "{line}: {}", call.request);
+            let role = match token {
+                "monitor" => Role::Monitor,
+                "admin" => Role::Admin,
+                _ => Role::Operator,
+            };
+            assert_eq!(call.peer, Peer::Operator { name: format!("API key {token}"), role });
+        }
+    }
+}
+
+#[test]
+fn every_operation_is_tested_and_every_call_for_objects_has_a_route() {
+    let description = crate::description().to_json().unwrap();
+    assert_eq!(description.matches("\"operationId\"").count(), operations().count());
+    for (service, protocol) in [
+        ("Tenants", include_str!("../../../../../proto/convoy/tenants.proto")),
+        ("Credentials", include_str!("../../../../../proto/convoy/credentials.proto")),
+        ("SigningKeys", include_str!("../../../../../proto/convoy/signing_keys.proto")),
+        ("Suppressions", include_str!("../../../../../proto/convoy/suppression.proto")),
+    ] {
+        for call in protocol.lines().filter_map(|line| line.trim().strip_prefix("rpc ")) {
+            let call = format!("{service}.{}", call.split('(').next().unwrap());
+            let has_route =
+                operations().any(|row| row[1].replace('_', "").eq_ignore_ascii_case(&call));
+            assert!(has_route, "{call}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_tenants_settings_can_be_sent_back_as_they_were_read() {
+    let site = Site::new();
+    let tenant = site.ask("admin", "GET /tenants/acme").await.body;
+    assert_eq!(tenant["updated_at"], "1970-01-01T00:00:01.500Z");
+    assert_eq!(tenant["settings"]["max_message_rates"], json!([{"count": 5, "per": "hour"}]));
+    site.call();
+    let update = json!({"version": tenant["version"], "settings": tenant["settings"]});
+    assert_eq!(site.ask("admin", &format!("PUT /tenants/acme {update}")).await.status, 200);
+    let request = site.call().unwrap().request;
+    for part in ["period_seconds: 3600", "weight: 3", "expected_version: Some(7)"] {
+        assert!(request.contains(part), "{request}");
+    }
+}
+
+#[tokio::test]
+async fn a_generated_secret_is_in_the_response_that_creates_it() {
+    let site = Site::new();
+    for (path, field) in [("users", "password"), ("api-keys", "token")] {
+        let created = site.ask("admin", &format!(r#"POST /{path} {{"name":"a"}}"#)).await;
+        assert_eq!((created.status, &created.body[field]), (201, &json!("generated")));
+        assert_eq!(created.headers["cache-control"], "no-store");
+        assert_eq!(site.ask("admin", &format!("GET /{path}/a")).await.body.get(field), None);
+    }
+}
+
+#[tokio::test]
+async fn the_pages_of_a_table_have_each_row_once() {
+    let site = Site::new();
+    for table in ["queues", "jobs", "recipients"] {
+        let (mut pages, mut token) = (Vec::new(), Some(String::new()));
+        while let Some(next) = token {
+            let line = format!("GET /{table}?page_size=2&page_token={next}");
+            let page = site.ask("admin", &line).await.body;
+            let items = page["items"].as_array().unwrap().iter();
+            pages.push(Vec::from_iter(items.map(|item| item["bytes"].as_u64().unwrap())));
+            token = page["next_page_token"].as_str().map(str::to_owned);
+        }
+        assert_eq!(pages, [vec![0, 1], vec![2, 3], vec![4]], "{table}");
+    }
+}
+
+#[tokio::test]
+async fn long_deletions_continue_after_the_response_and_their_number_is_limited() {
+    let site = Site::impatient();
+    let quick = r#"POST /recipients/delete {"filter":{"queue":"*/*"}}"#;
+    let slow = r#"POST /recipients/delete {"filter":{"queue":"*/*"},"dsn":true}"#;
+    for _ in 0..4 {
+        assert_eq!(site.ask("admin", slow).await.status, 202);
+    }
+    assert_eq!(site.ask("admin", quick).await.error(), (503, "unavailable"));
+    let deletions = std::mem::take(&mut *site.fake.deletions.lock().unwrap());
+    assert_eq!(deletions.iter().filter(|sender| !sender.is_closed()).count(), 4);
+    drop(deletions);
+    assert_eq!(site.ask("admin", quick).await.body["deleted"], 5);
+}
