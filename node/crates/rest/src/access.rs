@@ -11,7 +11,6 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{Peer, Role};
 use convoy_proto::objects::{ApiKey, Scope};
 use convoy_state::meta::directory::Directory;
-use tracing::warn;
 
 use crate::error::{ErrorCode, Result};
 
@@ -52,7 +51,7 @@ impl Requirement {
 pub(crate) struct Key(ApiKey);
 
 impl Key {
-    /// Finds the key whose token the request carries.
+    /// Finds the key whose token the request carries. The listener logs a failure.
     pub(crate) fn authenticate(
         directory: &Directory,
         headers: &HeaderMap,
@@ -72,7 +71,9 @@ impl Key {
         let token = header.to_str().ok().and_then(bearer_token);
         let entry = token.and_then(|t| directory.authenticate(t.as_bytes(), Timestamp::now()));
         entry.map(|entry| Self(entry.value.clone())).ok_or_else(|| {
-            warn!("login failed: client={address} protocol=api reason=invalid");
+            if client.has_failed_too_often {
+                return ErrorCode::TooManyFailures.because("too many invalid API keys");
+            }
             ErrorCode::Unauthenticated.because(match token {
                 Some(_) => "the API key is unknown, revoked or expired",
                 None => "the Authorization header must have the form `Bearer TOKEN`",

@@ -41,6 +41,7 @@ pub(crate) enum ErrorCode {
     LimitReached,
     BodyTooLarge,
     UnsupportedMediaType,
+    TooManyFailures,
     Internal,
     Unavailable,
 }
@@ -64,6 +65,7 @@ impl ErrorCode {
             }
             Self::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::UnsupportedMediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            Self::TooManyFailures => StatusCode::TOO_MANY_REQUESTS,
             Self::Internal => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         }

@@ -21,12 +21,13 @@ use crate::routes::Shared;
 const VERSIONED: [&str; 4] = ["Tenant", "User", "ApiKey", "DkimKey"];
 
 /// The errors that any operation can return.
-const ERRORS: [(&str, &str); 7] = [
+const ERRORS: [(&str, &str); 8] = [
     ("400", "The request is invalid."),
     ("401", "The API key is missing or invalid."),
     ("403", "The API key may not do this, or the request needs HTTPS."),
     ("404", "Something that the request names does not exist."),
     ("409", "The request conflicts with the current state."),
+    ("429", "The API key is invalid, and the client has sent too many invalid keys."),
     ("500", "The node failed."),
     ("503", "The cluster cannot answer now. A change may or may not have taken effect."),
 ];

@@ -62,6 +62,8 @@ queue_commands! {
     resume_queue(QueueRequest) -> proto::SwitchReply;
     pause_job(JobRequest) -> proto::SwitchReply;
     resume_job(JobRequest) -> proto::SwitchReply;
+    pause_tenant(TenantRequest) -> proto::SwitchReply;
+    resume_tenant(TenantRequest) -> proto::SwitchReply;
     set_queue_mode(SetQueueModeRequest) -> proto::SwitchReply;
     disable_source(DisableSourceRequest) -> proto::SwitchReply;
     enable_source(EnableSourceRequest) -> proto::SwitchReply;

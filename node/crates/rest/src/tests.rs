@@ -21,8 +21,12 @@ use self::fakes::{Call, Fake};
 use crate::timeouts::Timeouts;
 use crate::{Api, Services};
 
-const LOCAL: Client =
-    Client { address: IpAddr::V4(Ipv4Addr::LOCALHOST), encrypted: false, role: None };
+const LOCAL: Client = Client {
+    address: IpAddr::V4(Ipv4Addr::LOCALHOST),
+    encrypted: false,
+    role: None,
+    has_failed_too_often: false,
+};
 
 struct Site {
     api: Api,

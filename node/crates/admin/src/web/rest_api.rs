@@ -7,11 +7,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use convoy_base::clock::monotonic;
 use convoy_base::id::Role;
+use convoy_secret::lockout::Lockout;
+use convoy_secret::login::{self, Protocol, Reason};
 use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::{Request, Response};
+use hyper::header::AUTHORIZATION;
+use hyper::{Request, Response, StatusCode};
 use tracing::info;
 
 use super::{LOGGED_MAX, WebPort, add_security_headers};
@@ -29,11 +33,14 @@ pub struct Client {
     pub encrypted: bool,
     /// The role that `http-access` gives to the address.
     pub role: Option<Role>,
+    /// Whether the address has reached its limit of failed logins.
+    pub has_failed_too_often: bool,
 }
 
 /// The REST API, as the listener sees it.
 pub trait RestPort: Send + Sync + 'static {
     /// Handles one request. The implementation limits the size of the body and the time to read it.
+    /// It answers a wrong token with 401, or with 429 if the client has failed too often.
     fn answer(
         &self,
         request: Request<Incoming>,
@@ -43,8 +50,16 @@ pub trait RestPort: Send + Sync + 'static {
 
 /// The REST API with the settings of the listener.
 pub(super) struct MountedApi {
-    pub(super) api: Arc<dyn RestPort>,
-    pub(super) port: Arc<dyn WebPort>,
+    api: Arc<dyn RestPort>,
+    port: Arc<dyn WebPort>,
+    /// The clients that have sent wrong tokens.
+    failures: Lockout,
+}
+
+impl MountedApi {
+    pub(super) fn new(api: Arc<dyn RestPort>, port: Arc<dyn WebPort>) -> Self {
+        Self { api, port, failures: Lockout::default() }
+    }
 }
 
 /// Whether `path` belongs to the REST API.
@@ -62,9 +77,19 @@ impl Mount for MountedApi {
         Box::pin(async move {
             let config = self.port.config();
             let web = &config.server.web;
-            let client = Client { address, encrypted, role: web.access.role(address, None) };
+            let role = web.access.role(address, None);
+            let rate = config.source(address, None, None).max_auth_failure_rate;
+            let has_failed_too_often = self.failures.is_locked_out(monotonic(), address, rate);
+            let client = Client { address, encrypted, role, has_failed_too_often };
+            let has_token = request.headers().contains_key(AUTHORIZATION);
             let (method, uri) = (request.method().clone(), request.uri().clone());
             let mut response = self.api.answer(request, client).await;
+            if has_token && response.status() == StatusCode::UNAUTHORIZED {
+                login::failed(Protocol::Api, address, None, Reason::Invalid);
+                self.failures.record(monotonic(), address, rate);
+            } else if response.status() == StatusCode::TOO_MANY_REQUESTS {
+                login::failed(Protocol::Api, address, None, Reason::LockedOut);
+            }
             if web.log_requests {
                 // The query is left out, in case a client has put its token there.
                 let path: String = uri.path().chars().take(LOGGED_MAX).collect();

@@ -1,4 +1,4 @@
-//! The commands for whole queues and jobs: pausing, retrying, back-off mode and source addresses.
+//! The commands for queues, jobs and tenants: pausing, retrying, back-off and source addresses.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -10,13 +10,14 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
+use super::objects::Named;
 use super::queues::QueueMode;
 use super::scan::Outcome;
 use super::tables::MissingNode;
 use super::{Routes, Shared};
 use crate::access::Caller;
 use crate::error::Result;
-use crate::extract::{Input, Params};
+use crate::extract::{Input, Params, Segments};
 use crate::operation::calling;
 use crate::values::{Text, Time, each, int64};
 
@@ -28,6 +29,8 @@ pub(super) fn routes() -> Routes {
         .routes(calling("Admin", "Schedule", routes!(schedule_queues)))
         .routes(calling("Admin", "PauseJob", routes!(pause_job)))
         .routes(calling("Admin", "ResumeJob", routes!(resume_job)))
+        .routes(calling("Admin", "PauseTenant", routes!(pause_tenant_delivery)))
+        .routes(calling("Admin", "ResumeTenant", routes!(resume_tenant_delivery)))
         .routes(calling("Admin", "DisableSource", routes!(disable_source)))
         .routes(calling("Admin", "EnableSource", routes!(enable_source)))
         .routes(calling("Admin", "DisabledSources", routes!(list_disabled_sources)))
@@ -242,6 +245,42 @@ async fn resume_job(
 ) -> Result<Json<Switched>> {
     let request = caller.request(proto::JobRequest { id: job.id.0 });
     Ok(switched(backend.services.queue.resume_job(request).await?))
+}
+
+/// Pause a tenant's queued mail
+///
+/// The tenant can still submit mail.
+#[utoipa::path(
+    post,
+    path = "/tenants/{name}/delivery/pause",
+    tag = "tenants",
+    params(Named),
+    responses((status = 200, description = "The result.", body = Switched))
+)]
+async fn pause_tenant_delivery(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(named): Segments<Named>,
+) -> Result<Json<Switched>> {
+    let request = caller.request(proto::TenantRequest { name: named.name });
+    Ok(switched(backend.services.queue.pause_tenant(request).await?))
+}
+
+/// Resume a tenant's queued mail
+#[utoipa::path(
+    post,
+    path = "/tenants/{name}/delivery/resume",
+    tag = "tenants",
+    params(Named),
+    responses((status = 200, description = "The result.", body = Switched))
+)]
+async fn resume_tenant_delivery(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Segments(named): Segments<Named>,
+) -> Result<Json<Switched>> {
+    let request = caller.request(proto::TenantRequest { name: named.name });
+    Ok(switched(backend.services.queue.resume_tenant(request).await?))
 }
 
 /// Stop queues from using a source address

@@ -94,6 +94,8 @@ struct DkimKeyImport {
     selector: Text,
     /// The private key in PEM format.
     private_key: Text,
+    /// The password of an encrypted private key.
+    password: Option<Text>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -146,6 +148,7 @@ async fn import_dkim_key(
         domain: import.domain.0,
         selector: import.selector.0,
         private_key: import.private_key.0.into(),
+        password: Text::or_empty(import.password),
     };
     Ok(versioned(backend.services.signing_keys.import(caller.request(request)).await?).created())
 }

@@ -31,6 +31,7 @@ pub(super) fn routes() -> Routes {
         .routes(calling("Admin", "List", routes!(release_recipients)))
         .routes(calling("Admin", "List", routes!(schedule_recipients)))
         .routes(calling("Admin", "List", routes!(reroute_recipients)))
+        .routes(calling("Admin", "List", routes!(set_recipient_priority)))
         .routes(calling("Admin", "Delete", routes!(delete_recipients)))
 }
 
@@ -46,6 +47,7 @@ struct RecipientFilter {
     sender: Option<Text>,
     /// The `RCPT TO` address.
     recipient: Option<Text>,
+    tenant: Option<Text>,
     job_id: Option<Text>,
     envelope_id: Option<Text>,
     /// The minimum time in the queue.
@@ -64,12 +66,15 @@ struct Recipient {
     sender: String,
     recipient: String,
     queue: String,
+    tenant: Option<String>,
     job_id: Option<String>,
     envelope_id: Option<String>,
     received_at: Time,
     due_at: Option<Time>,
     bytes: u64,
     attempts: u32,
+    /// The priority within the queue, from 0 to 100.
+    priority: Option<u32>,
     held: bool,
     /// An attempt has an unknown outcome, so the remote server may have the message.
     in_doubt: bool,
@@ -97,7 +102,7 @@ struct Selection {
     max_recipients: Option<NonZeroU64>,
 }
 
-/// The filter must have `queue` or `job_id`.
+/// The filter must have `tenant`, `queue` or `job_id`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Reroute {
@@ -107,7 +112,7 @@ struct Reroute {
     vmta: Text,
 }
 
-/// The filter must have `queue` or `job_id`.
+/// The filter must have `tenant`, `queue` or `job_id`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Deletion {
@@ -119,6 +124,16 @@ struct Deletion {
     /// Write no accounting rows.
     #[serde(default)]
     no_accounting: bool,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct PriorityChange {
+    #[serde(deserialize_with = "object")]
+    filter: RecipientFilter,
+    /// Recipients with a higher priority are sent first.
+    #[schema(maximum = 100)]
+    priority: u32,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -249,6 +264,27 @@ async fn reroute_recipients(
     change(&backend, &caller, "reroute", request).await
 }
 
+/// Set the priority of recipients
+#[utoipa::path(
+    post,
+    path = "/recipients/priority",
+    tag = "recipients",
+    request_body = PriorityChange,
+    responses(
+        (status = 200, description = "The result.", body = RecipientsChanged),
+        (status = 202, description = "The command continues, and its result will be in the log.")
+    )
+)]
+async fn set_recipient_priority(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Input(body): Input<PriorityChange>,
+) -> Result<Outcome<RecipientsChanged>> {
+    let request = body.filter.request(ListAction::SetPriority, 0);
+    let request = proto::ListRequest { priority: Some(body.priority), ..request };
+    change(&backend, &caller, "set priority", request).await
+}
+
 /// Delete recipients from the queue
 #[utoipa::path(
     post,
@@ -332,6 +368,7 @@ impl From<RecipientFilter> for proto::Filter {
             queue: Text::or_empty(filter.queue),
             orig: Text::or_empty(filter.sender),
             rcpt: Text::or_empty(filter.recipient),
+            tenant: Text::or_empty(filter.tenant),
             job_id: Text::or_empty(filter.job_id),
             env_id: Text::or_empty(filter.envelope_id),
             older_than_ms: filter.older_than_seconds.unwrap_or_default().saturating_mul(1000),
@@ -348,12 +385,14 @@ impl From<proto::ListRow> for Recipient {
             sender: row.orig,
             recipient: row.rcpt,
             queue: row.queue,
+            tenant: non_empty(row.tenant),
             job_id: non_empty(row.job_id),
             envelope_id: non_empty(row.env_id),
             received_at: Time(row.received_ms),
             due_at: Time::if_set(row.due_ms),
             bytes: row.bytes,
             attempts: row.attempts,
+            priority: row.priority,
             held: row.held,
             in_doubt: row.unknown.is_some(),
             last_error: non_empty(row.last_error),

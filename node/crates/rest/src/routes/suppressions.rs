@@ -16,12 +16,10 @@ use crate::extract::{Input, Params, Segments};
 use crate::operation::calling;
 use crate::values::{Text, Time, each, non_empty, objects};
 
-/// The source of an entry that names none.
-const DEFAULT_SOURCE: &str = "api";
-
 pub(super) fn routes() -> Routes {
     Routes::default()
         .routes(calling("Suppressions", "Add", routes!(add_suppressions)))
+        .routes(calling("Suppressions", "Import", routes!(import_suppressions)))
         .routes(calling("Suppressions", "List", routes!(list_suppressions)))
         .routes(calling("Suppressions", "Remove", routes!(remove_suppressions)))
         .routes(calling("Suppressions", "Check", routes!(check_suppression)))
@@ -48,7 +46,7 @@ struct Suppression {
 struct NewSuppression {
     address: String,
     reason: Option<String>,
-    /// `api` by default.
+    /// By default `api`, or `import` in an import.
     source: Option<Text>,
     /// The current time by default.
     created_at: Option<Time>,
@@ -152,12 +150,29 @@ async fn add_suppressions(
     Params(list): Params<ListChoice>,
     Input(new): Input<NewSuppressions>,
 ) -> Result<Json<SuppressionsAdded>> {
-    let tenant = list.tenant_for(&caller)?;
-    let entries = new.entries.into_iter().map(|entry| entry.on_list(&tenant)).collect();
-    let request = caller.request(proto::AddSuppressionsRequest { entries });
-    let reply = backend.services.suppressions.add(request).await?.into_inner();
-    let skipped = each(reply.skipped);
-    Ok(Json(SuppressionsAdded { changed: reply.changed, unchanged: reply.unchanged, skipped }))
+    let request = caller.request(new.on_list(&list.tenant_for(&caller)?, "api"));
+    Ok(Json(backend.services.suppressions.add(request).await?.into_inner().into()))
+}
+
+/// Import entries into a suppression list
+///
+/// Unlike adding, this never weakens an existing entry, and it shortens a long reason or source.
+#[utoipa::path(
+    post,
+    path = "/suppressions/import",
+    tag = "suppressions",
+    params(ListChoice),
+    request_body = NewSuppressions,
+    responses((status = 200, description = "What was stored.", body = SuppressionsAdded))
+)]
+async fn import_suppressions(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Params(list): Params<ListChoice>,
+    Input(new): Input<NewSuppressions>,
+) -> Result<Json<SuppressionsAdded>> {
+    let request = caller.request(new.on_list(&list.tenant_for(&caller)?, "import"));
+    Ok(Json(backend.services.suppressions.import(request).await?.into_inner().into()))
 }
 
 /// List a suppression list by address
@@ -266,13 +281,20 @@ impl ListChoice {
     }
 }
 
+impl NewSuppressions {
+    fn on_list(self, tenant: &str, default_source: &str) -> proto::AddSuppressionsRequest {
+        let entries = self.entries.into_iter().map(|entry| entry.on_list(tenant, default_source));
+        proto::AddSuppressionsRequest { entries: entries.collect() }
+    }
+}
+
 impl NewSuppression {
-    fn on_list(self, tenant: &str) -> proto::Suppression {
+    fn on_list(self, tenant: &str, default_source: &str) -> proto::Suppression {
         proto::Suppression {
             tenant: tenant.to_owned(),
             address: self.address,
             reason: self.reason.unwrap_or_default(),
-            source: self.source.map_or_else(|| DEFAULT_SOURCE.to_owned(), |source| source.0),
+            source: self.source.map_or_else(|| default_source.to_owned(), |source| source.0),
             created_at: self.created_at.map_or(0, |time| time.0),
             expires_at: self.expires_at.map(|time| time.0),
             allows_transactional: self.allows_transactional,
@@ -291,6 +313,12 @@ impl From<proto::Suppression> for Suppression {
             expires_at: entry.expires_at.map(Time),
             allows_transactional: entry.allows_transactional,
         }
+    }
+}
+
+impl From<proto::AddSuppressionsReply> for SuppressionsAdded {
+    fn from(reply: proto::AddSuppressionsReply) -> Self {
+        Self { changed: reply.changed, unchanged: reply.unchanged, skipped: each(reply.skipped) }
     }
 }
 

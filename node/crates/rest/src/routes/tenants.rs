@@ -39,6 +39,8 @@ struct Tenant {
     updated_at: Time,
     /// Submissions get a temporary error, and queued mail waits.
     suspended: bool,
+    /// Queued mail waits, but submissions are accepted.
+    paused: bool,
     settings: TenantSettings,
     /// Present only when a single tenant is read, and only if every partition was counted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -297,6 +299,7 @@ impl TenantSettings {
             name,
             revision: None,
             suspended: false,
+            paused: false,
             sender_domains: self.sender_domains,
             vmtas: self.vmtas,
             max_message_rates: each(self.max_message_rates),
@@ -332,6 +335,7 @@ impl From<proto::Tenant> for Tenant {
             created_at: Time(revision.created_at),
             updated_at: Time(revision.updated_at),
             suspended: tenant.suspended,
+            paused: tenant.paused,
             settings,
             usage: None,
         }

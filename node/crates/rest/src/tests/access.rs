@@ -22,6 +22,14 @@ async fn a_call_needs_a_valid_key_even_from_an_administrators_address() {
 }
 
 #[tokio::test]
+async fn a_client_that_has_failed_too_often_can_still_use_a_valid_key() {
+    let (site, client) = (Site::new(), Client { has_failed_too_often: true, ..LOCAL });
+    let with = |token| request("GET /status", &[("authorization", token)]);
+    assert_eq!(site.send(with("Bearer other"), client).await.error(), (429, "too_many_failures"));
+    assert_eq!(site.send(with("Bearer admin"), client).await.status, 200);
+}
+
+#[tokio::test]
 async fn another_host_needs_tls_unless_its_address_has_the_level_admin() {
     let site = Site::new();
     for (encrypted, role, is_accepted) in [
@@ -30,7 +38,7 @@ async fn another_host_needs_tls_unless_its_address_has_the_level_admin() {
         (false, Some(Role::Admin), true),
         (true, None, true),
     ] {
-        let client = Client { address: [192, 0, 2, 1].into(), encrypted, role };
+        let client = Client { address: [192, 0, 2, 1].into(), encrypted, role, ..LOCAL };
         let request = request("GET /status", &[("authorization", "Bearer admin")]);
         let reply = site.send(request, client).await;
         assert_eq!(site.call().is_some(), is_accepted, "{client:?}");
@@ -55,6 +63,7 @@ async fn a_tenants_key_reaches_only_its_own_list() {
     let site = Site::new();
     for line in [
         r#"POST /suppressions? {"entries":[{"address":"a@b"}]}"#,
+        r#"POST /suppressions/import? {"entries":[{"address":"a@b"}]}"#,
         r#"POST /suppressions/remove? {"addresses":["a@b"]}"#,
         "GET /suppressions?",
         "GET /suppressions/a@b?",

@@ -58,7 +58,10 @@ macro_rules! fake {
     ($service:ident: $($call:ident($request:ty) -> $reply:ty = $make:expr;)*) => {
         #[tonic::async_trait]
         impl $service for Fake {
-            $(async fn $call(&self, request: Request<$request>) -> Result<Response<$reply>, Status> {
+            $(async fn $call(
+                &self,
+                request: Request<$request>,
+            ) -> Result<Response<$reply>, Status> {
                 let name = format!("{}.{}", stringify!($service), stringify!($call));
                 self.call(name, &request, |_, _| $make)
             })*
@@ -80,7 +83,8 @@ fn tenant() -> TenantReply {
 fake! { Tenants:
     create(Tenant) -> TenantReply = tenant();
     update(UpdateTenantRequest) -> TenantReply = tenant();
-    get(GetRequest) -> TenantReply = TenantReply { usage: Some(TenantUsage::default()), ..tenant() };
+    get(GetRequest) -> TenantReply =
+        TenantReply { usage: Some(TenantUsage::default()), ..tenant() };
     list(ListRequest) -> TenantPage =
         TenantPage { tenants: Vec::from_iter(tenant().tenant), next_page_token: "acme".into() };
     suspend(NameRequest) -> TenantReply = tenant();
@@ -122,6 +126,7 @@ fn entries() -> Vec<Suppression> {
 
 fake! { Suppressions:
     add(AddSuppressionsRequest) -> AddSuppressionsReply = AddSuppressionsReply::default();
+    import(AddSuppressionsRequest) -> AddSuppressionsReply = AddSuppressionsReply::default();
     remove(RemoveSuppressionsRequest) -> RemoveSuppressionsReply =
         RemoveSuppressionsReply { removed: 1 };
     check(CheckSuppressionRequest) -> CheckSuppressionReply =
@@ -203,6 +208,8 @@ fake_queue! {
     resume_queue(QueueRequest) -> admin::SwitchReply = empty;
     pause_job(JobRequest) -> admin::SwitchReply = empty;
     resume_job(JobRequest) -> admin::SwitchReply = empty;
+    pause_tenant(TenantRequest) -> admin::SwitchReply = empty;
+    resume_tenant(TenantRequest) -> admin::SwitchReply = empty;
     set_queue_mode(SetQueueModeRequest) -> admin::SwitchReply = empty;
     disable_source(DisableSourceRequest) -> admin::SwitchReply = empty;
     enable_source(EnableSourceRequest) -> admin::SwitchReply = empty;

@@ -33,6 +33,7 @@ monitor | SigningKeys.get | name: "d/s" | GET /dkim-keys/d/s
 admin | SigningKeys.delete | name: "d/s" | DELETE /dkim-keys/d/s
 operator | SigningKeys.verify | name: "d/s" | POST /dkim-keys/d/s/verify
 suppress | Suppressions.add | source: "api" | POST /suppressions {"entries":[{"address":"a@b"}]}
+suppress | Suppressions.import | source: "import" | POST /suppressions/import {"entries":[{"address":"a@b"}]}
 suppress | Suppressions.list | page_size: 5000 | GET /suppressions?page_size=5000
 suppress | Suppressions.remove | ["a@b", "c@d"] | POST /suppressions/remove {"addresses":["a@b","c@d"]}
 suppress | Suppressions.check | address: "a+x@b" | GET /suppressions/a+x@b
@@ -47,6 +48,8 @@ operator | Admin.set_queue_mode | mode: Backoff | POST /queues/mode {"pattern":"
 operator | Admin.schedule | retry_recipients: true | POST /queues/schedule {"pattern":"d","retry_recipients":true}
 operator | Admin.pause_job | id: "j" | POST /jobs/pause {"id":"j"}
 operator | Admin.resume_job | id: "j" | POST /jobs/resume {"id":"j"}
+operator | Admin.pause_tenant | name: "a" | POST /tenants/a/delivery/pause
+operator | Admin.resume_tenant | name: "a" | POST /tenants/a/delivery/resume
 operator | Admin.disable_source | reenable_after_ms: 2000 | POST /sources/disable {"source":"::1","pattern":"d","reenable_after_seconds":2}
 operator | Admin.enable_source | source: "::1" | POST /sources/enable {"source":"::1","pattern":"d"}
 monitor | Admin.disabled_sources | pattern: "d" | GET /sources/disabled?pattern=d
@@ -55,7 +58,8 @@ operator | Admin.list | max_items: 2, action: Hold | POST /recipients/hold {"fil
 operator | Admin.list | max_items: 0, action: Release | POST /recipients/release {"filter":{}}
 operator | Admin.list | action: ScheduleNow | POST /recipients/schedule {"filter":{}}
 operator | Admin.list | action: Reroute, vmta: "v" | POST /recipients/reroute {"filter":{"queue":"d"},"vmta":"v"}
-operator | Admin.delete | job_id: "j" | POST /recipients/delete {"filter":{"job_id":"j"}}
+operator | Admin.list | priority: Some(90) | POST /recipients/priority {"filter":{},"priority":90}
+operator | Admin.delete | tenant: "a" | POST /recipients/delete {"filter":{"tenant":"a"}}
 "#;
 
 fn operations() -> impl Iterator<Item = [&'static str; 4]> {
