@@ -12,8 +12,8 @@ mod dkim_keys;
 pub(crate) mod queues;
 mod shell;
 mod status;
-pub(crate) mod tenant;
 pub(crate) mod suppress;
+pub(crate) mod tenant;
 pub(crate) mod tls;
 
 use self::acct::{find, stats};

@@ -92,7 +92,16 @@ impl Pages {
             [MAX_CONCURRENT_RENDERS, MAX_CONCURRENT_RENDERS, MAX_CONCURRENT_COMMANDS]
                 .map(|most| Arc::new(Semaphore::new(most)));
         let token = format!("{:032x}", rand::random::<u128>()).into();
-        Self { ports, port, render_permits, scan_permits, command_permits, token, lockout: Lockout::default(), api: None }
+        Self {
+            ports,
+            port,
+            render_permits,
+            scan_permits,
+            command_permits,
+            token,
+            lockout: Lockout::default(),
+            api: None,
+        }
     }
 
     /// Also serves the REST API, below [`API_PREFIX`].

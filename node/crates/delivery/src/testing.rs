@@ -16,8 +16,8 @@ use convoy_message::{
 use convoy_state::api::{DeliverySource, InDoubtHandle, LanePage, ReportError, TrackInDoubt};
 use convoy_state::codec;
 use convoy_state::excerpt::Excerpt;
-use convoy_state::meta::model::Cluster;
 use convoy_state::lane::{DueLanes, Lane, LaneRead};
+use convoy_state::meta::model::Cluster;
 use convoy_state::model::{
     Arrivals, AttemptReport, BodyFault, Due, DueCursor, FinalDot, LoadedMessage, OpenRecipient,
     PauseRules, Stored, Wake,

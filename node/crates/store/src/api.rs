@@ -12,5 +12,5 @@ pub(crate) mod meta;
 pub(crate) mod reads;
 pub(crate) mod status;
 pub(crate) mod submit;
-pub(crate) mod tenants;
 mod suppressions;
+pub(crate) mod tenants;

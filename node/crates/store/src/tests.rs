@@ -7,8 +7,8 @@ mod idempotency;
 mod lanes;
 mod restart;
 mod sharing;
-mod tenants;
 mod suppression;
+mod tenants;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;

@@ -6,7 +6,6 @@ use convoy_admin as admin;
 use convoy_admin::objects::{credentials, signing_keys, suppressions, tenants};
 use convoy_proto::objects::credentials_server::CredentialsServer;
 use convoy_proto::objects::signing_keys_server::SigningKeysServer;
-use convoy_proto::objects::suppressions_server::SuppressionsServer;
 use convoy_proto::objects::tenants_server::TenantsServer;
 use convoy_store::Queue;
 use tonic::service::{Routes, RoutesBuilder};
@@ -47,7 +46,7 @@ pub(super) fn routes(ports: &Arc<admin::Ports>, queue: &Arc<Queue>) -> RoutesBui
         .add_service(TenantsServer::new(tenants::Service::new(ports())))
         .add_service(CredentialsServer::new(credentials::Service::new(ports())))
         .add_service(SigningKeysServer::new(signing_keys::Service::new(ports())))
-        .add_service(SuppressionsServer::new(suppressions::Service::new(ports())))
+        .add_service(suppressions::server(ports()))
         .add_service(HealthServer::new(NodeHealth(ports())));
     if let Err(reason) = add_reflection(&mut routes) {
         error!("gRPC reflection is not available: {reason}");
