@@ -29,7 +29,7 @@ pub(super) fn check(backup: &Backup) -> Result<(), String> {
     })?;
     each("paused queue", &backup.paused_queues, |pattern| is_pattern(pattern))?;
     each("paused job", &backup.paused_jobs, |_| true)?;
-    each("paused tenant", &backup.paused_tenants, |_| true)?;
+    each("token secret", &backup.recipient_secrets, |secret| secret.len() == 32)?;
     each("tenant, user or key", &backup.objects, objects::is_valid)?;
     each("back-off or source setting", &backup.restraints, |row| {
         is_pattern(&row.queues) && read_word(row.clone()).is_ok()

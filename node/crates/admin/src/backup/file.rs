@@ -58,7 +58,7 @@ pub fn encode(backup: &Backup) -> Result<Vec<u8>, BackupFileError> {
 const fn version(backup: &Backup) -> u32 {
     if !backup.suppression_lists.is_empty() {
         WITH_LISTS
-    } else if backup.objects.is_empty() && backup.paused_tenants.is_empty() {
+    } else if backup.objects.is_empty() && backup.recipient_secrets.is_empty() {
         PLAIN
     } else {
         WITH_OBJECTS

@@ -54,6 +54,8 @@ pub enum Kind {
     ApiKeys,
     /// Replicated DKIM keys.
     DkimKeys,
+    /// The secrets of the tokens in unsubscribe links and `X-Convoy-Ref`.
+    RecipientSecrets,
 }
 
 impl Kind {
@@ -75,6 +77,7 @@ impl Kind {
             Self::Users => ("users", "users"),
             Self::ApiKeys => ("apiKeys", "API keys"),
             Self::DkimKeys => ("dkimKeys", "DKIM keys"),
+            Self::RecipientSecrets => ("tokenSecrets", "token secrets"),
         }
     }
 }
@@ -114,6 +117,7 @@ impl RestorePlan {
             (Kind::BrokenTls, backup.broken_tls.len()),
             (Kind::TlsReports, backup.tls_days.len()),
             (Kind::Operators, backup.operators.len()),
+            (Kind::RecipientSecrets, backup.recipient_secrets.len()),
             (Kind::ReplicationFactor, usize::from(backup.replication_factor != 0)),
         ]);
         let count = |kind| (kind, objects::of_kind(&backup.objects, kind).len());
@@ -141,6 +145,7 @@ impl RestorePlan {
                 objects::command,
             );
         }
+        plan.recipient_secrets(saved, current);
         plan.restraints(saved, current);
         plan.warm_ups(saved, current, day_of(now));
         plan.sts_policies(saved, current, now);
@@ -160,6 +165,14 @@ impl RestorePlan {
         let pause =
             |what: &String| PauseChange { switch, turn: PauseAction::On, what: what.clone() };
         self.switches.extend(missing.into_iter().map(pause));
+    }
+
+    /// Adds the saved secrets to the cluster's own, so that the links in sent mail stay valid.
+    fn recipient_secrets(&mut self, saved: &Backup, current: &Backup) {
+        let missing =
+            select(&saved.recipient_secrets, |it| !current.recipient_secrets.contains(it));
+        self.counts.insert(Kind::RecipientSecrets, missing.len());
+        self.changes.extend(missing.iter().map(|secret| Change::add_recipient_secret(secret)));
     }
 
     /// Plans the back-off and source settings. A later setting overrides an earlier one, so if any

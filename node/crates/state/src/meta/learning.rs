@@ -78,14 +78,16 @@ impl Change {
 /// Resolves when the cluster has a secret for recipient tokens. Until then, this node proposes one
 /// from `random` whenever it leads the meta group and the format allows it.
 pub async fn ensure_secret(meta: Arc<dyn Meta>, random: fn() -> Option<[u8; 32]>) {
-    let cluster = meta.cluster();
+    let mut cluster = meta.cluster();
+    if cluster.wait_for(|cluster| cluster.supports_objects()).await.is_err() {
+        return;
+    }
     loop {
         let known = Arc::clone(&cluster.borrow());
         if !known.recipient_secrets.0.is_empty() {
             return;
         }
-        if known.supports_objects()
-            && meta.leader(GroupId::META) == Some(meta.me())
+        if meta.leader(GroupId::META) == Some(meta.me())
             && let Some(secret) = random()
         {
             let adding = meta.change(Change::add_recipient_secret(&secret));

@@ -27,6 +27,9 @@ pub fn export(state: Vec<Row>) -> Result<Backup, MachineError> {
                 let voters = value.try_into().map_err(|_| BadRow("the replication factor"))?;
                 backup.replication_factor = u64::from_be_bytes(voters);
             }
+            keys::RECIPIENT_SECRETS => {
+                backup.recipient_secrets = value.chunks(32).map(|it| it.to_vec().into()).collect();
+            }
             key if key.starts_with(keys::VERSIONS) => backup.configurations.push(decode(value)?),
             key if key.starts_with(keys::THROTTLES) => backup.restraints.push(decode(value)?),
             key if key.starts_with(keys::WARM_UPS) => backup.warm_ups.push(decode(value)?),
