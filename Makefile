@@ -22,6 +22,7 @@ NODEMAILER := $(TOOLS)/nodemailer/$(SMTP_SERVER_VERSION)-$(NODEMAILER_VERSION)
 DKIMPY_VERSION := 1.1.8
 SPARKPOST_VERSION := 1.3.10
 CODESPELL_VERSION := 2.4.1
+RUFF_VERSION := 0.17.8
 GRPCIO_VERSION := 1.86.0
 SCHEMATHESIS_VERSION := 4.32.5
 OPENAPI_CLIENT_VERSION := 0.29.1
@@ -195,6 +196,7 @@ CANNOT_RUN = none() $(shell unshare --mount --net true 2>/dev/null || echo '| $(
 test: setup-test ## run all checks and tests
 	cargo fmt --all -- --check
 	$(VENV)/bin/codespell
+	$(VENV)/bin/ruff check --quiet --no-cache
 	cargo clippy --quiet --workspace --all-targets -- -D warnings
 	$(TOOLS)/bin/cargo-deny --log-level error check bans licenses sources
 	cargo build --workspace --all-targets
@@ -241,7 +243,7 @@ setup-build:
 	@$(call install,$(BUILD_PACKAGES))
 
 .PHONY: setup-test
-setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/schemathesis-$(SCHEMATHESIS_VERSION) $(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION) $(VENV)/sparkpost-$(SPARKPOST_VERSION) $(VENV)/grpcio-$(GRPCIO_VERSION)
+setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/schemathesis-$(SCHEMATHESIS_VERSION) $(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION) $(VENV)/sparkpost-$(SPARKPOST_VERSION) $(VENV)/grpcio-$(GRPCIO_VERSION) $(VENV)/ruff-$(RUFF_VERSION)
 	@$(call install,$(TEST_PACKAGES) $(CHAOS_PACKAGES))
 
 # Writes the manual pages of the programs in $(1).
@@ -332,6 +334,10 @@ $(VENV)/schemathesis-$(SCHEMATHESIS_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERS
 
 $(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	$(VENV)/bin/pip install --quiet openapi-python-client==$(OPENAPI_CLIENT_VERSION)
+	touch $@
+
+$(VENV)/ruff-$(RUFF_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet ruff==$(RUFF_VERSION)
 	touch $@
 
 $(VENV)/codespell-$(CODESPELL_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
