@@ -28,7 +28,9 @@ pub(super) fn list(tenants: &[Tenant]) -> CommandOutput {
         ("state", Align::Left),
         ("weight", Align::Right),
         ("max msg rate", Align::Left),
+        ("max rcpt rate", Align::Left),
         ("max queued", Align::Right),
+        ("max bytes", Align::Right),
         ("sender domains", Align::Left),
     ]);
     for tenant in tenants {
@@ -41,7 +43,9 @@ pub(super) fn list(tenants: &[Tenant]) -> CommandOutput {
             state(tenant).to_owned(),
             tenant.weight.to_string(),
             rates(&tenant.max_message_rates),
+            rates(&tenant.max_recipient_rates),
             limit(tenant.max_queued_recipients),
+            limit(tenant.max_queued_bytes),
             names(shown) + &more,
         ]);
     }
