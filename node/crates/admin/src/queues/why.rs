@@ -111,8 +111,9 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> S
     }
     if row.on_hold {
         return format!(
-            "for an operator: their job is paused, see mtactl show jobs, or they are held: mtactl \
-             list --queue {queue} --release"
+            "for an operator: their job is paused, see mtactl show jobs, or their tenant is \
+             paused or suspended, see mtactl tenant list, or they are held: mtactl list --queue \
+             {queue} --release"
         );
     }
     // If the next recipient is due in the future, it was deferred individually. Retrying the queue
