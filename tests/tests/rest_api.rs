@@ -12,7 +12,8 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 /// A node with one deferred message. Its DNS server and its only remote server are the test's own,
-/// so no request can make it contact another host.
+/// so no request can make it contact another host. Failed logins are not limited, because
+/// schemathesis tries an invalid token on every route.
 struct Site {
     node: Node,
     /// `http://127.0.0.1:PORT`.
@@ -34,7 +35,8 @@ impl Site {
             "smtp-listener 127.0.0.1:0\nname-server {names}\nsealing-key-file {}\n\
              http-mgmt-port {port}\nhttp-access 127.0.0.1 monitor\n\
              http-log-requests yes\nhttp-log-data yes\n\
-             <source 127.0.0.1>\n always-allow-relaying yes\n process-x-job yes\n</source>\n\
+             <source 127.0.0.1>\n always-allow-relaying yes\n process-x-job yes\n\
+             smtp-max-auth-failure-rate unlimited\n</source>\n\
              <domain *>\n smtp-hosts [127.0.0.1]:{}\n retry-after 1h\n</domain>\n",
             sealing.display(),
             sink.address.port()

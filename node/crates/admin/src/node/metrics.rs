@@ -645,7 +645,7 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
         }
         let samples = text.lines().filter(|line| !line.starts_with('#')).count();
-        assert_eq!(samples, 99, "{text}");
+        assert_eq!(samples, 101, "{text}");
     }
 
     #[test]

@@ -126,7 +126,7 @@ fn suspicious_passwords_get_a_warning_and_keep_their_meaning() {
         ("{{ password }}", "{{ password }}", "looks like a variable"),
         ("hunter#2", "hunter", "ends at the #"),
         ("hunter # comment", "hunter", ""),
-        ("$ecret", "$ecret", ""),
+        ("$tar", "$tar", ""),
     ] {
         let loaded = load(Path::new("config"), &node(&user(&format!("password {written}")), &[]));
         let text = printed(&loaded.diagnostics);

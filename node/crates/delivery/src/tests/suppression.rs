@@ -1,19 +1,37 @@
 //! Tests of the check before sending, of learning from bounces, and of personal header fields.
 
+use std::sync::Arc;
+
+use convoy_mailauth::dkim::{Algorithm, Key};
 use convoy_message::headers::Headers;
 use convoy_message::{Class, Envelope, Origin, RecordType};
 use convoy_secret::recipient_token::{self, Purpose};
+use convoy_state::api::Meta as _;
 use convoy_state::testing::lists::SECRET;
 use tempfile::TempDir;
 
-use super::content::{add_key, assert_signed};
-use super::{Harness, domain, to};
+use super::content::assert_signed;
+use super::{Harness, configuration, domain, to};
+use crate::content::dkim::testing::{sealed, sealing};
 use crate::testing::{Behaviour, Message, Sink, State};
 
 const THREE: &[&str] = &["a@x.example", "b@x.example", "c@x.example"];
 const LINKS: &str = "one-click-unsubscribe yes\nunsubscribe-url https://u.example\n";
 const PROCESSOR: &str = "<bounce-processor>\n<address-list>\ndomain bounces.example\n\
     </address-list>\n</bounce-processor>\n";
+
+/// Gives the tenant `acme` an active key for `client.example`, and returns its DNS record.
+fn add_tenant_key(site: &Harness, text: &str) -> String {
+    let key = Key::generate(Algorithm::Ed25519Sha256, 0).unwrap();
+    let key = sealed("acme", "client.example/s1", &key);
+    let record = key.value.dns_record.clone();
+    site.queue.lists.cluster().borrow().directory.insert(key.value, key.secret);
+    let mut config = configuration(text);
+    config.sealing.keys = sealing(1);
+    site.config.store(Arc::new(config));
+    site.delivery.config_changed();
+    record
+}
 
 /// Sends a message that a client submitted, after `change` has edited its envelope.
 async fn send(site: &Harness, message: Message<'_>, change: impl FnOnce(&mut Envelope)) {
@@ -110,8 +128,8 @@ async fn each_recipient_gets_its_own_signed_link() {
     let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;
     let rest = "dkim-sign yes\n dkim-headers X-Other\n max-smtp-out 1";
     let text = format!("{LINKS}suppress-complaints yes\n{PROCESSOR}{}", domain("*", &sink, rest));
-    let (directory, site) = (TempDir::new().unwrap(), Harness::start(&text));
-    let record = add_key(&site, directory.path(), &text);
+    let site = Harness::start(&text);
+    let record = add_tenant_key(&site, &text);
     let body = "From: n@client.example\r\n\r\nhello\r\n";
     let mixed = ["d@x.example", "later@x.example", "e@x.example"];
     for recipients in [&THREE[..1], THREE, &THREE[1..2], &mixed] {

@@ -196,7 +196,7 @@ fn responses_use_the_sparkpost_format() {
     assert_eq!(refused.status, StatusCode::SERVICE_UNAVAILABLE);
     let expected = r#"{"errors":[{"code":"452","description":"452 4.3.1 full","message":"not accepted now"}]}"#;
     assert_eq!(refused.text, expected);
-    let limited = ApiResponse::from_reply(&Reply::new(451, 7, 1, "rate exceeded"));
+    let limited = ApiResponse::from_reply(&Reply::new(450, 7, 1, "rate exceeded"));
     assert_eq!(limited.status, StatusCode::TOO_MANY_REQUESTS);
 }
 

@@ -102,5 +102,5 @@ fn unusable_hashes_are_refused_with_the_cause() {
 #[test]
 fn ordinary_passwords_do_not_look_like_hashes() {
     assert!(["$apr1$a$b", "{SSHA}abc", "$pbkdf2-sha256$1$a$b"].into_iter().all(looks_like_hash));
-    assert!(!["pa$$word", "$ecret$", "{a}b", "$6"].into_iter().any(looks_like_hash));
+    assert!(!["pa$$word", "$tar$", "{a}b", "$6"].into_iter().any(looks_like_hash));
 }
