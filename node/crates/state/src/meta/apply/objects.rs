@@ -59,7 +59,9 @@ pub(super) fn apply(
             Action::Put(StoredObject { object: Some(object), secret }) => {
                 // A copy, so that the directory does not keep the whole log entry in memory.
                 let secret = Bytes::copy_from_slice(&secret);
-                with_object!(object, value => put(&mut contents, at, Entry { value, secret }, changes));
+                with_object!(object, value => {
+                    put(&mut contents, at, Entry { value, secret }, changes);
+                });
             }
             Action::Put(_) => {}
             Action::Delete(delete) => match delete.kind() {
