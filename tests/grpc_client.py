@@ -14,7 +14,7 @@ database = ProtoReflectionDescriptorDatabase(channel)
 pool = DescriptorPool(database)
 
 
-def call(service, name, **fields):
+def call(service, name, /, **fields):
     method = pool.FindServiceByName(service).FindMethodByName(name)
     request = message_factory.GetMessageClass(method.input_type)
     reply = message_factory.GetMessageClass(method.output_type)
