@@ -2,12 +2,14 @@
 //! gRPC services.
 
 use anyhow::{Context, Result, ensure};
+use convoy_tests::client::Client;
 use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::{Node, eventually};
 use convoy_tests::programs::run;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use serde_json::json;
 use tempfile::TempDir;
+use tokio::task::JoinSet;
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -84,6 +86,49 @@ async fn a_change_is_visible_at_every_node_and_survives_a_crash() -> Result<()> 
         ensure!(tenant["senderDomains"] == json!(["acme.example"]), "{tenant}");
         ensure!(tenant["maxMsgRate"] == json!(["5/s", "9/h"]), "{tenant}");
     }
+    Ok(())
+}
+
+/// Ends the data of `sessions` transactions per running node at the same moment, and returns how
+/// many are accepted.
+async fn burst(cluster: &Cluster, sessions: usize, recipients: usize) -> Result<usize> {
+    let mut clients = Vec::new();
+    for listener in cluster.listeners().repeat(sessions) {
+        let mut client = Client::connect(listener).await?;
+        client.ehlo().await?;
+        let rcpt = (0..recipients).map(|number| format!("RCPT TO:<r{number}@x.example>"));
+        for command in std::iter::once("MAIL FROM:<a@b.example>".to_owned()).chain(rcpt) {
+            client.send(&command).await?;
+            client.expect(250).await?;
+        }
+        client.send("DATA").await?;
+        client.expect(354).await?;
+        clients.push(client);
+    }
+    let mut replies = JoinSet::new();
+    for (number, mut client) in clients.into_iter().enumerate() {
+        replies.spawn(async move {
+            client.send(&format!("Subject: {sessions} {number}\r\n\r\ntext\r\n.")).await?;
+            anyhow::Ok(client.reply().await?.code)
+        });
+    }
+    let codes = replies.join_all().await.into_iter().collect::<Result<Vec<_>>>()?;
+    ensure!(codes.iter().all(|code| [250, 450].contains(code)), "{codes:?}");
+    Ok(codes.iter().filter(|code| **code == 250).count())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_limit_holds_for_simultaneous_submissions_to_all_nodes() -> Result<()> {
+    let directory = TempDir::new()?;
+    let shared = "queue-partitions 3\n\
+        <source 0/0>\n always-allow-relaying yes\n default-tenant acme\n</source>\n";
+    let cluster =
+        Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared.to_owned())).await?;
+    cluster.mtactl(0, &words("tenant create acme --max-queued-recipients 100")).await?;
+    cluster.mtactl(0, &words("pause tenant acme")).await?;
+    ensure!(burst(&cluster, 1, 60).await? == 1);
+    let accepted = burst(&cluster, 20, 1).await?;
+    ensure!(accepted == 40, "{accepted}");
     Ok(())
 }
 

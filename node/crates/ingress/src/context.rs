@@ -146,9 +146,11 @@ impl IngressContext {
         let directory = members.borrow().directory.clone();
         let counters = Arc::new(Counters::default());
         let logins = Logins::new(members.borrow().directory.clone());
+        let tenants = Tenants::new(members.clone(), inbox.tenant_counters());
+        inbox.serve_tenant_ledger(tenants.ledger());
         Self {
             config,
-            tenants: Tenants::new(members.clone(), inbox.tenant_counters()),
+            tenants,
             inbox,
             admission: Admission::new(Arc::clone(&counters)),
             memory: MemoryMonitor::default(),

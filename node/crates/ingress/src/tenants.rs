@@ -4,12 +4,14 @@
 //! checked by [`Tenants::admit`], whose [`Reservation`] every message needs in order to be stored.
 //! An SMTP session checks both in advance, through `gate`.
 
+mod account;
 mod authors;
 pub(crate) mod gate;
 mod ledger;
 mod limits;
 pub(crate) mod refusal;
 pub(crate) mod rules;
+mod standing;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,24 +22,22 @@ use convoy_config::settings::{Config, SourceSettings};
 use convoy_message::Envelope;
 use convoy_proto::objects::{Tenant, User};
 use convoy_smtp::reply::Reply;
-use convoy_state::api::Inbox;
+use convoy_state::api::{Inbox, TenantLedger};
 use convoy_state::meta::directory::{Directory, Entry};
 use convoy_state::meta::model::Cluster;
 use convoy_state::partition::tenants::{TenantIndex, Volume};
 use tokio::sync::watch;
 
 pub(crate) use self::ledger::Reservation;
-use self::ledger::{Ledger, Verdict};
+use self::ledger::{Ledger, LocalVerdict, Verdict};
 pub(crate) use self::limits::has_limits;
 use self::refusal::{Reason, Refusal, Refusals};
 
-/// How long a submission that exceeds this node's share of the remaining room waits for this node's
-/// other submissions. After that, it may use all of the room.
-const SHARE_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a submission waits to learn whether the submissions ahead of it leave room for it.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval at which a waiting submission tries again.
-const WAIT_POLL: Duration = Duration::from_millis(5);
+/// The first and the longest interval after which a waiting submission tries again.
+const FIRST_RETRY: Duration = Duration::from_millis(5);
+const LONGEST_RETRY: Duration = Duration::from_millis(100);
 
 /// The messages of one submission, which are admitted together or not at all.
 #[derive(Clone, Copy)]
@@ -74,6 +74,11 @@ impl Tenants {
         let directory = cluster.borrow().directory.clone();
         let ledger = Arc::new(Ledger::new(counters));
         Self { cluster, directory, ledger, refusals: Refusals::default() }
+    }
+
+    /// What this node has admitted, for the other nodes.
+    pub(crate) fn ledger(&self) -> Arc<dyn TenantLedger> {
+        self.ledger.clone()
     }
 
     /// The tenant of an SMTP user. An `<smtp-user>` has none, and hides a user object of its name.
@@ -170,7 +175,7 @@ impl Tenants {
         demand: Demand<'_>,
     ) -> Result<Reservation, Refusal> {
         let whole = demand.volumes.iter().copied().fold(Volume::default(), Volume::plus);
-        let refusal = match self.reserve(tenant, whole).await {
+        let refusal = match self.reserve(inbox, tenant, whole).await {
             Ok(reservation) => return Ok(reservation),
             Err(refusal) => refusal,
         };
@@ -185,20 +190,35 @@ impl Tenants {
                 missing = missing.plus(*volume);
             }
         }
-        self.reserve(tenant, missing).await
+        self.reserve(inbox, tenant, missing).await
     }
 
-    async fn reserve(&self, tenant: &Tenant, wanted: Volume) -> Result<Reservation, Refusal> {
-        let (began, nodes) = (monotonic(), self.cluster.borrow().active().count().max(1));
+    async fn reserve(
+        &self,
+        inbox: &dyn Inbox,
+        tenant: &Tenant,
+        wanted: Volume,
+    ) -> Result<Reservation, Refusal> {
+        let (deadline, mut delay) = (monotonic() + WAIT_TIMEOUT, FIRST_RETRY);
         loop {
-            let waited = monotonic() - began;
-            let shares = if waited < SHARE_TIMEOUT { nodes as u64 } else { 1 };
-            match self.ledger.reserve(tenant, wanted, shares) {
+            match self.try_reserve(inbox, tenant, wanted).await {
                 Verdict::Granted(reservation) => return Ok(reservation),
-                Verdict::Undecided(_) if waited < WAIT_TIMEOUT => {}
+                Verdict::Undecided(_) if monotonic() < deadline => {}
                 Verdict::Undecided(refusal) | Verdict::Refused(refusal) => return Err(refusal),
             }
-            tokio::time::sleep(WAIT_POLL).await;
+            tokio::time::sleep(delay).await;
+            delay = LONGEST_RETRY.min(2 * delay);
+        }
+    }
+
+    async fn try_reserve(&self, inbox: &dyn Inbox, tenant: &Tenant, wanted: Volume) -> Verdict {
+        let nodes = self.cluster.borrow().members.len() as u64;
+        match self.ledger.reserve(tenant, wanted, nodes) {
+            LocalVerdict::Final(verdict) => verdict,
+            LocalVerdict::Unconfirmed(reservation, request) => {
+                let ledgers = inbox.query_tenant_ledgers(request.clone()).await;
+                self.ledger.confirm(tenant, reservation, &request, ledgers)
+            }
         }
     }
 

@@ -20,5 +20,5 @@ pub use self::inspect::{AuditError, AuditPartitions, AuditPoint, Inspect, Locate
 pub use self::meta::{Meta, RaftGroups};
 pub use self::outbox::{Outbox, Propose};
 pub use self::peers::{MESSAGE_BYTES, NoPeers, Peers};
-pub use self::submit::Inbox;
+pub use self::submit::{Inbox, TenantLedger};
 pub use self::suppressions::{ListsUnreadable, SuppressionQuery, Suppressions};

@@ -13,4 +13,5 @@ pub(crate) mod reads;
 pub(crate) mod status;
 pub(crate) mod submit;
 mod suppressions;
+pub(crate) mod tenant_ledgers;
 pub(crate) mod tenants;

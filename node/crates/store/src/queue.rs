@@ -26,6 +26,7 @@ use tokio::task::JoinHandle;
 
 use crate::api::meta::{self, addresses};
 use crate::api::submit::InDoubtIds;
+use crate::api::tenant_ledgers::Ledgers;
 use crate::api::tenants;
 use crate::db::database::{Database, Sizes};
 use crate::db::reader::Reader;
@@ -186,6 +187,7 @@ pub struct Queue {
     pub(crate) pressure: watch::Receiver<Pressure>,
     pub(crate) room: Arc<DiskBudget>,
     pub(crate) uncertain: Arc<InDoubtIds>,
+    pub(crate) ledgers: Ledgers,
     pub(crate) commit_timeout: Duration,
     /// The number of partitions that receive new messages concurrently.
     pub(crate) concurrent_partitions: u64,
@@ -281,6 +283,7 @@ impl Queue {
             pressure,
             room,
             uncertain: Arc::default(),
+            ledgers: Ledgers::default(),
             commit_timeout,
             concurrent_partitions: cores.div_ceil(CORES_PER_PARTITION) as u64,
             stopping: AtomicBool::new(false),

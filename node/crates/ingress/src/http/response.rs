@@ -4,17 +4,19 @@ use bytes::{Bytes, BytesMut};
 use convoy_base::id::MessageId;
 use convoy_smtp::reply::Reply;
 use http_body_util::Full;
-use hyper::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue};
+use hyper::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
 
-use crate::tenants::refusal::is_throttled;
+use crate::tenants::refusal::{OVERSIZED, is_throttled};
 
 /// Maximum number of errors in a response, and maximum characters of each. With these limits a
 /// response fits in the socket's send buffer, so the server never waits for a client that does not
 /// read.
 const MAX_ERRORS: usize = 20;
 const MAX_CHARS: usize = 300;
+/// How long a client is asked to wait before it repeats a request that was refused temporarily.
+const RETRY_SECONDS: &str = "5";
 
 /// Why a request or a recipient is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,10 +109,12 @@ impl ApiResponse {
     }
 
     /// Converts an SMTP rejection into a response. A transient reply becomes status 503, or 429 if
-    /// the tenant must wait. The client may retry both.
+    /// the tenant must wait. The client may retry both. A request that exceeds a limit of its tenant
+    /// by itself gets 413, because a retry cannot succeed.
     pub(super) fn from_reply(reply: &Reply) -> Self {
         let description = reply_line(reply);
         let (status, message) = match reply.is_transient() {
+            true if description.contains(OVERSIZED) => (StatusCode::PAYLOAD_TOO_LARGE, "too large"),
             true if is_throttled(reply) => (StatusCode::TOO_MANY_REQUESTS, "too many requests"),
             true => (StatusCode::SERVICE_UNAVAILABLE, "not accepted now"),
             false => (StatusCode::BAD_REQUEST, "not accepted"),
@@ -125,6 +129,9 @@ impl ApiResponse {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         if self.status == StatusCode::METHOD_NOT_ALLOWED {
             headers.insert(ALLOW, HeaderValue::from_static("POST"));
+        }
+        if matches!(self.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+            headers.insert(RETRY_AFTER, HeaderValue::from_static(RETRY_SECONDS));
         }
         if matches!(self.status, StatusCode::FORBIDDEN | StatusCode::PAYLOAD_TOO_LARGE) {
             // An unauthorised client must not keep a connection slot, and an oversized body is not

@@ -198,6 +198,7 @@ fn responses_use_the_sparkpost_format() {
     assert_eq!(refused.text, expected);
     let limited = ApiResponse::from_reply(&Reply::new(450, 7, 1, "rate exceeded"));
     assert_eq!(limited.status, StatusCode::TOO_MANY_REQUESTS);
+    assert_eq!(limited.into_http().headers()["retry-after"], "5");
 }
 
 #[test]

@@ -3,94 +3,59 @@
 //! A message is reserved before it is proposed. Once committed, it stays in the ledger until the
 //! counters reach its log entry. Ledger and counters are read together, so every message counts
 //! exactly once.
+//!
+//! In a cluster, a node decides alone while it uses only a small share of the remaining room. Any
+//! other reservation is first recorded here and then confirmed against the ledgers of all nodes. Of
+//! two simultaneous reservations, the one with the later Lamport timestamp counts the other.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use convoy_base::clock::{Instant, Timestamp, monotonic};
-use convoy_base::id::{GroupId, Locator};
+use convoy_base::clock::Timestamp;
+use convoy_base::id::Locator;
 use convoy_proto::objects::Tenant;
+use convoy_proto::peer::{TenantLedgerReply, TenantLedgerRequest};
+use convoy_state::api::TenantLedger;
 use convoy_state::model::{Accepted, SubmitError};
-use convoy_state::partition::tenants::{TenantIndex, TenantIndexView, Usage, Volume};
+use convoy_state::partition::tenants::{TenantIndex, Volume};
 use parking_lot::Mutex;
 
-use super::limits;
+use super::account::Account;
 use super::refusal::Refusal;
+use super::standing::Standing;
 
-/// How long a message counts whose commit has an unknown outcome. If it was stored, the counters
-/// include it by then.
-const DOUBT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a stored message counts if the counters never reach its entry.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(600);
-
-/// A message that is stored, or may be.
-struct Unapplied {
-    /// The log index at which the counters include the message.
-    index: u64,
-    volume: Volume,
-    until: Instant,
-}
-
-#[derive(Default)]
-struct Account {
-    /// The mail whose commit has not ended.
-    reserved: Volume,
-    /// The messages of each partition in log order, and under `None` those that are in doubt.
-    unapplied: BTreeMap<Option<GroupId>, VecDeque<Unapplied>>,
-    unapplied_sum: Volume,
-}
-
-impl Account {
-    fn add(&mut self, at: Option<Locator>, volume: Volume) {
-        let (index, timeout) = at.map_or((u64::MAX, DOUBT_TIMEOUT), |at| (at.index, APPLY_TIMEOUT));
-        let messages = self.unapplied.entry(at.map(|at| at.group)).or_default();
-        let place = messages.partition_point(|message| message.index <= index);
-        messages.insert(place, Unapplied { index, volume, until: monotonic() + timeout });
-        self.unapplied_sum = self.unapplied_sum.plus(volume);
-    }
-
-    /// Removes the messages that the counters include.
-    fn prune(&mut self, counters: &TenantIndexView<'_>) {
-        let now = monotonic();
-        self.unapplied.retain(|group, messages| {
-            let applied = group.map_or(0, |group| counters.applied(group));
-            while let Some(first) = messages.front()
-                && (first.index <= applied || first.until <= now)
-            {
-                self.unapplied_sum = self.unapplied_sum.minus(first.volume);
-                messages.pop_front();
-            }
-            !messages.is_empty()
-        });
-    }
-
-    fn is_empty(&self) -> bool {
-        self.reserved == Volume::default() && self.unapplied.is_empty()
-    }
-}
+/// The shares of all nodes add up to the remaining room divided by this. Each node computes its
+/// share from counters that lag by one period, and a quarter is the largest fraction per period
+/// with which the room can never become negative.
+const SHARE_DIVISOR: u64 = 4;
 
 /// The answer to a request for room.
 pub(super) enum Verdict {
     Granted(Reservation),
-    /// The answer depends on the outcome of this node's other submissions.
+    /// The answer depends on the outcome of other submissions.
     Undecided(Refusal),
     Refused(Refusal),
 }
 
-/// What counts towards a tenant's limits at one moment.
-#[derive(Default)]
-struct Standing {
-    usage: Usage,
-    unapplied: Volume,
-    reserved: Volume,
+impl Verdict {
+    /// The verdict for `wanted`, if there is no room for it. `reserved` includes `wanted`.
+    fn against(
+        standing: &Standing,
+        tenant: &Tenant,
+        wanted: Volume,
+        reserved: Volume,
+    ) -> Option<Self> {
+        let refusal = |volume| Some(standing.exceeded(tenant, volume, 1)?.refusal(tenant, wanted));
+        refusal(wanted).map(Self::Refused).or_else(|| refusal(reserved).map(Self::Undecided))
+    }
 }
 
-impl Standing {
-    /// The first limit that has no room for `wanted` in one of `shares` parts.
-    fn exceeded(&self, tenant: &Tenant, wanted: Volume, shares: u64) -> Option<limits::Limit> {
-        limits::of(tenant, &self.usage, self.unapplied).find(|limit| !limit.allows(wanted, shares))
-    }
+/// The answer of this node alone.
+pub(super) enum LocalVerdict {
+    Final(Verdict),
+    /// The reservation must go to [`Ledger::confirm`], with the other nodes' replies to the request.
+    Unconfirmed(Reservation, TenantLedgerRequest),
 }
 
 type Accounts = HashMap<String, Account>;
@@ -99,11 +64,24 @@ type Accounts = HashMap<String, Account>;
 pub(super) struct Ledger {
     counters: Arc<TenantIndex>,
     accounts: Mutex<Accounts>,
+    /// The Lamport clock. It changes only while `accounts` is locked.
+    clock: AtomicU64,
+}
+
+impl TenantLedger for Ledger {
+    fn answer(&self, request: &TenantLedgerRequest) -> TenantLedgerReply {
+        let mut accounts = self.accounts.lock();
+        let now = self.clock.fetch_max(request.ticket, Ordering::Relaxed).max(request.ticket);
+        if request.exceeds_share {
+            accounts.entry(request.tenant.clone()).or_default().contended_at = Some(now);
+        }
+        self.report(&accounts, request)
+    }
 }
 
 impl Ledger {
     pub(super) fn new(counters: Arc<TenantIndex>) -> Self {
-        Self { counters, accounts: Mutex::default() }
+        Self { counters, accounts: Mutex::default(), clock: AtomicU64::default() }
     }
 
     fn standing(&self, accounts: &mut Accounts, tenant: &str) -> Standing {
@@ -116,6 +94,12 @@ impl Ledger {
         Standing { usage, unapplied: account.unapplied_sum, reserved: account.reserved }
     }
 
+    fn report(&self, accounts: &Accounts, request: &TenantLedgerRequest) -> TenantLedgerReply {
+        let admitted = accounts.get(&request.tenant).map(|account| account.report(request.ticket));
+        let partitions = self.counters.view().rows(&request.tenant);
+        TenantLedgerReply { partitions, ..admitted.unwrap_or_default() }
+    }
+
     /// Checks that the stored mail leaves room for `wanted`. Reservations may yet be released, so
     /// they are no reason to refuse.
     pub(super) fn check(&self, tenant: &Tenant, wanted: Volume) -> Result<(), Refusal> {
@@ -125,28 +109,73 @@ impl Ledger {
             .map_or(Ok(()), |limit| Err(limit.refusal(tenant, wanted)))
     }
 
-    /// Reserves `wanted`. The nodes do not see each other's reservations, so those of one node stay
-    /// within one of `shares` equal parts of the room. A single reservation may use all of it.
+    /// Reserves `wanted` on one of `nodes` nodes.
     pub(super) fn reserve(
         self: &Arc<Self>,
         tenant: &Tenant,
         wanted: Volume,
-        shares: u64,
-    ) -> Verdict {
+        nodes: u64,
+    ) -> LocalVerdict {
         let mut accounts = self.accounts.lock();
         let standing = self.standing(&mut accounts, &tenant.name);
-        if let Some(limit) = standing.exceeded(tenant, wanted, 1) {
-            return Verdict::Refused(limit.refusal(tenant, wanted));
-        }
         let reserved = standing.reserved.plus(wanted);
-        if standing.reserved != Volume::default()
-            && let Some(limit) = standing.exceeded(tenant, reserved, shares)
-        {
-            return Verdict::Undecided(limit.refusal(tenant, wanted));
+        if let Some(verdict) = Verdict::against(&standing, tenant, wanted, reserved) {
+            return LocalVerdict::Final(verdict);
         }
-        accounts.entry(tenant.name.clone()).or_default().reserved = reserved;
+        let account = accounts.entry(tenant.name.clone()).or_default();
+        account.reserved = reserved;
+        if nodes <= 1 {
+            return LocalVerdict::Final(Verdict::Granted(self.reservation(tenant, wanted, None)));
+        }
+        let shares = SHARE_DIVISOR * nodes;
+        let exceeds_share = standing.exceeded(tenant, account.share_used(), shares).is_some();
+        if !exceeds_share && account.contended_at.is_none() {
+            account.add_recent(wanted);
+            return LocalVerdict::Final(Verdict::Granted(self.reservation(tenant, wanted, None)));
+        }
+        // Reservations with equal tickets wait for each other, which a random step makes rare.
+        let step = u64::from(rand::random::<u16>()) + 1;
+        let ticket = self.clock.fetch_add(step, Ordering::Relaxed) + step;
+        account.unconfirmed.insert(ticket, wanted);
+        let request = TenantLedgerRequest { tenant: tenant.name.clone(), ticket, exceeds_share };
+        LocalVerdict::Unconfirmed(self.reservation(tenant, wanted, Some(ticket)), request)
+    }
+
+    fn reservation(
+        self: &Arc<Self>,
+        tenant: &Tenant,
+        wanted: Volume,
+        ticket: Option<u64>,
+    ) -> Reservation {
         let (ledger, tenant) = (Arc::clone(self), tenant.name.clone());
-        Verdict::Granted(Reservation(Some(Box::new(Room { ledger, tenant, left: wanted.into() }))))
+        Reservation(Some(Box::new(Room { ledger, tenant, ticket, left: wanted.into() })))
+    }
+
+    /// Decides on an unconfirmed reservation, given the ledgers of the other nodes.
+    pub(super) fn confirm(
+        &self,
+        tenant: &Tenant,
+        reservation: Reservation,
+        request: &TenantLedgerRequest,
+        mut ledgers: Vec<TenantLedgerReply>,
+    ) -> Verdict {
+        let mut accounts = self.accounts.lock();
+        let known = self.standing(&mut accounts, &tenant.name);
+        ledgers.push(self.report(&accounts, request));
+        let whole = Standing::of_ledgers(&ledgers, Timestamp::now());
+        let account = accounts.entry(tenant.name.clone()).or_default();
+        let wanted = account.unconfirmed.get(&request.ticket).copied().unwrap_or_default();
+        if let Some(verdict) = Verdict::against(&whole, tenant, wanted, whole.reserved) {
+            // Dropping the reservation takes the lock.
+            drop(accounts);
+            return verdict;
+        }
+        account.unconfirmed.remove(&request.ticket);
+        account.add_recent(wanted);
+        account
+            .contended_at
+            .take_if(|at| *at < request.ticket && known.is_close_to(&whole, tenant));
+        Verdict::Granted(reservation)
     }
 
     fn update(&self, tenant: &str, change: impl FnOnce(&mut Account)) {
@@ -168,6 +197,8 @@ pub(crate) struct Reservation(Option<Box<Room>>);
 struct Room {
     ledger: Arc<Ledger>,
     tenant: String,
+    /// The Lamport timestamp, if the reservation needs confirmation.
+    ticket: Option<u64>,
     left: Mutex<Volume>,
 }
 
@@ -188,7 +219,12 @@ impl Drop for Room {
     fn drop(&mut self) {
         let left = *self.left.get_mut();
         if left != Volume::default() {
-            self.ledger.update(&self.tenant, |one| one.reserved = one.reserved.minus(left));
+            self.ledger.update(&self.tenant, |account| {
+                account.reserved = account.reserved.minus(left);
+                if let Some(ticket) = self.ticket {
+                    account.unconfirmed.remove(&ticket);
+                }
+            });
         }
     }
 }
@@ -229,64 +265,4 @@ impl Reservation {
 }
 
 #[cfg(test)]
-mod tests {
-    use convoy_proto::storage::TenantRow;
-    use futures_util::FutureExt as _;
-
-    use super::*;
-
-    const GROUP: GroupId = GroupId::partition(0);
-    const ONE: Volume = Volume::of_message(1, 10);
-
-    fn setup(max: u64) -> (Arc<Ledger>, Tenant) {
-        let tenant =
-            Tenant { name: "a".to_owned(), max_queued_recipients: Some(max), ..Tenant::default() };
-        (Arc::new(Ledger::new(Arc::default())), tenant)
-    }
-
-    fn grants(ledger: &Arc<Ledger>, tenant: &Tenant, shares: u64) -> Vec<Reservation> {
-        let next = || match ledger.reserve(tenant, ONE, shares) {
-            Verdict::Granted(reservation) => Some(reservation),
-            Verdict::Undecided(_) | Verdict::Refused(_) => None,
-        };
-        std::iter::from_fn(next).collect()
-    }
-
-    fn end(reservation: &Reservation, result: Result<Accepted, SubmitError>) {
-        let _same = reservation.charge(ONE, std::future::ready(result)).now_or_never().unwrap();
-    }
-
-    #[test]
-    fn a_stored_message_counts_once_before_and_after_it_is_applied() {
-        let (ledger, tenant) = setup(3);
-        let locator = Locator { group: GROUP, index: 7, slot: 0 };
-        end(&grants(&ledger, &tenant, 1)[0], Ok(Accepted { locator, repeated: false }));
-        assert_eq!(grants(&ledger, &tenant, 1).len(), 2);
-        let row = TenantRow { open_recipients: 1, changed_at: 7, ..TenantRow::default() };
-        ledger.counters.merge(GROUP, 7, [("a".to_owned(), row)]);
-        assert_eq!(grants(&ledger, &tenant, 1).len(), 2);
-        assert!(ledger.accounts.lock().is_empty());
-    }
-
-    #[test]
-    fn failures_and_repetitions_release_their_room_but_doubts_do_not() {
-        let (ledger, tenant) = setup(4);
-        let all = grants(&ledger, &tenant, 1);
-        assert!(matches!(ledger.reserve(&tenant, ONE, 1), Verdict::Undecided(_)));
-        let locator = Locator { group: GROUP, index: 7, slot: 0 };
-        end(&all[0], Ok(Accepted { locator, repeated: true }));
-        end(&all[1], Err(SubmitError::NoQuorum));
-        end(&all[2], Err(SubmitError::Unknown));
-        assert!(all[3].charge(ONE, std::future::pending()).now_or_never().is_none());
-        drop(all);
-        assert_eq!(grants(&ledger, &tenant, 1).len(), 2);
-    }
-
-    #[test]
-    fn a_node_reserves_its_share_of_the_room_and_at_least_one_submission() {
-        for (max, expected) in [(30, 10), (2, 1), (0, 0)] {
-            let (ledger, tenant) = setup(max);
-            assert_eq!(grants(&ledger, &tenant, 3).len(), expected, "{max}");
-        }
-    }
-}
+mod tests;

@@ -3,7 +3,7 @@
 use convoy_proto::objects::{Rate, Tenant};
 use convoy_state::partition::tenants::{PERIODS, Usage, Volume};
 
-use super::refusal::{Reason, Refusal};
+use super::refusal::{OVERSIZED, Reason, Refusal};
 
 /// Whether a tenant has any rate or queue limit.
 pub(crate) const fn has_limits(tenant: &Tenant) -> bool {
@@ -54,9 +54,14 @@ impl Limit {
         }
     }
 
+    /// What the limit has left.
+    pub(super) const fn room(&self) -> u64 {
+        self.max.saturating_sub(self.measure(self.used))
+    }
+
     /// Whether `wanted` fits into one of `shares` equal parts of what the limit has left.
     pub(super) const fn allows(&self, wanted: Volume, shares: u64) -> bool {
-        self.measure(wanted) <= self.max.saturating_sub(self.measure(self.used)) / shares
+        self.measure(wanted) <= self.room() / shares
     }
 
     pub(super) fn refusal(&self, tenant: &Tenant, wanted: Volume) -> Refusal {
@@ -74,7 +79,7 @@ impl Limit {
         };
         let (name, max) = (&tenant.name, self.max);
         let text = if self.measure(wanted) > max {
-            format!("this submission alone exceeds the limit of {max} {unit} of tenant {name}")
+            format!("{OVERSIZED} of {max} {unit} of tenant {name}")
         } else {
             format!("tenant {name} would exceed its limit of {max} {unit}, try again later")
         };

@@ -12,6 +12,8 @@ use tracing::{info, warn};
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The reply code for a tenant that must wait. Nothing else answers a complete message with it.
 const WAIT_CODE: u16 = 450;
+/// The beginning of the reply to a submission that is larger than a limit itself.
+pub(crate) const OVERSIZED: &str = "this submission alone exceeds the limit";
 
 /// Why mail is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

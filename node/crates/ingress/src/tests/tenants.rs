@@ -231,8 +231,10 @@ fn a_limit_is_status_429_over_http() {
              <source {{transmissions-api}}>\n default-tenant acme\n</source>\n",
             files.path().display()
         );
-        let (site, _) = start(&api, Tenant { max_message_rates: per_hour(1), ..acme() });
-        for status in [200, 429] {
+        let (site, directory) = start(&api, acme());
+        for (max_bytes, status) in [(None, 200), (None, 429), (Some(10), 413)] {
+            let limits = Tenant { max_message_rates: per_hour(1), ..acme() };
+            directory.insert(Tenant { max_queued_bytes: max_bytes, ..limits }, "");
             let json = format!(
                 r#"{{"recipients":[{{"address":{{"email":"c@d.example"}}}}],
                 "content":{{"from":"a@b.example","subject":"{status}","text":"t"}}}}"#

@@ -3,12 +3,18 @@
 use std::sync::Arc;
 
 use convoy_base::id::MessageId;
+use convoy_proto::peer::{TenantLedgerReply, TenantLedgerRequest};
 use futures_util::future::BoxFuture;
 
 use crate::idempotency::{KeyedRequest, Reservation};
 use crate::model::{Accepted, Pressure, Submission, SubmitError};
 use crate::partition::tenants::TenantIndex;
 use crate::sharing::Sharing;
+
+/// What a node has admitted for tenants, which other nodes count before they admit more.
+pub trait TenantLedger: Send + Sync + 'static {
+    fn answer(&self, request: &TenantLedgerRequest) -> TenantLedgerReply;
+}
 
 /// The interface through which ingress submits messages.
 pub trait Inbox: Send + Sync + 'static {
@@ -66,6 +72,18 @@ pub trait Inbox: Send + Sync + 'static {
     /// nothing.
     fn tenant_counters(&self) -> Arc<TenantIndex> {
         Arc::default()
+    }
+
+    /// Makes this node's ledger available to other nodes. The default implementation ignores it.
+    fn serve_tenant_ledger(&self, _ledger: Arc<dyn TenantLedger>) {}
+
+    /// The replies of the ledgers of all other nodes that answer in time. The default
+    /// implementation knows of no other node.
+    fn query_tenant_ledgers(
+        &self,
+        _request: TenantLedgerRequest,
+    ) -> BoxFuture<'_, Vec<TenantLedgerReply>> {
+        Box::pin(std::future::ready(Vec::new()))
     }
 
     /// Whether a submission with this id is known to be stored already, so that submitting it again

@@ -6,6 +6,7 @@ mod index;
 use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
+use convoy_proto::peer::MailVolume;
 use convoy_proto::storage::{RecipientRow, SubmissionSlot, TenantRow};
 use prost::Message as _;
 
@@ -53,6 +54,18 @@ impl Volume {
             recipients: self.recipients.saturating_sub(other.recipients),
             bytes: self.bytes.saturating_sub(other.bytes),
         }
+    }
+}
+
+impl From<MailVolume> for Volume {
+    fn from(MailVolume { messages, recipients, bytes }: MailVolume) -> Self {
+        Self { messages, recipients, bytes }
+    }
+}
+
+impl From<Volume> for MailVolume {
+    fn from(Volume { messages, recipients, bytes }: Volume) -> Self {
+        Self { messages, recipients, bytes }
     }
 }
 

@@ -9,8 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock;
 use convoy_base::id::{GroupId, MessageId};
+use convoy_proto::peer::{TenantLedgerReply, TenantLedgerRequest};
 use convoy_proto::storage as proto;
-use convoy_state::api::Inbox;
+use convoy_state::api::{Inbox, TenantLedger};
 use convoy_state::command::{CHUNK_BYTES, Draft};
 use convoy_state::idempotency::{KeyedRequest, Reservation};
 use convoy_state::machine::CommandResult;
@@ -130,6 +131,17 @@ impl Inbox for Queue {
 
     fn tenant_counters(&self) -> Arc<TenantIndex> {
         Arc::clone(&self.index.tenants)
+    }
+
+    fn serve_tenant_ledger(&self, ledger: Arc<dyn TenantLedger>) {
+        self.ledgers.serve(ledger);
+    }
+
+    fn query_tenant_ledgers(
+        &self,
+        request: TenantLedgerRequest,
+    ) -> BoxFuture<'_, Vec<TenantLedgerReply>> {
+        Box::pin(self.query_ledgers(request))
     }
 
     fn is_repetition(&self, id: MessageId) -> BoxFuture<'_, bool> {

@@ -305,6 +305,14 @@ impl Peer for PeerService {
         Ok(Response::new(queue.answer_tenants(request.get_ref())))
     }
 
+    async fn tenant_ledger(
+        &self,
+        request: Request<peer::TenantLedgerRequest>,
+    ) -> Result<Response<peer::TenantLedgerReply>, Status> {
+        let queue = self.queue.upgrade().ok_or_else(|| Status::unavailable("the node stops"))?;
+        Ok(Response::new(queue.ledgers.answer(request.get_ref())))
+    }
+
     async fn release(
         &self,
         request: Request<peer::ReleaseRequest>,

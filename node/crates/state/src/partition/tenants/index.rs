@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
+use convoy_proto::peer::TenantRows;
 use convoy_proto::storage::TenantRow;
 use parking_lot::{RwLock, RwLockReadGuard};
 
@@ -77,6 +78,17 @@ impl TenantIndexView<'_> {
     #[must_use]
     pub fn row(&self, group: GroupId, tenant: &str) -> Option<&TenantRow> {
         self.0.get(&group)?.rows.get(tenant)
+    }
+
+    /// A tenant's counters in every partition.
+    #[must_use]
+    pub fn rows(&self, tenant: &str) -> Vec<TenantRows> {
+        let rows_of = |(group, partition): (&GroupId, &Partition)| {
+            let row = partition.rows.get(tenant).map(|row| (tenant.to_owned(), row.clone()));
+            let rows = row.into_iter().collect();
+            TenantRows { group: group.0, applied: partition.applied, rows }
+        };
+        self.0.iter().map(rows_of).collect()
     }
 
     /// A tenant's usage, summed over all partitions.

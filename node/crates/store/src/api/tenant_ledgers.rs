@@ -1,0 +1,105 @@
+//! The calls with which a node learns what other nodes have admitted for a tenant.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::{Instant, monotonic};
+use convoy_base::id::NodeId;
+use convoy_proto::peer::peer_client::PeerClient;
+use convoy_proto::peer::{TenantLedgerReply, TenantLedgerRequest};
+use convoy_state::api::{MESSAGE_BYTES, TenantLedger};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use crate::queue::Queue;
+
+/// How long a submission waits for another node's ledger.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a node is not asked after a timeout, so that it does not delay every submission.
+const SKIP_PERIOD: Duration = Duration::from_secs(5);
+
+/// This node's ledger, and the nodes whose ledgers do not answer.
+#[derive(Default)]
+pub(crate) struct Ledgers {
+    local: Mutex<Option<Arc<dyn TenantLedger>>>,
+    skipped_until: Mutex<HashMap<NodeId, Instant>>,
+}
+
+impl Ledgers {
+    pub(super) fn serve(&self, ledger: Arc<dyn TenantLedger>) {
+        *self.local.lock() = Some(ledger);
+    }
+
+    /// Answers another node. Until ingress has started, nothing is admitted.
+    pub(crate) fn answer(&self, request: &TenantLedgerRequest) -> TenantLedgerReply {
+        let local = self.local.lock().clone();
+        local.map(|ledger| ledger.answer(request)).unwrap_or_default()
+    }
+
+    /// Whether to call a node. After a timeout, only one call per period finds out whether the node
+    /// is back.
+    fn should_call(&self, node: NodeId, now: Instant) -> bool {
+        let mut skipped_until = self.skipped_until.lock();
+        let Some(until) = skipped_until.get_mut(&node) else { return true };
+        let is_due = *until <= now;
+        if is_due {
+            *until = now + SKIP_PERIOD;
+        }
+        is_due
+    }
+
+    fn record(&self, node: NodeId, timed_out: bool) {
+        let mut skipped_until = self.skipped_until.lock();
+        if timed_out {
+            skipped_until.insert(node, monotonic() + SKIP_PERIOD);
+        } else {
+            skipped_until.remove(&node);
+        }
+    }
+}
+
+impl Queue {
+    /// Queries all other nodes. One that does not answer is left out, because mail must be accepted
+    /// while a minority is down.
+    pub(super) async fn query_ledgers(
+        &self,
+        request: TenantLedgerRequest,
+    ) -> Vec<TenantLedgerReply> {
+        let cluster = Arc::clone(&self.meta.cluster.borrow());
+        let others = cluster.members.keys().filter(|node| **node != self.node);
+        let calls = others.map(|node| self.query_ledger(*node, request.clone()));
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+
+    async fn query_ledger(
+        &self,
+        node: NodeId,
+        request: TenantLedgerRequest,
+    ) -> Option<TenantLedgerReply> {
+        if !self.ledgers.should_call(node, monotonic()) {
+            return None;
+        }
+        let channel = self.peers.channel(node).ok()?;
+        let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
+        let reply = tokio::time::timeout(QUERY_TIMEOUT, client.tenant_ledger(request)).await;
+        self.ledgers.record(node, reply.is_err());
+        Some(reply.ok()?.ok()?.into_inner())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_timed_out_is_called_once_per_period_until_it_answers() {
+        let (ledgers, node, now) = (Ledgers::default(), NodeId(2), monotonic());
+        ledgers.record(node, true);
+        assert_eq!([node, NodeId(3)].map(|node| ledgers.should_call(node, now)), [false, true]);
+        let later = monotonic() + SKIP_PERIOD;
+        assert_eq!([node; 2].map(|node| ledgers.should_call(node, later)), [true, false]);
+        ledgers.record(node, false);
+        assert!(ledgers.should_call(node, later));
+    }
+}
