@@ -26,11 +26,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
 const TESTED_WITH_STORE: &[&str] = &["store", "accounting", "cluster"];
 
 /// Files that are tables or only declarations, and may exceed [`FILE_MAX`].
-const TABLES: &[&str] = &[
-    "node/crates/config/src/schema/directives/",
-    "node/crates/config/src/settings.rs",
-    "node/src/compat.rs",
-];
+const TABLES: &[&str] = &["node/crates/config/src/schema/directives/", "node/src/compat.rs"];
 
 const LINE_MAX: usize = 100;
 const FILE_MAX: usize = 800;
