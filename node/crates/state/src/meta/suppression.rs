@@ -1,11 +1,11 @@
 //! The rows of the suppression lists, and the queries on them.
 //!
-//! An entry is one row, whose key is [`ENTRY`], the tenant, a zero byte and the normalised address.
-//! Its value is a `Suppression` without the tenant and the address.
+//! An address is one row, whose key is [`ENTRY`], the tenant, a zero byte and the normalised
+//! address. Its value is a `SuppressionRow`, which has one or two entries.
 
 use convoy_base::clock::Timestamp;
 use convoy_message::address::{Address, AddressError};
-use convoy_proto::objects::{Suppression, SuppressionKey, SuppressionPage};
+use convoy_proto::objects::{Suppression, SuppressionKey, SuppressionPage, SuppressionRow};
 use prost::Message as _;
 
 use super::model::BadRow;
@@ -62,21 +62,29 @@ pub(crate) fn list_end(tenant: &str) -> Vec<u8> {
     [&[ENTRY], tenant.as_bytes(), &[1]].concat()
 }
 
-/// Reads an entry, without its tenant and address.
-pub(crate) fn stored(view: &dyn View, key: &[u8]) -> Result<Option<Suppression>, MachineError> {
-    Ok(view.get(TABLE, key)?.map(|value| decode(&value)).transpose()?)
+/// Reads the unexpired entries of a row, without tenant and address; `None` if there is no row.
+pub(crate) fn stored(
+    view: &dyn View,
+    key: &[u8],
+    now: Timestamp,
+) -> Result<Option<Vec<Suppression>>, MachineError> {
+    Ok(view.get(TABLE, key)?.map(|value| unexpired(&value, now)).transpose()?)
 }
 
-fn decode(value: &[u8]) -> Result<Suppression, BadRow> {
-    Suppression::decode(value).map_err(|_| BadRow("a suppressed address"))
+fn unexpired(value: &[u8], now: Timestamp) -> Result<Vec<Suppression>, BadRow> {
+    let mut row = SuppressionRow::decode(value).map_err(|_| BadRow("a suppressed address"))?;
+    row.entries.retain(|entry| !has_expired(entry, now));
+    Ok(row.entries)
 }
 
-fn entry_of(row: &Row) -> Result<Suppression, BadRow> {
+/// The tenant and the address in the key of a row.
+fn names_of(row: &Row) -> Result<(&str, &str), BadRow> {
     let key = row.key.get(1..).and_then(|key| str::from_utf8(key).ok());
-    let parts = key.and_then(|key| key.split_once('\0'));
-    let (tenant, address) = parts.ok_or(BadRow("the key of a suppressed address"))?;
-    let (tenant, address) = (tenant.to_owned(), address.to_owned());
-    Ok(Suppression { tenant, address, ..decode(&row.value)? })
+    key.and_then(|key| key.split_once('\0')).ok_or(BadRow("the key of a suppressed address"))
+}
+
+fn named(entry: Suppression, tenant: &str, address: &str) -> Suppression {
+    Suppression { tenant: tenant.to_owned(), address: address.to_owned(), ..entry }
 }
 
 /// The lists that apply to a tenant's mail: its own, then the global one.
@@ -84,7 +92,7 @@ pub fn lists_for(tenant: &str) -> impl Iterator<Item = &str> {
     Some(tenant).filter(|tenant| !tenant.is_empty()).into_iter().chain([""])
 }
 
-/// The unexpired entries that apply to an address: that of the tenant's list, then that of the
+/// The unexpired entries that apply to an address: those of the tenant's list, then those of the
 /// global list.
 pub fn entries(
     view: &dyn View,
@@ -95,10 +103,8 @@ pub fn entries(
     let Ok(address) = normalise(address) else { return Ok(Vec::new()) };
     let mut found = Vec::new();
     for list in lists_for(tenant) {
-        let entry = stored(view, &key(list, &address))?.filter(|entry| !has_expired(entry, now));
-        let named =
-            |entry| Suppression { tenant: list.to_owned(), address: address.clone(), ..entry };
-        found.extend(entry.map(named));
+        let entries = stored(view, &key(list, &address), now)?.unwrap_or_default();
+        found.extend(entries.into_iter().map(|entry| named(entry, list, &address)));
     }
     Ok(found)
 }
@@ -117,7 +123,7 @@ pub fn find(
 }
 
 /// Up to `limit` unexpired entries of a list whose addresses follow `after`. The page token is the
-/// last address that was read.
+/// last address that was read, so the entries of an address are never on different pages.
 pub fn page(
     view: &dyn View,
     tenant: &str,
@@ -137,16 +143,17 @@ pub fn page(
             break;
         }
         for row in &rows {
-            let entry = entry_of(row)?;
-            let is_listed = !has_expired(&entry, now);
-            if is_listed && (page.entries.len() >= limit || bytes >= PAGE_BYTES) {
-                return Ok(page);
+            let (_, address) = names_of(row)?;
+            let entries = unexpired(&row.value, now)?;
+            if !entries.is_empty() {
+                let is_full = page.entries.len() + entries.len() > limit || bytes >= PAGE_BYTES;
+                if is_full && !page.entries.is_empty() {
+                    return Ok(page);
+                }
+                bytes += row.key.len() * entries.len() + row.value.len();
+                page.entries.extend(entries.into_iter().map(|entry| named(entry, tenant, address)));
             }
-            page.next_page_token.clone_from(&entry.address);
-            if is_listed {
-                bytes += row.key.len() + row.value.len();
-                page.entries.push(entry);
-            }
+            address.clone_into(&mut page.next_page_token);
         }
     }
     Ok(page)
@@ -155,7 +162,7 @@ pub fn page(
 /// One step of the search for expired entries.
 #[derive(Debug, Default)]
 pub struct Expired {
-    /// The expired entries among the rows that were read.
+    /// The rows that were read and have only expired entries.
     pub keys: Vec<SuppressionKey>,
     /// The key at which the next step starts; empty after the last row.
     pub next: Vec<u8>,
@@ -173,9 +180,9 @@ pub fn expired(
     let next = last.map(|row| [&row.key[..], &[0]].concat()).unwrap_or_default();
     let mut keys = Vec::new();
     for row in &rows {
-        let entry = entry_of(row)?;
-        if has_expired(&entry, now) {
-            keys.push(SuppressionKey { tenant: entry.tenant, address: entry.address });
+        if unexpired(&row.value, now)?.is_empty() {
+            let (tenant, address) = names_of(row)?;
+            keys.push(SuppressionKey { tenant: tenant.to_owned(), address: address.to_owned() });
         }
     }
     Ok(Expired { keys, next })

@@ -109,7 +109,8 @@ async fn keep_stronger_never_weakens_an_entry() {
         assert_eq!(changed(&queue, keeping(entry.clone())).await, expected);
     }
     let found = queue.suppressions_of(String::new(), "a@x.example".into()).await.unwrap();
-    assert_eq!((found[0].expires_at, found[0].allows_transactional), (None, false));
+    let effects = found.iter().map(|entry| (entry.expires_at, entry.allows_transactional));
+    assert_eq!(Vec::from_iter(effects), [(Some(FOREVER.0), false), (None, true)]);
     assert_eq!(changed(&queue, adding([unsubscribed])).await, 1);
     assert_eq!(list_of(&queue, "", true, "a@x.example").await, None);
     queue.shutdown().await;

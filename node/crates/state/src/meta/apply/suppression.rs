@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use convoy_base::clock::Timestamp;
 use convoy_proto::objects::{
-    LearnedFrom, RowPosition, Suppression, SuppressionChange, SuppressionKey, Tenant,
+    LearnedFrom, RowPosition, Suppression, SuppressionChange, SuppressionKey, SuppressionRow,
+    Tenant,
 };
 use prost::Message as _;
 
@@ -112,28 +113,32 @@ impl Editor<'_> {
         }
         shorten(&mut new);
         let key = key(&tenant, &address);
-        if let Some(old) = stored(self.changes, &key)?.filter(|old| !has_expired(old, self.now)) {
-            if self.keep_stronger {
-                new.allows_transactional &= old.allows_transactional;
-                new.expires_at = new.expires_at.zip(old.expires_at).map(|(a, b)| a.max(b));
-            }
-            if has_same_effect(&old, &new) && (self.keep_stronger || has_same_notes(&old, &new)) {
-                return Ok(false);
-            }
+        let mut entries = stored(self.changes, &key, self.now)?.unwrap_or_default();
+        let is_known = if self.keep_stronger {
+            entries.iter().any(|old| covers(old, &new))
+        } else {
+            matches!(&entries[..], [old] if is_same(old, &new))
+        };
+        if is_known {
+            return Ok(false);
         }
         if new.created_at == 0 {
             new.created_at = self.now.0;
         }
-        self.changes.put(TABLE, &key, &new.encode_to_vec());
+        // Of two entries with the same scope one covers the other, so at most one is retained.
+        entries.retain(|old| self.keep_stronger && !covers(&new, old));
+        entries.push(new);
+        entries.sort_by_key(|entry| entry.allows_transactional);
+        self.changes.put(TABLE, &key, &SuppressionRow { entries }.encode_to_vec());
         Ok(true)
     }
 
-    /// Deletes an entry, and returns whether it was in effect.
+    /// Deletes the entries of an address, and returns whether one was in effect.
     fn remove(&mut self, entry: &SuppressionKey) -> Result<bool, MachineError> {
         let Ok(address) = normalise(&entry.address) else { return Ok(false) };
         let key = key(&entry.tenant, &address);
-        let Some(old) = stored(self.changes, &key)? else { return Ok(false) };
-        let is_in_effect = !has_expired(&old, self.now);
+        let Some(old) = stored(self.changes, &key, self.now)? else { return Ok(false) };
+        let is_in_effect = !old.is_empty();
         if is_in_effect && self.keep_stronger {
             return Ok(false);
         }
@@ -155,11 +160,85 @@ impl Editor<'_> {
     }
 }
 
-fn has_same_effect(old: &Suppression, new: &Suppression) -> bool {
-    (old.expires_at, old.allows_transactional) == (new.expires_at, new.allows_transactional)
+/// Whether `one` stops at least as much mail as `other`, for at least as long.
+fn covers(one: &Suppression, other: &Suppression) -> bool {
+    let end = |entry: &Suppression| entry.expires_at.unwrap_or(u64::MAX);
+    (!one.allows_transactional || other.allows_transactional) && end(one) >= end(other)
 }
 
-fn has_same_notes(old: &Suppression, new: &Suppression) -> bool {
-    (&old.reason, &old.source) == (&new.reason, &new.source)
+fn is_same(old: &Suppression, new: &Suppression) -> bool {
+    (old.expires_at, old.allows_transactional) == (new.expires_at, new.allows_transactional)
+        && (&old.reason, &old.source) == (&new.reason, &new.source)
         && (new.created_at == 0 || new.created_at == old.created_at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::SuppressionQuery;
+    use crate::machine::Memory;
+    use crate::meta::suppression::{expired, find, page};
+
+    const ADDRESS: &str = "b@x.example";
+
+    fn entry(source: &str, expires_at: Option<u64>) -> Suppression {
+        Suppression {
+            address: ADDRESS.to_owned(),
+            source: source.to_owned(),
+            expires_at,
+            allows_transactional: source == "unsubscribe",
+            ..Suppression::default()
+        }
+    }
+
+    fn imported(add: Vec<Suppression>) -> Memory {
+        let mut state = Memory::default();
+        let change = SuppressionChange { add, keep_stronger: true, ..Default::default() };
+        let at = EntryInfo { index: 1, proposed_at: 1 };
+        apply(&Directory::default(), at, change, &mut state).unwrap();
+        state
+    }
+
+    /// The sources of the entries that stop transactional mail and other mail.
+    fn stopped_by(state: &Memory, now: u64) -> [String; 2] {
+        [true, false].map(|transactional| {
+            let addresses = vec![ADDRESS.to_owned()];
+            let query = SuppressionQuery { tenant: String::new(), transactional, addresses };
+            find(state, &query, Timestamp(now)).unwrap().remove(0).unwrap_or_default().source
+        })
+    }
+
+    #[test]
+    fn each_entry_of_an_address_lasts_until_its_own_expiry() {
+        let (bounce, unsubscribe) = (entry("bounce", Some(10)), entry("unsubscribe", Some(20)));
+        for add in [vec![bounce.clone(), unsubscribe.clone()], vec![unsubscribe, bounce]] {
+            let state = imported(add);
+            for (now, sources, deleted) in
+                [(9, ["bounce", "bounce"], 0), (10, ["", "unsubscribe"], 0), (20, ["", ""], 1)]
+            {
+                assert_eq!(stopped_by(&state, now), sources, "at {now}");
+                assert_eq!(expired(&state, &[], 9, Timestamp(now)).unwrap().keys.len(), deleted);
+            }
+        }
+    }
+
+    #[test]
+    fn an_entry_replaces_those_that_it_covers() {
+        let (unsubscribe, complaint) = (entry("unsubscribe", None), entry("complaint", None));
+        let state = imported(vec![unsubscribe, entry("bounce", Some(10)), complaint.clone()]);
+        assert_eq!(state, imported(vec![complaint]));
+    }
+
+    #[test]
+    fn both_entries_of_an_address_are_on_one_page_and_can_be_imported_again() {
+        let other = Suppression { address: "a@x.example".to_owned(), ..entry("bounce", None) };
+        let state = imported(vec![other, entry("unsubscribe", None), entry("bounce", Some(10))]);
+        for limit in [1, 2] {
+            let first = page(&state, "", "", limit, Timestamp(2)).unwrap();
+            let last = page(&state, "", &first.next_page_token, limit, Timestamp(2)).unwrap();
+            assert_eq!((first.entries.len(), last.entries.len()), (1, 2));
+            assert_eq!(last.next_page_token, "");
+            assert_eq!(imported([first.entries, last.entries].concat()), state);
+        }
+    }
 }
