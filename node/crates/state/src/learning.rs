@@ -21,60 +21,81 @@ use crate::api::{Meta, Outbox, ReportError};
 use crate::meta::model::{Change, ChangeOutcome};
 use crate::model::{OutboxPosition, OutboxRow};
 
-/// Maximum number of rows read, and so of entries proposed, at a time.
+/// Maximum number of rows read at a time. While a partition has this many entries to store, no
+/// further rows are examined.
 const PAGE_ROWS: usize = 1000;
+/// The first byte of the protobuf tag of `Record.learned`. A row without it need not be decoded.
+const LEARNED_TAG_START: u8 = 0xd2;
+
+/// An entry, with the position of the row that carries it.
+type Found = (OutboxPosition, Suppression);
 
 /// An outbox that stores the learned entries of rows before it deletes the rows.
 pub struct LearningOutbox {
     outbox: Arc<dyn Outbox>,
     meta: Arc<dyn Meta>,
-    /// For each partition, the position up to which no row has an entry that is still to be stored.
-    settled: Mutex<HashMap<GroupId, OutboxPosition>>,
+    partitions: Mutex<HashMap<GroupId, Progress>>,
+}
+
+/// What is known about the rows of one partition.
+#[derive(Default)]
+struct Progress {
+    /// All rows up to this position have been examined.
+    examined: OutboxPosition,
+    /// The entries of those rows that the meta group may not have yet, in order.
+    pending: Vec<Found>,
 }
 
 impl LearningOutbox {
     /// Wraps `outbox`.
     #[must_use]
     pub fn new(outbox: Arc<dyn Outbox>, meta: Arc<dyn Meta>) -> Self {
-        Self { outbox, meta, settled: Mutex::default() }
+        Self { outbox, meta, partitions: Mutex::default() }
     }
 
-    fn settled(&self, group: GroupId) -> OutboxPosition {
-        self.settled.lock().get(&group).copied().unwrap_or_default()
+    fn progress<T>(&self, group: GroupId, with: impl FnOnce(&mut Progress) -> T) -> T {
+        with(self.partitions.lock().entry(group).or_default())
     }
 
-    fn settle(&self, group: GroupId, row: &OutboxRow) {
-        let mut all = self.settled.lock();
-        let settled = all.entry(group).or_default();
-        *settled = (*settled).max(OutboxPosition { index: row.index, n: row.n });
-    }
-
-    /// Stores the entries of the rows up to `upto`, or of as many of them as can be read.
-    async fn learn(&self, group: GroupId, upto: OutboxPosition) -> Result<(), ReportError> {
-        while self.settled(group) < upto {
-            let rows = self.outbox.rows(group, self.settled(group), PAGE_ROWS).await;
-            let Some(last) = rows.last() else { break };
-            let entries: Vec<_> = rows.iter().filter_map(entry).collect();
-            if !entries.is_empty() && !self.propose(group, &entries).await? {
-                // One invalid entry must neither lose the others nor keep the outbox from emptying.
-                for one in entries.chunks(1) {
-                    if !self.propose(group, one).await? {
-                        warn!("a suppression entry that was learned in {group} was refused");
-                    }
-                }
+    /// Stores the entries of the rows up to `upto`, or of as many of them as can be read. Returns
+    /// the position up to which rows may be deleted.
+    async fn learn(
+        &self,
+        group: GroupId,
+        upto: OutboxPosition,
+    ) -> Result<OutboxPosition, ReportError> {
+        loop {
+            let (examined, entries) = self.progress(group, |it| (it.examined, it.due(upto)));
+            if let Some(&(last, _)) = entries.last() {
+                self.store(group, &entries).await?;
+                self.progress(group, |it| it.pending.retain(|(at, _)| *at > last));
+            } else if examined >= upto {
+                return Ok(upto);
+            } else if self.rows(group, examined, PAGE_ROWS).await.is_empty() {
+                // The rows could not be read, or an earlier leader has deleted them.
+                return Ok(examined);
             }
-            self.settle(group, last);
+        }
+    }
+
+    async fn store(&self, group: GroupId, entries: &[Found]) -> Result<(), ReportError> {
+        if self.propose(group, entries).await? {
+            return Ok(());
+        }
+        // One invalid entry must neither lose the others nor keep the outbox from emptying.
+        for one in entries.chunks(1) {
+            if !self.propose(group, one).await? {
+                warn!("a suppression entry that was learned in {group} was refused");
+            }
         }
         Ok(())
     }
 
     /// Proposes entries. Returns false if the meta group refuses them.
-    async fn propose(
-        &self,
-        group: GroupId,
-        entries: &[(RowPosition, Suppression)],
-    ) -> Result<bool, ReportError> {
-        let (rows, add) = entries.iter().cloned().unzip();
+    async fn propose(&self, group: GroupId, entries: &[Found]) -> Result<bool, ReportError> {
+        let rows = entries.iter().map(|(at, _)| RowPosition { index: at.index, n: at.n.into() });
+        let rows = rows.collect();
+        let add = entries.iter().map(|(_, entry)| entry.clone()).collect();
         let change = SuppressionChange {
             add,
             keep_stronger: true,
@@ -85,10 +106,33 @@ impl LearningOutbox {
     }
 }
 
-/// The entry that a row carries, with the row's position.
-fn entry(row: &OutboxRow) -> Option<(RowPosition, Suppression)> {
-    let learned = LearnedPart::decode(&row.record[..]).ok()?.learned?;
-    Some((RowPosition { index: row.index, n: row.n.into() }, learned))
+impl Progress {
+    /// Notes the entries of `rows`, which follow `after`, unless that would leave a gap.
+    fn examine(&mut self, after: OutboxPosition, rows: &[OutboxRow]) {
+        if after > self.examined || self.pending.len() >= PAGE_ROWS {
+            return;
+        }
+        for row in rows {
+            let at = OutboxPosition { index: row.index, n: row.n };
+            if at > self.examined {
+                self.pending.extend(entry(row).map(|entry| (at, entry)));
+                self.examined = at;
+            }
+        }
+    }
+
+    /// The pending entries of the rows up to `upto`.
+    fn due(&self, upto: OutboxPosition) -> Vec<Found> {
+        self.pending.iter().take_while(|(at, _)| *at <= upto).cloned().collect()
+    }
+}
+
+/// The entry that a row carries.
+fn entry(row: &OutboxRow) -> Option<Suppression> {
+    if !row.record.contains(&LEARNED_TAG_START) {
+        return None;
+    }
+    LearnedPart::decode(&row.record[..]).ok()?.learned
 }
 
 impl Outbox for LearningOutbox {
@@ -108,12 +152,7 @@ impl Outbox for LearningOutbox {
     ) -> BoxFuture<'_, Vec<OutboxRow>> {
         Box::pin(async move {
             let rows = self.outbox.rows(group, after, limit).await;
-            // Note the rows without an entry, so that they need not be read a second time.
-            if after <= self.settled(group)
-                && let Some(last) = rows.iter().take_while(|row| entry(row).is_none()).last()
-            {
-                self.settle(group, last);
-            }
+            self.progress(group, |it| it.examine(after, &rows));
             rows
         })
     }
@@ -124,9 +163,7 @@ impl Outbox for LearningOutbox {
         upto: OutboxPosition,
     ) -> BoxFuture<'_, Result<(), ReportError>> {
         Box::pin(async move {
-            self.learn(group, upto).await?;
-            // Rows that could not be read are kept, unless an earlier leader has deleted them.
-            let upto = upto.min(self.settled(group));
+            let upto = self.learn(group, upto).await?;
             if upto == OutboxPosition::default() {
                 return Ok(());
             }

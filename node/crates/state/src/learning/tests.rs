@@ -77,6 +77,19 @@ fn rows_without_entries_are_read_once_and_cause_no_proposal() {
 }
 
 #[test]
+fn rows_with_entries_are_read_once_too() {
+    let (rows, lists) = (Rows::of(&["a@x.example", "", "", "", "b@x.example"]), FakeLists::new());
+    let outbox = LearningOutbox::new(rows.clone(), lists.clone());
+    assert_eq!((read(&outbox, 0), read(&outbox, 3), acknowledge(&outbox, 4)), (3, 2, Ok(())));
+    assert_eq!(addresses(&lists), ["a@x.example"]);
+    *lists.fails.lock() = true;
+    assert!(acknowledge(&outbox, 5).is_err());
+    *lists.fails.lock() = false;
+    assert_eq!((acknowledge(&outbox, 5), *rows.reads.lock()), (Ok(()), 2));
+    assert_eq!(addresses(&lists), ["a@x.example", "b@x.example"]);
+}
+
+#[test]
 fn rows_are_streamed_but_kept_while_the_meta_group_is_unavailable() {
     let (rows, lists) = (Rows::of(&["", "a@x.example", "", "", "b@x.example"]), FakeLists::new());
     let outbox = LearningOutbox::new(rows.clone(), lists.clone());
