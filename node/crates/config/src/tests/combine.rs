@@ -399,3 +399,22 @@ fn a_partial_configuration_opens_only_self_contained_listeners() {
     let ports: Vec<_> = config.listeners.iter().map(|l| l.address.port()).collect();
     assert_eq!(ports, [25, 26, 29]);
 }
+
+#[test]
+fn unsubscribe_links_need_a_listener_only_on_a_node_without_a_cluster() {
+    let listener = "<transmissions-api>\n<transmissions-api-listener 127.0.0.1:8443>\n\
+                    tls-certificate /x\n</transmissions-api-listener>\n</transmissions-api>\n";
+    let shared = "unsubscribe-url https://u.example\n\
+                  <transmissions-api>\napi-key k\n</transmissions-api>\n";
+    for (own, warns) in
+        [("", true), (listener, false), ("cluster-listener 192.0.2.1:2526\n", false)]
+    {
+        let files = MemoryFiles::default()
+            .with("node.conf", format!("{OWN}{own}"))
+            .with("cluster.conf", shared);
+        let loaded = load_both(Path::new("node.conf"), Path::new("cluster.conf"), &files);
+        let said = printed(&loaded.diagnostics);
+        assert!(loaded.config.is_some(), "{said}");
+        assert_eq!(said.contains("unsubscribe-url needs"), warns, "{own}: {said}");
+    }
+}
