@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::objects::{ObjectChange, SuppressionChange};
 use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change::{
     Admit, BrokenTls, Configure, Describe, Found, Kind, SetStanding,
@@ -210,17 +211,9 @@ impl ClusterState {
             // Warm-up counters are not part of the published metadata, so watchers are not
             // notified.
             Kind::ClaimWarmUp(claim) => return warm_up::claim(at, &claim, changes),
-            // The same holds for objects and suppression lists. In format 1 their commands are
-            // refused below, as by versions that do not know them.
-            Kind::Objects(change) if self.cluster.supports_objects() => {
-                self.note_object_command(at, changes);
-                return objects::apply(&self.cluster.directory, at, change, changes);
-            }
-            Kind::Suppress(change) if self.cluster.supports_objects() => {
-                self.note_object_command(at, changes);
-                return suppression::apply(&self.cluster.directory, at, change, changes);
-            }
-            Kind::Objects(_) | Kind::Suppress(_) => CommandResult::Refused,
+            // The same holds for objects and suppression lists.
+            Kind::Objects(change) => return self.objects(at, change, changes),
+            Kind::Suppress(change) => return self.suppress(at, change, changes),
         };
         // Publish the metadata even after a refused change, because applying it may have removed
         // expired join tokens.
@@ -229,9 +222,39 @@ impl ClusterState {
         Ok(answer)
     }
 
-    fn note_object_command(&mut self, at: EntryInfo, changes: &mut dyn Changes) {
+    fn objects(
+        &mut self,
+        at: EntryInfo,
+        change: ObjectChange,
+        changes: &mut dyn Changes,
+    ) -> Result<CommandResult, MachineError> {
+        if !self.admit_object_command(at, changes) {
+            return Ok(CommandResult::Refused);
+        }
+        objects::apply(&self.cluster.directory, at, change, changes)
+    }
+
+    fn suppress(
+        &mut self,
+        at: EntryInfo,
+        change: SuppressionChange,
+        changes: &mut dyn Changes,
+    ) -> Result<CommandResult, MachineError> {
+        if !self.admit_object_command(at, changes) {
+            return Ok(CommandResult::Refused);
+        }
+        suppression::apply(&self.cluster.directory, at, change, changes)
+    }
+
+    /// Records the index of a command for objects or suppression lists. Returns false in format 1,
+    /// where such a command is refused, as by versions that do not know it.
+    fn admit_object_command(&mut self, at: EntryInfo, changes: &mut dyn Changes) -> bool {
+        if !self.cluster.supports_objects() {
+            return false;
+        }
         self.objects_applied = at.index;
         changes.put(Table::State, keys::OBJECTS_APPLIED, &at.index.to_be_bytes());
+        true
     }
 
     fn bootstrap(
