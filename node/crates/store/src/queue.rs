@@ -36,7 +36,7 @@ use crate::forward::affinity::OptionalAffinity;
 use crate::forward::leader_cache::{self, LeaderCache};
 use crate::maintenance::disk_space::DiskBudget;
 use crate::maintenance::{housekeeping, replay_limit, replica_gc, suppression_expiry};
-use crate::open::{LAYOUT, open_store};
+use crate::open::{LAYOUT, Opened, open_store};
 use crate::proposer::{AckWhen, ProposalFailure, ProposalReceipt, Proposer};
 use crate::raft::group::{Group, GroupDeps, Timing};
 use crate::raft::heartbeat::HeartbeatBatcher;
@@ -224,43 +224,11 @@ impl Queue {
         let room = Arc::new(DiskBudget::new(options.min_free_bytes, options.max_recipients));
         let log_bytes = options.sizes.log_bytes;
         let (peers, founder) = (options.peers.clone(), options.founder);
-        let opened = tokio::task::spawn_blocking(move || open_store(options, &damage))
+        let mut opened = tokio::task::spawn_blocking(move || open_store(options, &damage))
             .await
             .map_err(|e| QueueError::Group(e.to_string()))??;
-        peers.learn(&addresses(&opened.meta.cluster.borrow()));
-        let beats = HeartbeatBatcher::new(peers.clone());
-        let mut members = BTreeMap::new();
-        let (mut groups, mut alone) = (BTreeMap::new(), Vec::new());
-        for (id, log, applier) in opened.groups {
-            let parts = GroupDeps {
-                group: id,
-                node,
-                timing,
-                log,
-                applier: applier.clone(),
-                reader: opened.reader.clone(),
-                database: opened.database.clone(),
-                peers: peers.clone(),
-                beats: beats.clone(),
-                index: opened.index.clone(),
-                fatal: opened.fatal.clone(),
-            };
-            let group = Group::start(parts).await.map_err(QueueError::Group)?;
-            if group.begin(founder).await.map_err(QueueError::Group)? {
-                alone.push(group.clone());
-            }
-            let proposer = Proposer::start(group.clone(), opened.meta.cluster.clone());
-            groups.insert(id, group.clone());
-            let (epoch, open_from) = (applier.epoch(), AtomicU64::default());
-            let long_bodies = Semaphore::new(MAX_CONCURRENT_LARGE_BODIES);
-            members.insert(id, LocalReplica { group, proposer, long_bodies, epoch, open_from });
-        }
-        // Do not wait for the accounting group: unwritable accounting files must block only
-        // accounting.
-        alone.retain(|group| group.id() != GroupId::ACCOUNTING);
-        for group in &alone {
-            group.recovered(RECOVERY_TIMEOUT).await.map_err(QueueError::Group)?;
-        }
+        let (members, alone) = start_groups(&mut opened, node, timing, &peers, founder).await?;
+        let groups = members.iter().map(|(id, member)| (*id, member.group.clone())).collect();
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let (pressure_tx, pressure) = watch::channel(Pressure::Normal);
         let queue = Arc::new(Self {
@@ -467,4 +435,48 @@ impl Queue {
         }
         T::default()
     }
+}
+
+/// Starts Raft and a proposer for each group of a store. Also returns the groups of which this node
+/// is the only voter, once they have recovered.
+async fn start_groups(
+    opened: &mut Opened,
+    node: NodeId,
+    timing: Timing,
+    peers: &Arc<dyn Peers>,
+    founder: bool,
+) -> Result<(BTreeMap<GroupId, LocalReplica>, Vec<Arc<Group>>), QueueError> {
+    peers.learn(&addresses(&opened.meta.cluster.borrow()));
+    let beats = HeartbeatBatcher::new(peers.clone());
+    let (mut members, mut alone) = (BTreeMap::new(), Vec::new());
+    for (id, log, applier) in std::mem::take(&mut opened.groups) {
+        let parts = GroupDeps {
+            group: id,
+            node,
+            timing,
+            log,
+            applier: applier.clone(),
+            reader: opened.reader.clone(),
+            database: opened.database.clone(),
+            peers: peers.clone(),
+            beats: beats.clone(),
+            index: opened.index.clone(),
+            fatal: opened.fatal.clone(),
+        };
+        let group = Group::start(parts).await.map_err(QueueError::Group)?;
+        if group.begin(founder).await.map_err(QueueError::Group)? {
+            alone.push(group.clone());
+        }
+        let proposer = Proposer::start(group.clone(), opened.meta.cluster.clone());
+        let (epoch, open_from) = (applier.epoch(), AtomicU64::default());
+        let long_bodies = Semaphore::new(MAX_CONCURRENT_LARGE_BODIES);
+        members.insert(id, LocalReplica { group, proposer, long_bodies, epoch, open_from });
+    }
+    // Do not wait for the accounting group: unwritable accounting files must block only
+    // accounting.
+    alone.retain(|group| group.id() != GroupId::ACCOUNTING);
+    for group in &alone {
+        group.recovered(RECOVERY_TIMEOUT).await.map_err(QueueError::Group)?;
+    }
+    Ok((members, alone))
 }
