@@ -1,5 +1,6 @@
 mod accept;
 mod affinity;
+mod failover;
 mod repair;
 mod shared_bodies;
 mod tenants;
