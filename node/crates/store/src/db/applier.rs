@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
+use std::vec::IntoIter;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::GroupId;
@@ -37,6 +38,9 @@ use crate::compression;
 
 /// The number of log entries whose bodies are swept in one batch.
 const SWEEP_STEP: u64 = 4096;
+/// The size of the changes at which a batch ends. The size of the entries is no bound for it: those
+/// of a suppression import are compressed, and each has thousands of rows.
+const BATCH_CHANGES_BYTES: usize = 4 << 20;
 
 /// Called on the applier's thread when an entry's changes can be read.
 pub(crate) type Respond = Box<dyn FnOnce(Vec<CommandResult>) + Send>;
@@ -360,17 +364,24 @@ impl Worker {
             && let Some(index) = self.database.captures.next(self.group, last)
         {
             let rest = entries.split_off(entries.partition_point(|e| e.entry.id.index <= index));
-            if !entries.is_empty() {
-                self.apply_batch(entries)?;
-            }
+            self.apply_in_batches(entries)?;
             self.write_out()?;
             self.database.captures.reached(self.group, index);
             entries = rest;
         }
-        if entries.is_empty() { Ok(()) } else { self.apply_batch(entries) }
+        self.apply_in_batches(entries)
     }
 
-    fn apply_batch(&mut self, entries: Vec<ApplyEntry>) -> Result<(), MachineError> {
+    fn apply_in_batches(&mut self, entries: Vec<ApplyEntry>) -> Result<(), MachineError> {
+        let mut entries = entries.into_iter();
+        while !entries.as_slice().is_empty() {
+            self.apply_batch(&mut entries)?;
+        }
+        Ok(())
+    }
+
+    /// Applies entries until none is left or their changes reach [`BATCH_CHANGES_BYTES`].
+    fn apply_batch(&mut self, entries: &mut IntoIter<ApplyEntry>) -> Result<(), MachineError> {
         let mut applied = self.shared.applied.lock().clone().unwrap_or_default();
         let mut overlay = Overlay::new(&self.database, self.group, self.epoch);
         let mut responses = Vec::with_capacity(entries.len());
@@ -404,6 +415,9 @@ impl Worker {
             applied.log_id = Some(entry.id.into());
             if let Some(respond) = respond {
                 responses.push((respond, answers));
+            }
+            if overlay.size_bytes() >= BATCH_CHANGES_BYTES {
+                break;
             }
         }
         self.recent.add(overlay.into_changes(), applied.clone());

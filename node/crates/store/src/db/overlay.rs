@@ -53,6 +53,11 @@ impl<'a> Overlay<'a> {
         self.database.write(batch, false)
     }
 
+    /// The approximate memory used by the changes.
+    pub(super) fn size_bytes(&self) -> usize {
+        self.changes.size_bytes()
+    }
+
     /// Consumes the overlay and returns its changes.
     pub(super) fn into_changes(self) -> StateChanges {
         self.changes

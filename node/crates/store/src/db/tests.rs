@@ -1,5 +1,6 @@
 //! Tests of logs, bodies, snapshots and change sets on a real database.
 
+mod batches;
 mod format;
 
 use bytes::Bytes;
