@@ -169,6 +169,10 @@ impl Address {
     /// nearly all servers do.
     #[must_use]
     pub fn mailbox(&self) -> String {
+        // Nearly every address has neither quotes, an address literal nor a U-label.
+        if self.is_ascii() && !self.text.contains(['"', '[']) && !self.domain().is_empty() {
+            return self.text.to_ascii_lowercase();
+        }
         format!("{}@{}", unquoted(self.local()).to_lowercase(), self.domain_key())
     }
 
