@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use convoy_proto::objects::{CreateApiKeyRequest, CreateUserRequest, Rate, Tenant};
@@ -118,7 +118,9 @@ pub(super) async fn suppression(stage: &Testbed<'_>, workload: &Workload) -> Res
         [program("mtactl"), socket, file].map(|path| path.display().to_string());
     let import = tokio::spawn(async move {
         let began = Instant::now();
-        run(&mtactl, &["--socket", &socket, "suppress", "import", &file]).await?;
+        let said = run(&mtactl, &["--socket", &socket, "suppress", "import", &file]).await?;
+        // The command also succeeds if it has skipped lines.
+        ensure!(said.contains(&format!("Added {SUPPRESSED} addresses")), "{said}");
         anyhow::Ok(began.elapsed())
     });
     let (rate, amount) = (Some(RATE_DURING_IMPORT), Amount::Time(Duration::from_secs(5)));
