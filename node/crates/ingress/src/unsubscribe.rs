@@ -100,14 +100,13 @@ fn is_one_click(body: &[u8]) -> bool {
 async fn commit(meta: &dyn Meta, sent: SentTo) -> Result<Page, Page> {
     let changing = meta.change_at(Change::unsubscribe(sent.tenant, sent.address));
     match timeout(TIMEOUT, changing).await {
-        // The tenant has been deleted.
-        Ok(Ok((ChangeOutcome::Refused, _))) => Err(INVALID),
+        Ok(Ok((ChangeOutcome::Refused, _)) | Err(_)) | Err(_) => Err(UNAVAILABLE),
+        // This includes a deleted tenant, which gets no entry and sends no more mail.
         Ok(Ok((_, index))) => {
             let mut applied = meta.cluster().borrow().directory.applied();
             drop(timeout(APPLY_WAIT, applied.wait_for(|applied| *applied >= index)).await);
             Ok(DONE)
         }
-        Ok(Err(_)) | Err(_) => Err(UNAVAILABLE),
     }
 }
 

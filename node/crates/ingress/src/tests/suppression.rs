@@ -154,6 +154,10 @@ fn only_a_one_click_post_with_a_valid_token_unsubscribes() {
         let entry = &change.add[0];
         assert_eq!((&*entry.tenant, &*entry.address), ("acme", "ann@x.example"));
         assert!(change.keep_stronger && entry.allows_transactional);
+        // The fake refuses an address without `@`. The link is valid nevertheless.
+        let sent = SentTo { address: "ann".to_owned(), ..sent_to("acme") };
+        let refused = recipient_token::seal(&SECRET, Purpose::Unsubscribe, &sent).unwrap();
+        assert!(request(&site, "POST", &refused, ONE_CLICK).await.starts_with("HTTP/1.1 503 "));
         *lists.fails.lock() = true;
         assert!(request(&site, "POST", &valid, ONE_CLICK).await.starts_with("HTTP/1.1 503 "));
     });
