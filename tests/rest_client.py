@@ -58,6 +58,7 @@ def tenants():
         "gamma",
     ]
     assert last.next_page_token is None
+    call(400, list_tenants, page_token="beta")
 
     old = call(200, get_tenant, "acme")
     old.settings.max_message_rates = [models.Rate(count=5, per=models.Period.HOUR)]

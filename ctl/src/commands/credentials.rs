@@ -42,7 +42,8 @@ pub(crate) struct List {
 
 impl List {
     fn request(&self, page_token: String) -> ListRequest {
-        ListRequest { tenant: self.tenant.clone(), page_token, page_size: PAGE_SIZE }
+        let tenant = self.tenant.clone();
+        ListRequest { tenant, page_token, page_size: PAGE_SIZE, ..ListRequest::default() }
     }
 }
 

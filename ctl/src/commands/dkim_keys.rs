@@ -198,11 +198,17 @@ async fn list(
 ) -> Result<Vec<DkimKey>, Error> {
     let prefix = domain.map(|domain| idn::to_ascii(domain.trim_end_matches('.')) + "/");
     let (prefix, mut keys) = (prefix.unwrap_or_default(), Vec::new());
-    let mut request = ListRequest { tenant, page_token: prefix.clone(), page_size: PAGE_SIZE };
+    let mut request = ListRequest {
+        tenant,
+        start_after: prefix.clone(),
+        page_size: PAGE_SIZE,
+        ..Default::default()
+    };
     loop {
         let page = client.list(request.clone()).await?.into_inner();
+        let is_past = page.keys.last().is_some_and(|key| !key.name.starts_with(&prefix));
         keys.extend(page.keys.into_iter().filter(|key| key.name.starts_with(&prefix)));
-        if page.next_page_token.is_empty() || !page.next_page_token.starts_with(&prefix) {
+        if page.next_page_token.is_empty() || is_past {
             return Ok(keys);
         }
         request.page_token = page.next_page_token;

@@ -67,7 +67,7 @@ async fn get(client: &mut Client, name: &str) -> Result<TenantReply, Error> {
 async fn list(client: &mut Client) -> Result<Vec<Tenant>, Error> {
     let (mut tenants, mut page_token) = (Vec::new(), String::new());
     loop {
-        let request = ListRequest { tenant: None, page_token, page_size: PAGE_SIZE };
+        let request = ListRequest { page_token, page_size: PAGE_SIZE, ..ListRequest::default() };
         let page = client.list(request).await?.into_inner();
         tenants.extend(page.tenants);
         page_token = page.next_page_token;

@@ -37,7 +37,7 @@ pub(super) async fn list(mut download: Download, output: &Output, maxitems: u64)
             entry::table(&entries)
         })?;
     }
-    let end = match download.token {
+    let end = match download.continues_after() {
         after if output.is_machine_readable() => {
             items.end(&json!({"more": after.is_some(), "after": after.unwrap_or_default()}), None)
         }

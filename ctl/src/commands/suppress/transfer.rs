@@ -149,14 +149,21 @@ pub(crate) struct Download {
     client: Client,
     pub(super) tenant: String,
     /// The token of the next page; `None` after the last.
-    pub(super) token: Option<String>,
+    token: Option<String>,
+    /// The address after which the next page begins.
+    after: String,
 }
 
 impl Download {
     /// Starts reading a list after the given address.
     pub(crate) fn new(connection: Connection, tenant: String, after: String) -> Self {
         let client = Client::new(connection).max_decoding_message_size(MAX_REPLY_BYTES);
-        Self { client, tenant, token: Some(after) }
+        Self { client, tenant, token: Some(String::new()), after }
+    }
+
+    /// The address after which the list continues; `None` if all of it has been read.
+    pub(super) fn continues_after(&self) -> Option<String> {
+        self.token.is_some().then(|| self.after.clone())
     }
 
     /// Up to `page_size` further entries; `None` after the last page.
@@ -165,10 +172,13 @@ impl Download {
         page_size: u32,
     ) -> Result<Option<Vec<Suppression>>, Status> {
         let Some(page_token) = self.token.take() else { return Ok(None) };
-        let request =
-            ListSuppressionsRequest { tenant: self.tenant.clone(), page_token, page_size };
+        let (tenant, start_after) = (self.tenant.clone(), self.after.clone());
+        let request = ListSuppressionsRequest { tenant, page_token, start_after, page_size };
         let page = self.client.list(request).await?.into_inner();
         self.token = Some(page.next_page_token).filter(|token| !token.is_empty());
+        if let Some(last) = page.entries.last() {
+            self.after.clone_from(&last.address);
+        }
         Ok(Some(page.entries))
     }
 }

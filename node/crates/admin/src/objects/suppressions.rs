@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Status};
 
 use super::commit::{check_tenant, commit};
+use super::page::PageTokens;
 use crate::ports::Ports;
 use crate::rpc::caller;
 use crate::rpc::reply::{Reply, refused, reply};
@@ -92,15 +93,20 @@ impl Suppressions for Service {
     }
 
     async fn list(&self, request: Request<ListSuppressionsRequest>) -> Reply<SuppressionPage> {
-        let ListSuppressionsRequest { tenant, page_token, page_size } = request.into_inner();
+        let ListSuppressionsRequest { tenant, page_token, start_after, page_size } =
+            request.into_inner();
         let size = match usize::try_from(page_size) {
             Ok(0) => DEFAULT_PAGE_SIZE,
             Ok(size @ ..=MAX_ENTRIES) => size,
             _ => return Err(refused(format_args!("a page has at most {MAX_ENTRIES} entries"))),
         };
         check_tenant(&self.ports, &tenant)?;
-        let page = self.ports.meta.suppression_page(tenant, page_token, size);
-        reply(async { page.await.map_err(unreadable) }).await
+        let tokens = PageTokens::of("suppression", Some(tenant.as_str()));
+        let after = tokens.decode(&page_token)?.max(start_after);
+        let page = self.ports.meta.suppression_page(tenant, after, size);
+        let mut page = page.await.map_err(unreadable)?;
+        page.next_page_token = tokens.encode(&page.next_page_token);
+        Ok(page.into())
     }
 }
 

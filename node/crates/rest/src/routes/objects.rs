@@ -45,6 +45,7 @@ impl Paging {
             tenant,
             page_token: self.page_token.unwrap_or_default(),
             page_size: self.page_size.map_or(0, NonZeroU32::get),
+            start_after: String::new(),
         }
     }
 }

@@ -192,6 +192,7 @@ async fn list_suppressions(
     let request = caller.request(proto::ListSuppressionsRequest {
         tenant: list.tenant_for(&caller)?,
         page_token: paging.page_token.unwrap_or_default(),
+        start_after: String::new(),
         page_size: paging.page_size.map_or(0, NonZeroU32::get),
     });
     let page = backend.services.suppressions.list(request).await?.into_inner();

@@ -59,6 +59,16 @@ impl Meta for Group {
         Box::pin(ready(Ok(found.unwrap())))
     }
 
+    fn suppression_page(
+        &self,
+        tenant: String,
+        after: String,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<SuppressionPage, ListsUnreadable>> {
+        let page = suppression::page(&self.state.lock().1, &tenant, &after, limit, self.now());
+        Box::pin(ready(Ok(page.unwrap())))
+    }
+
     fn leader(&self, _: GroupId) -> Option<NodeId> {
         None
     }
@@ -99,6 +109,28 @@ async fn invalid_entries_are_skipped_and_the_others_stored() {
     let addresses = vec!["ANN@example.com".to_owned(), "bob@example.com".to_owned()];
     let removal = RemoveSuppressionsRequest { tenant: String::new(), addresses };
     assert_eq!(service.remove(Request::new(removal)).await.unwrap().into_inner().removed, 1);
+}
+
+#[tokio::test]
+async fn a_list_begins_after_an_address_and_continues_at_its_token() {
+    let (service, _) = start().await;
+    let entries = ["ann@example.com", "bob@example.com", "eve@example.com"].map(of);
+    service.add(request(entries.into())).await.unwrap();
+    let mut list =
+        ListSuppressionsRequest { start_after: "b".into(), page_size: 1, ..Default::default() };
+    for address in ["bob@example.com", "eve@example.com"] {
+        let page = service.list(Request::new(list.clone())).await.unwrap().into_inner();
+        assert_eq!(page.entries[0].address, address);
+        list.page_token = page.next_page_token;
+    }
+    assert_eq!(list.page_token, "");
+}
+
+#[tokio::test]
+async fn an_address_is_not_a_page_token() {
+    let (service, _) = start().await;
+    let list = ListSuppressionsRequest { page_token: "a@example.com".into(), ..Default::default() };
+    assert_eq!(service.list(Request::new(list)).await.unwrap_err().code(), Code::InvalidArgument);
 }
 
 #[tokio::test]
