@@ -9,7 +9,7 @@ use convoy_proto::objects::{
     UpdateTenantRequest,
 };
 use serde_json::json;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::CommandStatus;
 use crate::cli::{Tenant as Command, TenantSettings};
@@ -102,11 +102,25 @@ async fn delete(
     name: &str,
     with_credentials: bool,
 ) -> Result<CommandOutput, Error> {
-    let name = name.to_owned();
+    let request =
+        DeleteTenantRequest { name: name.to_owned(), expected_version: None, with_credentials };
+    client.delete(request).await.map_err(|status| with_deletion_hint(status, name))?;
     let (data, message) =
         (json!({"name": name, "changed": true}), format!("Tenant {name} deleted."));
-    client.delete(DeleteTenantRequest { name, expected_version: None, with_credentials }).await?;
     Ok(CommandOutput { text: String::new(), data, message })
+}
+
+/// Adds the options that help to the refusal to delete a tenant that is in use. The node's message
+/// names none, because other clients get it too.
+fn with_deletion_hint(status: Status, name: &str) -> Status {
+    if status.code() != Code::FailedPrecondition {
+        return status;
+    }
+    Status::failed_precondition(format!(
+        "{}\n--with-credentials deletes its users and keys; `mtactl delete --tenant {name}` \
+         deletes its queued mail",
+        status.message()
+    ))
 }
 
 /// Applies the settings that the command line names.
@@ -134,6 +148,14 @@ fn with(old: Tenant, settings: &TenantSettings) -> Result<Tenant, Error> {
 mod tests {
     use super::*;
     use crate::cli::{self, Cli};
+
+    #[test]
+    fn a_refused_deletion_names_the_options_that_help() {
+        let hinted = with_deletion_hint(Status::failed_precondition("in use"), "acme");
+        assert!(hinted.message().starts_with("in use\n--with-credentials"), "{hinted}");
+        assert!(hinted.message().contains("mtactl delete --tenant acme"), "{hinted}");
+        assert_eq!(with_deletion_hint(Status::not_found("unknown"), "acme").message(), "unknown");
+    }
 
     #[test]
     fn an_update_changes_only_the_named_settings() {

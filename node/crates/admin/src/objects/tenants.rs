@@ -162,8 +162,8 @@ async fn delete(
     let queued = usage(ports, &name).await?.queued_recipients;
     if queued > 0 {
         return Err(Status::failed_precondition(format!(
-            "the tenant {name} has {queued} queued recipient(s): wait for their delivery, or run \
-             `mtactl delete --tenant {name}`"
+            "the tenant {name} has {queued} queued recipient(s): wait for their delivery, or \
+             delete them"
         )));
     }
     commit::delete::<Tenant>(ports, &name, expected_version).await?;
@@ -176,9 +176,12 @@ fn check_has_no<T: Object>(ports: &Ports, tenant: &str) -> Result<(), Status> {
         return Ok(());
     };
     Err(Status::failed_precondition(format!(
-        "the tenant {tenant} has the {} {:?}: delete its users and keys first, or with it \
-         (--with-credentials)",
+        "the tenant {tenant} has the {} {:?}: delete its users and keys first, or delete it \
+         with its credentials",
         T::NOUN,
         first.value.name()
     )))
 }
+
+#[cfg(test)]
+mod tests;

@@ -259,6 +259,7 @@ async fn reroute_recipients(
     caller: Caller,
     Input(reroute): Input<Reroute>,
 ) -> Result<Outcome<RecipientsChanged>> {
+    reroute.filter.check_specific()?;
     let request = reroute.filter.request(ListAction::Reroute, 0);
     let request = proto::ListRequest { vmta: reroute.vmta.0, ..request };
     change(&backend, &caller, "reroute", request).await
@@ -302,6 +303,7 @@ async fn delete_recipients(
     Input(deletion): Input<Deletion>,
 ) -> Result<Outcome<RecipientsDeleted>> {
     let Deletion { filter, dsn, no_accounting } = deletion;
+    filter.check_specific()?;
     let request =
         caller.request(proto::DeleteRequest { filter: Some(filter.into()), no_accounting });
     let queue = Arc::clone(&backend.services.queue);
@@ -352,6 +354,16 @@ impl Selection {
 }
 
 impl RecipientFilter {
+    /// The service has the same rule, but its message names the options of `mtactl`.
+    fn check_specific(&self) -> Result<()> {
+        if self.tenant.is_some() || self.queue.is_some() || self.job_id.is_some() {
+            return Ok(());
+        }
+        Err(Error::invalid(
+            "the filter needs `tenant`, `queue` or `job_id`; the queue `*/*` selects all mail",
+        ))
+    }
+
     fn request(self, action: ListAction, max_items: u64) -> proto::ListRequest {
         proto::ListRequest {
             filter: Some(self.into()),

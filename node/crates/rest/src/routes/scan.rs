@@ -48,7 +48,10 @@ impl Scans {
         let _permit = self.permit().await?;
         timeout(self.timeouts.scan, scan).await.map_err(|_| {
             let seconds = self.timeouts.scan.as_secs();
-            ErrorCode::Unavailable.because(format!("the scan took over {seconds} s: use mtactl"))
+            ErrorCode::Unavailable.because(format!(
+                "reading the queue took over {seconds} s: request a smaller page, or use \
+                 `mtactl list`, which has no time limit"
+            ))
         })?
     }
 

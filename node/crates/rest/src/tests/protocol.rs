@@ -22,6 +22,8 @@ async fn invalid_input_is_refused_by_name_before_any_call() {
         (r#"POST /api-keys {"name":"a","expires_at":"2030-01-01"}"#, "RFC 3339"),
         (r#"POST /recipients/delete {"filter":{"queue":"*/*","job_id":""}}"#, "filter.job_id"),
         (r#"POST /recipients/delete {"filter":{"queue":"*/*","job":"j"}}"#, "field `job`"),
+        (r#"POST /recipients/delete {"filter":{"sender":"a@b"}}"#, "`queue` or `job_id`"),
+        (r#"POST /recipients/reroute {"filter":{},"vmta":"v"}"#, "`queue` or `job_id`"),
         (r#"POST /tenants/a/suspend {"version":3}"#, "no request body"),
         ("DELETE /tenants/a?version=3", "parameter `version`"),
         ("GET /tenants?page_size=many", "page_size"),

@@ -1,0 +1,26 @@
+//! Tests of the tenant service's replies.
+
+use convoy_config::Config;
+use tonic::Code;
+
+use super::*;
+use crate::testing::{Runtime, Store, ports};
+
+/// A service with the tenant acme.
+fn start(store: Store) -> Service {
+    let runtime = Arc::new(Runtime::new(Config::from_text("").unwrap()));
+    let ports = Ports { queue: Arc::new(store), ..ports(runtime) };
+    commit::directory(&ports).insert(Tenant { name: "acme".into(), ..Tenant::default() }, "");
+    Service::new(Arc::new(ports))
+}
+
+#[tokio::test]
+async fn the_refusal_to_delete_a_tenant_names_no_command_line_option() {
+    let service = start(Store::default());
+    let user = User { name: "ann".into(), tenant: "acme".into(), ..User::default() };
+    commit::directory(&service.ports).insert(user, "");
+    let request = proto::DeleteTenantRequest { name: "acme".into(), ..Default::default() };
+    let status = service.delete(Request::new(request)).await.unwrap_err();
+    assert_eq!(status.code(), Code::FailedPrecondition);
+    assert!(status.message().contains("ann") && !status.message().contains("--"), "{status}");
+}
