@@ -110,9 +110,8 @@ fn describe(operation: &mut Operation, needed: Requirement) {
         if let RefOr::T(response) = response
             && response.content.values().any(is_versioned)
         {
-            let mut header = Header::default();
-            header.description = Some("The object's version, for `If-Match`.".to_owned());
-            response.headers.insert("ETag".to_owned(), RefOr::T(header));
+            let header = described_header("The object's version, for `If-Match`.");
+            response.headers.insert("ETag".to_owned(), header);
         }
     }
     let mut errors = ERRORS.to_vec();
@@ -122,6 +121,12 @@ fn describe(operation: &mut Operation, needed: Requirement) {
         let shared = Ref::from_response_name(format!("Error{status}"));
         operation.responses.responses.insert(status.to_owned(), RefOr::Ref(shared));
     }
+}
+
+fn described_header(description: &str) -> RefOr<Header> {
+    let mut header = Header::default();
+    header.description = Some(description.to_owned());
+    RefOr::T(header)
 }
 
 fn is_versioned(content: &RefOr<Content>) -> bool {
@@ -134,8 +139,12 @@ pub(crate) fn error_responses() -> impl Iterator<Item = (String, RefOr<utoipa::o
 {
     ERRORS.into_iter().chain(BODY_ERRORS).chain([VERSION_ERROR]).map(|(status, text)| {
         let content = Content::new(Some(Ref::from_schema_name("ErrorResponse")));
-        let response =
-            ResponseBuilder::new().description(text).content("application/json", content);
-        (format!("Error{status}"), RefOr::T(response.build()))
+        let mut response =
+            ResponseBuilder::new().description(text).content("application/json", content).build();
+        if matches!(status, "429" | "503") {
+            let header = described_header("The number of seconds to wait before a retry.");
+            response.headers.insert("Retry-After".to_owned(), header);
+        }
+        (format!("Error{status}"), RefOr::T(response))
     })
 }

@@ -53,6 +53,14 @@ impl Lockout {
         current.map_or(0, |window| window.failures) >= limit.failures
     }
 
+    /// The time until the client's failures are forgotten, which ends a lockout.
+    #[must_use]
+    pub fn time_left(&self, now: Instant, client: IpAddr) -> Duration {
+        self.windows.lock().get(&network_of(client)).map_or(Duration::ZERO, |window| {
+            window.period.saturating_sub(now.saturating_duration_since(window.started))
+        })
+    }
+
     /// Counts a failure.
     pub fn record(&self, now: Instant, client: IpAddr, limit: Option<impl Into<Limit>>) {
         let Some(limit) = limit.map(Into::<Limit>::into) else { return };
@@ -107,6 +115,7 @@ mod tests {
         assert!(!failures.is_locked_out(now, one, RATE));
         failures.record(now, one, RATE);
         assert!(failures.is_locked_out(now, one, RATE));
+        assert_eq!(failures.time_left(now + Duration::from_secs(20), one).as_secs(), 40);
         assert!(!failures.is_locked_out(now, other, RATE));
         assert!(!failures.is_locked_out(now, one, None::<Limit>));
         assert!(!failures.is_locked_out(now + Duration::from_secs(60), one, RATE));

@@ -1,9 +1,12 @@
 //! Records wrong API keys, and ignores the keys of clients that have sent too many.
 
+use std::time::Duration;
+
 use convoy_base::clock::monotonic;
 use convoy_config::Config;
 use convoy_secret::login::{self, Protocol, Reason};
 use hyper::StatusCode;
+use hyper::header::{HeaderValue, RETRY_AFTER};
 
 use super::{Pages, api_key};
 use crate::http::{HttpRequest, HttpResponse, PLAIN, reply};
@@ -24,7 +27,9 @@ impl Pages {
             asked.headers.remove("x-api-key");
             let text = "too many wrong API keys, try again later\n".to_owned();
             let is_denied = access.role(client, None).is_none();
-            return is_denied.then(|| reply(StatusCode::TOO_MANY_REQUESTS, PLAIN, text));
+            let mut refusal = reply(StatusCode::TOO_MANY_REQUESTS, PLAIN, text);
+            add_retry_after(&mut refusal, self.lockout.time_left(now, client));
+            return is_denied.then_some(refusal);
         }
         if !access.knows(Some(key)) {
             login::failed(Protocol::Monitor, client, None, Reason::Invalid);
@@ -32,4 +37,10 @@ impl Pages {
         }
         None
     }
+}
+
+/// Tells a client when its lockout ends, rounded up to a whole second.
+pub(super) fn add_retry_after(response: &mut HttpResponse, left: Duration) {
+    let seconds = left.as_secs().saturating_add(1);
+    response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
 }

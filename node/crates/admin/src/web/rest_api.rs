@@ -18,6 +18,7 @@ use hyper::header::AUTHORIZATION;
 use hyper::{Request, Response, StatusCode};
 use tracing::info;
 
+use super::key_check::add_retry_after;
 use super::{LOGGED_MAX, WebPort, add_security_headers};
 use crate::http::{HttpResponse, Mount};
 
@@ -40,7 +41,8 @@ pub struct Client {
 /// The REST API, as the listener sees it.
 pub trait RestPort: Send + Sync + 'static {
     /// Handles one request. The implementation limits the size of the body and the time to read it.
-    /// It answers a wrong token with 401, or with 429 if the client has failed too often.
+    /// It answers a wrong token with 401, or with 429 if the client has failed too often. The
+    /// listener adds `Retry-After` to a 429.
     fn answer(
         &self,
         request: Request<Incoming>,
@@ -89,6 +91,7 @@ impl Mount for MountedApi {
                 self.failures.record(monotonic(), address, rate);
             } else if response.status() == StatusCode::TOO_MANY_REQUESTS {
                 login::failed(Protocol::Api, address, None, Reason::LockedOut);
+                add_retry_after(&mut response, self.failures.time_left(monotonic(), address));
             }
             if web.log_requests {
                 // The query is left out, in case a client has put its token there.

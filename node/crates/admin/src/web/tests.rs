@@ -42,7 +42,11 @@ impl RestPort for Echo {
         Box::pin(async move {
             if request.headers().contains_key("authorization") {
                 let text = client.has_failed_too_often.to_string();
-                return reply(StatusCode::UNAUTHORIZED, PLAIN, text);
+                let status = match client.has_failed_too_often {
+                    true => StatusCode::TOO_MANY_REQUESTS,
+                    false => StatusCode::UNAUTHORIZED,
+                };
+                return reply(status, PLAIN, text);
             }
             let length = request.into_body().collect().await.unwrap().to_bytes().len();
             reply(StatusCode::OK, PLAIN, format!("{} {:?} {length}", client.address, client.role))
@@ -136,6 +140,9 @@ async fn tokens_that_the_rest_api_refuses_are_counted_per_address() {
         let from = format!("127.0.0.{host}");
         let reply = site.ask(&from, "GET", "/api/v1", "Authorization: Bearer x\r\n").await;
         assert_eq!(reply.body, too_often);
+        let wait = reply.head.lines().find_map(|line| line.strip_prefix("retry-after: "));
+        let is_about_an_hour = wait.map(|s| (3500..=3601).contains(&s.parse::<u64>().unwrap()));
+        assert_eq!(is_about_an_hour, (too_often == "true").then_some(true), "{}", reply.head);
     }
 }
 
@@ -373,5 +380,6 @@ async fn a_client_that_guesses_keys_is_locked_out() {
     ] {
         let reply = site.ask(from, "GET", "/ui/status", &format!("X-API-Key: {key}\r\n")).await;
         assert_eq!(reply.status, status, "{from} {key}");
+        assert_eq!(reply.head.contains("retry-after: "), status == 429, "{}", reply.head);
     }
 }
