@@ -58,7 +58,7 @@ pub(super) fn show(reply: &TenantReply) -> CommandOutput {
     let tenant = reply.tenant.clone().unwrap_or_default();
     let revision = tenant.revision.unwrap_or_default();
     let queued = reply.usage.map_or_else(
-        || "unknown: not all partitions could be counted".to_owned(),
+        || format!("unknown: {}", reply.usage_problem),
         |usage| format!("{} recipients, {} bytes", usage.queued_recipients, usage.queued_bytes),
     );
     let lines = [
@@ -83,7 +83,11 @@ pub(super) fn show(reply: &TenantReply) -> CommandOutput {
     let queued = reply
         .usage
         .map(|usage| json!({"recipients": usage.queued_recipients, "bytes": usage.queued_bytes}));
-    CommandOutput::data(text, json!({"tenant": data(&tenant), "queued": queued}))
+    let mut data = json!({"tenant": data(&tenant), "queued": queued});
+    if reply.usage.is_none() {
+        data["queuedProblem"] = json!(reply.usage_problem);
+    }
+    CommandOutput::data(text, data)
 }
 
 fn data(tenant: &Tenant) -> Value {
@@ -132,4 +136,17 @@ fn limit(limit: Option<u64>) -> String {
 
 fn choice(choice: Option<bool>) -> String {
     choice.map_or("default", |on| if on { "yes" } else { "no" }).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_usage_is_shown_with_its_reason() {
+        let reply = TenantReply { usage_problem: "p1 has no leader".into(), ..Default::default() };
+        let shown = show(&reply);
+        assert!(shown.text.contains("unknown: p1 has no leader\n"), "{}", shown.text);
+        assert_eq!(shown.data["queuedProblem"], "p1 has no leader");
+    }
 }

@@ -15,6 +15,7 @@ use convoy_message::{
     Attempts, Envelope, Notify, Origin, Outcomes, RecentTlsStats, Recipient, Record, TlsStats,
 };
 use convoy_proto::admin as proto;
+use convoy_proto::objects::TenantUsage;
 use convoy_state::activity::Activity;
 use convoy_state::api::{
     AuditError, AuditPartitions, AuditPoint, Inspect, Located, Meta, NoPeers, ReportError,
@@ -116,6 +117,8 @@ pub(crate) struct Store {
     pub(crate) switches: Mutex<PauseRules>,
     pub(crate) operations: Mutex<Vec<Operation>>,
     pub(crate) refuses: Mutex<Option<ReportError>>,
+    /// Why the mail of tenants cannot be counted.
+    pub(crate) usage_problem: Option<String>,
 }
 
 impl Store {
@@ -198,6 +201,10 @@ impl Inspect for Store {
             Some((stored.envelope.job.clone()?, figures))
         };
         messages.values().filter_map(job).collect()
+    }
+
+    fn tenant_usage<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<TenantUsage, String>> {
+        ready(self.usage_problem.clone().map_or(Ok(TenantUsage::default()), Err)).boxed()
     }
 
     fn oldest(&self, queue: QueueName) -> BoxFuture<'_, Option<Oldest>> {

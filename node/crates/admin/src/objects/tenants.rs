@@ -76,7 +76,7 @@ async fn create(ports: &Ports, request: Request<Tenant>) -> Result<TenantReply, 
     settings::check_vmtas(&ports.runtime.config(), &tenant.vmtas, &[])?;
     let tenant = commit::create(ports, tenant, Bytes::new()).await?;
     info!("tenant {} created by {who}", tenant.name);
-    Ok(TenantReply { tenant: Some(tenant), changed: true, usage: None })
+    Ok(TenantReply { tenant: Some(tenant), changed: true, ..TenantReply::default() })
 }
 
 async fn update(
@@ -98,7 +98,11 @@ async fn update(
 
 async fn get(ports: &Ports, name: &str) -> Result<TenantReply, Status> {
     let tenant = commit::find::<Tenant>(ports, name)?.value.clone();
-    Ok(TenantReply { tenant: Some(tenant), changed: false, usage: usage(ports, name).await.ok() })
+    let (usage, usage_problem) = match ports.queue.tenant_usage(name).await {
+        Ok(usage) => (Some(usage), String::new()),
+        Err(reason) => (None, reason),
+    };
+    Ok(TenantReply { tenant: Some(tenant), changed: false, usage, usage_problem })
 }
 
 async fn set_suspended(
@@ -143,7 +147,7 @@ fn logged((tenant, changed): (Tenant, bool), action: &str, who: &str) -> TenantR
     if changed {
         info!("tenant {} {action} by {who}", tenant.name);
     }
-    TenantReply { tenant: Some(tenant), changed, usage: None }
+    TenantReply { tenant: Some(tenant), changed, ..TenantReply::default() }
 }
 
 async fn delete(

@@ -46,6 +46,10 @@ struct Tenant {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     usage: Option<TenantUsage>,
+    /// Present instead of `usage` if the mail could not be counted, with the reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    usage_problem: Option<String>,
 }
 
 /// What a tenant may do. An absent limit means no limit.
@@ -289,7 +293,8 @@ fn versioned(reply: tonic::Response<proto::TenantReply>) -> Versioned<Tenant> {
         queued_recipients: usage.queued_recipients,
         queued_bytes: usage.queued_bytes,
     });
-    let tenant = Tenant { usage, ..reply.tenant.unwrap_or_default().into() };
+    let usage_problem = non_empty(reply.usage_problem);
+    let tenant = Tenant { usage, usage_problem, ..reply.tenant.unwrap_or_default().into() };
     Versioned::new(tenant.version, tenant)
 }
 
@@ -338,6 +343,7 @@ impl From<proto::Tenant> for Tenant {
             paused: tenant.paused,
             settings,
             usage: None,
+            usage_problem: None,
         }
     }
 }

@@ -24,3 +24,14 @@ async fn the_refusal_to_delete_a_tenant_names_no_command_line_option() {
     assert_eq!(status.code(), Code::FailedPrecondition);
     assert!(status.message().contains("ann") && !status.message().contains("--"), "{status}");
 }
+
+#[tokio::test]
+async fn a_tenant_has_its_usage_or_the_reason_why_that_is_unknown() {
+    for problem in [None, Some("p1 has no leader")] {
+        let service = start(Store { usage_problem: problem.map(Into::into), ..Store::default() });
+        let request = Request::new(proto::GetRequest { name: "acme".into() });
+        let reply = service.get(request).await.unwrap().into_inner();
+        assert_eq!(reply.usage.is_some(), problem.is_none());
+        assert_eq!(reply.usage_problem, problem.unwrap_or_default());
+    }
+}
