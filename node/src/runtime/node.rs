@@ -56,6 +56,7 @@ use super::config::reload::Reloader;
 use super::log::Log;
 use super::run_state::RunStateCell;
 use super::servers::cluster_rpc::{ClusterListenerState, ClusterRpc, ClusterRpcDeps};
+use super::servers::operator_services::OperatorServices;
 use super::servers::rpc::Rpc;
 use super::servers::sink;
 use super::servers::web::{self, WebAdapter};
@@ -140,11 +141,19 @@ impl Node {
         let ports = Arc::new(admin_ports(&components, &controls));
         tasks.until_shutdown.extend(spawn_background_tasks(&components, &controls, &ports));
 
-        let services =
-            Services::start(&components, &controls, &ports, threads, sink_socket, &mut tasks);
+        let operator = OperatorServices::new(&ports, &components.queue, &components.ingress);
+        let services = Services::start(
+            &components,
+            &controls,
+            &ports,
+            &operator,
+            threads,
+            sink_socket,
+            &mut tasks,
+        );
         let probes = start_probes(&components, &controls.certificates, &ports).await?;
         let announced = spawn_readiness(&components, &controls.admission, &ports, &mut tasks);
-        let rpc = start_admin_socket(&components, ports).await?;
+        let rpc = start_admin_socket(&components, operator).await?;
         Ok(Self { components, controls, tasks, rpc, services, probes, announced })
     }
 
@@ -321,6 +330,7 @@ impl Services {
         components: &Components,
         controls: &Controls,
         admin_ports: &Arc<Ports>,
+        operator: &OperatorServices,
         threads: &Threads,
         sink_socket: Option<io::Result<TcpListener>>,
         tasks: &mut Tasks,
@@ -335,7 +345,7 @@ impl Services {
             peer_transactions: Arc::clone(&components.peer_transactions),
             tunnels: Arc::clone(&components.tunnels),
             ingress: Arc::clone(&components.ingress),
-            admin_ports: Arc::clone(admin_ports),
+            operator_routes: operator.grpc.clone(),
             state: controls.listener_state.clone(),
         });
         let reloads = || controls.reloader.in_force.subscribe();
@@ -345,7 +355,8 @@ impl Services {
             config: Arc::clone(&components.config),
             certificates: Arc::clone(&controls.certificates),
         };
-        let (web_addresses, reload_task) = web::start(adapter, admin_ports, reloads());
+        let (web_addresses, reload_task) =
+            web::start(adapter, admin_ports, Arc::clone(&operator.rest), reloads());
         tasks.until_shutdown.push(reload_task);
         let (config, ingress) = (Arc::clone(&components.config), Arc::clone(&components.ingress));
         let (sink_address, reload_task) =
@@ -424,12 +435,10 @@ async fn start_probes(
 }
 
 /// Starts the gRPC server on `admin-socket`.
-async fn start_admin_socket(components: &Components, admin_ports: Arc<Ports>) -> Result<Rpc> {
+async fn start_admin_socket(components: &Components, operator: OperatorServices) -> Result<Rpc> {
     let socket = components.started_with.server.admin_socket.clone();
-    let (accounting, queue) = (Arc::clone(&components.accounting), Arc::clone(&components.queue));
-    let ingress = Arc::clone(&components.ingress);
-    let starting =
-        async move { Rpc::start(socket, admin_ports, &accounting, queue, ingress).await };
+    let accounting = Arc::clone(&components.accounting);
+    let starting = async move { Rpc::start(socket, operator.grpc, &accounting).await };
     components.runtime.spawn(starting).await.context("the async runtime has shut down")?
 }
 

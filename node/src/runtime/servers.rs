@@ -3,8 +3,7 @@
 mod admin_socket;
 pub(crate) mod cluster_rpc;
 mod grpc_health;
-mod operator_services;
-mod rest;
+pub(crate) mod operator_services;
 pub(crate) mod rpc;
 pub(crate) mod sink;
 mod submission;

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use convoy_accounting::Accounting;
-use convoy_admin as admin;
 use convoy_admin::rpc::access;
 use convoy_base::id::Role;
 use convoy_cluster::egress::Tunnels;
@@ -28,12 +27,11 @@ use convoy_store::Queue;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tonic::service::Routes;
+use tonic::service::{Routes, RoutesBuilder};
 use tonic::transport::Server;
 use tracing::{error, info};
 
 use super::operator_services;
-use super::submission::SubmissionService;
 use crate::runtime::cluster::dedup::RepeatsService;
 use crate::runtime::partitions;
 
@@ -79,7 +77,7 @@ pub(crate) struct ClusterRpcDeps {
     pub(crate) peer_transactions: Arc<PeerTransactions>,
     pub(crate) tunnels: Arc<Tunnels>,
     pub(crate) ingress: Arc<Ingress>,
-    pub(crate) admin_ports: Arc<admin::Ports>,
+    pub(crate) operator_routes: RoutesBuilder,
     /// Where the listener publishes its state.
     pub(crate) state: watch::Sender<ClusterListenerState>,
 }
@@ -111,7 +109,7 @@ impl ClusterRpc {
 /// All services of the cluster listener. `required_access` defines the access rules.
 fn services(deps: &ClusterRpcDeps) -> Routes {
     let partitions = partitions::count(&deps.queue);
-    let mut services = operator_services::routes(&deps.admin_ports, &deps.queue);
+    let mut services = deps.operator_routes.clone();
     services
         .add_service(deps.queue.peer_service())
         .add_service(deps.accounting.service())
@@ -120,7 +118,6 @@ fn services(deps: &ClusterRpcDeps) -> Routes {
         .add_service(InDoubtService::server(Arc::clone(&deps.peer_transactions)))
         .add_service(deps.tunnels.server())
         .add_service(RepeatsService::server(Arc::clone(&deps.ingress)))
-        .add_service(SubmissionService::server(Arc::clone(&deps.ingress)))
         .add_service(join_service::server(deps.queue.clone(), partitions));
     services.routes()
 }

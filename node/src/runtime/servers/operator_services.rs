@@ -1,12 +1,14 @@
-//! The gRPC services for operators, which the admin socket and the cluster listener both offer.
+//! The services for operators, behind the admin socket, the cluster listener and the REST API.
 
 use std::sync::Arc;
 
 use convoy_admin as admin;
 use convoy_admin::objects::{credentials, signing_keys, suppressions, tenants};
+use convoy_ingress::Ingress;
 use convoy_proto::objects::credentials_server::CredentialsServer;
 use convoy_proto::objects::signing_keys_server::SigningKeysServer;
 use convoy_proto::objects::tenants_server::TenantsServer;
+use convoy_rest::{Api, Services};
 use convoy_store::Queue;
 use tonic::service::{Routes, RoutesBuilder};
 use tonic_health::pb::health_server::HealthServer;
@@ -14,6 +16,7 @@ use tonic_reflection::server::Builder;
 use tracing::error;
 
 use super::grpc_health::NodeHealth;
+use super::submission::SubmissionService;
 
 /// The service whose health is the node's readiness to accept mail.
 pub(super) const SUBMISSION: &str = "convoy.submission.v1.Submission";
@@ -36,22 +39,48 @@ pub(super) const STANDARD: [&str; 3] = [
     "grpc.reflection.v1alpha.ServerReflection",
 ];
 
-/// The routes of all services for operators.
-pub(super) fn routes(ports: &Arc<admin::Ports>, queue: &Arc<Queue>) -> RoutesBuilder {
-    let ports = || Arc::clone(ports);
-    let mut routes = Routes::builder();
-    routes
-        .add_service(admin::server(admin::Service::new(ports())))
-        .add_service(admin::backup::service::server(ports(), queue.clone()))
-        .add_service(TenantsServer::new(tenants::Service::new(ports())))
-        .add_service(CredentialsServer::new(credentials::Service::new(ports())))
-        .add_service(SigningKeysServer::new(signing_keys::Service::new(ports())))
-        .add_service(suppressions::server(ports()))
-        .add_service(HealthServer::new(NodeHealth(ports())));
-    if let Err(reason) = add_reflection(&mut routes) {
-        error!("gRPC reflection is not available: {reason}");
+/// A node's one instance of each service, so that a service's limits hold for all listeners
+/// together.
+pub(crate) struct OperatorServices {
+    /// The gRPC routes. A clone shares the services.
+    pub(crate) grpc: RoutesBuilder,
+    pub(crate) rest: Arc<Api>,
+}
+
+impl OperatorServices {
+    pub(crate) fn new(
+        ports: &Arc<admin::Ports>,
+        queue: &Arc<Queue>,
+        ingress: &Arc<Ingress>,
+    ) -> Self {
+        let directory = ports.meta.cluster().borrow().directory.clone();
+        let ports = || Arc::clone(ports);
+        let commands = admin::Service::new(ports());
+        let tenants = Arc::new(tenants::Service::new(ports()));
+        let credentials = Arc::new(credentials::Service::new(ports()));
+        let signing_keys = Arc::new(signing_keys::Service::new(ports()));
+        let suppressions = Arc::new(suppressions::Service::new(ports()));
+        let mut grpc = Routes::builder();
+        grpc.add_service(admin::server(commands.clone()))
+            .add_service(admin::backup::service::server(ports(), queue.clone()))
+            .add_service(TenantsServer::from_arc(Arc::clone(&tenants)))
+            .add_service(CredentialsServer::from_arc(Arc::clone(&credentials)))
+            .add_service(SigningKeysServer::from_arc(Arc::clone(&signing_keys)))
+            .add_service(suppressions::server(Arc::clone(&suppressions)))
+            .add_service(HealthServer::new(NodeHealth(ports())))
+            .add_service(SubmissionService::server(Arc::clone(ingress)));
+        if let Err(reason) = add_reflection(&mut grpc) {
+            error!("gRPC reflection is not available: {reason}");
+        }
+        let services = Services {
+            tenants,
+            credentials,
+            signing_keys,
+            suppressions,
+            queue: Arc::new(commands),
+        };
+        Self { grpc, rest: Arc::new(Api::new(services, directory)) }
     }
-    routes
 }
 
 /// Adds both versions of the reflection service, because many clients know only `v1alpha`.

@@ -9,19 +9,17 @@ use anyhow::{Context, Result};
 use convoy_accounting::{Accounting, Connect, NoCollector};
 use convoy_admin as admin;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_ingress::Ingress;
 use convoy_state::api::{Meta, Peers};
-use convoy_store::Queue;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tonic::service::RoutesBuilder;
 use tonic::transport::{Channel, Endpoint, Server, Uri};
 
-use super::submission::SubmissionService;
-use super::{admin_socket, operator_services};
+use super::admin_socket;
 
 /// Connects to the collector, which is the leader of the accounting group.
 pub(crate) struct CollectorConnector {
@@ -73,15 +71,12 @@ impl Rpc {
     /// the multi-thread runtime.
     pub(crate) async fn start(
         path: PathBuf,
-        ports: Arc<admin::Ports>,
+        mut services: RoutesBuilder,
         accounting: &Accounting,
-        queue: Arc<Queue>,
-        ingress: Arc<Ingress>,
     ) -> Result<Self> {
         let listener = admin::rpc::socket::bind(&path).await?;
         let (stop, mut stopped) = watch::channel(false);
-        let mut services = operator_services::routes(&ports, &queue);
-        services.add_service(SubmissionService::server(ingress)).add_service(accounting.service());
+        services.add_service(accounting.service());
         let router = Server::builder().add_routes(services.routes());
         let served =
             router.serve_with_incoming_shutdown(admin_socket::accept(listener), async move {

@@ -9,6 +9,7 @@ use convoy_admin::Ports;
 use convoy_admin::web::{Pages, Web, WebPort};
 use convoy_config::{ActiveConfigVersion, Config};
 use convoy_ingress::smtp::listener;
+use convoy_rest::Api;
 use convoy_tls::acceptor::failure;
 use convoy_tls::suite::openssl_names::Negotiated;
 use rustls::{ServerConfig, ServerConnection};
@@ -55,11 +56,12 @@ impl WebPort for WebAdapter {
 pub(crate) fn start(
     adapter: WebAdapter,
     admin_ports: &Arc<Ports>,
+    api: Arc<Api>,
     mut reloads: watch::Receiver<ActiveConfigVersion>,
 ) -> (Vec<SocketAddr>, JoinHandle<()>) {
     let config = Arc::clone(&adapter.config);
     let pages = Pages::new(Arc::clone(admin_ports), Arc::new(adapter));
-    let pages = Arc::new(pages.with_api(Arc::new(super::rest::api(admin_ports))));
+    let pages = Arc::new(pages.with_api(api));
     let mut wanted = config.load().server.web.addresses();
     let mut open = listen(&wanted, &pages);
     let addresses = open.iter().map(Web::address).collect();

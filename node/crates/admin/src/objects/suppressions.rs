@@ -47,8 +47,8 @@ pub struct Service {
 
 /// Creates the tonic server for the service, with a size limit that admits its largest request.
 #[must_use]
-pub fn server(ports: Arc<Ports>) -> SuppressionsServer<Service> {
-    SuppressionsServer::new(Service::new(ports)).max_decoding_message_size(MAX_REQUEST_BYTES)
+pub fn server(service: Arc<Service>) -> SuppressionsServer<Service> {
+    SuppressionsServer::from_arc(service).max_decoding_message_size(MAX_REQUEST_BYTES)
 }
 
 /// The call that stores entries.
