@@ -42,7 +42,7 @@ use tracing::info;
 use self::admission::memory;
 pub use self::admission::memory::Usage as MemoryUsage;
 use self::context::{CommitTimeouts, IngressContext, Phase};
-pub use self::http::grpc::{GrpcCaller, GrpcRefusal, MAX_GRPC_REQUEST_BYTES};
+pub use self::http::grpc::{GrpcBody, GrpcCaller, GrpcRefusal, MAX_GRPC_REQUEST_BYTES};
 pub use self::metrics::{Counters, IngressStats};
 use self::policy::auth::CertificateUsers;
 use self::smtp::listener::{self, Listener, ListenerProtocol, ListenerState, Stop};

@@ -16,7 +16,7 @@ use tonic_reflection::server::Builder;
 use tracing::error;
 
 use super::grpc_health::NodeHealth;
-use super::submission::SubmissionService;
+use super::submission;
 
 /// The service whose health is the node's readiness to accept mail.
 pub(super) const SUBMISSION: &str = "convoy.submission.v1.Submission";
@@ -67,8 +67,8 @@ impl OperatorServices {
             .add_service(CredentialsServer::from_arc(Arc::clone(&credentials)))
             .add_service(SigningKeysServer::from_arc(Arc::clone(&signing_keys)))
             .add_service(suppressions::server(Arc::clone(&suppressions)))
-            .add_service(HealthServer::new(NodeHealth(ports())))
-            .add_service(SubmissionService::server(Arc::clone(ingress)));
+            .add_service(HealthServer::new(NodeHealth(ports())));
+        submission::add_service(&mut grpc, ingress);
         if let Err(reason) = add_reflection(&mut grpc) {
             error!("gRPC reflection is not available: {reason}");
         }

@@ -3,18 +3,31 @@
 use std::sync::Arc;
 
 use convoy_base::id::{Peer, Role};
-use convoy_ingress::{GrpcCaller, GrpcRefusal, Ingress, MAX_GRPC_REQUEST_BYTES};
+use convoy_ingress::{GrpcBody, GrpcCaller, GrpcRefusal, Ingress, MAX_GRPC_REQUEST_BYTES};
 use convoy_proto::submission::submission_server::{Submission, SubmissionServer};
 use convoy_proto::submission::{SubmitReply, SubmitRequest};
+use tonic::body::Body;
+use tonic::codegen::http;
+use tonic::metadata::MetadataMap;
+use tonic::service::interceptor::InterceptedService;
+use tonic::service::{LayerExt as _, RoutesBuilder};
 use tonic::{Request, Response, Status};
+use tower::util::MapRequestLayer;
 
-pub(crate) struct SubmissionService(Arc<Ingress>);
-
-impl SubmissionService {
-    pub(crate) fn server(ingress: Arc<Ingress>) -> SubmissionServer<Self> {
-        SubmissionServer::new(Self(ingress)).max_decoding_message_size(MAX_GRPC_REQUEST_BYTES)
-    }
+/// Adds the service to `routes`. It authenticates a caller before it reads the request, and reads
+/// that under admission control.
+pub(super) fn add_service(routes: &mut RoutesBuilder, ingress: &Arc<Ingress>) {
+    let server = SubmissionServer::new(SubmissionService(Arc::clone(ingress)))
+        .max_decoding_message_size(MAX_GRPC_REQUEST_BYTES);
+    let (admitting, checking) = (Arc::clone(ingress), Arc::clone(ingress));
+    let admit = MapRequestLayer::new(move |request: http::Request<Body>| {
+        request.map(|body| Body::new(GrpcBody::new(&admitting, body, status)))
+    });
+    let check = move |request: Request<()>| authenticate(&checking, request);
+    routes.add_service(InterceptedService::new(admit.named_layer(server), check));
 }
+
+struct SubmissionService(Arc<Ingress>);
 
 #[tonic::async_trait]
 impl Submission for SubmissionService {
@@ -23,26 +36,37 @@ impl Submission for SubmissionService {
         request: Request<SubmitRequest>,
     ) -> Result<Response<SubmitReply>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        let caller = match (metadata.get("authorization"), extensions.get::<Peer>()) {
-            (Some(key), _) => GrpcCaller::ApiKey(key.as_encoded_bytes()),
-            // Only a client of the admin socket has no certificate.
-            (None, None | Some(Peer::Node(_))) => GrpcCaller::Operator(""),
-            (None, Some(Peer::Operator { name, role })) if *role >= Role::Operator => {
-                GrpcCaller::Operator(name)
-            }
-            (None, Some(Peer::Operator { .. })) => {
-                let text = "this needs the role operator, or an API key in `authorization`";
-                return Err(Status::permission_denied(text));
-            }
-        };
-        let submitted = self.0.submit(caller, request).await;
-        if let Err(GrpcRefusal::Unauthenticated(_)) = submitted {
+        let caller = caller(&metadata, extensions.get::<Peer>())?;
+        self.0.submit(caller, request).await.map(Response::new).map_err(status)
+    }
+}
+
+fn authenticate(ingress: &Ingress, request: Request<()>) -> Result<Request<()>, Status> {
+    let peer = request.extensions().get::<Peer>();
+    if let GrpcCaller::ApiKey(key) = caller(request.metadata(), peer)?
+        && let Err(refusal) = ingress.check_api_key(key)
+    {
+        if matches!(refusal, GrpcRefusal::Unauthenticated(_)) {
             // The caller has a certificate or the admin socket, so it is named and not locked out.
-            let who =
-                extensions.get::<Peer>().map_or_else(|| "a local client".into(), Peer::to_string);
+            let who = peer.map_or_else(|| "a local client".to_owned(), Peer::to_string);
             tracing::warn!("gRPC submission by {who} refused: the API key is not valid");
         }
-        submitted.map(Response::new).map_err(status)
+        return Err(status(refusal));
+    }
+    Ok(request)
+}
+
+fn caller<'a>(metadata: &'a MetadataMap, peer: Option<&'a Peer>) -> Result<GrpcCaller<'a>, Status> {
+    match (metadata.get("authorization"), peer) {
+        (Some(key), _) => Ok(GrpcCaller::ApiKey(key.as_encoded_bytes())),
+        // Only a client of the admin socket has no certificate.
+        (None, None | Some(Peer::Node(_))) => Ok(GrpcCaller::Operator("")),
+        (None, Some(Peer::Operator { name, role })) if *role >= Role::Operator => {
+            Ok(GrpcCaller::Operator(name))
+        }
+        (None, Some(Peer::Operator { .. })) => Err(Status::permission_denied(
+            "this needs the role operator, or an API key in `authorization`",
+        )),
     }
 }
 
@@ -54,5 +78,23 @@ fn status(refusal: GrpcRefusal) -> Status {
         GrpcRefusal::AlreadyExists(text) => Status::already_exists(text),
         GrpcRefusal::ResourceExhausted(text) => Status::resource_exhausted(text),
         GrpcRefusal::Unavailable(text) => Status::unavailable(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_role_monitor_needs_an_api_key() {
+        let operator = |role| Peer::Operator { name: "ann".to_owned(), role };
+        let (monitor, operator) = (operator(Role::Monitor), operator(Role::Operator));
+        let mut metadata = MetadataMap::new();
+        assert!(caller(&metadata, Some(&monitor)).is_err());
+        assert!(matches!(caller(&metadata, Some(&operator)), Ok(GrpcCaller::Operator("ann"))));
+        metadata.insert("authorization", "key".parse().unwrap());
+        for peer in [None, Some(&monitor), Some(&operator)] {
+            assert!(matches!(caller(&metadata, peer), Ok(GrpcCaller::ApiKey(b"key"))));
+        }
     }
 }

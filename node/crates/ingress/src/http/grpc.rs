@@ -1,6 +1,8 @@
 //! Submission over gRPC. A call is treated like a transmission with a complete message; the node
 //! supplies the server.
 
+mod body;
+
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
@@ -14,6 +16,7 @@ use convoy_state::sharing::BodyOwner;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
+pub use self::body::GrpcBody;
 use super::credential::{Credential, KeyError, authenticate};
 use super::response::{ApiError, reply_line};
 use super::storing::{Job, KEY_CONFLICT, NotStored, Stored, keyed_request};
@@ -74,6 +77,16 @@ impl From<Reply> for GrpcRefusal {
 }
 
 impl Ingress {
+    /// Checks the `authorization` metadata of a call whose request has not been read yet.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless the key may submit mail.
+    pub fn check_api_key(&self, field: &[u8]) -> Result<(), GrpcRefusal> {
+        let config = self.shared.config.load_full();
+        authenticate(&config, &self.shared.directory, field).map(drop).map_err(key_refusal)
+    }
+
     /// Stores a message that was submitted over gRPC. Once storing has begun, it continues even if
     /// the future is dropped.
     ///
@@ -151,10 +164,7 @@ impl Ingress {
                 return Ok(Credential { owner, tenant: named.map(Arc::from) });
             }
         };
-        let key = authenticate(config, directory, field).map_err(|error| match error {
-            KeyError::Unknown => GrpcRefusal::Unauthenticated(error.description().to_owned()),
-            KeyError::NoScope => GrpcRefusal::PermissionDenied(error.description().to_owned()),
-        })?;
+        let key = authenticate(config, directory, field).map_err(key_refusal)?;
         if named.is_some() && named != key.tenant.as_deref() {
             let text = "an API key can submit only for its own tenant";
             return Err(GrpcRefusal::PermissionDenied(text.to_owned()));
@@ -181,6 +191,15 @@ impl Ingress {
             NotStored::Refused(reply) => reply.into(),
             NotStored::KeyConflict => GrpcRefusal::AlreadyExists(KEY_CONFLICT.to_owned()),
         })
+    }
+}
+
+fn key_refusal(error: KeyError) -> GrpcRefusal {
+    match error {
+        KeyError::Unknown => {
+            GrpcRefusal::Unauthenticated("the API key is unknown, revoked or expired".to_owned())
+        }
+        KeyError::NoScope => GrpcRefusal::PermissionDenied(error.description().to_owned()),
     }
 }
 

@@ -5,6 +5,8 @@ use convoy_proto::objects::{ApiKey, Scope, Tenant};
 use convoy_proto::submission::SubmitRequest;
 use convoy_state::idempotency::{KeyedRequest, Reservation};
 use convoy_state::meta::directory::token_hash;
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Frame;
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt as _;
 
@@ -232,6 +234,36 @@ fn a_grpc_call_stores_one_message_for_its_valid_recipients() {
             node.submit(operator, request.clone()).boxed().await.unwrap();
         }
         assert_eq!(queue.stored.lock().len(), 2, "without a key, each call is a new message");
+    });
+}
+
+#[test]
+fn a_grpc_key_is_checked_without_the_request() {
+    system(async {
+        let node = start(&Arc::default(), "");
+        assert_eq!(node.check_api_key(b"Bearer one"), Ok(()));
+        assert!(matches!(node.check_api_key(b"wrong"), Err(GrpcRefusal::Unauthenticated(_))));
+        assert!(matches!(node.check_api_key(b"list"), Err(GrpcRefusal::PermissionDenied(_))));
+    });
+}
+
+#[test]
+fn grpc_requests_count_as_bytes_in_flight_while_they_arrive() {
+    system(async {
+        let node = start(&Arc::default(), "max-bytes-in-flight 1M\n");
+        let arriving = || {
+            let part =
+                || Ok::<_, GrpcRefusal>(Frame::data(bytes::Bytes::from(vec![0_u8; 600_000])));
+            let parts = StreamBody::new(futures_util::stream::repeat_with(part));
+            GrpcBody::new(&node, parts, std::convert::identity)
+        };
+        let (mut first, mut second) = (arriving(), arriving());
+        assert!(matches!(first.frame().await, Some(Ok(_))));
+        assert_eq!(node.shared.admission.bytes_in_flight(), 600_000);
+        assert!(matches!(second.frame().await, Some(Err(GrpcRefusal::Unavailable(_)))));
+        assert!(matches!(first.frame().await, Some(Err(GrpcRefusal::InvalidArgument(_)))));
+        drop(first);
+        assert_eq!(node.shared.admission.bytes_in_flight(), 0);
     });
 }
 
