@@ -35,7 +35,7 @@ async fn a_tenants_mail_is_paused_listed_deleted_and_accounted() -> Result<()> {
     let directory = TempDir::new()?;
     let (node, sink) = start(&directory, " default-tenant acme\n").await?;
     node.mtactl(&words("tenant create acme")).await?;
-    ensure!(refusal(&node, "tenant create acme").await?.contains("exists already"));
+    ensure!(refusal(&node, "tenant create acme").await?.contains("already exists"));
     node.mtactl(&words("pause tenant acme")).await?;
     for to in ["ann@x.example", "bob@x.example"] {
         node.submit(to, "").await?;

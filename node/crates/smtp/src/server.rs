@@ -469,7 +469,7 @@ impl Server {
             Login::Auth(user) => identify(user).map(Login::Auth),
         };
         let Some(login) = login else {
-            return self.close_with(Reply::new(421, 7, 0, "your login does not hold any more"));
+            return self.close_with(Reply::new(421, 7, 0, "credentials are no longer valid"));
         };
         self.session.login = login;
         if !self.setup.settings.smtp_service || self.extensions() != advertised {

@@ -112,11 +112,11 @@ pub(crate) async fn create<T: Object>(ports: &Ports, value: T, secret: Bytes) ->
         return find::<T>(ports, &name).map(|entry| entry.value.clone());
     }
     if directory(ports).get::<T>(&name).is_some() {
-        return Err(Status::already_exists(format!("the {} {name:?} exists already", T::NOUN)));
+        return Err(Status::already_exists(format!("the {} {name:?} already exists", T::NOUN)));
     }
     check_tenant(ports, &tenant)?;
     if directory(ports).count::<T>() >= T::MAX_COUNT {
-        let text = format!("the limit of {} {}s is reached", T::MAX_COUNT, T::NOUN);
+        let text = format!("the limit of {} {}s has been reached", T::MAX_COUNT, T::NOUN);
         return Err(Status::resource_exhausted(text));
     }
     Err(contended::<T>(&name))

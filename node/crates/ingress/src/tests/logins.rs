@@ -60,8 +60,8 @@ fn a_replicated_user_submits_with_its_source_until_it_is_revoked() {
         sending.envelope().await;
         sending.command("DATA", "354").await;
         directory.insert(User { revoked: true, ..ann() }, HASH);
-        idle.command("MAIL FROM:<a@b.example>", "421 4.7.0").await;
-        sending.command("A: b\r\n\r\nd\r\n.", "451 4.7.0").await;
+        idle.command("MAIL FROM:<a@b.example>", "421 4.7.0 credentials are no longer valid").await;
+        sending.command("A: b\r\n\r\nd\r\n.", "451 4.7.0 credentials are no longer valid").await;
         sending.command("MAIL FROM:<a@b.example>", "421 4.7.0").await;
         assert_eq!(site.store.count(), 1);
     });

@@ -58,7 +58,7 @@ impl Connection {
 
     /// Defers the message. The session is closed at the client's next command.
     pub(super) fn defer_for_lost_login(&mut self) {
-        let reply = Reply::new(451, 7, 0, "your login does not hold any more");
+        let reply = Reply::new(451, 7, 0, "credentials are no longer valid");
         self.server.submitted(monotonic(), SubmitResult::Refused(reply));
     }
 }
