@@ -21,6 +21,8 @@ use crate::rpc::reply::not_recorded;
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often an update without an expected version is tried while other calls change the object.
 const UPDATE_ATTEMPTS: usize = 16;
+/// How much of an unknown name an error quotes. A gRPC status is a header, whose size is limited.
+const QUOTED_BYTES: usize = 256;
 
 /// This node's directory.
 pub(crate) fn directory(ports: &Ports) -> Directory {
@@ -29,7 +31,8 @@ pub(crate) fn directory(ports: &Ports) -> Directory {
 
 /// The object called `name`, or `NOT_FOUND`.
 pub(crate) fn find<T: Object>(ports: &Ports, name: &str) -> Result<Arc<Entry<T>>, Status> {
-    let missing = || Status::not_found(format!("there is no {} {name:?}", T::NOUN));
+    let shown = &name[..name.floor_char_boundary(QUOTED_BYTES)];
+    let missing = || Status::not_found(format!("there is no {} {shown:?}", T::NOUN));
     directory(ports).get(name).ok_or_else(missing)
 }
 

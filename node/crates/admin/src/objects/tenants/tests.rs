@@ -35,3 +35,11 @@ async fn a_tenant_has_its_usage_or_the_reason_why_that_is_unknown() {
         assert_eq!(reply.usage_problem, problem.unwrap_or_default());
     }
 }
+
+#[tokio::test]
+async fn only_the_start_of_an_unknown_name_is_quoted() {
+    let request = Request::new(proto::GetRequest { name: "é".repeat(100_000) });
+    let status = start(Store::default()).get(request).await.unwrap_err();
+    assert_eq!(status.code(), Code::NotFound);
+    assert_eq!(status.message(), format!("there is no tenant \"{}\"", "é".repeat(128)));
+}
