@@ -115,3 +115,14 @@ pub(crate) fn int64<'de, D: Deserializer<'de>, T: TryFrom<u64>>(
     };
     Option::deserialize(deserializer)?.map(checked).transpose()
 }
+
+/// Reads a condition that cannot be negated. Ignoring `false` would select more mail than a client
+/// means, for example in a deletion.
+pub(crate) fn only_true<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<bool>, D::Error> {
+    match Option::<bool>::deserialize(deserializer)? {
+        Some(false) => Err(D::Error::custom("must be true or absent")),
+        given => Ok(given),
+    }
+}

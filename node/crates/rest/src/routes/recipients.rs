@@ -22,7 +22,7 @@ use crate::access::Caller;
 use crate::error::{Error, Result};
 use crate::extract::{Input, Params};
 use crate::operation::calling;
-use crate::values::{Text, Time, each, int64, non_empty, object};
+use crate::values::{Text, Time, each, int64, non_empty, object, only_true};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -53,9 +53,11 @@ struct RecipientFilter {
     /// The minimum time in the queue.
     #[serde(default, deserialize_with = "int64")]
     older_than_seconds: Option<u64>,
-    /// If true, only recipients whose last attempt has an unknown outcome.
+    /// Only recipients whose last attempt has an unknown outcome. `false` is refused.
+    #[serde(default, deserialize_with = "only_true")]
     in_doubt: Option<bool>,
-    /// If true, only mail that clients submitted, without DSNs, copies and reports.
+    /// Only mail that clients submitted, without DSNs, copies and reports. `false` is refused.
+    #[serde(default, deserialize_with = "only_true")]
     submitted: Option<bool>,
 }
 

@@ -29,6 +29,8 @@ async fn invalid_input_is_refused_by_name_before_any_call() {
         ("GET /tenants?page_size=many", "page_size"),
         ("GET /recipients?older_than_seconds=9223372036854775808", "out of range"),
         ("GET /tenants/%ff", "UTF-8"),
+        (r#"POST /recipients/delete {"filter":{"queue":"*/*","submitted":false}}"#, "be true"),
+        ("GET /recipients?in_doubt=false", "must be true or absent"),
         ("GET /recipients?queue=", "must not be empty"),
         ("GET /queues?page_size=1001", "at most 1000"),
         ("GET /queues?page_token=x", "page token"),
