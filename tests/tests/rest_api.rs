@@ -103,6 +103,7 @@ async fn a_generated_client_administers_a_node() -> Result<()> {
     let log = site.node.log();
     ensure!(log.contains("login failed: client=127.0.0.1 protocol=api"), "{log}");
     ensure!(log.contains("API key test"), "{log}");
+    ensure!(log.contains("/queues/pause by API key "), "{log}");
     for secret in [site.token.as_str(), "a-wrong-token", "\"token\"", "\"password\""] {
         ensure!(!log.contains(secret), "{secret} is in the log:\n{log}");
     }

@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use axum::http::header::IF_MATCH;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
+use tracing::info;
 use utoipa::openapi::path::{Operation, Parameter, ParameterIn};
 use utoipa::openapi::{Content, Header, Ref, RefOr, ResponseBuilder};
 use utoipa_axum::router::UtoipaMethodRouter;
@@ -43,6 +44,8 @@ struct Rules {
     needed: Requirement,
     query: Vec<String>,
     has_body: bool,
+    /// Whether it is a queue command. Their service does not log who the caller is.
+    is_command: bool,
 }
 
 /// Completes the route of one operation, which makes the gRPC call `call` of `service`.
@@ -52,7 +55,8 @@ pub(crate) fn calling(
     (schemas, mut paths, router): UtoipaMethodRouter<Shared>,
 ) -> UtoipaMethodRouter<Shared> {
     let needed = Requirement::of(service, call);
-    let mut rules = Rules { needed, query: Vec::new(), has_body: false };
+    let is_command = service == "Admin" && paths.paths.values().any(|item| item.post.is_some());
+    let mut rules = Rules { needed, query: Vec::new(), has_body: false, is_command };
     let items = paths.paths.values_mut();
     let slots =
         items.flat_map(|i| [&mut i.get, &mut i.post, &mut i.put, &mut i.patch, &mut i.delete]);
@@ -80,6 +84,9 @@ async fn guard(
     let anonymous = || ErrorCode::Unauthenticated.because("this needs an API key");
     let caller =
         request.extensions().get::<Key>().ok_or_else(anonymous)?.authorise(rules.needed)?;
+    if rules.is_command {
+        info!("REST API: call of {} by {}", request.uri().path(), caller.name);
+    }
     request.extensions_mut().insert(caller);
     let Params(query) = Params::<Vec<(String, String)>>::of(request.uri())?;
     if let Some((name, _)) = query.iter().find(|(name, _)| !rules.query.contains(name)) {
