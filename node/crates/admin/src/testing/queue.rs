@@ -1,0 +1,234 @@
+//! Test doubles for the queue and its partitions.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+
+use bytes::Bytes;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
+use convoy_message::address::{Address, ReversePath};
+use convoy_message::{Envelope, Notify, Origin, Recipient, Record};
+use convoy_proto::objects::TenantUsage;
+use convoy_state::api::{AuditError, AuditPartitions, AuditPoint, Inspect, Located, ReportError};
+use convoy_state::meta::pause::{PauseChange, PauseOutcome};
+use convoy_state::model::{Oldest, OpenRecipient, Operation, PauseRules, QueueStats, Stored};
+use convoy_state::partition::audit::PartitionAudit;
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, ready};
+use parking_lot::Mutex;
+
+/// Message number `n`, received at `at_ms`, for a@yahoo.com, b@gmail.com and (via vm1) c@yahoo.com.
+/// No delivery has been attempted.
+pub(crate) fn stored(n: u64, at_ms: u64) -> Stored {
+    let recipient = |address: &str, queue: &str| Recipient {
+        address: Address::parse(address).unwrap(),
+        notify: Notify::Unspecified,
+        orcpt: None,
+        priority: None,
+        queue: queue.parse().unwrap(),
+    };
+    let at = Timestamp(at_ms);
+    let sender = ReversePath::Address(Address::parse("sender@example.com").unwrap());
+    let recipients = vec![
+        recipient("a@yahoo.com", "yahoo.com"),
+        recipient("b@gmail.com", "gmail.com"),
+        recipient("c@yahoo.com", "yahoo.com/vm1"),
+    ];
+    let envelope = Envelope {
+        size_bytes: 2048,
+        envid: Some("env1".into()),
+        job: Some("job1".into()),
+        origin: Origin::Smtp {
+            helo: "client.example".into(),
+            client: IpAddr::V4(Ipv4Addr::LOCALHOST),
+            local: IpAddr::V4(Ipv4Addr::LOCALHOST),
+            user: None,
+            tls: None,
+        },
+        ..Envelope::new(MessageId::new(at, n.into()), at, sender, recipients)
+    };
+    let waiting = |recipient| OpenRecipient {
+        recipient,
+        due: at,
+        attempts: 0,
+        first_attempt_at: None,
+        last: None,
+        held: false,
+        unknown: None,
+        priority: convoy_message::priority::DEFAULT,
+    };
+    Stored {
+        locator: Locator { group: GroupId::partition(0), index: n, slot: 0 },
+        envelope,
+        waiting: (0..3).map(waiting).collect(),
+    }
+}
+
+/// A queue in memory.
+#[derive(Default)]
+pub(crate) struct Store {
+    pub(crate) messages: Mutex<BTreeMap<Locator, Stored>>,
+    pub(crate) switches: Mutex<PauseRules>,
+    pub(crate) operations: Mutex<Vec<Operation>>,
+    pub(crate) refuses: Mutex<Option<ReportError>>,
+    /// Why the mail of tenants cannot be counted.
+    pub(crate) usage_problem: Option<String>,
+}
+
+impl Store {
+    pub(crate) fn insert(&self, stored: Stored) {
+        self.messages.lock().insert(stored.locator, stored);
+    }
+
+    /// The accounting records of all deletions so far.
+    pub(crate) fn rows(&self) -> Vec<Record> {
+        let rows = |operation: &Operation| match operation {
+            Operation::Delete { targets } => {
+                targets.iter().filter_map(|t| t.record.clone()).collect()
+            }
+            Operation::Schedule { .. } | Operation::Hold { .. } | Operation::SetPriority { .. } => {
+                Vec::new()
+            }
+        };
+        self.operations.lock().iter().flat_map(rows).collect()
+    }
+
+    fn apply(&self, operation: &Operation) -> u64 {
+        let mut messages = self.messages.lock();
+        let targets = match operation {
+            Operation::Delete { targets }
+            | Operation::Schedule { targets, .. }
+            | Operation::SetPriority { targets, .. }
+            | Operation::Hold { targets, .. } => targets,
+        };
+        for target in targets {
+            let Some(stored) = messages.get_mut(&target.locator) else { continue };
+            let number = target.recipient;
+            match operation {
+                Operation::Delete { .. } => stored.waiting.retain(|w| w.recipient != number),
+                Operation::Schedule { at, .. } => {
+                    stored.waiting.iter_mut().filter(|w| w.recipient == number).for_each(|w| {
+                        w.due = *at;
+                    });
+                }
+                Operation::SetPriority { priority, .. } => {
+                    stored.waiting.iter_mut().filter(|w| w.recipient == number).for_each(|w| {
+                        w.priority = *priority;
+                    });
+                }
+                Operation::Hold { held, .. } => {
+                    stored.waiting.iter_mut().filter(|w| w.recipient == number).for_each(|w| {
+                        w.held = *held;
+                    });
+                }
+            }
+        }
+        messages.retain(|_, stored| !stored.waiting.is_empty());
+        targets.len() as u64
+    }
+}
+
+impl Inspect for Store {
+    fn queues(&self) -> Vec<(QueueName, QueueStats)> {
+        // One entry per recipient, which the service must sum up.
+        let mut figures = Vec::new();
+        for stored in self.messages.lock().values() {
+            for waiting in &stored.waiting {
+                let recipient = &stored.envelope.recipients[usize::from(waiting.recipient)];
+                let one = QueueStats {
+                    recipients: 1,
+                    bytes: stored.envelope.size_bytes,
+                    next_due: Some(waiting.due),
+                };
+                figures.push((recipient.queue.clone(), one));
+            }
+        }
+        figures
+    }
+
+    fn jobs(&self) -> Vec<(String, QueueStats)> {
+        let messages = self.messages.lock();
+        let job = |stored: &Stored| {
+            let recipients = stored.waiting.len() as u64;
+            let bytes = recipients * stored.envelope.size_bytes;
+            let figures = QueueStats { recipients, bytes, next_due: None };
+            Some((stored.envelope.job.clone()?, figures))
+        };
+        messages.values().filter_map(job).collect()
+    }
+
+    fn tenant_usage<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<TenantUsage, String>> {
+        ready(self.usage_problem.clone().map_or(Ok(TenantUsage::default()), Err)).boxed()
+    }
+
+    fn oldest(&self, queue: QueueName) -> BoxFuture<'_, Option<Oldest>> {
+        let messages = self.messages.lock();
+        let is_there = |stored: &&Stored| {
+            let recipients = &stored.envelope.recipients;
+            let is_meant = |w: &OpenRecipient| recipients[usize::from(w.recipient)].queue == queue;
+            stored.waiting.iter().any(|waiting| !waiting.held && is_meant(waiting))
+        };
+        let found = messages.values().filter(is_there).map(|stored| stored.envelope.received_at);
+        let oldest = |received_at| Oldest { received_at, may_be_older: false };
+        ready(found.min().map(oldest)).boxed()
+    }
+
+    fn oldest_of_all(&self) -> BoxFuture<'_, Option<Timestamp>> {
+        let messages = self.messages.lock();
+        ready(messages.values().map(|stored| stored.envelope.received_at).min()).boxed()
+    }
+
+    fn page(&self, after: Option<Locator>, limit: usize) -> BoxFuture<'_, Vec<Stored>> {
+        let messages = self.messages.lock();
+        let later = |locator: &Locator| after.is_none_or(|after| *locator > after);
+        let page = messages.iter().filter(|(l, _)| later(l)).take(limit);
+        ready(page.map(|(_, stored)| stored.clone()).collect()).boxed()
+    }
+
+    fn text(&self, _: Locator) -> BoxFuture<'_, Option<Bytes>> {
+        let text = Bytes::from_static(b"X-Campaign: spring\r\n\r\ntext\r\n");
+        ready(Some(text)).boxed()
+    }
+
+    fn find(&self, id: MessageId) -> BoxFuture<'_, Option<Located>> {
+        let messages = self.messages.lock();
+        let found = messages.values().find(|stored| stored.envelope.id == id);
+        let located = |stored: &Stored| Located {
+            locator: stored.locator,
+            term: Some(3),
+            stored: Some(stored.clone()),
+        };
+        ready(found.map(located)).boxed()
+    }
+
+    fn operate(&self, operation: Operation) -> BoxFuture<'_, Result<u64, ReportError>> {
+        if let Some(refusal) = self.refuses.lock().clone() {
+            return ready(Err(refusal)).boxed();
+        }
+        let changed = self.apply(&operation);
+        self.operations.lock().push(operation);
+        ready(Ok(changed)).boxed()
+    }
+
+    fn switches(&self) -> PauseRules {
+        self.switches.lock().clone()
+    }
+
+    fn switch(&self, change: PauseChange) -> BoxFuture<'_, Result<PauseOutcome, ReportError>> {
+        ready(Ok(change.apply(&mut self.switches.lock()))).boxed()
+    }
+}
+
+/// Returns the audit results that a test has set.
+#[derive(Default)]
+pub(crate) struct Partitions {
+    pub(crate) audited: Mutex<Vec<PartitionAudit>>,
+}
+
+impl AuditPartitions for Partitions {
+    fn audit(&self, point: AuditPoint) -> BoxFuture<'_, Result<PartitionAudit, AuditError>> {
+        let audited = self.audited.lock();
+        let found = audited.iter().find(|one| one.group == point.group).cloned();
+        ready(found.ok_or(AuditError::NotReached)).boxed()
+    }
+}
