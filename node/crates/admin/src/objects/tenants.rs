@@ -76,7 +76,7 @@ async fn create(ports: &Ports, request: Request<Tenant>) -> Result<TenantReply, 
     settings::check_vmtas(&ports.runtime.config(), &tenant.vmtas, &[])?;
     let tenant = commit::create(ports, tenant, Bytes::new()).await?;
     info!("tenant {} created by {who}", tenant.name);
-    Ok(TenantReply { tenant: Some(tenant), changed: true, usage: None })
+    Ok(TenantReply { tenant: Some(tenant), changed: true, ..TenantReply::default() })
 }
 
 async fn update(
@@ -98,7 +98,11 @@ async fn update(
 
 async fn get(ports: &Ports, name: &str) -> Result<TenantReply, Status> {
     let tenant = commit::find::<Tenant>(ports, name)?.value.clone();
-    Ok(TenantReply { tenant: Some(tenant), changed: false, usage: usage(ports, name).await.ok() })
+    let (usage, usage_problem) = match ports.queue.tenant_usage(name).await {
+        Ok(usage) => (Some(usage), String::new()),
+        Err(reason) => (None, reason),
+    };
+    Ok(TenantReply { tenant: Some(tenant), changed: false, usage, usage_problem })
 }
 
 async fn set_suspended(
@@ -143,7 +147,7 @@ fn logged((tenant, changed): (Tenant, bool), action: &str, who: &str) -> TenantR
     if changed {
         info!("tenant {} {action} by {who}", tenant.name);
     }
-    TenantReply { tenant: Some(tenant), changed, usage: None }
+    TenantReply { tenant: Some(tenant), changed, ..TenantReply::default() }
 }
 
 async fn delete(
@@ -162,8 +166,8 @@ async fn delete(
     let queued = usage(ports, &name).await?.queued_recipients;
     if queued > 0 {
         return Err(Status::failed_precondition(format!(
-            "the tenant {name} has {queued} queued recipient(s): wait for their delivery, or run \
-             `mtactl delete --tenant {name}`"
+            "the tenant {name} has {queued} queued recipient(s): wait for their delivery, or \
+             delete them"
         )));
     }
     commit::delete::<Tenant>(ports, &name, expected_version).await?;
@@ -176,9 +180,12 @@ fn check_has_no<T: Object>(ports: &Ports, tenant: &str) -> Result<(), Status> {
         return Ok(());
     };
     Err(Status::failed_precondition(format!(
-        "the tenant {tenant} has the {} {:?}: delete its users and keys first, or with it \
-         (--with-credentials)",
+        "the tenant {tenant} has the {} {:?}: delete its users and keys first, or delete it \
+         with its credentials",
         T::NOUN,
         first.value.name()
     )))
 }
+
+#[cfg(test)]
+mod tests;

@@ -22,7 +22,7 @@ use crate::access::Caller;
 use crate::error::{Error, Result};
 use crate::extract::{Input, Params};
 use crate::operation::calling;
-use crate::values::{Text, Time, each, int64, non_empty, object};
+use crate::values::{Text, Time, each, int64, non_empty, object, only_true};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -53,9 +53,11 @@ struct RecipientFilter {
     /// The minimum time in the queue.
     #[serde(default, deserialize_with = "int64")]
     older_than_seconds: Option<u64>,
-    /// If true, only recipients whose last attempt has an unknown outcome.
+    /// Only recipients whose last attempt has an unknown outcome. `false` is refused.
+    #[serde(default, deserialize_with = "only_true")]
     in_doubt: Option<bool>,
-    /// If true, only mail that clients submitted, without DSNs, copies and reports.
+    /// Only mail that clients submitted, without DSNs, copies and reports. `false` is refused.
+    #[serde(default, deserialize_with = "only_true")]
     submitted: Option<bool>,
 }
 
@@ -259,6 +261,7 @@ async fn reroute_recipients(
     caller: Caller,
     Input(reroute): Input<Reroute>,
 ) -> Result<Outcome<RecipientsChanged>> {
+    reroute.filter.check_specific()?;
     let request = reroute.filter.request(ListAction::Reroute, 0);
     let request = proto::ListRequest { vmta: reroute.vmta.0, ..request };
     change(&backend, &caller, "reroute", request).await
@@ -302,6 +305,7 @@ async fn delete_recipients(
     Input(deletion): Input<Deletion>,
 ) -> Result<Outcome<RecipientsDeleted>> {
     let Deletion { filter, dsn, no_accounting } = deletion;
+    filter.check_specific()?;
     let request =
         caller.request(proto::DeleteRequest { filter: Some(filter.into()), no_accounting });
     let queue = Arc::clone(&backend.services.queue);
@@ -352,6 +356,16 @@ impl Selection {
 }
 
 impl RecipientFilter {
+    /// The service has the same rule, but its message names the options of `mtactl`.
+    fn check_specific(&self) -> Result<()> {
+        if self.tenant.is_some() || self.queue.is_some() || self.job_id.is_some() {
+            return Ok(());
+        }
+        Err(Error::invalid(
+            "the filter needs `tenant`, `queue` or `job_id`; the queue `*/*` selects all mail",
+        ))
+    }
+
     fn request(self, action: ListAction, max_items: u64) -> proto::ListRequest {
         proto::ListRequest {
             filter: Some(self.into()),
