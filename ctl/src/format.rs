@@ -4,6 +4,11 @@ use std::time::Duration;
 
 pub(crate) use convoy_proto::format::{age, kbytes, plain, time, time_zoned};
 
+/// The text, or a dash in place of an empty one.
+pub(crate) fn or_dash(text: &str) -> String {
+    if text.is_empty() { "-" } else { text }.to_owned()
+}
+
 /// Parses a duration such as `4d12h`, `90m` or `300s`. A bare number means seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     let wrong =

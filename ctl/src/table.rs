@@ -55,6 +55,23 @@ impl Table {
     }
 }
 
+/// Renders a table of left-aligned columns, or the sentence `none` if there are no rows.
+pub(crate) fn listing<const N: usize>(
+    headings: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+    none: &str,
+) -> String {
+    let mut rows = rows.peekable();
+    if rows.peek().is_none() {
+        return format!("{none}\n");
+    }
+    let mut table = Table::new(&headings.map(|heading| (heading, Align::Left)));
+    for row in rows {
+        table.row(row);
+    }
+    table.text()
+}
+
 fn cell(text: String, align: Align) -> Cell {
     Cell::new_owned(text).set_alignment(match align {
         Align::Left => CellAlignment::Left,

@@ -7,9 +7,11 @@ pub(crate) mod user;
 use clap::Args;
 use convoy_proto::objects::credentials_client::CredentialsClient;
 use convoy_proto::objects::{ListRequest, NameRequest, Revision};
+use serde_json::Value;
 
 use crate::client::Connection;
-use crate::format::{plain, time};
+use crate::format::{plain, time, time_zoned};
+use crate::output::CommandOutput;
 
 type Client = CredentialsClient<Connection>;
 
@@ -57,8 +59,31 @@ fn details(fields: &[(&str, String)], revision: Revision) -> String {
     fields.iter().chain(&history).map(line).collect()
 }
 
-fn or_dash(text: &str) -> String {
-    if text.is_empty() { "-" } else { text }.to_owned()
+/// Adds the version and times to an object's data.
+fn with_history(mut data: Value, revision: Revision) -> Value {
+    data["version"] = revision.version.into();
+    data["created"] = time_zoned(revision.created_at).into();
+    data["updated"] = time_zoned(revision.updated_at).into();
+    data
+}
+
+/// The result of a command that changes an object. `secret` is the token or password that the
+/// command has generated, or empty.
+fn change_output(
+    data: Value,
+    is_changed: bool,
+    message: String,
+    (label, secret): (&str, String),
+) -> CommandOutput {
+    let mut answer = CommandOutput { text: String::new(), data, message };
+    answer.data["changed"] = is_changed.into();
+    if !secret.is_empty() {
+        let name = label.to_lowercase();
+        answer.text = format!("{label}: {secret}\n");
+        answer.message += &format!(" The {name} cannot be shown again.");
+        answer.data[name] = secret.into();
+    }
+    answer
 }
 
 #[cfg(test)]

@@ -17,9 +17,9 @@ use super::CommandStatus;
 use super::diagnose::dkim::zone_line;
 use crate::client::Connection;
 use crate::error::Error;
-use crate::format::{plain, time, time_zoned};
+use crate::format::{or_dash, plain, time, time_zoned};
 use crate::output::{CommandOutput, Output};
-use crate::table::{Align, Table};
+use crate::table::listing;
 
 type Client = SigningKeysClient<Connection>;
 
@@ -241,23 +241,18 @@ fn render(reply: &DkimKeyReply, done: &str) -> CommandOutput {
 
 fn render_list(keys: &[DkimKey]) -> CommandOutput {
     let data = json!({"key": keys.iter().map(data).collect::<Vec<_>>()});
-    if keys.is_empty() {
-        return CommandOutput::data("No replicated DKIM keys.\n".to_owned(), data);
-    }
-    let columns = ["key", "tenant", "type", "state", "created", "replaces"];
-    let mut table = Table::new(&columns.map(|name| (name, Align::Left)));
-    let or_dash = |text: &str| if text.is_empty() { "-" } else { text }.to_owned();
-    for key in keys {
-        table.row([
+    let headings = ["key", "tenant", "type", "state", "created", "replaces"];
+    let row = |key: &DkimKey| {
+        [
             key.name.clone(),
             or_dash(&key.tenant),
             format!("{}, {} bits", key.algorithm, key.bits),
             state(key).to_owned(),
             time(key.revision.unwrap_or_default().created_at),
             or_dash(&key.replaces),
-        ]);
-    }
-    CommandOutput::data(table.text(), data)
+        ]
+    };
+    CommandOutput::data(listing(headings, keys.iter().map(row), "No replicated DKIM keys."), data)
 }
 
 fn state(key: &DkimKey) -> &'static str {

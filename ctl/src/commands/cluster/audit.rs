@@ -105,6 +105,21 @@ fn difference(f: &AuditFigures) -> i128 {
     i128::from(f.accepted) - sum(&[f.delivered, f.bounced, f.deleted, f.queued_recipients])
 }
 
+/// The columns that add up the mail of a partition or tenant. `first` is the heading of its name.
+fn mail_columns(first: &str) -> Vec<(&str, Align)> {
+    let counts = ["accepted", "delivered", "bounced", "deleted", "queued", "difference"];
+    [(first, Align::Left)].into_iter().chain(counts.map(|name| (name, Align::Right))).collect()
+}
+
+/// The cells for [`mail_columns`].
+fn mail_cells(name: &str, f: &AuditFigures) -> Vec<String> {
+    let counts = [f.accepted, f.delivered, f.bounced, f.deleted, f.queued_recipients];
+    let mut cells = vec![name.to_owned()];
+    cells.extend(counts.map(|count| count.to_string()));
+    cells.push(difference(f).to_string());
+    cells
+}
+
 /// Combines the partition's lifetime counters with the queue contents that the audit found.
 fn partition_counts(p: &AuditedPartition) -> AuditFigures {
     let (counted, found) = (p.counted.unwrap_or_default(), p.found.unwrap_or_default());
@@ -149,16 +164,8 @@ fn possible_duplicates(reply: &AuditReply, figures: &AuditFigures) -> Option<u64
 /// The tables and findings. `has_all_tenants` is false if one tenant was selected.
 fn text_with(reply: &AuditReply, has_all_tenants: bool) -> String {
     let tenants = tenants::text(&reply.tenants, has_all_tenants.then(|| total(reply)).as_ref());
-    let mut mail = Table::new(&[
-        ("partition", Align::Left),
-        ("accepted", Align::Right),
-        ("delivered", Align::Right),
-        ("bounced", Align::Right),
-        ("deleted", Align::Right),
-        ("queued", Align::Right),
-        ("difference", Align::Right),
-        ("unknown", Align::Right),
-    ]);
+    let mut mail =
+        Table::new(&[mail_columns("partition"), vec![("unknown", Align::Right)]].concat());
     let mut kept = Table::new(&[
         ("partition", Align::Left),
         ("bodies", Align::Right),
@@ -168,16 +175,7 @@ fn text_with(reply: &AuditReply, has_all_tenants: bool) -> String {
         ("equal replicas", Align::Left),
     ]);
     let mut row = |name: &str, f: &AuditFigures, replicas: String| {
-        mail.row([
-            name.to_owned(),
-            f.accepted.to_string(),
-            f.delivered.to_string(),
-            f.bounced.to_string(),
-            f.deleted.to_string(),
-            f.queued_recipients.to_string(),
-            difference(f).to_string(),
-            f.unknown.to_string(),
-        ]);
+        mail.cells(&[mail_cells(name, f), vec![f.unknown.to_string()]].concat());
         kept.row([
             name.to_owned(),
             f.bodies.to_string(),

@@ -7,13 +7,13 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
-use super::{Client, List, Named, details, or_dash};
+use super::{Client, List, Named, change_output, details, with_history};
 use crate::client::Connection;
 use crate::commands::CommandStatus;
 use crate::error::Error;
-use crate::format::{parse_duration, time, time_zoned};
+use crate::format::{or_dash, parse_duration, time, time_zoned};
 use crate::output::{CommandOutput, Output};
-use crate::table::{Align, Table};
+use crate::table::listing;
 
 pub(crate) const EXAMPLES: &str = "Examples:
   mtactl apikey create acme-shop --tenant acme
@@ -142,15 +142,9 @@ async fn list(mut client: Client, options: &List) -> Result<CommandOutput, Error
 
 fn listed(keys: &[ApiKey]) -> CommandOutput {
     let data = json!({"key": keys.iter().map(data).collect::<Vec<_>>()});
-    if keys.is_empty() {
-        return CommandOutput::data("No API keys.\n".to_owned(), data);
-    }
     let headings = ["key", "tenant", "scopes", "prefix", "state", "expires"];
-    let mut table = Table::new(&headings.map(|heading| (heading, Align::Left)));
-    for key in keys {
-        table.row(fields(key).map(|(_, value)| value));
-    }
-    CommandOutput::data(table.text(), data)
+    let rows = keys.iter().map(|key| fields(key).map(|(_, value)| value));
+    CommandOutput::data(listing(headings, rows, "No API keys."), data)
 }
 
 fn shown(key: &ApiKey) -> CommandOutput {
@@ -174,29 +168,19 @@ fn changed(reply: ApiKeyReply, verb: &str) -> CommandOutput {
         true => format!("{verb} API key {}.", key.name),
         false => format!("Nothing was changed: API key {} is already revoked.", key.name),
     };
-    let mut answer = CommandOutput { text: String::new(), data: data(&key), message };
-    answer.data["changed"] = reply.changed.into();
-    if !reply.token.is_empty() {
-        answer.text = format!("Token: {}\n", reply.token);
-        answer.message += " The token cannot be shown again.";
-        answer.data["token"] = reply.token.into();
-    }
-    answer
+    change_output(data(&key), reply.changed, message, ("Token", reply.token))
 }
 
 fn data(key: &ApiKey) -> Value {
-    let revision = key.revision.unwrap_or_default();
-    json!({
+    let data = json!({
         "name": key.name,
         "tenant": key.tenant,
         "scope": scopes(key),
         "prefix": key.prefix,
         "state": state(key),
         "expires": time_zoned(key.expires_at.unwrap_or(0)),
-        "version": revision.version,
-        "created": time_zoned(revision.created_at),
-        "updated": time_zoned(revision.updated_at),
-    })
+    });
+    with_history(data, key.revision.unwrap_or_default())
 }
 
 fn scopes(key: &ApiKey) -> Vec<String> {

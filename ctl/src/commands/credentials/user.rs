@@ -5,13 +5,13 @@ use convoy_proto::objects::{CreateUserRequest, GetRequest, UpdateUserRequest, Us
 use serde_json::{Value, json};
 
 use super::password::Password;
-use super::{Client, List, Named, details, or_dash};
+use super::{Client, List, Named, change_output, details, with_history};
 use crate::client::Connection;
 use crate::commands::CommandStatus;
 use crate::error::Error;
-use crate::format::{time, time_zoned};
+use crate::format::{or_dash, time};
 use crate::output::{CommandOutput, Output};
-use crate::table::{Align, Table};
+use crate::table::listing;
 
 pub(crate) const EXAMPLES: &str = "Examples:
   mtactl user create app@acme.example --tenant acme
@@ -156,17 +156,13 @@ async fn list(mut client: Client, options: &List) -> Result<CommandOutput, Error
 
 fn listed(users: &[User]) -> CommandOutput {
     let data = json!({"user": users.iter().map(data).collect::<Vec<_>>()});
-    if users.is_empty() {
-        return CommandOutput::data("No users.\n".to_owned(), data);
-    }
     let headings = ["user", "tenant", "source", "state", "updated"];
-    let mut table = Table::new(&headings.map(|heading| (heading, Align::Left)));
-    for user in users {
+    let row = |user: &User| {
         let (tenant, source) = (or_dash(&user.tenant), or_dash(&user.source));
         let updated = time(user.revision.unwrap_or_default().updated_at);
-        table.row([user.name.clone(), tenant, source, state(user).to_owned(), updated]);
-    }
-    CommandOutput::data(table.text(), data)
+        [user.name.clone(), tenant, source, state(user).to_owned(), updated]
+    };
+    CommandOutput::data(listing(headings, users.iter().map(row), "No users."), data)
 }
 
 fn shown(user: &User) -> CommandOutput {
@@ -185,27 +181,17 @@ fn changed(reply: UserReply, verb: &str) -> CommandOutput {
         true => format!("{verb} user {}.", user.name),
         false => format!("Nothing was changed: user {} is already in that state.", user.name),
     };
-    let mut answer = CommandOutput { text: String::new(), data: data(&user), message };
-    answer.data["changed"] = reply.changed.into();
-    if !reply.password.is_empty() {
-        answer.text = format!("Password: {}\n", reply.password);
-        answer.message += " The password cannot be shown again.";
-        answer.data["password"] = reply.password.into();
-    }
-    answer
+    change_output(data(&user), reply.changed, message, ("Password", reply.password))
 }
 
 fn data(user: &User) -> Value {
-    let revision = user.revision.unwrap_or_default();
-    json!({
+    let data = json!({
         "name": user.name,
         "tenant": user.tenant,
         "source": user.source,
         "state": state(user),
-        "version": revision.version,
-        "created": time_zoned(revision.created_at),
-        "updated": time_zoned(revision.updated_at),
-    })
+    });
+    with_history(data, user.revision.unwrap_or_default())
 }
 
 const fn state(user: &User) -> &'static str {

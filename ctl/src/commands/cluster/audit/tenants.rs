@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use convoy_proto::admin::{AuditFigures, AuditedTenant};
 use serde_json::{Value, json};
 
-use crate::format::plain;
-use crate::table::{Align, Table};
+use super::{mail_cells, mail_columns};
+use crate::table::Table;
 
 /// The number of tenants that get a row of their own in the table.
 const MAX_ROWS: usize = 20;
@@ -19,9 +19,19 @@ pub(super) fn select(tenants: &mut Vec<AuditedTenant>, name: &str) {
     }
 }
 
+fn figures(t: &AuditedTenant) -> AuditFigures {
+    AuditFigures {
+        accepted: t.accepted,
+        delivered: t.delivered,
+        bounced: t.bounced,
+        deleted: t.deleted,
+        queued_recipients: t.queued_recipients,
+        ..AuditFigures::default()
+    }
+}
+
 fn difference(t: &AuditedTenant) -> i128 {
-    let parts = [t.delivered, t.bounced, t.deleted, t.queued_recipients];
-    i128::from(t.accepted) - parts.into_iter().map(i128::from).sum::<i128>()
+    super::difference(&figures(t))
 }
 
 fn sum(name: String, tenants: &[&AuditedTenant]) -> AuditedTenant {
@@ -56,30 +66,14 @@ pub(super) fn text(tenants: &[AuditedTenant], total: Option<&AuditFigures>) -> S
     if tenants.is_empty() {
         return String::new();
     }
-    let mut table = Table::new(&[
-        ("tenant", Align::Left),
-        ("accepted", Align::Right),
-        ("delivered", Align::Right),
-        ("bounced", Align::Right),
-        ("deleted", Align::Right),
-        ("queued", Align::Right),
-        ("difference", Align::Right),
-    ]);
+    let mut table = Table::new(&mail_columns("tenant"));
     let mut sorted: Vec<&AuditedTenant> = tenants.iter().collect();
     sorted.sort_by_key(|tenant| (difference(tenant) == 0, Reverse(tenant.accepted)));
     let (listed, rest) = sorted.split_at(sorted.len().min(MAX_ROWS));
     let others = (!rest.is_empty()).then(|| sum(format!("({} others)", rest.len()), rest));
     let without = total.map(|total| remainder(total, &sorted));
     for t in listed.iter().copied().chain(&others).chain(&without) {
-        table.row([
-            plain(&t.name),
-            t.accepted.to_string(),
-            t.delivered.to_string(),
-            t.bounced.to_string(),
-            t.deleted.to_string(),
-            t.queued_recipients.to_string(),
-            difference(t).to_string(),
-        ]);
+        table.cells(&mail_cells(&t.name, &figures(t)));
     }
     format!("{}\n", table.text())
 }
