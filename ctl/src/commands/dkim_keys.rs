@@ -8,8 +8,8 @@ use clap::{Args, Subcommand};
 use convoy_proto::idn;
 use convoy_proto::objects::signing_keys_client::SigningKeysClient;
 use convoy_proto::objects::{
-    CreateDkimKeyRequest, DkimKey, DkimKeyReply, DkimKeyState, ImportDkimKeyRequest, ListRequest,
-    NameRequest,
+    CreateDkimKeyRequest, DkimKey, DkimKeyReply, DkimKeyState, GetRequest, ImportDkimKeyRequest,
+    ListRequest, NameRequest,
 };
 use serde_json::{Value, json};
 
@@ -134,13 +134,16 @@ pub(super) async fn run(
             let reply = client.verify(named(key)).await?.into_inner();
             let answer = render(&reply, "Verified");
             if !reply.dns_problem.is_empty() {
-                return Err(output.fail_with(&answer, &format!("{} does not verify", plain(key))));
+                return Err(output.fail_with(&answer, &not_verified(&reply)));
             }
             answer
         }
         KeyCommand::Delete { key } => {
+            let reply = client.get(GetRequest { name: key.clone() }).await?.into_inner();
+            let old = reply.key.unwrap_or_default();
+            let owned = list(client.clone(), None, Some(old.tenant.clone())).await?;
             client.delete(named(key)).await?;
-            CommandOutput::message(format!("Deleted the DKIM key {}.", plain(key)))
+            deleted(&old, &owned)
         }
     };
     Ok(output.answer(&answer)?)
@@ -239,6 +242,41 @@ fn render(reply: &DkimKeyReply, done: &str) -> CommandOutput {
     CommandOutput { text, data, message }
 }
 
+/// The error for a record that is missing or wrong. It replaces the message of [`render`].
+fn not_verified(reply: &DkimKeyReply) -> String {
+    let key = reply.key.clone().unwrap_or_default();
+    format!(
+        "the DKIM key {}, which is {}, does not verify: {}. Publish the record of {}.",
+        key.name,
+        state(&key),
+        plain(&reply.dns_problem),
+        record_name(&key)
+    )
+}
+
+/// Reports a deletion, with a warning if none of `owned`, the keys of the same tenant, takes over.
+fn deleted(old: &DkimKey, owned: &[DkimKey]) -> CommandOutput {
+    let DkimKey { name, domain, tenant, .. } = old;
+    let is_active = |key: &DkimKey| key.state() == DkimKeyState::Active;
+    let takes_over = |key: &DkimKey| {
+        let below = domain.strip_suffix(key.domain.as_str());
+        let covers = below.is_some_and(|below| below.is_empty() || below.ends_with('.'));
+        covers && is_active(key) && key.name != *name
+    };
+    let mut message = format!("Deleted the DKIM key {name}.");
+    if is_active(old) && !owned.iter().any(takes_over) {
+        let (whose, unless) = match tenant.as_str() {
+            "" => ("without a tenant".to_owned(), " unless a domain-key matches"),
+            tenant => (format!("of the tenant {tenant}"), ""),
+        };
+        message += &format!(
+            "\nWarning: it was the last active key for {domain}. Mail {whose} from that domain is \
+             now sent unsigned{unless}, or deferred under dkim-hold-unsigned."
+        );
+    }
+    CommandOutput::message(message)
+}
+
 fn render_list(keys: &[DkimKey]) -> CommandOutput {
     let data = json!({"key": keys.iter().map(data).collect::<Vec<_>>()});
     let headings = ["key", "tenant", "type", "state", "created", "replaces"];
@@ -333,6 +371,40 @@ Until then, a.example/old signs.
         let list = render_list(&[key]);
         assert!(list.text.contains("a.example/new  acme    rsa, 2048 bits  active"), "{list:?}");
         assert_eq!(list.data["key"][0]["recordName"], "new._domainkey.a.example");
+    }
+
+    #[test]
+    fn a_failed_verification_gives_its_reason() {
+        let dns_problem = "there is no such record".to_owned();
+        assert_eq!(
+            not_verified(&DkimKeyReply { key: Some(key()), changed: false, dns_problem }),
+            "the DKIM key a.example/new, which is pending, does not verify: there is no such \
+             record. Publish the record of new._domainkey.a.example."
+        );
+    }
+
+    #[test]
+    fn deleting_the_last_active_key_of_a_domain_gives_a_warning() {
+        use DkimKeyState::{Active, Pending, Retired};
+        let named = |domain: &str, selector: &str, state: DkimKeyState| DkimKey {
+            name: format!("{domain}/{selector}"),
+            domain: domain.into(),
+            state: state.into(),
+            ..key()
+        };
+        for (state, other, warns) in [
+            (Active, named("news.a.example", "s", Pending), true),
+            (Active, named("s.a.example", "s", Active), true),
+            (Active, named("eu.news.a.example", "s", Active), true),
+            (Active, named("news.a.example", "s", Active), false),
+            (Active, named("a.example", "s", Active), false),
+            (Retired, named("b.example", "s", Active), false),
+        ] {
+            let old = named("news.a.example", "old", state);
+            let message = deleted(&old, &[old.clone(), other]).message;
+            let warning = "Mail of the tenant acme from that domain is now sent unsigned";
+            assert_eq!(message.contains(warning), warns, "{message}");
+        }
     }
 
     #[test]
