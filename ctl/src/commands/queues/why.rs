@@ -41,6 +41,9 @@ pub(crate) struct Why {
 /// Number of recent events shown for each queue, the newest last.
 const MAX_EVENTS: usize = 3;
 
+/// Part of the node's reason for deferring mail that it cannot sign.
+const UNSIGNED: &str = "not sent without a DKIM signature";
+
 /// The matching queues, with their disabled source addresses and limits.
 struct QueueDetails {
     rows: Vec<QueueRow>,
@@ -167,12 +170,12 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     for event in news.iter().skip(news.len().saturating_sub(MAX_EVENTS)) {
         line(format!("{} {}", time(event.at_ms), plain(&event.text)));
     }
-    if row.connections == 0
-        && !row.paused
-        && !row.on_hold
-        && let Some(queue) = resolvable(&queue, asked)
-    {
-        line(format!("can its servers be reached? mtactl resolve {queue} --connect"));
+    if row.connections == 0 && !row.paused && !row.on_hold {
+        if row.events.last().map_or(&row.last_error, |event| &event.text).contains(UNSIGNED) {
+            line("can its mail be signed? mtactl status; mtactl dkim list".to_owned());
+        } else if let Some(queue) = resolvable(&queue, asked) {
+            line(format!("can its servers be reached? mtactl resolve {queue} --connect"));
+        }
     }
     text
 }
@@ -295,6 +298,16 @@ yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtac
             let text = to_text(&render("yahoo.com/*", None, &held));
             assert_eq!(text.contains("mtactl resolve"), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn the_keys_are_suggested_for_mail_that_cannot_be_signed() {
+        let mut unsigned = found();
+        unsigned.rows[0].events[3].text = "a@yahoo.com: not sent without a DKIM signature: this \
+            node cannot open the DKIM key a.example/s: sealing-key-file is not set"
+            .into();
+        let text = to_text(&render("yahoo.com/*", None, &unsigned));
+        assert!(text.contains("mtactl dkim list") && !text.contains("mtactl resolve"), "{text}");
     }
 
     #[test]
