@@ -8,4 +8,4 @@ pub(crate) mod record;
 pub(crate) mod records_and_dsns;
 pub(crate) mod results;
 pub(crate) mod retry;
-pub(crate) mod sealed_key;
+pub(crate) mod unavailable_key;

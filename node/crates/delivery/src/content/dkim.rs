@@ -46,8 +46,15 @@ const LARGE_KEY_BITS: usize = 2048;
 const LARGE_KEY_TEXT_BYTES: usize = 2000;
 
 /// The names of the causes of missing signatures in metrics, indexed by [`SigningFailure::cause`].
-const CAUSES: [&str; 6] =
-    ["no-key", "no-from", "bad-key", "malformed-header", "signing-failed", "sealed-key"];
+const CAUSES: [&str; 7] = [
+    "no-key",
+    "no-from",
+    "bad-key",
+    "malformed-header",
+    "signing-failed",
+    "sealed-key",
+    "unknown-tenant",
+];
 
 /// Why a requested signature could not be made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -58,6 +65,8 @@ pub(crate) enum SigningFailure {
     NoKey(String),
     #[error("the tenant {tenant} has no active DKIM key for {domain}")]
     NoTenantKey { tenant: String, domain: String },
+    #[error("this node does not know the tenant {0}")]
+    UnknownTenant(String),
     #[error("this node cannot open the DKIM key {name}: {cause}")]
     Sealed { name: String, cause: SealError },
     #[error("cannot use the message's x-dkim-key: {0}")]
@@ -75,7 +84,13 @@ impl SigningFailure {
             Self::Unsignable(SignError::Malformed) => 3,
             Self::Unsignable(SignError::Failed) => 4,
             Self::Sealed { .. } => 5,
+            Self::UnknownTenant(_) => 6,
         }
+    }
+
+    /// Whether the fault is this node's, so that the message waits whatever the settings say.
+    pub(crate) const fn is_local(&self) -> bool {
+        matches!(self, Self::Sealed { .. } | Self::UnknownTenant(_))
     }
 }
 
@@ -119,7 +134,7 @@ pub(crate) struct Signatures {
     pub(crate) fields: String,
     /// One line for the SMTP transcript per requested signature, whether or not it was made.
     pub(crate) lines: Vec<String>,
-    /// The reason why the message must not be sent: a key cannot be opened, or a signature is
+    /// The reason why the message must not be sent: a fault of this node, or a signature that is
     /// missing under `dkim-hold-unsigned`.
     pub(crate) held: Option<SigningFailure>,
 }
@@ -164,8 +179,9 @@ impl Signer {
         });
         let has_field = |name: &str| Headers::parse(message).count(name) > 0;
         let is_asked = || envelope.dkim.is_some() || has_field(OPTIONS_FIELD);
+        let holds = |reason: &SigningFailure| reason.is_local() || settings.dkim_hold_unsigned;
         let is_requested =
-            tenant_keys.as_ref().is_some_and(|keys| keys.is_ok() || settings.dkim_hold_unsigned)
+            tenant_keys.as_ref().is_some_and(|keys| keys.as_ref().err().is_none_or(holds))
                 || settings.signatures.iter().any(|s| is_wanted(s, is_asked))
                 || (is_internal && has_field(REPORT_FIELD));
         is_requested.then(|| SigningInput {
@@ -285,7 +301,7 @@ impl Signer {
     }
 
     /// Combines and counts the signatures of one message. If one is missing although all are
-    /// required, or if a key cannot be opened, nothing is counted, because the message is not sent.
+    /// required, or through a fault of this node, nothing is counted: the message is not sent.
     fn collect(
         &self,
         results: Vec<Result<(String, String), SigningFailure>>,
@@ -293,9 +309,9 @@ impl Signer {
     ) -> Signatures {
         let mut signatures = Signatures::default();
         let failures = || results.iter().filter_map(|result| result.as_ref().err());
-        let sealed = failures().find(|reason| matches!(reason, SigningFailure::Sealed { .. }));
-        if let Some(reason) = sealed.or_else(|| failures().next()) {
-            if are_required || sealed.is_some() {
+        let local = failures().find(|reason| reason.is_local());
+        if let Some(reason) = local.or_else(|| failures().next()) {
+            if are_required || local.is_some() {
                 return Signatures { held: Some(reason.clone()), ..signatures };
             }
             self.unsigned[reason.cause()].fetch_add(1, Ordering::Relaxed);

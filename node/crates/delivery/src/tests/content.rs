@@ -229,3 +229,23 @@ async fn mail_whose_key_cannot_be_opened_waits_beyond_bounce_after() {
     site.queue.until(|state| (state.outcomes().len() == 2).then_some(())).await;
     assert_signed(&sink.messages()[0].data, &dkim::record(&key));
 }
+
+#[actix_rt::test]
+async fn mail_of_a_tenant_that_the_node_does_not_know_yet_waits() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Harness::start(&domain("x.example", &sink, "bounce-after 1h"));
+    let submit = |age_s| {
+        let message = Message { age_s, ..Message::default() };
+        site.queue.submit_edited(message, |envelope| envelope.tenant = Some("acme".into()));
+    };
+    submit(7200);
+    let outcome = site.queue.until(|state| state.outcomes().pop()).await;
+    assert_eq!((outcome.class, outcome.status), (Class::Deferred, Status(4, 7, 5)));
+    let reason = "not sent without a DKIM signature: this node does not know the tenant acme";
+    assert_eq!(outcome.reason, reason);
+    assert_eq!(site.delivery.unsigned_messages()[6], ("unknown-tenant", 0, 1));
+    assert!(sink.messages().is_empty());
+    site.delivery.shared.content.signer.insert_tenant("acme");
+    submit(0);
+    site.queue.until(|state| (state.count(Class::Delivered) > 0).then_some(())).await;
+}

@@ -6,7 +6,6 @@ use convoy_mailauth::dkim::{Algorithm, Key};
 use convoy_message::headers::Headers;
 use convoy_message::{Class, Envelope, Origin, RecordType};
 use convoy_secret::recipient_token::{self, Purpose};
-use convoy_state::api::Meta as _;
 use convoy_state::testing::lists::SECRET;
 use tempfile::TempDir;
 
@@ -25,7 +24,7 @@ fn add_tenant_key(site: &Harness, text: &str) -> String {
     let key = Key::generate(Algorithm::Ed25519Sha256, 0).unwrap();
     let key = sealed("acme", "client.example/s1", &key);
     let record = key.value.dns_record.clone();
-    site.queue.lists.cluster().borrow().directory.insert(key.value, key.secret);
+    site.delivery.shared.content.signer.insert(key);
     let mut config = configuration(text);
     config.sealing.keys = sealing(1);
     site.config.store(Arc::new(config));
@@ -60,6 +59,9 @@ async fn a_suppressed_recipient_gets_one_row_and_the_others_get_the_message() {
     send(&site, to(THREE), |_| {}).await;
     assert_eq!(*site.queue.lists.lookups.lock(), 0, "empty lists are not read");
 
+    for tenant in ["acme", "other"] {
+        site.delivery.shared.content.signer.insert_tenant(tenant);
+    }
     site.queue.lists.unsubscribe("acme", "b@x.example");
     send(&site, to(THREE), of_tenant("acme")).await;
     let aside = Message { queue_domain: Some("{suppressed:tenant}"), ..to(&["b@x.example"]) };
@@ -107,6 +109,7 @@ async fn only_hard_bounces_are_learned_and_only_where_the_option_is_on() {
     let sections = domain("x.example", &sink, "") + &quiet;
     let site = Harness::start(&format!("suppress-hard-bounces yes\n{sections}"));
     site.queue.lists.add_tenant("off", false);
+    site.delivery.shared.content.signer.insert_tenant("acme");
     let all = ["gone@x.example", "full@x.example", "spam@x.example", "a@x.example"];
     send(&site, to(&all), of_tenant("acme")).await;
     send(&site, to(&all), of_tenant("off")).await;

@@ -3,7 +3,7 @@
 
 use convoy_mailauth::dkim;
 use convoy_message::headers::Headers;
-use convoy_proto::objects::DkimKeyState;
+use convoy_proto::objects::{DkimKeyState, Tenant};
 use convoy_state::meta::directory::Directory;
 
 use super::SigningFailure;
@@ -16,6 +16,10 @@ pub(super) fn keys(
     tenant: &str,
     headers: &Headers<'_>,
 ) -> Result<Vec<SelectedKey>, SigningFailure> {
+    // The node that accepted the message knew the tenant, so this node's directory lags.
+    if directory.get::<Tenant>(tenant).is_none() {
+        return Err(SigningFailure::UnknownTenant(tenant.to_owned()));
+    }
     let who = dkim::first_from_address(headers).as_ref().map(SigningIdentity::of);
     let who = who.filter(|who| is_name(&who.domain)).ok_or(SigningFailure::NoAuthor)?;
     let mut keys = directory.matching_dkim_keys(tenant, &who.domain, DkimKeyState::Active);

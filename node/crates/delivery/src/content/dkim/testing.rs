@@ -1,15 +1,23 @@
 //! Sealing keys and replicated DKIM keys for tests.
 
 use convoy_mailauth::dkim::{self, Algorithm, Key};
-use convoy_proto::objects::{DkimKey, DkimKeyState};
+use convoy_proto::objects::{DkimKey, DkimKeyState, Tenant};
 use convoy_secret::seal::{Owner, SealingKeys};
 use convoy_state::meta::directory::Entry;
 
 use super::Signer;
 
 impl Signer {
-    /// Stores a replicated key.
+    /// Stores a tenant with the default settings.
+    pub(crate) fn insert_tenant(&self, name: &str) {
+        self.directory.insert(Tenant { name: name.to_owned(), ..Tenant::default() }, "");
+    }
+
+    /// Stores a replicated key, and its tenant.
     pub(crate) fn insert(&self, key: Entry<DkimKey>) {
+        if !key.value.tenant.is_empty() {
+            self.insert_tenant(&key.value.tenant);
+        }
         self.directory.insert(key.value, key.secret);
     }
 }

@@ -13,7 +13,7 @@ use crate::outcome::damaged_body;
 use crate::outcome::record::{Attempt, DeliveryPath};
 use crate::outcome::records_and_dsns::{self, RecipientOutcome};
 use crate::outcome::results::AttemptResults;
-use crate::outcome::sealed_key;
+use crate::outcome::unavailable_key;
 use crate::session::SessionContext;
 use crate::session::send::prepare::LoadedBatch;
 use crate::store::commit::commit_results;
@@ -56,8 +56,8 @@ pub(crate) async fn report_fault(
     record(session, &settings, batch, loaded, results).await
 }
 
-/// Defers a message whose DKIM key this node cannot open.
-pub(crate) async fn report_sealed_key(
+/// Defers a message that cannot be signed through a fault of this node.
+pub(crate) async fn report_unavailable_key(
     session: &SessionContext,
     batch: &Batch,
     loaded: &LoadedBatch,
@@ -65,7 +65,7 @@ pub(crate) async fn report_sealed_key(
 ) -> BatchEnd {
     let (settings, path) = (session.settings_now(), DeliveryPath::default());
     let attempt = attempt(session, &settings, loaded, &path);
-    let results = sealed_key::results(&attempt, &loaded.waiting, outcome);
+    let results = unavailable_key::results(&attempt, &loaded.waiting, outcome);
     record(session, &settings, batch, loaded, results).await
 }
 

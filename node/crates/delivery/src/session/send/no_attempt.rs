@@ -8,13 +8,12 @@ use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
 
 use super::prepare::{LoadedBatch, Unsendable};
 use super::transfer;
-use crate::content::dkim::SigningFailure;
 use crate::destination::cursor::Batch;
 use crate::messages::BatchEnd;
 use crate::outcome::classify;
 use crate::outcome::record::DeliveryPath;
 use crate::session::SessionContext;
-use crate::session::result::record::report_sealed_key;
+use crate::session::result::record::report_unavailable_key;
 use crate::store::commit::commit_reports;
 
 /// Processes a batch from a pseudo-queue, whose name determines the action.
@@ -80,7 +79,7 @@ pub(crate) async fn defer_unsendable(
     loaded: &LoadedBatch,
     reason: Unsendable,
 ) -> BatchEnd {
-    let is_sealed = matches!(reason, Unsendable::Unsigned(SigningFailure::Sealed { .. }));
+    let is_local = matches!(&reason, Unsendable::Unsigned(failure) if failure.is_local());
     let (status, reason) = match reason {
         Unsendable::Unsigned(reason) => {
             session.shared.content.signer.count_held(&reason);
@@ -89,8 +88,8 @@ pub(crate) async fn defer_unsendable(
         Unsendable::NotAdapted => (Status(4, 3, 0), "the message could not be prepared".into()),
     };
     let outcome = classify::local_outcome(Class::Deferred, status, reason);
-    if is_sealed {
-        return report_sealed_key(session, batch, loaded, &outcome).await;
+    if is_local {
+        return report_unavailable_key(session, batch, loaded, &outcome).await;
     }
     let all = (0..loaded.waiting.len()).map(|i| (i, outcome.clone(), false)).collect();
     transfer::report(session, batch, loaded, &DeliveryPath::default(), all).await

@@ -421,7 +421,7 @@ async fn complete(
 
 /// Why a message cannot be sent in this attempt.
 pub(crate) enum Unsendable {
-    /// A signature is missing, and `dkim-hold-unsigned` applies or its key cannot be opened.
+    /// A signature is missing, and `dkim-hold-unsigned` applies or the fault is this node's.
     Unsigned(SigningFailure),
     /// The job that folds, converts and signs the message did not finish.
     NotAdapted,

@@ -111,6 +111,7 @@ fn no_setting_or_header_gives_a_tenant_another_key() {
 #[test]
 fn a_tenants_mail_without_a_key_is_held_only_on_request() {
     let (signer, mail) = (Signer::default(), (Some("acme"), "From: x@a.example"));
+    signer.insert_tenant("acme");
     assert!(sign(&signer, &config("*", "dkim-sign yes"), mail, None).held.is_none());
     assert!(sign(&signer, &config("*", "dkim-hold-unsigned yes"), mail, None).held.is_some());
 }

@@ -1,7 +1,7 @@
-//! Defers messages whose DKIM key this node cannot open.
+//! Defers messages whose DKIM key this node cannot open, or whose tenant it does not know yet.
 //!
-//! The fault is in the node's configuration, so the deferral bypasses the retry schedule: it does
-//! not count as an attempt and never expires a recipient.
+//! The fault is the node's, so the deferral bypasses the retry schedule: it does not count as an
+//! attempt and never expires a recipient.
 
 use std::time::Duration;
 
