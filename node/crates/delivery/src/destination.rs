@@ -240,6 +240,7 @@ impl Destination {
         }
         self.release();
         self.offer_idle_connections();
+        self.has_paused |= self.lanes.take_skipped();
         self.report_idle(ctx);
         self.arm_timer(ctx);
     }
@@ -527,7 +528,8 @@ impl Handler<Refresh> for Destination {
     fn handle(&mut self, _: Refresh, ctx: &mut Self::Context) {
         self.refresh();
         if std::mem::take(&mut self.has_paused) {
-            self.lanes.rewind();
+            let led = self.shared.store.source.led();
+            self.lanes.rewind_in(led.into_iter().map(|(group, _)| group));
         }
         self.pump(ctx);
     }
@@ -653,6 +655,8 @@ impl Destination {
         self.limits = limits;
         let held = PauseMatcher::new(&self.shared.store.pause_rules.borrow());
         self.paused = held.paused_by(&self.queue).is_some();
+        let tenants = Arc::clone(&self.shared.store.pause_rules.borrow().held_tenants);
+        self.lanes.set_held_tenants(tenants);
         let (domain, vmta) = (&self.queue.domain, &self.queue.vmta);
         let may_leave = self.config.may_roll_up(domain, vmta);
         self.rollup = if may_leave { RollupStatus::Unknown } else { RollupStatus::Here };

@@ -2,7 +2,8 @@
 //!
 //! Every recipient that is due and not in flight is in a ready batch, ahead of its lane's cursor,
 //! or covered by a pending search for lanes. A lane without mail due can therefore be forgotten.
-//! The default lane is kept, and takes no turns while it is the only one.
+//! The default lane is kept, and takes no turns while it is the only one. The exception is the mail
+//! of a suspended or paused tenant: its lanes are forgotten unread, and a rewind finds them again.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -72,6 +73,10 @@ pub(super) struct Lanes {
     others: HashMap<Lane, LaneState>,
     turns: Turns,
     directory: Directory,
+    /// The tenants that are suspended or paused.
+    held_tenants: Arc<BTreeSet<String>>,
+    /// Whether a lane of such a tenant was forgotten since the last [`Self::take_skipped`].
+    has_skipped: bool,
     /// The due time from which each partition must be searched for lanes.
     searches: Times,
     /// Possible work for the default lane, which gets it after the next search. If it got the work
@@ -96,6 +101,8 @@ impl Lanes {
             others: HashMap::new(),
             turns: Turns::default(),
             directory,
+            held_tenants: Arc::default(),
+            has_skipped: false,
             searches: Times::new(),
             after_search: Times::new(),
             contested: HashSet::new(),
@@ -115,6 +122,20 @@ impl Lanes {
         }
     }
 
+    /// Sets the tenants whose mail must wait, and forgets their lanes.
+    pub(super) fn set_held_tenants(&mut self, tenants: Arc<BTreeSet<String>>) {
+        if self.held_tenants != tenants {
+            self.held_tenants = tenants;
+            self.each(|_| {});
+        }
+    }
+
+    /// Whether mail of a held tenant was skipped since the last call. The caller must then rewind
+    /// when the pause rules change.
+    pub(super) fn take_skipped(&mut self) -> bool {
+        std::mem::take(&mut self.has_skipped)
+    }
+
     fn get(&self, lane: &Lane) -> Option<&LaneState> {
         if lane.is_default() { Some(&self.default) } else { self.others.get(lane) }
     }
@@ -131,6 +152,13 @@ impl Lanes {
         let result = change(state);
         self.ready += state.ready.len();
         if lane.is_default() {
+            return result;
+        }
+        if !state.is_reading && self.held_tenants.contains(lane.tenant()) {
+            self.ready -= state.ready.len();
+            self.others.remove(lane);
+            self.contested.remove(lane);
+            self.has_skipped = true;
             return result;
         }
         let is_contested = state.reader.has_foreign_claims();
@@ -248,6 +276,15 @@ impl Lanes {
     pub(super) fn rewind(&mut self) {
         self.each(|state| state.reader.rewind());
         self.searches.extend(self.groups.iter().map(|group| (*group, Timestamp(0))));
+    }
+
+    /// Rewinds, also in `groups` that have had no work yet. An earlier destination of the queue may
+    /// have skipped mail there.
+    pub(super) fn rewind_in(&mut self, groups: impl IntoIterator<Item = GroupId>) {
+        for group in groups {
+            self.add_work(group, Timestamp(0));
+        }
+        self.rewind();
     }
 
     /// Remembers recipients that are due but belong to a paused job, so that reads skip them.

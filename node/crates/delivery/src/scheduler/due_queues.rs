@@ -17,7 +17,7 @@ pub(crate) struct QueueSchedule {
     pub(crate) not_before: Timestamp,
     /// Consecutive failures to reach the queue's hosts.
     pub(crate) failures: u32,
-    /// Whether some recipients were skipped because their job is paused.
+    /// Whether some recipients were skipped because their job or tenant is paused.
     pub(crate) has_paused: bool,
     /// The queue is not scanned for expired messages before this time.
     pub(crate) sweep_hold: Option<Instant>,

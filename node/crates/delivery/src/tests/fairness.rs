@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use convoy_message::Class;
+use convoy_state::model::PauseRules;
 use tokio::sync::Semaphore;
 
 use super::{Harness, domain};
@@ -56,4 +57,28 @@ async fn mail_without_a_job_overtakes_a_newsletter() {
 #[actix_rt::test]
 async fn a_raised_priority_applies_to_mail_that_is_already_paged_in() {
     overtakes(|site, paged_in| site.queue.set_priority(paged_in, 90)).await;
+}
+
+#[actix_rt::test]
+async fn a_suspended_tenants_backlog_is_not_loaded_until_the_tenant_is_resumed() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Harness::start(&domain("x.example", &sink, "max-smtp-out 1"));
+    site.delivery.shared.content.signer.insert_tenant("acme");
+    let held_tenants = Arc::new(["acme".to_owned()].into());
+    site.queue.pause_rules.send_replace(PauseRules { held_tenants, ..PauseRules::default() });
+    for _ in 0..20 {
+        let locator =
+            site.queue.submit_edited(Message::default(), |mail| mail.tenant = Some("acme".into()));
+        site.queue.set_priority(locator, 90);
+    }
+    for _ in 0..5 {
+        site.queue.submit(Message::default());
+    }
+    site.queue.until(|state| (state.count(Class::Delivered) == 5).then_some(())).await;
+    assert_eq!(sink.messages().len(), 5);
+    let loads = *site.queue.loads.lock();
+    assert!(loads < 20, "{loads} loads for 5 messages");
+    site.queue.pause_rules.send_replace(PauseRules::default());
+    site.queue.until_empty().await;
+    assert_eq!(sink.messages().len(), 25);
 }

@@ -369,3 +369,26 @@ fn no_recipient_is_skipped_across_deferrals_priority_changes_and_leader_changes(
         assert!(!run.site.lanes.has_due_mail(run.site.now), "seed {seed}");
     }
 }
+
+#[test]
+fn a_held_tenant_takes_no_turns_and_is_not_read() {
+    let (held, other) = (Lane::new(90, "a", ""), Lane::new(50, "b", ""));
+    let mut site = Site::new();
+    site.backlog(&held, 600);
+    site.backlog(&other, 10);
+    assert_eq!(count(&site.send(5), &held), 5);
+    site.lanes.set_held_tenants(Arc::new(["a".to_owned()].into()));
+    let rows = site.store(&held, 1);
+    site.announce(rows);
+    site.rows_read = 0;
+    let sent = site.send(usize::MAX);
+    assert_eq!((sent.len(), count(&sent, &other)), (10, 10));
+    assert!(site.rows_read <= 10, "{} rows were read", site.rows_read);
+    assert!(!site.lanes.has_due_mail(site.now) && site.lanes.take_skipped());
+
+    // A later destination of the queue has seen no work in any partition.
+    site.lanes = Lanes::new(Arc::clone(&site.claims), site.directory.clone());
+    site.lanes.set_time(site.now);
+    site.lanes.rewind_in(GROUPS);
+    assert_eq!(count(&site.send(usize::MAX), &held), 596);
+}
