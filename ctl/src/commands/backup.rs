@@ -29,6 +29,9 @@ use crate::output::{CommandOutput, Output};
 /// the name of every tenant with a suppression list.
 const REPLY_OVERHEAD: usize = 8 << 20;
 
+/// How many of the credentials that a restore has enabled are named in its text.
+const MAX_NAMED: usize = 100;
+
 /// Options of `backup`.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
@@ -126,7 +129,8 @@ async fn restore_all(connection: Connection, options: &Restore) -> Result<Restor
         skip_unreachable: options.skip_unreachable,
         before_lists: sections.is_some(),
     };
-    let mut client = BackupsClient::new(connection.clone());
+    let mut client = BackupsClient::new(connection.clone())
+        .max_decoding_message_size(MAX_BACKUP_BYTES + REPLY_OVERHEAD);
     let first = client.restore(request.clone()).await?.into_inner();
     let is_acceptable =
         first.configuration.iter().all(|c| c.outcome() == ConfigOutcome::Acceptable);
@@ -144,6 +148,7 @@ async fn restore_all(connection: Connection, options: &Restore) -> Result<Restor
     for (count, earlier) in last.restored.iter_mut().zip(first.restored) {
         count.items += earlier.items;
     }
+    last.credentials_enabled.extend(first.credentials_enabled);
     last.restored.push(suppressions(addresses));
     Ok(last)
 }
@@ -178,6 +183,7 @@ pub(super) async fn restore(
         "notRestored": keyed(&reply.not_restored),
         "configuration": reply.configuration.as_ref().map(push::data),
         "operatorToRenew": reply.operators_to_renew,
+        "credentialEnabled": reply.credentials_enabled,
     });
     let answer =
         CommandOutput { text: text(&reply), data, message: verdict.clone().unwrap_or_default() };
@@ -191,12 +197,28 @@ fn text(reply: &RestoreReply) -> String {
     let mut text = reply.configuration.as_ref().map(push::text).unwrap_or_default();
     text += &lines("Restored", &reply.restored);
     text += &lines("Not restored", &reply.not_restored);
+    text += &enabled_text(&reply.credentials_enabled);
     if !reply.operators_to_renew.is_empty() {
         text += &format!(
             "Credentials of the saved cluster are not valid here. Use `mtactl cluster operator` \
              to issue new ones for: {}\n",
             plain(&reply.operators_to_renew.join(", "))
         );
+    }
+    text
+}
+
+/// Names the users and keys that the restore has enabled.
+fn enabled_text(names: &[String]) -> String {
+    if names.is_empty() {
+        return String::new();
+    }
+    let mut text = "These credentials work as they did in the backup. Revoke or delete any that \
+                    were withdrawn since:\n"
+        .to_owned();
+    text.extend(names.iter().take(MAX_NAMED).map(|name| format!("    {}\n", plain(name))));
+    if names.len() > MAX_NAMED {
+        text += &format!("    and {} more, named in the node's log\n", names.len() - MAX_NAMED);
     }
     text
 }
@@ -245,4 +267,18 @@ fn keyed(counts: &[Count]) -> Value {
 
 fn file_error(path: &Path, error: &io::Error) -> Error {
     Error::Local(format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_enabled_credentials_are_named() {
+        assert_eq!(text(&RestoreReply::default()), "");
+        let credentials_enabled = (0..102).map(|n| format!("API key k{n}")).collect();
+        let text = text(&RestoreReply { credentials_enabled, ..RestoreReply::default() });
+        assert!(text.contains("since:\n    API key k0\n"), "{text}");
+        assert!(text.ends_with("k99\n    and 2 more, named in the node's log\n"), "{text}");
+    }
 }

@@ -1,7 +1,7 @@
 //! Tenants, users, API keys and DKIM keys in a backup: their validation, and which of them a
 //! restore has to store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_proto::objects::object_change::Edit;
 use convoy_proto::objects::object_change::edit::Action;
@@ -51,17 +51,45 @@ pub(super) fn edits(saved: &[StoredObject], current: &[StoredObject], kind: Kind
     of_kind(saved, kind).into_iter().filter_map(edit).collect()
 }
 
+/// The users and keys with a secret that does not work now and would work after a restore, such as
+/// `API key shop`. The cluster keeps no record of deleted objects or replaced passwords, so only
+/// the operator can tell whether one of them had leaked.
+pub(super) fn enabled(saved: &[StoredObject], current: &[StoredObject]) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for kind in KINDS {
+        let current = of_kind(current, kind);
+        for (name, row) in of_kind(saved, kind) {
+            let is_new = current
+                .get(name)
+                .is_none_or(|old| old.secret != row.secret && replacement(row, old).is_some());
+            names.extend(usable_noun(row).filter(|_| is_new).map(|noun| format!("{noun} {name}")));
+        }
+    }
+    names
+}
+
+/// The noun for an object that can log in or sign.
+fn usable_noun(row: &StoredObject) -> Option<&'static str> {
+    match row.object.as_ref()? {
+        Any::Tenant(_) => None,
+        Any::User(user) => (!user.revoked).then_some("user"),
+        Any::ApiKey(key) => (!key.revoked).then_some("API key"),
+        Any::DkimKey(key) => (key.state() != DkimKeyState::Retired).then_some("DKIM key"),
+    }
+}
+
 pub(super) const fn command(edits: Vec<Edit>) -> Command {
     Command::Objects(ObjectChange { edits })
 }
 
 /// The object that replaces `current`, if it differs, and the version of `current`. A restore does
-/// not undo a suspension, a revocation, or the activation or retirement of a DKIM key.
+/// not undo a suspension, a pause, a revocation, or the activation or retirement of a DKIM key.
 fn replacement(saved: &StoredObject, current: &StoredObject) -> Option<(StoredObject, u64)> {
     let mut row = saved.clone();
     let (revision, current_revision) = match (row.object.as_mut()?, current.object.as_ref()?) {
         (Any::Tenant(new), Any::Tenant(old)) => {
             new.suspended |= old.suspended;
+            new.paused |= old.paused;
             (&mut new.revision, old.revision)
         }
         (Any::User(new), Any::User(old)) if !old.revoked => (&mut new.revision, old.revision),

@@ -1,5 +1,6 @@
 //! The `Backups` gRPC service behind `mtactl backup` and `mtactl restore`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use convoy_state::meta::model::{ChangeOutcome, Configuration, ReplicationFactor}
 use tonic::{Code, Request, Status};
 
 use super as backup;
-use super::{Backup, Counts, MAX_FILE_BYTES, RESTORE_LEVEL, RestorePlan, Versions};
+use super::{Backup, Counts, MAX_FILE_BYTES, RESTORE_LEVEL, RestorePlan, Versions, objects};
 use crate::cluster::bootstrap;
 use crate::config::push;
 use crate::node::control::is_valid;
@@ -87,7 +88,7 @@ impl Service {
     ) -> Result<proto::RestoreReply, Status> {
         let proto::RestoreRequest { file, skip_unreachable, before_lists } = request;
         let saved = Arc::new(off_thread(move || backup::decode(&file)).await?.map_err(refused)?);
-        let plan = self.plan(&saved).await?;
+        let (plan, enabled) = self.plan(&saved).await?;
         self.check_level()?;
         let mut reply = proto::RestoreReply { made_at: saved.made_at, ..Default::default() };
         reply.configuration = self.verify(&plan.versions, skip_unreachable).await?;
@@ -95,6 +96,10 @@ impl Service {
             return Ok(reply);
         }
         tracing::info!("{who} restores a backup");
+        // Log the names first, because an interrupted restore has no reply.
+        for name in &enabled {
+            tracing::info!("the restore enables the {name}");
+        }
         // Restore pauses, limits and suppression lists before the configuration. A new cluster
         // accepts mail as soon as it has a configuration, so they must be in place by then.
         for switch in plan.switches {
@@ -111,21 +116,27 @@ impl Service {
         }
         // The state machine drops items that exceed its limits. Planning the restore again shows
         // which items are still missing.
-        let left = self.plan(&saved).await?.counts;
+        let (RestorePlan { counts: left, .. }, not_enabled) = self.plan(&saved).await?;
         let done = |(kind, planned): (_, usize)| {
             (kind, planned.saturating_sub(left.get(&kind).copied().unwrap_or_default()))
         };
         reply.restored = counts(plan.counts.into_iter().map(done).collect());
         reply.not_restored = counts(left);
+        reply.credentials_enabled = enabled.difference(&not_enabled).cloned().collect();
         reply.operators_to_renew = plan.operators_to_renew.into_iter().collect();
         Ok(reply)
     }
 
-    /// Computes the changes that a restore would make to the current cluster state.
-    async fn plan(&self, saved: &Arc<Backup>) -> Result<RestorePlan, Status> {
+    /// Computes the changes that a restore would make to the current cluster state, and the
+    /// credentials that it would enable.
+    async fn plan(&self, saved: &Arc<Backup>) -> Result<(RestorePlan, BTreeSet<String>), Status> {
         self.catch_up("").await?;
         let (saved, current, now) = (Arc::clone(saved), self.export().await?, self.queue.now());
-        off_thread(move || RestorePlan::new(&saved, &current, now)).await
+        off_thread(move || {
+            let enabled = objects::enabled(&saved.objects, &current.objects);
+            (RestorePlan::new(&saved, &current, now), enabled)
+        })
+        .await
     }
 
     fn check_level(&self) -> Result<(), Status> {

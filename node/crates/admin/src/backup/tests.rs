@@ -235,6 +235,33 @@ fn a_suspension_or_a_revoked_key_is_not_undone() {
 }
 
 #[test]
+fn a_tenant_that_was_paused_after_the_backup_stays_paused() {
+    let (saved, mut meta) = (Backup { objects: tenant_with_objects(), ..full() }, Meta::new());
+    meta.restore(&saved);
+    let tenant = Tenant { name: "acme".into(), weight: 5, paused: true, ..Default::default() };
+    meta.change(&Change::objects(vec![directory::put(tenant, "".into(), None)]));
+    assert_eq!(meta.restore(&saved), 0);
+}
+
+#[test]
+fn the_credentials_that_a_restore_enables_are_named() {
+    let (saved, mut meta) = (Backup { objects: tenant_with_objects(), ..full() }, Meta::new());
+    let enabled =
+        |meta: &Meta| Vec::from_iter(objects::enabled(&saved.objects, &meta.export().objects));
+    assert_eq!(enabled(&meta), ["API key one", "DKIM key one", "user one"]);
+    meta.restore(&saved);
+    assert_eq!(enabled(&meta), [""; 0]);
+    let user = |revoked| {
+        let user = User { name: "one".into(), revoked, ..Default::default() };
+        directory::put(user, "new hash".into(), None)
+    };
+    meta.change(&Change::objects(vec![user(false), directory::delete::<ApiKey>("one", None)]));
+    assert_eq!(enabled(&meta), ["API key one", "user one"]);
+    meta.change(&Change::objects(vec![user(true)]));
+    assert_eq!(enabled(&meta), ["API key one"]);
+}
+
+#[test]
 fn the_file_version_is_the_lowest_that_covers_the_content() {
     let version = |backup: Backup| encode(&backup).unwrap()[17];
     assert_eq!(version(full()), 1);
