@@ -4,13 +4,15 @@
 //! Where the rows contradict each other, a recipient stays queued: a duplicate does less harm than
 //! a lost message.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::Locator;
+use convoy_message::priority;
 use convoy_proto::storage as proto;
 use convoy_state::codec;
+use convoy_state::lane::{LANES_FORMAT, Lane};
 use convoy_state::machine::{
     BodyPart, Changes, MachineError, Row, StateMachine as _, Table, View as _,
 };
@@ -201,11 +203,10 @@ fn each_row(
 /// Rebuilds all rows that are derived from the messages and their recipients.
 fn reconcile(replica: &Replica<'_>, wreck: &DamagedDatabase) -> Result<Census> {
     let group = replica.group;
-    let mut queued = HashSet::new();
+    let mut queued = HashMap::new();
     each_row(replica, Table::Due, |row, _| {
-        queued.extend(
-            partition_keys::read_due(group, &row.key).map(|due| (due.locator, due.recipient)),
-        );
+        let due = partition_keys::read_due(group, &row.key);
+        queued.extend(due.map(|due| ((due.locator, due.recipient), due.lane.priority())));
         Ok(())
     })?;
     let mut state = replica.state();
@@ -246,8 +247,8 @@ fn reconcile(replica: &Replica<'_>, wreck: &DamagedDatabase) -> Result<Census> {
 struct Reconciling<'a> {
     replica: &'a Replica<'a>,
     wreck: &'a DamagedDatabase,
-    /// The recipients that the due index listed.
-    queued: HashSet<(Locator, u16)>,
+    /// The recipients that the due index listed, with their priorities.
+    queued: HashMap<(Locator, u16), u8>,
     census: Census,
     bases: Bases,
 }
@@ -309,7 +310,7 @@ impl Reconciling<'_> {
         let present: HashSet<u16> = rows.iter().filter_map(number).collect();
         let all = || (0..).zip(&envelope.recipients);
         let is_known =
-            |number: u16| present.contains(&number) || self.queued.contains(&(at, number));
+            |number: u16| present.contains(&number) || self.queued.contains_key(&(at, number));
         // If no recipient is known to be open, reopen all of them, but only if the body exists. A
         // message row with neither a body nor open recipients is a stale row of a finished message.
         let reopens_all = has_body && !all().any(|(number, _)| is_known(number));
@@ -322,6 +323,7 @@ impl Reconciling<'_> {
                 size_bytes: envelope.size_bytes,
                 job: envelope.job.clone(),
                 tenant: envelope.tenant.clone(),
+                lane: self.lane((at, number), envelope, recipient).stored().clone(),
                 ..proto::RecipientRow::default()
             };
             state.put(
@@ -333,6 +335,22 @@ impl Reconciling<'_> {
             self.census.reopened += u64::from(reopens_all);
         }
         Ok(open)
+    }
+
+    /// The lane of a recipient whose row is lost. Only the due index knows of a changed priority.
+    fn lane(
+        &self,
+        key: (Locator, u16),
+        envelope: &proto::EnvelopeOutline,
+        recipient: &proto::RecipientOutline,
+    ) -> Lane {
+        if self.replica.format < LANES_FORMAT {
+            return Lane::default();
+        }
+        let given = recipient.priority.and_then(|given| u8::try_from(given).ok());
+        let known = self.queued.get(&key).copied().or(given);
+        let priority = priority::effective(known, envelope.transactional).min(priority::MAX);
+        Lane::new(priority, &envelope.tenant, &envelope.job)
     }
 
     fn recipient(&mut self, row: &Row, state: &mut Overlay<'_>) -> Result<()> {

@@ -3,16 +3,20 @@
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_base::id::{Locator, QueueName};
+use convoy_base::id::{Locator, NodeId, QueueName};
 use convoy_message::Class;
 use convoy_state::api::{AuditPartitions as _, AuditPoint, DeliverySource as _, Inspect as _};
 use convoy_state::lane::{Lane, LaneRead};
+use convoy_state::machine::{Changes as _, Table};
 use convoy_state::model::{DueCursor, Operation, Submission, Target};
+use convoy_state::partition::keys;
 use convoy_state::testing;
 use tempfile::TempDir;
 
 use super::{FOREVER, GROUP, open, queue_name, settle, submit, term};
 use crate::Queue;
+use crate::db::overlay::Overlay;
+use crate::salvage::salvage;
 
 fn name() -> QueueName {
     queue_name("x.example/v1")
@@ -108,4 +112,55 @@ async fn a_search_finds_the_lanes_that_are_due_in_its_period() {
     let stats = queue.index.queues();
     assert_eq!(stats[0].1.next_due, Some(Timestamp(1)));
     queue.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_salvage_keeps_the_lanes_of_recipients_whose_rows_are_lost() {
+    for loses_due_keys in [false, true] {
+        let dir = TempDir::new().unwrap();
+        let queue = open(&dir).await;
+        queue.init_level().await.unwrap();
+        let mut urgent = mail(1, Some("acme"), None);
+        urgent.envelope.transactional = true;
+        let urgent = submit(&queue, urgent).await;
+        let raised = submit(&queue, mail(2, Some("acme"), Some("j"))).await;
+        let intact = submit(&queue, mail(3, None, Some("j"))).await;
+        let targets = vec![Target { locator: raised, recipient: 0, record: None }];
+        queue.operate(Operation::SetPriority { targets, priority: 90 }).await.unwrap();
+        settle(&queue).await;
+        let due = queue.due(GROUP, name(), Timestamp(0), FOREVER, 100).await;
+        let lost = due.iter().filter(|row| loses_due_keys && row.locator == urgent);
+        let lost: Vec<_> = lost.flat_map(|row| keys::due_keys(&name(), row)).collect();
+        queue.shutdown().await;
+        drop(queue);
+
+        let queue = open(&dir).await;
+        let lose = queue.reader.read(move |database| {
+            let mut state = Overlay::new(database, GROUP, 0);
+            for at in [urgent, raised] {
+                state.delete(Table::Recipient, &keys::recipient(at, 0));
+            }
+            for key in &lost {
+                state.delete(Table::Due, key);
+            }
+            state.write()
+        });
+        lose.await.unwrap();
+        queue.shutdown().await;
+        drop(queue);
+        std::fs::remove_file(dir.path().join("CURRENT")).unwrap();
+        let damaged = salvage(dir.path(), NodeId(1), 1).unwrap().unwrap().install().unwrap();
+        std::fs::remove_dir_all(damaged).unwrap();
+
+        let queue = open(&dir).await;
+        let mut found = contents(&queue).await;
+        found.sort();
+        let expected = [
+            (urgent, Lane::new(75, "acme", "")),
+            (raised, Lane::new(90, "acme", "j")),
+            (intact, Lane::new(50, "", "j")),
+        ];
+        assert_eq!(found, expected);
+        queue.shutdown().await;
+    }
 }
