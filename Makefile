@@ -159,7 +159,7 @@ package: ## make a Debian package of what install installs, in ~/.cache/convoy/p
 	@$(call install,debhelper)
 	rm -rf $(PACKAGE)
 	$(MAKE) install DESTDIR=$(PACKAGE) PREFIX=/usr
-	cp -r deploy/debian deploy/systemd/config deploy/sample/providers $(PACKAGE)
+	cp -r deploy/debian deploy/fail2ban deploy/systemd/config deploy/sample/providers $(PACKAGE)
 	cp deploy/systemd/mtad.service $(PACKAGE)/debian
 	version=$$($(OPTIMISED)/mtad --version | sed -n 's/^mtad //p'); \
 	  name=$${DEBFULLNAME:-$$(id -un)}; address=$${DEBEMAIL:-$$(id -un)@$$(hostname)}; \

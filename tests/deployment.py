@@ -159,6 +159,8 @@ def service(folder):
     check("\nExecStart=/usr/bin/mtad --config /etc/convoy/config\n" in unit, "ExecStart")
     installed = (deploy / "debian/install").read_text().splitlines()
     check("config etc/convoy" in installed, "the package has no configuration")
+    filters = "fail2ban/convoy.conf etc/fail2ban/filter.d"
+    check(filters in installed, "the package has no fail2ban filter")
 
 
 prometheus(deploy / "prometheus", *kubernetes(deploy / "kubernetes"))
