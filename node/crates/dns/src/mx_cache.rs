@@ -60,7 +60,7 @@ struct MxCacheEntry {
 impl MxCacheEntry {
     fn records(&self) -> Option<Arc<[Mx]>> {
         match self.answer.as_ref()? {
-            Ok(exchangers) => Some(Arc::clone(exchangers)),
+            Ok(hosts) => Some(Arc::clone(hosts)),
             Err(failure) => failure.stale.clone(),
         }
     }
@@ -77,9 +77,9 @@ impl MxCache {
     /// Creates an empty cache, and the task that performs its background lookups.
     pub fn new(resolver: Arc<dyn Resolve>) -> (Arc<Self>, impl Future<Output = ()> + use<>) {
         let (wanted, asked) = mpsc::channel(PENDING_MAX);
-        let exchangers = Arc::new(Self { resolver, entries: Mutex::default(), requests: wanted });
-        let lookups = run_lookups(Arc::clone(&exchangers), asked);
-        (exchangers, lookups)
+        let mx_cache = Arc::new(Self { resolver, entries: Mutex::default(), requests: wanted });
+        let lookups = run_lookups(Arc::clone(&mx_cache), asked);
+        (mx_cache, lookups)
     }
 
     /// The queue domain for new mail, using only cached records. If the domain later turns out to
@@ -252,17 +252,17 @@ pub fn routed_by(config: &Config, domain: &str, vmta: &str) -> String {
 
 /// The rollup that these MX records match. Only the records with the lowest preference value are
 /// considered.
-fn rollup_of<'a>(config: &'a Config, exchangers: &[Mx]) -> Option<&'a Rollup> {
-    let lowest = exchangers.iter().map(|mx| mx.preference).min()?;
-    let first = exchangers.iter().filter(|mx| mx.preference == lowest);
+fn rollup_of<'a>(config: &'a Config, hosts: &[Mx]) -> Option<&'a Rollup> {
+    let lowest = hosts.iter().map(|mx| mx.preference).min()?;
+    let first = hosts.iter().filter(|mx| mx.preference == lowest);
     config.rollups.of(&first.map(|mx| mx.host.as_str()).collect::<Vec<_>>())
 }
 
-async fn run_lookups(exchangers: Arc<MxCache>, mut asked: mpsc::Receiver<String>) {
+async fn run_lookups(mx_cache: Arc<MxCache>, mut asked: mpsc::Receiver<String>) {
     let asked = stream::poll_fn(|context| asked.poll_recv(context));
-    let exchangers = exchangers.as_ref();
+    let mx_cache = mx_cache.as_ref();
     // Errors are ignored: a later message requests the lookup again.
-    let lookup = |domain: String| async move { drop(exchangers.of(&domain).await) };
+    let lookup = |domain: String| async move { drop(mx_cache.of(&domain).await) };
     asked.for_each_concurrent(CONCURRENCY, lookup).await;
 }
 

@@ -414,7 +414,7 @@ impl Importer {
             tenants: &self.shared.tenants,
             tenant: None,
             round_robin: &self.shared.round_robin,
-            exchangers: self.shared.exchangers.as_deref(),
+            mx_cache: self.shared.mx_cache.as_deref(),
             channel: SubmitChannel::Pickup,
             client: here,
             local: here,

@@ -99,7 +99,7 @@ pub(crate) struct Reception<'a> {
     pub(crate) tenant: Option<&'a str>,
     pub(crate) round_robin: &'a PoolRoundRobin,
     /// The MX cache, used to group domains with common MX hosts into shared (rollup) queues.
-    pub(crate) exchangers: Option<&'a MxCache>,
+    pub(crate) mx_cache: Option<&'a MxCache>,
     pub(crate) channel: SubmitChannel,
     pub(crate) client: IpAddr,
     /// The address that the client connected to.
@@ -449,9 +449,9 @@ impl Reception<'_> {
             VmtaChoice::Pool(pool) => self.round_robin.next_member(self.config, pool),
         };
         let domain = address.domain_key();
-        let domain = match self.exchangers {
+        let domain = match self.mx_cache {
             _ if address.is_malformed() => PseudoQueue::Malformed.to_string(),
-            Some(exchangers) => exchangers.queue_domain(self.config, &domain, &vmta),
+            Some(mx_cache) => mx_cache.queue_domain(self.config, &domain, &vmta),
             None => self.config.queue_domain(&domain, &vmta),
         };
         let queue = QueueName { domain, vmta };

@@ -273,9 +273,9 @@ async fn move_out_of_rollup(
     let domains: BTreeSet<String> = loaded.waiting.iter().map(key).collect();
     // Resolve all domains concurrently, since each lookup may be slow.
     let home = |domain: String| {
-        let (exchangers, config) = (&session.shared.routing.mx_cache, &config);
+        let (mx_cache, config) = (&session.shared.routing.mx_cache, &config);
         async move {
-            let home = exchangers.home(config, &domain, vmta).await;
+            let home = mx_cache.home(config, &domain, vmta).await;
             (domain, home)
         }
     };
@@ -447,8 +447,8 @@ async fn as_mx_candidate(
         preference: 0,
         domain: domain.map(str::to_owned),
     };
-    let exchangers = session.shared.routing.mx_cache.of(domain).await.ok()?;
-    if exchangers.iter().any(|mx| mx.host == name) {
+    let mx_hosts = session.shared.routing.mx_cache.of(domain).await.ok()?;
+    if mx_hosts.iter().any(|mx| mx.host == name) {
         return Some(candidate(name, Some(domain)));
     }
     if !session.settings.smtp_hosts.is_empty() {
@@ -457,7 +457,7 @@ async fn as_mx_candidate(
     if !session.config.rollups.named(&session.queue.domain)?.by_ip {
         return None;
     }
-    for mx in exchangers.iter() {
+    for mx in mx_hosts.iter() {
         let addresses =
             session.shared.routing.resolver.addresses(mx.host.clone()).await.unwrap_or_default();
         if addresses.contains(&address.ip()) {
@@ -477,9 +477,9 @@ pub(super) async fn attach_domain_policy(
     if session.settings.smtp_hosts.is_empty() {
         return;
     }
-    let exchangers = session.shared.routing.mx_cache.of(domain).await;
+    let mx_hosts = session.shared.routing.mx_cache.of(domain).await;
     let is_one = |host: &str| {
-        exchangers.as_ref().map_or(true, |exchangers| exchangers.iter().any(|mx| mx.host == host))
+        mx_hosts.as_ref().map_or(true, |mx_hosts| mx_hosts.iter().any(|mx| mx.host == host))
     };
     for candidate in candidates.iter_mut().filter(|candidate| is_one(&candidate.host)) {
         candidate.domain.get_or_insert_with(|| domain.to_owned());

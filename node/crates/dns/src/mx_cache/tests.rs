@@ -53,9 +53,9 @@ fn mx_records(hosts: &[(u16, &str)]) -> Answer {
 }
 
 /// Makes every cache entry stale.
-fn expire_all(exchangers: &MxCache) {
+fn expire_all(mx_cache: &MxCache) {
     let now = monotonic();
-    for known in exchangers.entries.lock().values_mut() {
+    for known in mx_cache.entries.lock().values_mut() {
         (known.fresh_until, known.pending_until) = (now, now);
     }
 }
@@ -76,12 +76,12 @@ async fn mx_records_determine_the_queue_domain() {
         (mx_records(&[(10, "mx.small.test")]), "other.test", "member.test"),
         (mx_records(&[(10, "mx.small.test")]), "direct.test", "big.rollup"),
     ] {
-        let (exchangers, _) = MxCache::new(FakeResolver::new(answer.clone()));
-        let home = exchangers.home(&config, domain, DEFAULT_VMTA).await;
+        let (mx_cache, _) = MxCache::new(FakeResolver::new(answer.clone()));
+        let home = mx_cache.home(&config, domain, DEFAULT_VMTA).await;
         assert_eq!(home.as_deref(), Ok(expected), "{domain} {answer:?}");
         // The result is now cached.
-        assert_eq!(exchangers.queue_domain(&config, domain, DEFAULT_VMTA), expected, "{domain}");
-        assert!(exchangers.is_settled(&config, expected, DEFAULT_VMTA), "{expected}");
+        assert_eq!(mx_cache.queue_domain(&config, domain, DEFAULT_VMTA), expected, "{domain}");
+        assert!(mx_cache.is_settled(&config, expected, DEFAULT_VMTA), "{expected}");
     }
     assert_eq!(routed_by(&config, "other.test", DEFAULT_VMTA), "member.test");
     assert_eq!(routed_by(&config, "direct.test", DEFAULT_VMTA), "direct.test");
@@ -91,8 +91,8 @@ async fn mx_records_determine_the_queue_domain() {
 async fn a_stale_result_is_used_when_the_lookup_fails() {
     let config = Config::from_text(CONFIG).unwrap();
     let names = FakeResolver::new(Err(DnsError::Temporary("no answer".to_owned())));
-    let (exchangers, _) = MxCache::new(Arc::clone(&names) as Arc<dyn Resolve>);
-    let home = || exchangers.home(&config, "member.test", DEFAULT_VMTA);
+    let (mx_cache, _) = MxCache::new(Arc::clone(&names) as Arc<dyn Resolve>);
+    let home = || mx_cache.home(&config, "member.test", DEFAULT_VMTA);
     assert_eq!(home().await, Err("no answer".to_owned()));
     names.set_answer(mx_records(&[(10, "mx.big.test")]));
     assert_eq!(
@@ -101,14 +101,14 @@ async fn a_stale_result_is_used_when_the_lookup_fails() {
         "the failure is cached, so that other mail does not wait"
     );
     assert_eq!(names.query_count(), 1);
-    let rollup = exchangers.rollup(&config, "member.test", DEFAULT_VMTA).await;
+    let rollup = mx_cache.rollup(&config, "member.test", DEFAULT_VMTA).await;
     assert_eq!(rollup, Ok(Some("big.rollup".to_owned())), "a queue retries its own lookup");
     assert_eq!(home().await.as_deref(), Ok("big.rollup"));
     names.set_answer(Err(DnsError::Temporary("no answer".to_owned())));
     let asked = names.query_count();
     assert_eq!(home().await.as_deref(), Ok("big.rollup"));
     assert_eq!(names.query_count(), asked, "the answer is fresh");
-    expire_all(&exchangers);
+    expire_all(&mx_cache);
     for _ in 0..3 {
         assert_eq!(home().await.as_deref(), Ok("big.rollup"));
     }
@@ -118,16 +118,16 @@ async fn a_stale_result_is_used_when_the_lookup_fails() {
         "the failed lookup is not repeated for each message"
     );
     assert!(
-        exchangers.answer("member.test").await.is_err(),
+        mx_cache.answer("member.test").await.is_err(),
         "the current result is still the failure"
     );
     names.set_answer(mx_records(&[(10, "mx.small.test")]));
-    expire_all(&exchangers);
+    expire_all(&mx_cache);
     assert_eq!(home().await.as_deref(), Ok("member.test"));
     names.set_answer(mx_records(&[(10, "mx.big.test")]));
-    exchangers.forget("other.test");
+    mx_cache.forget("other.test");
     assert_eq!(home().await.as_deref(), Ok("member.test"), "only another domain was evicted");
-    exchangers.forget("member.test");
+    mx_cache.forget("member.test");
     assert_eq!(home().await.as_deref(), Ok("big.rollup"));
 }
 
@@ -135,8 +135,8 @@ async fn a_stale_result_is_used_when_the_lookup_fails() {
 async fn new_mail_does_not_wait_and_triggers_one_background_lookup() {
     let config = Config::from_text(CONFIG).unwrap();
     let names = FakeResolver::new(mx_records(&[(10, "mx.big.test")]));
-    let (exchangers, looking) = MxCache::new(Arc::clone(&names) as Arc<dyn Resolve>);
-    let queue = || exchangers.queue_domain(&config, "member.test", DEFAULT_VMTA);
+    let (mx_cache, looking) = MxCache::new(Arc::clone(&names) as Arc<dyn Resolve>);
+    let queue = || mx_cache.queue_domain(&config, "member.test", DEFAULT_VMTA);
     assert_eq!((queue(), queue()), ("member.test".to_owned(), "member.test".to_owned()));
     let looking = tokio::spawn(looking);
     while names.query_count() == 0 {
@@ -145,7 +145,7 @@ async fn new_mail_does_not_wait_and_triggers_one_background_lookup() {
     assert_eq!(queue(), "big.rollup");
     assert_eq!(names.query_count(), 1);
     // A stale entry is used while it is refreshed in the background.
-    expire_all(&exchangers);
+    expire_all(&mx_cache);
     names.set_answer(mx_records(&[(10, "mx.small.test")]));
     assert_eq!(queue(), "big.rollup");
     while names.query_count() == 1 {
@@ -155,7 +155,7 @@ async fn new_mail_does_not_wait_and_triggers_one_background_lookup() {
     looking.abort();
 
     let empty = Config::from_text("").unwrap();
-    assert_eq!(exchangers.queue_domain(&empty, "new.test", DEFAULT_VMTA), "new.test");
+    assert_eq!(mx_cache.queue_domain(&empty, "new.test", DEFAULT_VMTA), "new.test");
     assert_eq!(names.query_count(), 2, "no lookups are made without a rollup list");
 }
 

@@ -76,7 +76,7 @@ impl Case {
             tenant: None,
             config: &self.config,
             round_robin: &self.rounds,
-            exchangers: None,
+            mx_cache: None,
             channel: SubmitChannel::Smtp,
             client: IpAddr::from([198, 51, 100, 7]),
             local: IpAddr::from([192, 0, 2, 20]),

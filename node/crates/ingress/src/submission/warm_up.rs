@@ -197,8 +197,8 @@ impl WarmUp {
             queues.entry(&recipient.queue).or_default().push(number);
         }
         let chosen = queues.into_iter().map(|(queue, numbers)| {
-            let exchangers = self.deps.exchangers.as_ref();
-            let choice = DivertInput { config, exchangers, recipients, queue, day };
+            let mx_cache = self.deps.exchangers.as_ref();
+            let choice = DivertInput { config, mx_cache, recipients, queue, day };
             self.choose(choice, numbers)
         });
         let chosen: Vec<(usize, QueueName)> =
@@ -230,7 +230,7 @@ impl WarmUp {
         // domains that share a queue). Otherwise a domain in a rollup would get its own quota in
         // addition to the rollup's.
         let QueueName { domain, vmta } = choice.queue;
-        if !choice.exchangers.is_settled(choice.config, domain, vmta) {
+        if !choice.mx_cache.is_settled(choice.config, domain, vmta) {
             return chosen;
         }
         let first = self.quota.lock().next_cold_index(choice.queue, cold.len());
@@ -318,7 +318,7 @@ impl WarmUp {
 #[derive(Clone, Copy)]
 struct DivertInput<'a> {
     config: &'a Config,
-    exchangers: &'a MxCache,
+    mx_cache: &'a MxCache,
     recipients: &'a [Recipient],
     queue: &'a QueueName,
     day: u32,
@@ -329,7 +329,7 @@ impl DivertInput<'_> {
     /// virtual MTA's `queue-to` or a rollup.
     fn queue_for(&self, vmta: &str, number: usize) -> QueueName {
         let domain = self.recipients[number].address.domain_key();
-        let domain = self.exchangers.queue_domain(self.config, &domain, vmta);
+        let domain = self.mx_cache.queue_domain(self.config, &domain, vmta);
         QueueName { domain, vmta: vmta.to_owned() }
     }
 }

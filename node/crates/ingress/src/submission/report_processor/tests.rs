@@ -60,14 +60,14 @@ fn accept(config: &Config, recipients: &[&str], text: &str) -> Submission {
     let rounds = PoolRoundRobin::new(Arc::new(|_| true));
     let (id, at) = (MessageId(1), Timestamp(1_700_000_000_000));
     let local = IpAddr::from([198, 51, 100, 7]);
-    let (exchangers, entrance, findings) = (None, SubmitChannel::Smtp, None);
+    let (mx_cache, entrance, findings) = (None, SubmitChannel::Smtp, None);
     let rounds = &rounds;
     Reception {
         tenants: &crate::tenants::Tenants::default(),
         tenant: None,
         config,
         round_robin: rounds,
-        exchangers,
+        mx_cache,
         channel: entrance,
         client,
         local,
