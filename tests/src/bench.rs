@@ -17,6 +17,7 @@ pub mod latency;
 pub mod message;
 pub mod objects;
 pub mod plots;
+pub mod priority;
 pub mod report;
 pub mod results;
 pub mod scaling;

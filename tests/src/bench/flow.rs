@@ -44,6 +44,8 @@ pub struct Workload {
     pub receivers: Receivers,
     /// Convoy's `max-msg-rate` for each domain, in messages per second.
     pub rate_limit: Option<u32>,
+    /// Further lines for Convoy's configuration.
+    pub lines: &'static str,
 }
 
 /// What the messages of a workload contain.

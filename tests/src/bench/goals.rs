@@ -89,6 +89,14 @@ const GOALS: &[(&str, &[Row])] = &[
             ),
         ],
     ),
+    (
+        "priority",
+        &[
+            ("another job, worst ms", Convoy, Absolute(Metric::JobWait), AtMost(1000.0)),
+            ("another tenant, worst ms", Convoy, Absolute(Metric::TenantWait), AtMost(1000.0)),
+            ("higher priority, worst ms", Convoy, Absolute(Metric::PriorityWait), AtMost(1000.0)),
+        ],
+    ),
     ("backlog", BACKLOG),
     ("backlog-single", BACKLOG),
     // The bound is twice the value of `max-bytes-in-delivery`.

@@ -26,6 +26,8 @@ pub struct MessageGenerator {
     seed: u32,
     /// Whether the recipients of one message are in different domains.
     scatters: bool,
+    /// Further header fields, each with its line ending.
+    fields: &'static str,
 }
 
 impl MessageGenerator {
@@ -41,13 +43,26 @@ impl MessageGenerator {
             pool.extend((0..WIDTH).map(|_| ALPHABET[rng.random_range(0..ALPHABET.len())]));
             pool.extend_from_slice(b"\r\n");
         }
-        Self { pool, sizes: sizes.to_vec(), domains: domains.max(1), seed, scatters: false }
+        Self {
+            pool,
+            sizes: sizes.to_vec(),
+            domains: domains.max(1),
+            seed,
+            scatters: false,
+            fields: "",
+        }
     }
 
     /// Makes the recipients use the domains round-robin, instead of the messages.
     #[must_use]
     pub fn scattered(self) -> Self {
         Self { scatters: true, ..self }
+    }
+
+    /// Adds header fields, each with its line ending, to every message.
+    #[must_use]
+    pub fn with_fields(self, fields: &'static str) -> Self {
+        Self { fields, ..self }
     }
 
     /// The number of recipient domains.
@@ -86,6 +101,7 @@ impl MessageGenerator {
         let domain = self.domain(&to);
         let Range { start, end } = to;
         out.clear();
+        out.extend_from_slice(self.fields.as_bytes());
         let _infallible = write!(
             out,
             "From: bench@client.example\r\nTo: m{start}@d{domain}.bench.example\r\n\

@@ -71,21 +71,21 @@ async fn create_customers(stage: &Testbed<'_>, with_tenants: bool) -> Result<()>
         let node = node.clone();
         clients.spawn(async move {
             for number in (first..TENANTS).step_by(CLIENTS as usize) {
-                let tenant =
-                    if with_tenants { create_tenant(&node, number).await? } else { String::new() };
-                let (name, password_hash) = (format!("u{number}"), Some(PASSWORD_HASH.to_owned()));
-                let user = CreateUserRequest {
-                    name,
-                    tenant,
-                    password_hash,
-                    ..CreateUserRequest::default()
-                };
-                node.credentials().create_user(user).await?;
+                create_customer(&node, number, with_tenants).await?;
             }
             anyhow::Ok(())
         });
     }
     clients.join_all().await.into_iter().collect()
+}
+
+/// Creates the user that [`Logins`] uses as number `number`, and optionally its tenant.
+pub(super) async fn create_customer(node: &Objects, number: u32, with_tenant: bool) -> Result<()> {
+    let tenant = if with_tenant { create_tenant(node, number).await? } else { String::new() };
+    let (name, password_hash) = (format!("u{number}"), Some(PASSWORD_HASH.to_owned()));
+    let user = CreateUserRequest { name, tenant, password_hash, ..CreateUserRequest::default() };
+    node.credentials().create_user(user).await?;
+    Ok(())
 }
 
 /// Creates a tenant with its API keys, and with limits that the benchmark does not reach.
@@ -144,7 +144,7 @@ fn write_list(path: &Path) -> Result<()> {
     Ok(file.flush()?)
 }
 
-fn node_directory<'a>(stage: &'a Testbed<'_>) -> Result<&'a Path> {
+pub(super) fn node_directory<'a>(stage: &'a Testbed<'_>) -> Result<&'a Path> {
     stage.running.node_directory().context("only Convoy has replicated objects")
 }
 

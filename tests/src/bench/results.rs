@@ -100,6 +100,12 @@ pub enum Metric {
     Sending,
     /// Recipients delivered per second while the backlog drains.
     DrainRate,
+    /// The longest time from the `250` reply to delivery behind a backlog of another job.
+    JobWait,
+    /// The same behind a backlog that is not the tenant's.
+    TenantWait,
+    /// The same behind a backlog with a lower priority.
+    PriorityWait,
 }
 
 /// A series of points to plot.
@@ -211,6 +217,9 @@ impl Metric {
         Self::Ready,
         Self::Sending,
         Self::DrainRate,
+        Self::JobWait,
+        Self::TenantWait,
+        Self::PriorityWait,
     ];
 
     const fn row(self) -> (&'static str, &'static str, usize) {
@@ -261,6 +270,9 @@ impl Metric {
             Self::Ready => ("restart_accepting_s", "accepting after s", 1),
             Self::Sending => ("restart_sending_s", "sending after s", 1),
             Self::DrainRate => ("drained_per_second", "drained/s", 0),
+            Self::JobWait => ("other_job_ms_max", "other job ms", 0),
+            Self::TenantWait => ("other_tenant_ms_max", "other tenant ms", 0),
+            Self::PriorityWait => ("higher_priority_ms_max", "higher priority ms", 0),
         }
     }
 

@@ -10,6 +10,7 @@ use super::flow::{Content, Receivers, Workload, campaign, crowd, domains, flow, 
 use super::handshakes::{connections, handshakes};
 use super::latency::latency;
 use super::objects::{suppression, tenants};
+use super::priority::{self, priority};
 use super::results::{Metric, Sample};
 use super::scaling::{fan_out, rate_limit};
 use super::source::Amount;
@@ -70,6 +71,8 @@ pub enum Method {
     Tenants,
     /// The import of a large suppression list, and the throughput with and without it.
     Suppression,
+    /// The latency of single messages behind a backlog in the same queue.
+    Priority,
 }
 
 impl Method {
@@ -87,7 +90,8 @@ impl Method {
             | Self::FanOut
             | Self::RateLimit
             | Self::Tenants
-            | Self::Suppression => None,
+            | Self::Suppression
+            | Self::Priority => None,
         }
     }
 
@@ -105,6 +109,7 @@ impl Method {
             Self::RateLimit => rate_limit(stage, workload).await,
             Self::Tenants => tenants(stage, workload).await,
             Self::Suppression => suppression(stage, workload).await,
+            Self::Priority => priority(stage, workload).await,
             Self::Domains => domains(stage, workload).await,
             Self::Nodes => nodes(stage, workload).await,
             Self::Crowd => crowd(stage, workload).await,
@@ -153,6 +158,7 @@ fn default_workload() -> Workload {
         target: Behaviour::default(),
         receivers: Receivers::OneWithEcdsa,
         rate_limit: None,
+        lines: "",
     }
 }
 
@@ -287,6 +293,15 @@ fn domain_scenarios() -> Vec<Scenario> {
 fn object_scenarios() -> Vec<Scenario> {
     let workload = || Workload { amount: seconds(5), ..default_workload() };
     let logins = Workload { per_connection: Some(10), ..workload() };
+    // A million recipients are still queued at the end.
+    let newsletter = Workload {
+        sizes: vec![KIB],
+        recipients: 100,
+        amount: Amount::Messages(11_000),
+        rate_limit: Some(500),
+        lines: priority::LINES,
+        ..default_workload()
+    };
     vec![
         Scenario {
             method: Method::Tenants,
@@ -298,6 +313,12 @@ fn object_scenarios() -> Vec<Scenario> {
             method: Method::Suppression,
             systems: &[System::Convoy3],
             ..Scenario::new("suppression", "10 million suppressed addresses", workload())
+        }
+        .on_request(),
+        Scenario {
+            method: Method::Priority,
+            systems: &[System::Convoy],
+            ..Scenario::new("priority", "single messages behind a million newsletters", newsletter)
         }
         .on_request(),
     ]

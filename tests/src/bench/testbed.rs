@@ -128,7 +128,7 @@ impl Bench {
             reply_delay: *workload.target.policy.delay.end(),
             rate_limit: workload.rate_limit,
             peers: self.peers.clone(),
-            lines: self.lines.clone(),
+            lines: [vec![workload.lines.to_owned()], self.lines.clone()].concat(),
         };
         let running = system.start(&setting).await?;
         let mut stage =
