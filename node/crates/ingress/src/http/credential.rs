@@ -29,7 +29,7 @@ pub(super) enum KeyError {
 impl KeyError {
     pub(super) const fn description(self) -> &'static str {
         match self {
-            Self::Unknown => "the Authorization header must hold an api-key of this server",
+            Self::Unknown => "the Authorization header does not contain a valid API key",
             Self::NoScope => "the API key does not have the scope send",
         }
     }

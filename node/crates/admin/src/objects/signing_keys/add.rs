@@ -132,7 +132,7 @@ fn check_room(ports: &Ports, key: &DkimKey) -> Result<(), Status> {
     let directory = commit::directory(ports);
     if let Some(old) = directory.get::<DkimKey>(&key.name) {
         return Err(Status::already_exists(format!(
-            "the DKIM key {:?} exists already ({}): use another selector",
+            "the DKIM key {:?} already exists ({}): use another selector",
             key.name,
             describe(&old.value)
         )));
