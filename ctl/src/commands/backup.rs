@@ -184,6 +184,7 @@ pub(super) async fn restore(
         "configuration": reply.configuration.as_ref().map(push::data),
         "operatorToRenew": reply.operators_to_renew,
         "credentialEnabled": reply.credentials_enabled,
+        "dkimKeyWarning": reply.dkim_key_warnings,
     });
     let answer =
         CommandOutput { text: text(&reply), data, message: verdict.clone().unwrap_or_default() };
@@ -198,6 +199,7 @@ fn text(reply: &RestoreReply) -> String {
     text += &lines("Restored", &reply.restored);
     text += &lines("Not restored", &reply.not_restored);
     text += &enabled_text(&reply.credentials_enabled);
+    text += &named("Not every node can open these DKIM keys:", &reply.dkim_key_warnings);
     if !reply.operators_to_renew.is_empty() {
         text += &format!(
             "Credentials of the saved cluster are not valid here. Use `mtactl cluster operator` \
@@ -210,12 +212,17 @@ fn text(reply: &RestoreReply) -> String {
 
 /// Names the users and keys that the restore has enabled.
 fn enabled_text(names: &[String]) -> String {
+    let heading = "These credentials work as they did in the backup. Revoke or delete any that \
+                   were withdrawn since:";
+    named(heading, names)
+}
+
+/// Renders `heading` and the first of `names`, or nothing if there are none.
+fn named(heading: &str, names: &[String]) -> String {
     if names.is_empty() {
         return String::new();
     }
-    let mut text = "These credentials work as they did in the backup. Revoke or delete any that \
-                    were withdrawn since:\n"
-        .to_owned();
+    let mut text = format!("{heading}\n");
     text.extend(names.iter().take(MAX_NAMED).map(|name| format!("    {}\n", plain(name))));
     if names.len() > MAX_NAMED {
         text += &format!("    and {} more, named in the node's log\n", names.len() - MAX_NAMED);
@@ -245,6 +252,12 @@ fn summary(reply: &RestoreReply) -> Result<String, String> {
             "The restore is incomplete: the cluster has no room for some items, or they were \
              changed concurrently.{configuration}"
         )),
+        (_, false) if !reply.dkim_key_warnings.is_empty() => Err(format!(
+            "The restore is incomplete: {} DKIM key(s) cannot be opened. If you need them, add \
+             their sealing key as the last line of sealing-key-file on every node, run `mtactl \
+             reload`, and repeat the restore.{configuration}",
+            reply.dkim_key_warnings.len()
+        )),
         (true, false) => Ok(format!("The backup of {made} is restored.{configuration}")),
         (false, false) => Ok(format!(
             "Nothing was changed: the cluster already has everything that can be restored from \
@@ -272,6 +285,14 @@ fn file_error(path: &Path, error: &io::Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_dkim_key_that_cannot_be_opened_makes_the_restore_incomplete() {
+        let dkim_key_warnings = vec!["a.example/e2 is not restored".to_owned()];
+        let reply = RestoreReply { dkim_key_warnings, ..RestoreReply::default() };
+        assert!(text(&reply).ends_with("keys:\n    a.example/e2 is not restored\n"));
+        assert!(summary(&reply).unwrap_err().contains("1 DKIM key(s) cannot be opened"));
+    }
 
     #[test]
     fn the_first_enabled_credentials_are_named() {

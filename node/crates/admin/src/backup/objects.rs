@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use convoy_base::clock::Timestamp;
 use convoy_proto::objects::object_change::Edit;
 use convoy_proto::objects::object_change::edit::Action;
 use convoy_proto::objects::stored_object::Object as Any;
@@ -54,7 +55,11 @@ pub(super) fn edits(saved: &[StoredObject], current: &[StoredObject], kind: Kind
 /// The users and keys with a secret that does not work now and would work after a restore, such as
 /// `API key shop`. The cluster keeps no record of deleted objects or replaced passwords, so only
 /// the operator can tell whether one of them had leaked.
-pub(super) fn enabled(saved: &[StoredObject], current: &[StoredObject]) -> BTreeSet<String> {
+pub(super) fn enabled(
+    saved: &[StoredObject],
+    current: &[StoredObject],
+    now: Timestamp,
+) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for kind in KINDS {
         let current = of_kind(current, kind);
@@ -62,18 +67,21 @@ pub(super) fn enabled(saved: &[StoredObject], current: &[StoredObject]) -> BTree
             let is_new = current
                 .get(name)
                 .is_none_or(|old| old.secret != row.secret && replacement(row, old).is_some());
-            names.extend(usable_noun(row).filter(|_| is_new).map(|noun| format!("{noun} {name}")));
+            let noun = usable_noun(row, now).filter(|_| is_new);
+            names.extend(noun.map(|noun| format!("{noun} {name}")));
         }
     }
     names
 }
 
 /// The noun for an object that can log in or sign.
-fn usable_noun(row: &StoredObject) -> Option<&'static str> {
+fn usable_noun(row: &StoredObject, now: Timestamp) -> Option<&'static str> {
     match row.object.as_ref()? {
         Any::Tenant(_) => None,
         Any::User(user) => (!user.revoked).then_some("user"),
-        Any::ApiKey(key) => (!key.revoked).then_some("API key"),
+        Any::ApiKey(key) => {
+            (!key.revoked && key.expires_at.is_none_or(|end| now.0 < end)).then_some("API key")
+        }
         Any::DkimKey(key) => (key.state() != DkimKeyState::Retired).then_some("DKIM key"),
     }
 }

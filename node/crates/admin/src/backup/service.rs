@@ -1,6 +1,6 @@
 //! The `Backups` gRPC service behind `mtactl backup` and `mtactl restore`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,10 +15,13 @@ use convoy_state::meta::model::{ChangeOutcome, Configuration, ReplicationFactor}
 use tonic::{Code, Request, Status};
 
 use super as backup;
-use super::{Backup, Counts, MAX_FILE_BYTES, RESTORE_LEVEL, RestorePlan, Versions, objects};
+use super::{
+    Backup, Counts, MAX_FILE_BYTES, RESTORE_LEVEL, RestorePlan, Versions, dkim_keys, objects,
+};
 use crate::cluster::bootstrap;
 use crate::config::push;
 use crate::node::control::is_valid;
+use crate::objects::signing_keys::sealing;
 use crate::rpc::caller;
 use crate::rpc::reply::{Reply, not_recorded, refused, reply};
 use crate::{LOCAL_KEY, Ports};
@@ -87,8 +90,12 @@ impl Service {
         who: String,
     ) -> Result<proto::RestoreReply, Status> {
         let proto::RestoreRequest { file, skip_unreachable, before_lists } = request;
-        let saved = Arc::new(off_thread(move || backup::decode(&file)).await?.map_err(refused)?);
-        let (plan, enabled) = self.plan(&saved).await?;
+        let saved = off_thread(move || backup::decode(&file)).await?.map_err(refused)?;
+        let (saved, locked) = self.adapt(saved).await?;
+        let (plan, mut enabled) = self.plan(&saved).await?;
+        enabled.retain(|name| {
+            name.strip_prefix("DKIM key ").is_none_or(|key| !locked.contains_key(key))
+        });
         self.check_level()?;
         let mut reply = proto::RestoreReply { made_at: saved.made_at, ..Default::default() };
         reply.configuration = self.verify(&plan.versions, skip_unreachable).await?;
@@ -99,6 +106,10 @@ impl Service {
         // Log the names first, because an interrupted restore has no reply.
         for name in &enabled {
             tracing::info!("the restore enables the {name}");
+        }
+        reply.dkim_key_warnings = locked.into_values().collect();
+        for warning in &reply.dkim_key_warnings {
+            tracing::warn!("the DKIM key {warning}");
         }
         // Restore pauses, limits and suppression lists before the configuration. A new cluster
         // accepts mail as soon as it has a configuration, so they must be in place by then.
@@ -127,13 +138,28 @@ impl Service {
         Ok(reply)
     }
 
+    /// Adapts the saved DKIM keys to the cluster. Also returns the warnings about them, by name.
+    async fn adapt(
+        &self,
+        mut saved: Backup,
+    ) -> Result<(Arc<Backup>, BTreeMap<String, String>), Status> {
+        self.catch_up("").await?;
+        let sealing_ids = sealing::common_ids(&self.ports).await;
+        let current = self.export().await?;
+        off_thread(move || {
+            let warnings = dkim_keys::adapt(&mut saved, &current, &sealing_ids);
+            (Arc::new(saved), warnings)
+        })
+        .await
+    }
+
     /// Computes the changes that a restore would make to the current cluster state, and the
     /// credentials that it would enable.
     async fn plan(&self, saved: &Arc<Backup>) -> Result<(RestorePlan, BTreeSet<String>), Status> {
         self.catch_up("").await?;
         let (saved, current, now) = (Arc::clone(saved), self.export().await?, self.queue.now());
         off_thread(move || {
-            let enabled = objects::enabled(&saved.objects, &current.objects);
+            let enabled = objects::enabled(&saved.objects, &current.objects, now);
             (RestorePlan::new(&saved, &current, now), enabled)
         })
         .await

@@ -247,7 +247,7 @@ fn a_tenant_that_was_paused_after_the_backup_stays_paused() {
 fn the_credentials_that_a_restore_enables_are_named() {
     let (saved, mut meta) = (Backup { objects: tenant_with_objects(), ..full() }, Meta::new());
     let enabled =
-        |meta: &Meta| Vec::from_iter(objects::enabled(&saved.objects, &meta.export().objects));
+        |meta: &Meta| Vec::from_iter(objects::enabled(&saved.objects, &meta.export().objects, NOW));
     assert_eq!(enabled(&meta), ["API key one", "DKIM key one", "user one"]);
     meta.restore(&saved);
     assert_eq!(enabled(&meta), [""; 0]);
@@ -259,6 +259,15 @@ fn the_credentials_that_a_restore_enables_are_named() {
     assert_eq!(enabled(&meta), ["API key one", "user one"]);
     meta.change(&Change::objects(vec![user(true)]));
     assert_eq!(enabled(&meta), ["API key one"]);
+}
+
+#[test]
+fn an_expired_api_key_is_not_named_as_enabled() {
+    let key = |name: &str, end| {
+        ApiKey { name: name.into(), expires_at: Some(end), ..Default::default() }.stored("d".into())
+    };
+    let saved = [key("expired", NOW.0), key("valid", NOW.0 + 1)];
+    assert_eq!(Vec::from_iter(objects::enabled(&saved, &[], NOW)), ["API key valid"]);
 }
 
 #[test]

@@ -34,6 +34,14 @@ async fn ids_of_others(ports: &Ports) -> (Vec<(NodeId, Vec<String>)>, Vec<proto:
     .await
 }
 
+/// The ids of the sealing keys that this node and all other nodes that respond have.
+pub(crate) async fn common_ids(ports: &Ports) -> Vec<String> {
+    let (others, _) = ids_of_others(ports).await;
+    let mut common = ids_here(ports).ids;
+    common.retain(|id| others.iter().all(|(_, ids)| ids.contains(id)));
+    common
+}
+
 /// Checks that this node can seal a key, and that every member that responds could open it.
 pub(super) async fn check_members(ports: &Ports) -> Result<(), Status> {
     let Some(own) = ids_here(ports).ids.into_iter().next() else {
