@@ -83,6 +83,10 @@ pub(crate) async fn audit(mut client: Client, output: &Output, options: Audit) -
         }
         (0, true) => Ok(output.answer(&answer)?),
         (0, false) => Err(output.fail_with(&answer, "Not all nodes were audited.")),
+        (n, true) if !is_complete(&reply) => {
+            let text = format!("{n} finding(s), and the audit is incomplete: run it again.");
+            Err(output.fail_with(&answer, &text))
+        }
         (n, true) => Err(output.fail_with(&answer, &format!("{n} finding(s): the audit failed."))),
         (n, false) => {
             let text = format!(
@@ -92,6 +96,11 @@ pub(crate) async fn audit(mut client: Client, output: &Output, options: Audit) -
             Err(output.fail_with(&answer, &text))
         }
     }
+}
+
+/// Whether the totals include every partition.
+fn is_complete(reply: &AuditReply) -> bool {
+    reply.partitions.iter().all(|p| !p.unfinished)
 }
 
 fn findings(reply: &AuditReply) -> u64 {
@@ -185,19 +194,37 @@ fn text_with(reply: &AuditReply, has_all_tenants: bool) -> String {
             replicas,
         ]);
     };
-    for p in &reply.partitions {
+    for p in reply.partitions.iter().filter(|p| !p.unfinished) {
         let mut nodes = vec![p.node];
         nodes.extend(&p.agreeing);
         nodes.sort_unstable();
         let names: Vec<String> = nodes.iter().map(|node| format!("n{node}")).collect();
         row(&p.name, &partition_counts(p), names.join(" "));
     }
-    row("total", &total(reply), String::new());
+    row(
+        if is_complete(reply) { "total" } else { "total (incomplete)" },
+        &total(reply),
+        String::new(),
+    );
     let duplicates = possible_duplicates(reply, &total(reply))
         .map_or_else(|| "not counted below cluster level 2".to_owned(), |n| n.to_string());
     let text =
         format!("{}\n{tenants}{}\nPossible duplicates: {duplicates}\n", mail.text(), kept.text());
-    text + &findings_text(reply) + &missing::text(&reply.missing)
+    text + &findings_text(reply) + &incomplete_text(reply) + &missing::text(&reply.missing)
+}
+
+/// Names the partitions that the tables lack. Empty if there are none.
+fn incomplete_text(reply: &AuditReply) -> String {
+    let unfinished = reply.partitions.iter().filter(|p| p.unfinished);
+    let names: Vec<&str> = unfinished.map(|p| p.name.as_str()).collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(
+        "All totals are incomplete: they lack the mail of {}, which could not be audited. Run the \
+         audit again.\n",
+        plain(&names.join(", "))
+    )
 }
 
 fn findings_text(reply: &AuditReply) -> String {
@@ -229,6 +256,7 @@ fn data(reply: &AuditReply) -> Value {
     json!({
         "partition": reply.partitions.iter().map(partition).collect::<Vec<_>>(),
         "total": numbers(&sum),
+        "complete": is_complete(reply),
         "tenant": tenants::data(&reply.tenants),
         "difference": i64::try_from(difference(&sum)).unwrap_or(i64::MAX),
         "possibleDuplicates": possible_duplicates(reply, &sum),
@@ -319,6 +347,18 @@ Possible duplicates: not counted below cluster level 2
         assert_eq!(data(&reply)["possibleDuplicates"], 4);
         assert_eq!(data(&reply)["partition"][0]["possibleDuplicates"], 2);
         assert_eq!(findings(&reply), 0);
+    }
+
+    #[test]
+    fn a_partition_that_was_not_audited_has_no_figures() {
+        let mut reply = reply(&[]);
+        assert_eq!(data(&reply)["complete"], true);
+        let p6 = AuditedPartition { name: "p6".into(), unfinished: true, ..Default::default() };
+        reply.partitions.push(p6);
+        let text = text(&reply);
+        assert!(!text.contains("n0") && !text.contains("\np6"), "{text}");
+        assert!(text.contains("total (incomplete)") && text.contains("the mail of p6,"), "{text}");
+        assert_eq!(data(&reply)["complete"], false);
     }
 
     #[test]

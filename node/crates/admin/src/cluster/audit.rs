@@ -26,6 +26,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 /// log, in entries, on successive attempts. If a replica of a busy partition has already passed the
 /// index, the next attempt uses a larger distance.
 const INDEX_LEADS: [u64; 4] = [16, 128, 1024, 16_384];
+/// The time for an election to finish before a partition is audited again.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const NO_LEADER: &str = "it has no leader: the result may be out of date";
 
 /// Audits all partitions. If the request names a partition and log index in `point`, audits only
 /// this node's replica of that partition.
@@ -48,6 +51,12 @@ pub(crate) async fn audit(
     let mut tenants = BTreeMap::new();
     for (group, replicas) in partitions(&views) {
         let mut results = compare(ports, &request, group, &replicas, &mut marks).await;
+        if may_have_changed_leader(&results, reply.missing.is_empty()) {
+            tokio::time::sleep(RETRY_PAUSE).await;
+            let views = members::collect_reports(ports, scope).await.views;
+            let replicas = partitions(&views).remove(&group).unwrap_or(replicas);
+            results = compare(ports, &request, group, &replicas, &mut marks).await;
+        }
         add_tenants(&mut tenants, std::mem::take(&mut results.tenants));
         reply.partitions.push(results);
     }
@@ -56,6 +65,15 @@ pub(crate) async fn audit(
         check_marks(partition, &marks);
     }
     Ok(reply)
+}
+
+/// Whether a change of leader can explain a partition's findings. While nodes are missing, the lack
+/// of a leader may last, and repeating the audit of every partition would only delay the reply.
+fn may_have_changed_leader(partition: &proto::AuditedPartition, all_responded: bool) -> bool {
+    let not_reached = AuditError::NotReached.to_string();
+    let is_explained =
+        |text: &String| text.ends_with(&not_reached) || (all_responded && text == NO_LEADER);
+    partition.findings.iter().any(is_explained)
 }
 
 /// Adds the tenants' figures of one partition to their sums.
@@ -213,7 +231,7 @@ fn merge_results(
     let (node, mut sum) = audited.swap_remove(best);
     sum.led = leader == Some(node);
     if leader.is_none() {
-        sum.findings.push("it has no leader: the result may be out of date".to_owned());
+        sum.findings.push(NO_LEADER.to_owned());
     }
     sum.findings.append(&mut failed);
     for (other, one) in audited {

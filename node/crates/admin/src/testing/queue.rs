@@ -223,10 +223,16 @@ impl Inspect for Store {
 #[derive(Default)]
 pub(crate) struct Partitions {
     pub(crate) audited: Mutex<Vec<PartitionAudit>>,
+    /// The error of the next audit only.
+    pub(crate) next_error: Mutex<Option<AuditError>>,
 }
 
 impl AuditPartitions for Partitions {
     fn audit(&self, point: AuditPoint) -> BoxFuture<'_, Result<PartitionAudit, AuditError>> {
+        let error = self.next_error.lock().take();
+        if let Some(error) = error {
+            return ready(Err(error)).boxed();
+        }
         let audited = self.audited.lock();
         let found = audited.iter().find(|one| one.group == point.group).cloned();
         ready(found.ok_or(AuditError::NotReached)).boxed()

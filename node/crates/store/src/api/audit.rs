@@ -24,6 +24,8 @@ use crate::queue::Queue;
 const REPLICA_REGISTER_DELAY: Duration = Duration::from_millis(300);
 /// How long a replica waits to reach the audit point.
 const REACH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a replica checks whether it has become the leader, which must advance the log.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of no-op entries that an audit appends to reach its audit point.
 const MAX_NOOP_ENTRIES: usize = 5000;
 
@@ -62,17 +64,19 @@ impl AuditPartitions for Queue {
 }
 
 impl Queue {
-    /// If this node is the leader, advances the log to `index` with no-op commands. On an idle
-    /// cluster the log would otherwise never reach that index.
+    /// Advances the log to `index` with no-op commands whenever this node is the leader. On an idle
+    /// cluster the log would otherwise never reach that index. A follower keeps waiting, because
+    /// leadership may move to it before the index is reached.
     async fn reach(&self, group: GroupId, index: u64) {
         for _ in 0..MAX_NOOP_ENTRIES {
-            if !self.index.led().iter().any(|(led, _)| *led == group) {
-                return;
+            while !self.index.led().iter().any(|(led, _)| *led == group) {
+                tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
             }
             let nothing = Draft::expire(Timestamp(0));
             match self.propose(group, nothing, AckWhen::Applied).await {
                 Ok(receipt) if receipt.at.index < index => {}
-                Ok(_) | Err(_) => return,
+                Ok(_) => return,
+                Err(_) => tokio::time::sleep(LEADER_CHECK_INTERVAL).await,
             }
         }
     }

@@ -252,6 +252,13 @@ async fn partitions_are_audited_on_their_replicas() {
     assert_eq!(p0.findings, Vec::<String>::new());
     assert_eq!(names(&reply.missing), GONE);
 
+    // The log stops short of the audit's index once, as when the leader changes.
+    for node in [&one, &two] {
+        *node.partitions.next_error.lock() = Some(convoy_state::api::AuditError::NotReached);
+    }
+    let again = one.client.audit(proto::AuditRequest::default()).await.unwrap().into_inner();
+    assert_eq!(again.partitions, reply.partitions);
+
     *one.partitions.audited.lock() = vec![audited(9)];
     let reply = one.client.audit(proto::AuditRequest::default()).await.unwrap().into_inner();
     assert!(reply.partitions[0].findings[0].contains("the state of n1 differs from that of n2"));
