@@ -104,7 +104,10 @@ async fn delete(
 ) -> Result<CommandOutput, Error> {
     let request =
         DeleteTenantRequest { name: name.to_owned(), expected_version: None, with_credentials };
-    client.delete(request).await.map_err(|status| with_deletion_hint(status, name))?;
+    client
+        .delete(request)
+        .await
+        .map_err(|status| with_deletion_hint(status, name, with_credentials))?;
     let (data, message) =
         (json!({"name": name, "changed": true}), format!("Tenant {name} deleted."));
     Ok(CommandOutput { text: String::new(), data, message })
@@ -112,13 +115,14 @@ async fn delete(
 
 /// Adds the options that help to the refusal to delete a tenant that is in use. The node's message
 /// names none, because other clients get it too.
-fn with_deletion_hint(status: Status, name: &str) -> Status {
+fn with_deletion_hint(status: Status, name: &str, with_credentials: bool) -> Status {
     if status.code() != Code::FailedPrecondition {
         return status;
     }
+    let credentials =
+        if with_credentials { "" } else { "--with-credentials deletes its users and keys; " };
     Status::failed_precondition(format!(
-        "{}\n--with-credentials deletes its users and keys; `mtactl delete --tenant {name}` \
-         deletes its queued mail",
+        "{} ({credentials}`mtactl delete --tenant {name}` deletes its queued mail)",
         status.message()
     ))
 }
@@ -151,10 +155,13 @@ mod tests {
 
     #[test]
     fn a_refused_deletion_names_the_options_that_help() {
-        let hinted = with_deletion_hint(Status::failed_precondition("in use"), "acme");
-        assert!(hinted.message().starts_with("in use\n--with-credentials"), "{hinted}");
-        assert!(hinted.message().contains("mtactl delete --tenant acme"), "{hinted}");
-        assert_eq!(with_deletion_hint(Status::not_found("unknown"), "acme").message(), "unknown");
+        let hinted = |flag| with_deletion_hint(Status::failed_precondition("in use"), "acme", flag);
+        let mail = "`mtactl delete --tenant acme` deletes its queued mail";
+        let both = format!("in use (--with-credentials deletes its users and keys; {mail})");
+        assert_eq!(hinted(false).message(), both);
+        assert_eq!(hinted(true).message(), format!("in use ({mail})"));
+        let unknown = with_deletion_hint(Status::not_found("unknown"), "acme", false);
+        assert_eq!(unknown.message(), "unknown");
     }
 
     #[test]
