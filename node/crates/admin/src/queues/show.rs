@@ -269,6 +269,7 @@ pub(crate) async fn list_queues(
     if !request.unfiltered {
         let config = ports.runtime.config();
         let all_spent = ExhaustedLimits::of(ports);
+        let rules = &ports.queue.switches();
         for (is_here, row) in &mut listed.rows {
             let Ok(name) = row.name.parse::<QueueName>();
             let settings = config.queue(&name.domain, &name.vmta);
@@ -278,7 +279,7 @@ pub(crate) async fn list_queues(
                 is_here.then(|| all_spent.waiting_for(&name, row.connections > 0)).flatten();
             let (paused_by, spent) = (held.paused_by(&name), spent.as_deref());
             let most = modes.max_connections(&name);
-            let around = QueueContext { paused_by, most, spent, now };
+            let around = QueueContext { paused_by, most, spent, rules, now };
             row.priority = Some(u32::from(settings.priority.level));
             row.waiting_for = why::waiting_for(row, &around);
         }

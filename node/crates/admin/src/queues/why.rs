@@ -6,10 +6,14 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_proto::admin as proto;
 use convoy_state::meta::queue_pattern::QueuePattern;
+use convoy_state::model::PauseRules;
 
 use super::limits;
 use crate::ports::LimitUsage;
 use crate::service::Ports;
+
+/// How many paused or suspended tenants a reason names.
+const MAX_NAMED_TENANTS: usize = 3;
 
 /// Limits that only affect the opening of connections.
 const ON_CONNECTING: &[&str] =
@@ -82,13 +86,15 @@ pub(crate) struct QueueContext<'a> {
     pub most: Option<(u32, &'a str)>,
     /// What the queue is waiting for, if one of its limits is exhausted.
     pub spent: Option<&'a str>,
+    /// The paused jobs and the paused or suspended tenants.
+    pub rules: &'a PauseRules,
     /// The current time.
     pub now: Timestamp,
 }
 
 /// Describes what a queue's recipients are waiting for. Empty if it has none.
 pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> String {
-    let QueueContext { paused_by, most, spent, now } = *around;
+    let QueueContext { paused_by, most, spent, rules, now } = *around;
     let queue = &row.name;
     if row.recipients == 0 {
         return String::new();
@@ -110,11 +116,7 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> S
         };
     }
     if row.on_hold {
-        return format!(
-            "for an operator: their job is paused, see mtactl show jobs, or their tenant is \
-             paused or suspended, see mtactl tenant list, or they are held: mtactl list --queue \
-             {queue} --release"
-        );
+        return format!("for an operator: {}", hold_causes(queue, rules));
     }
     // If the next recipient is due in the future, it was deferred individually. Retrying the queue
     // would not send it, so the suggested command needs `--retry-recipients`.
@@ -134,6 +136,25 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> S
     }
 }
 
+/// Lists what can be holding a queue's recipients, leaving out the causes that nothing has now.
+fn hold_causes(queue: &str, rules: &PauseRules) -> String {
+    let mut causes = Vec::new();
+    if !rules.paused_jobs.is_empty() {
+        causes.push("their job is paused, see mtactl show jobs".to_owned());
+    }
+    let tenants = &rules.held_tenants;
+    if !tenants.is_empty() {
+        let names: Vec<&str> = tenants.iter().take(MAX_NAMED_TENANTS).map(String::as_str).collect();
+        let more = if tenants.len() > names.len() { ", ..." } else { "" };
+        causes.push(format!(
+            "they belong to a paused or suspended tenant ({}{more}), see mtactl tenant list",
+            names.join(", ")
+        ));
+    }
+    causes.push(format!("they are held: mtactl list --queue {queue} --release"));
+    causes.join(", or ")
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -151,6 +172,7 @@ mod tests {
             retry_ms,
             ..proto::QueueRow::default()
         };
+        let rules = &PauseRules::default();
         let most = Some((2, "max-smtp-out"));
         for (row, paused, expected) in [
             (row(0, 1, 0, 0), true, ""),
@@ -162,18 +184,19 @@ mod tests {
             (row(5, 0, 0, 1000), false, "mtactl show limits a.example/v"),
         ] {
             let paused_by = paused.then_some(&pattern);
-            let around = QueueContext { paused_by, most, spent: None, now: Timestamp(1000) };
+            let around = QueueContext { paused_by, most, spent: None, rules, now: Timestamp(1000) };
             let got = waiting_for(&row, &around);
             assert!(got.ends_with(expected), "{got}");
             assert_eq!(got.is_empty(), expected.is_empty(), "{got}");
         }
         // A due time from before the recipients were held is irrelevant.
         let on_hold = proto::QueueRow { on_hold: true, ..row(5, 0, 9000, 0) };
-        let around = QueueContext { paused_by: None, most, spent: None, now: Timestamp(1000) };
+        let around =
+            QueueContext { paused_by: None, most, spent: None, rules, now: Timestamp(1000) };
         let got = waiting_for(&on_hold, &around);
         assert!(got.ends_with("mtactl list --queue a.example/v --release"), "{got}");
         let spent = Some("for max-msg-rate");
-        let around = QueueContext { paused_by: None, most, spent, now: Timestamp(1000) };
+        let around = QueueContext { paused_by: None, most, spent, rules, now: Timestamp(1000) };
         for (row, expected) in [
             (row(5, 2, 0, 0), "for max-msg-rate"),
             (row(5, 0, 0, 0), "for max-msg-rate"),
@@ -182,6 +205,19 @@ mod tests {
             let got = waiting_for(&row, &around);
             assert!(got.ends_with(expected), "{got}");
         }
+    }
+
+    #[test]
+    fn only_possible_causes_of_a_hold_are_named() {
+        let held = "they are held: mtactl list --queue q --release";
+        assert_eq!(hold_causes("q", &PauseRules::default()), held);
+        let held_tenants = std::sync::Arc::new(["acme".to_owned()].into());
+        let tenant = "they belong to a paused or suspended tenant (acme), see mtactl tenant list";
+        let rules = PauseRules { held_tenants, ..PauseRules::default() };
+        assert_eq!(hold_causes("q", &rules), format!("{tenant}, or {held}"));
+        let rules = PauseRules { paused_jobs: vec!["spring".into()], ..PauseRules::default() };
+        let job = "their job is paused, see mtactl show jobs";
+        assert_eq!(hold_causes("q", &rules), format!("{job}, or {held}"));
     }
 
     #[test]
