@@ -198,7 +198,8 @@ impl Node {
             print_line(format_args!("mtad: health on {}", probes.address()));
         }
         if let Some(address) = self.services.web_addresses.first() {
-            print_line(format_args!("mtad: web monitor on http://{address}/ui"));
+            let url = monitor_url(*address, self.controls.certificates.browsers().is_some());
+            print_line(format_args!("mtad: web monitor on {url}"));
         }
         if let Some(address) = self.services.sink_address {
             print_line(format_args!("mtad: dummy smtp on {address} (discards all mail)"));
@@ -554,5 +555,23 @@ async fn watch_actors(ingress: Arc<Ingress>) {
     loop {
         tick.tick().await;
         ingress.revive();
+    }
+}
+
+/// The URL of the web monitor. With a certificate, its port serves HTTPS and may redirect HTTP.
+fn monitor_url(address: SocketAddr, has_certificate: bool) -> String {
+    let scheme = if has_certificate { "https" } else { "http" };
+    format!("{scheme}://{address}/ui")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_monitor_is_announced_with_https_if_it_has_a_certificate() {
+        let address = SocketAddr::from(([127, 0, 0, 1], 8080));
+        assert_eq!(monitor_url(address, true), "https://127.0.0.1:8080/ui");
+        assert_eq!(monitor_url(address, false), "http://127.0.0.1:8080/ui");
     }
 }
