@@ -125,7 +125,9 @@ impl Tenants {
             return Err(self.refuse(Reason::UnknownTenant, text));
         };
         if tenant.value.suspended {
-            return Err(self.refuse(Reason::Suspended, format!("tenant {name} is suspended")));
+            return Err(
+                self.refuse(Reason::Suspended, format!("tenant {name}{}", refusal::SUSPENDED))
+            );
         }
         Ok(tenant)
     }

@@ -26,7 +26,7 @@ use crate::Ingress;
 use crate::context::refusal;
 use crate::submission::sharing::Submitter;
 use crate::submission::{ConnectionInfo, RequestOptions, SubmitChannel};
-use crate::tenants::refusal::{OVERSIZED, is_throttled};
+use crate::tenants::refusal::Remedy;
 
 /// Maximum size of an encoded request.
 pub const MAX_GRPC_REQUEST_BYTES: usize = MAX_BODY_BYTES as usize;
@@ -68,11 +68,10 @@ impl From<ApiError> for GrpcRefusal {
 impl From<Reply> for GrpcRefusal {
     fn from(reply: Reply) -> Self {
         let line = reply_line(&reply);
-        match reply.is_transient() {
-            true if line.contains(OVERSIZED) => Self::InvalidArgument(line),
-            true if is_throttled(&reply) => Self::ResourceExhausted(line),
-            true => Self::Unavailable(line),
-            false => Self::InvalidArgument(line),
+        match Remedy::of(&reply) {
+            Some(Remedy::Wait(_)) => Self::ResourceExhausted(line),
+            None if reply.is_transient() => Self::Unavailable(line),
+            Some(Remedy::Split) | None => Self::InvalidArgument(line),
         }
     }
 }

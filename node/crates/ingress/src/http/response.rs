@@ -8,15 +8,15 @@ use hyper::header::{ALLOW, CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
 
-use crate::tenants::refusal::{OVERSIZED, is_throttled};
+use crate::tenants::refusal::Remedy;
 
 /// Maximum number of errors in a response, and maximum characters of each. With these limits a
 /// response fits in the socket's send buffer, so the server never waits for a client that does not
 /// read.
 const MAX_ERRORS: usize = 20;
 const MAX_CHARS: usize = 300;
-/// How long a client is asked to wait before it repeats a request that was refused temporarily.
-const RETRY_SECONDS: &str = "5";
+/// How long a client is asked to wait after a temporary refusal whose cause suggests no time.
+const RETRY_SECONDS: u64 = 5;
 
 /// Why a request or a recipient is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +79,8 @@ pub(super) struct ApiResponse {
     pub(super) status: StatusCode,
     /// The JSON body.
     pub(super) text: String,
+    /// The value of `Retry-After`, if it is not the default.
+    retry_seconds: Option<u64>,
 }
 
 impl ApiResponse {
@@ -100,12 +102,20 @@ impl ApiResponse {
         if !warnings.is_empty() {
             results["warnings"] = ApiError::list(warnings);
         }
-        Self { status: StatusCode::OK, text: json!({ "results": results }).to_string() }
+        Self {
+            status: StatusCode::OK,
+            text: json!({ "results": results }).to_string(),
+            retry_seconds: None,
+        }
     }
 
     /// The response for a rejected or invalid request.
     pub(super) fn refused(status: StatusCode, faults: &[ApiError]) -> Self {
-        Self { status, text: json!({ "errors": ApiError::list(faults) }).to_string() }
+        Self {
+            status,
+            text: json!({ "errors": ApiError::list(faults) }).to_string(),
+            retry_seconds: None,
+        }
     }
 
     /// Converts an SMTP rejection into a response. A transient reply becomes status 503, or 429 if
@@ -113,13 +123,17 @@ impl ApiResponse {
     /// by itself gets 413, because a retry cannot succeed.
     pub(super) fn from_reply(reply: &Reply) -> Self {
         let description = reply_line(reply);
-        let (status, message) = match reply.is_transient() {
-            true if description.contains(OVERSIZED) => (StatusCode::PAYLOAD_TOO_LARGE, "too large"),
-            true if is_throttled(reply) => (StatusCode::TOO_MANY_REQUESTS, "too many requests"),
-            true => (StatusCode::SERVICE_UNAVAILABLE, "not accepted now"),
-            false => (StatusCode::BAD_REQUEST, "not accepted"),
+        let (status, message, retry_seconds) = match Remedy::of(reply) {
+            Some(Remedy::Split) => (StatusCode::PAYLOAD_TOO_LARGE, "too large", None),
+            Some(Remedy::Wait(time)) => (StatusCode::TOO_MANY_REQUESTS, "too many requests", time),
+            None if reply.is_transient() => {
+                (StatusCode::SERVICE_UNAVAILABLE, "not accepted now", None)
+            }
+            None => (StatusCode::BAD_REQUEST, "not accepted", None),
         };
-        Self::refused(status, &[ApiError { message, description, code: reply.code() }])
+        // The reply's code would suggest that a retry of an oversized request can succeed.
+        let code = if status == StatusCode::PAYLOAD_TOO_LARGE { 413 } else { reply.code() };
+        Self { retry_seconds, ..Self::refused(status, &[ApiError { message, description, code }]) }
     }
 
     pub(super) fn into_http(self) -> Response<Full<Bytes>> {
@@ -131,7 +145,10 @@ impl ApiResponse {
             headers.insert(ALLOW, HeaderValue::from_static("POST"));
         }
         if matches!(self.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
-            headers.insert(RETRY_AFTER, HeaderValue::from_static(RETRY_SECONDS));
+            headers.insert(
+                RETRY_AFTER,
+                HeaderValue::from(self.retry_seconds.unwrap_or(RETRY_SECONDS)),
+            );
         }
         if matches!(self.status, StatusCode::FORBIDDEN | StatusCode::PAYLOAD_TOO_LARGE) {
             // An unauthorised client must not keep a connection slot, and an oversized body is not

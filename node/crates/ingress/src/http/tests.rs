@@ -202,6 +202,20 @@ fn responses_use_the_sparkpost_format() {
 }
 
 #[test]
+fn the_response_to_a_tenant_fits_its_limit() {
+    let response = |text: &'static str| ApiResponse::from_reply(&Reply::new(450, 7, 1, text));
+    for (text, seconds) in [
+        ("tenant a would exceed its limit of 9 messages per hour, try again later", "360"),
+        ("tenant a is suspended", "60"),
+    ] {
+        assert_eq!(response(text).into_http().headers()["retry-after"], seconds);
+    }
+    let large = response("this submission alone exceeds the limit of 9 queued bytes of tenant a");
+    assert_eq!(large.status, StatusCode::PAYLOAD_TOO_LARGE);
+    assert!(large.text.contains(r#""code":"413""#), "{}", large.text);
+}
+
+#[test]
 fn parsing_stops_at_a_list_that_is_too_long() {
     let one = r#"{"address": "a@x.example"}"#;
     let many = vec![one; request::MAX_ITEMS + 1].join(",");

@@ -3,7 +3,7 @@
 use convoy_proto::objects::{Rate, Tenant};
 use convoy_state::partition::tenants::{PERIODS, Usage, Volume};
 
-use super::refusal::{OVERSIZED, Reason, Refusal};
+use super::refusal::{OVERSIZED, PERIOD_NAMES, Reason, Refusal, TRY_LATER};
 
 /// Whether a tenant has any rate or queue limit.
 pub(crate) const fn has_limits(tenant: &Tenant) -> bool {
@@ -65,12 +65,8 @@ impl Limit {
     }
 
     pub(super) fn refusal(&self, tenant: &Tenant, wanted: Volume) -> Refusal {
-        let period = match self.period_seconds {
-            1 => "second",
-            60 => "minute",
-            3600 => "hour",
-            _ => "day",
-        };
+        let period = PERIOD_NAMES.into_iter().find(|(_, seconds)| *seconds == self.period_seconds);
+        let period = period.map_or("day", |(name, _)| name);
         let unit = match self.reason {
             Reason::MessageRate => format!("messages per {period}"),
             Reason::RecipientRate => format!("recipients per {period}"),
@@ -81,8 +77,31 @@ impl Limit {
         let text = if self.measure(wanted) > max {
             format!("{OVERSIZED} of {max} {unit} of tenant {name}")
         } else {
-            format!("tenant {name} would exceed its limit of {max} {unit}, try again later")
+            format!("tenant {name} would exceed its limit of {max} {unit}{TRY_LATER}")
         };
         Refusal { reason: self.reason, text }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tenants::refusal::{Refusals, Remedy};
+
+    #[test]
+    fn the_reply_for_a_limit_tells_how_long_to_wait() {
+        let tenant = Tenant { name: "day".into(), ..Tenant::default() };
+        for (reason, period_seconds, recipients, expected) in [
+            (Reason::MessageRate, 1, 1, Remedy::Wait(Some(1))),
+            (Reason::MessageRate, 60, 1, Remedy::Wait(Some(6))),
+            (Reason::RecipientRate, 3600, 1, Remedy::Wait(Some(360))),
+            (Reason::RecipientRate, 86_400, 1, Remedy::Wait(Some(8640))),
+            (Reason::QueuedRecipients, 0, 1, Remedy::Wait(None)),
+            (Reason::RecipientRate, 3600, 3, Remedy::Split),
+        ] {
+            let limit = Limit { reason, max: 2, period_seconds, used: Volume::of_message(2, 1) };
+            let refusal = limit.refusal(&tenant, Volume::of_message(recipients, 1));
+            assert_eq!(Remedy::of(&Refusals::default().reply(refusal)), Some(expected));
+        }
     }
 }

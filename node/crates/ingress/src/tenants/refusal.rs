@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::BytesMut;
 use convoy_base::clock::{Instant, monotonic};
 use convoy_smtp::reply::Reply;
 use parking_lot::Mutex;
@@ -13,7 +14,16 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The reply code for a tenant that must wait. Nothing else answers a complete message with it.
 const WAIT_CODE: u16 = 450;
 /// The beginning of the reply to a submission that is larger than a limit itself.
-pub(crate) const OVERSIZED: &str = "this submission alone exceeds the limit";
+pub(super) const OVERSIZED: &str = "this submission alone exceeds the limit";
+/// The end of the reply to a submission for which a limit has no room now.
+pub(super) const TRY_LATER: &str = ", try again later";
+/// The end of the reply for a suspended tenant.
+pub(super) const SUSPENDED: &str = " is suspended";
+/// The periods of rates, as replies name them and in seconds.
+pub(super) const PERIOD_NAMES: [(&str, u64); 4] =
+    [("second", 1), ("minute", 60), ("hour", 3600), ("day", 86_400)];
+/// How long a client of a suspended tenant is asked to wait.
+const SUSPENDED_WAIT_SECONDS: u64 = 60;
 
 /// Why mail is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +64,38 @@ pub(crate) struct Refusal {
 /// Whether the reply to a submission says that its tenant is at a limit or suspended.
 pub(crate) const fn is_throttled(reply: &Reply) -> bool {
     reply.code() == WAIT_CODE
+}
+
+/// What a client can do about a reply for which [`is_throttled`] holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Remedy {
+    /// The submission is larger than a limit itself.
+    Split,
+    /// Retry, after this many seconds if the limit suggests a time.
+    Wait(Option<u64>),
+}
+
+impl Remedy {
+    /// Reads the remedy from the text, because a `Reply` has no other place for it. Returns `None`
+    /// if the reply is not about a tenant's limit or suspension.
+    pub(crate) fn of(reply: &Reply) -> Option<Self> {
+        if !is_throttled(reply) {
+            return None;
+        }
+        let mut bytes = BytesMut::new();
+        reply.write(&mut bytes);
+        let line = String::from_utf8_lossy(bytes.trim_ascii_end());
+        if line.contains(OVERSIZED) {
+            return Some(Self::Split);
+        }
+        if line.ends_with(SUSPENDED) {
+            return Some(Self::Wait(Some(SUSPENDED_WAIT_SECONDS)));
+        }
+        let limit = line.strip_suffix(TRY_LATER).unwrap_or_default();
+        let period = PERIOD_NAMES.into_iter().find(|(name, _)| limit.ends_with(*name));
+        // A rate is counted in tenths of its period, so it gains room at that interval.
+        Some(Self::Wait(period.map(|(_, seconds)| (seconds / 10).max(1))))
+    }
 }
 
 /// The rejections since startup.
