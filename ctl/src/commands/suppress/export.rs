@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use convoy_proto::objects::Suppression;
 use serde_json::json;
 
 use super::progress::Progress;
@@ -62,30 +63,68 @@ pub(super) async fn export(
     let failed = |error: io::Error| Error::Local(format!("{}: {error}", path.display()));
     let (mut file, mut progress) = (NewFile::create(&path).map_err(failed)?, Progress::new());
     let report = move |count| progress.update(|| format!("{} written", counted(count)));
-    let count = match write_csv(&mut download, &mut file, report).await {
+    let written = match write_csv(&mut download, &mut file, report).await {
         Err(Error::Output(error)) => Err(failed(error)),
         written => written,
     }?;
     file.commit().map_err(failed)?;
     let list = list_name(&download.tenant);
-    let message = format!("Wrote {} from {list} to {}.", counted(count), path.display());
-    let data = json!({"file": path.to_string_lossy(), "entries": count});
+    let message = format!("Wrote {} from {list} to {}.", written.text(), path.display());
+    let data = json!({"file": path.to_string_lossy(), "entries": written.entries});
     Ok(output.answer(&CommandOutput { text: String::new(), data, message })?)
 }
 
-/// Writes a list, and returns the number of its entries.
+/// The size of an export. An address can have two entries.
+#[derive(Default)]
+struct Written {
+    addresses: u64,
+    entries: u64,
+}
+
+impl Written {
+    /// Counts a page. The entries of an address are adjacent, and on one page.
+    fn add(&mut self, page: &[Suppression]) {
+        self.addresses += page.chunk_by(|a, b| a.address == b.address).count() as u64;
+        self.entries += page.len() as u64;
+    }
+
+    fn text(&self) -> String {
+        let addresses = counted(self.addresses);
+        if self.entries == self.addresses {
+            return addresses;
+        }
+        format!("{addresses} ({} entries)", self.entries)
+    }
+}
+
+/// Writes a list, and reports the number of addresses after each page.
 async fn write_csv(
     download: &mut Download,
     out: &mut impl Write,
     mut report: impl FnMut(u64),
-) -> Result<u64, Error> {
-    let (mut text, mut count) = (entry::CSV_HEADER.to_owned(), 0);
+) -> Result<Written, Error> {
+    let (mut text, mut written) = (entry::CSV_HEADER.to_owned(), Written::default());
     while let Some(entries) = download.next(MAX_ENTRIES).await? {
         entries.iter().for_each(|entry| entry::push_csv(&mut text, entry));
         out.write_all(text.as_bytes())?;
         text.clear();
-        count += entries.len() as u64;
-        report(count);
+        written.add(&entries);
+        report(written.addresses);
     }
-    Ok(count)
+    Ok(written)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_with_two_entries_counts_once() {
+        let entry = |address: &str| Suppression { address: address.into(), ..Default::default() };
+        let mut written = Written::default();
+        written.add(&["a@x"].map(entry));
+        assert_eq!(written.text(), "1 address");
+        written.add(&["b@x", "b@x", "c@x"].map(entry));
+        assert_eq!(written.text(), "3 addresses (4 entries)");
+    }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use convoy_proto::objects::Suppression;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
 use super::progress::{Progress, TERMINAL_INTERVAL};
@@ -27,9 +27,10 @@ pub(super) async fn import(
     template: Suppression,
 ) -> CommandStatus {
     let tenant = template.tenant.clone();
-    let result = transfer(&mut upload, &file, template).await;
+    let mut respelled = Skipped::default();
+    let result = transfer(&mut upload, &file, template).await.map(|lines| respelled = lines);
     let Upload { changed, unchanged, skipped, .. } = upload;
-    let mut answer = report(&skipped);
+    let mut answer = report(&skipped, &respelled);
     answer.data["changed"] = changed.into();
     answer.data["unchanged"] = unchanged.into();
     answer.message = stored(changed, unchanged, &tenant);
@@ -37,6 +38,11 @@ pub(super) async fn import(
         answer.message += &format!(" Skipped {} line(s).", skipped.count);
     } else if changed + unchanged == 0 {
         answer.message = format!("Nothing was changed: {} has no addresses.", file.display());
+    }
+    if respelled.count > 0 {
+        let count = counted(respelled.count);
+        answer.message +=
+            &format!(" Read {count} with a typographic apostrophe in both spellings.");
     }
     let fault = match result {
         Err(error) if changed + unchanged == 0 => return Err(error),
@@ -53,22 +59,40 @@ pub(super) async fn import(
     Err(output.fail_with(&answer, &fault))
 }
 
-/// Lists the skipped lines.
-fn report(skipped: &Skipped) -> CommandOutput {
-    let lines = || skipped.first.iter();
+/// Lists the skipped lines, and those whose address was also read in another spelling.
+fn report(skipped: &Skipped, respelled: &Skipped) -> CommandOutput {
+    let (mut text, skipped_lines) = listed(skipped);
+    let (notes, respelled_lines) = listed(respelled);
+    text += &notes;
+    let data = json!({
+        "skipped": skipped.count,
+        "skippedLine": skipped_lines,
+        "respelled": respelled.count,
+        "respelledLine": respelled_lines,
+    });
+    CommandOutput::data(text, data)
+}
+
+/// The first of some lines, as text and as data.
+fn listed(noted: &Skipped) -> (String, Vec<Value>) {
+    let lines = || noted.first.iter();
     let mut text: String =
         lines().map(|(line, reason)| format!("line {line}: {}\n", plain(reason))).collect();
-    let unlisted = skipped.count - skipped.first.len() as u64;
+    let unlisted = noted.count - noted.first.len() as u64;
     if unlisted > 0 {
         text += &format!("and {unlisted} more\n");
     }
     let first = Vec::from_iter(lines().map(|(line, why)| json!({"line": line, "reason": why})));
-    CommandOutput::data(text, json!({"skipped": skipped.count, "skippedLine": first}))
+    (text, first)
 }
 
 /// Stores the entries of a file. A separate thread reads it, so that a slow pipe does not stall the
-/// connection.
-async fn transfer(upload: &mut Upload, path: &Path, template: Suppression) -> CommandStatus {
+/// connection. Returns the lines whose address was also read in another spelling.
+async fn transfer(
+    upload: &mut Upload,
+    path: &Path,
+    template: Suppression,
+) -> Result<Skipped, Error> {
     let failed = |error: io::Error| Error::Local(format!("{}: {error}", path.display()));
     let (input, size) = open(path).map_err(failed)?;
     let counters = Arc::new(Counters::default());
@@ -85,9 +109,9 @@ async fn transfer(upload: &mut Upload, path: &Path, template: Suppression) -> Co
         progress.update(|| counters.status(size, upload.changed + upload.unchanged));
     }
     upload.finish().await?;
-    let skipped = ended.await.map_err(io::Error::other).flatten().map_err(failed)?;
+    let (skipped, respelled) = ended.await.map_err(io::Error::other).flatten().map_err(failed)?;
     upload.skipped.merge(skipped);
-    Ok(())
+    Ok(respelled)
 }
 
 /// Opens the input, and returns its size, which is 0 if it is unknown.
@@ -100,12 +124,13 @@ fn open(path: &Path) -> io::Result<(Box<dyn Read + Send>, u64)> {
     Ok((Box::new(file), size))
 }
 
-/// Reads the whole input, sends its entries in sorted batches, and returns the skipped lines.
+/// Reads the whole input, sends its entries in sorted batches, and returns the skipped and the
+/// respelled lines.
 fn read(
     input: Counted,
     template: Suppression,
     batches: &mpsc::Sender<Batch>,
-) -> io::Result<Skipped> {
+) -> io::Result<(Skipped, Skipped)> {
     let counters = Arc::clone(&input.counters);
     let (mut reader, mut sorter) = (ListReader::new(input, template)?, Sorter::new(RUN_BYTES));
     while let Some((line, entry)) = reader.next()? {
@@ -116,7 +141,7 @@ fn read(
     let mut batch = Batch::default();
     sorter.finish(|line, entry| batch.push(line, entry).map_or(Ok(()), send))?;
     send(batch)?;
-    Ok(reader.skipped)
+    Ok((reader.skipped, reader.respelled))
 }
 
 /// How much of the input has been read.

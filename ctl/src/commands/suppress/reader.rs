@@ -22,6 +22,9 @@ use super::transfer::Skipped;
 const QUOTED_CHARS: usize = 60;
 /// The number of characters of a reason or source that are sent. The node keeps fewer.
 const MAX_TEXT_CHARS: usize = 1000;
+/// What word processors and keyboards put in place of an apostrophe.
+const APOSTROPHES: [char; 5] = ['\u{2019}', '\u{2018}', '\u{2bc}', '\u{b4}', '\u{2032}'];
+const YES: [&str; 3] = ["yes", "true", "1"];
 
 pub(super) struct ListReader<'a> {
     lines: Lines<'a>,
@@ -31,6 +34,8 @@ pub(super) struct ListReader<'a> {
     /// The entries of the current line that have not been returned yet.
     found: VecDeque<(u64, Suppression)>,
     pub(super) skipped: Skipped,
+    /// The addresses that were also returned with a plain apostrophe.
+    pub(super) respelled: Skipped,
 }
 
 impl<'a> ListReader<'a> {
@@ -39,7 +44,8 @@ impl<'a> ListReader<'a> {
         let mut lines = Lines::new(input)?;
         let layout =
             Layout::detect(&lines.peek(layout::SAMPLE_LINES)?).map_err(io::Error::other)?;
-        Ok(Self { lines, layout, template, found: VecDeque::new(), skipped: Skipped::default() })
+        let (found, skipped, respelled) = Default::default();
+        Ok(Self { lines, layout, template, found, skipped, respelled })
     }
 
     /// The next entry, with its line number.
@@ -47,11 +53,24 @@ impl<'a> ListReader<'a> {
         while self.found.is_empty() {
             let Some((number, record)) = self.lines.record(self.layout.separator)? else { break };
             match self.entries(number, &record) {
-                Ok(entries) => self.found.extend(entries.into_iter().map(|entry| (number, entry))),
+                Ok(entries) => entries.into_iter().for_each(|entry| self.push(number, entry)),
                 Err(reason) => self.skipped.note(number, reason),
             }
         }
         Ok(self.found.pop_front())
+    }
+
+    /// Queues an entry. A typographic apostrophe is nearly always a mistake, but it is valid under
+    /// SMTPUTF8, so both spellings are suppressed.
+    fn push(&mut self, number: u64, entry: Suppression) {
+        if !entry.address.is_ascii() && entry.address.contains(APOSTROPHES) {
+            let address = entry.address.replace(APOSTROPHES, "'");
+            let (written, plain) = (quoted(&entry.address), quoted(&address));
+            let note = format!("{written} has a typographic apostrophe: also read as {plain}");
+            self.respelled.note(number, note);
+            self.found.push_back((number, Suppression { address, ..entry.clone() }));
+        }
+        self.found.push_back((number, entry));
     }
 
     fn entries(&self, number: u64, record: &str) -> Result<Vec<Suppression>, String> {
@@ -102,12 +121,26 @@ impl<'a> ListReader<'a> {
             // The creation time is only shown, so an unclear one does not cost the entry.
             created_at: cell(header.created).and_then(parse_time).unwrap_or_default(),
             expires_at: cell(header.expires).map_or(Ok(template.expires_at), expiry)?,
-            allows_transactional: cell(header.allows_transactional)
-                .map_or(template.allows_transactional, |cell| {
-                    is_one_of(cell, &["yes", "true", "1"])
-                }),
+            allows_transactional: allows_transactional(header, cells)
+                .unwrap_or(template.allows_transactional),
         })
     }
+}
+
+/// Whether a line allows transactional mail, if it says so. An entry cannot stop transactional mail
+/// alone, so a line that asks for that stops all mail.
+fn allows_transactional(header: &Header, cells: &[Cow<'_, str>]) -> Option<bool> {
+    let cell = |column: Option<usize>| Some(&**cells.get(column?)?).filter(|c| !c.is_empty());
+    if let Some(allows) = cell(header.allows_transactional) {
+        return Some(is_one_of(allows, &YES));
+    }
+    let kind = cell(header.stopped_kind).unwrap_or_default();
+    let is_set = |column: Option<usize>| cell(column).is_some_and(|flag| is_one_of(flag, &YES));
+    if is_one_of(kind, &["transactional"]) || is_set(header.stops_transactional) {
+        return Some(false);
+    }
+    let names = ["non_transactional", "non-transactional", "nontransactional"];
+    (is_one_of(kind, &names) || is_set(header.stops_non_transactional)).then_some(true)
 }
 
 fn expiry(cell: &str) -> Result<Option<u64>, String> {

@@ -29,8 +29,9 @@ const ADDRESS: [&str; 14] = [
 ];
 /// The rank of a column whose title says nothing about addresses.
 const UNNAMED: usize = ADDRESS.len() + 2;
-const REASON: [&str; 6] = ["reason", "description", "error", "comment", "note", "notes"];
-const CREATED: [&str; 4] = ["created", "createdat", "date", "timestamp"];
+const REASON: [&str; 7] =
+    ["unsubreason", "reason", "description", "error", "comment", "note", "notes"];
+const CREATED: [&str; 5] = ["unsubtime", "created", "createdat", "date", "timestamp"];
 const EXPIRES: [&str; 6] =
     ["expires", "expiresat", "expiry", "expirydate", "expiration", "expirationdate"];
 
@@ -53,11 +54,21 @@ pub(super) struct Header {
     pub(super) created: Option<usize>,
     pub(super) expires: Option<usize>,
     pub(super) allows_transactional: Option<usize>,
+    /// SparkPost's `type`: the kind of mail that is stopped.
+    pub(super) stopped_kind: Option<usize>,
+    /// SparkPost's older form of `type`, with a flag for each kind.
+    pub(super) stops_transactional: Option<usize>,
+    pub(super) stops_non_transactional: Option<usize>,
 }
 
 impl Layout {
-    /// Fails if the header does not show which of several columns has the recipients.
+    /// Fails for JSON, and if the header does not show which of several columns has the recipients.
     pub(super) fn detect(sample: &[&str]) -> Result<Self, String> {
+        if is_json(sample) {
+            return Err(
+                "the file is JSON: convert it to CSV, or to one address per line".to_owned()
+            );
+        }
         let best =
             SEPARATORS.into_iter().min_by_key(|separator| Reverse(score(sample, *separator)));
         let separator = best.unwrap_or(',');
@@ -92,6 +103,14 @@ impl Layout {
         }
         found.into_iter().map(|(_, address)| address).collect()
     }
+}
+
+/// Whether the text begins with brackets or braces and then a string. A brace alone is not enough,
+/// because it can begin an address.
+fn is_json(sample: &[&str]) -> bool {
+    let mut text = sample.iter().flat_map(|line| line.chars()).filter(|c| !c.is_whitespace());
+    let opens = |c: char| matches!(c, '[' | '{');
+    text.next().is_some_and(opens) && text.find(|c| !opens(*c)) == Some('"')
 }
 
 /// The addresses in a row, with their columns.
@@ -173,6 +192,9 @@ impl Header {
             created: column(&CREATED),
             expires: column(&EXPIRES),
             allows_transactional: column(&["allowstransactional"]),
+            stopped_kind: column(&["type"]),
+            stops_transactional: column(&["transactional"]),
+            stops_non_transactional: column(&["nontransactional"]),
             titles,
         }
     }

@@ -81,6 +81,9 @@ fn a_file_that_cannot_be_read_is_refused_with_the_cause() {
         (&b"PK\x03\x04\x14\0\0\0\0"[..], ".xlsx"),
         (b"one,two\na@x.example,b@x.example\n", "name that of the recipients"),
         (&long, "line 1 is longer"),
+        (b"[\n  {\n    \"email\": \"a@x.example\"\n  }\n]\n", "the file is JSON"),
+        (b"{\"email\":\"a@x.example\"}\n", "the file is JSON"),
+        (b"[\"a@x.example\"]", "the file is JSON"),
     ] {
         let error = ListReader::new(bytes, Suppression::default()).err().unwrap().to_string();
         assert!(error.contains(cause), "{error}");
@@ -113,4 +116,39 @@ fn an_export_is_safe_for_spreadsheets_and_is_read_back() {
     assert!(!text.contains("\"=") && !text.contains("\n="), "{text}");
     assert_eq!(read(text.as_bytes()), (addresses.map(entry).into(), vec![]), "{text}");
     assert_eq!(read(CSV_HEADER.as_bytes()), (vec![], vec![]));
+}
+
+#[test]
+fn a_typographic_apostrophe_gives_both_spellings_and_a_note() {
+    let text = "{a}@x.example\nO\u{2019}Neil@x.example\n\u{2018}bob@x.example\u{2019}\n";
+    assert_eq!(names(text.as_bytes()), ("{a} o'neil o\u{2019}neil bob".to_owned(), vec![]));
+    let mut reader = ListReader::new(text.as_bytes(), Suppression::default()).unwrap();
+    while reader.next().unwrap().is_some() {}
+    assert_eq!(Vec::from_iter(reader.respelled.first.into_keys()), [2]);
+}
+
+#[test]
+fn sparkpost_columns_decide_about_transactional_mail() {
+    for (titles, cells, expected) in [
+        ("type", "non_transactional", true),
+        ("type", "transactional", false),
+        ("type", "bounce", false),
+        ("transactional,non_transactional", "false,true", true),
+        ("transactional,non_transactional", ",TRUE", true),
+        ("transactional,non_transactional", "true,true", false),
+        ("transactional,non_transactional", "true,false", false),
+        ("transactional", "false", false),
+    ] {
+        let (entries, _) = read(format!("recipient,{titles}\na@x.example,{cells}\n").as_bytes());
+        assert_eq!(entries[0].allows_transactional, expected, "{titles}: {cells}");
+    }
+}
+
+#[test]
+fn mailchimp_columns_give_the_reason_and_the_time() {
+    let text =
+        "Email Address,NOTES,UNSUB_TIME,UNSUB_REASON\na@x.example,n,2024-01-31 14:30:00,SPAM";
+    let (entries, _) = read(text.as_bytes());
+    assert_eq!(entries[0].reason, "SPAM");
+    assert_eq!(Some(entries[0].created_at), parse_time("2024-01-31 14:30:00"));
 }
