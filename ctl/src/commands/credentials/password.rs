@@ -31,7 +31,11 @@ impl Password {
     /// The password, if one was given.
     pub(super) fn plaintext(&self) -> Result<Option<String>, Error> {
         let path = self.password_stdin.then_some(Path::new("-"));
-        path.or(self.password_file.as_deref()).map(read).transpose()
+        let password = path.or(self.password_file.as_deref()).map(read).transpose()?;
+        if let Some(text) = password.as_deref().and_then(warning) {
+            eprintln!("mtactl: warning: {text}");
+        }
+        Ok(password)
     }
 
     /// The hash, if one was given.
@@ -41,6 +45,11 @@ impl Password {
             given => Ok(given.map(str::to_owned)),
         }
     }
+}
+
+fn warning(password: &str) -> Option<&'static str> {
+    let text = "the line ends in white space, which is part of the password";
+    password.ends_with(char::is_whitespace).then_some(text)
 }
 
 fn read(path: &Path) -> Result<String, Error> {
@@ -56,16 +65,18 @@ fn read(path: &Path) -> Result<String, Error> {
     single_line(io::stdin()).map_err(|why| Error::Local(format!("standard input: {why}")))
 }
 
-/// The content without a byte order mark and final line breaks. Spaces belong to the password.
+/// The content without a byte order mark and final blank lines. Spaces belong to the password.
 fn single_line(input: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
     if input.take(MAX_BYTES).read_to_end(&mut bytes)? as u64 == MAX_BYTES {
         return Err(io::Error::other("it is too long for a password"));
     }
     let text = std::str::from_utf8(&bytes).map_err(|_| io::Error::other("it is not UTF-8"))?;
-    match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+    let text = text.trim_start_matches('\u{feff}');
+    let (first, rest) = text.split_once(['\r', '\n']).unwrap_or((text, ""));
+    match first {
+        _ if !rest.trim().is_empty() => Err(io::Error::other("it has more than one line")),
         "" => Err(io::Error::other("it is empty")),
-        line if line.contains(['\r', '\n']) => Err(io::Error::other("it has more than one line")),
         line => Ok(line.to_owned()),
     }
 }
@@ -73,6 +84,14 @@ fn single_line(input: impl Read) -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_blank_last_line_is_ignored_and_trailing_spaces_get_a_warning() {
+        for (content, password, warns) in [("a b\n  \n\t", "a b", false), ("a \r\n ", "a ", true)] {
+            assert_eq!(single_line(content.as_bytes()).unwrap(), password);
+            assert_eq!(warning(password).is_some(), warns);
+        }
+    }
 
     #[test]
     fn a_password_is_exactly_one_line() {

@@ -44,6 +44,7 @@ fn resolve_section(section: &mut Checked, files: &dyn Files, diagnostics: &mut D
             section.invalid_directives.insert(row.name);
             return false;
         };
+        warn_if_padded(setting, &value, diagnostics);
         setting.row = row;
         setting.values = vec![value];
         if !row.repeats && !resolved.contains(&name) {
@@ -93,17 +94,28 @@ fn read(setting: &Setting, place: Place, files: &dyn Files) -> Result<Value, Dia
     Ok(Value::Text(secret.to_owned()))
 }
 
-/// The content without a byte order mark and final line breaks. Spaces belong to the secret.
+/// The content without a byte order mark and final blank lines. Spaces belong to the secret.
 fn single_line(content: &[u8]) -> Result<&str, &'static str> {
     if content.len() > MAX_SECRET_BYTES {
         return Err("is larger than 16 KiB");
     }
     let text = std::str::from_utf8(content).map_err(|_| "is not UTF-8")?;
-    match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+    let text = text.trim_start_matches('\u{feff}');
+    let (first, rest) = text.split_once(['\r', '\n']).unwrap_or((text, ""));
+    match first {
+        _ if !rest.trim().is_empty() => Err("has more than one line"),
         "" => Err("is empty"),
-        line if line.contains(['\r', '\n']) => Err("has more than one line"),
         line if line.contains(char::is_control) => Err("contains a control character"),
         line => Ok(line),
+    }
+}
+
+/// Trailing spaces are invisible in an editor, and rarely meant.
+fn warn_if_padded(setting: &Setting, value: &Value, diagnostics: &mut Diagnostics) {
+    if matches!(value, Value::Text(secret) if secret.ends_with(char::is_whitespace)) {
+        let name = setting.text(0).unwrap_or_default();
+        let message = format!("{name} ends in white space, which is part of the secret");
+        diagnostics.push(Diagnostic::warning(setting.at(0), message));
     }
 }
 

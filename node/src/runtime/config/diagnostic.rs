@@ -15,6 +15,12 @@ pub(crate) fn unreadable(
     let named = config.file_positions.iter().rfind(|file| file.directive == directive);
     let position = named.map(|file| file.position.clone());
     let shown = path.display().to_string();
-    let (message, width) = (format!("{shown}: {failed}"), shown.chars().count().max(1));
+    let message = match std::path::absolute(path) {
+        Ok(resolved) if path.is_relative() => {
+            format!("{shown}: {failed}; from the working directory, this is {}", resolved.display())
+        }
+        _ => format!("{shown}: {failed}"),
+    };
+    let width = shown.chars().count().max(1);
     Diagnostic { severity: Severity::Error, message, position, width, help: None }
 }

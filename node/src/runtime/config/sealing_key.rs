@@ -69,6 +69,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_missing_file_with_a_relative_name_is_shown_with_its_whole_path() {
+        let found = load(&mut Config::from_text(&format!("{DIRECTIVE} missing.key")).unwrap());
+        let resolved = std::path::absolute("missing.key").unwrap().display().to_string();
+        assert!(found[0].message.ends_with(&resolved), "{found:?}");
+    }
+
+    #[test]
     fn an_unusable_file_is_an_error_and_an_exposed_one_a_warning() {
         let directory = tempfile::tempdir().unwrap();
         let key = "ab".repeat(32);

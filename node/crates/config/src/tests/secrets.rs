@@ -152,3 +152,15 @@ fn tokens_in_urls_are_not_shown() {
         assert!(!errors.contains("hunter2"), "{errors}");
     }
 }
+
+#[test]
+fn a_blank_last_line_is_ignored_and_trailing_spaces_get_a_warning() {
+    for (content, used, warns) in [("a b\n  \n\t", "a b", false), ("a \r\n ", "a ", true)] {
+        let files = node(&user("password-file pw"), &[("pw", content)]);
+        let loaded = load(Path::new("config"), &files);
+        let text = printed(&loaded.diagnostics);
+        assert_eq!(text.contains("pw ends in white space"), warns, "{text}");
+        let method = UserMethod::Password(used.to_owned());
+        assert_eq!(loaded.config.unwrap().users["ann"].method, method);
+    }
+}
