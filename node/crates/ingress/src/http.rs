@@ -52,7 +52,7 @@ use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 use tracing::{error, info};
 
-use self::credential::{Credential, KeyError, authenticate};
+use self::credential::{Credential, KeyError, authenticate, lapsed_key};
 use self::response::{ApiError, ApiResponse};
 use self::storing::{Job, KEY_CONFLICT, NotStored, Stored, keyed_request};
 use self::transmission::{RequestParser, Transmission};
@@ -324,8 +324,14 @@ impl ApiConnection {
         if !is_locked {
             failures.record(monotonic(), self.client, rate);
         }
-        let reason = if is_locked { Reason::LockedOut } else { Reason::Invalid };
-        login::failed(Protocol::Api, self.client, None, reason);
+        let lapsed =
+            key.ok().and_then(|key| lapsed_key(config, &self.shared.directory, key.as_bytes()));
+        let reason = match &lapsed {
+            Some(key) => Reason::of_lapsed_key(key.is_revoked),
+            None if is_locked => Reason::LockedOut,
+            None => Reason::Invalid,
+        };
+        login::failed(Protocol::Api, self.client, lapsed.as_ref().map(|key| &*key.name), reason);
         tokio::time::sleep(FAILURE_DELAY).await;
         let description = error.description().to_owned();
         let fault = ApiError { message: "forbidden", description, code: 403 };

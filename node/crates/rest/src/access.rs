@@ -10,7 +10,7 @@ use convoy_admin::web::Client;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Peer, Role};
 use convoy_proto::objects::{ApiKey, Scope};
-use convoy_state::meta::directory::Directory;
+use convoy_state::meta::directory::{Directory, LapsedKey};
 
 use crate::error::{ErrorCode, Result};
 
@@ -114,6 +114,12 @@ impl Caller {
         request.extensions_mut().insert(peer);
         request
     }
+}
+
+/// The revoked or expired key whose token a request carries.
+pub(crate) fn lapsed_key(directory: &Directory, headers: &HeaderMap) -> Option<LapsedKey> {
+    let token = bearer_token(headers.get(AUTHORIZATION)?.to_str().ok()?)?;
+    directory.lapsed_key(token.as_bytes(), Timestamp::now())
 }
 
 /// Whether the connection protects a token. A network with the level `admin` is trusted already,

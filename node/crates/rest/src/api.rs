@@ -19,7 +19,7 @@ use hyper::body::Incoming;
 use tokio::time::timeout;
 use tower::ServiceExt as _;
 
-use crate::access::Key;
+use crate::access::{Key, lapsed_key};
 use crate::error::{Error, ErrorCode, Result};
 use crate::routes;
 use crate::services::Services;
@@ -74,6 +74,10 @@ impl Api {
             && client.role.is_some()
             && !head.headers.contains_key(AUTHORIZATION);
         let key = (!is_open).then(|| Key::authenticate(&self.directory, &head.headers, client));
+        let lapsed = match key {
+            Some(Err(_)) => lapsed_key(&self.directory, &head.headers),
+            _ => None,
+        };
         let limits = match key {
             Some(Ok(_)) => (MAX_BODY_BYTES, self.body_timeout),
             _ => ANONYMOUS_BODY_LIMITS,
@@ -93,6 +97,9 @@ impl Api {
         };
         let (mut head, body) = response.into_parts();
         head.headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        if let Some(lapsed) = lapsed {
+            head.extensions.insert(lapsed);
+        }
         if is_unread {
             head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }

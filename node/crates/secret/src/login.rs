@@ -42,8 +42,10 @@ pub enum Reason {
     Invalid,
     /// There is no user of that name.
     UnknownUser,
-    /// The user is revoked.
+    /// The user or API key is revoked.
     Revoked,
+    /// The API key has expired.
+    Expired,
     /// The user's stored credential cannot verify the SASL mechanism.
     Mechanism,
     /// The client has failed too often, so its credentials were not checked.
@@ -53,10 +55,11 @@ pub enum Reason {
 }
 
 impl Reason {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Invalid,
         Self::UnknownUser,
         Self::Revoked,
+        Self::Expired,
         Self::Mechanism,
         Self::LockedOut,
         Self::Unavailable,
@@ -67,10 +70,17 @@ impl Reason {
             Self::Invalid => "invalid",
             Self::UnknownUser => "unknown-user",
             Self::Revoked => "revoked",
+            Self::Expired => "expired",
             Self::Mechanism => "mechanism",
             Self::LockedOut => "locked-out",
             Self::Unavailable => "unavailable",
         }
+    }
+
+    /// The reason for a genuine API key that is no longer valid.
+    #[must_use]
+    pub const fn of_lapsed_key(is_revoked: bool) -> Self {
+        if is_revoked { Self::Revoked } else { Self::Expired }
     }
 
     /// Whether the credentials were checked and refused.
@@ -110,8 +120,13 @@ pub fn counts() -> Vec<(&'static str, &'static str, u64)> {
         (protocol.name(), reason.name(), count)
     };
     let all = Protocol::ALL.into_iter().flat_map(|protocol| Reason::ALL.map(|r| (protocol, r)));
-    let is_possible = |(protocol, reason): &(Protocol, Reason)| {
-        *protocol == Protocol::Smtp || matches!(reason, Reason::Invalid | Reason::LockedOut)
+    let is_possible = |(protocol, reason): &(Protocol, Reason)| match reason {
+        Reason::Invalid | Reason::LockedOut => true,
+        Reason::Revoked => *protocol != Protocol::Monitor,
+        Reason::Expired => *protocol == Protocol::Api,
+        Reason::UnknownUser | Reason::Mechanism | Reason::Unavailable => {
+            *protocol == Protocol::Smtp
+        }
     };
     all.filter(is_possible).map(|(protocol, reason)| count(protocol, reason)).collect()
 }
@@ -130,6 +145,19 @@ mod tests {
              user=\"a??login?failed:?client=192.0.2.9??\""
         );
         assert!(line(Protocol::Smtp, client, Some(&"a".repeat(9000)), Reason::Invalid).len() < 256);
+    }
+
+    #[test]
+    fn a_lapsed_key_is_logged_like_a_user_and_counted() {
+        for (is_revoked, word) in [(true, "revoked"), (false, "expired")] {
+            let (client, reason) =
+                (IpAddr::from([192, 0, 2, 1]), Reason::of_lapsed_key(is_revoked));
+            assert_eq!(
+                line(Protocol::Api, client, Some("shop"), reason),
+                format!("login failed: client=192.0.2.1 protocol=api reason={word} user=\"shop\"")
+            );
+            assert!(counts().contains(&("api", word, 0)));
+        }
     }
 
     #[test]

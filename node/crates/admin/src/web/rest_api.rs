@@ -11,6 +11,7 @@ use convoy_base::clock::monotonic;
 use convoy_base::id::Role;
 use convoy_secret::lockout::Lockout;
 use convoy_secret::login::{self, Protocol, Reason};
+use convoy_state::meta::directory::LapsedKey;
 use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -42,7 +43,8 @@ pub struct Client {
 pub trait RestPort: Send + Sync + 'static {
     /// Handles one request. The implementation limits the size of the body and the time to read it.
     /// It answers a wrong token with 401, or with 429 if the client has failed too often. The
-    /// listener adds `Retry-After` to a 429.
+    /// listener adds `Retry-After` to a 429. A [`LapsedKey`] among the extensions of a 401 is
+    /// named in the log.
     fn answer(
         &self,
         request: Request<Incoming>,
@@ -87,7 +89,9 @@ impl Mount for MountedApi {
             let (method, uri) = (request.method().clone(), request.uri().clone());
             let mut response = self.api.answer(request, client).await;
             if has_token && response.status() == StatusCode::UNAUTHORIZED {
-                login::failed(Protocol::Api, address, None, Reason::Invalid);
+                let key = response.extensions().get::<LapsedKey>();
+                let reason = key.map_or(Reason::Invalid, |k| Reason::of_lapsed_key(k.is_revoked));
+                login::failed(Protocol::Api, address, key.map(|key| &*key.name), reason);
                 self.failures.record(monotonic(), address, rate);
             } else if response.status() == StatusCode::TOO_MANY_REQUESTS {
                 login::failed(Protocol::Api, address, None, Reason::LockedOut);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use convoy_base::clock::Timestamp;
 use convoy_config::settings::Config;
 use convoy_proto::objects::Scope;
-use convoy_state::meta::directory::Directory;
+use convoy_state::meta::directory::{Directory, LapsedKey};
 use convoy_state::sharing::BodyOwner;
 
 use crate::submission::sharing::Submitter;
@@ -41,14 +41,7 @@ pub(super) fn authenticate(
     directory: &Directory,
     field: &[u8],
 ) -> Result<Credential, KeyError> {
-    let token = match field.split_at_checked("bearer ".len()) {
-        Some((scheme, token))
-            if scheme.eq_ignore_ascii_case(b"bearer ") && !config.api.admits(field) =>
-        {
-            token.trim_ascii()
-        }
-        _ => field,
-    };
+    let token = token_in(config, field);
     let owner = Submitter::ApiKey(token).body_owner();
     if config.api.admits(token) {
         return Ok(Credential { owner, tenant: None });
@@ -59,4 +52,24 @@ pub(super) fn authenticate(
         return Err(KeyError::NoScope);
     }
     Ok(Credential { owner, tenant: (!key.tenant.is_empty()).then(|| key.tenant.as_str().into()) })
+}
+
+/// The revoked or expired key in the value of an `Authorization` field.
+pub(super) fn lapsed_key(
+    config: &Config,
+    directory: &Directory,
+    field: &[u8],
+) -> Option<LapsedKey> {
+    directory.lapsed_key(token_in(config, field), Timestamp::now())
+}
+
+fn token_in<'a>(config: &Config, field: &'a [u8]) -> &'a [u8] {
+    match field.split_at_checked("bearer ".len()) {
+        Some((scheme, token))
+            if scheme.eq_ignore_ascii_case(b"bearer ") && !config.api.admits(field) =>
+        {
+            token.trim_ascii()
+        }
+        _ => field,
+    }
 }

@@ -2,6 +2,7 @@
 
 use convoy_admin::web::Client;
 use convoy_base::id::Role;
+use convoy_state::meta::directory::LapsedKey;
 
 use super::{LOCAL, Site, request};
 
@@ -99,4 +100,16 @@ async fn a_tenants_key_is_not_shown_global_entries() {
     assert_eq!(own["entries"][0]["tenant"], "acme");
     let all = site.ask("suppress", "GET /suppressions/a@b?tenant=acme").await.body;
     assert_eq!(all["entries"].as_array().unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn the_listener_learns_which_key_is_revoked_or_has_expired() {
+    let site = Site::new();
+    for (name, is_revoked) in [("revoked", Some(true)), ("expired", Some(false)), ("other", None)] {
+        let bearer = format!("Bearer {name}");
+        let asked = request("GET /status", &[("authorization", bearer.as_str())]);
+        let response = site.api.respond(asked, LOCAL).await;
+        let expected = is_revoked.map(|is_revoked| LapsedKey { name: name.to_owned(), is_revoked });
+        assert_eq!(response.extensions().get::<LapsedKey>(), expected.as_ref());
+    }
 }

@@ -94,6 +94,19 @@ pub struct Directory {
     applied: watch::Sender<u64>,
 }
 
+/// An API key that is no longer valid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LapsedKey {
+    /// The name of the key.
+    pub name: String,
+    /// Whether the key is revoked. Otherwise it has expired.
+    pub is_revoked: bool,
+}
+
+fn is_valid(key: &ApiKey, now: Timestamp) -> bool {
+    !key.revoked && key.expires_at.is_none_or(|end| now.0 < end)
+}
+
 impl Directory {
     /// The object called `name`.
     #[must_use]
@@ -131,8 +144,16 @@ impl Directory {
     pub fn authenticate(&self, token: &[u8], now: Timestamp) -> Option<Arc<Entry<ApiKey>>> {
         let hash = token_hash(token);
         let entry = self.contents.read().tokens.get(&hash).cloned()?;
+        is_valid(&entry.value, now).then_some(entry)
+    }
+
+    /// The API key that has this token, if it is revoked or has expired.
+    #[must_use]
+    pub fn lapsed_key(&self, token: &[u8], now: Timestamp) -> Option<LapsedKey> {
+        let hash = token_hash(token);
+        let entry = self.contents.read().tokens.get(&hash).cloned()?;
         let key = &entry.value;
-        (!key.revoked && key.expires_at.is_none_or(|end| now.0 < end)).then_some(entry)
+        (!is_valid(key, now)).then(|| LapsedKey { name: key.name.clone(), is_revoked: key.revoked })
     }
 
     /// A tenant's DKIM keys for exactly this domain, in any state, in order of their selectors.
