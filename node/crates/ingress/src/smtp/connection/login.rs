@@ -37,9 +37,11 @@ impl Connection {
         match reason {
             Reason::LockedOut => AuthResult::Locked,
             Reason::Unavailable => AuthResult::Unavailable,
-            Reason::Invalid | Reason::UnknownUser | Reason::Revoked | Reason::Mechanism => {
-                AuthResult::Refused
-            }
+            Reason::Invalid
+            | Reason::UnknownUser
+            | Reason::Revoked
+            | Reason::Expired
+            | Reason::Mechanism => AuthResult::Refused,
         }
     }
 
