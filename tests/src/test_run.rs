@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::certificates::TestCa;
@@ -31,6 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const RECENT: Duration = Duration::from_millis(1500);
 /// How long another node may take to take over.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
+/// After this time, the accounting files are checked for whether any mail is left to take over.
+const USUAL_TAKEOVER: Duration = Duration::from_secs(5);
 /// How long replicas of the accounting files may take to converge.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -243,8 +245,8 @@ impl TestRun {
     }
 
     /// Measures the failover time: from the kill until another node delivers a message that the
-    /// killed node had just accepted but not yet delivered. Returns `None` if it had nothing to
-    /// deliver.
+    /// killed node had just accepted but not yet delivered. Returns `None` if it left nothing
+    /// to deliver.
     ///
     /// # Errors
     ///
@@ -285,7 +287,15 @@ impl TestRun {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(TAKEOVER_TIMEOUT, resumed).await.context("no node took over").map(Some)
+        if let Ok(took) = timeout(USUAL_TAKEOVER, resumed).await {
+            return Ok(Some(took));
+        }
+        // The mail may have bounced, or the node may have delivered it just before it ended.
+        let theirs: Vec<Sent> = sent.iter().filter(by_victim).cloned().collect();
+        let unfinished = self.wait_for_rows(&theirs, TAKEOVER_TIMEOUT).await;
+        let took = self.receiver_log.first_accepted(killed, wanted).map(|at| at - killed);
+        ensure!(took.is_some() || unfinished.is_disjoint(&waiting), "no node took over");
+        Ok(took)
     }
 
     /// Waits until every accepted recipient has an accounting row. Returns those that still have
