@@ -27,6 +27,7 @@ pub mod source;
 pub mod statistics;
 pub mod systems;
 pub mod target;
+mod tenant_keys;
 pub mod testbed;
 pub mod traffic;
 pub mod usage;

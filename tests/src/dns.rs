@@ -23,7 +23,7 @@ pub enum Entry {
     Address(Ipv4Addr),
     /// MX hosts with their preferences; `.` is the null MX.
     Mx(Vec<(u16, &'static str)>),
-    /// A TXT record of at most 255 bytes.
+    /// A TXT record.
     Text(&'static str),
     /// A PTR record with this host name.
     Pointer(&'static str),
@@ -31,7 +31,8 @@ pub enum Entry {
     Broken,
 }
 
-/// Serves `zone` on a free loopback port for as long as the runtime lives.
+/// Serves `zone` on a free loopback port for as long as the runtime lives. A first label `*` in the
+/// zone matches any one label.
 ///
 /// # Errors
 ///
@@ -65,7 +66,8 @@ fn answer(packet: &[u8], zone: &HashMap<&'static str, Entry>) -> Option<Vec<u8>>
     }
     let kind = u16::from_be_bytes([*packet.get(at)?, *packet.get(at + 1)?]);
     let question = packet.get(12..at + 4)?;
-    let entry = zone.get(labels.join(".").as_str());
+    let wildcard = format!("*.{}", labels.get(1..).unwrap_or_default().join("."));
+    let entry = zone.get(labels.join(".").as_str()).or_else(|| zone.get(wildcard.as_str()));
     let records: Vec<Vec<u8>> = match (entry, kind) {
         (Some(Entry::Address(address)), TYPE_A) => vec![address.octets().to_vec()],
         (Some(Entry::Mx(hosts)), TYPE_MX) => hosts.iter().map(mx_data).collect(),
@@ -95,8 +97,11 @@ fn answer(packet: &[u8], zone: &HashMap<&'static str, Entry>) -> Option<Vec<u8>>
 }
 
 fn text_data(text: &str) -> Vec<u8> {
-    let mut data = vec![u8::try_from(text.len()).unwrap_or(u8::MAX)];
-    data.extend(text.bytes().take(255));
+    let mut data = Vec::new();
+    for string in text.as_bytes().chunks(255) {
+        data.push(u8::try_from(string.len()).unwrap_or(u8::MAX));
+        data.extend(string);
+    }
     data
 }
 

@@ -46,6 +46,8 @@ pub struct Workload {
     pub rate_limit: Option<u32>,
     /// Further lines for Convoy's configuration.
     pub lines: &'static str,
+    /// Whether Convoy needs what replicated DKIM keys depend on: a sealing key and their DNS records.
+    pub has_tenant_keys: bool,
 }
 
 /// What the messages of a workload contain.

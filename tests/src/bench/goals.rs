@@ -77,6 +77,10 @@ const GOALS: &[(&str, &[Row])] = &[
         &[("% of the rate without tenants", Convoy, Absolute(Metric::BaselineRate), AtLeast(90.0))],
     ),
     (
+        "tenants-signed",
+        &[("% of the rate without tenants", Convoy, Absolute(Metric::BaselineRate), AtLeast(90.0))],
+    ),
+    (
         "suppression",
         &[
             ("import of 10 million, s", Convoy3, Absolute(Metric::LoadTime), AtMost(180.0)),

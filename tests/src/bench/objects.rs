@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::flow::{MIB, Workload, measure};
 use super::results::{Metric, Sample};
 use super::source::{Amount, Load, send};
+use super::tenant_keys;
 use super::testbed::Testbed;
 use crate::node::program;
 use crate::objects::Objects;
@@ -51,12 +52,12 @@ impl Logins {
 /// Measures mail from the users of many tenants. In the baseline, the same users have no tenant.
 pub(super) async fn tenants(stage: &Testbed<'_>, workload: &Workload) -> Result<Sample> {
     let began = Instant::now();
-    create_customers(stage, true).await?;
+    create_customers(stage, true, workload.has_tenant_keys).await?;
     let took = began.elapsed();
     let load =
         |stage: &Testbed<'_>| Ok(Load { logins: Some(Arc::default()), ..stage.load(workload)? });
     let compared = async |baseline: &mut Testbed<'_>| {
-        create_customers(baseline, false).await?;
+        create_customers(baseline, false, false).await?;
         compare(stage, baseline, load).await
     };
     let mut sample = stage.run_second_instance(workload, compared).await?;
@@ -64,7 +65,7 @@ pub(super) async fn tenants(stage: &Testbed<'_>, workload: &Workload) -> Result<
     Ok(sample)
 }
 
-async fn create_customers(stage: &Testbed<'_>, with_tenants: bool) -> Result<()> {
+async fn create_customers(stage: &Testbed<'_>, with_tenants: bool, with_keys: bool) -> Result<()> {
     let node = Objects::connect(node_directory(stage)?, Duration::from_secs(60)).await?;
     let mut clients = JoinSet::new();
     for first in 0..CLIENTS {
@@ -72,6 +73,10 @@ async fn create_customers(stage: &Testbed<'_>, with_tenants: bool) -> Result<()>
         clients.spawn(async move {
             for number in (first..TENANTS).step_by(CLIENTS as usize) {
                 create_customer(&node, number, with_tenants).await?;
+                for key in (0..KEYS_PER_TENANT).filter(|_| with_keys) {
+                    let (tenant, selector) = (format!("t{number}"), format!("t{number}-{key}"));
+                    tenant_keys::import(&node, &tenant, &selector).await?;
+                }
             }
             anyhow::Ok(())
         });

@@ -159,6 +159,7 @@ fn default_workload() -> Workload {
         receivers: Receivers::OneWithEcdsa,
         rate_limit: None,
         lines: "",
+        has_tenant_keys: false,
     }
 }
 
@@ -211,8 +212,8 @@ pub fn scenarios() -> Vec<Scenario> {
     groups.into_iter().flat_map(|group| group()).collect()
 }
 
-fn campaign_scenarios() -> Vec<Scenario> {
-    let plain = || Workload {
+fn campaign_workload() -> Workload {
+    Workload {
         content: Content::Campaign(Form::Plain),
         sizes: vec![60_000],
         domains: 2000,
@@ -220,19 +221,22 @@ fn campaign_scenarios() -> Vec<Scenario> {
         amount: seconds(5),
         receivers: Receivers::OneWithRsa,
         ..default_workload()
-    };
+    }
+}
+
+fn campaign_scenarios() -> Vec<Scenario> {
     let one = |name, about, workload| Scenario {
         method: Method::Campaign,
         systems: SERVERS,
         ..Scenario::new(name, about, workload)
     };
-    let form = |form| Workload { content: Content::Campaign(form), ..plain() };
+    let form = |form| Workload { content: Content::Campaign(form), ..campaign_workload() };
     // Deferred mail leaves a tail of a few seconds, which must not dominate the run.
-    let mut slow = Workload { amount: seconds(15), ..plain() };
+    let mut slow = Workload { amount: seconds(15), ..campaign_workload() };
     slow.target.policy.delay = Duration::from_millis(200)..=Duration::from_millis(200);
     slow.target.policy.defer_messages = 0.05;
     let merge = Workload { sessions: 4, recipients: 500, ..form(Form::Merge) };
-    let hops = Workload { receivers: Receivers::EachWithRsa, ..plain() };
+    let hops = Workload { receivers: Receivers::EachWithRsa, ..campaign_workload() };
     let about = "a signed 60 KB newsletter with personal links, 50 sessions, 2,000 domains";
     vec![
         Scenario {
@@ -240,7 +244,7 @@ fn campaign_scenarios() -> Vec<Scenario> {
             rounds: 3,
             quick: Some(seconds(2)),
             // The first seconds go to opening connections, which must not dominate the run.
-            ..one("campaign", about, Workload { amount: seconds(20), ..plain() })
+            ..one("campaign", about, Workload { amount: seconds(20), ..campaign_workload() })
         },
         one("campaign-qp", "the campaign in quoted-printable", form(Form::QuotedPrintable)),
         one("campaign-slow", "the campaign, with replies after 200 ms and 5 % deferrals", slow),
@@ -293,6 +297,8 @@ fn domain_scenarios() -> Vec<Scenario> {
 fn object_scenarios() -> Vec<Scenario> {
     let workload = || Workload { amount: seconds(5), ..default_workload() };
     let logins = Workload { per_connection: Some(10), ..workload() };
+    let signed =
+        Workload { per_connection: Some(10), has_tenant_keys: true, ..campaign_workload() };
     // A million recipients are still queued at the end.
     let newsletter = Workload {
         sizes: vec![KIB],
@@ -307,6 +313,12 @@ fn object_scenarios() -> Vec<Scenario> {
             method: Method::Tenants,
             systems: &[System::Convoy],
             ..Scenario::new("tenants", "10,000 tenants with limits, and 50,000 API keys", logins)
+        }
+        .on_request(),
+        Scenario {
+            method: Method::Tenants,
+            systems: &[System::Convoy],
+            ..Scenario::new("tenants-signed", "the campaign, with 50,000 DKIM keys as well", signed)
         }
         .on_request(),
         Scenario {

@@ -15,6 +15,7 @@ use super::results::Sample;
 use super::source::{Amount, Generator, Load, send};
 use super::systems::{Running, System, SystemSetup};
 use super::target::Target;
+use super::tenant_keys;
 use crate::certificates::{TestCa, client_config};
 use crate::cluster::fresh_directory;
 use crate::signature;
@@ -118,6 +119,10 @@ impl Bench {
             Target::start(&counters, tls, workload.target.clone(), campaign.clone()).await?;
         let hops = if workload.receivers == Receivers::EachWithRsa { workload.domains } else { 0 };
         let directory = fresh_directory(&self.directory.join(directory).display().to_string())?;
+        let mut lines = [vec![workload.lines.to_owned()], self.lines.clone()].concat();
+        if workload.has_tenant_keys {
+            lines.push(tenant_keys::prepare(&directory).await?);
+        }
         let setting = SystemSetup {
             directory: directory.clone(),
             certificate: self.certificate.clone(),
@@ -128,7 +133,7 @@ impl Bench {
             reply_delay: *workload.target.policy.delay.end(),
             rate_limit: workload.rate_limit,
             peers: self.peers.clone(),
-            lines: [vec![workload.lines.to_owned()], self.lines.clone()].concat(),
+            lines,
         };
         let running = system.start(&setting).await?;
         let mut stage =

@@ -27,8 +27,10 @@ pub(super) async fn import(
     template: Suppression,
 ) -> CommandStatus {
     let tenant = template.tenant.clone();
-    let mut respelled = Skipped::default();
-    let result = transfer(&mut upload, &file, template).await.map(|lines| respelled = lines);
+    let (respelled, result) = match transfer(&mut upload, &file, template).await {
+        Ok(respelled) => (respelled, Ok(())),
+        Err(error) => (Skipped::default(), Err(error)),
+    };
     let Upload { changed, unchanged, skipped, .. } = upload;
     let mut answer = report(&skipped, &respelled);
     answer.data["changed"] = changed.into();
