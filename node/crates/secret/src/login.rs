@@ -90,10 +90,15 @@ impl Reason {
     }
 }
 
+/// Counts a failed login of a client without an IP address that could be banned.
+pub fn count(protocol: Protocol, reason: Reason) {
+    COUNTS[protocol as usize][reason as usize].fetch_add(1, Ordering::Relaxed);
+}
+
 /// Counts a failed login, and logs it if the credentials were refused. Attempts during a lockout
 /// are not logged, so that a client cannot fill the log.
 pub fn failed(protocol: Protocol, client: IpAddr, user: Option<&str>, reason: Reason) {
-    COUNTS[protocol as usize][reason as usize].fetch_add(1, Ordering::Relaxed);
+    count(protocol, reason);
     if reason.is_refusal() {
         tracing::warn!("{}", line(protocol, client, user, reason));
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use convoy_config::settings::Config;
 use convoy_proto::objects::Tenant;
 use convoy_proto::submission::{RejectedRecipient, SubmitReply, SubmitRequest};
+use convoy_secret::login::{self, Protocol, Reason};
 use convoy_smtp::reply::Reply;
 use convoy_state::idempotency::KeyedRequest;
 use convoy_state::model::SubmitError;
@@ -17,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 pub use self::body::GrpcBody;
-use super::credential::{Credential, KeyError, authenticate};
+use super::credential::{Credential, KeyError, authenticate, lapsed_key};
 use super::response::{ApiError, reply_line};
 use super::storing::{Job, KEY_CONFLICT, NotStored, Stored, keyed_request};
 use super::transmission::RequestParser;
@@ -77,14 +78,21 @@ impl From<Reply> for GrpcRefusal {
 }
 
 impl Ingress {
-    /// Checks the `authorization` metadata of a call whose request has not been read yet.
+    /// Checks the `authorization` metadata of a call whose request has not been read yet. A refusal
+    /// counts as a failed login.
     ///
     /// # Errors
     ///
     /// Fails unless the key may submit mail.
     pub fn check_api_key(&self, field: &[u8]) -> Result<(), GrpcRefusal> {
         let config = self.shared.config.load_full();
-        authenticate(&config, &self.shared.directory, field).map(drop).map_err(key_refusal)
+        let Err(error) = authenticate(&config, &self.shared.directory, field) else {
+            return Ok(());
+        };
+        let lapsed = lapsed_key(&config, &self.shared.directory, field);
+        let reason = lapsed.map_or(Reason::Invalid, |key| Reason::of_lapsed_key(key.is_revoked));
+        login::count(Protocol::Api, reason);
+        Err(key_refusal(error))
     }
 
     /// Stores a message that was submitted over gRPC. Once storing has begun, it continues even if

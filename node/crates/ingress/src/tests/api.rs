@@ -242,7 +242,10 @@ fn a_grpc_key_is_checked_without_the_request() {
     system(async {
         let node = start(&Arc::default(), "");
         assert_eq!(node.check_api_key(b"Bearer one"), Ok(()));
+        let failed_logins = || convoy_secret::login::counts().iter().map(|n| n.2).sum::<u64>();
+        let before = failed_logins();
         assert!(matches!(node.check_api_key(b"wrong"), Err(GrpcRefusal::Unauthenticated(_))));
+        assert!(failed_logins() > before);
         assert!(matches!(node.check_api_key(b"list"), Err(GrpcRefusal::PermissionDenied(_))));
     });
 }
