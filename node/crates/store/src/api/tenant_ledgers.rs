@@ -11,6 +11,7 @@ use convoy_proto::peer::{TenantLedgerReply, TenantLedgerRequest};
 use convoy_state::api::{MESSAGE_BYTES, TenantLedger};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use tonic::Status;
 
 use crate::queue::Queue;
 
@@ -18,12 +19,15 @@ use crate::queue::Queue;
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node is not asked after a timeout, so that it does not delay every submission.
 const SKIP_PERIOD: Duration = Duration::from_secs(5);
+/// The minimum time between two warnings about the same node.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// This node's ledger, and the nodes whose ledgers do not answer.
 #[derive(Default)]
 pub(crate) struct Ledgers {
     local: Mutex<Option<Arc<dyn TenantLedger>>>,
     skipped_until: Mutex<HashMap<NodeId, Instant>>,
+    warned_at: Mutex<HashMap<NodeId, Instant>>,
 }
 
 impl Ledgers {
@@ -45,6 +49,15 @@ impl Ledgers {
         let is_due = *until <= now;
         if is_due {
             *until = now + SKIP_PERIOD;
+        }
+        is_due
+    }
+
+    fn is_warning_due(&self, node: NodeId, now: Instant) -> bool {
+        let mut warned_at = self.warned_at.lock();
+        let is_due = warned_at.get(&node).is_none_or(|at| *at + WARNING_INTERVAL <= now);
+        if is_due {
+            warned_at.insert(node, now);
         }
         is_due
     }
@@ -80,11 +93,26 @@ impl Queue {
         if !self.ledgers.should_call(node, monotonic()) {
             return None;
         }
-        let channel = self.peers.channel(node).ok()?;
+        let reply = self.call_ledger(node, request).await;
+        if let Err(status) = &reply
+            && self.ledgers.is_warning_due(node, monotonic())
+        {
+            let why = status.message();
+            tracing::warn!("tenant limits are checked without {node} and may be exceeded: {why}");
+        }
+        reply.ok()
+    }
+
+    async fn call_ledger(
+        &self,
+        node: NodeId,
+        request: TenantLedgerRequest,
+    ) -> Result<TenantLedgerReply, Status> {
+        let channel = self.peers.channel(node).map_err(Status::unavailable)?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
         let reply = tokio::time::timeout(QUERY_TIMEOUT, client.tenant_ledger(request)).await;
         self.ledgers.record(node, reply.is_err());
-        Some(reply.ok()?.ok()?.into_inner())
+        Ok(reply.map_err(|_| Status::deadline_exceeded("it does not answer"))??.into_inner())
     }
 }
 
@@ -101,5 +129,13 @@ mod tests {
         assert_eq!([node; 2].map(|node| ledgers.should_call(node, later)), [true, false]);
         ledgers.record(node, false);
         assert!(ledgers.should_call(node, later));
+    }
+
+    #[test]
+    fn each_silent_node_gets_one_warning_per_interval() {
+        let (ledgers, now) = (Ledgers::default(), monotonic());
+        let due = [(2, now), (2, now + SKIP_PERIOD), (3, now), (2, now + WARNING_INTERVAL)]
+            .map(|(node, at)| ledgers.is_warning_due(NodeId(node), at));
+        assert_eq!(due, [true, false, true, true]);
     }
 }
