@@ -4,6 +4,7 @@
 //! lists are.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use convoy_base::clock::Timestamp;
 use convoy_proto::objects::{
@@ -23,6 +24,8 @@ use crate::meta::suppression::{TABLE, has_expired, key, list_end, normalise, sho
 pub(super) const LISTS: &[u8] = b"suppression/list/";
 /// The key prefix of the position of each partition's last learned accounting row.
 const LEARNED: &[u8] = b"suppression/learned/";
+/// The number of sorted entries from which one scan costs less than a lookup for each.
+const SCAN_ENTRIES: usize = 32;
 
 fn list_key(tenant: &str) -> Vec<u8> {
     [LISTS, tenant.as_bytes()].concat()
@@ -60,7 +63,8 @@ pub(super) fn apply(
         Some(_) => return Ok(CommandResult::Refused),
     };
     let now = Timestamp(at.proposed_at);
-    let mut editor = Editor { directory, changes, now, keep_stronger };
+    let vacant = vacant_keys(changes, &add)?;
+    let mut editor = Editor { directory, changes, now, keep_stronger, vacant };
     let mut changed = 0;
     for entry in add.into_iter().skip(seen) {
         changed += u64::from(editor.add(entry)?);
@@ -69,6 +73,20 @@ pub(super) fn apply(
         changed += u64::from(editor.remove(entry)?);
     }
     Ok(CommandResult::Changed(changed))
+}
+
+/// A range of keys without rows that starts at the first of many sorted entries, as an import sends
+/// them. The range is empty for other entries.
+fn vacant_keys(view: &dyn View, entries: &[Suppression]) -> Result<Range<Vec<u8>>, MachineError> {
+    let in_order =
+        |a: &Suppression, b: &Suppression| a.tenant == b.tenant && a.address <= b.address;
+    let [first, .., last] = entries else { return Ok(Range::default()) };
+    if entries.len() < SCAN_ENTRIES || !entries.is_sorted_by(in_order) {
+        return Ok(Range::default());
+    }
+    let (start, end) = (key(&first.tenant, &first.address), key(&last.tenant, &last.address));
+    let next_row = view.scan(TABLE, &start, &end, 1)?.pop();
+    Ok(start..next_row.map_or(end, |row| row.key))
 }
 
 /// Deletes a tenant's list.
@@ -101,6 +119,8 @@ struct Editor<'a> {
     changes: &'a mut dyn Changes,
     now: Timestamp,
     keep_stronger: bool,
+    /// Keys that are known to have no row.
+    vacant: Range<Vec<u8>>,
 }
 
 impl Editor<'_> {
@@ -113,7 +133,7 @@ impl Editor<'_> {
         }
         shorten(&mut new);
         let key = key(&tenant, &address);
-        let mut entries = stored(self.changes, &key, self.now)?.unwrap_or_default();
+        let mut entries = self.read_for_update(&key)?;
         let is_known = if self.keep_stronger {
             entries.iter().any(|old| covers(old, &new))
         } else {
@@ -131,6 +151,17 @@ impl Editor<'_> {
         entries.sort_by_key(|entry| entry.allows_transactional);
         self.changes.put(TABLE, &key, &SuppressionRow { entries }.encode_to_vec());
         Ok(true)
+    }
+
+    /// The unexpired entries of a row that the caller may write.
+    fn read_for_update(&mut self, key: &[u8]) -> Result<Vec<Suppression>, MachineError> {
+        if key < self.vacant.start.as_slice() || key >= self.vacant.end.as_slice() {
+            return Ok(stored(self.changes, key, self.now)?.unwrap_or_default());
+        }
+        // The row may exist from now on, and a list can name an address twice.
+        key.clone_into(&mut self.vacant.start);
+        self.vacant.start.push(0);
+        Ok(Vec::new())
     }
 
     /// Deletes the entries of an address, and returns whether one was in effect.
@@ -206,6 +237,29 @@ mod tests {
             let query = SuppressionQuery { tenant: String::new(), transactional, addresses };
             find(state, &query, Timestamp(now)).unwrap().remove(0).unwrap_or_default().source
         })
+    }
+
+    #[test]
+    fn a_sorted_import_keeps_the_entries_that_it_meets() {
+        let of = |n: usize, source| Suppression {
+            address: format!("a{n:03}@x.example"),
+            ..entry(source, None)
+        };
+        for known in [0, 20, SCAN_ENTRIES] {
+            let mut state = imported(vec![of(known, "bounce")]);
+            // Each address comes twice, and the second entry is the weaker one.
+            let twice = |n| [of(n, "import"), of(n, "unsubscribe")];
+            let add = (0..=SCAN_ENTRIES).flat_map(twice).collect();
+            let change = SuppressionChange { add, keep_stronger: true, ..Default::default() };
+            let at = EntryInfo { index: 2, proposed_at: 1 };
+            let result = apply(&Directory::default(), at, change, &mut state).unwrap();
+            assert_eq!(result, CommandResult::Changed(SCAN_ENTRIES as u64), "{known}");
+            for n in 0..=SCAN_ENTRIES {
+                let row = stored(&state, &key("", &of(n, "").address), Timestamp(1)).unwrap();
+                let sources: Vec<_> = row.unwrap().into_iter().map(|it| it.source).collect();
+                assert_eq!(sources, [if n == known { "bounce" } else { "import" }], "{known} {n}");
+            }
+        }
     }
 
     #[test]
