@@ -6,7 +6,7 @@
 mod objects;
 mod signing;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -23,14 +23,17 @@ pub use self::objects::{Entry, Object, delete, put};
 /// The objects of one kind.
 #[derive(Debug, PartialEq)]
 pub struct Collection<T> {
-    by_name: BTreeMap<String, Arc<Entry<T>>>,
+    /// Hashed, because each submission looks up its user and tenant several times.
+    by_name: HashMap<String, Arc<Entry<T>>>,
+    /// The names in order, for listing.
+    names: BTreeSet<String>,
     /// The tenant and name of each object.
     by_tenant: BTreeSet<(String, String)>,
 }
 
 impl<T> Default for Collection<T> {
     fn default() -> Self {
-        Self { by_name: BTreeMap::new(), by_tenant: BTreeSet::new() }
+        Self { by_name: HashMap::new(), names: BTreeSet::new(), by_tenant: BTreeSet::new() }
     }
 }
 
@@ -66,12 +69,14 @@ impl Contents {
         T::index(self, &entry, true);
         let collection = T::collection_mut(self);
         collection.by_tenant.insert((entry.value.tenant().to_owned(), name.clone()));
+        collection.names.insert(name.clone());
         collection.by_name.insert(name, entry);
     }
 
     pub(crate) fn remove<T: Object>(&mut self, name: &str) {
         let collection = T::collection_mut(self);
         let Some((name, entry)) = collection.by_name.remove_entry(name) else { return };
+        collection.names.remove(&name);
         collection.by_tenant.remove(&(entry.value.tenant().to_owned(), name));
         T::index(self, &entry, false);
     }
@@ -132,8 +137,8 @@ impl Directory {
         let contents = self.contents.read();
         let Some(tenant) = tenant else {
             let following = (Bound::Excluded(after), Bound::Unbounded);
-            let entries = T::collection(&contents).by_name.range::<str, _>(following);
-            return entries.take(limit).map(|(_, entry)| Arc::clone(entry)).collect();
+            let names = T::collection(&contents).names.range::<str, _>(following);
+            return names.take(limit).filter_map(|name| contents.get(name).cloned()).collect();
         };
         let names = contents.names_of::<T>(tenant, after).filter(|name| *name != after);
         names.take(limit).filter_map(|name| contents.get(name).cloned()).collect()
