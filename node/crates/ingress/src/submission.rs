@@ -4,6 +4,7 @@
 mod alias;
 pub(crate) mod dedup;
 mod header_options;
+mod job_header;
 mod logged;
 mod priority;
 pub(crate) mod pseudo_queues;
@@ -144,7 +145,7 @@ impl Reception<'_> {
             .map(|name| (name.clone(), headers.get(name).unwrap_or_default()))
             .collect();
         limit_logged(&mut shown);
-        let section = self.header_section(&incoming, &headers);
+        let section = self.header_section(&incoming, &headers, wishes.job.as_deref());
         let body_offset = HEADROOM_BYTES + headers.body_offset();
         let reports = ProcessedReport::new(self.config, client_recipients(&incoming), text);
 
@@ -253,7 +254,12 @@ impl Reception<'_> {
     }
 
     /// Builds the header section with which the message is queued, trace fields first.
-    fn header_section(&self, incoming: &Incoming, headers: &Headers<'_>) -> Vec<u8> {
+    fn header_section(
+        &self,
+        incoming: &Incoming,
+        headers: &Headers<'_>,
+        job: Option<&str>,
+    ) -> Vec<u8> {
         let settings = &incoming.settings;
         let host = &self.config.server.host_name;
         let mut section = Vec::with_capacity(headers.section().len() + ADDED_BYTES);
@@ -269,8 +275,13 @@ impl Reception<'_> {
         if !settings.dates_when_sent && adds_date(settings, headers) {
             section.extend_from_slice(format!("Date: {}\r\n", received::date(self.at)).as_bytes());
         }
+        let mut dropped = dropped_fields(settings);
+        if let Some(field) = job_header::replacement(settings, headers, job) {
+            section.extend_from_slice(field.as_bytes());
+            dropped.push("x-job");
+        }
         let added = !section.is_empty();
-        let mut kept = self.rewrite_from(settings, headers.without(&dropped_fields(settings)));
+        let mut kept = self.rewrite_from(settings, headers.without(&dropped));
         if let Some(findings) = self.findings {
             kept = auth_results::strip_forged(kept, &findings.own_names);
         }

@@ -205,6 +205,25 @@ fn job_ids_have_the_prefix_of_their_source() {
 }
 
 #[test]
+fn a_retained_job_header_gets_the_prefix_unless_it_is_signed() {
+    const RETAINED: &str = "jobid-prefix c7-\nretain-x-job yes";
+    let signed = "DKIM-Signature: h=From:X-Job\r\n";
+    for (source, more, expected) in [
+        (RETAINED, "", &["c7-spring"][..]),
+        (RETAINED, "DKIM-Signature: h=From\r\n", &["c7-spring"]),
+        (RETAINED, signed, &["spring"]),
+        ("jobid-prefix c7-", "", &[]),
+        (&format!("{RETAINED}\nremove-header X-Job"), "", &[]),
+        ("retain-x-job yes", "", &["spring"]),
+    ] {
+        let case = case(&format!("process-x-job yes\n{source}"));
+        let body = case.accept(&["c@d.example"], &format!("{more}X-Job: spring\r\n\r\n")).body;
+        let jobs: Vec<String> = Headers::parse(&body).all("x-job").collect();
+        assert_eq!(jobs, expected, "{source} {more}");
+    }
+}
+
+#[test]
 fn the_date_header_can_be_deferred_until_delivery() {
     for (source, text, stored, dated) in [
         ("add-date-header yes", "A: b\r\n\r\n", "A: b\r\n\r\n", true),
