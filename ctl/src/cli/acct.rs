@@ -29,6 +29,7 @@ Columns:
   later         asynchronous bounces, which came back by mail
   complaints %  complaints as a share of deliveries
   secs          average seconds from receipt to delivery
+  deleted       recipients that an operator deleted; without the field dsnDiag, they are bounces
 
 Only records that the files contain are counted: add t, rb and f to `records` to get failed
 attempts, asynchronous bounces and complaints. If several files hold the same records, pass only

@@ -22,12 +22,16 @@ const OTHERS: &str = "(others)";
 /// Joins the column values in a group's key when rows are grouped by several columns. This control
 /// character does not occur in the values.
 const SEPARATOR: &str = "\u{1f}";
+/// The `dsnDiag` of a recipient that an operator has deleted.
+const DELETED: &str = "x-pmta;deleted by administrator";
 
 /// The counters of one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct StatsCounters {
     delivered: u64,
     bounced: u64,
+    /// Recipients that an operator has deleted. Their rows have the type of a bounce.
+    deleted: u64,
     /// Attempts that failed temporarily.
     deferred: u64,
     /// Asynchronous bounces, which came back by mail.
@@ -49,6 +53,7 @@ impl StatsCounters {
                     self.timed += 1;
                 }
             }
+            "b" if row.get(Column::Answer).starts_with(DELETED) => self.deleted += 1,
             "b" => self.bounced += 1,
             "t" => self.deferred += 1,
             "rb" => self.async_bounces += 1,
@@ -60,6 +65,7 @@ impl StatsCounters {
     fn add(&mut self, other: &Self) {
         self.delivered += other.delivered;
         self.bounced += other.bounced;
+        self.deleted += other.deleted;
         self.deferred += other.deferred;
         self.async_bounces += other.async_bounces;
         self.complaints += other.complaints;
@@ -69,7 +75,8 @@ impl StatsCounters {
 
     /// Total number of rows counted.
     const fn rows(&self) -> u64 {
-        self.delivered + self.bounced + self.deferred + self.async_bounces + self.complaints
+        let finished = self.delivered + self.bounced + self.deleted;
+        finished + self.deferred + self.async_bounces + self.complaints
     }
 }
 
@@ -242,7 +249,7 @@ fn render(counted: StatsGroups, max_lines: usize) -> CommandOutput {
 }
 
 /// Headings of the counter columns.
-const COUNTER_HEADINGS: [&str; 8] = [
+const COUNTER_HEADINGS: [&str; 9] = [
     "delivered",
     "bounced",
     "bounced %",
@@ -251,6 +258,7 @@ const COUNTER_HEADINGS: [&str; 8] = [
     "complaints",
     "complaints %",
     "secs",
+    "deleted",
 ];
 
 /// Orders the cells of a table row: the keys, then the counters, and an SMTP reply last.
@@ -286,6 +294,7 @@ fn counter_cells(tally: &StatsCounters) -> [String; COUNTER_HEADINGS.len()] {
         tally.complaints.to_string(),
         hundredths(tally.complaints, tally.delivered),
         tally.seconds.checked_div(tally.timed).map(|s| s.to_string()).unwrap_or_default(),
+        tally.deleted.to_string(),
     ]
 }
 
@@ -301,6 +310,7 @@ fn data(name: &str, tally: &StatsCounters) -> Value {
         "name": name,
         "delivered": tally.delivered,
         "bounced": tally.bounced,
+        "deleted": tally.deleted,
         "deferred": tally.deferred,
         "bouncedLater": tally.async_bounces,
         "complaints": tally.complaints,
@@ -322,6 +332,7 @@ b,2026-01-31 11:00:00+0000,2026-01-31 10:00:00+0000,c@yahoo.com,spam-related,smt
 f,2026-02-01 11:00:00+0000,,a@yahoo.com,,
 t,2026-01-31 10:00:00+0000,2026-01-31 10:00:00+0000,d@gmail.com,,smtp;421 busy
 r,2026-01-31 10:00:00+0000,,d@gmail.com,,
+b,2026-01-31 11:00:00+0000,,e@yahoo.com,,x-pmta;deleted by administrator
 ";
 
     fn counted(by: &[GroupBy], test: &str) -> Result<CommandOutput, Error> {
@@ -338,9 +349,9 @@ r,2026-01-31 10:00:00+0000,,d@gmail.com,,
     #[test]
     fn rows_are_grouped_by_domain() {
         let expected = "\
-domain     delivered  bounced  bounced %  deferred  later  complaints  complaints %  secs
-yahoo.com          2        1       33.3         0      0           1         50.00    15
-total              2        1       33.3         1      0           1         50.00    15
+domain     delivered  bounced  bounced %  deferred  later  complaints  complaints %  secs  deleted
+yahoo.com          2        1       33.3         0      0           1         50.00    15        1
+total              2        1       33.3         1      0           1         50.00    15        1
 1 of 2 lines shown.
 ";
         let answer = counted(&[GroupBy::Domain], "domain").unwrap();
@@ -353,10 +364,12 @@ total              2        1       33.3         1      0           1         50
     #[test]
     fn grouping_by_several_columns_puts_replies_last() {
         let expected = "\
-domain     delivered  bounced  bounced %  deferred  later  complaints  complaints %  secs  answer
-yahoo.com          2        0        0.0         0      0           0          0.00    15  250 ok
-total              2        1       33.3         1      0           1         50.00    15
-1 of 4 lines shown.
+domain     delivered  bounced  bounced %  deferred  later  complaints  complaints %  secs  \
+deleted  answer
+yahoo.com          2        0        0.0         0      0           0          0.00    15        \
+0  250 ok
+total              2        1       33.3         1      0           1         50.00    15        1
+1 of 5 lines shown.
 ";
         let answer = counted(&[GroupBy::Answer, GroupBy::Domain], "several").unwrap();
         assert_eq!(to_text(&answer), expected);
