@@ -19,7 +19,7 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 pub(crate) use self::acct::{Acct, AcctRecordType, DateOrder, Find, GroupBy, RowFilter, Stats};
 pub(crate) use self::config::{Config, PushOptions};
-pub(crate) use self::queues::{Pause, Resume, Schedule, Set};
+pub(crate) use self::queues::{Pause, PauseOptions, Resume, Schedule, Set};
 pub(crate) use self::recipients::{Delete, Filter, List, Reroute};
 pub(crate) use self::show::{
     Disabled, Domains, Limits, Mode, Queues, Rates, RatesBy, Show, Sort, Sorted, Warmup,

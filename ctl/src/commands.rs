@@ -2,6 +2,7 @@
 //! replies.
 
 mod acct;
+pub(crate) mod actions;
 pub(crate) mod backup;
 pub(crate) mod cluster;
 mod config;
@@ -133,6 +134,8 @@ async fn run_show(client: Client, output: &mut Output, what: Show) -> CommandSta
         }
         Show::Vmtas(options) => totals::vmtas(client, output, options).await,
         Show::Jobs(options) => totals::jobs(client, output, options).await,
+        Show::Pauses => queues::pauses::show(client, output).await,
+        Show::Actions(options) => actions::show(client, output, options).await,
         Show::Rates(options) => rates::rates(client, output, options).await,
         Show::Limits(options) => limits::limits(client, output, options).await,
         Show::Warmup(options) => warm_up::warm_up(client, output, options).await,

@@ -3,7 +3,8 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::admin::{DamagedFile, DeleteProgress};
+use crate::admin::{DamagedFile, DeleteProgress, SwitchReply};
+use crate::objects::{Pause, PauseTarget};
 
 /// Replaces control characters with `?`, because text from a remote host must not control the
 /// terminal.
@@ -26,6 +27,62 @@ pub fn deletion(done: &DeleteProgress, with_dsn: bool) -> String {
         text += &format!("; {} kept because they are DSNs or other generated mail", done.generated);
     }
     text + "."
+}
+
+/// What a pause applies to, as a noun.
+#[must_use]
+pub const fn pause_target(target: PauseTarget) -> &'static str {
+    match target {
+        PauseTarget::Unspecified => "",
+        PauseTarget::Queue => "queue",
+        PauseTarget::Job => "job",
+        PauseTarget::Tenant => "tenant",
+        PauseTarget::SuspendedTenant => "suspended tenant",
+    }
+}
+
+/// Says what is paused, and by whom, when and why if that is known.
+#[must_use]
+pub fn pause(pause: &Pause) -> String {
+    let mut text = match pause.target() {
+        PauseTarget::SuspendedTenant => format!("tenant {} was suspended", pause.name),
+        target => format!("{} {} was paused", pause_target(target), pause.name),
+    };
+    if let Some(note) = &pause.note {
+        text += &format!(" by {} at {}", note.author, time(note.since));
+        if note.until > 0 {
+            text += &format!(", until {}", time(note.until));
+        }
+        if !note.reason.is_empty() {
+            text += &format!(": {}", note.reason);
+        }
+    }
+    plain(&text)
+}
+
+/// One sentence for each way in which a change went further, or less far, than its command says.
+#[must_use]
+pub fn caveats(reply: &SwitchReply) -> Vec<String> {
+    let shared = reply.shared_queues.iter().map(|queues| {
+        format!("The domain's mail is in {queues}, so this also affects the other domains there.")
+    });
+    let unconfirmed = reply.unconfirmed.iter().map(|gone| {
+        format!("n{} has not confirmed the pause and may still send: {}.", gone.node, gone.reason)
+    });
+    shared.chain(unconfirmed).map(|text| plain(&text)).collect()
+}
+
+/// Warns that the figures include other domains, if `pattern` names one domain and one of the
+/// queues or domains in `shown` has another name.
+#[must_use]
+pub fn shared_queue<'a>(pattern: &str, shown: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    let domain_of = |name: &'a str| name.split('/').next().unwrap_or_default();
+    let asked = pattern.split('/').next().filter(|it| !it.is_empty() && !it.contains('*'))?;
+    let own = crate::idn::to_ascii(asked);
+    let shared = shown.into_iter().map(domain_of).find(|it| !it.eq_ignore_ascii_case(&own))?;
+    Some(plain(&format!(
+        "Mail for {asked} is in {shared}, whose figures include the other domains there."
+    )))
 }
 
 /// Describes a damaged file in one sentence.

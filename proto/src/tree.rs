@@ -147,6 +147,20 @@ pub fn queues(rows: &[QueueRow], end: &ListEnd) -> Value {
     list("queues", "queue", rows.iter().map(queue).collect(), end)
 }
 
+/// A pause with its note.
+#[must_use]
+pub fn pause(pause: &crate::objects::Pause) -> Value {
+    let note = pause.note.clone().unwrap_or_default();
+    json!({
+        "type": crate::format::pause_target(pause.target()),
+        "name": pause.name,
+        "by": note.author,
+        "since": time_zoned(note.since),
+        "until": time_zoned(note.until),
+        "reason": note.reason,
+    })
+}
+
 fn queue(row: &QueueRow) -> Value {
     let events: Vec<Value> = row
         .events

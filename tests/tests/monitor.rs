@@ -203,10 +203,16 @@ async fn a_browser_pauses_a_queue_and_deletes_its_mail() -> Result<()> {
         page.contains("a.example/{default}</a>").then_some(())
     })
     .await?;
+    // The queue's page leads to a count, and only that page has the button that deletes.
+    ensure!(!page.contains("delete --queue") && page.contains("confirmDelete"), "{page}");
+    let page = http_request(port, "GET /ui/confirmDelete?queue=a.example/*", "").await?;
+    ensure!(page.contains("\"delete --queue=a.example/*\">Delete 1 recipient(s)<"), "{page}");
     let answer = give("delete+--queue=a.example/*").await?;
     ensure!(answer.contains("1 recipient(s) deleted."), "{answer}");
     let row = node.row("b", "one@a.example").await?;
     ensure!(row["dsnDiag"].contains("deleted by administrator"), "{row:?}");
+    let logged = node.json(&["show", "actions", "--by", "web client 127.0.0.1"]).await?;
+    assert_eq!(logged["action"][0]["result"], "1 recipient(s) deleted");
     let line = "web monitor: command from 127.0.0.1: delete --queue=a.example/*";
     eventually("the log", async || node.log().contains(line).then_some(())).await?;
     node.stop().await

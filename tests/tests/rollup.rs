@@ -186,6 +186,26 @@ async fn commands_on_a_rollup_queue_apply_to_its_domains() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn commands_on_a_domain_apply_only_to_its_mail_in_a_rollup() -> Result<()> {
+    let fixture = Fixture::new().await?;
+    let node = &fixture.node;
+    // Once the node knows the domain's MX hosts, its mail goes straight into the rollup.
+    node.submit("first@a.test", "").await?;
+    node.row("d", "first@a.test").await?;
+    node.mtactl(&["pause", "queue", "a.test/*"]).await?;
+    node.submit("held@a.test", "").await?;
+    node.submit("free@b.test", "").await?;
+    node.row("d", "free@b.test").await?;
+    fixture.waiting("big.rollup/{default}", "1").await?;
+    let shown = node.mtactl(&["show", "queues", "a.test/*", "--paused"]).await?;
+    ensure!(shown.contains("big.rollup/{default}"), "{shown}");
+    assert_eq!(fixture.servers.seen().messages, 2);
+    node.mtactl(&["resume", "queue", "a.test/*"]).await?;
+    node.row("d", "held@a.test").await?;
+    fixture.node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn limits_hold_for_all_nodes_together() -> Result<()> {
     const EACH: usize = 10;
     let (directory, servers) = (TempDir::new()?, Servers::new().await?);

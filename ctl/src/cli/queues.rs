@@ -1,8 +1,11 @@
 //! Options of `pause`, `resume`, `set` and `schedule`.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 
 use super::{Filter, Mode};
+use crate::format::parse_duration;
 
 /// Help for a queue pattern. It warns that a bare domain does not select all mail for that domain.
 pub(super) const QUEUE_PATTERN_HELP: &str =
@@ -19,13 +22,21 @@ deferred recipient keeps its retry time. `mtactl list --priority` shows the prio
 
 const PAUSE_EXAMPLES: &str = "Examples:
   mtactl pause queue 'yahoo.com/*'
-  mtactl pause queue '*/customer1'
+  mtactl pause queue '*/customer1' --for 2h --reason 'listed at a blocklist'
 
-Mail is still accepted and queued. Matching queues that are created later are paused too. To end
-the pause, run `mtactl resume queue` with the same pattern or a wider one.";
+Mail is still accepted and queued. Matching queues that are created later are paused too. If a
+domain shares its queue with others, only its own mail is paused. To end the pause, run
+`mtactl resume queue` with the same pattern or a wider one.";
+
+const PAUSE_JOB_EXAMPLES: &str = "Examples:
+  mtactl pause job spring
+  mtactl pause job 'spammer-*' --reason 'ticket 4711'
+  mtactl show pauses";
+
+const JOB_PATTERN_HELP: &str = "Job id; * matches any characters, and case is ignored";
 
 const RESUME_EXAMPLES: &str = "Examples:
-  mtactl show queues --paused
+  mtactl show pauses
   mtactl resume queue 'yahoo.com/*'
   mtactl resume queue '*/customer1'
 
@@ -52,19 +63,42 @@ pub(crate) enum Pause {
     Queue {
         #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
         pattern: String,
+        #[command(flatten)]
+        note: PauseOptions,
     },
-    /// Pause delivery for a job
-    #[command(after_help = "Examples:\n  mtactl show jobs\n  mtactl pause job spring")]
+    /// Pause delivery for jobs
+    #[command(after_help = PAUSE_JOB_EXAMPLES)]
     Job {
-        /// Job id
+        #[arg(help = JOB_PATTERN_HELP)]
         id: String,
+        #[command(flatten)]
+        note: PauseOptions,
     },
     /// Pause delivery for a tenant, which can still submit mail
-    #[command(after_help = "Examples:\n  mtactl pause tenant acme")]
+    #[command(after_help = "Examples:\n  mtactl pause tenant acme --for 30m")]
     Tenant {
         /// The tenant's name
         name: String,
+        #[command(flatten)]
+        note: PauseOptions,
     },
+}
+
+/// Options of every `pause` command.
+#[derive(Args, Debug)]
+pub(crate) struct PauseOptions {
+    /// Why the mail is paused, for `show pauses` and `why`
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) reason: Option<String>,
+    /// Resume after this time: 30m, 12h, 4d; by default the pause lasts until `resume`
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_pause_duration)]
+    pub(crate) duration: Option<Duration>,
+}
+
+/// A pause of length zero would be sent as one without an end.
+fn parse_pause_duration(text: &str) -> Result<Duration, String> {
+    let duration = Some(parse_duration(text)?).filter(|time| time.as_secs() > 0);
+    duration.ok_or_else(|| "a pause lasts at least 1s".to_owned())
 }
 
 /// Subcommands of `resume`.
@@ -76,10 +110,12 @@ pub(crate) enum Resume {
         #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
         pattern: String,
     },
-    /// Resume delivery for a paused job
-    #[command(after_help = "Examples:\n  mtactl resume job spring")]
+    /// Resume delivery for paused jobs
+    #[command(
+        after_help = "Examples:\n  mtactl resume job spring\n  mtactl resume job 'spammer-*'"
+    )]
     Job {
-        /// Job id
+        #[arg(help = JOB_PATTERN_HELP)]
         id: String,
     },
     /// Resume delivery for a paused tenant

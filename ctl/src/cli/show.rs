@@ -4,6 +4,7 @@ use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::queues::{QUEUE_NAME_HELP, QUEUE_PATTERN_HELP};
+use crate::commands::actions;
 
 const QUEUES_EXAMPLES: &str = "Examples:
   mtactl show queues
@@ -24,8 +25,8 @@ const RATES_EXAMPLES: &str = "Examples:
 
 Rates cover all nodes; a node that has just started has counted for a shorter time. The deferred
 column counts every temporary rejection. Domains of a provider that share a queue appear as one
-line. If there are too many domains, the rest are combined in the line *. For longer periods, use
-`mtactl acct stats`.";
+line, unless the pattern names them. If there are too many domains, the rest are combined in the
+line *. For longer periods, use `mtactl acct stats`.";
 
 const LIMITS_EXAMPLES: &str = "Examples:
   mtactl show limits
@@ -87,6 +88,12 @@ pub(crate) enum Show {
     /// Jobs that have queued recipients
     #[command(after_help = "Examples:\n  mtactl show jobs --sort size --maxitems 5")]
     Jobs(Sorted),
+    /// Paused queues, jobs and tenants: by whom, since when, until when and why
+    #[command(after_help = "Examples:\n  mtactl show pauses")]
+    Pauses,
+    /// Administrative actions in the whole cluster, newest first
+    #[command(after_help = actions::EXAMPLES)]
+    Actions(actions::Actions),
     /// Recipients delivered, deferred and bounced per minute, by domain or virtual MTA
     #[command(after_help = RATES_EXAMPLES)]
     Rates(Rates),

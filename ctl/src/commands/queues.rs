@@ -3,6 +3,7 @@
 pub(crate) mod limits;
 pub(crate) mod message;
 pub(crate) mod pause;
+pub(crate) mod pauses;
 pub(crate) mod rates;
 pub(crate) mod recipients;
 mod shared_queue;
@@ -57,11 +58,20 @@ pub(super) async fn queues(
     };
     let (rows, end) = fetch_queues(&mut client, request).await?;
     let events = options.errors || options.mode_events;
-    output.table(&render(&rows, &end), &end.missing, || tables::queues(&rows, &end, events))?;
-    if rows.is_empty() {
-        shared_queue::suggest_shared_queue(&mut client, &pattern, "show queues").await;
+    let mut answer = render(&rows, &end);
+    note_shared_queue(&mut answer, &pattern, rows.iter().map(|row| row.name.as_str()));
+    Ok(output.table(&answer, &end.missing, || tables::queues(&rows, &end, events))?)
+}
+
+/// Adds a note if `pattern` names a domain and the names in `shown` include its shared queue.
+fn note_shared_queue<'a>(
+    answer: &mut CommandOutput,
+    pattern: &str,
+    shown: impl Iterator<Item = &'a str>,
+) {
+    if let Some(note) = convoy_proto::format::shared_queue(pattern, shown) {
+        answer.text += &format!("{note}\n");
     }
-    Ok(())
 }
 
 /// Fetches the queues that match the request, and the trailer with their total number.

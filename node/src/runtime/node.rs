@@ -532,6 +532,7 @@ fn spawn_background_tasks(
     tasks.extend([
         runtime.spawn(sampler::run(Arc::clone(&admin_ports.monitor), ingress, sending)),
         runtime.spawn(signing_keys::upkeep::run(Arc::clone(admin_ports))),
+        runtime.spawn(convoy_admin::end_expired_pauses(Arc::clone(admin_ports))),
         runtime.spawn(watch_actors(Arc::clone(&components.ingress))),
         runtime.spawn(components.ingress.watch_memory()),
         runtime.spawn(precache::refresh_forever(Arc::clone(config), resolver)),

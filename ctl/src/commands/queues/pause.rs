@@ -3,38 +3,64 @@
 use std::io::{self, IsTerminal as _, Write as _};
 
 use convoy_proto::admin::{
-    JobRequest, QueueRequest, QueueRow, QueuesRequest, ScheduleReply, ScheduleRequest,
-    SetQueueModeRequest, Sort, SwitchReply, TenantRequest,
+    JobRequest, PauseRequest, QueueRequest, QueueRow, QueuesRequest, ScheduleReply,
+    ScheduleRequest, SetQueueModeRequest, Sort, SwitchReply, TenantRequest,
 };
+use convoy_proto::format::caveats;
+use convoy_proto::objects::PauseTarget;
 use serde_json::json;
 
 use super as queues;
-use super::{mode, shared_queue};
-use crate::cli::{Mode, Pause, Resume, Schedule, Set};
+use super::mode;
+use crate::cli::{Mode, Pause, PauseOptions, Resume, Schedule, Set};
 use crate::client::Client;
 use crate::commands::CommandStatus;
-use crate::format::plain;
+use crate::error::Error;
+use crate::format::{duration, plain};
 use crate::missing;
 use crate::output::{CommandOutput, Output};
 
 pub(crate) async fn pause(mut client: Client, output: &Output, what: Pause) -> CommandStatus {
-    let pattern = match what {
-        Pause::Queue { pattern } => pattern,
-        Pause::Job { id } => {
-            let reply = client.pause_job(JobRequest { id }).await?.into_inner();
-            return print_result(output, &reply, "paused job.", "resume queue");
+    let (target, name, options, mut said) = match what {
+        Pause::Queue { pattern, note } => {
+            let said = confirmation("Queue(s) paused.", &pattern);
+            (PauseTarget::Queue, pattern, note, said)
         }
-        Pause::Tenant { name } => {
-            let reply = client.pause_tenant(TenantRequest { name }).await?.into_inner();
-            return print_result(output, &reply, "Tenant paused.", "tenant resume");
+        Pause::Job { id, note } => (PauseTarget::Job, id, note, "paused job.".to_owned()),
+        Pause::Tenant { name, note } => (PauseTarget::Tenant, name, note, "Tenant paused.".into()),
+    };
+    if let Some(time) = options.duration {
+        said += &format!(" The pause ends in {}.", duration(time));
+    }
+    let reply = send_pause(&mut client, target, name.clone(), options).await?;
+    print_result(output, &reply, &said, "")?;
+    if target == PauseTarget::Queue {
+        let others = QueuesRequest { running: true, ..QueuesRequest::default() };
+        suggest_other_vmtas(&mut client, &name, "pause queue", "are not paused", others).await;
+    }
+    Ok(())
+}
+
+/// Without options, this uses the calls that older nodes know too.
+async fn send_pause(
+    client: &mut Client,
+    target: PauseTarget,
+    name: String,
+    PauseOptions { reason, duration }: PauseOptions,
+) -> Result<SwitchReply, Error> {
+    let is_plain = reason.is_none() && duration.is_none();
+    let reply = match target {
+        PauseTarget::Queue if is_plain => client.pause_queue(QueueRequest { pattern: name }).await,
+        PauseTarget::Job if is_plain => client.pause_job(JobRequest { id: name }).await,
+        PauseTarget::Tenant if is_plain => client.pause_tenant(TenantRequest { name }).await,
+        _ => {
+            let duration_ms =
+                duration.map_or(0, |it| it.as_millis().try_into().unwrap_or(u64::MAX));
+            let reason = reason.unwrap_or_default();
+            client.pause(PauseRequest { target: target.into(), name, reason, duration_ms }).await
         }
     };
-    let reply = client.pause_queue(QueueRequest { pattern: pattern.clone() }).await?.into_inner();
-    print_result(output, &reply, &confirmation("Queue(s) paused.", &pattern), "resume queue")?;
-    shared_queue::suggest_shared_queue(&mut client, &pattern, "pause queue").await;
-    let others = QueuesRequest { running: true, ..QueuesRequest::default() };
-    suggest_other_vmtas(&mut client, &pattern, "pause queue", "are not paused", others).await;
-    Ok(())
+    Ok(reply?.into_inner())
 }
 
 pub(crate) async fn resume(mut client: Client, output: &Output, what: Resume) -> CommandStatus {
@@ -42,7 +68,7 @@ pub(crate) async fn resume(mut client: Client, output: &Output, what: Resume) ->
         Resume::Queue { pattern } => pattern,
         Resume::Job { id } => {
             let reply = client.resume_job(JobRequest { id }).await?.into_inner();
-            return print_result(output, &reply, "resumed job.", "resume queue");
+            return print_result(output, &reply, "resumed job.", "resume job");
         }
         Resume::Tenant { name } => {
             let reply = client.resume_tenant(TenantRequest { name }).await?.into_inner();
@@ -51,7 +77,6 @@ pub(crate) async fn resume(mut client: Client, output: &Output, what: Resume) ->
     };
     let reply = client.resume_queue(QueueRequest { pattern: pattern.clone() }).await?.into_inner();
     print_result(output, &reply, &confirmation("Queue(s) resumed.", &pattern), "resume queue")?;
-    shared_queue::suggest_shared_queue(&mut client, &pattern, "resume queue").await;
     let others = QueuesRequest { paused: true, ..QueuesRequest::default() };
     suggest_other_vmtas(&mut client, &pattern, "resume queue", "are still paused", others).await;
     Ok(())
@@ -93,7 +118,6 @@ pub(crate) async fn set(mut client: Client, output: &Output, what: Set) -> Comma
         Mode::Normal => ("set queue --mode=normal", "are in back-off mode", Mode::Backoff),
         Mode::Backoff => ("set queue --mode=backoff", "are in normal mode", Mode::Normal),
     };
-    shared_queue::suggest_shared_queue(&mut client, &pattern, command).await;
     let others = QueuesRequest { mode: mode(other).into(), ..QueuesRequest::default() };
     suggest_other_vmtas(&mut client, &pattern, command, state, others).await;
     Ok(())
@@ -155,7 +179,7 @@ pub(crate) fn print_result(
         return Ok(output.answer(&answer)?);
     }
     Err(output
-        .fail_with(&answer, "Nothing was changed: another pattern still applies to the queues."))
+        .fail_with(&answer, "Nothing was changed: another pattern still applies to this mail."))
 }
 
 /// Renders the confirmation, and the other patterns that still apply to some of the queues.
@@ -163,11 +187,17 @@ fn render(reply: &SwitchReply, said: &str, remedy: &str) -> CommandOutput {
     let still = |pattern: &String| {
         format!("Some are still held by {pattern}: mtactl {remedy} '{pattern}'\n")
     };
+    let caveats = caveats(reply).into_iter().map(|sentence| sentence + "\n");
     let unchanged =
         if reply.changed { "" } else { " Nothing was changed: this was already the case." };
     CommandOutput {
-        text: reply.still_held_by.iter().map(still).collect(),
-        data: json!({"changed": reply.changed, "stillHeldBy": reply.still_held_by}),
+        text: reply.still_held_by.iter().map(still).chain(caveats).collect(),
+        data: json!({
+            "changed": reply.changed,
+            "stillHeldBy": reply.still_held_by,
+            "unconfirmed": missing::data(&reply.unconfirmed),
+            "sharedQueue": reply.shared_queues,
+        }),
         message: format!("{said}{unchanged}"),
     }
 }
@@ -182,7 +212,6 @@ pub(crate) async fn schedule(
     let reply = client.schedule(request).await?.into_inner();
     missing::print_result(output, scheduled(&reply), &reply.missing)?;
     let command = schedule_command(retry_recipients);
-    shared_queue::suggest_shared_queue(&mut client, &pattern, command).await;
     let others = QueuesRequest::default();
     suggest_other_vmtas(&mut client, &pattern, command, "were not scheduled", others).await;
     Ok(())
@@ -242,6 +271,7 @@ mod tests {
         let reply = |changed, still: &[&str]| SwitchReply {
             changed,
             still_held_by: still.iter().map(|s| (*s).to_owned()).collect(),
+            ..SwitchReply::default()
         };
         let said = |r: &SwitchReply| to_text(&render(r, "Queue(s) resumed.", "resume queue"));
         assert_eq!(said(&reply(true, &[])), "Queue(s) resumed.\n");

@@ -1,7 +1,4 @@
-//! Shared queue lookup. Large providers have one queue for many domains, so a command on the queues
-//! of a single domain does not affect its mail. This module finds the queue that does hold it.
-
-use std::io::{self, IsTerminal as _, Write as _};
+//! Finds the queue that holds the mail of a domain, if the domain shares it with others.
 
 use convoy_proto::admin::SettingsRequest;
 use convoy_proto::idn;
@@ -34,25 +31,6 @@ fn shared_pattern(pattern: &str, queue: &str) -> Option<String> {
     (!is_own).then(|| vmta.map_or_else(|| home.to_owned(), |vmta| format!("{home}/{vmta}")))
 }
 
-/// On a terminal, suggests the command for the shared queue if `pattern` misses the domain's mail.
-pub(crate) async fn suggest_shared_queue(client: &mut Client, pattern: &str, command: &str) {
-    if !io::stderr().is_terminal() {
-        return;
-    }
-    if let Some(home) = of(client, pattern).await {
-        // The command has already succeeded, so a failure to print the hint is ignored.
-        let _closed = writeln!(io::stderr(), "{}", hint(pattern, &home, command));
-    }
-}
-
-fn hint(pattern: &str, home: &str, command: &str) -> String {
-    let (domain, _) = split_queue(pattern);
-    format!(
-        "This does not cover the mail for {domain}. It is in {home}, shared with other domains: \
-         mtactl {command} '{home}'"
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -68,8 +46,5 @@ mod tests {
         ] {
             assert_eq!(shared_pattern(pattern, queue).as_deref(), expected, "{pattern}");
         }
-        let text = hint("gmail.com/*", "google.rollup/*", "pause queue");
-        assert!(text.contains("mail for gmail.com. It is in google.rollup/*,"), "{text}");
-        assert!(text.ends_with(": mtactl pause queue 'google.rollup/*'"), "{text}");
     }
 }

@@ -11,7 +11,6 @@ use convoy_proto::powermta::tables;
 use convoy_proto::tree;
 
 use super::pause::{confirmation, print_result, suggest_other_vmtas};
-use super::shared_queue;
 use crate::cli::{Disable, Disabled, Enable};
 use crate::client::Client;
 use crate::commands::CommandStatus;
@@ -44,7 +43,6 @@ pub(crate) async fn enable(mut client: Client, output: &Output, what: Enable) ->
 
 /// On a terminal, suggests commands for the domain's queues that `pattern` did not cover.
 async fn suggest_other_queues(client: &mut Client, pattern: &str, command: &str) {
-    shared_queue::suggest_shared_queue(client, pattern, command).await;
     suggest_other_vmtas(client, pattern, command, "were not affected", QueuesRequest::default())
         .await;
 }

@@ -25,8 +25,9 @@ pub(crate) async fn domains(
     otherwise: Option<Sort>,
 ) -> CommandStatus {
     use domain_item::Item;
+    let pattern = options.pattern.unwrap_or_default();
     let request = DomainsRequest {
-        pattern: options.pattern.unwrap_or_default(),
+        pattern: pattern.clone(),
         vmta: options.vmta.unwrap_or_default(),
         connected: options.connected == Some(true),
         unconnected: options.connected == Some(false),
@@ -41,7 +42,9 @@ pub(crate) async fn domains(
             Some(Item::Row(row)) => rows.push(row),
             Some(Item::End(end)) => {
                 let pmta = || tables::domains(&rows, &end);
-                return Ok(output.table(&render_domains(&rows, &end), &end.missing, pmta)?);
+                let mut answer = render_domains(&rows, &end);
+                super::note_shared_queue(&mut answer, &pattern, rows.iter().map(|row| &*row.name));
+                return Ok(output.table(&answer, &end.missing, pmta)?);
             }
             None => return Err(truncated_reply()),
         }

@@ -23,8 +23,9 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl why yahoo.com/customer1
   mtactl why '*/customer1' --maxitems 20
 
-For each queue, shows what its recipients are waiting for, the last error, back-off mode, disabled
-source addresses, exhausted limits and recent events, each with the command that changes it.
+For each queue, shows what its recipients are waiting for, who paused it and why, the last error,
+back-off mode, disabled source addresses, exhausted limits and recent events, each with the command
+that changes it.
 `mtactl show message ID` does the same for a single message.";
 
 /// Options of `why`.
@@ -54,13 +55,8 @@ struct QueueDetails {
 
 pub(crate) async fn why(mut client: Client, output: &Output, options: Why) -> CommandStatus {
     let pattern = of_all_vmtas(options.pattern);
-    let mut found = fetch_details(&mut client, &pattern, options.maxitems).await?;
+    let found = fetch_details(&mut client, &pattern, options.maxitems).await?;
     let home = shared_queue::of(&mut client, &pattern).await;
-    if let Some(home) = &home {
-        // The domain's own queue may still hold mail, which moves to the shared queue at its next
-        // attempt.
-        found.add(fetch_details(&mut client, home, options.maxitems).await?);
-    }
     Ok(output.answer(&render(&pattern, home.as_deref(), &found))?)
 }
 
@@ -81,22 +77,6 @@ async fn fetch_details(
     let request = LimitsRequest { pattern: pattern.to_owned(), max_items: 0 };
     let limits = client.limits(request).await?.into_inner();
     Ok(QueueDetails { rows, end, disabled, limits })
-}
-
-impl QueueDetails {
-    /// Merges in the results for another pattern.
-    fn add(&mut self, other: Self) {
-        self.rows.extend(other.rows);
-        self.end.shown += other.end.shown;
-        self.end.total += other.end.total;
-        for source in other.disabled {
-            // One rule may match the queues of both patterns.
-            if !self.disabled.contains(&source) {
-                self.disabled.push(source);
-            }
-        }
-        self.limits.rows.extend(other.limits.rows);
-    }
 }
 
 /// Extends a bare domain to `DOMAIN/*`, so that it matches all virtual MTAs.
@@ -121,6 +101,7 @@ fn render(pattern: &str, home: Option<&str>, found: &QueueDetails) -> CommandOut
     text.push_str(&missing::text(&end.missing));
     let mut data = tree::queues(rows, end);
     for (row, queue) in rows.iter().zip(data["queue"].as_array_mut().into_iter().flatten()) {
+        queue["pause"] = row.pauses.iter().map(tree::pause).collect();
         queue["disabledSource"] = disabled(row, found).map(source_data).collect();
         queue["limitReached"] =
             exhausted_limits(row, found).map(|limit| json!(limit.name)).collect();
@@ -149,6 +130,9 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     }
     text.push('\n');
     let mut line = |entry: String| text.push_str(&format!("    {entry}\n"));
+    for pause in &row.pauses {
+        line(convoy_proto::format::pause(pause));
+    }
     if !row.last_error.is_empty() {
         line(format!("last error {}: {}", time(row.last_error_ms), plain(&row.last_error)));
     }
@@ -323,11 +307,8 @@ yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtac
     #[test]
     fn the_shared_queue_of_a_domain_is_included() {
         let home = Some("yahoo.rollup/*");
-        let mut shared = found();
-        shared.rows[0].name = "yahoo.rollup/v1".into();
-        let mut all = QueueDetails { rows: vec![], end: ListEnd::default(), ..found() };
-        all.add(shared);
-        assert_eq!((all.rows.len(), all.end.total, all.disabled.len()), (1, 3, 2));
+        let mut all = found();
+        all.rows[0].name = "yahoo.rollup/v1".into();
         let text = to_text(&render("aol.com/*", home, &all));
         let first = "Mail for aol.com is in yahoo.rollup/*, shared with other domains.\nyahoo.rollup/v1: \
              12 recipient(s) wait ";

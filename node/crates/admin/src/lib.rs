@@ -8,6 +8,7 @@
 //! [`Inspect`]: convoy_state::api::Inspect
 
 mod accounting;
+mod actions;
 pub mod backup;
 mod cluster;
 pub mod config;
@@ -23,6 +24,7 @@ pub mod tls;
 pub mod web;
 
 pub use self::ports::Ports;
+pub use self::queues::pause::expiry::run as end_expired_pauses;
 pub use self::rpc::api_version::{API_KEY, CheckApi, server};
 pub use self::rpc::fan_out::LOCAL_KEY;
 pub use self::service::Service;

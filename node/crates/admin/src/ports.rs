@@ -170,6 +170,12 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// excess queues of each virtual MTA are combined under `*/VMTA`.
     fn lately(&self) -> Vec<(QueueName, Outcomes)>;
 
+    /// The part of [`Self::lately`] that is for domains in shared queues, by queue and domain. If
+    /// there are too many domains to track, the excess ones are combined under `*`.
+    fn lately_in_shared_queues(&self) -> Vec<((QueueName, String), Outcomes)> {
+        Vec::new()
+    }
+
     /// Outbound connections.
     fn connections(&self) -> ConnectionCounts;
 

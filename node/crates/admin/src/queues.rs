@@ -11,6 +11,8 @@ pub(crate) mod pause;
 pub(crate) mod rates;
 pub(crate) mod recipients;
 mod reroute;
+pub(crate) mod schedule;
+mod selection;
 pub(crate) mod show;
 pub(crate) mod warm_up;
 mod why;

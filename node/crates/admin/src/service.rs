@@ -1,12 +1,16 @@
-//! The gRPC admin service. Each method only delegates to the module that implements the call.
+//! The gRPC admin service. Each method only delegates to the module that implements the call, as an
+//! [`Action`] if the call can change something.
 
 use std::sync::Arc;
 
 use convoy_proto::admin as proto;
 use convoy_proto::admin::admin_server::Admin;
+use convoy_proto::objects::PauseTarget;
+use futures_util::FutureExt as _;
 use tonic::{Request, Response};
 
 use crate::accounting;
+use crate::actions::{self, Action, Arguments};
 use crate::cluster::{audit, bootstrap, ca, members, upgrade};
 use crate::config::{push, versions};
 use crate::diagnose::{check_sources, dkim, resolve, spf};
@@ -15,7 +19,9 @@ use crate::objects::signing_keys::sealing;
 use crate::objects::{commit, tenants};
 pub(crate) use crate::ports::Ports;
 use crate::queues::delete::{self, Dsn};
-use crate::queues::{backoff, limits, message, oldest, pause, rates, recipients, show, warm_up};
+use crate::queues::{
+    backoff, limits, message, oldest, pause, rates, recipients, schedule, show, warm_up,
+};
 use crate::rpc::caller;
 use crate::rpc::fan_out::Scope;
 use crate::rpc::reply::{Reply, Stream, reply};
@@ -32,6 +38,21 @@ impl Service {
     #[must_use]
     pub const fn new(ports: Arc<Ports>) -> Self {
         Self { ports }
+    }
+
+    async fn action<Q: Arguments + Sync>(&self, verb: &str, request: &Request<Q>) -> Action {
+        Action::begin(&self.ports, verb, request).await
+    }
+
+    async fn pause_without_note(
+        &self,
+        action: Action,
+        target: PauseTarget,
+        name: String,
+    ) -> Reply<proto::SwitchReply> {
+        let request = proto::PauseRequest { target: target.into(), name, ..Default::default() };
+        let author = action.author();
+        action.run(pause::pause(&self.ports, request, author)).await
     }
 }
 
@@ -116,15 +137,21 @@ impl Admin for Service {
     type ListStream = Stream<proto::ListItem>;
 
     async fn list(&self, request: Request<proto::ListRequest>) -> Reply<Self::ListStream> {
-        let scope = Scope::of(&request);
-        recipients::list(&self.ports, scope, request.into_inner()).map(Response::new)
+        let action = self.action("", &request).await;
+        action
+            .follow(|| recipients::list(&self.ports, Scope::of(&request), request.into_inner()))
+            .await
     }
 
     type DeleteStream = Stream<proto::DeleteProgress>;
 
     async fn delete(&self, request: Request<proto::DeleteRequest>) -> Reply<Self::DeleteStream> {
-        let scope = Scope::of(&request);
-        delete::delete(&self.ports, scope, request.into_inner(), Dsn::None).map(Response::new)
+        let action = self.action("delete", &request).await;
+        action
+            .follow(|| {
+                delete::delete(&self.ports, Scope::of(&request), request.into_inner(), Dsn::None)
+            })
+            .await
     }
 
     type DeleteWithDsnStream = Stream<proto::DeleteProgress>;
@@ -133,44 +160,68 @@ impl Admin for Service {
         &self,
         request: Request<proto::DeleteRequest>,
     ) -> Reply<Self::DeleteWithDsnStream> {
-        let scope = Scope::of(&request);
-        delete::delete(&self.ports, scope, request.into_inner(), Dsn::Send).map(Response::new)
+        let action = self.action("delete --dsn", &request).await;
+        action
+            .follow(|| {
+                delete::delete(&self.ports, Scope::of(&request), request.into_inner(), Dsn::Send)
+            })
+            .await
     }
 
     async fn pause_queue(
         &self,
         request: Request<proto::QueueRequest>,
     ) -> Reply<proto::SwitchReply> {
-        reply(pause::pause_queue(&self.ports, &request.into_inner().pattern)).await
+        let action = self.action("pause queue", &request).await;
+        self.pause_without_note(action, PauseTarget::Queue, request.into_inner().pattern).await
     }
 
     async fn resume_queue(
         &self,
         request: Request<proto::QueueRequest>,
     ) -> Reply<proto::SwitchReply> {
-        reply(pause::resume_queue(&self.ports, &request.into_inner().pattern)).await
+        let action = self.action("resume queue", &request).await;
+        action.run(pause::resume_queue(&self.ports, &request.get_ref().pattern)).await
     }
 
     async fn pause_job(&self, request: Request<proto::JobRequest>) -> Reply<proto::SwitchReply> {
-        reply(pause::pause_job(&self.ports, &request.into_inner().id)).await
+        let action = self.action("pause job", &request).await;
+        self.pause_without_note(action, PauseTarget::Job, request.into_inner().id).await
     }
 
     async fn resume_job(&self, request: Request<proto::JobRequest>) -> Reply<proto::SwitchReply> {
-        reply(pause::resume_job(&self.ports, &request.into_inner().id)).await
+        let action = self.action("resume job", &request).await;
+        action.run(pause::resume_job(&self.ports, &request.get_ref().id)).await
     }
 
     async fn pause_tenant(
         &self,
         request: Request<proto::TenantRequest>,
     ) -> Reply<proto::SwitchReply> {
-        reply(tenants::set_paused(&self.ports, request, true)).await
+        let action = self.action("pause tenant", &request).await;
+        self.pause_without_note(action, PauseTarget::Tenant, request.into_inner().name).await
     }
 
     async fn resume_tenant(
         &self,
         request: Request<proto::TenantRequest>,
     ) -> Reply<proto::SwitchReply> {
-        reply(tenants::set_paused(&self.ports, request, false)).await
+        let action = self.action("resume tenant", &request).await;
+        action.run(tenants::resume_delivery(&self.ports, &request.get_ref().name)).await
+    }
+
+    async fn pause(&self, request: Request<proto::PauseRequest>) -> Reply<proto::SwitchReply> {
+        let action = self.action("pause", &request).await;
+        let author = action.author();
+        action.run(pause::pause(&self.ports, request.into_inner(), author)).await
+    }
+
+    async fn pauses(&self, _: Request<proto::PausesRequest>) -> Reply<proto::PausesReply> {
+        Ok(Response::new(pause::list::reply(&self.ports)))
+    }
+
+    async fn actions(&self, request: Request<proto::ActionsRequest>) -> Reply<proto::ActionsReply> {
+        reply(actions::find(&self.ports, request.into_inner())).await
     }
 
     async fn pause_await(
@@ -198,43 +249,49 @@ impl Admin for Service {
         &self,
         request: Request<proto::SetQueueModeRequest>,
     ) -> Reply<proto::SwitchReply> {
-        reply(backoff::set_mode(&self.ports, &request.into_inner())).await
+        let action = self.action("set queue", &request).await;
+        let author = action.author();
+        action.run(backoff::set_mode(&self.ports, request.get_ref(), &author)).await
     }
 
     async fn disable_source(
         &self,
         request: Request<proto::DisableSourceRequest>,
     ) -> Reply<proto::SwitchReply> {
-        reply(backoff::disable(&self.ports, &request.into_inner())).await
+        let action = self.action("disable source", &request).await;
+        let author = action.author();
+        action.run(backoff::disable(&self.ports, request.get_ref(), &author)).await
     }
 
     async fn enable_source(
         &self,
         request: Request<proto::EnableSourceRequest>,
     ) -> Reply<proto::SwitchReply> {
-        reply(backoff::enable(&self.ports, &request.into_inner())).await
+        let action = self.action("enable source", &request).await;
+        let author = action.author();
+        action.run(backoff::enable(&self.ports, request.get_ref(), &author)).await
     }
 
     async fn disabled_sources(
         &self,
         request: Request<proto::DisabledSourcesRequest>,
     ) -> Reply<proto::DisabledSourcesReply> {
-        backoff::disabled(&self.ports, &request.into_inner()).map(Response::new)
+        reply(backoff::disabled(&self.ports, request.get_ref())).await
     }
 
     async fn schedule(
         &self,
         request: Request<proto::ScheduleRequest>,
     ) -> Reply<proto::ScheduleReply> {
-        let scope = Scope::of(&request);
-        reply(pause::schedule(&self.ports, scope, &request.into_inner())).await
+        let action = self.action("schedule", &request).await;
+        action.run(schedule::schedule(&self.ports, Scope::of(&request), request.get_ref())).await
     }
 
     type TraceStream = Stream<proto::TraceLine>;
 
     async fn trace(&self, request: Request<proto::TraceRequest>) -> Reply<Self::TraceStream> {
-        let scope = Scope::of(&request);
-        reply(resolve::trace(&self.ports, scope, request.into_inner())).await
+        let action = self.action("trace", &request).await;
+        action.run(resolve::trace(&self.ports, Scope::of(&request), request.into_inner())).await
     }
 
     type ResolveStream = Stream<proto::ResolveStep>;
@@ -247,14 +304,18 @@ impl Admin for Service {
         &self,
         request: Request<proto::ClearDnsCacheRequest>,
     ) -> Reply<proto::ClearDnsCacheReply> {
-        let scope = Scope::of(&request);
-        let request = request.into_inner();
-        reply(async move { Ok(control::clear_dns_cache(&self.ports, scope, request).await) }).await
+        let action = self.action("clear dnscache", &request).await;
+        action
+            .run(
+                control::clear_dns_cache(&self.ports, Scope::of(&request), request.into_inner())
+                    .map(Ok),
+            )
+            .await
     }
 
     async fn reload(&self, request: Request<proto::ReloadRequest>) -> Reply<proto::ReloadReply> {
-        let scope = Scope::of(&request);
-        reply(control::reload(&self.ports, scope)).await
+        let action = self.action("reload", &request).await;
+        action.run(control::reload(&self.ports, Scope::of(&request))).await
     }
 
     async fn config_check(
@@ -269,16 +330,18 @@ impl Admin for Service {
         &self,
         request: Request<proto::ConfigPushRequest>,
     ) -> Reply<proto::ConfigPushReply> {
-        let author = caller::name(&request).await;
-        reply(push::push(&self.ports, request.into_inner(), author)).await
+        let action = self.action("config push", &request).await;
+        let author = action.author();
+        action.run(push::push(&self.ports, request.into_inner(), author)).await
     }
 
     async fn config_rollback(
         &self,
         request: Request<proto::ConfigRollbackRequest>,
     ) -> Reply<proto::ConfigPushReply> {
-        let author = caller::name(&request).await;
-        reply(push::rollback(&self.ports, request.into_inner(), author)).await
+        let action = self.action("config rollback", &request).await;
+        let author = action.author();
+        action.run(push::rollback(&self.ports, request.into_inner(), author)).await
     }
 
     async fn config_history(
@@ -295,7 +358,8 @@ impl Admin for Service {
         if request.get_ref().secrets {
             caller::may_see_secrets(&request)?;
         }
-        reply(versions::show(&self.ports, request.into_inner())).await
+        let action = self.action("config show", &request).await;
+        action.run(versions::show(&self.ports, request.into_inner())).await
     }
 
     async fn config_diff(
@@ -305,7 +369,8 @@ impl Admin for Service {
         if request.get_ref().secrets {
             caller::may_see_secrets(&request)?;
         }
-        reply(versions::diff(&self.ports, request.into_inner())).await
+        let action = self.action("config diff", &request).await;
+        action.run(versions::diff(&self.ports, request.into_inner())).await
     }
 
     async fn config_verify(
@@ -326,15 +391,16 @@ impl Admin for Service {
         &self,
         request: Request<proto::RotateAcctRequest>,
     ) -> Reply<proto::RotateAcctReply> {
-        reply(control::rotate_acct(&self.ports, request.into_inner().file)).await
+        let action = self.action("rotate acct", &request).await;
+        action.run(control::rotate_acct(&self.ports, request.into_inner().file)).await
     }
 
     async fn rotate_log(
         &self,
         request: Request<proto::RotateLogRequest>,
     ) -> Reply<proto::RotateLogReply> {
-        let scope = Scope::of(&request);
-        reply(control::rotate_log(&self.ports, scope)).await
+        let action = self.action("rotate log", &request).await;
+        action.run(control::rotate_log(&self.ports, Scope::of(&request))).await
     }
 
     async fn acct_status(
@@ -349,33 +415,37 @@ impl Admin for Service {
         &self,
         request: Request<proto::ResetCountersRequest>,
     ) -> Reply<proto::ResetCountersReply> {
-        let scope = Scope::of(&request);
-        reply(async move { Ok(status::reset(&self.ports, scope).await) }).await
+        let action = self.action("reset counters", &request).await;
+        action.run(status::reset(&self.ports, Scope::of(&request)).map(Ok)).await
     }
 
-    async fn drain(&self, _: Request<proto::DrainRequest>) -> Reply<proto::DrainReply> {
-        reply(control::drain(&self.ports)).await
+    async fn drain(&self, request: Request<proto::DrainRequest>) -> Reply<proto::DrainReply> {
+        let action = self.action("drain", &request).await;
+        action.run(control::drain(&self.ports)).await
     }
 
     async fn cluster_init(
         &self,
         request: Request<proto::ClusterInitRequest>,
     ) -> Reply<proto::ClusterInitReply> {
-        reply(bootstrap::init(&self.ports, request.into_inner().address)).await
+        let action = self.action("cluster init", &request).await;
+        action.run(bootstrap::init(&self.ports, request.into_inner().address)).await
     }
 
     async fn cluster_token(
         &self,
         request: Request<proto::ClusterTokenRequest>,
     ) -> Reply<proto::ClusterTokenReply> {
-        reply(bootstrap::token(&self.ports, request.into_inner())).await
+        let action = self.action("cluster token", &request).await;
+        action.run(bootstrap::token(&self.ports, request.into_inner())).await
     }
 
     async fn cluster_operator(
         &self,
         request: Request<proto::ClusterOperatorRequest>,
     ) -> Reply<proto::ClusterOperatorReply> {
-        reply(bootstrap::operator(&self.ports, request.into_inner())).await
+        let action = self.action("cluster operator", &request).await;
+        action.run(bootstrap::operator(&self.ports, request.into_inner())).await
     }
 
     async fn operator_list(
@@ -389,7 +459,8 @@ impl Admin for Service {
         &self,
         request: Request<proto::OperatorRevokeRequest>,
     ) -> Reply<proto::OperatorRevokeReply> {
-        reply(bootstrap::revoke(&self.ports, request.into_inner())).await
+        let action = self.action("cluster revoke", &request).await;
+        action.run(bootstrap::revoke(&self.ports, request.into_inner())).await
     }
 
     async fn cluster_status(
@@ -404,41 +475,45 @@ impl Admin for Service {
         &self,
         request: Request<proto::SetStandingRequest>,
     ) -> Reply<proto::SetStandingReply> {
-        reply(members::set_standing(&self.ports, &request.into_inner())).await
+        let action = self.action("cluster", &request).await;
+        action.run(members::set_standing(&self.ports, request.get_ref())).await
     }
 
     async fn transfer_group(
         &self,
         request: Request<proto::TransferGroupRequest>,
     ) -> Reply<proto::TransferGroupReply> {
-        let scope = Scope::of(&request);
-        reply(members::transfer(&self.ports, scope, &request.into_inner())).await
+        let action = self.action("cluster transfer", &request).await;
+        action.run(members::transfer(&self.ports, Scope::of(&request), request.get_ref())).await
     }
 
     async fn balance(&self, request: Request<proto::BalanceRequest>) -> Reply<proto::BalanceReply> {
-        let scope = Scope::of(&request);
-        reply(members::balance(&self.ports, scope)).await
+        let action = self.action("cluster balance", &request).await;
+        action.run(members::balance(&self.ports, Scope::of(&request))).await
     }
 
     async fn cluster_authority(
         &self,
         request: Request<proto::ClusterAuthorityRequest>,
     ) -> Reply<proto::ClusterAuthorityReply> {
-        reply(ca::authority(&self.ports, request.into_inner())).await
+        let action = self.action("cluster ca", &request).await;
+        action.run(ca::authority(&self.ports, request.into_inner())).await
     }
 
     async fn set_replication_factor(
         &self,
         request: Request<proto::SetReplicationFactorRequest>,
     ) -> Reply<proto::SetReplicationFactorReply> {
-        reply(bootstrap::set_replication_factor(&self.ports, request.into_inner())).await
+        let action = self.action("cluster replicas", &request).await;
+        action.run(bootstrap::set_replication_factor(&self.ports, request.into_inner())).await
     }
 
     async fn cluster_upgrade(
         &self,
         request: Request<proto::ClusterUpgradeRequest>,
     ) -> Reply<proto::ClusterUpgradeReply> {
-        reply(upgrade::upgrade(&self.ports, request.into_inner())).await
+        let action = self.action("cluster upgrade", &request).await;
+        action.run(upgrade::upgrade(&self.ports, request.into_inner())).await
     }
 
     async fn cert_show(
@@ -453,8 +528,8 @@ impl Admin for Service {
         &self,
         request: Request<proto::CertReloadRequest>,
     ) -> Reply<proto::CertReloadReply> {
-        let scope = Scope::of(&request);
-        reply(async move { Ok(certificates::reload(&self.ports, scope).await) }).await
+        let action = self.action("cert reload", &request).await;
+        action.run(certificates::reload(&self.ports, Scope::of(&request)).map(Ok)).await
     }
 
     async fn tls(&self, request: Request<proto::TlsRequest>) -> Reply<proto::TlsReply> {
@@ -475,8 +550,8 @@ impl Admin for Service {
         &self,
         request: Request<proto::ForgetBrokenTlsRequest>,
     ) -> Reply<proto::ForgetBrokenTlsReply> {
-        let scope = Scope::of(&request);
-        reply(stats::forget(&self.ports, scope, request.into_inner())).await
+        let action = self.action("tls forget", &request).await;
+        action.run(stats::forget(&self.ports, Scope::of(&request), request.into_inner())).await
     }
 
     async fn sts_policies(
@@ -490,14 +565,16 @@ impl Admin for Service {
         &self,
         request: Request<proto::StsRefreshRequest>,
     ) -> Reply<proto::StsRefreshReply> {
-        reply(mta_sts_tlsrpt::refresh(&self.ports, request.into_inner())).await
+        let action = self.action("sts refresh", &request).await;
+        action.run(mta_sts_tlsrpt::refresh(&self.ports, request.into_inner())).await
     }
 
     async fn sts_forget(
         &self,
         request: Request<proto::StsForgetRequest>,
     ) -> Reply<proto::StsForgetReply> {
-        reply(mta_sts_tlsrpt::forget(&self.ports, request.into_inner())).await
+        let action = self.action("sts forget", &request).await;
+        action.run(mta_sts_tlsrpt::forget(&self.ports, request.into_inner())).await
     }
 
     async fn tls_reports(

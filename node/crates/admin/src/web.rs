@@ -2,7 +2,7 @@
 //! PowerMTA's monitor.
 //!
 //! [`WebAccess`] decides which clients may read and which may give commands. It is checked on every
-//! request, so a reload takes effect at once. Only `listqueue` scans the store.
+//! request, so a reload takes effect at once. Only `listqueue` and `confirmDelete` scan the store.
 //!
 //! [`WebAccess`]: convoy_config::model::monitor::WebAccess
 
@@ -40,7 +40,7 @@ use tonic::Code;
 use tracing::{error, info};
 
 use self::pages::Frame;
-use self::request::{PageRequest, ResponseFormat, Route, Topic};
+use self::request::{PageRequest, ResponseFormat, Route};
 use self::rest_api::MountedApi;
 pub use self::rest_api::{API_PREFIX, Client, RestPort};
 use crate::http::{HttpRequest, HttpResponse, Listener, Mount, PLAIN, Site, reply};
@@ -219,8 +219,8 @@ impl Pages {
         let token = (role >= command::REQUIRED_ROLE).then(|| self.token_for(asked, &config.server));
         match request::route(asked.uri.path(), asked.uri.query().unwrap_or_default()) {
             Route::Page(ask) => {
-                let scans = ask.topic == Topic::Recipients;
-                let permits = if scans { &self.scan_permits } else { &self.render_permits };
+                let permits =
+                    if ask.topic.scans() { &self.scan_permits } else { &self.render_permits };
                 let (ports, config) = (Arc::clone(&self.ports), Arc::clone(config));
                 let encrypted = asked.encrypted;
                 let work = async move {

@@ -17,6 +17,7 @@ mod rate_budget;
 mod reading;
 pub(crate) mod reconnects;
 mod rollup;
+mod screening;
 mod session_events;
 mod skipped_hosts;
 mod turns;
@@ -115,7 +116,10 @@ pub(crate) struct Destination {
     skipped_hosts: SkippedHosts,
     reachability: Reachability,
     failures: u32,
+    /// Whether paused mail was skipped, so that a change of the pause rules requires a rewind.
     has_paused: bool,
+    /// Whether each page is checked for paused mail before its batches become ready.
+    is_screening: bool,
     paused: bool,
     last_wake: u64,
     limits: QueueLimits,
@@ -183,6 +187,7 @@ impl Destination {
             reachability: Reachability::Probing,
             failures: rest.failures,
             has_paused: rest.has_paused,
+            is_screening: rest.has_paused,
             paused: false,
             last_wake: 0,
             limits: QueueLimits::default(),
@@ -525,7 +530,9 @@ impl Handler<WorkAvailable> for Destination {
 impl Handler<Refresh> for Destination {
     type Result = ();
 
-    fn handle(&mut self, _: Refresh, ctx: &mut Self::Context) {
+    fn handle(&mut self, Refresh { number }: Refresh, ctx: &mut Self::Context) {
+        self.last_wake = number;
+        self.is_screening = false;
         self.refresh();
         if std::mem::take(&mut self.has_paused) {
             let led = self.shared.store.source.led();

@@ -43,13 +43,14 @@ pub(crate) struct BackoffChanged(pub(crate) BTreeSet<ThrottleTarget>);
 pub(crate) struct RetryNow(pub(crate) QueueName);
 
 /// To the scheduler: a destination has nothing to do. The reply is true if it may stop, and false
-/// if a `WorkAvailable` message is in flight to it.
+/// if a `WorkAvailable` or `Refresh` message is in flight to it.
 #[derive(Debug, Message)]
 #[rtype(result = "bool")]
 pub(crate) struct Idle {
     pub(crate) queue: QueueName,
     pub(crate) from: Addr<Destination>,
-    /// The sequence number of the last `WorkAvailable` message that the destination has handled.
+    /// The sequence number of the last `WorkAvailable` or `Refresh` that the destination has
+    /// handled.
     pub(crate) last_wake: u64,
     /// The work that remains for later.
     pub(crate) schedule: QueueSchedule,
@@ -71,7 +72,10 @@ pub(crate) struct WorkAvailable {
 /// again.
 #[derive(Clone, Copy, Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Refresh;
+pub(crate) struct Refresh {
+    /// Numbered in one sequence with `WorkAvailable`.
+    pub(crate) number: u64,
+}
 
 /// To a destination: cancel the retry delay and try now.
 #[derive(Clone, Copy, Debug, Message)]
@@ -119,8 +123,8 @@ pub(crate) enum BatchEnd {
         /// The earliest retry time of its deferred recipients.
         later: Option<Timestamp>,
     },
-    /// The message belongs to a paused job.
-    JobPaused,
+    /// Nothing was sent, because a pause holds at least one of the recipients.
+    Paused,
     /// Some recipients got no result and are still due.
     NotTried,
     /// This node is no longer responsible for the message's partition.

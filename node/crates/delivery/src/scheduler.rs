@@ -18,8 +18,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::dev::ToEnvelope;
-use actix::{Actor, Addr, AsyncContext as _, Context, Handler, Message, SpawnHandle};
+use actix::{Actor, Addr, AsyncContext as _, Context, Handler, SpawnHandle};
 use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::{GroupId, QueueName};
 use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern};
@@ -43,7 +42,7 @@ const MAILBOX_RETRY: Duration = Duration::from_millis(200);
 /// A running destination.
 struct ActiveDestination {
     address: Addr<Destination>,
-    /// The number of `WorkAvailable` messages sent to it.
+    /// The number of `WorkAvailable` and `Refresh` messages sent to it.
     wakes_sent: u64,
 }
 
@@ -57,6 +56,16 @@ impl ActiveDestination {
             self.wakes_sent = number;
         }
         is_sent
+    }
+
+    /// Tells the destination that its settings have changed. Returns false if its mailbox is full.
+    fn refresh(&mut self) -> bool {
+        let number = self.wakes_sent + 1;
+        let is_sent = self.address.try_send(Refresh { number }).is_ok();
+        if is_sent {
+            self.wakes_sent = number;
+        }
+        is_sent || !self.address.connected()
     }
 }
 
@@ -214,21 +223,10 @@ impl Scheduler {
 
     /// Sends `Refresh` to all destinations.
     fn refresh(&mut self) {
-        self.must_refresh = !self.broadcast(|| Refresh);
-    }
-
-    /// Sends a message to every destination. Returns false if any mailbox was full.
-    fn broadcast<M>(&self, message: impl Fn() -> M) -> bool
-    where
-        M: Message<Result = ()> + Send + 'static,
-        Destination: Handler<M>,
-        Context<Destination>: ToEnvelope<Destination, M>,
-    {
-        let send = |live: &ActiveDestination| {
-            live.address.try_send(message()).is_ok() || !live.address.connected()
-        };
-        // Use `count`, which does not short-circuit, so that every destination is tried.
-        self.live.values().filter(|live| !send(live)).count() == 0
+        self.must_refresh = false;
+        for live in self.live.values_mut() {
+            self.must_refresh |= !live.refresh();
+        }
     }
 }
 
@@ -269,6 +267,10 @@ impl Handler<Idle> for Scheduler {
 
     fn handle(&mut self, idle: Idle, ctx: &mut Self::Context) -> bool {
         let Idle { queue, from, last_wake: kicks, schedule: rest } = idle;
+        // A destination that stopped without its `Refresh` would leave resumed mail unread.
+        if self.must_refresh {
+            self.refresh();
+        }
         match self.live.get(&queue) {
             Some(live) if live.address != from => return true,
             Some(live) if live.wakes_sent != kicks => return false,
@@ -299,9 +301,9 @@ impl Handler<BackoffChanged> for Scheduler {
 
     fn handle(&mut self, BackoffChanged(subjects): BackoffChanged, ctx: &mut Self::Context) {
         let of_all = QueueMatcher::new(subjects.iter());
-        for (_, live) in self.live.iter().filter(|(queue, _)| of_all.matches(queue)) {
+        for (_, live) in self.live.iter_mut().filter(|(queue, _)| of_all.matches(queue)) {
             // If the mailbox is full, fall back to refreshing all destinations later.
-            self.must_refresh |= live.address.try_send(Refresh).is_err();
+            self.must_refresh |= !live.refresh();
         }
         // Retry queues that left back-off mode, since their delay ends with it, and queues whose
         // mail is now rerouted.

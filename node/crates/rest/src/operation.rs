@@ -44,7 +44,7 @@ struct Rules {
     needed: Requirement,
     query: Vec<String>,
     has_body: bool,
-    /// Whether it is a queue command. Their service does not log who the caller is.
+    /// Whether it is a queue command, which is logged on arrival.
     is_command: bool,
 }
 

@@ -2,11 +2,13 @@
 
 #![allow(unused_qualifications, reason = "utoipa generates them for `params`")]
 
+mod actions;
 mod api_keys;
 mod controls;
 mod dkim_keys;
 mod messages;
 mod objects;
+mod pauses;
 mod queues;
 mod recipients;
 mod scan;
@@ -73,6 +75,8 @@ pub(crate) fn all() -> Routes {
         status::routes(),
         queues::routes(),
         controls::routes(),
+        pauses::routes(),
+        actions::routes(),
         recipients::routes(),
         messages::routes(),
     ];

@@ -58,6 +58,9 @@ queue_commands! {
     list(ListRequest) -> Stream<proto::ListItem>;
     delete(DeleteRequest) -> Stream<proto::DeleteProgress>;
     delete_with_dsn(DeleteRequest) -> Stream<proto::DeleteProgress>;
+    pause(PauseRequest) -> proto::SwitchReply;
+    pauses(PausesRequest) -> proto::PausesReply;
+    actions(ActionsRequest) -> proto::ActionsReply;
     pause_queue(QueueRequest) -> proto::SwitchReply;
     resume_queue(QueueRequest) -> proto::SwitchReply;
     pause_job(JobRequest) -> proto::SwitchReply;

@@ -1,5 +1,6 @@
 //! The state machine of the meta group: members, CA, configuration, pause rules and back-off state.
 
+pub mod actions;
 pub mod apply;
 pub mod directory;
 pub mod force_new_cluster;

@@ -11,6 +11,7 @@ use convoy_base::id::{GroupId, Locator, NodeId, QueueName};
 use convoy_message::{Class, Envelope, Outcome, Outcomes, Record};
 
 use crate::lane::Lane;
+use crate::meta::pause::PauseNotes;
 
 /// A received message to be stored.
 #[derive(Clone, Debug)]
@@ -339,8 +340,10 @@ pub struct Bounced {
 pub struct PauseRules {
     /// Queue patterns (`domain/vmta` with `*`) that are paused.
     pub paused_queues: Vec<String>,
-    /// Jobs that are paused.
+    /// Patterns of the jobs that are paused.
     pub paused_jobs: Vec<String>,
+    /// The notes of those rules that have one.
+    pub notes: PauseNotes,
     /// Tenants that are suspended or paused. This is stored with each tenant, not with the rules.
     pub held_tenants: Arc<BTreeSet<String>>,
 }

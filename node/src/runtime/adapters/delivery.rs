@@ -55,6 +55,10 @@ impl DeliveryPort for DeliveryAdapter {
         self.delivery.counters().lately()
     }
 
+    fn lately_in_shared_queues(&self) -> Vec<((QueueName, String), Outcomes)> {
+        self.delivery.counters().lately_in_shared_queues()
+    }
+
     fn connections(&self) -> ConnectionCounts {
         let counters = self.delivery.counters();
         ConnectionCounts { current: counters.connections(), top: counters.connections_top() }

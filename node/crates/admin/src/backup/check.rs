@@ -15,6 +15,8 @@ use super::{Backup, objects};
 
 /// The largest single item: a configuration of 2 MiB, with its names and its comment.
 pub(super) const ITEM_BYTES: usize = (2 << 20) + (64 << 10);
+/// The largest pause with its note. All of them are stored in one row.
+const PAUSE_BYTES: usize = 2048;
 
 /// Validates a backup; the error describes the first defect found.
 pub(super) fn check(backup: &Backup) -> Result<(), String> {
@@ -29,6 +31,7 @@ pub(super) fn check(backup: &Backup) -> Result<(), String> {
     })?;
     each("paused queue", &backup.paused_queues, |pattern| is_pattern(pattern))?;
     each("paused job", &backup.paused_jobs, |_| true)?;
+    each("note of a pause", &backup.pause_notes, |pause| pause.encoded_len() <= PAUSE_BYTES)?;
     each("token secret", &backup.recipient_secrets, |secret| secret.len() == 32)?;
     each("tenant, user or key", &backup.objects, objects::is_valid)?;
     each("back-off or source setting", &backup.restraints, |row| {

@@ -131,13 +131,8 @@ impl RestorePlan {
         let versions = Versions::new(&saved.configurations, &current.configurations);
         let counts = Counts::from([(Kind::Configurations, versions.count())]);
         let mut plan = Self { versions, counts, ..Self::default() };
-        let queues = (&saved.paused_queues[..], &current.paused_queues[..]);
-        plan.pauses(Kind::PausedQueues, PauseKind::PausedQueues, queues);
-        plan.pauses(
-            Kind::PausedJobs,
-            PauseKind::PausedJobs,
-            (&saved.paused_jobs, &current.paused_jobs),
-        );
+        plan.pauses(Kind::PausedQueues, PauseKind::PausedQueues, (saved, current), now);
+        plan.pauses(Kind::PausedJobs, PauseKind::PausedJobs, (saved, current), now);
         for kind in objects::KINDS {
             plan.add(
                 kind,
@@ -159,12 +154,29 @@ impl RestorePlan {
         plan
     }
 
-    fn pauses(&mut self, kind: Kind, switch: PauseKind, (saved, current): (&[String], &[String])) {
-        let missing: Vec<_> = saved.iter().filter(|what| !current.contains(what)).collect();
-        self.counts.insert(kind, missing.len());
-        let pause =
-            |what: &String| PauseChange { switch, turn: PauseAction::On, what: what.clone() };
-        self.switches.extend(missing.into_iter().map(pause));
+    /// Plans the missing pauses, except those whose time is over.
+    fn pauses(
+        &mut self,
+        kind: Kind,
+        switch: PauseKind,
+        (saved, current): (&Backup, &Backup),
+        now: Timestamp,
+    ) {
+        let (patterns, known) = match switch {
+            PauseKind::PausedQueues => (&saved.paused_queues, &current.paused_queues),
+            PauseKind::PausedJobs => (&saved.paused_jobs, &current.paused_jobs),
+        };
+        let noted = by_key(&saved.pause_notes, |pause| (PauseKind::of(pause), pause.name.clone()));
+        let mut count = 0;
+        for what in patterns.iter().filter(|what| !known.contains(what)).cloned() {
+            match noted.get(&(Some(switch), what.clone())).and_then(|pause| pause.note.clone()) {
+                Some(note) if (1..=now.as_millis()).contains(&note.until) => continue,
+                None => self.switches.push(PauseChange { switch, turn: PauseAction::On, what }),
+                note => self.changes.push(Change::add_pause(switch.pause(what, note))),
+            }
+            count += 1;
+        }
+        self.counts.insert(kind, count);
     }
 
     /// Adds the saved secrets to the cluster's own, so that the links in sent mail stay valid.

@@ -18,12 +18,12 @@ use super as backup;
 use super::{
     Backup, Counts, MAX_FILE_BYTES, RESTORE_LEVEL, RestorePlan, Versions, dkim_keys, objects,
 };
+use crate::actions::Action;
 use crate::cluster::bootstrap;
 use crate::config::push;
 use crate::node::control::is_valid;
 use crate::objects::signing_keys::sealing;
-use crate::rpc::caller;
-use crate::rpc::reply::{Reply, not_recorded, refused, reply};
+use crate::rpc::reply::{Reply, not_recorded, refused};
 use crate::{LOCAL_KEY, Ports};
 
 /// How long this node may take to catch up with the meta group.
@@ -48,13 +48,14 @@ pub fn server(ports: Arc<Ports>, queue: Arc<dyn Export>) -> BackupsServer<Servic
 impl Backups for Service {
     async fn save(&self, request: Request<proto::SaveRequest>) -> Reply<proto::SaveReply> {
         let is_local = request.metadata().contains_key(LOCAL_KEY);
-        let who = caller::name(&request).await;
-        reply(self.create_backup(is_local, request.into_inner(), who)).await
+        let action = Action::begin(&self.ports, "backup", &request).await;
+        action.run(self.create_backup(is_local, request.into_inner())).await
     }
 
     async fn restore(&self, request: Request<proto::RestoreRequest>) -> Reply<proto::RestoreReply> {
-        let who = caller::name(&request).await;
-        reply(self.restore_backup(request.into_inner(), who)).await
+        let action = Action::begin(&self.ports, "restore", &request).await;
+        let who = action.author();
+        action.run(self.restore_backup(request.into_inner(), who)).await
     }
 }
 
@@ -63,7 +64,6 @@ impl Service {
         &self,
         is_local: bool,
         request: proto::SaveRequest,
-        who: String,
     ) -> Result<proto::SaveReply, Status> {
         if !is_local {
             let hint = "; `mtactl --local backup` saves this node's copy, which may be out of date";
@@ -80,7 +80,6 @@ impl Service {
         let saved = counts(RestorePlan::contents(&state));
         let file = off_thread(move || backup::encode(&state)).await?;
         let file = file.map_err(|error| Status::failed_precondition(error.to_string()))?;
-        tracing::info!("a backup of {} bytes was made for {who}", file.len());
         Ok(proto::SaveReply { file: file.into(), saved, suppression_lists })
     }
 

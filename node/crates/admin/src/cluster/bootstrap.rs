@@ -40,7 +40,6 @@ pub(crate) async fn token(
     let ttl = ttl(request.ttl_ms, MAX_TOKEN_TTL)?;
     let replaces = (request.replaces != 0).then_some(NodeId(request.replaces));
     let pass = ports.founding.token(ttl, replaces).await?;
-    tracing::info!("join token issued by administrator, valid until {}", pass.expires_at);
     Ok(proto::ClusterTokenReply {
         token: pass.text,
         expires_ms: pass.expires_at.0,
@@ -113,7 +112,6 @@ pub(crate) async fn revoke(
     if revoked == 0 {
         return Err(Status::not_found(format!("there are no valid credentials for {text}")));
     }
-    tracing::info!("{revoked} credentials of {text} revoked by administrator");
     Ok(proto::OperatorRevokeReply { revoked })
 }
 
@@ -128,7 +126,6 @@ pub(crate) async fn set_replication_factor(
     if factor != cluster.replication_factor {
         check_factor(&cluster, factor).map_err(Status::failed_precondition)?;
         ports.cluster.set_replication_factor(factor).await?;
-        tracing::info!("the replication factor is set to {} by administrator", factor.voters());
     }
     let previous = u32::try_from(cluster.replication_factor.voters()).unwrap_or(u32::MAX);
     Ok(proto::SetReplicationFactorReply { previous })

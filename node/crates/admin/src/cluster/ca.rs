@@ -25,12 +25,10 @@ pub(crate) async fn authority(
         Step::Show => {}
         Step::Replace => {
             ports.founding.succession(CaRotationStep::Begin).await?;
-            tracing::info!("new cluster CA created by administrator");
             await_rotation(ports).await;
         }
         Step::Forget => {
             ports.founding.succession(CaRotationStep::End).await?;
-            tracing::info!("previous cluster CA removed by administrator");
         }
     }
     show(&known_cluster(ports)).ok_or_else(|| {

@@ -285,7 +285,6 @@ pub(crate) async fn set_standing(
         }
     }
     ports.cluster.set_standing(node, standing).await?;
-    tracing::info!("{node} is set to {standing:?} by administrator");
     if standing == MemberLifecycle::Active {
         undrain(ports, node).await;
     }
@@ -404,7 +403,6 @@ pub(crate) async fn transfer(
         return forward_transfer(ports, leader, group, request).await;
     }
     ports.cluster.transfer(group, node).await?;
-    tracing::info!("leadership of {group} transferred to {node} by administrator");
     Ok(proto::TransferGroupReply {})
 }
 

@@ -104,7 +104,6 @@ pub(crate) async fn upgrade(
         let target = reply.target;
         await_format_support(ports, target).await;
         ports.cluster.raise_level(target).await?;
-        tracing::info!("cluster level raised to {target} by administrator");
         (reply.level, reply.raised) = (target, true);
     }
     Ok(reply)

@@ -22,7 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::ports::HostProbe;
-use crate::queues::pause::make_due;
+use crate::queues::schedule::make_due;
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::{Stream, refused, stream};
 use crate::service::Ports;

@@ -70,6 +70,13 @@ pub(crate) async fn commit(ports: &Ports, change: Change) -> Result<ChangeOutcom
     own.map(|_| outcome)
 }
 
+/// The other nodes that do not confirm that they have applied the change at a log index.
+pub(crate) async fn lacking(ports: &Ports, index: u64) -> Vec<proto::Missing> {
+    let request = proto::ObjectsAwaitRequest { index };
+    let ask = |mut peer: fan_out::Peer| async move { peer.objects_await(request).await };
+    fan_out::call_some(ports, fan_out::DEADLINE, |_| true, ask).await.1
+}
+
 /// The nodes that the meta group's leader has not heard from, if this node is that leader.
 fn silent_nodes(ports: &Ports) -> Vec<NodeId> {
     let groups = ports.cluster.groups();

@@ -11,13 +11,13 @@ use convoy_proto::objects::{
     GetRequest, ListRequest, NameRequest, UpdateUserRequest, User, UserPage, UserReply,
 };
 use convoy_state::meta::directory::{Entry, Object};
+use futures_util::TryFutureExt as _;
 use tonic::{Request, Response, Status};
-use tracing::info;
 
 use super::commit;
 use super::page::page;
+use crate::actions::Action;
 use crate::ports::Ports;
-use crate::rpc::caller;
 use crate::rpc::reply::Reply;
 
 /// The service for users and API keys.
@@ -35,41 +35,32 @@ impl Service {
     /// Returns the object, and whether it was not revoked before.
     async fn revoke<T: Object>(
         &self,
-        request: Request<NameRequest>,
+        NameRequest { name, expected_version }: NameRequest,
         revoked: fn(&mut T) -> &mut bool,
     ) -> Result<(T, bool), Status> {
-        let who = caller::name(&request).await;
-        let NameRequest { name, expected_version } = request.into_inner();
         let edit = |entry: &mut Entry<T>| {
             *revoked(&mut entry.value) = true;
             Ok(())
         };
-        let (value, changed) = commit::update(&self.ports, &name, expected_version, edit).await?;
-        if changed {
-            info!("{} {name} was revoked by {who}", T::NOUN);
-        }
-        Ok((value, changed))
+        commit::update(&self.ports, &name, expected_version, edit).await
     }
 
-    async fn delete<T: Object>(&self, request: Request<NameRequest>) -> Reply<DeleteReply> {
-        let who = caller::name(&request).await;
-        let NameRequest { name, expected_version } = request.into_inner();
-        commit::delete::<T>(&self.ports, &name, expected_version).await?;
-        info!("{} {name} was deleted by {who}", T::NOUN);
-        Ok(Response::new(DeleteReply {}))
+    async fn delete<T: Object>(&self, request: NameRequest) -> Result<DeleteReply, Status> {
+        commit::delete::<T>(&self.ports, &request.name, request.expected_version).await?;
+        Ok(DeleteReply {})
     }
 }
 
 #[tonic::async_trait]
 impl Credentials for Service {
     async fn create_user(&self, request: Request<CreateUserRequest>) -> Reply<UserReply> {
-        let who = caller::name(&request).await;
-        users::create(&self.ports, request.into_inner(), &who).await.map(Response::new)
+        let action = Action::begin(&self.ports, "user create", &request).await;
+        action.run(users::create(&self.ports, request.into_inner())).await
     }
 
     async fn update_user(&self, request: Request<UpdateUserRequest>) -> Reply<UserReply> {
-        let who = caller::name(&request).await;
-        users::update(&self.ports, request.into_inner(), &who).await.map(Response::new)
+        let action = Action::begin(&self.ports, "user update", &request).await;
+        action.run(users::update(&self.ports, request.into_inner())).await
     }
 
     async fn get_user(&self, request: Request<GetRequest>) -> Reply<UserReply> {
@@ -83,17 +74,22 @@ impl Credentials for Service {
     }
 
     async fn revoke_user(&self, request: Request<NameRequest>) -> Reply<UserReply> {
-        let (user, changed) = self.revoke::<User>(request, |user| &mut user.revoked).await?;
-        Ok(Response::new(UserReply { user: Some(user), changed, password: String::new() }))
+        let action = Action::begin(&self.ports, "user revoke", &request).await;
+        action
+            .run(self.revoke::<User>(request.into_inner(), |user| &mut user.revoked).map_ok(
+                |(user, changed)| UserReply { user: Some(user), changed, password: String::new() },
+            ))
+            .await
     }
 
     async fn delete_user(&self, request: Request<NameRequest>) -> Reply<DeleteReply> {
-        self.delete::<User>(request).await
+        let action = Action::begin(&self.ports, "user delete", &request).await;
+        action.run(self.delete::<User>(request.into_inner())).await
     }
 
     async fn create_api_key(&self, request: Request<CreateApiKeyRequest>) -> Reply<ApiKeyReply> {
-        let who = caller::name(&request).await;
-        api_keys::create(&self.ports, request.into_inner(), &who).await.map(Response::new)
+        let action = Action::begin(&self.ports, "apikey create", &request).await;
+        action.run(api_keys::create(&self.ports, request.into_inner())).await
     }
 
     async fn get_api_key(&self, request: Request<GetRequest>) -> Reply<ApiKeyReply> {
@@ -107,18 +103,18 @@ impl Credentials for Service {
     }
 
     async fn revoke_api_key(&self, request: Request<NameRequest>) -> Reply<ApiKeyReply> {
-        let (key, changed) = self.revoke::<ApiKey>(request, |key| &mut key.revoked).await?;
-        Ok(Response::new(ApiKeyReply { key: Some(key), changed, token: String::new() }))
+        let action = Action::begin(&self.ports, "apikey revoke", &request).await;
+        action
+            .run(self.revoke::<ApiKey>(request.into_inner(), |key| &mut key.revoked).map_ok(
+                |(key, changed)| ApiKeyReply { key: Some(key), changed, token: String::new() },
+            ))
+            .await
     }
 
     async fn delete_api_key(&self, request: Request<NameRequest>) -> Reply<DeleteReply> {
-        self.delete::<ApiKey>(request).await
+        let action = Action::begin(&self.ports, "apikey delete", &request).await;
+        action.run(self.delete::<ApiKey>(request.into_inner())).await
     }
-}
-
-/// Names the tenant of an object in a log line.
-fn of_tenant(tenant: &str) -> String {
-    if tenant.is_empty() { String::new() } else { format!(" of tenant {tenant}") }
 }
 
 #[cfg(test)]

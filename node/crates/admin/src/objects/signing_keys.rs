@@ -17,9 +17,9 @@ use convoy_proto::objects::{
 use tonic::{Request, Response, Status};
 
 use super::{commit, page};
+use crate::actions::Action;
 use crate::ports::Ports;
-use crate::rpc::caller;
-use crate::rpc::reply::{Reply, reply};
+use crate::rpc::reply::Reply;
 
 /// The `SigningKeys` service of a node.
 #[derive(Clone)]
@@ -35,21 +35,14 @@ impl Service {
     }
 }
 
-/// Runs a call, and logs it if it has changed a key.
-async fn logged<T, F>(
-    request: Request<T>,
-    done: &str,
-    call: impl FnOnce(T) -> F,
-) -> Result<DkimKeyReply, Status>
-where
-    F: Future<Output = Result<DkimKeyReply, Status>>,
-{
-    let author = caller::name(&request).await;
-    let reply = call(request.into_inner()).await?;
-    if let Some(key) = reply.key.as_ref().filter(|_| reply.changed) {
-        tracing::info!("DKIM key {} ({}) {done} by {author}", key.name, describe(key));
-    }
-    Ok(reply)
+async fn verify(ports: &Ports, request: NameRequest) -> Result<DkimKeyReply, Status> {
+    verify::verify(ports, &names::parse(&request.name)?, request.expected_version).await
+}
+
+async fn delete(ports: &Ports, request: NameRequest) -> Result<DeleteReply, Status> {
+    let name = names::parse(&request.name)?;
+    commit::delete::<DkimKey>(ports, &name, request.expected_version).await?;
+    Ok(DeleteReply {})
 }
 
 /// The owner and state of a key, such as `tenant acme, active`.
@@ -64,24 +57,23 @@ pub(crate) fn describe(key: &DkimKey) -> String {
 #[tonic::async_trait]
 impl SigningKeys for Service {
     async fn create(&self, request: Request<CreateDkimKeyRequest>) -> Reply<DkimKeyReply> {
-        reply(logged(request, "created", |request| add::create(&self.ports, request))).await
+        let action = Action::begin(&self.ports, "dkim create", &request).await;
+        action.run(add::create(&self.ports, request.into_inner())).await
     }
 
     async fn import(&self, request: Request<ImportDkimKeyRequest>) -> Reply<DkimKeyReply> {
-        reply(logged(request, "imported", |request| add::import(&self.ports, request))).await
+        let action = Action::begin(&self.ports, "dkim import", &request).await;
+        action.run(add::import(&self.ports, request.into_inner())).await
     }
 
     async fn rotate(&self, request: Request<CreateDkimKeyRequest>) -> Reply<DkimKeyReply> {
-        let done = "created for a rotation";
-        reply(logged(request, done, |request| add::rotate(&self.ports, request))).await
+        let action = Action::begin(&self.ports, "dkim rotate", &request).await;
+        action.run(add::rotate(&self.ports, request.into_inner())).await
     }
 
     async fn verify(&self, request: Request<NameRequest>) -> Reply<DkimKeyReply> {
-        let verify = |request: NameRequest| async move {
-            let name = names::parse(&request.name)?;
-            verify::verify(&self.ports, &name, request.expected_version).await
-        };
-        reply(logged(request, "verified", verify)).await
+        let action = Action::begin(&self.ports, "dkim verify", &request).await;
+        action.run(verify(&self.ports, request.into_inner())).await
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Reply<DkimKeyReply> {
@@ -96,15 +88,8 @@ impl SigningKeys for Service {
     }
 
     async fn delete(&self, request: Request<NameRequest>) -> Reply<DeleteReply> {
-        let author = caller::name(&request).await;
-        let request = request.into_inner();
-        let name = names::parse(&request.name)?;
-        reply(async move {
-            commit::delete::<DkimKey>(&self.ports, &name, request.expected_version).await?;
-            tracing::info!("DKIM key {name} deleted by {author}");
-            Ok(DeleteReply {})
-        })
-        .await
+        let action = Action::begin(&self.ports, "dkim delete", &request).await;
+        action.run(delete(&self.ports, request.into_inner())).await
     }
 }
 

@@ -19,8 +19,8 @@ use tonic::{Request, Status};
 
 use super::commit::{check_tenant, commit};
 use super::page::PageTokens;
+use crate::actions::Action;
 use crate::ports::Ports;
-use crate::rpc::caller;
 use crate::rpc::reply::{Reply, refused, reply};
 
 /// The maximum number of entries in a request or a page.
@@ -61,24 +61,24 @@ enum Call {
 #[tonic::async_trait]
 impl Suppressions for Service {
     async fn add(&self, request: Request<AddSuppressionsRequest>) -> Reply<AddSuppressionsReply> {
-        let who = caller::name(&request).await;
-        reply(self.store(request.into_inner().entries, Call::Add, who)).await
+        let action = Action::begin(&self.ports, "suppress add", &request).await;
+        action.run(self.store(request.into_inner().entries, Call::Add)).await
     }
 
     async fn import(
         &self,
         request: Request<AddSuppressionsRequest>,
     ) -> Reply<AddSuppressionsReply> {
-        let who = caller::name(&request).await;
-        reply(self.store(request.into_inner().entries, Call::Import, who)).await
+        let action = Action::begin(&self.ports, "suppress import", &request).await;
+        action.run(self.store(request.into_inner().entries, Call::Import)).await
     }
 
     async fn remove(
         &self,
         request: Request<RemoveSuppressionsRequest>,
     ) -> Reply<RemoveSuppressionsReply> {
-        let who = caller::name(&request).await;
-        reply(self.delete(request.into_inner(), who)).await
+        let action = Action::begin(&self.ports, "suppress remove", &request).await;
+        action.run(self.delete(request.into_inner())).await
     }
 
     async fn check(
@@ -121,7 +121,6 @@ impl Service {
         &self,
         entries: Vec<Suppression>,
         call: Call,
-        who: String,
     ) -> Result<AddSuppressionsReply, Status> {
         check_count(entries.len())?;
         let tenants = tenants_of(&entries);
@@ -139,9 +138,6 @@ impl Service {
         }
         // The state machine skips the entries of a tenant that was deleted in the meantime.
         check_tenants()?;
-        if changed > 0 {
-            tracing::info!("{who} suppressed {changed} address(es) on {}", describe(&tenants));
-        }
         let unchanged = ((total - skipped.len()) as u64).saturating_sub(changed);
         Ok(AddSuppressionsReply { changed, unchanged, skipped })
     }
@@ -149,7 +145,6 @@ impl Service {
     async fn delete(
         &self,
         request: RemoveSuppressionsRequest,
-        who: String,
     ) -> Result<RemoveSuppressionsReply, Status> {
         let RemoveSuppressionsRequest { tenant, addresses } = request;
         check_count(addresses.len())?;
@@ -159,9 +154,6 @@ impl Service {
         };
         let remove = addresses.iter().map(key).collect::<Result<_, _>>().map_err(refused)?;
         let removed = self.propose(SuppressionChange { remove, ..Default::default() }).await?;
-        if removed > 0 {
-            tracing::info!("{who} removed {removed} address(es) from {}", list_name(&tenant));
-        }
         Ok(RemoveSuppressionsReply { removed })
     }
 
@@ -187,20 +179,6 @@ fn check_count(count: usize) -> Result<(), Status> {
 
 fn tenants_of(entries: &[Suppression]) -> BTreeSet<String> {
     entries.chunk_by(|a, b| a.tenant == b.tenant).map(|run| run[0].tenant.clone()).collect()
-}
-
-fn describe(tenants: &BTreeSet<String>) -> String {
-    match tenants.first() {
-        Some(tenant) if tenants.len() == 1 => list_name(tenant),
-        _ => format!("{} suppression lists", tenants.len()),
-    }
-}
-
-fn list_name(tenant: &str) -> String {
-    match tenant {
-        "" => "the global suppression list".to_owned(),
-        _ => format!("the suppression list of tenant {tenant}"),
-    }
 }
 
 /// Separates the valid entries, in groups that each fit into one command, from the invalid ones.

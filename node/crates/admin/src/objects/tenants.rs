@@ -5,18 +5,20 @@ mod settings;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use convoy_proto::admin::{SwitchReply, TenantRequest};
+use convoy_proto::admin::SwitchReply;
 use convoy_proto::objects::tenants_server::Tenants;
-use convoy_proto::objects::{self as proto, ApiKey, DkimKey, Tenant, TenantReply, User};
+use convoy_proto::objects::{
+    self as proto, ApiKey, DkimKey, Pause, PauseNote, Tenant, TenantReply, User,
+};
 use convoy_state::meta::directory::{Entry, Object};
+use convoy_state::meta::pause::supersedes;
 use tonic::{Request, Status};
-use tracing::info;
 
 use super::page::page;
 use super::usage::usage;
 use super::{commit, names};
+use crate::actions::Action;
 use crate::ports::Ports;
-use crate::rpc::caller;
 use crate::rpc::reply::{Reply, reply};
 
 /// The tenant service of a node.
@@ -35,11 +37,13 @@ impl Service {
 #[tonic::async_trait]
 impl Tenants for Service {
     async fn create(&self, request: Request<Tenant>) -> Reply<TenantReply> {
-        reply(create(&self.ports, request)).await
+        let action = Action::begin(&self.ports, "tenant create", &request).await;
+        action.run(create(&self.ports, request.into_inner())).await
     }
 
     async fn update(&self, request: Request<proto::UpdateTenantRequest>) -> Reply<TenantReply> {
-        reply(update(&self.ports, request)).await
+        let action = Action::begin(&self.ports, "tenant update", &request).await;
+        action.run(update(&self.ports, request.into_inner())).await
     }
 
     async fn get(&self, request: Request<proto::GetRequest>) -> Reply<TenantReply> {
@@ -53,47 +57,46 @@ impl Tenants for Service {
     }
 
     async fn suspend(&self, request: Request<proto::NameRequest>) -> Reply<TenantReply> {
-        reply(set_suspended(&self.ports, request, true)).await
+        let action = Action::begin(&self.ports, "tenant suspend", &request).await;
+        let author = action.author();
+        action.run(suspend(&self.ports, request.into_inner(), author)).await
     }
 
     async fn resume(&self, request: Request<proto::NameRequest>) -> Reply<TenantReply> {
-        reply(set_suspended(&self.ports, request, false)).await
+        let action = Action::begin(&self.ports, "tenant resume", &request).await;
+        action.run(resume(&self.ports, request.into_inner())).await
     }
 
     async fn delete(
         &self,
         request: Request<proto::DeleteTenantRequest>,
     ) -> Reply<proto::DeleteReply> {
-        reply(delete(&self.ports, request)).await
+        let action = Action::begin(&self.ports, "tenant delete", &request).await;
+        action.run(delete(&self.ports, request.into_inner())).await
     }
 }
 
-async fn create(ports: &Ports, request: Request<Tenant>) -> Result<TenantReply, Status> {
-    let who = caller::name(&request).await;
-    let tenant = Tenant { revision: None, ..request.into_inner() };
+async fn create(ports: &Ports, tenant: Tenant) -> Result<TenantReply, Status> {
+    let tenant = Tenant { revision: None, pause_note: None, suspension_note: None, ..tenant };
     names::check(Tenant::NOUN, &tenant.name)?;
     let tenant = settings::normalise(tenant)?;
     settings::check_vmtas(&ports.runtime.config(), &tenant.vmtas, &[])?;
     let tenant = commit::create(ports, tenant, Bytes::new()).await?;
-    info!("tenant {} created by {who}", tenant.name);
     Ok(TenantReply { tenant: Some(tenant), changed: true, ..TenantReply::default() })
 }
 
 async fn update(
     ports: &Ports,
-    request: Request<proto::UpdateTenantRequest>,
+    proto::UpdateTenantRequest { tenant, expected_version }: proto::UpdateTenantRequest,
 ) -> Result<TenantReply, Status> {
-    let who = caller::name(&request).await;
-    let proto::UpdateTenantRequest { tenant, expected_version } = request.into_inner();
     let new = settings::normalise(tenant.unwrap_or_default())?;
     let edit = |Entry { value: old, .. }: &mut Entry<Tenant>| {
         settings::check_vmtas(&ports.runtime.config(), &new.vmtas, &old.vmtas)?;
-        let Tenant { revision, suspended, paused, .. } = *old;
-        *old = Tenant { revision, suspended, paused, ..new.clone() };
+        let Tenant { revision, suspended, paused, pause_note, suspension_note, .. } = old.clone();
+        *old = Tenant { revision, suspended, paused, pause_note, suspension_note, ..new.clone() };
         Ok(())
     };
-    let updated = commit::update(ports, &new.name, expected_version, edit).await?;
-    Ok(logged(updated, "updated", &who))
+    commit::update(ports, &new.name, expected_version, edit).await.map(updated)
 }
 
 async fn get(ports: &Ports, name: &str) -> Result<TenantReply, Status> {
@@ -105,58 +108,80 @@ async fn get(ports: &Ports, name: &str) -> Result<TenantReply, Status> {
     Ok(TenantReply { tenant: Some(tenant), changed: false, usage, usage_problem })
 }
 
-async fn set_suspended(
+async fn suspend(
     ports: &Ports,
-    request: Request<proto::NameRequest>,
-    suspended: bool,
+    request: proto::NameRequest,
+    author: String,
 ) -> Result<TenantReply, Status> {
-    let who = caller::name(&request).await;
-    let proto::NameRequest { name, expected_version } = request.into_inner();
-    let edit = |entry: &mut Entry<Tenant>| {
-        entry.value.suspended = suspended;
-        // A tenant that is resumed sends again, whatever had stopped it.
-        entry.value.paused &= suspended;
+    let note = PauseNote { author, since: ports.meta.now().as_millis(), ..PauseNote::default() };
+    let edit = |Entry { value: tenant, .. }: &mut Entry<Tenant>| {
+        if !std::mem::replace(&mut tenant.suspended, true) {
+            tenant.suspension_note = Some(note.clone());
+        }
         Ok(())
     };
-    let updated = commit::update(ports, &name, expected_version, edit).await?;
-    Ok(logged(updated, if suspended { "suspended" } else { "resumed" }, &who))
+    commit::update(ports, &request.name, request.expected_version, edit).await.map(updated)
 }
 
-/// Pauses or resumes the delivery of a tenant's mail. After a resume, `still_held_by` has the
-/// tenant's name if it is suspended.
-pub(crate) async fn set_paused(
+/// Lets a tenant send again, whatever had stopped it.
+async fn resume(ports: &Ports, request: proto::NameRequest) -> Result<TenantReply, Status> {
+    let edit = |Entry { value: tenant, .. }: &mut Entry<Tenant>| {
+        (tenant.suspended, tenant.suspension_note) = (false, None);
+        (tenant.paused, tenant.pause_note) = (false, None);
+        Ok(())
+    };
+    commit::update(ports, &request.name, request.expected_version, edit).await.map(updated)
+}
+
+/// Pauses the delivery of a tenant's mail.
+pub(crate) async fn pause_delivery(
     ports: &Ports,
-    request: Request<TenantRequest>,
-    paused: bool,
+    name: &str,
+    note: PauseNote,
 ) -> Result<SwitchReply, Status> {
-    let who = caller::name(&request).await;
-    let edit = |entry: &mut Entry<Tenant>| {
-        entry.value.paused = paused;
+    let edit = |Entry { value: tenant, .. }: &mut Entry<Tenant>| {
+        if !tenant.paused || supersedes(&note, tenant.pause_note.as_ref()) {
+            (tenant.paused, tenant.pause_note) = (true, Some(note.clone()));
+        }
         Ok(())
     };
-    let (tenant, changed) = commit::update(ports, &request.get_ref().name, None, edit).await?;
-    if changed {
-        let action = if paused { "paused" } else { "resumed" };
-        info!("delivery for tenant {} {action} by {who}", tenant.name);
-    }
-    let still_held_by = Vec::from_iter((!paused && tenant.suspended).then_some(tenant.name));
-    Ok(SwitchReply { changed, still_held_by })
+    let (tenant, changed) = commit::update(ports, name, None, edit).await?;
+    let unconfirmed = commit::lacking(ports, tenant.revision().version).await;
+    Ok(SwitchReply { changed, unconfirmed, ..SwitchReply::default() })
 }
 
-fn logged((tenant, changed): (Tenant, bool), action: &str, who: &str) -> TenantReply {
-    if changed {
-        info!("tenant {} {action} by {who}", tenant.name);
-    }
+/// Resumes the delivery of a tenant's mail. `still_held_by` has the tenant's name if it is
+/// suspended.
+pub(crate) async fn resume_delivery(ports: &Ports, name: &str) -> Result<SwitchReply, Status> {
+    let edit = |Entry { value: tenant, .. }: &mut Entry<Tenant>| {
+        (tenant.paused, tenant.pause_note) = (false, None);
+        Ok(())
+    };
+    let (tenant, changed) = commit::update(ports, name, None, edit).await?;
+    let still_held_by = Vec::from_iter(tenant.suspended.then_some(tenant.name));
+    Ok(SwitchReply { changed, still_held_by, ..SwitchReply::default() })
+}
+
+/// Ends a tenant's pause unless its note has changed, and returns whether it did.
+pub(crate) async fn end_pause(ports: &Ports, pause: &Pause) -> Result<bool, Status> {
+    let edit = |Entry { value: tenant, .. }: &mut Entry<Tenant>| {
+        if tenant.pause_note == pause.note {
+            (tenant.paused, tenant.pause_note) = (false, None);
+        }
+        Ok(())
+    };
+    Ok(commit::update(ports, &pause.name, None, edit).await?.1)
+}
+
+fn updated((tenant, changed): (Tenant, bool)) -> TenantReply {
     TenantReply { tenant: Some(tenant), changed, ..TenantReply::default() }
 }
 
 async fn delete(
     ports: &Ports,
-    request: Request<proto::DeleteTenantRequest>,
+    request: proto::DeleteTenantRequest,
 ) -> Result<proto::DeleteReply, Status> {
-    let who = caller::name(&request).await;
-    let proto::DeleteTenantRequest { name, expected_version, with_credentials } =
-        request.into_inner();
+    let proto::DeleteTenantRequest { name, expected_version, with_credentials } = request;
     commit::check_version(&commit::find::<Tenant>(ports, &name)?.value, expected_version)?;
     if !with_credentials {
         check_has_no::<User>(ports, &name)?;
@@ -171,7 +196,6 @@ async fn delete(
         )));
     }
     commit::delete::<Tenant>(ports, &name, expected_version).await?;
-    info!("tenant {name} deleted by {who}");
     Ok(proto::DeleteReply {})
 }
 

@@ -18,12 +18,9 @@ use convoy_state::meta::throttle::{
 use tonic::Status;
 
 use super::filter::queues_or_all;
+use super::selection::Selection;
 use crate::rpc::reply::{not_recorded, refused};
 use crate::service::Ports;
-
-/// The reason recorded for a change made by an operator, as opposed to one triggered by an SMTP
-/// reply.
-const BY_OPERATOR: &str = "by administrator";
 
 /// A snapshot of the back-off state, for looking up the mode of many queues.
 pub(crate) struct Modes {
@@ -77,6 +74,14 @@ impl Modes {
     }
 }
 
+impl Backoff {
+    /// The SMTP reply that caused the mode, with its time. The reason begins by quoting it.
+    pub(crate) fn into_reply(self) -> Option<(Timestamp, String)> {
+        let (reply, _) = self.reason.strip_prefix('"')?.split_once("\" from ")?;
+        Some((self.since, reply.to_owned()))
+    }
+}
+
 impl std::fmt::Display for Backoff {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "backoff mode since {}", self.since)?;
@@ -91,42 +96,53 @@ fn known(ports: &Ports) -> Arc<Throttles> {
     Arc::clone(&ports.meta.cluster().borrow().restraints)
 }
 
-/// Records an operator's change of a mode or a source address. The reply says whether it changed
-/// the state known to this node.
+/// Records an operator's change of a mode or a source address, for the queues that `pattern` names
+/// and the shared queues of its domain. The reply says whether it changed the state known to this
+/// node.
 async fn record_change(
     ports: &Ports,
-    subject: ThrottleTarget,
-    holds: bool,
-    end: ThrottleExpiry,
+    (source, pattern): (Option<IpAddr>, &str),
+    (holds, end): (bool, ThrottleExpiry),
+    author: &str,
 ) -> Result<proto::SwitchReply, Status> {
-    let pattern = QueuePattern::parse(&subject.queues).map_err(refused)?;
+    let pattern = stored_pattern(pattern)?;
+    let selection = Selection::resolve(ports, pattern.clone()).await;
     let (known, now) = (known(ports), Timestamp::now());
     let held = |(other, word): (&ThrottleTarget, &ThrottleSetting)| {
-        let same = QueuePattern::parse(&other.queues).is_ok_and(|other| other.touches(&pattern));
-        other.source == subject.source && word.holds && same
+        let same = QueuePattern::parse(&other.queues).is_ok_and(|other| selection.touches(&other));
+        other.source == source && word.holds && same
     };
     // Setting back-off mode always counts as a change, because it restarts the timer that ends the
     // mode.
     let changed = holds || known.all().any(held);
-    let reason = BY_OPERATOR.to_owned();
+    let reason = format!("by administrator {author}");
     let word = ThrottleSetting { holds, since: now, end, reason, index: 0 };
-    let said = [ThrottleProposal { subject, word, instead_of: None }];
+    let shared_queues: Vec<String> = selection.shared().iter().map(ToString::to_string).collect();
+    let proposal = |queues| {
+        let subject = ThrottleTarget { source, queues };
+        ThrottleProposal { subject, word: word.clone(), instead_of: None }
+    };
+    let targets = shared_queues.iter().cloned().chain([pattern.to_string()]);
+    let said: Vec<_> = targets.map(proposal).collect();
     match ports.meta.change(Change::restrain(&said)).await.map_err(not_recorded)? {
-        ChangeOutcome::Number(0) | ChangeOutcome::Refused => {
-            Err(Status::resource_exhausted(format!(
-                "the limit of {MAX_PATTERN_SETTINGS} patterns or {MAX_QUEUE_SETTINGS} queues is reached: use one \
-             pattern with * instead of many"
-            )))
-        }
+        ChangeOutcome::Number(stored) if stored < said.len() as u64 => Err(too_many_settings()),
+        ChangeOutcome::Refused => Err(too_many_settings()),
         ChangeOutcome::Number(_) | ChangeOutcome::Done => {
-            Ok(proto::SwitchReply { changed, still_held_by: Vec::new() })
+            Ok(proto::SwitchReply { changed, shared_queues, ..proto::SwitchReply::default() })
         }
     }
 }
 
+fn too_many_settings() -> Status {
+    Status::resource_exhausted(format!(
+        "the limit of {MAX_PATTERN_SETTINGS} patterns or {MAX_QUEUE_SETTINGS} queues is reached: \
+         use one pattern with * instead of many"
+    ))
+}
+
 /// Converts an operator's pattern to its stored form. The state machine matches these patterns
 /// itself, and only by A-labels.
-fn stored_pattern(text: &str) -> Result<String, Status> {
+fn stored_pattern(text: &str) -> Result<QueuePattern, Status> {
     let pattern = QueuePattern::parse_idn(text).map_err(refused)?;
     if pattern.needs_u_labels() {
         return Err(Status::invalid_argument(format!(
@@ -134,31 +150,24 @@ fn stored_pattern(text: &str) -> Result<String, Status> {
              non-ASCII label in full, without *"
         )));
     }
-    Ok(pattern.to_string())
+    Ok(pattern)
 }
 
 /// Sets the matching queues to normal or back-off mode.
 pub(crate) async fn set_mode(
     ports: &Ports,
     request: &proto::SetQueueModeRequest,
+    author: &str,
 ) -> Result<proto::SwitchReply, Status> {
-    let queues = stored_pattern(&request.pattern)?;
-    let (holds, name) = match request.mode() {
+    let holds = match request.mode() {
         proto::QueueMode::Unspecified => {
             return Err(Status::invalid_argument("--mode=normal or --mode=backoff is required"));
         }
-        proto::QueueMode::Backoff => (true, "backoff"),
-        proto::QueueMode::Normal => (false, "normal"),
+        proto::QueueMode::Backoff => true,
+        proto::QueueMode::Normal => false,
     };
-    let reply = record_change(
-        ports,
-        ThrottleTarget { source: None, queues: queues.clone() },
-        holds,
-        ThrottleExpiry::Configured,
-    );
-    let reply = reply.await?;
-    tracing::info!("queue(s) {queues} set to {name} mode by administrator");
-    Ok(reply)
+    record_change(ports, (None, &request.pattern), (holds, ThrottleExpiry::Configured), author)
+        .await
 }
 
 fn source(text: &str) -> Result<IpAddr, Status> {
@@ -169,43 +178,37 @@ fn source(text: &str) -> Result<IpAddr, Status> {
 pub(crate) async fn disable(
     ports: &Ports,
     request: &proto::DisableSourceRequest,
+    author: &str,
 ) -> Result<proto::SwitchReply, Status> {
-    let source = source(&request.source)?;
-    let queues = stored_pattern(&request.pattern)?;
+    let target = (Some(source(&request.source)?), request.pattern.as_str());
     let end = match request.reenable_after_ms {
         0 => ThrottleExpiry::Never,
         ms => ThrottleExpiry::At(Timestamp::now() + Duration::from_millis(ms)),
     };
-    let subject = ThrottleTarget { source: Some(source), queues: queues.clone() };
-    let reply = record_change(ports, subject, true, end).await?;
-    tracing::info!("source address {source} disabled for queue(s) {queues} by administrator");
-    Ok(reply)
+    record_change(ports, target, (true, end), author).await
 }
 
 /// Re-enables a source address for the matching queues.
 pub(crate) async fn enable(
     ports: &Ports,
     request: &proto::EnableSourceRequest,
+    author: &str,
 ) -> Result<proto::SwitchReply, Status> {
-    let source = source(&request.source)?;
-    let queues = stored_pattern(&request.pattern)?;
-    let subject = ThrottleTarget { source: Some(source), queues: queues.clone() };
-    let reply = record_change(ports, subject, false, ThrottleExpiry::Never).await?;
-    tracing::info!("source address {source} enabled for queue(s) {queues} by administrator");
-    Ok(reply)
+    let target = (Some(source(&request.source)?), request.pattern.as_str());
+    record_change(ports, target, (false, ThrottleExpiry::Never), author).await
 }
 
 /// Lists the source addresses that are currently disabled.
-pub(crate) fn disabled(
+pub(crate) async fn disabled(
     ports: &Ports,
     request: &proto::DisabledSourcesRequest,
 ) -> Result<proto::DisabledSourcesReply, Status> {
-    let wanted = queues_or_all(&request.pattern)?;
+    let wanted = Selection::resolve(ports, queues_or_all(&request.pattern)?).await;
     let now = Timestamp::now();
     let source = |(subject, word): (&ThrottleTarget, &ThrottleSetting)| {
         let queues = QueuePattern::parse(&subject.queues).ok()?;
         let source = subject.source.filter(|_| word.holds_at(now, None))?;
-        queues.touches(&wanted).then(|| proto::DisabledSource {
+        wanted.touches(&queues).then(|| proto::DisabledSource {
             source: source.to_string(),
             queues: subject.queues.clone(),
             since_ms: word.since.as_millis(),

@@ -130,7 +130,7 @@ impl Deletion<'_> {
                 return Ok(None);
             }
         }
-        tracing::info!("{} recipients deleted by administrator", self.progress.deleted);
+        tracing::info!("{} recipients deleted on this node", self.progress.deleted);
         Ok(Some(self.progress))
     }
 

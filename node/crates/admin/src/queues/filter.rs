@@ -20,7 +20,7 @@ use crate::rpc::reply::refused;
 /// Conditions that a recipient must all meet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Filter {
-    /// Pattern for the recipient's queue.
+    /// Pattern for the recipient's queue, or for its domain in a shared queue.
     pub queue: Option<QueuePattern>,
     /// Wildcard pattern for `MAIL FROM`; `<>` selects the null path.
     pub orig: Option<String>,
@@ -110,7 +110,7 @@ impl Filter {
     }
 
     fn matches_recipient(&self, recipient: &Recipient) -> bool {
-        self.queue.as_ref().is_none_or(|pattern| pattern.matches(&recipient.queue))
+        self.queue.as_ref().is_none_or(|pattern| pattern.matches_recipient(recipient))
             && self.rcpt.as_ref().is_none_or(|p| matches_address(p, &recipient.address.unquoted()))
     }
 }

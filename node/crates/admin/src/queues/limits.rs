@@ -6,6 +6,7 @@ use tonic::Status;
 
 use super::backoff::Modes;
 use super::filter::queues_or_all;
+use super::selection::Selection;
 use crate::ports::LimitUsage;
 use crate::rpc::fan_out::{self, Scope};
 use crate::service::Ports;
@@ -16,20 +17,24 @@ pub(crate) async fn limits(
     scope: Scope,
     request: proto::LimitsRequest,
 ) -> Result<proto::LimitsReply, Status> {
-    let pattern = queues_or_all(&request.pattern)?;
+    let selection = Selection::resolve(ports, queues_or_all(&request.pattern)?).await;
+    // Other nodes report more than the selection if it has shared queues.
+    let is_exact = selection.shared().is_empty();
+    let max_items = if is_exact { request.max_items } else { 0 };
     let max_rows = usize::try_from(request.max_items).unwrap_or(usize::MAX);
     let (others, missing) = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| {
-        let request = proto::LimitsRequest { pattern: pattern.to_string(), ..request };
+        let request = proto::LimitsRequest { pattern: selection.enclosing(), max_items };
         async move { Ok(peer.limits(request).await?.into_inner()) }
     })
     .await;
     let figures = in_force(ports).into_iter();
     let me = ports.cluster.me();
-    let own = figures.filter(|limit| pattern.matches(&limit.queue)).map(|limit| row(limit, me));
+    let own = figures.filter(|limit| selection.matches(&limit.queue)).map(|limit| row(limit, me));
     let mut rows: Vec<proto::LimitRow> = own.collect();
     let mut total = rows.len() as u64;
-    for (_, reply) in others {
-        total += reply.end.map_or(0, |end| end.total);
+    for (_, mut reply) in others {
+        reply.rows.retain(|row| row.queue.parse().is_ok_and(|queue| selection.matches(&queue)));
+        total += reply.end.filter(|_| is_exact).map_or(reply.rows.len() as u64, |end| end.total);
         rows.extend(reply.rows);
     }
     let sort_key =

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{MessageId, NodeId};
+use convoy_message::schedule::ScheduleState;
 use convoy_message::{Origin, Outcome, Recipient};
 use convoy_proto::admin as proto;
 use convoy_state::activity::Activity;
@@ -290,10 +291,8 @@ fn why_not_now(
     } = around;
     let queue = &recipient.queue;
     let basic_reason = waiting_for(stored, waiting, recipient, held, *now);
-    let ready = !waiting.held
-        && held.paused_by(queue).is_none()
-        && !held.holds(&stored.envelope)
-        && waiting.due <= *now;
+    let ready =
+        !waiting.held && !held.holds_recipient(&stored.envelope, recipient) && waiting.due <= *now;
     if leader.is_none() {
         return format!("for a leader of {}: see mtactl cluster status", stored.locator.group);
     }
@@ -330,9 +329,9 @@ pub(crate) fn waiting_for(
     held: &PauseMatcher,
     now: Timestamp,
 ) -> String {
-    let job = stored.envelope.job.as_deref().filter(|job| held.is_job_paused(job));
+    let job = held.job_paused_by(stored.envelope.job.as_deref().unwrap_or_default());
     let queue = &recipient.queue;
-    match (waiting.held, held.paused_by(queue), job) {
+    match (waiting.held, held.recipient_paused_by(recipient), job) {
         (true, _, _) => {
             let address = &recipient.address;
             format!("until it is released: mtactl list --queue {queue} --rcpt {address} --release")
@@ -347,11 +346,14 @@ pub(crate) fn waiting_for(
             let tenant = stored.envelope.tenant.as_deref().unwrap_or_default();
             format!("until its tenant is resumed: mtactl tenant show {tenant}")
         }
-        (false, None, None) if waiting.due > now => {
-            format!("for its next attempt: mtactl schedule {queue} --retry-recipients")
-        }
-        (false, None, None) => {
-            format!("for a connection of its queue: mtactl show queues {queue}")
-        }
+        (false, None, None) => match stored.envelope.schedule.as_ref().map(|it| it.turn(now)) {
+            Some(ScheduleState::From(start)) => {
+                format!("until {start}, as its schedule says; no command sends it earlier")
+            }
+            _ if waiting.due > now => {
+                format!("for its next attempt: mtactl schedule {queue} --retry-recipients")
+            }
+            _ => format!("for a connection of its queue: mtactl show queues {queue}"),
+        },
     }
 }

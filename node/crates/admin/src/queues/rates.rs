@@ -30,6 +30,13 @@ pub(crate) async fn rates(
     for (queue, outcomes) in lately.filter(|(queue, _)| pattern.matches(queue)) {
         *rates.entry(name(queue, request.by())).or_default() += outcomes;
     }
+    for ((queue, domain), outcomes) in ports.delivery.lately_in_shared_queues() {
+        let own = QueueName { domain, vmta: queue.vmta.clone() };
+        if pattern.matches(&own) && !pattern.matches(&queue) && !queue.domain.starts_with('{') {
+            let shown = if request.by() == proto::RatesBy::Queue { queue } else { own };
+            *rates.entry(name(shown, request.by())).or_default() += outcomes;
+        }
+    }
     for rate in others.into_iter().flat_map(|(_, reply)| reply.rates) {
         let proto::Rate { name, delivered, deferred, bounced } = rate;
         *rates.entry(name).or_default() += Outcomes { delivered, deferred, bounced };

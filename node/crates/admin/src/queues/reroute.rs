@@ -67,7 +67,7 @@ pub(crate) async fn here(
         }
     }
     let by = by.join(", ");
-    tracing::info!("{} recipients rerouted to {by} by administrator", done.recipients);
+    tracing::info!("{} recipients rerouted to {by} on this node", done.recipients);
     done
 }
 

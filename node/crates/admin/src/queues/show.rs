@@ -9,14 +9,15 @@ use convoy_base::id::QueueName;
 use convoy_proto::admin as proto;
 use convoy_proto::idn;
 use convoy_state::activity::{Activity, Event, EventKind};
-use convoy_state::meta::queue_pattern::{PauseMatcher, matches};
+use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern, matches};
 use convoy_state::model::QueueStats;
 use tonic::Status;
 
-use super::backoff::Modes;
+use super::backoff::{Backoff, Modes};
 use super::filter::queues_or_all;
 use super::oldest;
-use super::why::{self, ExhaustedLimits, QueueContext};
+use super::selection::Selection;
+use super::why::{self, ExhaustedLimits, PauseIndex, QueueContext};
 use crate::rpc::fan_out::{self, Scope};
 use crate::rpc::reply::{Stream, stream};
 use crate::service::Ports;
@@ -155,10 +156,17 @@ fn local_summaries(ports: &Ports, wanted: impl Fn(&QueueName) -> bool) -> Vec<Qu
     for name in activity.keys().filter(|name| wanted(name)) {
         figures.entry(name.clone()).or_default();
     }
+    let modes = Modes::new(ports);
     figures
         .into_iter()
         .map(|(name, mut figures)| {
-            let activity = activity.remove(&name).unwrap_or_default();
+            let mut activity = activity.remove(&name).unwrap_or_default();
+            // A reply to one recipient is no error of the queue, unless it has caused back-off.
+            if let Some(cause) = modes.backoff(&name).and_then(Backoff::into_reply)
+                && activity.last_error.as_ref().is_none_or(|(at, _)| *at < cause.0)
+            {
+                activity.last_error = Some(cause);
+            }
             // The store's due time may belong to a recipient that has since been tried, so prefer
             // the due time from the delivery engine.
             if figures.recipients > 0 {
@@ -255,13 +263,24 @@ pub(crate) async fn list_queues(
     request: &proto::QueuesRequest,
 ) -> Result<Listed<proto::QueueRow>, Status> {
     let pattern = queues_or_all(&request.pattern)?;
-    let (held, modes) = (PauseMatcher::new(&ports.queue.switches()), Modes::new(ports));
+    let selection = match request.unfiltered {
+        true => Selection::literal(pattern),
+        false => Selection::resolve(ports, pattern).await,
+    };
+    let rules = &ports.queue.switches();
+    let (held, modes) = (PauseMatcher::new(rules), Modes::new(ports));
+    let paused_by = |name: &QueueName| {
+        held.paused_by(name).or_else(|| held.paused_by(&selection.own_queue(name)?))
+    };
     let now = Timestamp::now();
     let (all, missing) =
-        summaries(ports, scope, &pattern.to_string(), |name| pattern.matches(name)).await;
+        summaries(ports, scope, &selection.enclosing(), |name| selection.matches(name)).await;
     let rows = all
         .into_iter()
-        .map(|queue| (queue.is_here, queue_row(queue, (&held, &modes), request, now)))
+        .map(|queue| {
+            let (is_here, paused) = (queue.is_here, paused_by(&queue.name).is_some());
+            (is_here, proto::QueueRow { paused, ..queue_row(queue, &modes, request, now) })
+        })
         .filter(|(_, row)| wants_queue(request, row))
         .collect();
     let size = |row: &(bool, proto::QueueRow)| (row.1.recipients, row.1.bytes);
@@ -269,7 +288,7 @@ pub(crate) async fn list_queues(
     if !request.unfiltered {
         let config = ports.runtime.config();
         let all_spent = ExhaustedLimits::of(ports);
-        let rules = &ports.queue.switches();
+        let pauses = PauseIndex::new(ports, rules);
         for (is_here, row) in &mut listed.rows {
             let Ok(name) = row.name.parse::<QueueName>();
             let settings = config.queue(&name.domain, &name.vmta);
@@ -277,11 +296,12 @@ pub(crate) async fn list_queues(
             // some of the queue's recipients.
             let spent =
                 is_here.then(|| all_spent.waiting_for(&name, row.connections > 0)).flatten();
-            let (paused_by, spent) = (held.paused_by(&name), spent.as_deref());
+            let (paused_by, spent) = (paused_by(&name), spent.as_deref());
             let most = modes.max_connections(&name);
             let around = QueueContext { paused_by, most, spent, rules, now };
             row.priority = Some(u32::from(settings.priority.level));
             row.waiting_for = why::waiting_for(row, &around);
+            row.pauses = pauses.of(&name, selection.own_queue(&name).as_ref(), row.on_hold);
         }
     }
     let Listed { rows, end, recipients } = listed;
@@ -290,7 +310,7 @@ pub(crate) async fn list_queues(
 
 fn queue_row(
     queue: QueueSummary,
-    (held, modes): (&PauseMatcher, &Modes),
+    modes: &Modes,
     request: &proto::QueuesRequest,
     now: Timestamp,
 ) -> proto::QueueRow {
@@ -304,7 +324,6 @@ fn queue_row(
         recipients: figures.recipients,
         bytes: figures.bytes,
         connections: activity.connections,
-        paused: held.paused_by(&name).is_some(),
         mode: match &backoff {
             Some(_) => proto::QueueMode::Backoff,
             None => proto::QueueMode::Normal,
@@ -388,8 +407,14 @@ pub(crate) async fn list_domains(
 ) -> Listed<proto::DomainRow> {
     let any = |text: &str| if text.is_empty() { "*".to_owned() } else { text.to_owned() };
     let (domain, vmta) = (idn::to_ascii(&any(&request.pattern)), any(&request.vmta));
-    let wanted =
-        |name: &QueueName| idn::matches_domain(&domain, &name.domain) && matches(&vmta, &name.vmta);
+    let selection = match QueuePattern::parse_idn(&format!("{domain}/{vmta}")) {
+        Ok(pattern) => Some(Selection::resolve(ports, pattern).await),
+        Err(_) => None,
+    };
+    let wanted = |name: &QueueName| {
+        idn::matches_domain(&domain, &name.domain) && matches(&vmta, &name.vmta)
+            || selection.as_ref().is_some_and(|selection| selection.matches(name))
+    };
     let mut rows: BTreeMap<String, proto::DomainRow> = BTreeMap::new();
     let (all, missing) = summaries(ports, scope, "", wanted).await;
     for queue in all {

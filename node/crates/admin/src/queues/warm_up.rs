@@ -7,10 +7,10 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_proto::admin as proto;
 use convoy_state::meta::model::warm_up::{WarmUp, given_on, limit_on};
-use convoy_state::meta::queue_pattern::QueuePattern;
 use tonic::Status;
 
 use super::filter::queues_or_all;
+use super::selection::Selection;
 use crate::service::Ports;
 
 /// The matching warm-ups, with the number of recipients sent today.
@@ -18,12 +18,12 @@ pub(crate) async fn rows(
     ports: &Ports,
     request: proto::WarmUpsRequest,
 ) -> Result<proto::WarmUpsReply, Status> {
-    let pattern = queues_or_all(&request.pattern)?;
+    let selection = Selection::resolve(ports, queues_or_all(&request.pattern)?).await;
     let today = Timestamp::now().local_day();
     let known = ports.meta.warm_ups().await;
     let mut rows: Vec<_> = known
         .into_iter()
-        .filter(|one| is_selected(&pattern, one))
+        .filter(|one| is_selected(&selection, one))
         .map(|one| row(one, today))
         .collect();
     let total = rows.len() as u64;
@@ -38,8 +38,8 @@ pub(crate) async fn rows(
     Ok(proto::WarmUpsReply { rows, end: Some(end) })
 }
 
-fn is_selected(pattern: &QueuePattern, one: &WarmUp) -> bool {
-    pattern.matches(&QueueName { domain: one.domain.clone(), vmta: one.vmta.clone() })
+fn is_selected(selection: &Selection, one: &WarmUp) -> bool {
+    selection.matches(&QueueName { domain: one.domain.clone(), vmta: one.vmta.clone() })
 }
 
 fn row(one: WarmUp, today: u32) -> proto::WarmUpRow {

@@ -4,17 +4,22 @@ use std::collections::HashMap;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
+use convoy_config::model::pseudo_queues::PseudoQueue;
 use convoy_proto::admin as proto;
+use convoy_proto::objects::Pause;
+use convoy_state::meta::pause::PauseKind;
 use convoy_state::meta::queue_pattern::QueuePattern;
 use convoy_state::model::PauseRules;
 
-use super::limits;
+use super::{limits, pause};
 use crate::ports::LimitUsage;
 use crate::service::Ports;
 
 /// How many paused or suspended tenants a reason names.
 const MAX_NAMED_TENANTS: usize = 3;
 
+/// How many pauses of each sort are reported for a queue.
+const MAX_NAMED_PAUSES: usize = 5;
 /// Limits that only affect the opening of connections.
 const ON_CONNECTING: &[&str] =
     &["max-connect-rate", "backoff-max-connect-rate", "smtp-out-rampup-interval"];
@@ -77,6 +82,39 @@ impl ExhaustedLimits {
     }
 }
 
+/// The pauses with their notes, for looking up those of many queues.
+pub(crate) struct PauseIndex {
+    of_queues: Vec<(QueuePattern, Pause)>,
+    /// The first pauses of jobs and tenants.
+    others: Vec<Pause>,
+}
+
+impl PauseIndex {
+    pub(crate) fn new(ports: &Ports, rules: &PauseRules) -> Self {
+        let parsed = |pause: Pause| Some((QueuePattern::parse_idn(&pause.name).ok()?, pause));
+        Self {
+            of_queues: rules.pauses(PauseKind::PausedQueues).filter_map(parsed).collect(),
+            others: pause::list::of_jobs_and_tenants(ports, rules).take(MAX_NAMED_PAUSES).collect(),
+        }
+    }
+
+    /// The pauses of a queue, and of the domain in it whose own queue would be `own`. If none of
+    /// its mail is due, also the pauses of jobs and tenants that may be the cause.
+    pub(crate) fn of(
+        &self,
+        queue: &QueueName,
+        own: Option<&QueueName>,
+        on_hold: bool,
+    ) -> Vec<Pause> {
+        let applies =
+            |rule: &QueuePattern| rule.matches(queue) || own.is_some_and(|own| rule.matches(own));
+        let direct =
+            self.of_queues.iter().filter(|(rule, _)| applies(rule)).map(|(_, pause)| pause);
+        let others = self.others.iter().filter(|_| on_hold);
+        direct.take(MAX_NAMED_PAUSES).chain(others).cloned().collect()
+    }
+}
+
 /// The state, beyond the queue's row, that determines whether it can send.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QueueContext<'a> {
@@ -101,6 +139,9 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> S
     }
     if let Some(pattern) = paused_by {
         return format!("until the queue is resumed: mtactl resume queue '{pattern}'");
+    }
+    if queue.split('/').next().and_then(PseudoQueue::of) == Some(PseudoQueue::Scheduled) {
+        return format!("for the times in their schedules: mtactl list --queue '{queue}'");
     }
     let used = row.connections;
     if used > 0 {
@@ -139,6 +180,9 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> S
 /// Lists what can be holding a queue's recipients, leaving out the causes that nothing has now.
 fn hold_causes(queue: &str, rules: &PauseRules) -> String {
     let mut causes = Vec::new();
+    if !rules.paused_queues.is_empty() {
+        causes.push("their domain is paused, see mtactl show pauses".to_owned());
+    }
     if !rules.paused_jobs.is_empty() {
         causes.push("their job is paused, see mtactl show jobs".to_owned());
     }

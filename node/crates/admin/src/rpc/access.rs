@@ -11,6 +11,7 @@ const REQUIRED_ROLES: &[(&str, Role)] = &[
     ("Domains", Role::Monitor),
     ("Vmtas", Role::Monitor),
     ("Jobs", Role::Monitor),
+    ("Pauses", Role::Monitor),
     ("Rates", Role::Monitor),
     ("Limits", Role::Monitor),
     ("WarmUps", Role::Monitor),
@@ -40,6 +41,9 @@ const REQUIRED_ROLES: &[(&str, Role)] = &[
     ("List", Role::Operator),
     ("Delete", Role::Operator),
     ("DeleteWithDsn", Role::Operator),
+    // Filters and suppression changes reveal addresses.
+    ("Actions", Role::Operator),
+    ("Pause", Role::Operator),
     ("PauseQueue", Role::Operator),
     ("ResumeQueue", Role::Operator),
     ("PauseJob", Role::Operator),

@@ -69,10 +69,7 @@ pub(crate) async fn forget(
     };
     let change = Change::forget_sts_policies(&selected);
     match ports.meta.change(change).await.map_err(not_recorded)? {
-        ChangeOutcome::Number(forgotten) => {
-            tracing::info!("MTA-STS policy of {selected} removed from the cache by administrator");
-            Ok(proto::StsForgetReply { forgotten })
-        }
+        ChangeOutcome::Number(forgotten) => Ok(proto::StsForgetReply { forgotten }),
         ChangeOutcome::Done | ChangeOutcome::Refused => {
             Err(Status::unavailable("the policies were not removed; try again"))
         }

@@ -184,7 +184,6 @@ pub(crate) async fn forget(
             ChangeOutcome::Number(number) => forgotten += number,
             ChangeOutcome::Done | ChangeOutcome::Refused => {}
         }
-        tracing::info!("{forgotten} hosts with broken TLS forgotten by administrator: {host}");
     }
     Ok(proto::ForgetBrokenTlsReply { forgotten, missing })
 }

@@ -61,7 +61,10 @@ pub(super) fn answer(found: &PageData, form: ResponseFormat, encrypted: bool) ->
         }
         PageData::Jobs(listed) => List::of(listed, ("job", "jobs"), "totalJobsWithRcp", tree::jobs),
         PageData::Recipients(rows, done) => return Some(recipients(rows, done, form)),
-        PageData::Cluster(_) | PageData::Tls(_) | PageData::Certificates(_) => return None,
+        PageData::Deletion(_)
+        | PageData::Cluster(_)
+        | PageData::Tls(_)
+        | PageData::Certificates(_) => return None,
     };
     Some(match form {
         ResponseFormat::Json | ResponseFormat::Html => json_success(&plural(list)),

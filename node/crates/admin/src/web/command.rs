@@ -3,16 +3,14 @@
 
 use std::sync::Arc;
 
-use convoy_base::id::Role;
+use convoy_base::id::{Peer, Role};
 use convoy_proto::admin as proto;
-use convoy_proto::format::deletion;
+use convoy_proto::admin::admin_server::Admin as _;
+use convoy_proto::format::{caveats, deletion};
 use futures_util::StreamExt as _;
-use tonic::Status;
+use tonic::{Request, Status};
 
-use crate::queues::delete::{self, Dsn};
-use crate::queues::pause;
-use crate::rpc::fan_out::Scope;
-use crate::service::Ports;
+use crate::service::{Ports, Service};
 
 /// The role required for commands, which is what [`crate::rpc::access`] requires for the same
 /// calls.
@@ -102,36 +100,42 @@ impl Command {
         })
     }
 
-    /// Runs the command and returns the message for the client.
-    pub(super) async fn run(self, ports: &Arc<Ports>) -> Result<String, Status> {
-        match self {
-            Self::PauseQueue(queue) => {
-                pause::pause_queue(ports, &queue).await?;
-                Ok("Queue(s) paused.".to_owned())
+    /// Runs the command for `author`, and returns the message for the client.
+    pub(super) async fn run(self, ports: &Arc<Ports>, author: String) -> Result<String, Status> {
+        let service = Service::new(Arc::clone(ports));
+        let caller = Peer::Operator { name: author, role: REQUIRED_ROLE };
+        let queue = |pattern| from(&caller, proto::QueueRequest { pattern });
+        let job = |id| from(&caller, proto::JobRequest { id });
+        let (done, reply) = match self {
+            Self::PauseQueue(name) => ("Queue(s) paused.", service.pause_queue(queue(name)).await?),
+            Self::ResumeQueue(name) => {
+                ("Queue(s) resumed.", service.resume_queue(queue(name)).await?)
             }
-            Self::ResumeQueue(queue) => {
-                let reply = pause::resume_queue(ports, &queue).await?;
-                Ok(match &reply.still_held_by[..] {
-                    [] => "Queue(s) resumed.".to_owned(),
-                    others => format!("Still paused by {}.", others.join(", ")),
-                })
-            }
-            Self::PauseJob(id) => {
-                pause::pause_job(ports, &id).await?;
-                Ok("paused job.".to_owned())
-            }
-            Self::ResumeJob(id) => {
-                pause::resume_job(ports, &id).await?;
-                Ok("resumed job.".to_owned())
-            }
-            Self::Schedule(queue) => schedule(ports, queue, false).await,
-            Self::ScheduleAll(queue) => schedule(ports, queue, true).await,
+            Self::PauseJob(id) => ("paused job.", service.pause_job(job(id)).await?),
+            Self::ResumeJob(id) => ("resumed job.", service.resume_job(job(id)).await?),
+            Self::Schedule(queue) => return schedule(&service, &caller, queue, false).await,
+            Self::ScheduleAll(queue) => return schedule(&service, &caller, queue, true).await,
             Self::Delete { queue, job_id, sends_dsn } => {
                 let filter = proto::Filter { queue, job_id, ..proto::Filter::default() };
-                delete(ports, filter, if sends_dsn { Dsn::Send } else { Dsn::None }).await
+                return delete(&service, &caller, filter, sends_dsn).await;
             }
-        }
+        };
+        Ok(switched(done, reply.get_ref()))
     }
+}
+
+fn from<T>(caller: &Peer, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.extensions_mut().insert(caller.clone());
+    request
+}
+
+fn switched(done: &str, reply: &proto::SwitchReply) -> String {
+    let first = match &reply.still_held_by[..] {
+        [] => done.to_owned(),
+        others => format!("Still paused by {}.", others.join(", ")),
+    };
+    [vec![first], caveats(reply)].concat().join(" ")
 }
 
 /// Removes white space and one pair of quotes around an argument.
@@ -152,24 +156,31 @@ fn split_value(text: &str) -> (&str, &str) {
 }
 
 async fn schedule(
-    ports: &Ports,
+    service: &Service,
+    caller: &Peer,
     pattern: String,
     retry_recipients: bool,
 ) -> Result<String, Status> {
-    let request = proto::ScheduleRequest { pattern, retry_recipients };
-    let reply = Box::pin(pause::schedule(ports, Scope::Everywhere, &request)).await?;
+    let request = from(caller, proto::ScheduleRequest { pattern, retry_recipients });
+    let reply = service.schedule(request).await?.into_inner();
     let done = format!("{} of {} matching queues scheduled.", reply.scheduled, reply.matching);
     Ok(done + &missing_nodes_text(&reply.missing))
 }
 
-async fn delete(ports: &Arc<Ports>, filter: proto::Filter, dsn: Dsn) -> Result<String, Status> {
-    let request = proto::DeleteRequest { filter: Some(filter), no_accounting: false };
-    let mut pages = delete::delete(ports, Scope::Everywhere, request, dsn)?;
+async fn delete(
+    service: &Service,
+    caller: &Peer,
+    filter: proto::Filter,
+    sends_dsn: bool,
+) -> Result<String, Status> {
+    let request = from(caller, proto::DeleteRequest { filter: Some(filter), no_accounting: false });
+    let call = if sends_dsn { service.delete_with_dsn(request) } else { service.delete(request) };
+    let mut pages = call.await?.into_inner();
     let mut done = proto::DeleteProgress::default();
     while let Some(page) = pages.next().await {
         done = page?;
     }
-    Ok(deletion(&done, dsn == Dsn::Send) + &missing_nodes_text(&done.missing))
+    Ok(deletion(&done, sends_dsn) + &missing_nodes_text(&done.missing))
 }
 
 /// A sentence for each node that did not respond.

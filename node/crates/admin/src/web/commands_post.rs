@@ -17,7 +17,7 @@ use convoy_config::settings::Server;
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{StatusCode, Uri};
 use tokio::time::timeout;
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use super::command::{Command, REQUIRED_ROLE};
 use super::form::CommandForm;
@@ -75,7 +75,7 @@ impl Pages {
                 let by_key = server.web.access.knows(api_key(asked));
                 let how = if by_key { " with an API key" } else { "" };
                 info!("web monitor: command from {}{how}: {}", asked.client, posted.command);
-                self.run_command(command, posted.command.clone()).await
+                self.run_command(command, format!("web client {}{how}", asked.client)).await
             }
             Err(refusal) => refusal,
         };
@@ -135,7 +135,7 @@ impl Pages {
 
     /// Runs the command in its own task, so that it finishes and its result is logged even if the
     /// client stops waiting.
-    async fn run_command(&self, command: Command, words: String) -> CommandResponse {
+    async fn run_command(&self, command: Command, author: String) -> CommandResponse {
         let Ok(place) = Arc::clone(&self.command_permits).try_acquire_owned() else {
             let text = "Too many commands are running: try again later.";
             return (StatusCode::SERVICE_UNAVAILABLE, text.to_owned());
@@ -143,12 +143,7 @@ impl Pages {
         let ports = Arc::clone(&self.ports);
         let working = tokio::spawn(async move {
             let _place = place;
-            let done = Box::pin(command.run(&ports)).await;
-            match &done {
-                Ok(text) => info!("web monitor: {words}: {text}"),
-                Err(status) => warn!("web monitor: {words} failed: {}", status.message()),
-            }
-            done
+            Box::pin(command.run(&ports, author)).await
         });
         match timeout(COMMAND_TIMEOUT, working).await {
             Ok(Ok(Ok(text))) => (StatusCode::OK, text),

@@ -1,5 +1,5 @@
-//! Collects the data for a page. Only `listqueue` reads the store, and no table has more than
-//! [`MAX_ROWS`] rows.
+//! Collects the data for a page. Only `listqueue` and `confirmDelete` read the store, and no table
+//! has more than [`MAX_ROWS`] rows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::tls::{certificates, stats};
 pub(super) const MAX_ROWS: u32 = 1000;
 /// Number of recipients that `listqueue` shows without `maxitems`.
 const DEFAULT_RECIPIENTS: u32 = 100;
-/// How long `listqueue` may scan the store.
+/// How long a page may scan the store.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The data for one page.
@@ -34,6 +34,8 @@ pub(super) enum PageData {
     Vmtas(Listed<proto::VmtaRow>),
     Jobs(Listed<proto::JobRow>),
     Recipients(Vec<proto::ListRow>, proto::ListDone),
+    /// The recipients that a deletion would remove; `more` if counting them took too long.
+    Deletion(proto::ListDone),
     Cluster(Box<proto::ClusterStatusReply>),
     Tls(Box<proto::TlsReply>),
     Certificates(proto::CertShowReply),
@@ -80,6 +82,7 @@ pub(super) async fn find(
         }
         Topic::Job => PageData::Jobs(job(ports, scope, &ask.mail.job_id).await),
         Topic::Recipients => queued_recipients(ports, scope, ask).await?,
+        Topic::Deletion => PageData::Deletion(count(ports, &ask.queue).await?),
         // One node's view of the cluster says little, so always ask all nodes.
         Topic::Cluster => {
             PageData::Cluster(Box::new(members::status(ports, Scope::Everywhere).await))
@@ -150,6 +153,23 @@ async fn queued_recipients(
     }
     let seconds = SCAN_TIMEOUT.as_secs();
     Err(Status::deadline_exceeded(format!("the search took over {seconds} s: use mtactl list")))
+}
+
+/// Counts the recipients that `delete --queue` selects, on all nodes.
+async fn count(ports: &Arc<Ports>, queue: &str) -> Result<proto::ListDone, Status> {
+    let filter = proto::Filter { queue: queue.to_owned(), ..proto::Filter::default() };
+    let request = proto::ListRequest { filter: Some(filter), ..proto::ListRequest::default() };
+    let items = recipients::list(ports, Scope::Everywhere, request)?;
+    let mut items = Box::pin(items.take_until(tokio::time::sleep(SCAN_TIMEOUT)));
+    let mut recipients = 0;
+    while let Some(item) = items.next().await {
+        match item?.item {
+            Some(Item::Row(_)) => recipients += 1,
+            Some(Item::Done(done)) => return Ok(done),
+            Some(Item::Examined(_)) | None => {}
+        }
+    }
+    Ok(proto::ListDone { recipients, more: true, ..proto::ListDone::default() })
 }
 
 const fn rows(wanted: u32) -> u32 {

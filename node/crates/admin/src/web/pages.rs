@@ -5,7 +5,7 @@ mod mail;
 
 use convoy_proto::admin as proto;
 use convoy_proto::admin::{Connections, Missing, QueueTotals, Traffic, TrafficWindows};
-use convoy_proto::format::{damaged_file, kbytes, percent, time, uptime};
+use convoy_proto::format::{damaged_file, kbytes, pause, percent, shared_queue, time, uptime};
 use convoy_proto::tree::run_state;
 
 use super::data::{MAX_ROWS, PageData};
@@ -44,12 +44,13 @@ pub(super) fn page(found: &PageData, frame: &Frame<'_>) -> String {
         Topic::Queue => ask.queue.as_str(),
         Topic::Job => ask.mail.job_id.as_str(),
         Topic::Recipients => "Queued recipients",
+        Topic::Deletion => "Delete mail",
         topic => MENU.iter().find(|(of, _)| *of == topic).map_or("", |(_, title)| *title),
     };
     let mut html = Html::default();
     begin(&mut html);
     // A page that scans the store is too costly to reload unattended.
-    let reloads = ask.topic != Topic::Recipients;
+    let reloads = !ask.topic.scans();
     if reloads {
         html.markup("<meta http-equiv=\"refresh\" content=\"60\">");
     }
@@ -92,9 +93,8 @@ fn header(html: &mut Html, frame: &Frame<'_>) {
     let ask = frame.ask;
     html.markup("<header><strong>").text(frame.host_name).markup("</strong><span>");
     html.text(format_args!("n{}, Convoy {}", frame.node, convoy_base::VERSION)).markup("</span>");
-    // The cluster page always covers all nodes, so it has no link to switch between this node and
-    // all nodes.
-    if frame.nodes > 1 && ask.topic != Topic::Cluster {
+    // Some pages always cover all nodes, so they have no link to switch to this node.
+    if frame.nodes > 1 && !matches!(ask.topic, Topic::Cluster | Topic::Deletion) {
         let other = Link::again(&PageRequest { everywhere: !ask.everywhere, ..ask.clone() });
         let (shown, label) = match ask.everywhere {
             true => (format!("all {} nodes", frame.nodes), "this node only"),
@@ -132,6 +132,7 @@ fn content(html: &mut Html, found: &PageData, frame: &Frame<'_>) {
         PageData::Jobs(listed) if ask.topic == Topic::Job => mail::job(html, listed, frame),
         PageData::Jobs(listed) => jobs(html, listed, ask),
         PageData::Recipients(rows, done) => mail::recipients(html, rows, done),
+        PageData::Deletion(counted) => mail::deletion(html, counted, frame),
         PageData::Cluster(reply) => cluster::members(html, reply),
         PageData::Tls(reply) => cluster::tls(html, reply),
         PageData::Certificates(reply) => cluster::certificates(html, reply),
@@ -242,8 +243,8 @@ fn queues(html: &mut Html, listed: &Listed<proto::QueueRow>, ask: &PageRequest) 
         .markup("placeholder=\"DOMAIN/VMTA, * for any\" value=\"")
         .text(&ask.queue)
         .markup("\"><button>Show</button>");
-    if ask.everywhere {
-        html.markup("<input type=\"hidden\" name=\"nodes\" value=\"all\">");
+    if !ask.everywhere {
+        html.markup("<input type=\"hidden\" name=\"nodes\" value=\"this\">");
     }
     html.markup("</form><nav>");
     for only in QueueStateFilter::ALL {
@@ -261,6 +262,7 @@ fn queues(html: &mut Html, listed: &Listed<proto::QueueRow>, ask: &PageRequest) 
         }
     }
     html.markup("</nav>");
+    shared(html, listed, ask);
     let [name, recipients, size] = sorting(ask, "queue");
     let more = ["state", "retry", "last error"].map(Cell::text);
     let head = [name, recipients, size, Cell::number("connections")];
@@ -288,31 +290,35 @@ fn state(row: &proto::QueueRow) -> &'static str {
     }
 }
 
-/// Renders the command buttons for a queue, with commands in the syntax that [`super::command`]
-/// parses.
+/// Adds a note if a domain was asked for and a shared queue is shown.
+fn shared(html: &mut Html, listed: &Listed<proto::QueueRow>, ask: &PageRequest) {
+    if let Some(note) = shared_queue(&ask.queue, listed.rows.iter().map(|row| row.name.as_str())) {
+        html.paragraph(note);
+    }
+}
+
+/// Opens a form that posts a command in the syntax that [`super::command`] parses.
+fn command_form(html: &mut Html, token: &str) {
+    html.markup("<form method=\"post\" action=\"command\"><input type=\"hidden\" ")
+        .markup("name=\"CSRFToken\" value=\"")
+        .text(token)
+        .markup("\">");
+}
+
+fn command_button(html: &mut Html, command: &'static str, queue: &str, label: &str) {
+    html.markup("<button name=\"command\" value=\"").markup(command).text(queue);
+    html.markup("\">").text(label).markup("</button>");
+}
+
+/// Renders the command buttons for a queue.
 fn commands(html: &mut Html, queue: &str, token: &str) {
-    let form = |html: &mut Html| {
-        html.markup("<form method=\"post\" action=\"command\"><input type=\"hidden\" ")
-            .markup("name=\"CSRFToken\" value=\"")
-            .text(token)
-            .markup("\">");
-    };
-    let button = |html: &mut Html, command: &'static str, label: &'static str| {
-        html.markup("<button name=\"command\" value=\"").markup(command).text(queue);
-        html.markup("\">").markup(label).markup("</button>");
-    };
-    form(html);
-    button(html, "pause queue ", "Pause");
-    button(html, "resume queue ", "Resume");
-    button(html, "schedule --retry-recipients ", "Retry now");
-    html.markup("</form>");
-    form(html);
-    // A required checkbox makes the browser demand confirmation before it submits the form.
-    html.markup(
-        "<label><input type=\"checkbox\" required> permanently delete all its mail</label>",
-    );
-    button(html, "delete --queue=", "Delete");
-    html.markup("</form>");
+    command_form(html, token);
+    command_button(html, "pause queue ", queue, "Pause");
+    command_button(html, "resume queue ", queue, "Resume");
+    command_button(html, "schedule --retry-recipients ", queue, "Retry now");
+    html.markup("</form><form action=\"").markup(Topic::Deletion.path());
+    html.markup("\"><button name=\"queue\" value=\"").text(queue);
+    html.markup("\">Delete...</button></form>");
 }
 
 /// Renders the details of each queue that matches the pattern.
@@ -327,8 +333,9 @@ fn queue(html: &mut Html, listed: &Listed<proto::QueueRow>, frame: &Frame<'_>) {
             false => "This queue is empty.",
         });
     }
+    shared(html, listed, frame.ask);
     for row in &listed.rows {
-        if listed.rows.len() > 1 {
+        if row.name != frame.ask.queue {
             html.heading(&row.name);
         }
         let mut facts = vec![
@@ -348,6 +355,7 @@ fn queue(html: &mut Html, listed: &Listed<proto::QueueRow>, frame: &Frame<'_>) {
             ("Last error at", time(row.last_error_ms)),
         ];
         facts.extend(known.into_iter().filter(|(_, value)| !value.is_empty()));
+        facts.extend(row.pauses.iter().map(|one| ("Pause", pause(one))));
         html.facts(&facts);
         if !row.events.is_empty() {
             let events = row.events.iter().rev();

@@ -15,13 +15,15 @@ pub(super) enum Topic {
     Jobs,
     Job,
     Recipients,
+    /// The confirmation of a deletion.
+    Deletion,
     Cluster,
     Tls,
     Certificates,
 }
 
 impl Topic {
-    pub(super) const ALL: [Self; 11] = [
+    pub(super) const ALL: [Self; 12] = [
         Self::Status,
         Self::Queues,
         Self::Queue,
@@ -30,6 +32,7 @@ impl Topic {
         Self::Jobs,
         Self::Job,
         Self::Recipients,
+        Self::Deletion,
         Self::Cluster,
         Self::Tls,
         Self::Certificates,
@@ -46,6 +49,7 @@ impl Topic {
             Self::Jobs => "jobs",
             Self::Job => "jobDetail",
             Self::Recipients => "listqueue",
+            Self::Deletion => "confirmDelete",
             Self::Cluster => "cluster",
             Self::Tls => "tls",
             Self::Certificates => "certificates",
@@ -64,8 +68,13 @@ impl Topic {
             | Self::Jobs
             | Self::Job
             | Self::Recipients => true,
-            Self::Cluster | Self::Tls | Self::Certificates => false,
+            Self::Deletion | Self::Cluster | Self::Tls | Self::Certificates => false,
         }
+    }
+
+    /// Whether the page reads all queued mail.
+    pub(super) const fn scans(self) -> bool {
+        matches!(self, Self::Recipients | Self::Deletion)
     }
 }
 
@@ -198,7 +207,8 @@ fn parse_query(topic: Topic, form: ResponseFormat, query: &str) -> Route {
     let mut ask = PageRequest {
         topic,
         form,
-        everywhere: false,
+        // Exporters add up the responses of all nodes.
+        everywhere: form == ResponseFormat::Html,
         sort: None,
         most: None,
         queue: String::new(),
@@ -235,8 +245,9 @@ fn parse_query(topic: Topic, form: ResponseFormat, query: &str) -> Route {
             _ => {}
         }
     }
-    if ask.topic == Topic::Queue && ask.queue.is_empty() {
-        return Route::BadRequest("a queue is required: queueDetail?queue=DOMAIN/VMTA".to_owned());
+    if matches!(topic, Topic::Queue | Topic::Deletion) && ask.queue.is_empty() {
+        let page = topic.path();
+        return Route::BadRequest(format!("a queue is required: {page}?queue=DOMAIN/VMTA"));
     }
     if ask.topic == Topic::Job && ask.mail.job_id.is_empty() {
         return Route::BadRequest("a job is required: jobDetail?jobid=ID".to_owned());
@@ -257,7 +268,7 @@ impl Link {
     /// A link to `topic` that keeps the current choice of nodes.
     pub(super) fn to(topic: Topic, ask: &PageRequest) -> Self {
         let link = Self(topic.path().to_owned());
-        if ask.everywhere { link.with("nodes", "all") } else { link }
+        if ask.everywhere { link } else { link.with("nodes", "this") }
     }
 
     /// A link to the current page that keeps its queue pattern and filter.
@@ -357,6 +368,20 @@ mod tests {
             assert!(wrong, "{query}");
         }
         assert!(matches!(route("/ui/queueDetail", ""), Route::BadRequest(_)));
+    }
+
+    #[test]
+    fn pages_cover_the_cluster_and_api_responses_one_node() {
+        for (path, query, expected) in [
+            ("/ui/queues", "", true),
+            ("/ui/queues", "nodes=all", true),
+            ("/ui/queues", "nodes=this", false),
+            ("/queues", "format=xml", false),
+            ("/queues", "format=json&nodes=all", true),
+        ] {
+            let Route::Page(ask) = route(path, query) else { panic!("{path}?{query}") };
+            assert_eq!(ask.everywhere, expected, "{path}?{query}");
+        }
     }
 
     #[test]

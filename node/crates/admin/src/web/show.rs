@@ -92,7 +92,7 @@ impl Show {
                 Shown::list(&show::list_jobs(ports, all, &request).await, tree::jobs, tables::jobs)
             }
             Self::DisabledSources(request) => {
-                let found = backoff::disabled(ports, &request)?.sources;
+                let found = backoff::disabled(ports, &request).await?.sources;
                 Shown::new(tree::disabled_sources(&found), tables::disabled_sources(&found), &[])
             }
             Self::Settings(request) => {

@@ -23,6 +23,7 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{Due, OpenRecipient, RecipientResult, Wake};
 use futures_util::{StreamExt as _, stream};
 
+use super::scan::drop_paused_domains;
 use super::scan::spread_index;
 use crate::content::rewrite;
 use crate::context::SharedContext;
@@ -153,7 +154,9 @@ impl NoSourceScan {
             return true;
         };
         rewrite::rewrite_sender(&self.config, &self.queue.vmta, &mut stored.envelope);
-        if PauseMatcher::new(&self.shared.store.pause_rules.borrow()).holds(&stored.envelope) {
+        let held = PauseMatcher::new(&self.shared.store.pause_rules.borrow());
+        drop_paused_domains(&mut stored, &held);
+        if stored.waiting.is_empty() || held.holds(&stored.envelope) {
             return true;
         }
         // If the body is damaged, the accounting records lack their header fields. A session

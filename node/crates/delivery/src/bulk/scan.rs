@@ -14,6 +14,7 @@ use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::{Config, DomainSettings};
 use convoy_message::{Class, Outcome, Outcomes, Status};
 use convoy_state::excerpt::Excerpt;
+use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{AttemptReport, BodyFault, Due, OpenRecipient, RecipientResult};
 use futures_util::{StreamExt as _, stream};
 
@@ -204,6 +205,10 @@ impl Sweep {
         };
         let stored = self.store.source.excerpt(first.locator, &claim.recipients).await;
         let Some(mut stored) = stored else { return MessageResult::Skipped };
+        drop_paused_domains(&mut stored, &PauseMatcher::new(&self.store.pause_rules.borrow()));
+        if stored.waiting.is_empty() {
+            return MessageResult::Skipped;
+        }
         let now = Timestamp::now();
         let open = || stored.waiting.iter();
         let away = |one: &OpenRecipient| home_elsewhere(&self.config, &self.queue, &stored, one);
@@ -278,9 +283,11 @@ impl Sweep {
         let attempt = Attempt { config, settings, stored, body: &body, path, now, learns };
         let results = bounces(&attempt, recipients, outcome, is_lost);
         let outcomes: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
+        let by_domain = results.of_other_domains(&self.queue);
         if !commit_results(&self.store, term, results).await {
             return MessageResult::Skipped;
         }
+        self.store.counters().count_domains(by_domain);
         self.store.counters().count(&self.queue, outcomes);
         MessageResult::Done
     }
@@ -292,6 +299,14 @@ impl Sweep {
         let domain = self.config.queue_domain(&address.domain_key(), vmta);
         QueueName { domain, vmta: vmta.clone() }
     }
+}
+
+/// Leaves out the recipients of paused domains. Like the mail of a paused queue, they are neither
+/// bounced nor moved.
+pub(super) fn drop_paused_domains(stored: &mut Excerpt, held: &PauseMatcher) {
+    let mut waiting = std::mem::take(&mut stored.waiting);
+    waiting.retain(|one| held.recipient_paused_by(stored.recipient(one.recipient)).is_none());
+    stored.waiting = waiting;
 }
 
 /// Whether the message has a schedule that has ended.

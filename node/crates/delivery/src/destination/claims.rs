@@ -101,6 +101,20 @@ pub(crate) struct Claim {
     pub(crate) recipients: Vec<u16>,
 }
 
+impl Claim {
+    /// Gives up the recipients that `is_unwanted` selects, and returns them.
+    pub(crate) fn release(&mut self, is_unwanted: impl FnMut(&u16) -> bool) -> Vec<Key> {
+        let unwanted: Vec<u16>;
+        (unwanted, self.recipients) = self.recipients.iter().copied().partition(is_unwanted);
+        let keys: Vec<Key> = unwanted.into_iter().map(|number| (self.locator, number)).collect();
+        let mut held = self.claims.held.lock();
+        for key in &keys {
+            held.remove(key);
+        }
+        keys
+    }
+}
+
 impl Drop for Claim {
     fn drop(&mut self) {
         let mut held = self.claims.held.lock();

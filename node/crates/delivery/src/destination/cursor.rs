@@ -148,7 +148,7 @@ impl QueueReader {
         }
     }
 
-    /// Remembers recipients that are due but belong to a paused job, so that reads skip them.
+    /// Remembers recipients that are due but paused, so that reads skip them.
     pub(crate) fn skip_paused(&mut self, group: GroupId, due: Timestamp, keys: &[Key]) {
         let Some(cursor) = self.cursors.get_mut(&group) else { return };
         if due >= cursor.from.at {

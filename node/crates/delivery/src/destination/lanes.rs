@@ -287,7 +287,7 @@ impl Lanes {
         self.rewind();
     }
 
-    /// Remembers recipients that are due but belong to a paused job, so that reads skip them.
+    /// Remembers recipients that are due but paused, so that reads skip them.
     pub(super) fn skip_paused(
         &mut self,
         lane: &Lane,
@@ -449,6 +449,14 @@ impl Lanes {
         self.turns.charge_first(recipients, lane.weight(&self.directory));
         if self.ready > READY_MAX && !lane.is_default() {
             self.update(lane, LaneState::release);
+        }
+    }
+
+    /// Charges the lane whose turn it is for paused recipients that were skipped. A long paused job
+    /// would otherwise keep its turn until all of it had been read.
+    pub(super) fn pass_turn(&mut self, lane: &Lane, recipients: usize) {
+        if self.first().as_ref() == Some(lane) {
+            self.end_turn(lane, recipients);
         }
     }
 

@@ -19,9 +19,9 @@ use super::{Destination, PAUSE};
 impl Destination {
     /// Records newly arrived recipients, which may become ready without a read.
     pub(super) fn accept_arrivals(&mut self, group: GroupId, arrivals: &Arrivals) {
-        // Volume limits need message sizes, which are only looked up after a page read.
-        let is_free =
-            self.may_work() && !self.limits.needs_sizes && self.reroute_targets.is_empty();
+        // Message sizes and pauses are only looked up after a page read.
+        let needs_lookup = self.limits.needs_sizes || self.is_screening;
+        let is_free = self.may_work() && !needs_lookup && self.reroute_targets.is_empty();
         self.lanes.set_time(Timestamp::now());
         self.lanes.add_arrivals(group, arrivals, is_free.then_some(self.limits.batch_max));
     }
@@ -87,6 +87,9 @@ impl Destination {
         let pages = pages(Arc::clone(&self.shared.store.source), self.queue.clone(), requests);
         ctx.spawn(pages.into_actor(self).map(move |pages, this, ctx| {
             let batches = this.lanes.take(&pages, this.limits.batch_max);
+            if this.screens() && !batches.is_empty() {
+                return this.screen(batches, changes, ctx);
+            }
             if !this.limits.needs_sizes || batches.is_empty() {
                 return this.end_read(batches, changes, ctx);
             }
@@ -97,7 +100,7 @@ impl Destination {
     }
 
     /// `changes` is the count of priority changes when the read began.
-    fn end_read(&mut self, batches: Vec<Batch>, changes: u64, ctx: &mut Context<Self>) {
+    pub(super) fn end_read(&mut self, batches: Vec<Batch>, changes: u64, ctx: &mut Context<Self>) {
         self.reading = false;
         self.follow_priorities();
         self.lanes.end_read(batches);

@@ -61,10 +61,10 @@ impl Destination {
             (BatchEnd::Reported { later: Some(later) }, Some(key)) => {
                 self.lanes.add_work(key.group, later);
             }
-            (BatchEnd::Reported { .. }, _) | (BatchEnd::JobPaused, None) => {}
-            (BatchEnd::JobPaused, Some(key)) => {
-                self.has_paused = true;
-                self.lanes.skip_paused(&key.lane, key.group, key.due, &key.recipients);
+            (BatchEnd::Reported { .. }, _) => {}
+            (BatchEnd::Paused, key) => {
+                self.begin_screening();
+                self.read_again(key);
             }
             (BatchEnd::NotTried, key) => self.read_again(key),
             (BatchEnd::Lost, _) => {

@@ -2,6 +2,7 @@
 //! memory.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 
 use convoy_base::clock::Instant;
 use convoy_base::id::QueueName;
@@ -13,32 +14,58 @@ const SLOTS: usize = 30;
 /// Maximum number of queues counted individually. Further queues are counted under `*/VMTA`.
 const QUEUES_MAX: usize = 2000;
 
-/// This node's recent outcome counts, per queue.
-#[derive(Debug, Default)]
-pub(crate) struct RecentOutcomes {
+/// A queue, and the domain of some of its recipients that is not the name of the queue.
+pub(crate) type SharedDomain = (QueueName, String);
+
+/// What outcomes are counted by.
+pub(crate) trait Key: Clone + Eq + Hash {
+    /// The key under which outcomes are counted when there is no room for this one.
+    fn combined(&self) -> Self;
+}
+
+impl Key for QueueName {
+    fn combined(&self) -> Self {
+        Self { domain: "*".to_owned(), vmta: self.vmta.clone() }
+    }
+}
+
+impl Key for SharedDomain {
+    fn combined(&self) -> Self {
+        (self.0.combined(), "*".to_owned())
+    }
+}
+
+/// This node's recent outcome counts.
+#[derive(Debug)]
+pub(crate) struct RecentOutcomes<K> {
     began: Option<Instant>,
-    queues: HashMap<QueueName, Ring>,
+    queues: HashMap<K, Ring>,
     /// The time slot in which inactive queues were last evicted.
     swept: u64,
 }
 
-impl RecentOutcomes {
-    pub(crate) fn add(&mut self, now: Instant, queue: &QueueName, outcomes: Outcomes) {
+impl<K> Default for RecentOutcomes<K> {
+    fn default() -> Self {
+        Self { began: None, queues: HashMap::new(), swept: 0 }
+    }
+}
+
+impl<K: Key> RecentOutcomes<K> {
+    pub(crate) fn add(&mut self, now: Instant, key: &K, outcomes: Outcomes) {
         let slot = self.slot(now);
-        if let Some(ring) = self.queues.get_mut(queue) {
+        if let Some(ring) = self.queues.get_mut(key) {
             return ring.add(slot, outcomes);
         }
-        let domain = if self.has_room(slot) { queue.domain.as_str() } else { "*" };
-        let name = QueueName { domain: domain.to_owned(), vmta: queue.vmta.clone() };
-        self.queues.entry(name).or_default().add(slot, outcomes);
+        let key = if self.has_room(slot) { key.clone() } else { key.combined() };
+        self.queues.entry(key).or_default().add(slot, outcomes);
     }
 
-    /// The outcome counts of each queue that was active within [`RECENT_WINDOW`].
-    pub(crate) fn recent(&mut self, now: Instant) -> Vec<(QueueName, Outcomes)> {
+    /// The outcome counts of each key that was active within [`RECENT_WINDOW`].
+    pub(crate) fn recent(&mut self, now: Instant) -> Vec<(K, Outcomes)> {
         let slot = self.slot(now);
-        let sums = self.queues.iter().map(|(queue, ring)| (queue, ring.sum(slot)));
+        let sums = self.queues.iter().map(|(key, ring)| (key, ring.sum(slot)));
         let busy = sums.filter(|(_, sum)| *sum != Outcomes::default());
-        busy.map(|(queue, sum)| (queue.clone(), sum)).collect()
+        busy.map(|(key, sum)| (key.clone(), sum)).collect()
     }
 
     /// The number of the time slot for `now`, counted from the first call.
@@ -102,7 +129,7 @@ mod tests {
     fn counts_cover_the_last_five_minutes() {
         let (mut flow, start) = (RecentOutcomes::default(), monotonic());
         let at = |second| start + Duration::from_secs(second);
-        let delivered = |flow: &mut RecentOutcomes, second| {
+        let delivered = |flow: &mut RecentOutcomes<QueueName>, second| {
             flow.recent(at(second)).first().map_or(0, |(_, outcomes)| outcomes.delivered)
         };
         for second in 0..1000 {
@@ -122,7 +149,7 @@ mod tests {
         for n in 0..QUEUES_MAX + 5 {
             flow.add(start, &queue(&format!("d{n}.example/v")), ONE);
         }
-        let others = |flow: &mut RecentOutcomes, now| {
+        let others = |flow: &mut RecentOutcomes<QueueName>, now| {
             let found = flow.recent(now).into_iter().find(|(name, _)| name.domain == "*");
             found.map(|(name, outcomes)| (name.vmta, outcomes.delivered))
         };

@@ -16,7 +16,7 @@ use convoy_state::activity::{Activity, Event, EventKind};
 use convoy_state::model::AttemptReport;
 use parking_lot::Mutex;
 
-use super::rates::RecentOutcomes;
+use super::rates::{RecentOutcomes, SharedDomain};
 
 /// Hard limit on events kept per queue, regardless of `max-events-recorded`.
 const EVENTS_MAX: usize = 1000;
@@ -43,7 +43,8 @@ pub struct Counters {
     messages: AtomicU64,
     bytes: AtomicU64,
     attempts: Mutex<Attempts>,
-    flow: Mutex<RecentOutcomes>,
+    flow: Mutex<RecentOutcomes<QueueName>>,
+    shared_flow: Mutex<RecentOutcomes<SharedDomain>>,
 }
 
 impl Counters {
@@ -82,6 +83,19 @@ impl Counters {
     #[must_use]
     pub fn lately(&self) -> Vec<(QueueName, Outcomes)> {
         self.flow.lock().recent(monotonic())
+    }
+
+    /// The part of [`Self::lately`] that is for domains in shared queues, by queue and domain.
+    #[must_use]
+    pub fn lately_in_shared_queues(&self) -> Vec<((QueueName, String), Outcomes)> {
+        self.shared_flow.lock().recent(monotonic())
+    }
+
+    /// Adds recipient outcomes to the recent counts of domains in shared queues.
+    pub(crate) fn count_domains(&self, outcomes: Vec<(SharedDomain, Outcomes)>) {
+        for (domain, outcomes) in outcomes {
+            self.shared_flow.lock().add(monotonic(), &domain, outcomes);
+        }
     }
 
     /// Adds recipient outcomes to a queue's recent counts.

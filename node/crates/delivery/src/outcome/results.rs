@@ -7,16 +7,17 @@
 
 use std::collections::VecDeque;
 
-use convoy_base::id::Locator;
+use convoy_base::id::{Locator, QueueName};
 use convoy_config::Config;
-use convoy_message::RecordType;
 use convoy_message::dsn::Kind;
 use convoy_message::headers::Headers;
+use convoy_message::{Outcomes, RecordType};
 use convoy_state::codec::entry_size::{SPLIT_BYTES, result_bytes};
 use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
 
 use super::record::{self, Attempt};
 use super::records_and_dsns;
+use crate::observe::rates::SharedDomain;
 
 /// An attempt counts as large if its accounting records contain more than this many bytes of logged
 /// headers.
@@ -61,6 +62,17 @@ impl<'a> AttemptResults<'a> {
     /// The results that have not been put in a report yet, without their accounting records.
     pub(crate) fn remaining(&self) -> impl Iterator<Item = &RecipientResult> {
         self.pending.iter().map(|one| &one.result)
+    }
+
+    /// The remaining outcomes of those recipients whose domain is not the name of `queue`.
+    pub(crate) fn of_other_domains(&self, queue: &QueueName) -> Vec<(SharedDomain, Outcomes)> {
+        let of_other = |result: &RecipientResult| {
+            let address = &self.attempt.stored.recipient(result.recipient).address;
+            let is_own = address.domain().eq_ignore_ascii_case(&queue.domain);
+            (!is_own && result.outcomes() != Outcomes::default())
+                .then(|| ((queue.clone(), address.domain_key()), result.outcomes()))
+        };
+        self.remaining().filter_map(of_other).collect()
     }
 
     pub(crate) fn is_large(&self) -> bool {

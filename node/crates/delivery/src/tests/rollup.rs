@@ -163,6 +163,30 @@ async fn a_permanent_refusal_for_one_domain_does_not_bounce_other_domains() {
 }
 
 #[actix_rt::test]
+async fn a_paused_domain_waits_in_its_rollup_without_using_up_the_rate() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Harness::start(&sink, FakePolicies::default(), "max-smtp-out 1\nmax-msg-rate 20/s");
+    let pause = |patterns: &[&str]| {
+        let paused_queues = patterns.iter().map(|it| (*it).to_owned()).collect();
+        site.queue.pause_rules.send_replace(PauseRules { paused_queues, ..PauseRules::default() });
+    };
+    // At this rate, the paused mail would hold up the last message for 50 seconds.
+    pause(&["big.rollup/*"]);
+    for _ in 0..1000 {
+        site.queue.submit(to(&["paused@a.test"]));
+    }
+    site.queue.until(|state| (moved(state) == 1000).then_some(())).await;
+    site.queue.submit(to(&["also@A.test", "free@b.test"]));
+    site.queue.until(|state| (moved(state) == 1002).then_some(())).await;
+    pause(&["a.test/*"]);
+    assert_eq!(site.row("free@b.test").await.kind, RecordType::Delivery);
+    let sent: Vec<_> = sink.messages().into_iter().flat_map(|m| m.recipients).collect();
+    assert_eq!(sent, ["free@b.test"]);
+    pause(&[]);
+    assert_eq!(site.row("paused@a.test").await.kind, RecordType::Delivery);
+}
+
+#[actix_rt::test]
 async fn mail_deferred_by_a_skipped_host_records_the_reply_of_that_host() {
     let rcpt = vec![("u@c.test", "550 5.7.1 you are blocked")];
     let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;

@@ -64,6 +64,7 @@ struct QueueRetry {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct JobId {
+    /// A job id, where `*` matches any characters.
     id: Text,
 }
 
@@ -97,11 +98,16 @@ struct SourceChoice {
 }
 
 #[derive(Serialize, ToSchema)]
-struct Switched {
+pub(super) struct Switched {
     /// False if the requested state was already in effect.
     changed: bool,
     /// After resuming: the other patterns that still restrict some of the queues.
     still_held_by: Vec<String>,
+    /// After pausing: the nodes that have not confirmed the pause, and so may still be sending.
+    unconfirmed: Vec<MissingNode>,
+    /// After changing a mode or a source address: the shared queues that were changed too, because
+    /// they hold the domain's mail.
+    shared_queues: Vec<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -339,9 +345,10 @@ async fn list_disabled_sources(
     Ok(Json(DisabledSources { items: each(reply.into_inner().sources) }))
 }
 
-fn switched(reply: tonic::Response<proto::SwitchReply>) -> Json<Switched> {
-    let proto::SwitchReply { changed, still_held_by } = reply.into_inner();
-    Json(Switched { changed, still_held_by })
+pub(super) fn switched(reply: tonic::Response<proto::SwitchReply>) -> Json<Switched> {
+    let proto::SwitchReply { changed, still_held_by, unconfirmed, shared_queues } =
+        reply.into_inner();
+    Json(Switched { changed, still_held_by, unconfirmed: each(unconfirmed), shared_queues })
 }
 
 impl From<proto::DisabledSource> for DisabledSource {

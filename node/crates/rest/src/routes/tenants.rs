@@ -305,6 +305,8 @@ impl TenantSettings {
             revision: None,
             suspended: false,
             paused: false,
+            pause_note: None,
+            suspension_note: None,
             sender_domains: self.sender_domains,
             vmtas: self.vmtas,
             max_message_rates: each(self.max_message_rates),

@@ -204,6 +204,9 @@ fake_queue! {
     list(ListRequest) -> Stream<admin::ListItem> = list;
     delete(DeleteRequest) -> Stream<admin::DeleteProgress> = delete;
     delete_with_dsn(DeleteRequest) -> Stream<admin::DeleteProgress> = endless;
+    pause(PauseRequest) -> admin::SwitchReply = empty;
+    pauses(PausesRequest) -> admin::PausesReply = empty;
+    actions(ActionsRequest) -> admin::ActionsReply = empty;
     pause_queue(QueueRequest) -> admin::SwitchReply = empty;
     resume_queue(QueueRequest) -> admin::SwitchReply = empty;
     pause_job(JobRequest) -> admin::SwitchReply = empty;

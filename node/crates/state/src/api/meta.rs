@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::admin::{ActionsReply, ActionsRequest};
 use convoy_proto::objects::{Suppression, SuppressionPage};
 use futures_util::future::BoxFuture;
 
@@ -68,6 +69,12 @@ pub trait Meta: Send + Sync + 'static {
         _limit: usize,
     ) -> BoxFuture<'_, Result<SuppressionPage, ListsUnreadable>> {
         Box::pin(std::future::ready(Err(ListsUnreadable)))
+    }
+
+    /// Reads the action log as this node has applied it; `None` if it cannot be read, as in the
+    /// default implementation.
+    fn actions(&self, _request: ActionsRequest) -> BoxFuture<'_, Option<ActionsReply>> {
+        Box::pin(std::future::ready(None))
     }
 
     /// The leader of `group`, as far as this node knows.

@@ -1,5 +1,8 @@
 //! Protobuf encoding of pause rules and of changes to them.
 
+use std::sync::Arc;
+
+use convoy_proto::objects::Pause;
 use convoy_proto::storage as proto;
 
 use super::{Result, Unreadable};
@@ -9,7 +12,13 @@ use crate::model::PauseRules;
 /// Encodes the pause rules.
 #[must_use]
 pub fn switches(s: &PauseRules) -> proto::Switches {
-    proto::Switches { paused_queues: s.paused_queues.clone(), paused_jobs: s.paused_jobs.clone() }
+    let notes =
+        s.notes.iter().map(|((kind, name), note)| kind.pause(name.clone(), Some(note.clone())));
+    proto::Switches {
+        paused_queues: s.paused_queues.clone(),
+        paused_jobs: s.paused_jobs.clone(),
+        notes: notes.collect(),
+    }
 }
 
 /// Encodes a change to the pause rules.
@@ -39,7 +48,9 @@ pub fn read_switch_change(change: proto::SwitchChange) -> Result<PauseChange> {
 /// Decodes the pause rules.
 #[must_use]
 pub fn read_switches(s: proto::Switches) -> PauseRules {
+    let note = |pause: Pause| Some(((PauseKind::of(&pause)?, pause.name), pause.note?));
     PauseRules {
+        notes: Arc::new(s.notes.into_iter().filter_map(note).collect()),
         paused_queues: s.paused_queues,
         paused_jobs: s.paused_jobs,
         ..PauseRules::default()

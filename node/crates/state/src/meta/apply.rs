@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 use self::members::{ClusterState, number};
 use super::model::{BadRow, Cluster, ReplicationFactor};
-use super::pause::{PauseChange, PauseOutcome};
+use super::pause::PauseOutcome;
 use crate::codec;
 use crate::format::{FORMATS, Formats};
 use crate::machine::{
@@ -70,8 +70,26 @@ impl MetaMachine {
         (machine, MetaView { switches, cluster })
     }
 
-    fn switch(&mut self, change: &PauseChange, changes: &mut dyn Changes) -> CommandResult {
-        match change.apply(&mut self.switches) {
+    /// Applies a change of the cluster metadata, or a pause that has a note.
+    fn change(
+        &mut self,
+        at: members::EntryInfo,
+        change: proto::ClusterChange,
+        changes: &mut dyn Changes,
+    ) -> Result<CommandResult, MachineError> {
+        use proto::cluster_change::Kind;
+        let has_notes = self.roster.cluster.supports_objects();
+        let outcome = match change.kind {
+            Some(Kind::AddPause(pause)) if has_notes => self.switches.add(pause),
+            Some(Kind::EndPause(pause)) if has_notes => self.switches.end(&pause),
+            _ => return self.roster.apply(at, change, changes),
+        };
+        Ok(self.store_rules(outcome, changes))
+    }
+
+    /// Stores the pause rules if they have changed.
+    fn store_rules(&self, outcome: PauseOutcome, changes: &mut dyn Changes) -> CommandResult {
+        match outcome {
             PauseOutcome::Changed => {
                 let row = codec::switches(&self.switches).encode_to_vec();
                 changes.put(Table::State, SWITCHES, &row);
@@ -124,12 +142,13 @@ impl StateMachine for MetaMachine {
                     let unreadable =
                         |e: codec::Unreadable| MachineError::Inconsistent(e.to_string());
                     let change = codec::read_switch_change(change).map_err(unreadable)?;
-                    answers.push(self.switch(&change, changes));
+                    let outcome = change.apply(&mut self.switches);
+                    answers.push(self.store_rules(outcome, changes));
                 }
                 Some(Kind::Cluster(change)) => {
                     let at =
                         members::EntryInfo { index: entry.index, proposed_at: read.proposed_at };
-                    answers.push(self.roster.apply(at, change, changes)?);
+                    answers.push(self.change(at, change, changes)?);
                 }
                 Some(_) | None => {
                     let what = format!("entry {} is not for this group", entry.index);

@@ -3,6 +3,14 @@
 //! A change names one pattern or job and is applied to the rules as they are at that point, so that
 //! operators on two nodes do not undo each other's changes.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use convoy_proto::objects::{Pause, PauseNote, PauseTarget};
+use convoy_proto::storage::ClusterChange;
+use convoy_proto::storage::cluster_change::Kind;
+
+use super::model::Change;
 use super::queue_pattern::QueuePattern;
 use crate::model::PauseRules;
 
@@ -10,13 +18,38 @@ use crate::model::PauseRules;
 /// are replicated, and searched for every queue.
 pub const MAX_PAUSE_RULES: usize = 1000;
 
+/// The notes of pause rules, by kind and pattern.
+pub type PauseNotes = Arc<BTreeMap<(PauseKind, String), PauseNote>>;
+
 /// The kind of a pause rule.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PauseKind {
     /// Paused queues, by pattern.
     PausedQueues,
-    /// Paused jobs, by name.
+    /// Paused jobs, by pattern.
     PausedJobs,
+}
+
+impl PauseKind {
+    /// The kind of the rule for a pause. A tenant's pause is stored with the tenant instead.
+    #[must_use]
+    pub fn of(pause: &Pause) -> Option<Self> {
+        match pause.target() {
+            PauseTarget::Queue => Some(Self::PausedQueues),
+            PauseTarget::Job => Some(Self::PausedJobs),
+            PauseTarget::Unspecified | PauseTarget::Tenant | PauseTarget::SuspendedTenant => None,
+        }
+    }
+
+    /// A pause of this kind.
+    #[must_use]
+    pub fn pause(self, name: String, note: Option<PauseNote>) -> Pause {
+        let target = match self {
+            Self::PausedQueues => PauseTarget::Queue,
+            Self::PausedJobs => PauseTarget::Job,
+        };
+        Pause { target: target.into(), name, note }
+    }
 }
 
 /// Whether a change pauses or resumes.
@@ -53,10 +86,14 @@ pub enum PauseOutcome {
 impl PauseChange {
     /// Applies the change to the pause rules.
     pub fn apply(&self, switches: &mut PauseRules) -> PauseOutcome {
-        let list = match self.switch {
-            PauseKind::PausedQueues => &mut switches.paused_queues,
-            PauseKind::PausedJobs => &mut switches.paused_jobs,
-        };
+        let outcome = self.apply_to(switches.patterns_mut(self.switch));
+        if (self.turn, outcome) == (PauseAction::Off, PauseOutcome::Changed) {
+            switches.drop_unused_notes();
+        }
+        outcome
+    }
+
+    fn apply_to(&self, list: &mut Vec<String>) -> PauseOutcome {
         let before = list.len();
         match (self.turn, self.switch) {
             (PauseAction::On, _) => {
@@ -92,6 +129,90 @@ impl PauseChange {
         let Ok(pattern) = QueuePattern::parse(&self.what) else { return Vec::new() };
         let still = |held: &&String| QueuePattern::parse(held).is_ok_and(|h| h.touches(&pattern));
         list.iter().filter(still).cloned().collect()
+    }
+}
+
+/// Whether pausing again with the note `new` replaces the note `old`. It does so only to change the
+/// end or to give another reason.
+#[must_use]
+pub fn supersedes(new: &PauseNote, old: Option<&PauseNote>) -> bool {
+    let (until, reason) = old.map_or((0, ""), |old| (old.until, &old.reason));
+    new.until != until || !new.reason.is_empty() && new.reason != reason
+}
+
+impl PauseRules {
+    /// The patterns of one kind.
+    #[must_use]
+    pub fn patterns(&self, kind: PauseKind) -> &[String] {
+        match kind {
+            PauseKind::PausedQueues => &self.paused_queues,
+            PauseKind::PausedJobs => &self.paused_jobs,
+        }
+    }
+
+    const fn patterns_mut(&mut self, kind: PauseKind) -> &mut Vec<String> {
+        match kind {
+            PauseKind::PausedQueues => &mut self.paused_queues,
+            PauseKind::PausedJobs => &mut self.paused_jobs,
+        }
+    }
+
+    /// The rules of one kind, with their notes.
+    pub fn pauses(&self, kind: PauseKind) -> impl Iterator<Item = Pause> + '_ {
+        self.patterns(kind).iter().map(move |name| {
+            let key = (kind, name.clone());
+            let note = self.notes.get(&key).cloned();
+            kind.pause(key.1, note)
+        })
+    }
+
+    /// Adds a rule with its note, or replaces the note of an existing rule.
+    pub(crate) fn add(&mut self, pause: Pause) -> PauseOutcome {
+        let Some((kind, note)) = PauseKind::of(&pause).zip(pause.note) else {
+            return PauseOutcome::Unchanged;
+        };
+        let change = PauseChange { switch: kind, turn: PauseAction::On, what: pause.name };
+        let (outcome, key) = (change.apply(self), (kind, change.what));
+        let is_kept =
+            outcome == PauseOutcome::Unchanged && !supersedes(&note, self.notes.get(&key));
+        if is_kept || outcome == PauseOutcome::TooMany {
+            return outcome;
+        }
+        Arc::make_mut(&mut self.notes).insert(key, note);
+        PauseOutcome::Changed
+    }
+
+    /// Removes one rule, but none that it covers, unless its note has changed.
+    pub(crate) fn end(&mut self, pause: &Pause) -> PauseOutcome {
+        let is_current = |kind: &PauseKind| self.pauses(*kind).any(|rule| rule == *pause);
+        let Some(kind) = PauseKind::of(pause).filter(is_current) else {
+            return PauseOutcome::Unchanged;
+        };
+        self.patterns_mut(kind).retain(|name| *name != pause.name);
+        self.drop_unused_notes();
+        PauseOutcome::Changed
+    }
+
+    fn drop_unused_notes(&mut self) {
+        let mut notes = std::mem::take(&mut self.notes);
+        Arc::make_mut(&mut notes).retain(|(kind, name), _| self.patterns(*kind).contains(name));
+        self.notes = notes;
+    }
+}
+
+impl Change {
+    /// Pauses queues or jobs with a note, and yields the number of rules changed. Refused in
+    /// format 1, and at [`MAX_PAUSE_RULES`].
+    #[must_use]
+    pub const fn add_pause(pause: Pause) -> Self {
+        Self(ClusterChange { kind: Some(Kind::AddPause(pause)) })
+    }
+
+    /// Removes exactly this rule unless its note has changed, and yields the number of rules
+    /// changed. Refused in format 1.
+    #[must_use]
+    pub const fn end_pause(pause: Pause) -> Self {
+        Self(ClusterChange { kind: Some(Kind::EndPause(pause)) })
     }
 }
 
@@ -144,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_is_matched_by_its_exact_name() {
+    fn a_job_rule_is_removed_by_its_exact_name() {
         let mut switches = PauseRules::default();
         let job = |turn, what: &str| PauseChange {
             switch: PauseKind::PausedJobs,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
-use convoy_message::Envelope;
+use convoy_message::{Envelope, Recipient};
 use convoy_proto::idn;
 pub use convoy_proto::wildcard::matches;
 
@@ -94,8 +94,39 @@ impl QueuePattern {
     /// Whether the pattern matches `queue`.
     #[must_use]
     pub fn matches(&self, queue: &QueueName) -> bool {
+        self.matches_domain(&queue.domain) && self.matches_vmta(&queue.vmta)
+    }
+
+    /// Whether the pattern matches the recipient's queue, or its own domain in a queue that several
+    /// domains share. A queue whose name is in braces holds mail that is not for its domains yet.
+    #[must_use]
+    pub fn matches_recipient(&self, Recipient { address, queue, .. }: &Recipient) -> bool {
+        self.matches_vmta(&queue.vmta)
+            && (self.matches_domain(&queue.domain)
+                || !queue.domain.starts_with('{') && self.matches_domain(&address.domain_key()))
+    }
+
+    fn matches_domain(&self, domain: &str) -> bool {
         let matches_domain = if self.in_u_labels { idn::matches_domain } else { matches };
-        matches_domain(&self.domain, &queue.domain) && matches(&self.vmta, &queue.vmta)
+        matches_domain(&self.domain, domain)
+    }
+
+    /// Whether the pattern's virtual MTA matches `vmta`.
+    #[must_use]
+    pub fn matches_vmta(&self, vmta: &str) -> bool {
+        matches(&self.vmta, vmta)
+    }
+
+    /// The domain, if the pattern names exactly one.
+    #[must_use]
+    pub fn single_domain(&self) -> Option<&str> {
+        Some(self.domain.as_str()).filter(|domain| !domain.contains('*'))
+    }
+
+    /// The pattern's virtual MTA, which may contain `*`.
+    #[must_use]
+    pub fn vmta(&self) -> &str {
+        &self.vmta
     }
 
     /// Whether the pattern contains a wildcard.
@@ -123,6 +154,12 @@ impl std::fmt::Display for QueuePattern {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}/{}", self.domain, self.vmta)
     }
+}
+
+/// Whether any job matches both patterns.
+#[must_use]
+pub fn jobs_overlap(a: &str, b: &str) -> bool {
+    overlap(a.to_ascii_lowercase().as_bytes(), b.to_ascii_lowercase().as_bytes())
 }
 
 /// Whether any string matches both patterns. Uses dynamic programming, with one table row per
@@ -174,10 +211,22 @@ impl PauseMatcher {
         self.paused.iter().find(|p| p.matches(queue))
     }
 
+    /// The pattern that pauses this recipient's queue or domain, if any.
+    #[must_use]
+    pub fn recipient_paused_by(&self, recipient: &Recipient) -> Option<&QueuePattern> {
+        self.paused.iter().find(|p| p.matches_recipient(recipient))
+    }
+
+    /// The pattern that pauses this job, if any. Mail without a job has the empty name.
+    #[must_use]
+    pub fn job_paused_by(&self, job: &str) -> Option<&str> {
+        self.jobs.iter().map(String::as_str).find(|pattern| matches(pattern, job))
+    }
+
     /// Whether this job is paused.
     #[must_use]
     pub fn is_job_paused(&self, job: &str) -> bool {
-        self.jobs.iter().any(|held| held == job)
+        self.job_paused_by(job).is_some()
     }
 
     /// Whether this tenant is suspended or paused.
@@ -189,8 +238,14 @@ impl PauseMatcher {
     /// Whether a message must wait because of its job or its tenant.
     #[must_use]
     pub fn holds(&self, envelope: &Envelope) -> bool {
-        envelope.job.as_deref().is_some_and(|job| self.is_job_paused(job))
+        self.is_job_paused(envelope.job.as_deref().unwrap_or_default())
             || envelope.tenant.as_deref().is_some_and(|tenant| self.is_tenant_held(tenant))
+    }
+
+    /// Whether a recipient of a message must wait because of any pause.
+    #[must_use]
+    pub fn holds_recipient(&self, envelope: &Envelope, recipient: &Recipient) -> bool {
+        self.holds(envelope) || self.recipient_paused_by(recipient).is_some()
     }
 }
 
@@ -277,14 +332,18 @@ mod tests {
     fn paused_queues_are_found_by_pattern() {
         let held = PauseMatcher::new(&PauseRules {
             paused_queues: list(&["yahoo.com/*"]),
-            paused_jobs: list(&["job1"]),
+            paused_jobs: list(&["job1", "spammer-*"]),
             held_tenants: Arc::new(["acme".to_owned()].into()),
+            ..PauseRules::default()
         });
         let queue: QueueName = "yahoo.com/vm1".parse().unwrap();
         assert_eq!(held.paused_by(&queue).map(ToString::to_string).unwrap(), "yahoo.com/*");
         let other: QueueName = "gmail.com/vm2".parse().unwrap();
         assert!(held.paused_by(&other).is_none());
         assert!(held.is_job_paused("job1") && !held.is_job_paused("job"));
+        assert_eq!(held.job_paused_by("Spammer-7"), Some("spammer-*"));
+        assert!(!held.is_job_paused("") && !held.is_job_paused("no-spammer-7"));
+        assert!(jobs_overlap("Spammer-*", "*-7") && !jobs_overlap("spammer-*", "job*"));
         assert!(held.is_tenant_held("acme") && !held.is_tenant_held("acm"));
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::admin::{ActionsReply, ActionsRequest};
 use convoy_proto::objects::{Suppression, SuppressionPage};
 use convoy_proto::storage as proto;
 use convoy_state::api::{ListsUnreadable, Meta, Peers, RaftGroups, ReportError};
@@ -15,7 +16,7 @@ use convoy_state::meta::apply::keys;
 use convoy_state::meta::model::tls::TlsDay;
 use convoy_state::meta::model::warm_up::WarmUp;
 use convoy_state::meta::model::{Change, ChangeOutcome, Cluster, Configuration, Placement};
-use convoy_state::meta::suppression;
+use convoy_state::meta::{actions, suppression};
 use convoy_state::model::{MoveProgress, RaftGroupStatus};
 use futures_util::future::BoxFuture;
 use prost::Message as _;
@@ -143,6 +144,12 @@ impl Meta for Queue {
     ) -> BoxFuture<'_, Result<SuppressionPage, ListsUnreadable>> {
         let now = self.now();
         Box::pin(self.read_lists(move |view| suppression::page(view, &tenant, &after, limit, now)))
+    }
+
+    fn actions(&self, request: ActionsRequest) -> BoxFuture<'_, Option<ActionsReply>> {
+        Box::pin(
+            async move { self.read_lists(move |view| actions::find(view, &request)).await.ok() },
+        )
     }
 
     fn leader(&self, group: GroupId) -> Option<NodeId> {

@@ -6,9 +6,7 @@ use convoy_proto::objects::{ApiKey, ApiKeyReply, CreateApiKeyRequest, Scope};
 use convoy_secret::token;
 use convoy_state::meta::directory::{Object as _, token_hash};
 use tonic::Status;
-use tracing::info;
 
-use super::of_tenant;
 use crate::objects::{commit, names};
 use crate::ports::Ports;
 
@@ -18,7 +16,6 @@ const LATEST_EXPIRY_MS: u64 = 253_370_764_800_000;
 pub(super) async fn create(
     ports: &Ports,
     request: CreateApiKeyRequest,
-    who: &str,
 ) -> Result<ApiKeyReply, Status> {
     let CreateApiKeyRequest { name, tenant, scopes, expires_at } = request;
     names::check(ApiKey::NOUN, &name)?;
@@ -37,8 +34,6 @@ pub(super) async fn create(
         ..ApiKey::default()
     };
     let key = commit::create(ports, key, token_hash(token.as_bytes())).await?;
-    let (name, tenant) = (&key.name, of_tenant(&key.tenant));
-    info!("API key {name}{tenant} with the scopes {scopes:?} was created by {who}");
     Ok(ApiKeyReply { key: Some(key), changed: true, token })
 }
 

@@ -7,9 +7,7 @@ use convoy_secret::token;
 use convoy_state::meta::directory::Entry;
 use tokio::sync::Semaphore;
 use tonic::Status;
-use tracing::info;
 
-use super::of_tenant;
 use crate::objects::commit;
 use crate::ports::Ports;
 
@@ -19,11 +17,7 @@ const MAX_NAME_BYTES: usize = 254;
 /// Bounds the threads and the memory that hash new passwords.
 static HASHING: Semaphore = Semaphore::const_new(2);
 
-pub(super) async fn create(
-    ports: &Ports,
-    request: CreateUserRequest,
-    who: &str,
-) -> Result<UserReply, Status> {
+pub(super) async fn create(ports: &Ports, request: CreateUserRequest) -> Result<UserReply, Status> {
     let CreateUserRequest { name, tenant, source, password, password_hash } = request;
     check_name(&name)?;
     check_not_configured(ports, &name)?;
@@ -32,15 +26,10 @@ pub(super) async fn create(
     let (secret, password) = new_secret(password, password_hash, generate).await?;
     let user = User { name, tenant, source, ..User::default() };
     let user = commit::create(ports, user, secret.unwrap_or_default()).await?;
-    info!("user {}{} was created by {who}", user.name, of_tenant(&user.tenant));
     Ok(UserReply { user: Some(user), changed: true, password })
 }
 
-pub(super) async fn update(
-    ports: &Ports,
-    request: UpdateUserRequest,
-    who: &str,
-) -> Result<UserReply, Status> {
+pub(super) async fn update(ports: &Ports, request: UpdateUserRequest) -> Result<UserReply, Status> {
     let UpdateUserRequest { name, expected_version, source, .. } = request;
     commit::find::<User>(ports, &name)?;
     check_not_configured(ports, &name)?;
@@ -57,10 +46,6 @@ pub(super) async fn update(
         Ok(())
     };
     let (user, changed) = commit::update(ports, &name, expected_version, edit).await?;
-    if changed {
-        let what = if secret.is_some() { "given a new password" } else { "changed" };
-        info!("user {name} was {what} by {who}");
-    }
     Ok(UserReply { user: Some(user), changed, password })
 }
 

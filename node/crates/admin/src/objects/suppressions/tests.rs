@@ -4,6 +4,7 @@ use std::future::ready;
 
 use convoy_base::id::{GroupId, NodeId};
 use convoy_config::Config;
+use convoy_proto::storage::cluster_change::Kind;
 use convoy_state::api::{Meta, ReportError};
 use convoy_state::command::{Draft, entry};
 use convoy_state::machine::{CommandResult, CommittedEntry, Memory, StateMachine as _};
@@ -17,7 +18,8 @@ use tonic::Code;
 use super::*;
 use crate::testing;
 
-/// A meta group that applies each command at once, and records the size of each entry.
+/// A meta group that applies each command at once, and records the size of each entry. It keeps no
+/// action log.
 struct Group {
     view: MetaView,
     state: Mutex<(MetaMachine, Memory, Vec<usize>)>,
@@ -33,6 +35,9 @@ impl Meta for Group {
     }
 
     fn change(&self, change: Change) -> BoxFuture<'_, Result<ChangeOutcome, ReportError>> {
+        if matches!(change.0.kind, Some(Kind::AddAction(_))) {
+            return Box::pin(ready(Ok(ChangeOutcome::Done)));
+        }
         let (machine, rows, sizes) = &mut *self.state.lock();
         let payload = entry(2, self.now(), std::iter::once(&mut Draft::cluster(&change))).payload;
         sizes.push(payload.len());

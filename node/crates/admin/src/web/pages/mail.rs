@@ -1,9 +1,9 @@
-//! Renders the pages of one job and of queued recipients. Performs no I/O.
+//! Renders the pages of one job, of queued recipients and of a deletion. Performs no I/O.
 
 use convoy_proto::admin as proto;
 use convoy_proto::format::kbytes;
 
-use super::{Frame, missing};
+use super::{Frame, command_button, command_form, missing};
 use crate::queues::show::Listed;
 use crate::web::html::{Cell, Html};
 use crate::web::request::{Link, Topic};
@@ -45,4 +45,24 @@ pub(super) fn recipients(html: &mut Html, rows: &[proto::ListRow], done: &proto:
     let more = if done.more { "; there are more" } else { "" };
     html.paragraph(format_args!("{} recipient(s) shown{more}.", done.recipients));
     missing(html, &done.missing);
+}
+
+/// Says how much mail a deletion would remove, and offers the button that does it.
+pub(super) fn deletion(html: &mut Html, counted: &proto::ListDone, frame: &Frame<'_>) {
+    let (queue, count) = (&frame.ask.queue, counted.recipients);
+    let is_whole = !counted.more && counted.missing.is_empty();
+    let amount = format!("{}{count} recipient(s)", if is_whole { "" } else { "at least " });
+    missing(html, &counted.missing);
+    if counted.more {
+        html.warning("Counting took too long. For the full number, use mtactl delete --dry-run.");
+    }
+    html.paragraph(format_args!("The cluster has {amount} for {queue}."));
+    let Some(token) = frame.token.filter(|_| count > 0 || !is_whole) else { return };
+    html.paragraph(
+        "A deletion cannot be undone, and sends no DSNs. It also removes matching mail that has \
+         arrived since this count.",
+    );
+    command_form(html, token);
+    command_button(html, "delete --queue=", queue, &format!("Delete {amount}"));
+    html.markup("</form>");
 }

@@ -14,7 +14,7 @@ fn ask(topic: Topic) -> PageRequest {
     PageRequest {
         topic,
         form: ResponseFormat::Html,
-        everywhere: false,
+        everywhere: true,
         sort: None,
         most: None,
         queue: HOSTILE.to_owned(),
@@ -102,6 +102,7 @@ fn all() -> Vec<(Topic, PageData)> {
         (Topic::Jobs, PageData::Jobs(listed(JobRow { id: text(), ..JobRow::default() }))),
         (Topic::Job, PageData::Jobs(listed(JobRow { id: text(), ..JobRow::default() }))),
         (Topic::Recipients, hostile_recipients()),
+        (Topic::Deletion, PageData::Deletion(proto::ListDone { more: true, ..Default::default() })),
         (Topic::Cluster, PageData::Cluster(Box::new(cluster))),
         (Topic::Tls, PageData::Tls(Box::new(tls))),
         (
@@ -141,8 +142,8 @@ fn links_point_to_the_queues_they_name() {
     assert!(page.contains(link), "{page}");
     assert!(page.contains("1 of 30 queues shown, with 99 recipients in all."), "{page}");
     assert!(page.contains("maxitems=10\">More</a>"), "{page}");
-    // The link to all nodes keeps the queue pattern.
-    assert!(page.contains("nodes=all&amp;queue=%3C/td%3E%3Cscript"), "{page}");
+    // The link to this node keeps the queue pattern.
+    assert!(page.contains("nodes=this&amp;queue=%3C/td%3E%3Cscript"), "{page}");
 }
 
 #[test]

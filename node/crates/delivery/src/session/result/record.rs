@@ -92,6 +92,7 @@ async fn record(
     let later = of(Class::Deferred).map(|result| result.next_due).min();
     let delivered = of(Class::Delivered).count();
     let in_all: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
+    let by_domain = results.of_other_domains(&session.queue);
     let after = Timestamp::now().since(loaded.stored.envelope.received_at);
     log::record_failures(session, &results, loaded);
     let line = settings.log_messages.then(|| log::log_line(session, &results, loaded));
@@ -101,6 +102,7 @@ async fn record(
     if !commit_results(&session.shared.store, batch.term, results).await {
         return BatchEnd::Lost;
     }
+    session.shared.observer.status.counters.count_domains(by_domain);
     if let Some(line) = line {
         tracing::info!("{line}");
     }

@@ -202,11 +202,10 @@ fn select(
     mut stored: Excerpt,
     body: Bytes,
 ) -> Result<LoadedBatch, BatchEnd> {
-    let envelope = &stored.envelope;
-    if (envelope.job.is_some() || envelope.tenant.is_some())
-        && PauseMatcher::new(&session.shared.store.pause_rules.borrow()).holds(envelope)
-    {
-        return Err(BatchEnd::JobPaused);
+    let held = PauseMatcher::new(&session.shared.store.pause_rules.borrow());
+    let is_paused = |recipient| held.holds_recipient(&stored.envelope, recipient);
+    if stored.envelope.recipients.iter().any(is_paused) {
+        return Err(BatchEnd::Paused);
     }
     let wanted = |waiting: &OpenRecipient| {
         !waiting.held

@@ -112,7 +112,7 @@ async fn send(
         }
         match result {
             BatchEnd::Reported { .. } => return SendResult::Reported,
-            BatchEnd::JobPaused => return SendResult::Skipped,
+            BatchEnd::Paused => return SendResult::Skipped,
             // Try again if some recipients need another transaction, or if the server closed a
             // reused connection.
             BatchEnd::NotTried if is_ready || (was_kept && matches!(after, NextStep::Closed)) => {}

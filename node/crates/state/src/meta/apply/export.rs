@@ -1,7 +1,7 @@
 //! Backup export: converts the rows of the meta group into the content of a backup.
 //!
-//! Members, placements, join tokens, the CA and the session ticket secrets are left out: they
-//! describe the hosts of one cluster, and a new cluster has its own. The entries of the suppression
+//! Members, placements, join tokens, the CA, the session ticket secrets and the action log are left
+//! out: they describe one cluster, and a new cluster has its own. The entries of the suppression
 //! lists are in another table, and are read in pages.
 
 use convoy_proto::backup::Backup;
@@ -21,6 +21,7 @@ pub fn export(state: Vec<Row>) -> Result<Backup, MachineError> {
                 let switches: proto::Switches = decode(value)?;
                 backup.paused_queues = switches.paused_queues;
                 backup.paused_jobs = switches.paused_jobs;
+                backup.pause_notes = switches.notes;
             }
             keys::IDENTITY => backup.cluster_id = decode::<proto::ClusterIdentity>(value)?.id,
             keys::REPLICATION_FACTOR => {

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::objects::{ObjectChange, SuppressionChange};
+use convoy_proto::objects::{Action, ObjectChange, SuppressionChange};
 use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change::{
     Admit, BrokenTls, Configure, Describe, Found, Kind, SetStanding,
@@ -19,6 +19,7 @@ use super::{decode, keys, operator_certs, restore, throttle, tls, warm_up};
 use super::{objects, suppression};
 use crate::format::Formats;
 use crate::machine::{Changes, CommandResult, MachineError, Table, View};
+use crate::meta::actions;
 use crate::meta::directory::Directory;
 use crate::meta::model::{
     BadRow, BrokenHost, Cluster, Configuration, Identity, JoinTokenInfo, Member, MemberLifecycle,
@@ -214,6 +215,9 @@ impl ClusterState {
             // The same holds for objects and suppression lists.
             Kind::Objects(change) => return self.objects(at, change, changes),
             Kind::Suppress(change) => return self.suppress(at, change, changes),
+            Kind::AddAction(action) => return self.add_action(at, action, changes),
+            // In format 2, the caller applies these to the pause rules.
+            Kind::AddPause(_) | Kind::EndPause(_) => return Ok(CommandResult::Refused),
         };
         // Publish the metadata even after a refused change, because applying it may have removed
         // expired join tokens.
@@ -246,8 +250,20 @@ impl ClusterState {
         suppression::apply(&self.cluster.directory, at, change, changes)
     }
 
-    /// Records the index of a command for objects or suppression lists. Returns false in format 1,
-    /// where such a command is refused, as by versions that do not know it.
+    fn add_action(
+        &mut self,
+        at: EntryInfo,
+        action: Action,
+        changes: &mut dyn Changes,
+    ) -> Result<CommandResult, MachineError> {
+        if !self.admit_object_command(at, changes) {
+            return Ok(CommandResult::Refused);
+        }
+        actions::append(Action { at: at.proposed_at, ..action }, changes).map(CommandResult::Number)
+    }
+
+    /// Records the index of a command for objects, suppression lists or the action log. Returns
+    /// false in format 1, where such a command is refused, as by versions that do not know it.
     fn admit_object_command(&mut self, at: EntryInfo, changes: &mut dyn Changes) -> bool {
         if !self.cluster.supports_objects() {
             return false;

@@ -1,4 +1,5 @@
 mod objects;
+mod pauses;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, MessageId, NodeId, Role};
@@ -13,6 +14,7 @@ use crate::meta::model::{
     BrokenHost, Change, Configuration, Identity, InactiveCa, MemberLifecycle, NodeDescription,
     OperatorCertRecord, Placement, ReplicationFactor, Serial, TicketSecret, trust_fingerprint,
 };
+use crate::meta::pause::PauseChange;
 use crate::meta::pause::{PauseAction, PauseKind};
 
 /// The formats that an old version (`ONE`) and a new version (`TWO`) can read.

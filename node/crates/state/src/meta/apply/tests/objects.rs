@@ -9,7 +9,7 @@ use super::*;
 use crate::meta::directory::{Directory, Object as _, delete, put, token_hash};
 
 impl Meta {
-    fn at_format_2() -> Self {
+    pub(super) fn at_format_2() -> Self {
         let mut meta = Self::new();
         assert_eq!(meta.change(&Change::raise_level(2)), CommandResult::Done);
         meta

@@ -1,0 +1,308 @@
+//! Describes requests as commands for the action log. Performs no I/O.
+//!
+//! Each request names the fields that are recorded, so a password or key cannot get into the log by
+//! default.
+
+use std::fmt::Display;
+
+use convoy_proto::admin::cluster_authority_request::Step;
+use convoy_proto::admin::{self, ListAction, MemberStanding, QueueMode};
+use convoy_proto::backup;
+use convoy_proto::format::pause_target;
+use convoy_proto::objects::{self, ActionLog, Rate};
+
+/// How many addresses a change of a suppression list names.
+const NAMED_ADDRESSES: usize = 3;
+
+/// A command line.
+pub(crate) struct Words(String);
+
+impl Words {
+    pub(super) fn new(verb: &str) -> Self {
+        Self(verb.to_owned())
+    }
+
+    /// Adds a word, quoted as for a shell. An empty word is left out.
+    fn word(mut self, word: impl Display) -> Self {
+        let word = word.to_string();
+        let is_plain = |c: char| c.is_alphanumeric() || "-_.,:/@+=".contains(c);
+        if !self.0.is_empty() && !word.is_empty() {
+            self.0.push(' ');
+        }
+        match word.chars().all(is_plain) {
+            true => self.0 += &word,
+            false => self.0 += &format!("'{}'", word.replace('\'', r"'\''")),
+        }
+        self
+    }
+
+    pub(super) fn flag(self, name: &str, is_set: bool) -> Self {
+        if is_set { self.word(format_args!("--{name}")) } else { self }
+    }
+
+    /// Adds an option, unless its value is empty.
+    fn option(self, name: &str, value: &str) -> Self {
+        self.flag(name, !value.is_empty()).word(value)
+    }
+
+    fn optional(self, name: &str, value: Option<impl Display>) -> Self {
+        self.option(name, &value.map(|value| value.to_string()).unwrap_or_default())
+    }
+
+    /// Adds an option, unless its value is 0.
+    fn number(self, name: &str, value: u64) -> Self {
+        self.optional(name, Some(value).filter(|value| *value > 0))
+    }
+
+    fn duration(self, name: &str, ms: u64) -> Self {
+        self.optional(name, (ms > 0).then(|| format!("{}s", ms.div_ceil(1000))))
+    }
+
+    fn filter(self, filter: Option<&admin::Filter>) -> Self {
+        let Some(filter) = filter else { return self };
+        self.option("queue", &filter.queue)
+            .option("tenant", &filter.tenant)
+            .option("jobid", &filter.job_id)
+            .option("envid", &filter.env_id)
+            .option("orig", &filter.orig)
+            .option("rcpt", &filter.rcpt)
+            .duration("older-than", filter.older_than_ms)
+            .flag("unknown", filter.unknown)
+            .flag("submitted", filter.submitted)
+    }
+
+    fn addresses<'a>(self, addresses: impl ExactSizeIterator<Item = &'a String>) -> Self {
+        let more = addresses.len().saturating_sub(NAMED_ADDRESSES);
+        let words = addresses.take(NAMED_ADDRESSES).fold(self, Self::word);
+        if more > 0 { Self(format!("{} and {more} more", words.0)) } else { words }
+    }
+
+    pub(super) fn into_text(self) -> String {
+        self.0
+    }
+}
+
+/// A request that can be an action.
+pub(crate) trait Arguments {
+    const LOG: ActionLog = ActionLog::General;
+
+    /// Adds the request's arguments to a command.
+    fn add_to(&self, words: Words) -> Words;
+
+    /// Whether the request can change something, or reveals secrets.
+    fn is_action(&self) -> bool {
+        true
+    }
+}
+
+/// Implements [`Arguments`]. `if` gives the condition under which a request is an action.
+macro_rules! arguments {
+    ($($request:ty: |$r:pat_param, $w:ident| $words:expr $(, if $is_action:expr)?;)*) => {
+        $(impl Arguments for $request {
+            fn add_to(&self, $w: Words) -> Words {
+                let $r = self;
+                $words
+            }
+
+            $(fn is_action(&self) -> bool {
+                let $r = self;
+                $is_action
+            })?
+        })*
+    };
+}
+
+arguments! {
+    admin::QueueRequest: |r, w| w.word(&r.pattern);
+    admin::JobRequest: |r, w| w.word(&r.id);
+    admin::TenantRequest: |r, w| w.word(&r.name);
+    admin::PauseRequest: |r, w| w
+        .word(pause_target(r.target()))
+        .word(&r.name)
+        .duration("for", r.duration_ms)
+        .option("reason", &r.reason);
+    admin::DeleteRequest: |r, w| w.filter(r.filter.as_ref()).flag("no-accounting", r.no_accounting);
+    admin::ListRequest: |r, w| list(r, w),
+        if !matches!(r.action(), ListAction::Show | ListAction::Unspecified);
+    admin::SetQueueModeRequest: |r, w| w.option("mode", mode(r.mode())).word(&r.pattern);
+    admin::DisableSourceRequest: |r, w| w
+        .duration("reenable-after", r.reenable_after_ms)
+        .word(&r.source)
+        .word(&r.pattern);
+    admin::EnableSourceRequest: |r, w| w.word(&r.source).word(&r.pattern);
+    admin::ScheduleRequest: |r, w| w.word(&r.pattern).flag("retry-recipients", r.retry_recipients);
+    admin::TraceRequest: |r, w| w.word(&r.queue).flag("retry-recipients", r.retry_recipients);
+    admin::ClearDnsCacheRequest: |r, w| w.word(&r.domain);
+    admin::ForgetBrokenTlsRequest: |r, w| w.word(&r.host);
+    admin::StsRefreshRequest: |r, w| w.word(&r.domain);
+    admin::StsForgetRequest: |r, w| w.word(&r.domain);
+    admin::RotateAcctRequest: |r, w| w.word(&r.file);
+    admin::RotateLogRequest: |_, w| w;
+    admin::ReloadRequest: |_, w| w;
+    admin::CertReloadRequest: |_, w| w;
+    admin::ResetCountersRequest: |_, w| w;
+    admin::DrainRequest: |_, w| w;
+    admin::BalanceRequest: |_, w| w;
+    admin::ConfigPushRequest: |r, w| w.option("comment", &r.comment), if !r.dry_run;
+    admin::ConfigRollbackRequest: |r, w| w.word(r.version).option("comment", &r.comment),
+        if !r.dry_run;
+    admin::ConfigShowRequest: |r, w| w.number("version", r.version).flag("secrets", r.secrets),
+        if r.secrets;
+    admin::ConfigDiffRequest: |r, w| w.flag("secrets", r.secrets), if r.secrets;
+    admin::ClusterInitRequest: |r, w| w.option("address", &r.address);
+    admin::ClusterTokenRequest: |r, w| w.duration("ttl", r.ttl_ms).number("replace", r.replaces);
+    admin::ClusterOperatorRequest: |r, w| w
+        .word(&r.name)
+        .option("role", &r.role().as_str_name().to_lowercase())
+        .duration("ttl", r.ttl_ms);
+    admin::OperatorRevokeRequest: |r, w| w.word(&r.name).option("serial", &r.serial);
+    admin::SetStandingRequest: |r, w| w
+        .word(standing(r.standing()))
+        .word(format_args!("n{}", r.node))
+        .flag("yes", r.yes);
+    admin::TransferGroupRequest: |r, w| w.word(&r.group).word(format_args!("n{}", r.node));
+    admin::SetReplicationFactorRequest: |r, w| w.word(r.factor);
+    admin::ClusterAuthorityRequest: |r, w| w.word(r.step().as_str_name().to_lowercase()),
+        if r.step() != Step::Show;
+    admin::ClusterUpgradeRequest: |r, w| w.flag("finish", r.finish), if r.finish && !r.dry_run;
+    backup::SaveRequest: |_, w| w;
+    backup::RestoreRequest: |r, w| w.flag("before-lists", r.before_lists);
+    objects::NameRequest: |r, w| w.word(&r.name);
+    objects::Tenant: |r, w| tenant(r, w);
+    objects::UpdateTenantRequest: |r, w| r.tenant.iter().fold(w, |w, new| tenant(new, w));
+    objects::DeleteTenantRequest: |r, w| w
+        .word(&r.name)
+        .flag("with-credentials", r.with_credentials);
+    objects::CreateUserRequest: |r, w| w
+        .word(&r.name)
+        .option("tenant", &r.tenant)
+        .option("source", &r.source);
+    objects::UpdateUserRequest: |r, w| w
+        .word(&r.name)
+        .optional("source", r.source.as_ref())
+        .flag("password", r.password.is_some() || r.password_hash.is_some() || r.generate_password);
+    objects::CreateApiKeyRequest: |r, w| w
+        .word(&r.name)
+        .option("tenant", &r.tenant)
+        .option("scope", &joined(r.scopes().map(scope)));
+    objects::CreateDkimKeyRequest: |r, w| w
+        .word(&r.domain)
+        .option("selector", &r.selector)
+        .option("tenant", &r.tenant);
+    objects::ImportDkimKeyRequest: |r, w| w
+        .word(&r.domain)
+        .option("selector", &r.selector)
+        .option("tenant", &r.tenant);
+}
+
+impl Arguments for objects::AddSuppressionsRequest {
+    const LOG: ActionLog = ActionLog::Suppressions;
+
+    fn add_to(&self, words: Words) -> Words {
+        let words = words.optional("tenant", self.entries.first().map(|first| &first.tenant));
+        words.addresses(self.entries.iter().map(|entry| &entry.address))
+    }
+}
+
+impl Arguments for objects::RemoveSuppressionsRequest {
+    const LOG: ActionLog = ActionLog::Suppressions;
+
+    fn add_to(&self, words: Words) -> Words {
+        words.option("tenant", &self.tenant).addresses(self.addresses.iter())
+    }
+}
+
+fn list(request: &admin::ListRequest, words: Words) -> Words {
+    let words = match request.action() {
+        ListAction::Unspecified | ListAction::Show => words.word("list"),
+        ListAction::Hold => words.word("list").flag("hold", true),
+        ListAction::Release => words.word("list").flag("release", true),
+        ListAction::ScheduleNow => words.word("list").flag("schedule", true),
+        ListAction::Reroute => words.word("reroute").option("to", &request.vmta),
+        ListAction::SetPriority => words.word("set").word("priority").word(request.priority()),
+    };
+    words.filter(request.filter.as_ref()).number("maxitems", request.max_items)
+}
+
+/// A tenant with all its settings, since an update replaces them all.
+fn tenant(tenant: &objects::Tenant, words: Words) -> Words {
+    let rates = |rates: &[Rate]| {
+        joined(rates.iter().map(|rate| format!("{}/{}s", rate.count, rate.period_seconds)))
+    };
+    words
+        .word(&tenant.name)
+        .option("vmtas", &tenant.vmtas.join(","))
+        .option("max-message-rate", &rates(&tenant.max_message_rates))
+        .option("max-recipient-rate", &rates(&tenant.max_recipient_rates))
+        .optional("max-queued-recipients", tenant.max_queued_recipients)
+        .optional("max-queued-bytes", tenant.max_queued_bytes)
+        .number("weight", tenant.weight.into())
+        .optional("suppress-hard-bounces", tenant.suppress_hard_bounces)
+        .optional("suppress-complaints", tenant.suppress_complaints)
+        .optional("one-click-unsubscribe", tenant.one_click_unsubscribe)
+        .option("sender-domains", &tenant.sender_domains.join(","))
+}
+
+fn joined(items: impl Iterator<Item = String>) -> String {
+    items.collect::<Vec<_>>().join(",")
+}
+
+fn scope(scope: objects::Scope) -> String {
+    scope.as_str_name().trim_start_matches("SCOPE_").to_lowercase()
+}
+
+const fn mode(mode: QueueMode) -> &'static str {
+    match mode {
+        QueueMode::Unspecified => "",
+        QueueMode::Normal => "normal",
+        QueueMode::Backoff => "backoff",
+    }
+}
+
+const fn standing(standing: MemberStanding) -> &'static str {
+    match standing {
+        MemberStanding::Unspecified => "",
+        MemberStanding::MemberActive => "undrain",
+        MemberStanding::MemberDraining => "drain",
+        MemberStanding::MemberRemoving => "remove",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text(verb: &str, request: &impl Arguments) -> String {
+        request.add_to(Words::new(verb)).into_text()
+    }
+
+    #[test]
+    fn a_value_cannot_pass_for_another_option() {
+        let (queue, job_id) = ("a.com/*".into(), "x' --rcpt y".into());
+        let filter = admin::Filter { queue, job_id, older_than_ms: 60_000, ..Default::default() };
+        let request = admin::DeleteRequest { filter: Some(filter), no_accounting: true };
+        assert_eq!(
+            text("delete", &request),
+            r"delete --queue 'a.com/*' --jobid 'x'\'' --rcpt y' --older-than 60s --no-accounting"
+        );
+    }
+
+    #[test]
+    fn secrets_and_long_lists_are_left_out() {
+        let (name, password) = ("ann".into(), Some("secret".into()));
+        let user = objects::UpdateUserRequest { name, password, ..Default::default() };
+        assert_eq!(text("user update", &user), "user update ann --password");
+        let addresses = (0..5).map(|n| format!("{n}@a")).collect();
+        let removal = objects::RemoveSuppressionsRequest { tenant: "acme".into(), addresses };
+        assert_eq!(text("remove", &removal), "remove --tenant acme 0@a 1@a 2@a and 2 more");
+    }
+
+    #[test]
+    fn only_a_list_that_changes_mail_is_an_action() {
+        let mut request = admin::ListRequest::default();
+        assert!(!request.is_action());
+        request.set_action(ListAction::Hold);
+        assert!(request.is_action());
+        assert_eq!(text("", &request), "list --hold");
+    }
+}

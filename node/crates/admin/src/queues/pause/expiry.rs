@@ -1,0 +1,55 @@
+//! The task on the meta group's leader that ends pauses whose time is over. Without a leader, a
+//! pause lasts longer; it never ends early.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::id::GroupId;
+use convoy_proto::format;
+use convoy_proto::objects::{ActionLog, Pause, PauseTarget};
+use convoy_state::meta::model::{Change, ChangeOutcome};
+use tonic::Status;
+
+use super::list;
+use crate::actions;
+use crate::objects::tenants;
+use crate::ports::Ports;
+use crate::rpc::reply::not_recorded;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The author of these changes in the action log.
+const AUTHOR: &str = "mtad";
+
+/// Ends expired pauses, until the task is dropped.
+pub async fn run(ports: Arc<Ports>) {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        if ports.meta.leader(GroupId::META) == Some(ports.meta.me())
+            && let Err(status) = Box::pin(end_expired(&ports)).await
+        {
+            tracing::debug!("cannot end an expired pause: {}", status.message());
+        }
+    }
+}
+
+async fn end_expired(ports: &Arc<Ports>) -> Result<(), Status> {
+    let now = ports.meta.now().as_millis();
+    let is_over = |pause: &Pause| pause.note.as_ref().is_some_and(|n| (1..=now).contains(&n.until));
+    for pause in list::all(ports).into_iter().filter(is_over) {
+        if end(ports, &pause).await? {
+            let command = format!("resume {} {}", format::pause_target(pause.target()), pause.name);
+            let result = format!("the time is over: {}", format::pause(&pause));
+            actions::record(ports, ActionLog::General, AUTHOR, &command, &result).await;
+        }
+    }
+    Ok(())
+}
+
+/// Ends a pause, unless an operator has ended or prolonged it meanwhile.
+async fn end(ports: &Ports, pause: &Pause) -> Result<bool, Status> {
+    if pause.target() == PauseTarget::Tenant {
+        return tenants::end_pause(ports, pause).await;
+    }
+    let outcome = ports.meta.change(Change::end_pause(pause.clone())).await;
+    Ok(outcome.map_err(not_recorded)? == ChangeOutcome::Number(1))
+}

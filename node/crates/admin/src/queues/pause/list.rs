@@ -1,0 +1,51 @@
+//! Lists the pauses of queues, jobs and tenants, as this node has applied them.
+
+use convoy_proto::admin::PausesReply;
+use convoy_proto::objects::{Pause, PauseTarget, Tenant};
+use convoy_state::meta::pause::PauseKind;
+use convoy_state::model::PauseRules;
+
+use crate::objects::commit::directory;
+use crate::ports::Ports;
+
+/// The most pauses that a reply lists.
+const MAX_LISTED: usize = 5000;
+
+/// The pauses that select mail by its job or tenant.
+pub(crate) fn of_jobs_and_tenants<'a>(
+    ports: &Ports,
+    rules: &'a PauseRules,
+) -> impl Iterator<Item = Pause> + use<'a> {
+    let directory = directory(ports);
+    let tenants = rules.held_tenants.iter().filter_map(move |name| directory.get::<Tenant>(name));
+    rules.pauses(PauseKind::PausedJobs).chain(tenants.flat_map(|tenant| of_tenant(&tenant.value)))
+}
+
+fn of_tenant(tenant: &Tenant) -> Vec<Pause> {
+    let kinds = [
+        (tenant.paused, PauseTarget::Tenant, &tenant.pause_note),
+        (tenant.suspended, PauseTarget::SuspendedTenant, &tenant.suspension_note),
+    ];
+    let pause = |(is_set, target, note): (bool, PauseTarget, &Option<_>)| {
+        is_set.then(|| Pause {
+            target: target.into(),
+            name: tenant.name.clone(),
+            note: note.clone(),
+        })
+    };
+    kinds.into_iter().filter_map(pause).collect()
+}
+
+/// All pauses.
+pub(super) fn all(ports: &Ports) -> Vec<Pause> {
+    let rules = ports.queue.switches();
+    rules.pauses(PauseKind::PausedQueues).chain(of_jobs_and_tenants(ports, &rules)).collect()
+}
+
+/// Handles `show pauses`.
+pub(crate) fn reply(ports: &Ports) -> PausesReply {
+    let mut pauses = all(ports);
+    let total = pauses.len() as u64;
+    pauses.truncate(MAX_LISTED);
+    PausesReply { pauses, total }
+}

@@ -1,0 +1,97 @@
+//! The log of administrative actions.
+
+use std::num::{NonZeroU32, NonZeroU64};
+
+use axum::Json;
+use axum::extract::State;
+use convoy_proto::admin as proto;
+use convoy_proto::objects::{self, ActionLog};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::{Routes, Shared};
+use crate::access::Caller;
+use crate::error::Result;
+use crate::extract::Params;
+use crate::operation::calling;
+use crate::values::{Time, each, int64};
+
+pub(super) fn routes() -> Routes {
+    Routes::default().routes(calling("Admin", "Actions", routes!(list_actions)))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct ActionChoice {
+    /// Read the log of changes to suppression lists instead of the general log.
+    suppressions: Option<bool>,
+    /// A pattern, where `*` matches any characters.
+    author: Option<String>,
+    /// A pattern for the whole command, such as `delete*`.
+    command: Option<String>,
+    /// Only actions from this time on.
+    #[param(value_type = Option<String>, format = DateTime)]
+    since: Option<Time>,
+    /// Only actions with a smaller number. For the next page, pass the number of the last item.
+    #[param(value_type = Option<u64>, minimum = 1)]
+    #[serde(default, deserialize_with = "int64")]
+    before: Option<NonZeroU64>,
+    /// The default is 100.
+    #[param(value_type = Option<u32>, minimum = 1, maximum = 1000)]
+    page_size: Option<NonZeroU32>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Action {
+    number: u64,
+    time: Time,
+    /// The node that received the command.
+    node: u64,
+    author: String,
+    command: String,
+    result: String,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Actions {
+    items: Vec<Action>,
+    /// Whether older actions match too.
+    more: bool,
+}
+
+/// List administrative actions
+#[utoipa::path(
+    get,
+    path = "/actions",
+    tag = "queues",
+    params(ActionChoice),
+    responses((status = 200, description = "The actions, newest first.", body = Actions))
+)]
+async fn list_actions(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Params(choice): Params<ActionChoice>,
+) -> Result<Json<Actions>> {
+    let log = match choice.suppressions {
+        Some(true) => ActionLog::Suppressions,
+        Some(false) | None => ActionLog::General,
+    };
+    let request = caller.request(proto::ActionsRequest {
+        log: log.into(),
+        max_items: choice.page_size.map_or(0, NonZeroU32::get),
+        before: choice.before.map_or(0, NonZeroU64::get),
+        since_ms: choice.since.map_or(0, |time| time.0),
+        author: choice.author.unwrap_or_default(),
+        command: choice.command.unwrap_or_default(),
+    });
+    let reply = backend.services.queue.actions(request).await?.into_inner();
+    Ok(Json(Actions { items: each(reply.actions), more: reply.more }))
+}
+
+impl From<objects::Action> for Action {
+    fn from(action: objects::Action) -> Self {
+        let objects::Action { number, at, node, author, command, result, .. } = action;
+        Self { number, time: Time(at), node, author, command, result }
+    }
+}

@@ -1,0 +1,129 @@
+//! Pauses with an author, a reason and an end.
+
+use std::num::NonZeroU64;
+
+use axum::Json;
+use axum::extract::State;
+use convoy_proto::admin as proto;
+use convoy_proto::objects::{self, PauseTarget};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::routes;
+
+use super::controls::{Switched, switched};
+use super::{Routes, Shared};
+use crate::access::Caller;
+use crate::error::Result;
+use crate::extract::Input;
+use crate::operation::calling;
+use crate::values::{Text, Time, each, int64, non_empty};
+
+pub(super) fn routes() -> Routes {
+    Routes::default().routes(calling("Admin", "Pauses", routes!(list_pauses))).routes(calling(
+        "Admin",
+        "Pause",
+        routes!(add_pause),
+    ))
+}
+
+#[derive(Clone, Copy, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum PauseKind {
+    Queue,
+    Job,
+    Tenant,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewPause {
+    kind: PauseKind,
+    /// A queue pattern, a job pattern or the name of a tenant.
+    name: Text,
+    /// One line of up to 300 bytes.
+    reason: Option<Text>,
+    /// At most a year. By default, the pause lasts until it is resumed.
+    #[schema(value_type = Option<u64>, minimum = 1)]
+    #[serde(default, deserialize_with = "int64")]
+    duration_seconds: Option<NonZeroU64>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Pause {
+    kind: PauseKind,
+    name: String,
+    /// Whether this is the suspension of a tenant, which also stops its submissions.
+    suspended: bool,
+    /// Unknown for a pause that was set before the upgrade to format 2.
+    author: Option<String>,
+    since: Option<Time>,
+    until: Option<Time>,
+    reason: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Pauses {
+    /// At most 5,000.
+    items: Vec<Pause>,
+    total: u64,
+}
+
+/// List pauses
+#[utoipa::path(
+    get,
+    path = "/pauses",
+    tag = "queues",
+    responses((status = 200, description = "The paused queues, jobs and tenants.", body = Pauses))
+)]
+async fn list_pauses(State(backend): State<Shared>, caller: Caller) -> Result<Json<Pauses>> {
+    let reply = backend.services.queue.pauses(caller.request(proto::PausesRequest {})).await?;
+    let proto::PausesReply { pauses, total } = reply.into_inner();
+    Ok(Json(Pauses { items: each(pauses), total }))
+}
+
+/// Pause queues, jobs or a tenant, with a reason or for a time
+#[utoipa::path(
+    post,
+    path = "/pauses",
+    tag = "queues",
+    request_body = NewPause,
+    responses((status = 200, description = "The result.", body = Switched))
+)]
+async fn add_pause(
+    State(backend): State<Shared>,
+    caller: Caller,
+    Input(body): Input<NewPause>,
+) -> Result<Json<Switched>> {
+    let target = match body.kind {
+        PauseKind::Queue => PauseTarget::Queue,
+        PauseKind::Job => PauseTarget::Job,
+        PauseKind::Tenant => PauseTarget::Tenant,
+    };
+    let request = caller.request(proto::PauseRequest {
+        target: target.into(),
+        name: body.name.0,
+        reason: Text::or_empty(body.reason),
+        duration_ms: body.duration_seconds.map_or(0, |it| it.get().saturating_mul(1000)),
+    });
+    Ok(switched(backend.services.queue.pause(request).await?))
+}
+
+impl From<objects::Pause> for Pause {
+    fn from(pause: objects::Pause) -> Self {
+        let target = pause.target();
+        let note = pause.note.unwrap_or_default();
+        Self {
+            kind: match target {
+                PauseTarget::Unspecified | PauseTarget::Queue => PauseKind::Queue,
+                PauseTarget::Job => PauseKind::Job,
+                PauseTarget::Tenant | PauseTarget::SuspendedTenant => PauseKind::Tenant,
+            },
+            name: pause.name,
+            suspended: target == PauseTarget::SuspendedTenant,
+            author: non_empty(note.author),
+            since: Time::if_set(note.since),
+            until: Time::if_set(note.until),
+            reason: non_empty(note.reason),
+        }
+    }
+}
