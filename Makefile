@@ -243,7 +243,7 @@ setup-build:
 	@$(call install,$(BUILD_PACKAGES))
 
 .PHONY: setup-test
-setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/schemathesis-$(SCHEMATHESIS_VERSION) $(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION) $(VENV)/sparkpost-$(SPARKPOST_VERSION) $(VENV)/grpcio-$(GRPCIO_VERSION) $(VENV)/ruff-$(RUFF_VERSION)
+setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/schemathesis-$(SCHEMATHESIS_VERSION) $(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION) $(VENV)/sparkpost-$(SPARKPOST_VERSION) $(VENV)/grpcio-$(GRPCIO_VERSION) $(VENV)/ruff-$(RUFF_VERSION) $(TOOLS)/bin/promtool
 	@$(call install,$(TEST_PACKAGES) $(CHAOS_PACKAGES))
 
 # Writes the manual pages of the programs in $(1).
@@ -309,6 +309,16 @@ $(VENV)/sslyze-$(SSLYZE_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 $(TOOLS)/debian-13: tests/debian-programs.sh
 	tests/debian-programs.sh $@ trixie opensmtpd exim4-daemon-light testssl.sh
 	touch $@
+
+# The package is only unpacked, because installing it would enable a Prometheus server. Debian 12
+# has promtool in the package prometheus, and later releases in a package of its own.
+$(TOOLS)/bin/promtool: | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	rm -rf $(TOOLS)/promtool.tmp && mkdir -p $(TOOLS)/promtool.tmp
+	cd $(TOOLS)/promtool.tmp \
+	  && { apt-get download -qq promtool 2>/dev/null || apt-get download -qq prometheus; } \
+	  && dpkg -x *.deb .
+	install -D $(TOOLS)/promtool.tmp/usr/bin/promtool $@
+	rm -rf $(TOOLS)/promtool.tmp
 
 $(NODEMAILER):
 	@if command -v npm >/dev/null; then \

@@ -1,12 +1,15 @@
 # Prometheus alerts for Convoy. `severity: page` needs immediate action; `ticket` can wait for
-# working hours. The annotation `next` is the first command to run, on any node. Each cluster needs
-# its own scrape job, with a name that begins with `convoy`.
+# working hours. The annotation `next` is the first command to run, on any node.
+#
+# A target is a Convoy node if the name of its job begins with `convoy`, or if it has the label
+# app_kubernetes_io_name="convoy", as in the usual job `kubernetes-pods`. The nodes with the same
+# `job` and `namespace` are one cluster.
 
 groups:
   - name: convoy
     rules:
       - alert: ConvoyNodeDown
-        expr: up{job=~"convoy.*"} == 0
+        expr: (up{job=~"convoy.*"} or up{app_kubernetes_io_name="convoy"}) == 0
         for: 2m
         labels: {severity: page}
         annotations:
@@ -17,7 +20,7 @@ groups:
           next: mtactl cluster status
 
       - alert: ConvoyNotWatched
-        expr: absent(up{job=~"convoy.*"})
+        expr: absent(up{job=~"convoy.*"} or up{app_kubernetes_io_name="convoy"})
         for: 5m
         labels: {severity: page}
         annotations:
@@ -28,11 +31,11 @@ groups:
           next: mtactl cluster status
 
       - alert: ConvoyNoNodeToSpare
-        expr: min by (job) (convoy_group_spare_nodes) == 0
+        expr: min by (job, namespace) (convoy_group_spare_nodes) == 0
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }} cannot tolerate another node failure"
+          summary: "{{ or $labels.namespace $labels.job }} cannot tolerate another node failure"
           description: >-
             A group has only as many in-sync replicas as it needs for a majority. If another node
             fails, the group can neither accept nor deliver mail. Do not stop any node; restore or
@@ -40,11 +43,11 @@ groups:
           next: mtactl cluster status
 
       - alert: ConvoyNoLeader
-        expr: max by (job, group) (convoy_group_has_leader) == 0
+        expr: max by (job, namespace, group) (convoy_group_has_leader) == 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.group }} of {{ $labels.job }} has no leader"
+          summary: "{{ $labels.group }} of {{ or $labels.namespace $labels.job }} has no leader"
           description: >-
             A partition (p0, p1, …) without a leader delivers no mail. If no partition has a leader,
             the cluster accepts no mail. A majority of the group's replicas must be able to reach
@@ -103,7 +106,7 @@ groups:
         expr: |
           sum by (job, instance) (increase(convoy_descriptor_shortages_total[10m])) > 0
           or on (job, instance)
-            (process_open_fds{job=~"convoy.*"} > 0.9 * process_max_fds{job=~"convoy.*"})
+            (process_open_fds > 0.9 * process_max_fds and on (job, instance) convoy_info)
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -134,44 +137,83 @@ groups:
 
       - alert: ConvoyMailLate
         expr: |
-          histogram_quantile(0.9, sum by (job, le) (rate(convoy_delivery_seconds_bucket[30m]))) > 3600
+          histogram_quantile(
+            0.9, sum by (job, namespace, le) (rate(convoy_delivery_seconds_bucket[30m]))
+          ) > 3600
         for: 30m
         labels: {severity: ticket}
         annotations:
-          summary: "10% of deliveries in {{ $labels.job }} take over {{ $value | humanizeDuration }}"
+          summary: "10% of deliveries in {{ or $labels.namespace $labels.job }} take over {{ $value | humanizeDuration }}"
           description: >-
             The limits are too low for the incoming volume, or large receivers are deferring mail.
             mtactl why DOMAIN shows the cause.
           next: mtactl show topqueues
 
+      - record: provider:mail_delivered:increase15m
+        expr: |
+          sum by (job, namespace, provider)
+            (increase(convoy_provider_delivered_recipients_total{provider!="other"}[15m]))
+      - record: provider:mail_deferred:increase15m
+        expr: |
+          sum by (job, namespace, provider)
+            (increase(convoy_provider_deferred_recipients_total{provider!="other"}[15m]))
+      - alert: ConvoyProviderDefers
+        expr: |
+          provider:mail_deferred:increase15m
+          / (provider:mail_deferred:increase15m + provider:mail_delivered:increase15m) > 0.2
+          and provider:mail_deferred:increase15m > 100
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.provider }} defers {{ $value | humanizePercentage }} of attempts"
+          description: >-
+            The provider may be throttling this sender. The dashboard shows which virtual MTAs and
+            tenants are affected, and the queue's events show the SMTP replies.
+          next: mtactl why DOMAIN
+
+      # A provider that refuses connections defers no recipients, so the alert above misses it.
+      - alert: ConvoyProviderTakesNoMail
+        expr: |
+          sum by (job, namespace, provider) (convoy_provider_queue_recipients) > 1000
+          and max by (job, namespace, provider) (convoy_provider_queue_oldest_seconds) > 1800
+          unless provider:mail_delivered:increase15m > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} recipients wait for {{ $labels.provider }}, and none is delivered"
+          description: >-
+            The provider is unreachable, refuses connections or defers all mail, or the mail is
+            paused or scheduled for later.
+          next: mtactl why DOMAIN
+
       - alert: ConvoyBackoffLasts
         expr: |
-          sum by (job) (convoy_queue_held_recipients{by="backoff"})
-          > 0.1 * sum by (job) (convoy_queue_recipients)
+          sum by (job, namespace) (convoy_queue_held_recipients{by="backoff"})
+          > 0.1 * sum by (job, namespace) (convoy_queue_recipients)
         for: 2h
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value }} recipients of {{ $labels.job }} are in queues in back-off mode"
+          summary: "{{ $value }} recipients of {{ or $labels.namespace $labels.job }} are in queues in back-off mode"
           description: >-
             More than 10% of the queued recipients have been in back-off mode for two hours. Each
             queue shows the SMTP reply that caused it.
           next: mtactl show queues --mode=backoff
 
       - alert: ConvoyPauseForgotten
-        expr: sum by (job) (convoy_queue_held_recipients{by="pause"}) > 0
+        expr: sum by (job, namespace) (convoy_queue_held_recipients{by="pause"}) > 0
         for: 1d
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value }} recipients of {{ $labels.job }} are in paused queues"
+          summary: "{{ $value }} recipients of {{ or $labels.namespace $labels.job }} are in paused queues"
           description: Paused queues have held mail for a day. The mail bounces when it expires.
           next: mtactl show queues --paused
 
       - alert: ConvoyMailForgotten
-        expr: max by (job) (convoy_queue_oldest_seconds) > 7 * 86400
+        expr: max by (job, namespace) (convoy_queue_oldest_seconds) > 7 * 86400
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "The oldest mail in {{ $labels.job }} has been queued for {{ $value | humanizeDuration }}"
+          summary: "The oldest mail in {{ or $labels.namespace $labels.job }} has been queued for {{ $value | humanizeDuration }}"
           description: >-
             Undeliverable mail bounces after bounce-after (default 4d12h). Older mail is held, is
             scheduled for a later date, or never gets a connection. mtactl show message ID shows the
@@ -180,21 +222,21 @@ groups:
 
       - record: job:mail_bounced:ratio_rate30m
         expr: |
-          sum by (job) (rate(convoy_bounced_recipients_total[30m]))
+          sum by (job, namespace) (rate(convoy_bounced_recipients_total[30m]))
           / (
-            sum by (job) (rate(convoy_bounced_recipients_total[30m]))
-            + sum by (job) (rate(convoy_delivered_recipients_total[30m])) > 0
+            sum by (job, namespace) (rate(convoy_bounced_recipients_total[30m]))
+            + sum by (job, namespace) (rate(convoy_delivered_recipients_total[30m])) > 0
           )
       - alert: ConvoyBouncesJump
         expr: |
           job:mail_bounced:ratio_rate30m > 0.05
           and job:mail_bounced:ratio_rate30m
             > 3 * avg_over_time(job:mail_bounced:ratio_rate30m[1d] offset 1h)
-          and sum by (job) (increase(convoy_bounced_recipients_total[30m])) > 100
+          and sum by (job, namespace) (increase(convoy_bounced_recipients_total[30m])) > 100
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "The bounce rate of {{ $labels.job }} is {{ $value | humanizePercentage }}"
+          summary: "The bounce rate of {{ or $labels.namespace $labels.job }} is {{ $value | humanizePercentage }}"
           description: >-
             The rate is more than three times the previous day's average. Likely causes are a bad
             recipient list or a block by a receiver. Continuing to send harms your reputation;
@@ -202,28 +244,28 @@ groups:
           next: mtactl acct stats --type b --by category acct-*.csv
 
       - alert: ConvoySignaturesMissing
-        expr: sum by (job) (increase(convoy_dkim_signatures_total{result="missing"}[30m])) > 0
+        expr: sum by (job, namespace) (increase(convoy_dkim_signatures_total{result="missing"}[30m])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }} is sending mail without the expected DKIM signature"
+          summary: "{{ or $labels.namespace $labels.job }} is sending mail without the expected DKIM signature"
           description: A signing key is missing. The log says which key and why.
           next: mtactl dkim check DOMAIN
 
       - alert: ConvoyOutcomeUnknown
-        expr: sum by (job) (increase(convoy_unknown_recipients_total[1h])) > 0
+        expr: sum by (job, namespace) (increase(convoy_unknown_recipients_total[1h])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $value | printf "%.0f" }} recipients of {{ $labels.job }} may get a message twice'
+          summary: '{{ $value | printf "%.0f" }} recipients of {{ or $labels.namespace $labels.job }} may get a message twice'
           description: >-
             A node stopped after sending the final dot and before recording the reply. The next
             leader sends these messages again.
           next: mtactl list --unknown
 
       - alert: ConvoyResultNotRecorded
-        expr: sum by (job) (increase(convoy_unrecorded_recipients_total[1h])) > 0
+        expr: sum by (job, namespace) (increase(convoy_unrecorded_recipients_total[1h])) > 0
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $value | printf "%.0f" }} recipients of {{ $labels.job }} are held'
+          summary: '{{ $value | printf "%.0f" }} recipients of {{ or $labels.namespace $labels.job }} are held'
           description: >-
             Their delivery results could not be recorded, so they are not retried until an operator
             releases them. The log names the messages.
@@ -265,10 +307,10 @@ groups:
     rules:
       - alert: ConvoyLogStalled
         # A leader that commits reports 0, which overrules a follower that is cut off.
-        expr: min by (job, group) (convoy_group_stalled) == 1
+        expr: min by (job, namespace, group) (convoy_group_stalled) == 1
         labels: {severity: page}
         annotations:
-          summary: "Group {{ $labels.group }} of {{ $labels.job }} is not committing"
+          summary: "Group {{ $labels.group }} of {{ or $labels.namespace $labels.job }} is not committing"
           description: >-
             The group has no leader, has no majority, or has pending entries that a majority cannot
             store. It accepts no mail and records no delivery results until it commits again.

@@ -1,10 +1,12 @@
 //! The status, health checks, metrics and control commands of one node.
 
+mod breakdown;
 pub(crate) mod control;
 pub mod health;
 mod metrics;
 pub mod probes;
 pub mod process_metrics;
+mod queue_ages;
 pub mod sampler;
 pub(crate) mod status;
 

@@ -17,6 +17,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, NodeId, QueueName};
 use convoy_config::{ActiveConfigVersion, Bundle, Config};
 use convoy_dns::Resolve;
+use convoy_message::attempt_stats::LabelledAttempts;
 use convoy_message::{Attempts, Outcome, Outcomes, RecentTlsStats, TlsStats};
 use convoy_proto::admin as proto;
 use convoy_state::activity::Activity;
@@ -164,6 +165,17 @@ pub trait DeliveryPort: Send + Sync + 'static {
 
     /// Results of delivery attempts since startup. Never decreases.
     fn attempts(&self) -> Attempts;
+
+    /// Results of delivery attempts by provider, virtual MTA and tenant. The number of series is
+    /// bounded.
+    fn labelled_attempts(&self) -> Vec<LabelledAttempts> {
+        Vec::new()
+    }
+
+    /// The number of open connections of each queue that has any.
+    fn connections_by_queue(&self) -> Vec<(QueueName, u64)> {
+        Vec::new()
+    }
 
     /// Delivery results per queue, counted in recipients, over the last
     /// [`convoy_message::attempt_stats::RECENT_WINDOW`]. If there are too many queues to track, the

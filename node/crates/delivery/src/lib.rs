@@ -124,6 +124,12 @@ impl Delivery {
         &self.shared.observer.status.counters
     }
 
+    /// The number of open connections of each queue that has any.
+    #[must_use]
+    pub fn connections_by_queue(&self) -> Vec<(QueueName, u64)> {
+        self.shared.observer.status.connections()
+    }
+
     /// The number of DKIM signatures made since startup, and the number that were requested but
     /// could not be made.
     #[must_use]

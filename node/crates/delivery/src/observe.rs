@@ -1,5 +1,7 @@
 //! Statistics, rates and SMTP transcripts of delivery, for operators.
 
+mod heavy_hitters;
+mod labelled;
 pub(crate) mod rates;
 pub(crate) mod status;
 pub(crate) mod trace;

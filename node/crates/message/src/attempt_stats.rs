@@ -2,6 +2,7 @@
 
 use std::iter::Sum;
 use std::ops::AddAssign;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::{Class, Outcome};
@@ -82,6 +83,27 @@ impl Attempts {
         self.delivered[bucket.unwrap_or(DELIVERY_TIME_BOUNDS_S.len())] += recipients;
         self.delivered_after_s += after.as_secs_f64() * recipients as f64;
     }
+}
+
+/// The label value that stands for all providers, virtual MTAs or tenants without one of their own.
+pub const OTHER: &str = "other";
+
+/// The labels of a series of delivery metrics. Each may be [`OTHER`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Labels {
+    /// The domain of the queue: a recipient domain or a rollup.
+    pub provider: String,
+    /// The virtual MTA of the queue.
+    pub vmta: String,
+    /// Empty for mail without a tenant.
+    pub tenant: String,
+}
+
+/// The delivery attempts that were counted under one set of labels.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LabelledAttempts {
+    pub labels: Arc<Labels>,
+    pub attempts: Attempts,
 }
 
 #[cfg(test)]

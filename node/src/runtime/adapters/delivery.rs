@@ -15,6 +15,7 @@ use convoy_delivery as delivery;
 use convoy_delivery::{Delivery, ProbeEvent};
 use convoy_dns::mx_cache::MxCache;
 use convoy_dns::mx_route::Candidate;
+use convoy_message::attempt_stats::LabelledAttempts;
 use convoy_message::{Attempts, Outcome, Outcomes, RecentTlsStats, TlsStats};
 use convoy_proto::admin as proto;
 use convoy_state::activity::Activity;
@@ -49,6 +50,14 @@ impl DeliveryPort for DeliveryAdapter {
 
     fn attempts(&self) -> Attempts {
         self.delivery.counters().attempts()
+    }
+
+    fn labelled_attempts(&self) -> Vec<LabelledAttempts> {
+        self.delivery.counters().labelled_attempts()
+    }
+
+    fn connections_by_queue(&self) -> Vec<(QueueName, u64)> {
+        self.delivery.connections_by_queue()
     }
 
     fn lately(&self) -> Vec<(QueueName, Outcomes)> {

@@ -1,16 +1,20 @@
 //! Node metrics in the Prometheus text exposition format.
 //!
-//! The set is small and its labels are bounded: no queue, address or job is named, so the number of
-//! series does not grow with the mail.
+//! All labels are bounded: only the largest providers, virtual MTAs and tenants are named, and no
+//! address or job, so the number of series does not grow with the mail.
+
+mod labelled;
 
 use std::fmt::{Display, Write as _};
+use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_base::id::GroupId;
+use convoy_base::id::{GroupId, QueueName};
 use convoy_message::attempt_stats::{Attempts, DELIVERY_TIME_BOUNDS_S, SUBJECTS};
 use convoy_message::{TlsIncompatibility, TlsStats};
 use convoy_proto::admin as proto;
 
+use super::breakdown::Breakdown;
 use super::health::Unready;
 use super::window::Tally;
 use crate::ports::{CertificateExpiry, Leadership, NodeSnapshot};
@@ -47,6 +51,9 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) accepted: Tally,
     pub(crate) delivered: Tally,
     pub(crate) attempts: Attempts,
+    pub(crate) breakdown: Breakdown,
+    /// The age of the oldest message in each of the largest queues.
+    pub(crate) queue_ages: Vec<(QueueName, Duration)>,
     /// Accounting rows that the collector has not received yet.
     pub(crate) waiting_rows: u64,
     /// Whether rows cannot reach the collector, or accounting files cannot be written.
@@ -78,6 +85,7 @@ pub(crate) fn text(figures: &MetricsSnapshot) -> String {
     damage(&mut page, &figures.node);
     mail(&mut page, figures);
     attempts(&mut page, &figures.attempts);
+    labelled::write(&mut page, figures);
     accounting(&mut page, figures);
     tls(&mut page, &figures.tls);
     client_tls(&mut page, &figures.client_tls);
@@ -253,17 +261,7 @@ fn attempts(page: &mut MetricsWriter, attempts: &Attempts) {
     );
     let name = "convoy_delivery_seconds";
     page.head(name, "histogram", "Time from receipt to delivery, for each recipient.");
-    let bounds = DELIVERY_TIME_BOUNDS_S
-        .into_iter()
-        .map(|bound| bound.to_string())
-        .chain(["+Inf".to_owned()]);
-    let mut count = 0;
-    for (bound, more) in bounds.zip(attempts.delivered) {
-        count += more;
-        page.line(&format!("{name}_bucket"), &label("le", &bound), count);
-    }
-    page.line(&format!("{name}_sum"), "", attempts.delivered_after_s);
-    page.line(&format!("{name}_count"), "", count);
+    page.delivery_times(name, "", attempts);
 }
 
 /// Exports accounting metrics. There is one webhook series per configured webhook, and only on the
@@ -447,6 +445,19 @@ impl MetricsWriter {
         }
     }
 
+    /// Writes the samples of one histogram of delivery times.
+    fn delivery_times(&mut self, name: &str, labels: &str, attempts: &Attempts) {
+        let comma = if labels.is_empty() { "" } else { "," };
+        let bounds = DELIVERY_TIME_BOUNDS_S.iter().map(|bound| bound as &dyn Display);
+        let mut count = 0;
+        for (bound, more) in bounds.chain([&"+Inf" as &dyn Display]).zip(attempts.delivered) {
+            count += more;
+            let _ = writeln!(self.text, "{name}_bucket{{{labels}{comma}le=\"{bound}\"}} {count}");
+        }
+        self.line(&format!("{name}_sum"), labels, attempts.delivered_after_s);
+        self.line(&format!("{name}_count"), labels, count);
+    }
+
     /// Writes the `HELP` and `TYPE` lines of a metric. Writing to a `String` cannot fail.
     fn head(&mut self, name: &str, kind: &str, about: &str) {
         let _ = writeln!(self.text, "# HELP {name} {about}\n# TYPE {name} {kind}");
@@ -548,6 +559,8 @@ mod tests {
                 delivered_after_s: 42.5,
                 unrecorded: 43,
             },
+            breakdown: Breakdown::default(),
+            queue_ages: Vec::new(),
             waiting_rows: 14,
             accounting_fails: true,
             webhooks: vec![(

@@ -1,7 +1,7 @@
 //! Health checks and metrics over HTTP (`health-listener`), for load balancers and monitoring.
 //!
 //! It serves three read-only paths. There is no authentication, so it reveals only totals about
-//! mail.
+//! mail, and the names of the largest providers, virtual MTAs and tenants.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,10 +14,13 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::QueueStats;
 use hyper::{Method, StatusCode};
 use tokio::net::TcpListener;
+use tokio::sync::Mutex;
 
+use super::breakdown::Breakdown;
 use super::health::{self, Unready};
 use super::metrics::{self, MetricsSnapshot};
 use super::process_metrics;
+use super::queue_ages::{self, QueueAges};
 use crate::http::{HttpRequest, HttpResponse, Listener, PLAIN, Site, reply};
 use crate::ports::HealthPort;
 use crate::queues::backoff::Modes;
@@ -41,7 +44,8 @@ impl Probes {
         health: Arc<dyn HealthPort>,
     ) -> std::io::Result<Self> {
         let socket = TcpListener::bind(address).await?;
-        Ok(Self(Listener::start(socket, Arc::new(HealthSite { ports, health }))?))
+        let site = HealthSite { ports, health, queue_ages: Mutex::default() };
+        Ok(Self(Listener::start(socket, Arc::new(site))?))
     }
 
     /// The local address of the listener.
@@ -54,6 +58,7 @@ impl Probes {
 struct HealthSite {
     ports: Arc<Ports>,
     health: Arc<dyn HealthPort>,
+    queue_ages: Mutex<QueueAges>,
 }
 
 impl Site for HealthSite {
@@ -106,6 +111,14 @@ impl HealthSite {
         let sum = |of: fn(&QueueStats) -> u64| queues.iter().map(|(_, figures)| of(figures)).sum();
         let oldest = ports.queue.oldest_of_all().await;
         let accounting = ports.accounting.figures().await.here;
+        let breakdown = Breakdown::new(
+            ports.delivery.labelled_attempts(),
+            &queues,
+            &ports.delivery.connections_by_queue(),
+            &ports.queue.queued_by_tenant(),
+        );
+        let largest = breakdown.largest_queues(queue_ages::QUEUES_MAX);
+        let queue_ages = self.queue_ages.lock().await.of(&*ports.queue, &largest).await;
         MetricsSnapshot {
             now: Timestamp::now(),
             version: convoy_base::VERSION,
@@ -126,6 +139,8 @@ impl HealthSite {
             accepted: ports.ingress.accepted(),
             delivered: ports.delivery.delivered(),
             attempts: ports.delivery.attempts(),
+            breakdown,
+            queue_ages,
             waiting_rows: accounting.waiting_rows,
             accounting_fails: !accounting.error.is_empty(),
             webhooks: accounting

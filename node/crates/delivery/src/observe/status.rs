@@ -11,11 +11,14 @@ use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::settings::RecordedEvents;
+use convoy_message::attempt_stats::LabelledAttempts;
 use convoy_message::{Attempts, Class, Outcomes};
 use convoy_state::activity::{Activity, Event, EventKind};
+use convoy_state::excerpt::Excerpt;
 use convoy_state::model::AttemptReport;
 use parking_lot::Mutex;
 
+use super::labelled::LabelledCounters;
 use super::rates::{RecentOutcomes, SharedDomain};
 
 /// Hard limit on events kept per queue, regardless of `max-events-recorded`.
@@ -34,6 +37,13 @@ const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 /// Maximum length of an event's text, in characters.
 const TEXT_MAX: usize = 500;
 
+/// The totals and the labelled series share a lock, which each report takes once for both.
+#[derive(Debug, Default)]
+struct AttemptCounters {
+    total: Attempts,
+    labelled: LabelledCounters,
+}
+
 /// Delivery counters of this node since startup.
 #[derive(Debug, Default)]
 pub struct Counters {
@@ -42,7 +52,7 @@ pub struct Counters {
     recipients: AtomicU64,
     messages: AtomicU64,
     bytes: AtomicU64,
-    attempts: Mutex<Attempts>,
+    attempts: Mutex<AttemptCounters>,
     flow: Mutex<RecentOutcomes<QueueName>>,
     shared_flow: Mutex<RecentOutcomes<SharedDomain>>,
 }
@@ -75,7 +85,13 @@ impl Counters {
     /// Counts of delivery attempts by result.
     #[must_use]
     pub fn attempts(&self) -> Attempts {
-        *self.attempts.lock()
+        self.attempts.lock().total
+    }
+
+    /// Counts of delivery attempts by provider, virtual MTA and tenant.
+    #[must_use]
+    pub fn labelled_attempts(&self) -> Vec<LabelledAttempts> {
+        self.attempts.lock().labelled.exported()
     }
 
     /// Recipient outcomes per queue within the last
@@ -105,30 +121,49 @@ impl Counters {
         }
     }
 
-    /// Counts the recipients in `report` that were deferred by an attempt, bounced or expired.
-    pub(crate) fn count_failures(&self, report: &AttemptReport) {
-        let mut attempts = self.attempts.lock();
-        for result in &report.results {
-            // A recipient that was only moved or rescheduled does not count as a failure.
-            if result.counts_as_attempt || result.outcome.class == Class::Bounced {
-                attempts.fail(&result.outcome);
-            }
+    /// Counts a committed report: its failures in the totals and, if it belongs to an attempt at
+    /// `message`, all its outcomes in the labelled series. An attempt covers only one queue.
+    pub(crate) fn count_report(&self, report: &AttemptReport, message: Option<&Excerpt>) {
+        let Outcomes { delivered, deferred, bounced } = report.outcomes();
+        let recipients = delivered + deferred + bounced;
+        if recipients == 0 {
+            return;
+        }
+        let now = Timestamp::now();
+        let counters = &mut *self.attempts.lock();
+        count_failures(&mut counters.total, report);
+        if let Some((message, first)) = message.zip(report.results.first()) {
+            let queue = &message.recipient(first.recipient).queue;
+            let tenant = message.envelope.tenant.as_deref().unwrap_or_default();
+            let series = counters.labelled.select(now, queue, tenant, recipients);
+            count_failures(series, report);
+            series.deliver(delivered, now.since(message.envelope.received_at));
         }
     }
 
     /// Counts recipients that were put on hold because their result could not be committed.
     pub(crate) fn count_unrecorded(&self, recipients: usize) {
-        self.attempts.lock().unrecorded += recipients as u64;
+        self.attempts.lock().total.unrecorded += recipients as u64;
     }
 
     /// Counts the delivery of a message of `bytes` bytes to `recipients` recipients; `after` is the
     /// time since it was received.
     pub(crate) fn count_delivery(&self, recipients: usize, bytes: usize, after: Duration) {
         if recipients > 0 {
-            self.attempts.lock().deliver(recipients as u64, after);
+            self.attempts.lock().total.deliver(recipients as u64, after);
             self.recipients.fetch_add(recipients as u64, Ordering::Relaxed);
             self.messages.fetch_add(1, Ordering::Relaxed);
             self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Counts the recipients in `report` that were deferred by an attempt, bounced or expired.
+fn count_failures(attempts: &mut Attempts, report: &AttemptReport) {
+    for result in &report.results {
+        // A recipient that was only moved or rescheduled does not count as a failure.
+        if result.counts_as_attempt || result.outcome.class == Class::Bounced {
+            attempts.fail(&result.outcome);
         }
     }
 }
@@ -158,6 +193,13 @@ impl StatusTable {
     /// A snapshot of the status of all queues.
     pub(crate) fn activity(&self) -> HashMap<QueueName, Activity> {
         self.known.lock().queues.clone()
+    }
+
+    /// The number of open connections of each queue that has any.
+    pub(crate) fn connections(&self) -> Vec<(QueueName, u64)> {
+        let known = self.known.lock();
+        let connected = known.queues.iter().filter(|(_, activity)| activity.connections > 0);
+        connected.map(|(queue, activity)| (queue.clone(), activity.connections.into())).collect()
     }
 
     pub(crate) fn connected(&self, queue: &QueueName) {
@@ -325,6 +367,9 @@ mod tests {
         table.disconnected(&queue("a"));
         assert_eq!(table.activity()[&queue("a")].connections, 1);
         assert_eq!((table.counters.connections(), table.counters.connections_top()), (1, 2));
+        table.connected(&queue("b"));
+        table.disconnected(&queue("b"));
+        assert_eq!(table.connections(), [(queue("a"), 1)]);
         table.counters.reset_top();
         assert_eq!(table.counters.connections_top(), 1);
     }

@@ -13,6 +13,7 @@ use convoy_message::dsn::Kind;
 use convoy_message::headers::Headers;
 use convoy_message::{Outcomes, RecordType};
 use convoy_state::codec::entry_size::{SPLIT_BYTES, result_bytes};
+use convoy_state::excerpt::Excerpt;
 use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
 
 use super::record::{self, Attempt};
@@ -57,6 +58,10 @@ impl<'a> AttemptResults<'a> {
 
     pub(crate) const fn locator(&self) -> Locator {
         self.attempt.stored.locator
+    }
+
+    pub(crate) const fn message(&self) -> &'a Excerpt {
+        self.attempt.stored
     }
 
     /// The results that have not been put in a report yet, without their accounting records.

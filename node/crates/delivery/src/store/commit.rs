@@ -7,6 +7,7 @@ use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, Locator};
 use convoy_state::api::ReportError;
 use convoy_state::codec::entry_size::split_report;
+use convoy_state::excerpt::Excerpt;
 use convoy_state::model::AttemptReport;
 use futures_util::future::BoxFuture;
 
@@ -30,7 +31,7 @@ pub(crate) async fn commit_reports(
     reports: Vec<AttemptReport>,
 ) -> bool {
     let parts: Vec<AttemptReport> = reports.into_iter().flat_map(split_report).collect();
-    record_all(store, term, parts.into_iter()).await
+    record_all(store, term, None, parts.into_iter()).await
 }
 
 /// Like `commit_reports`, for the results of an attempt. If they are large, the caller must keep
@@ -42,12 +43,13 @@ pub(crate) async fn commit_results(
 ) -> bool {
     let group = results.locator().group;
     let _permit = if results.is_large() { store.large_reports.permit(group).await } else { None };
-    record_all(store, term, results).await
+    record_all(store, term, Some(results.message()), results).await
 }
 
 async fn record_all(
     store: &QueueStore,
     term: u64,
+    message: Option<&Excerpt>,
     reports: impl Iterator<Item = AttemptReport>,
 ) -> bool {
     let mut is_complete = true;
@@ -56,7 +58,7 @@ async fn record_all(
         let group = report.locator.group;
         match retry_until_committed(store, group, term, || store.source.report(term, &report)).await
         {
-            Ok(()) => store.counters().count_failures(&report),
+            Ok(()) => store.counters().count_report(&report, message),
             Err(ReportError::TooLarge) => {
                 is_complete = false;
                 if !Box::pin(hold::after_refusal(store, term, &report)).await {

@@ -1,5 +1,6 @@
 //! What administration needs from the queue: listing, operator commands and audits.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,11 +22,17 @@ pub trait Inspect: Send + Sync + 'static {
         Box::pin(std::future::ready(()))
     }
 
-    /// Statistics of every non-empty queue, over all partitions that this node leads.
+    /// Statistics of every non-empty queue, over all partitions that this node leads, sorted by
+    /// name.
     fn queues(&self) -> Vec<(QueueName, QueueStats)>;
 
     /// Statistics of the open (still queued) recipients, per job id.
     fn jobs(&self) -> Vec<(String, QueueStats)>;
+
+    /// The open recipients of each tenant that has any, over all partitions that this node leads.
+    fn queued_by_tenant(&self) -> Vec<(Arc<str>, u64)> {
+        Vec::new()
+    }
 
     /// The mail that a tenant has queued in the whole cluster. Fails, with the reason, if a
     /// partition cannot be counted. The default implementation finds no mail.

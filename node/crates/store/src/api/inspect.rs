@@ -1,6 +1,7 @@
 //! Queue inspection and manipulation for operators: the implementation of `Inspect`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -33,6 +34,17 @@ impl Inspect for Queue {
 
     fn jobs(&self) -> Vec<(String, QueueStats)> {
         self.index.jobs()
+    }
+
+    fn queued_by_tenant(&self) -> Vec<(Arc<str>, u64)> {
+        let mut sums = HashMap::new();
+        for (group, _) in DeliverySource::led(self) {
+            // A view blocks the appliers, so hold it for one partition at a time.
+            for (tenant, open) in self.index.tenants.view().open_recipients(group) {
+                *sums.entry(Arc::clone(tenant)).or_default() += open;
+            }
+        }
+        sums.into_iter().collect()
     }
 
     fn tenant_usage<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, Result<TenantUsage, String>> {

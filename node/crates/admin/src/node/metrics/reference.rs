@@ -7,7 +7,11 @@ use convoy_state::damage::{Damage, FileKind, Repair};
 use crate::node::process_metrics;
 
 /// The source files that export metrics.
-const SOURCES: [&str; 2] = [include_str!("../metrics.rs"), include_str!("../process_metrics.rs")];
+const SOURCES: [&str; 3] = [
+    include_str!("../metrics.rs"),
+    include_str!("labelled.rs"),
+    include_str!("../process_metrics.rs"),
+];
 
 /// The labels for which every possible value is always exported, so that the reference page can
 /// list the values.
@@ -41,14 +45,61 @@ fn metrics_reference_is_current() {
         let families = exposition.split("# HELP ").skip(1);
         page.table(["Metric", "Type", "Labels", "Meaning"], families.map(row));
     }
+    describe_labels(&mut page);
     for name in SOURCES.into_iter().flat_map(names_in) {
         assert!(page.markdown().contains(&code(name)), "{name} is missing from the exposition");
     }
     check("metrics.md", page.markdown());
 }
 
+fn describe_labels(page: &mut Page) {
+    page.heading(2, "Providers, virtual MTAs and tenants");
+    page.paragraph(
+        "`provider` is the domain of a queue: a recipient domain, or an [MX \
+         rollup](../how-to/mx-rollup.md) such as `google.rollup`. `vmta` is the queue's virtual \
+         MTA. `tenant` is empty for mail without a tenant. Each node names only the largest of \
+         each, and reports the rest as `other`, together with anything that is called `other`.",
+    );
+    page.table(
+        ["Limit per node", "Counters and histogram", "Gauges"],
+        [
+            [
+                "Named values",
+                "50 rollups, 50 domains, 50 virtual MTAs and 50 tenants, by recent results",
+                "Those of the counters, and 50 more of each by queued recipients",
+            ],
+            [
+                "Combinations of labels",
+                "500; further ones have `other` as `vmta` and `tenant`",
+                "500; further ones have `other` as `vmta`",
+            ],
+        ]
+        .map(|row| row.map(str::to_owned)),
+    );
+    page.list(LABEL_NOTES.map(str::to_owned));
+}
+
+const LABEL_NOTES: [&str; 6] = [
+    "The counters name the first values that they see. After that, a value replaces the smallest \
+     one when it has twice as many results plus 20. For this comparison, results lose half their \
+     weight every hour.",
+    "Counts never move between series. When a value loses its name, its series end, and only its \
+     later results count as `other`. A series that returns continues from its last value, or from \
+     zero if the node has since reached 2,000 series and dropped the ended ones. Apply `rate` \
+     before `sum`, and use the metrics without these labels for totals since startup.",
+    "A provider that cannot be reached, or that refuses connections, defers no recipients: its \
+     queue waits as a whole. It shows in the queued recipients and their age.",
+    "Connections and ages have no `tenant`, because the tenants of a queue share them. Queued \
+     recipients are counted by queue and by tenant, but not by both.",
+    "The age is exported for the 100 largest queues that have a series of their own, and never \
+     for `other`. It covers the next 1,000 recipients that are due in each partition, and no held \
+     ones. A scrape reads the ages that are more than 30 seconds old again, and starts no further \
+     read after 100 ms.",
+    "A gauge's series is absent while it has neither queued mail nor a connection.",
+];
+
 fn node_metrics() -> String {
-    let mut figures = super::tests::figures();
+    let mut figures = super::labelled::tests::figures();
     figures.node.damage.push(Damage {
         kind: FileKind::Table,
         path: "000001.sst".into(),
@@ -102,7 +153,7 @@ fn distinct<'a>(words: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
 
 /// The string literals in a source file, up to its tests, that are names of metrics.
 fn names_in(source: &str) -> Vec<&str> {
-    let code = source.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
+    let code = source.split("mod tests {").next().unwrap_or_default();
     let is_name = |word: &&str| {
         (word.starts_with("convoy_") || word.starts_with("process_"))
             && word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')

@@ -80,6 +80,12 @@ impl TenantIndexView<'_> {
         self.0.get(&group)?.rows.get(tenant)
     }
 
+    /// The open recipients in one partition of each tenant that has any.
+    pub fn open_recipients(&self, group: GroupId) -> impl Iterator<Item = (&Arc<str>, u64)> {
+        let rows = self.0.get(&group).into_iter().flat_map(|partition| &partition.rows);
+        rows.map(|(tenant, row)| (tenant, row.open_recipients)).filter(|(_, open)| *open > 0)
+    }
+
     /// A tenant's counters in every partition.
     #[must_use]
     pub fn rows(&self, tenant: &str) -> Vec<TenantRows> {
