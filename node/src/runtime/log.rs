@@ -1,11 +1,12 @@
-//! The log writer. Lines have the form `YYYY-MM-DD HH:MM:SS text` and go to `log-file`, or to
-//! standard error if that is not set.
+//! The log writer. Lines have the form `YYYY-MM-DD HH:MM:SS text`, or are JSON objects, and go to
+//! `log-file`, or to standard error if that is not set.
 //!
 //! Logging never blocks: lines go into a bounded channel, and a dedicated thread writes them. If
 //! the channel is full or a write fails, lines are dropped and counted, and the count is logged as
 //! soon as possible. Operator commands (rotate, reload) are never dropped.
 
 mod file;
+mod json;
 mod text;
 mod writer;
 
@@ -16,11 +17,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use convoy_base::clock::Timestamp;
-use convoy_config::settings::Server;
+use convoy_config::settings::{LogFormat, Server};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tracing::level_filters::LevelFilter;
-use tracing::{Event, Subscriber};
+use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
 
 /// Capacity of the channel of lines waiting to be written.
@@ -29,11 +30,13 @@ const LINE_CAPACITY: usize = 16 * 1024;
 /// Capacity of the command channel. Each command has a caller that waits for its result.
 const COMMAND_CAPACITY: usize = 16;
 
-/// The log's destination and rotation settings.
+/// The log's destination, format and rotation settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSettings {
     /// `log-file`; `None` means standard error.
     pub path: Option<PathBuf>,
+    /// `log-format`.
+    pub format: LogFormat,
     /// `log-rotate`: the number of old files to keep. 0 means that mtad does not rotate the log.
     pub kept: u32,
     /// `log-auto-rotation`: rotate at midnight, local time.
@@ -48,6 +51,7 @@ impl LogSettings {
     pub fn of(server: &Server) -> Self {
         Self {
             path: server.log_file.clone(),
+            format: server.log_format,
             kept: server.log_rotate,
             at_midnight: server.log_auto_rotation,
             world_readable: server.log_world_readable,
@@ -65,7 +69,7 @@ enum Command {
 
 /// An item in the channel that the writer thread blocks on.
 enum Item {
-    Line(Timestamp, String),
+    Line(Timestamp, Level, String),
     /// Wakes the thread so that it checks for commands.
     Nudge,
 }
@@ -107,7 +111,7 @@ impl<S: Subscriber> Layer<S> for LogLayer {
         if *metadata.level() > min_level(metadata.target()) {
             return;
         }
-        let line = Item::Line(Timestamp::now(), text::of(event));
+        let line = Item::Line(Timestamp::now(), *metadata.level(), text::of(event));
         if self.queue.lines.try_send(line).is_err() {
             self.queue.dropped.fetch_add(1, Ordering::Relaxed);
         }

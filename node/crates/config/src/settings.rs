@@ -30,7 +30,9 @@ pub use self::inbound::{
     SourceSettings, TrustedProxies, UserMethod,
 };
 pub use self::limits::{PerSource, Rate};
-pub use self::server::{DummySmtp, FailureDsnTemplates, Pickup, Precached, Server, TlsReporting};
+pub use self::server::{
+    DummySmtp, FailureDsnTemplates, LogFormat, Pickup, Precached, Server, TlsReporting,
+};
 pub use self::tls::{CertificateFile, ClientTls, ServerTls, TlsFallback, TlsVersions};
 pub use self::virtual_mta::{
     ProxyRoute, ProxyServer, ProxyVersion, SourceHost, VirtualMta, VirtualMtaPool,

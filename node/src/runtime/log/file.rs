@@ -7,9 +7,11 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use convoy_base::clock::Timestamp;
+use convoy_config::settings::LogFormat;
 use jiff::civil::Date;
+use tracing::Level;
 
-use super::LogSettings;
+use super::{LogSettings, json};
 
 /// An open log.
 pub(super) struct Target {
@@ -42,7 +44,22 @@ impl Target {
     }
 
     /// Writes one line; it may stay in a buffer until [`Self::flush`].
-    pub(super) fn write(&mut self, at: Timestamp, text: &str) -> io::Result<()> {
+    pub(super) fn write(&mut self, at: Timestamp, level: Level, text: &str) -> io::Result<()> {
+        match self.settings.format {
+            LogFormat::Text => self.write_text(at, text),
+            LogFormat::Json => self.write_json(&json::line(at, level, text)),
+        }
+    }
+
+    /// Writes the line with one call, so that other output cannot land inside the object.
+    fn write_json(&mut self, line: &str) -> io::Result<()> {
+        match &mut self.sink {
+            Sink::File(file) => file.write_all(line.as_bytes()),
+            Sink::StandardError => io::stderr().write_all(line.as_bytes()),
+        }
+    }
+
+    fn write_text(&mut self, at: Timestamp, text: &str) -> io::Result<()> {
         if self.stamped != at.as_secs() {
             self.stamped = at.as_secs();
             self.stamp = at.local().strftime("%Y-%m-%d %H:%M:%S").to_string();

@@ -9,7 +9,13 @@ use super::*;
 const DAY_MS: u64 = 86_400_000;
 
 fn settings(path: &Path, kept: u32) -> LogSettings {
-    LogSettings { path: Some(path.to_owned()), kept, at_midnight: true, world_readable: false }
+    LogSettings {
+        path: Some(path.to_owned()),
+        format: LogFormat::Text,
+        kept,
+        at_midnight: true,
+        world_readable: false,
+    }
 }
 
 fn read(path: &Path, suffix: &str) -> Option<String> {
@@ -19,7 +25,7 @@ fn read(path: &Path, suffix: &str) -> Option<String> {
 /// Writes one line.
 fn line(target: &mut Target, at: Timestamp, text: &str) {
     target.rotate_at_midnight(at).unwrap();
-    target.write(at, text).unwrap();
+    target.write(at, Level::INFO, text).unwrap();
     target.flush().unwrap();
 }
 

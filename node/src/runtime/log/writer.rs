@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use tracing::Level;
 
 use super::file::Target;
 use super::{Command, Item};
@@ -61,9 +62,9 @@ fn write_waiting(
 
 fn write(target: &mut Target, dropped: &AtomicU64, item: Item) {
     match item {
-        Item::Line(at, text) => {
+        Item::Line(at, level, text) => {
             count_error(dropped, target.rotate_at_midnight(at));
-            count_error(dropped, target.write(at, &text));
+            count_error(dropped, target.write(at, level, &text));
         }
         Item::Nudge => {}
     }
@@ -84,7 +85,7 @@ fn report_dropped(target: &mut Target, dropped: &AtomicU64) {
     }
     let text =
         format!("{lost} log line(s) were dropped here: the log could not be written in time");
-    if target.write(Timestamp::now(), &text).and_then(|()| target.flush()).is_ok() {
+    if target.write(Timestamp::now(), Level::WARN, &text).and_then(|()| target.flush()).is_ok() {
         dropped.fetch_sub(lost, Ordering::Relaxed);
     }
 }

@@ -42,6 +42,15 @@ pub struct Pickup {
     pub remove_dot: bool,
 }
 
+/// `log-format`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogFormat {
+    /// The local time and the message.
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
 /// Settings of the server as a whole.
 #[derive(Clone, Debug)]
 pub struct Server {
@@ -80,6 +89,8 @@ pub struct Server {
     pub pickup: Option<Pickup>,
     /// `log-file`; `None` logs to standard error.
     pub log_file: Option<PathBuf>,
+    /// `log-format` (Convoy extension).
+    pub log_format: LogFormat,
     /// `log-rotate`: the number of log files to keep.
     pub log_rotate: u32,
     /// `log-auto-rotation`: rotate at midnight.

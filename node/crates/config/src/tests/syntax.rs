@@ -393,3 +393,13 @@ fn a_password_with_spaces_is_not_revealed_in_the_error() {
 fn load_text(text: &str) -> String {
     printed(&Config::from_text(text).expect_err("an error"))
 }
+
+#[test]
+fn the_log_format_is_text_or_json() {
+    use crate::settings::LogFormat;
+
+    assert_eq!(parse_valid("").server.log_format, LogFormat::Text);
+    assert_eq!(parse_valid("log-format JSON").server.log_format, LogFormat::Json);
+    let error = format!("{:?}", Config::from_text("log-format xml").expect_err("an error"));
+    assert!(error.contains("json"), "{error}");
+}

@@ -8,7 +8,7 @@ use super::{
     web,
 };
 use crate::model::address_list::address_key;
-use crate::settings::{FailureDsnTemplates, Pickup, Server, SourceHost, TlsReporting};
+use crate::settings::{FailureDsnTemplates, LogFormat, Pickup, Server, SourceHost, TlsReporting};
 use crate::syntax::idn;
 use crate::syntax::value::Value;
 
@@ -70,6 +70,10 @@ pub(super) fn server(
         mailmerge_expands_undefined: top.flag("mailmerge-expands-undefined-variables"),
         pickup: pickup(&top),
         log_file: top.path("log-file"),
+        log_format: match top.text("log-format").as_deref() {
+            Some("json") => LogFormat::Json,
+            _ => LogFormat::Text,
+        },
         log_rotate: top.number("log-rotate"),
         log_auto_rotation: top.flag("log-auto-rotation"),
         log_world_readable: top.flag("log-file-world-readable"),

@@ -1,7 +1,7 @@
 //! Top-level directives for the log file.
 
 use super::shorthand::{BOOLEAN, COUNT, FILE, GLOBAL};
-use crate::schema::directive::Directive;
+use crate::schema::directive::{Arg, Directive, Kind};
 
 /// Where the log goes and how long it is kept.
 pub(super) const TABLE: &[Directive] = &[
@@ -13,6 +13,20 @@ pub(super) const TABLE: &[Directive] = &[
             "Path of the log file. If this directive is not set, Convoy logs to standard error, \
              whereas PowerMTA would refuse to start.",
         ),
+    Directive::new(
+        "log-format",
+        GLOBAL,
+        &[Arg::required("FORMAT", Kind::Choice(&["text", "json"]))],
+    )
+    .node_local()
+    .default("text")
+    .since("convoy 0.2")
+    .example("log-format json")
+    .doc(
+        "Format of the log. With text, a line has the local time and the message. With json, \
+             it is a JSON object with the keys time, level and message. Convoy's fail2ban filter \
+             matches only the text format.",
+    ),
     Directive::new("log-rotate", GLOBAL, COUNT)
         .node_local()
         .default("8")

@@ -253,6 +253,7 @@ fn directives_needed_before_the_store_opens_are_node_local() {
         "log-auto-rotation",
         "log-file",
         "log-file-world-readable",
+        "log-format",
         "log-rotate",
         "queue-partitions",
         "spool",
