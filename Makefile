@@ -21,6 +21,7 @@ NODEMAILER_VERSION := 10.6.7
 NODEMAILER := $(TOOLS)/nodemailer/$(SMTP_SERVER_VERSION)-$(NODEMAILER_VERSION)
 DKIMPY_VERSION := 1.1.8
 SPARKPOST_VERSION := 1.3.10
+STANDARDWEBHOOKS_VERSION := 1.4.2
 CODESPELL_VERSION := 2.4.1
 RUFF_VERSION := 0.17.8
 GRPCIO_VERSION := 1.86.0
@@ -243,7 +244,7 @@ setup-build:
 	@$(call install,$(BUILD_PACKAGES))
 
 .PHONY: setup-test
-setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/schemathesis-$(SCHEMATHESIS_VERSION) $(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION) $(VENV)/sparkpost-$(SPARKPOST_VERSION) $(VENV)/grpcio-$(GRPCIO_VERSION) $(VENV)/ruff-$(RUFF_VERSION) $(TOOLS)/bin/promtool
+setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/schemathesis-$(SCHEMATHESIS_VERSION) $(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION) $(VENV)/sparkpost-$(SPARKPOST_VERSION) $(VENV)/grpcio-$(GRPCIO_VERSION) $(VENV)/ruff-$(RUFF_VERSION) $(TOOLS)/bin/promtool $(VENV)/standardwebhooks-$(STANDARDWEBHOOKS_VERSION)
 	@$(call install,$(TEST_PACKAGES) $(CHAOS_PACKAGES))
 
 # Writes the manual pages of the programs in $(1).
@@ -336,6 +337,10 @@ $(VENV)/grpcio-$(GRPCIO_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 
 $(VENV)/sparkpost-$(SPARKPOST_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	$(VENV)/bin/pip install --quiet sparkpost==$(SPARKPOST_VERSION)
+	touch $@
+
+$(VENV)/standardwebhooks-$(STANDARDWEBHOOKS_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	$(VENV)/bin/pip install --quiet standardwebhooks==$(STANDARDWEBHOOKS_VERSION)
 	touch $@
 
 $(VENV)/schemathesis-$(SCHEMATHESIS_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)

@@ -6,6 +6,7 @@ use std::process::Stdio;
 use anyhow::{Context, Result, ensure};
 use convoy_tests::certificates::TestCa;
 use convoy_tests::node::{Node, eventually};
+use convoy_tests::programs::run;
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -124,6 +125,7 @@ async fn records_are_posted_after_server_failures_and_a_node_restart() -> Result
     assert_eq!(records[0]["header_X-Tag"], "\"quoted\", näh");
     assert_eq!(posts[0]["path"], "/pmta?key=secret");
     assert_eq!(posts[0]["headers"]["content-type"], "application/x-ndjson");
+    ensure!(posts[0]["headers"]["webhook-signature"].is_null(), "signed without a secret");
     let webhook = status(&node).await?;
     ensure!(webhook["posted"] == 2 && webhook["error"] == "", "{webhook}");
     node.stop().await
@@ -216,5 +218,77 @@ async fn http_delivery_retries_a_down_server_and_bounces_on_422() -> Result<()> 
     assert_eq!(mail["rcpt_to"], "one@x.example");
     let text = mail["content"]["email_rfc822"].as_str().context("no message")?;
     ensure!(text.contains("\r\nX-Tag: näh\r\n"), "{text}");
+    node.stop().await
+}
+
+const OLD_SECRET: &str = "whsec_b2xkIG9sZCBvbGQgb2xkIG9sZCBvbGQg";
+const NEW_SECRET: &str = "whsec_bmV3IG5ldyBuZXcgbmV3IG5ldyBuZXcgbmV3IG5ldyA=";
+
+/// Whether the specification's library accepts a post with the old and with the new secret.
+async fn verifies(post: &Value) -> Result<[bool; 2]> {
+    let script = convoy_tests::package_directory().join("verify_webhook.py").display().to_string();
+    let mut valid = [false; 2];
+    for (valid, secret) in valid.iter_mut().zip([OLD_SECRET, NEW_SECRET]) {
+        let said = run("python3", &[&script, secret, &post.to_string()]).await?;
+        *valid = said.trim() == "valid";
+        ensure!(*valid || said.trim() == "No matching signature found", "{said}");
+    }
+    Ok(valid)
+}
+
+/// Replaces a part of the configuration, and returns the first failed post after the reload.
+async fn reconfigure(node: &Node, there: &Path, old: &str, new: &str) -> Result<Value> {
+    let path = node.directory.join("config");
+    std::fs::write(&path, std::fs::read_to_string(&path)?.replace(old, new))?;
+    node.mtactl(&["reload"]).await?;
+    // One request may have been in flight during the reload.
+    let next = posts(there, 503).len() + 1;
+    eventually("a retry", async || posts(there, 503).get(next).cloned()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn signatures_verify_during_a_rotation_and_the_id_is_stable_over_retries() -> Result<()> {
+    let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
+    let directory = TempDir::new()?;
+    let (place, there) = (directory.path(), directory.path().join("web"));
+    let server = Server::start(&there, 0, &[]).await?;
+    std::fs::write(there.join("status"), "503")?;
+    std::fs::write(place.join("secret"), format!("{NEW_SECRET}\n"))?;
+    std::fs::write(place.join("headers"), "Webhook-Id: fixed\n")?;
+    let old = format!("http-webhook-secret {OLD_SECRET}\n");
+    let new = format!("http-webhook-secret-file {}/secret\n", place.display());
+    let lines = format!(
+        "http-webhook-url http://127.0.0.1:{}/\n{old}http-webhook-extra-headers {}/headers",
+        server.port,
+        place.display()
+    );
+    let node = Node::start(place, &config(&sink, "hook.json", &lines)).await?;
+    deliver(&node, "one@x.example").await?;
+    let first = eventually("a post", async || posts(&there, 503).first().cloned()).await?;
+    assert_eq!(verifies(&first).await?, [true, false]);
+    let both = reconfigure(&node, &there, &old, &format!("{old}{new}")).await?;
+    assert_eq!(verifies(&both).await?, [true, true]);
+    let compressed = reconfigure(&node, &there, &old, "http-webhook-transfer-encoding gzip\n");
+    let compressed = compressed.await?;
+    assert_eq!(compressed["headers"]["content-encoding"], "gzip");
+    assert_eq!(verifies(&compressed).await?, [false, true]);
+    let mut altered = first.clone();
+    altered["content"] = "{}\n".into();
+    assert_eq!(verifies(&altered).await?, [false, false]);
+
+    node.kill().await?;
+    std::fs::remove_file(there.join("status"))?;
+    let node = Node::restart(place).await?;
+    deliver(&node, "two@x.example").await?;
+    eventually("two batches", async || (posts(&there, 200).len() == 2).then_some(())).await?;
+    let header = |post: &Value, name: &str| post["headers"][name].to_string();
+    let (id, accepted) = (header(&first, "webhook-id"), posts(&there, 200));
+    ensure!(id.contains("msg_") && !id.contains('.'), "{id}");
+    for retry in [&both, &compressed, &accepted[0]] {
+        assert_eq!(header(retry, "webhook-id"), id);
+        ensure!(header(retry, "webhook-timestamp") > header(&first, "webhook-timestamp"));
+    }
+    assert_ne!(header(&accepted[1], "webhook-id"), id);
+    ensure!(!node.log().contains("whsec_"), "{}", node.log());
     node.stop().await
 }

@@ -126,6 +126,7 @@ const SECRETS: &[(&str, usize)] = &[
     ("domain-key-password", 1),
     ("api-key", 1),
     ("http-api-key", 1),
+    ("http-webhook-secret", 1),
     ("access-token", 1),
     ("volume-audit-api-key", 1),
     ("imprinter-password", 1),

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 pub use self::accounting::{
     AcctFile, AcctTarget, Endpoint, FieldItem, HeaderMap, Privacy, QueuePattern, RecordColumns,
-    Webhook,
+    Webhook, WebhookSecret,
 };
 pub use self::dkim::{Identity, Sign, SignatureSettings, SigningKey};
 pub use self::domain::{

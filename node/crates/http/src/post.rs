@@ -6,6 +6,7 @@
 
 mod headers;
 mod idle_timeout;
+mod signature;
 
 use std::collections::HashMap;
 use std::io::Write as _;
@@ -14,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use convoy_base::clock::{Instant, monotonic};
-use convoy_config::settings::{ClientTls, Endpoint};
+use convoy_base::clock::{Instant, Timestamp, monotonic};
+use convoy_config::settings::{ClientTls, Endpoint, WebhookSecret};
 use convoy_dns::Resolve;
 use convoy_tls::cert::roots::Roots;
 use convoy_tls::connector::verify::VerifyMode;
@@ -122,7 +123,24 @@ impl HttpPoster {
     /// Fails with a description if there is no response. The server may still have received the
     /// request.
     pub async fn post(&self, to: &Endpoint, post: Post) -> Result<Reply, String> {
-        let ready = prepare(to, post).await?;
+        self.post_signed(to, post, &[]).await
+    }
+
+    /// Like [`Self::post`], with a Standard Webhooks signature for each of `secrets`.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::post`].
+    pub async fn post_signed(
+        &self,
+        to: &Endpoint,
+        post: Post,
+        secrets: &[WebhookSecret],
+    ) -> Result<Reply, String> {
+        let mut ready = prepare(to, post.clone()).await?;
+        if !secrets.is_empty() {
+            ready.sign(post, secrets.to_vec()).await?;
+        }
         self.open(to).await?.send(ready, to.io_timeout).await
     }
 
@@ -195,6 +213,19 @@ impl HttpPoster {
         let made = Arc::new(made.map_err(|error| error.to_string())?);
         self.connectors.lock().insert(tls.clone(), (now, Arc::clone(&made)));
         Ok(made)
+    }
+}
+
+impl PreparedPost {
+    /// Adds the headers of a signature. They replace extra headers of the same name.
+    async fn sign(&mut self, post: Post, secrets: Vec<WebhookSecret>) -> Result<(), String> {
+        let signing = move || signature::headers(&post, &secrets, Timestamp::now());
+        let headers = tokio::task::spawn_blocking(signing).await;
+        for (name, value) in headers.map_err(|error| error.to_string())? {
+            let value = HeaderValue::try_from(value).map_err(|error| error.to_string())?;
+            self.0.headers_mut().insert(name, value);
+        }
+        Ok(())
     }
 }
 

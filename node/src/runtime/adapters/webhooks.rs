@@ -43,7 +43,8 @@ impl WebhookClient for WebhookAdapter {
                 find(&config, path).ok_or_else(|| format!("{path} no longer has a webhook"))?;
             let Batch { name, key, media_type, body } = batch;
             let (began, length_bytes) = (monotonic(), body.len());
-            let posted = self.posting.post(&to.endpoint, Post { media_type, key, body }).await;
+            let post = Post { media_type, key, body };
+            let posted = self.posting.post_signed(&to.endpoint, post, &to.secrets).await;
             let reply = posted.map_err(|why| format!("{}: {why}", to.endpoint.url))?;
             let text = describe_response(to, &reply);
             if to.log_verbose && (200..300).contains(&reply.status) {

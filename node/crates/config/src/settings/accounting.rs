@@ -69,6 +69,19 @@ pub struct Webhook {
     /// A batch is finished when it reaches this age.
     pub max_interval: Duration,
     pub log_verbose: bool,
+    /// Each request is signed with all of these.
+    pub secrets: Vec<WebhookSecret>,
+}
+
+/// `http-webhook-secret`: the decoded key.
+#[derive(Clone, PartialEq, Eq)]
+pub struct WebhookSecret(pub Vec<u8>);
+
+/// Never prints the key.
+impl std::fmt::Debug for WebhookSecret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("WebhookSecret")
+    }
 }
 
 /// An HTTP endpoint that data is posted to, with its connection settings.

@@ -164,3 +164,23 @@ fn a_blank_last_line_is_ignored_and_trailing_spaces_get_a_warning() {
         assert_eq!(loaded.config.unwrap().users["ann"].method, method);
     }
 }
+
+#[test]
+fn webhook_secrets_come_from_all_three_places_and_errors_do_not_show_them() {
+    let key = format!("whsec_{KEY}");
+    for (lines, secrets) in [
+        (format!("http-webhook-secret {key}\nhttp-webhook-secret-file good"), Some(2)),
+        ("http-webhook-secret-env GOOD".to_owned(), Some(1)),
+        (format!("http-webhook-secret {KEY}"), None),
+        ("http-webhook-secret-file bad".to_owned(), None),
+        ("http-webhook-secret-file missing".to_owned(), None),
+    ] {
+        let text = format!("<acct-file h>\nhttp-webhook-url http://a\n{lines}\n</acct-file>\n");
+        let files = node(&text, &[("good", &key), ("env/GOOD", &key), ("bad", KEY)]);
+        let loaded = load(Path::new("config"), &files);
+        let said = printed(&loaded.diagnostics);
+        let webhook = loaded.config.and_then(|config| config.acct_files[0].webhook.clone());
+        assert_eq!(webhook.map(|webhook| webhook.secrets.len()), secrets, "{lines}: {said}");
+        assert!(!said.contains(KEY), "{said}");
+    }
+}

@@ -49,3 +49,44 @@ fn invalid_webhook_settings_are_reported_at_their_position() {
         ),
     ]);
 }
+
+fn with_secrets(secrets: &[&str]) -> String {
+    let lines = secrets.iter().map(|secret| format!("http-webhook-secret {secret}\n"));
+    let lines: String = lines.collect();
+    format!("<acct-file h.csv>\nhttp-webhook-url https://a.example/\n{lines}</acct-file>")
+}
+
+fn secret(bytes: usize) -> String {
+    format!("whsec_{}", data_encoding::BASE64.encode(&vec![0xfb; bytes]))
+}
+
+#[test]
+fn secrets_are_decoded_with_or_without_padding_and_never_printed() {
+    let config = parse_valid(&with_secrets(&[&secret(64), secret(32).trim_end_matches('=')]));
+    let secrets = &config.acct_files[0].webhook.as_ref().expect("a webhook").secrets;
+    assert_eq!([&secrets[0].0[..], &secrets[1].0[..]], [&[0xfb; 64][..], &[0xfb; 32][..]]);
+    assert_eq!(format!("{secrets:?}"), "[WebhookSecret, WebhookSecret]");
+    let line = format!("http-webhook-secret {}", secret(32));
+    assert_eq!(without_secrets(&line), "http-webhook-secret ********");
+}
+
+#[test]
+fn invalid_secrets_are_reported() {
+    let wrong = "3:21 error a webhook secret must be whsec_ followed by 24 to 64 bytes in base64";
+    let valid = secret(24);
+    check_diagnostics(&[
+        (&with_secrets(&[&valid]), &[]),
+        (&with_secrets(&[&secret(23)]), &[wrong]),
+        (&with_secrets(&[&secret(65)]), &[wrong]),
+        (&with_secrets(&[&valid.replace("whsec_", "")]), &[wrong]),
+        (&with_secrets(&[&valid.replace('+', "-")]), &[wrong]),
+        (
+            &with_secrets(&[valid.as_str(); 3]),
+            &["5:21 error a webhook can have at most two secrets"],
+        ),
+        (
+            &format!("<acct-file h.csv>\nhttp-webhook-secret {valid}\n</acct-file>"),
+            &["2:21 warning http-webhook-secret has no effect without http-webhook-url"],
+        ),
+    ]);
+}

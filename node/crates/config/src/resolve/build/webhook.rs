@@ -1,10 +1,13 @@
 //! Builds the webhook settings of an `<acct-file>` from its `http-webhook-…` directives.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
+
+use data_encoding::BASE64_NOPAD;
 
 use super::domain::client_tls;
 use super::{Diagnostic, Diagnostics, Scope, View};
-use crate::settings::{AcctTarget, CertificateFile, ClientTls, Endpoint, Webhook};
+use crate::settings::{AcctTarget, CertificateFile, ClientTls, Endpoint, Webhook, WebhookSecret};
 
 const PREFIX: &str = "http-webhook-";
 /// The lowest allowed `http-webhook-max-interval`. A shorter one would send a request for each
@@ -14,6 +17,10 @@ const INTERVAL_MIN: Duration = Duration::from_secs(60);
 const BATCH_MIN: u64 = 50 << 10;
 const BATCH_MAX: u64 = 10 << 20;
 const BATCH_DEFAULT: u64 = 5 << 20;
+/// The key sizes that the Standard Webhooks specification allows.
+const SECRET_BYTES: RangeInclusive<usize> = 24..=64;
+/// The old and the new secret during a rotation.
+const SECRETS_MAX: usize = 2;
 
 /// The webhook that records are posted to, if any. Without `http-webhook-url` the other webhook
 /// directives have no effect.
@@ -52,7 +59,28 @@ pub(super) fn webhook(
         connect_timeout: own.time("http-webhook-connect-timeout"),
         io_timeout: own.time("http-webhook-io-timeout"),
     };
-    Some(Webhook { endpoint, max_interval, log_verbose: own.flag("http-webhook-log-verbose") })
+    let log_verbose = own.flag("http-webhook-log-verbose");
+    Some(Webhook { endpoint, max_interval, log_verbose, secrets: secrets(own, diagnostics) })
+}
+
+fn secrets(own: &View<'_>, diagnostics: &mut Diagnostics) -> Vec<WebhookSecret> {
+    let settings = own.all("http-webhook-secret");
+    if let Some(excess) = settings.get(SECRETS_MAX) {
+        diagnostics.error(excess.at(0), "a webhook can have at most two secrets");
+    }
+    let secrets = settings.iter().filter_map(|setting| {
+        let wrong = "a webhook secret must be whsec_ followed by 24 to 64 bytes in base64";
+        let help = "create one with: echo whsec_$(openssl rand -base64 32)";
+        let error = || Diagnostic::error(setting.at(0), wrong).with_help(help);
+        diagnostics.keep(setting.text(0).and_then(decode_secret).ok_or_else(error))
+    });
+    secrets.collect()
+}
+
+fn decode_secret(text: &str) -> Option<WebhookSecret> {
+    let encoded = text.strip_prefix("whsec_")?.trim_end_matches('=');
+    let key = BASE64_NOPAD.decode(encoded.as_bytes()).ok()?;
+    SECRET_BYTES.contains(&key.len()).then_some(WebhookSecret(key))
 }
 
 /// The webhook's TLS settings. Versions and ciphers are the defaults of `<domain>`.
@@ -66,7 +94,8 @@ fn tls(own: &View<'_>) -> ClientTls {
 }
 
 fn warn_without_url(own: &View<'_>, diagnostics: &mut Diagnostics) {
-    const OTHERS: [&str; 8] = [
+    const OTHERS: [&str; 9] = [
+        "secret",
         "extra-headers",
         "certificate",
         "ca-file",

@@ -146,6 +146,16 @@ pub(super) const WEBHOOK: &[Directive] = &[
              delays. retry-interval sets the longest delay, and delete-after sets how long Convoy \
              keeps trying.",
         ),
+    Directive::new("http-webhook-secret", ACCT_FILE, &[Arg::required("SECRET", Kind::Word)])
+        .repeated()
+        .since("convoy 0.2")
+        .example("http-webhook-secret whsec_UmVwbGFjZSB0aGlzIGV4YW1wbGUga2V5")
+        .doc(
+            "Sign each request with this secret, as the Standard Webhooks specification defines. \
+             The secret is whsec_ followed by 24 to 64 random bytes in base64. To rotate it, give \
+             two secrets: each request then has both signatures. The secret is never logged or \
+             shown.",
+        ),
     Directive::new("http-webhook-extra-headers", ACCT_FILE, FILE)
         .since("5.0r5")
         .example("http-webhook-extra-headers /etc/convoy/webhook-headers")

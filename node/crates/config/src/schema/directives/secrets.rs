@@ -69,6 +69,8 @@ pub(crate) const INDIRECT: &[Directive] = &[
     from_env!("http-delivery-url", DOMAIN),
     from_file!("http-webhook-url", ACCT_FILE),
     from_env!("http-webhook-url", ACCT_FILE),
+    from_file!("http-webhook-secret", ACCT_FILE).repeated(),
+    from_env!("http-webhook-secret", ACCT_FILE).repeated(),
     from_file!("privacy-policy", ACCT_FILE),
     from_env!("privacy-policy", ACCT_FILE),
     from_file!("api-key", API).repeated(),
