@@ -1,7 +1,9 @@
 //! Tests of accounting webhooks and HTTP delivery, from a real node to an independent web server.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::certificates::TestCa;
@@ -12,6 +14,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
+use tokio::time::Instant;
 
 /// Python's web server; it is killed when dropped.
 struct Server {
@@ -290,5 +293,51 @@ async fn signatures_verify_during_a_rotation_and_the_id_is_stable_over_retries()
     }
     assert_ne!(header(&accepted[1], "webhook-id"), id);
     ensure!(!node.log().contains("whsec_"), "{}", node.log());
+    node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn batches_of_one_second_are_posted_promptly_and_each_record_once() -> Result<()> {
+    let sink = Sink::start(Behaviour::new(Tls::NotOffered)).await?;
+    let directory = TempDir::new()?;
+    let there = directory.path().join("web");
+    let server = Server::start(&there, 0, &[]).await?;
+    let lines = format!(
+        "http-webhook-url http://127.0.0.1:{}/\nhttp-webhook-max-interval 1s\n\
+         http-webhook-secret {NEW_SECRET}",
+        server.port
+    );
+    let node = Node::start(directory.path(), &config(&sink, "hook.json", &lines)).await?;
+    let posted = async |count| {
+        let complete = async || Some(posts(&there, 200)).filter(|all| records(all).len() >= count);
+        eventually("the records", complete).await
+    };
+    // Single records, whose batches only the interval can close.
+    let mut delays = Vec::new();
+    for n in 0..5 {
+        let began = Instant::now();
+        node.submit(&format!("r{n}@x.example"), "").await?;
+        posted(n + 1).await?;
+        delays.push(began.elapsed());
+    }
+    delays.sort_unstable();
+    println!("from submission to post: {delays:?}");
+    ensure!((1000..1800).contains(&delays[2].as_millis()), "{delays:?}");
+
+    // A steady flow, in which batches close while records arrive.
+    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    for n in 5..105 {
+        pace.tick().await;
+        node.submit(&format!("r{n}@x.example"), "").await?;
+    }
+    posted(105).await?;
+    eventually("all batches to be removed", async || (staged(&node) == 0).then_some(())).await?;
+    let posts = posts(&there, 200);
+    let records = records(&posts);
+    let recipients: BTreeSet<_> = records.iter().map(|one| one["rcpt"].as_str()).collect();
+    assert_eq!((records.len(), recipients.len()), (105, 105));
+    let ids: BTreeSet<_> =
+        posts.iter().map(|post| post["headers"]["webhook-id"].as_str()).collect();
+    ensure!(ids.len() == posts.len() && posts.len() >= 8, "{} posts: {ids:?}", posts.len());
     node.stop().await
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use parking_lot::{Condvar, Mutex};
+use tokio::sync::watch;
 use tracing::{error, info};
 
 use crate::export::pipe::Pipes;
@@ -26,6 +27,8 @@ pub(crate) struct SharedState {
     pub proposer: u64,
     pub pipes: Pipes,
     pub integrity: Arc<Integrity>,
+    /// Signals that the pending batches of a webhook may have changed.
+    pub batches_changed: watch::Sender<()>,
     applied_state: Mutex<AppliedState>,
     retry_state: Mutex<RetryState>,
     stopped: Condvar,
@@ -58,6 +61,7 @@ impl SharedState {
             proposer,
             integrity: Arc::new(integrity),
             pipes: Pipes::default(),
+            batches_changed: watch::Sender::new(()),
             applied_state: Mutex::default(),
             retry_state: Mutex::default(),
             stopped: Condvar::new(),
@@ -69,7 +73,20 @@ impl SharedState {
     }
 
     pub(crate) fn publish(&self, applied_state: AppliedState) {
-        *self.applied_state.lock() = applied_state;
+        let mut current = self.applied_state.lock();
+        let [old, new] = [&current.files, &applied_state.files]
+            .map(|files| files.iter().map(|file| &file.pending_batches));
+        let has_changed = !old.eq(new);
+        *current = applied_state;
+        drop(current);
+        if has_changed {
+            self.batches_changed.send_replace(());
+        }
+    }
+
+    /// When the next webhook batch reaches its interval.
+    pub(crate) fn next_batch_due(&self) -> Option<Timestamp> {
+        self.applied_state.lock().rotations.next_batch_due()
     }
 
     /// The error that currently prevents rows from being written, if any.

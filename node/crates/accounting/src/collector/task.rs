@@ -19,7 +19,7 @@ use convoy_state::api::Propose;
 use convoy_state::model::OutboxPosition;
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 use tonic::Status;
 
 use super::status::{AppliedState, SharedState};
@@ -34,6 +34,8 @@ const MAX_ENTRY_ROWS: usize = 4096;
 const ENTRY_BYTES: usize = 1 << 20;
 /// How often the collector checks for time-based rotation and configuration changes.
 const TICK: Duration = Duration::from_secs(1);
+/// The shortest wait for a webhook batch, so that the task cannot spin on one that is overdue.
+const MIN_BATCH_WAIT: Duration = Duration::from_millis(50);
 
 /// Returns the layout of the accounting files in the current configuration.
 pub(crate) type LayoutSource = Arc<dyn Fn() -> Arc<wire::Layout> + Send + Sync>;
@@ -117,12 +119,14 @@ impl Collector {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let mut gathered = EntryRequests::default();
+            let batch_wait = self.batch_wait();
             tokio::select! {
                 request = requests.recv() => match request {
                     Some(request) => gathered.add(request),
                     None => break,
                 },
                 _ = tick.tick() => {}
+                () = sleep(batch_wait.unwrap_or(TICK)), if batch_wait.is_some() => {}
                 _ = self.stopping.wait_for(|stopping| *stopping) => break,
             }
             while !gathered.is_full()
@@ -133,6 +137,13 @@ impl Collector {
             self.step(gathered).await;
         }
         self.stop_exports();
+    }
+
+    /// The time until this node must close a webhook batch, if the tick could be too late for it.
+    fn batch_wait(&self) -> Option<Duration> {
+        let wait = self.shared.next_batch_due()?.since(Timestamp::now());
+        let is_needed = wait <= TICK && self.propose.leads(GroupId::ACCOUNTING).is_some();
+        is_needed.then(|| wait.max(MIN_BATCH_WAIT))
     }
 
     /// Stops pipes and webhooks; the next collector takes them over.

@@ -32,6 +32,15 @@ impl Rotations {
         self.0.iter().any(|(definition, series)| is_due(series, definition, now, &today))
     }
 
+    /// When the next webhook batch reaches its interval.
+    pub(crate) fn next_batch_due(&self) -> Option<Timestamp> {
+        let due = |(definition, series): &(wire::AcctFile, wire::Series)| {
+            let interval_ms = definition.post_interval_s?.saturating_mul(1000);
+            Some(Timestamp(series.open.as_ref()?.opened_ms.saturating_add(interval_ms)))
+        };
+        self.0.iter().filter_map(due).min()
+    }
+
     /// The names of the open files that the `rotate` command closes.
     pub(crate) fn selected_by(&self, rotate: &wire::Rotate) -> Vec<String> {
         let selected = self.0.iter().filter(|(definition, _)| selects(rotate, definition));

@@ -17,6 +17,7 @@ mod verify;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -84,6 +85,8 @@ pub(crate) struct FileWriter<D: Disk> {
     files: Vec<OutFile>,
     /// Files that could not be moved, remembered so that each failure is logged only once.
     failed_moves: HashSet<String>,
+    /// By configured path, the period in which a webhook's batches are not checked for their age.
+    expiry_pauses: HashMap<String, Range<u64>>,
     /// Directory locks that show other nodes on this machine which directories are in use.
     directory_locks: HashMap<PathBuf, D::Claim>,
     /// Whether the existing files were written by another cluster.
@@ -100,6 +103,7 @@ impl<D: Disk> FileWriter<D> {
             integrity: Arc::default(),
             synced: true,
             unsynced: BTreeMap::new(),
+            expiry_pauses: HashMap::new(),
             repaired: false,
             files: Vec::new(),
             failed_moves: HashSet::new(),
@@ -474,6 +478,10 @@ fn report_interference(path: &Path) {
 
 // Retention of rotated files: the `delete-after` and `move-to` directives.
 
+/// How much each listed file delays the next search for old webhook batches. A webhook can add a
+/// file every second, and listing a long backlog that often would hold up all accounting.
+const EXPIRY_PAUSE_MS_PER_FILE: u64 = 10;
+
 impl<D: Disk> FileWriter<D> {
     /// Deletes the files of the series that are older than `delete-after`, unless `move-to` is set.
     fn delete_old(&mut self, writer: &mut RowBuffer<'_>) {
@@ -482,7 +490,15 @@ impl<D: Disk> FileWriter<D> {
         else {
             return;
         };
+        let now_ms = writer.now.as_millis();
+        if self.expiry_pauses.get(&definition.path).is_some_and(|pause| pause.contains(&now_ms)) {
+            return;
+        }
         let Ok(listed) = self.disk.list(&naming.directory) else { return };
+        if definition.post_interval_s.is_some() {
+            let pause = now_ms..now_ms + EXPIRY_PAUSE_MS_PER_FILE * listed.len() as u64;
+            self.expiry_pauses.insert(definition.path.clone(), pause);
+        }
         let open = writer.series.open.as_ref().map(|open| open.name.clone());
         for (name, written_at) in listed {
             let old = writer.now.since(written_at).as_secs() >= after_s;

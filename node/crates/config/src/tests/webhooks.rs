@@ -30,9 +30,10 @@ fn invalid_webhook_settings_are_reported_at_their_position() {
         (&with("max-size 50K"), &[]),
         (&with("max-size 49K"), &[size]),
         (&with("max-size 11M"), &[size]),
+        (&with("http-webhook-max-interval 1s"), &[]),
         (
-            &with("http-webhook-max-interval 59s"),
-            &["3:27 error http-webhook-max-interval must be at least 1m"],
+            &with("http-webhook-max-interval 0s"),
+            &["3:27 error http-webhook-max-interval must be at least 1s"],
         ),
         (&with("move-to /done"), &["3:9 error the files of a webhook cannot be moved"]),
         (

@@ -1,6 +1,7 @@
 //! Retry scheduling for webhook batches: decides which batch is posted next, and when. It does no
 //! I/O.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use convoy_base::clock::Instant;
@@ -9,6 +10,8 @@ use convoy_base::clock::Instant;
 const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
 /// Upper limit for a delay that the web server requests with `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
+/// A listing of the directory is used for one second per this many pending batches.
+const BATCHES_PER_SECOND_OF_LISTING: u64 = 1000;
 
 /// The outcome of a post, derived from the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,9 +44,12 @@ pub(super) fn pause(failures: u32, longest: Duration, asked: Option<Duration>) -
 
 /// The pending batches, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Backlog(Vec<Waiting>);
+pub(super) struct Backlog {
+    batches: Vec<Waiting>,
+    listed_at: Option<Instant>,
+}
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Waiting {
     name: String,
     /// How often the batch was rejected, and when it may be retried.
@@ -52,29 +58,34 @@ struct Waiting {
 
 impl Backlog {
     /// Replaces the list of batches, keeping the retry state of those that remain.
-    pub(super) fn replace(&mut self, names: Vec<String>) {
-        let mut known = std::mem::take(&mut self.0);
-        known.retain(|batch| batch.rejected.is_some());
-        let waiting = |name: String| {
-            let before = known.iter().find(|batch| batch.name == name);
-            before.cloned().unwrap_or(Waiting { name, rejected: None })
-        };
-        self.0 = names.into_iter().map(waiting).collect();
+    pub(super) fn replace(&mut self, names: Vec<String>, now: Instant) {
+        let known = self.batches.drain(..).filter_map(|batch| Some((batch.name, batch.rejected?)));
+        let mut known: HashMap<_, _> = known.collect();
+        let waiting = |name: String| Waiting { rejected: known.remove(&name), name };
+        self.batches = names.into_iter().map(waiting).collect();
+        self.listed_at = Some(now);
+    }
+
+    /// Whether the directory may be listed again. With a new batch every second, listing a long
+    /// backlog each time would leave no time to post it.
+    pub(super) fn may_list(&self, now: Instant) -> bool {
+        let pause = Duration::from_secs(self.len() / BATCHES_PER_SECOND_OF_LISTING);
+        self.listed_at.is_none_or(|at| at + pause <= now)
     }
 
     /// The oldest batch that may be posted now.
     pub(super) fn next(&self, now: Instant) -> Option<&str> {
         let ready = |batch: &&Waiting| batch.rejected.is_none_or(|(_, until)| until <= now);
-        self.0.iter().find(ready).map(|batch| batch.name.as_str())
+        self.batches.iter().find(ready).map(|batch| batch.name.as_str())
     }
 
     pub(super) fn remove(&mut self, name: &str) {
-        self.0.retain(|batch| batch.name != name);
+        self.batches.retain(|batch| batch.name != name);
     }
 
     /// Defers a rejected batch, so that others can overtake it. Returns the delay.
     pub(super) fn defer(&mut self, name: &str, now: Instant, longest: Duration) -> Duration {
-        let Some(batch) = self.0.iter_mut().find(|batch| batch.name == name) else {
+        let Some(batch) = self.batches.iter_mut().find(|batch| batch.name == name) else {
             return Duration::ZERO;
         };
         let times = batch.rejected.map_or(0, |(times, _)| times) + 1;
@@ -85,11 +96,11 @@ impl Backlog {
 
     /// Whether any pending batch has been rejected.
     pub(super) fn has_rejected(&self) -> bool {
-        self.0.iter().any(|batch| batch.rejected.is_some())
+        self.batches.iter().any(|batch| batch.rejected.is_some())
     }
 
     pub(super) fn len(&self) -> u64 {
-        self.0.len() as u64
+        self.batches.len() as u64
     }
 }
 
@@ -135,23 +146,32 @@ mod tests {
     }
 
     #[test]
+    fn only_a_long_backlog_delays_the_next_listing() {
+        let (mut backlog, now) = (Backlog::default(), monotonic());
+        backlog.replace((0..999).map(|n| n.to_string()).collect(), now);
+        assert!(backlog.may_list(now));
+        backlog.replace((0..86_400).map(|n| n.to_string()).collect(), now);
+        assert!(!backlog.may_list(now + seconds(85)) && backlog.may_list(now + seconds(86)));
+    }
+
+    #[test]
     fn rejected_batch_is_overtaken_and_retried_later() {
         let now = monotonic();
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let mut backlog = Backlog::default();
         assert_eq!(backlog.next(now), None);
-        backlog.replace(names(&["a", "b"]));
+        backlog.replace(names(&["a", "b"]), now);
         assert_eq!(backlog.next(now), Some("a"));
         assert_eq!(backlog.defer("a", now, LONGEST), seconds(5));
         assert_eq!(backlog.next(now), Some("b"));
         backlog.remove("b");
         assert_eq!(backlog.next(now), None);
-        backlog.replace(names(&["a", "c"]));
+        backlog.replace(names(&["a", "c"]), now);
         assert_eq!((backlog.next(now), backlog.len()), (Some("c"), 2));
         assert_eq!(backlog.next(now + seconds(5)), Some("a"));
         assert_eq!(backlog.defer("a", now, LONGEST), seconds(10));
-        backlog.replace(names(&["c"]));
-        backlog.replace(names(&["a", "c"]));
+        backlog.replace(names(&["c"]), now);
+        backlog.replace(names(&["a", "c"]), now);
         assert_eq!(
             backlog.next(now),
             Some("a"),

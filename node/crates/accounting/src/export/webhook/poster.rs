@@ -9,7 +9,7 @@ use convoy_base::clock::{Timestamp, monotonic};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::{error, info};
 
 use super::backlog::{Backlog, PostOutcome, pause};
@@ -21,7 +21,7 @@ use crate::files::disk::SystemDisk;
 use crate::files::integrity::{self, MISMATCH};
 use crate::wire;
 
-/// How often to poll for new batches.
+/// How often to check for rejected batches that are due, and to repeat a failed step.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Poster {
@@ -40,11 +40,12 @@ impl Poster {
         let mut backlog = Backlog::default();
         let mut listed = None;
         let mut failures = 0;
+        let mut changes = self.shared.batches_changed.subscribe();
         loop {
             self.refresh_backlog(&mut listed, &mut backlog).await;
             let next = backlog.next(monotonic()).map(str::to_owned);
             let (Some(name), Some(pending)) = (next, &listed) else {
-                sleep(POLL_INTERVAL).await;
+                let _unchanged = timeout(POLL_INTERVAL, changes.changed()).await;
                 continue;
             };
             let unanswered = |text| WebhookResponse { text, ..WebhookResponse::default() };
@@ -87,9 +88,9 @@ impl Poster {
     /// the range at the previous listing.
     async fn refresh_backlog(&self, listed: &mut Option<PendingBatches>, backlog: &mut Backlog) {
         let pending = self.pending_batches();
-        if pending != *listed {
+        if pending != *listed && backlog.may_list(monotonic()) {
             match list(pending.clone()).await {
-                Ok(names) => backlog.replace(names),
+                Ok(names) => backlog.replace(names, monotonic()),
                 Err(e) => return error!("cannot list the webhook batches of {}: {e}", self.path),
             }
             *listed = pending;

@@ -543,6 +543,38 @@ fn batches_close_after_their_interval_and_are_removed_once_posted() {
 }
 
 #[test]
+fn batches_of_one_second_stay_in_order_beyond_four_digits() {
+    let mut fixture = Fixture::new(wire::AcctFile { post_interval_s: Some(1), ..definition() });
+    fixture.rows(NOON, &["a"]);
+    assert_eq!(fixture.writer.rotations().next_batch_due(), Some(Timestamp(NOON + 1000)));
+    fixture.writer.ledger.series[0].next_number = 9999;
+    for second in 1..=4 {
+        fixture.rows(NOON + second * 1000, &["b"]);
+    }
+    let expected = ["0000", "9999", "10000", "10001"].map(|n| format!("acct-2016-05-29-{n}.csv"));
+    assert_eq!(fixture.pending_batches(), expected);
+}
+
+#[test]
+fn a_large_directory_is_not_searched_for_old_batches_every_second() {
+    let file =
+        wire::AcctFile { post_interval_s: Some(1), delete_after_s: Some(60), ..definition() };
+    let mut fixture = Fixture::new(file);
+    let directory = fixture.writer.file_stats()[0].directory.clone();
+    fs::create_dir_all(&directory).unwrap();
+    for n in 0..250 {
+        fs::write(directory.join(format!("unrelated-{n}")), "").unwrap();
+    }
+    fixture.rows(NOON, &["a"]);
+    let old = directory.join("acct-2016-05-28-0000.csv");
+    fs::File::create(&old).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    for (second, exists) in [(1, true), (2, true), (3, false)] {
+        fixture.rows(NOON + second * 1000, &["b"]);
+        assert_eq!(old.exists(), exists, "after {second} s");
+    }
+}
+
+#[test]
 fn readded_webhook_resumes_and_webhook_changed_to_a_file_posts_nothing() {
     let layout = |files: &[wire::AcctFile]| wire::Layout { files: files.to_vec() };
     let mut fixture = Fixture::new(definition());

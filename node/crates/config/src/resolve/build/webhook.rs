@@ -10,9 +10,8 @@ use super::{Diagnostic, Diagnostics, Scope, View};
 use crate::settings::{AcctTarget, CertificateFile, ClientTls, Endpoint, Webhook, WebhookSecret};
 
 const PREFIX: &str = "http-webhook-";
-/// The lowest allowed `http-webhook-max-interval`. A shorter one would send a request for each
-/// record.
-const INTERVAL_MIN: Duration = Duration::from_secs(60);
+/// The lowest allowed `http-webhook-max-interval`. The accounting log stores it in whole seconds.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The minimum, maximum and default of a webhook's `max-size`, the batch size in bytes.
 const BATCH_MIN: u64 = 50 << 10;
 const BATCH_MAX: u64 = 10 << 20;
@@ -47,7 +46,7 @@ pub(super) fn webhook(
     if let Some(setting) = own.last("http-webhook-max-interval")
         && max_interval < INTERVAL_MIN
     {
-        diagnostics.error(setting.at(0), "http-webhook-max-interval must be at least 1m");
+        diagnostics.error(setting.at(0), "http-webhook-max-interval must be at least 1s");
     }
     let wrong = |message| Diagnostic::error(setting.at(0), message);
     let url = diagnostics.keep(setting.text(0).unwrap_or_default().parse().map_err(wrong))?;

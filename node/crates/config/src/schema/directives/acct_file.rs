@@ -184,7 +184,7 @@ pub(super) const WEBHOOK: &[Directive] = &[
         .example("http-webhook-max-interval 5m")
         .doc(
             "Finish and post a batch when it reaches this age, unless it reaches max-size first. \
-             The minimum is one minute.",
+             The minimum is one second.",
         ),
     Directive::new(
         "http-webhook-transfer-encoding",
