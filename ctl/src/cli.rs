@@ -196,7 +196,8 @@ pub(crate) enum Command {
     #[command(subcommand, infer_subcommands = true, after_help = source::EXAMPLES)]
     Disable(Disable),
     /// Re-enable a source address for queues
-    #[command(subcommand, infer_subcommands = true, after_help = source::EXAMPLES)]
+    // The alias `e` keeps that abbreviation, which would otherwise also match `events`.
+    #[command(subcommand, infer_subcommands = true, alias = "e", after_help = source::EXAMPLES)]
     Enable(Enable),
     /// Retry queues now instead of at their next retry time
     #[command(after_help = queues::SCHEDULE_EXAMPLES)]
@@ -210,6 +211,9 @@ pub(crate) enum Command {
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl rotate acct\n  mtactl rotate log")]
     Rotate(Rotate),
+    /// Print the accounting records of the event stream, as JSON lines
+    #[command(after_help = crate::commands::events::EXAMPLES)]
+    Events(crate::commands::events::Events),
     /// Show the SMTP transcript of a queue's next connection
     #[command(after_help = TRACE_EXAMPLES)]
     Trace(Trace),
@@ -580,6 +584,7 @@ mod tests {
             ("delete --queue a --d", "delete --queue a --dry-run"),
             ("cluster a", "cluster authority"),
             ("te config", "test config"),
+            ("e source ::1 a", "enable source ::1 a"),
             ("acct find --r ann -", "acct find --rcpt ann -"),
             ("acct find --rc ann -", "acct find --rcpt ann -"),
             ("acct stats --r=ann -", "acct stats --rcpt ann -"),

@@ -10,12 +10,15 @@ mod control;
 pub(crate) mod credentials;
 pub(crate) mod diagnose;
 mod dkim_keys;
+pub(crate) mod events;
 pub(crate) mod queues;
 mod shell;
 mod status;
 pub(crate) mod suppress;
 pub(crate) mod tenant;
 pub(crate) mod tls;
+
+use convoy_proto::admin::MessageContentRequest;
 
 use self::acct::{find, stats};
 use self::cluster::audit;
@@ -96,6 +99,7 @@ async fn run_connected(client: Client, output: &mut Output, command: Command) ->
         Command::Rotate(Rotate::Acct { file }) => acct::rotate(client, output, file).await,
         Command::Rotate(Rotate::Log) => control::rotate_log(client, output).await,
         Command::Acct(Acct::Status) => acct::status(client, output).await,
+        Command::Events(options) => events::events(client, output, options).await,
         Command::Trace(options) => diagnose::trace(client, output, options).await,
         Command::Resolve(options) => diagnose::resolve(client, output, options).await,
         Command::Clear(what) => control::clear(client, output, what).await,
@@ -143,7 +147,12 @@ async fn run_show(client: Client, output: &mut Output, what: Show) -> CommandSta
         Show::Tls(options) => tls::show(client, output, options).await,
         Show::Settings { queue } => settings::settings(client, output, &queue).await,
         Show::VmtaSettings { vmta } => settings::of_vmta(client, output, vmta).await,
-        Show::Message { id } => message::message(client, output, id).await,
+        Show::Message { id, headers: false, body: false } => {
+            message::message(client, output, id).await
+        }
+        Show::Message { id, headers, body } => {
+            queues::content::show(client, output, MessageContentRequest { id, headers, body }).await
+        }
     }
 }
 

@@ -136,7 +136,7 @@ fn serve(opening: LocalConfig, join: Option<JoinWith>, log: &Arc<Log>) -> Result
         };
         // From here on mail may be in flight, so startup is no longer interruptible. A signal is
         // handled only once the node has started and can shut down cleanly.
-        let node = Node::start(opened, Arc::clone(log), &threads).await?;
+        let node = Box::pin(Node::start(opened, Arc::clone(log), &threads)).await?;
         node.announce();
         let ended = signals.wait(|| node.reload_in_background()).await;
         let repairs = if ended == StopReason::Failed { is_repairable() } else { Ok(false) };

@@ -190,7 +190,7 @@ async fn actions_outlive_the_node_that_received_them() -> Result<()> {
 
     let expected = [
         "pause tenant unknown: failed: there is no tenant \"unknown\"",
-        "apikey create shop: done",
+        "apikey create shop --scope send: done",
         "delete --queue 'a.test/*': 3 recipient(s) deleted",
         "delete --queue 'a.test/*': started",
         "pause queue 'a.test/*': done",

@@ -63,6 +63,14 @@ Columns:
   since  the first day on which it was used
   used   the last day on which it was used";
 
+const MESSAGE_EXAMPLES: &str = "Examples:
+  mtactl show message 01K4Z3X5J8Q6W2E9R7T0YBVCNM
+  mtactl show message 01K4Z3X5J8Q6W2E9R7T0YBVCNM --headers
+  mtactl show message 01K4Z3X5J8Q6W2E9R7T0YBVCNM --headers --body > message.eml
+
+--headers and --body need the operator role, and their use is recorded in the action log. The
+content is as it is queued, without the signatures and rewriting that are applied when it is sent.";
+
 /// Subcommands of `show`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Show {
@@ -126,10 +134,16 @@ pub(crate) enum Show {
     #[command(after_help = "Examples:\n  mtactl show version")]
     Version,
     /// One message: envelope, recipients, attempts, last reply, next retry
-    #[command(after_help = "Examples:\n  mtactl show message 01K4Z3X5J8Q6W2E9R7T0YBVCNM")]
+    #[command(after_help = MESSAGE_EXAMPLES)]
     Message {
         /// Message id, as shown in the Received header and by `list`
         id: String,
+        /// Print the header of the queued message instead
+        #[arg(long)]
+        headers: bool,
+        /// Print the body of the queued message instead
+        #[arg(long)]
+        body: bool,
     },
 }
 

@@ -1,5 +1,6 @@
 //! The `show queues` and `show topqueues` commands.
 
+pub(crate) mod content;
 pub(crate) mod limits;
 pub(crate) mod message;
 pub(crate) mod pause;

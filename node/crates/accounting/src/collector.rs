@@ -1,6 +1,7 @@
 //! The collector: the replicated state machine that turns batches of records into rows exactly
 //! once.
 
+mod event_stream;
 pub(crate) mod layout;
 pub(crate) mod rewind;
 pub(crate) mod state_machine;

@@ -387,6 +387,7 @@ fn layout_source(
             return Arc::clone(layout);
         }
         let mut layout = layout::describe(&config.acct_files);
+        layout.event_stream = config.event_stream.as_ref().map(layout::describe_event_stream);
         if format < 2 {
             layout::restrict_to_format_1(&mut layout);
         }

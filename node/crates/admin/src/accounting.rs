@@ -1,4 +1,5 @@
 //! Admin commands for accounting: status and search.
 
+pub(crate) mod events;
 pub(crate) mod rows;
 pub(crate) mod status;

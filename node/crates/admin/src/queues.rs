@@ -1,6 +1,7 @@
 //! Admin commands that show and change queues and queued mail.
 
 pub(crate) mod backoff;
+pub(crate) mod content;
 pub(crate) mod delete;
 mod filter;
 pub(crate) mod limits;

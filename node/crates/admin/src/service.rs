@@ -20,7 +20,7 @@ use crate::objects::{commit, tenants};
 pub(crate) use crate::ports::Ports;
 use crate::queues::delete::{self, Dsn};
 use crate::queues::{
-    backoff, limits, message, oldest, pause, rates, recipients, schedule, show, warm_up,
+    backoff, content, limits, message, oldest, pause, rates, recipients, schedule, show, warm_up,
 };
 use crate::rpc::caller;
 use crate::rpc::fan_out::Scope;
@@ -132,6 +132,16 @@ impl Admin for Service {
         let (scope, with_past) = (Scope::of(&request), !caller::is_node(&request));
         let request = request.into_inner();
         reply(async move { message::message(&self.ports, scope, with_past, &request).await }).await
+    }
+
+    type MessageContentStream = Stream<proto::ContentPiece>;
+
+    async fn message_content(
+        &self,
+        request: Request<proto::MessageContentRequest>,
+    ) -> Reply<Self::MessageContentStream> {
+        let action = self.action("show message", &request).await;
+        action.run(content::content(&self.ports, Scope::of(&request), request.get_ref())).await
     }
 
     type ListStream = Stream<proto::ListItem>;
@@ -409,6 +419,13 @@ impl Admin for Service {
     ) -> Reply<proto::AcctStatusReply> {
         let scope = Scope::of(&request);
         reply(async move { Ok(accounting::status::status(&self.ports, scope).await) }).await
+    }
+
+    type EventsStream = Stream<proto::EventPage>;
+
+    async fn events(&self, request: Request<proto::EventsRequest>) -> Reply<Self::EventsStream> {
+        let scope = Scope::of(&request);
+        accounting::events::events(&self.ports, scope, request.into_inner()).map(Response::new)
     }
 
     async fn reset_counters(

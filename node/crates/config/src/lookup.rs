@@ -289,6 +289,7 @@ impl Config {
     /// Whether any accounting file records this type.
     #[must_use]
     pub fn wants_records(&self, kind: RecordType) -> bool {
-        self.acct_files.iter().any(|file| file.records.iter().any(|columns| columns.kind == kind))
+        let mut files = self.acct_files.iter().chain(&self.event_stream);
+        files.any(|file| file.records.iter().any(|columns| columns.kind == kind))
     }
 }

@@ -83,6 +83,8 @@ pub struct Config {
     pub host_limits: HostLimits,
     /// `<acct-file>`, in file order.
     pub acct_files: Vec<AcctFile>,
+    /// The `<acct-file>` with `event-stream yes`, which is not among `acct_files`.
+    pub event_stream: Option<AcctFile>,
     /// `<bounce-processor>` and `<feedback-loop-processor>`.
     pub processors: Processors,
     /// `domain-key`: the DKIM keys and the domains that they sign for.

@@ -39,6 +39,7 @@ pub(crate) enum ErrorCode {
     VersionConflict,
     WrongState,
     LimitReached,
+    EventsMissed,
     BodyTooLarge,
     UnsupportedMediaType,
     TooManyFailures,
@@ -60,9 +61,11 @@ impl ErrorCode {
             Self::NotFound => StatusCode::NOT_FOUND,
             Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             Self::RequestTimeout => StatusCode::REQUEST_TIMEOUT,
-            Self::AlreadyExists | Self::VersionConflict | Self::WrongState | Self::LimitReached => {
-                StatusCode::CONFLICT
-            }
+            Self::AlreadyExists
+            | Self::VersionConflict
+            | Self::WrongState
+            | Self::LimitReached
+            | Self::EventsMissed => StatusCode::CONFLICT,
             Self::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Self::UnsupportedMediaType => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::TooManyFailures => StatusCode::TOO_MANY_REQUESTS,
@@ -85,7 +88,8 @@ impl Error {
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
         let code = match status.code() {
-            Code::InvalidArgument | Code::OutOfRange => ErrorCode::InvalidRequest,
+            Code::InvalidArgument => ErrorCode::InvalidRequest,
+            Code::OutOfRange => ErrorCode::EventsMissed,
             Code::Unauthenticated => ErrorCode::Unauthenticated,
             Code::PermissionDenied => ErrorCode::PermissionDenied,
             Code::NotFound => ErrorCode::NotFound,

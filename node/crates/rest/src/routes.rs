@@ -6,6 +6,7 @@ mod actions;
 mod api_keys;
 mod controls;
 mod dkim_keys;
+mod events;
 mod messages;
 mod objects;
 mod pauses;
@@ -77,6 +78,7 @@ pub(crate) fn all() -> Routes {
         controls::routes(),
         pauses::routes(),
         actions::routes(),
+        events::routes(),
         recipients::routes(),
         messages::routes(),
     ];

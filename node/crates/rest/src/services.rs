@@ -58,6 +58,7 @@ queue_commands! {
     list(ListRequest) -> Stream<proto::ListItem>;
     delete(DeleteRequest) -> Stream<proto::DeleteProgress>;
     delete_with_dsn(DeleteRequest) -> Stream<proto::DeleteProgress>;
+    events(EventsRequest) -> Stream<proto::EventPage>;
     pause(PauseRequest) -> proto::SwitchReply;
     pauses(PausesRequest) -> proto::PausesReply;
     actions(ActionsRequest) -> proto::ActionsReply;

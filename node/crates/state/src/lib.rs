@@ -5,6 +5,7 @@ pub mod api;
 pub mod codec;
 pub mod command;
 pub mod damage;
+pub mod events;
 pub mod excerpt;
 pub mod format;
 pub mod idempotency;

@@ -9,7 +9,7 @@ use crate::wire;
 /// Builds the layout of the configured files, with all columns resolved. If two sections have the
 /// same target, the first one wins.
 pub(crate) fn describe(files: &[AcctFile]) -> wire::Layout {
-    let mut layout = wire::Layout { files: Vec::new() };
+    let mut layout = wire::Layout { files: Vec::new(), event_stream: None };
     for file in files.iter().map(describe_file) {
         let taken = layout.files.iter().any(|f| f.path == file.path && f.command == file.command);
         if !taken {
@@ -19,6 +19,11 @@ pub(crate) fn describe(files: &[AcctFile]) -> wire::Layout {
     layout
 }
 
+/// The layout of the event stream, whose records are JSON whatever its section is called.
+pub(crate) fn describe_event_stream(section: &AcctFile) -> wire::AcctFile {
+    wire::AcctFile { path: "events.json".to_owned(), ..describe_file(section) }
+}
+
 /// Turns off the settings that a replica of storage format 1 would ignore. All replicas must write
 /// identical files.
 pub(crate) fn restrict_to_format_1(layout: &mut wire::Layout) {
@@ -26,6 +31,11 @@ pub(crate) fn restrict_to_format_1(layout: &mut wire::Layout) {
         tracing::warn!(
             "formulas in accounting files are not escaped: escape-formulas needs cluster level 2; \
              run mtactl cluster upgrade"
+        );
+    }
+    if layout.event_stream.take().is_some() {
+        tracing::warn!(
+            "no events are kept: event-stream needs cluster level 2; run mtactl cluster upgrade"
         );
     }
     for file in &mut layout.files {

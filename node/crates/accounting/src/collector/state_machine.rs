@@ -11,9 +11,11 @@ use convoy_state::machine::{
     Changes, CommandResult, CommittedEntry, Files, LiveBodies, MachineError, StateMachine, Table,
     View, no_bodies,
 };
+use convoy_state::model::OutboxPosition;
 use prost::Message as _;
 use tracing::error;
 
+use super::event_stream::EventStream;
 use super::status::{AppliedState, RetryUntilStopped, SharedState};
 use crate::files::disk::{Disk, SystemDisk};
 use crate::files::writer::{FileWriter, Job};
@@ -86,6 +88,7 @@ pub(crate) struct CollectorCore<D: Disk> {
     founding: Option<u64>,
     layout: Arc<wire::Layout>,
     marks: Marks,
+    events: EventStream,
     /// The command and row format of each configured pipe. `pipe_rows` buffers the rows for the
     /// pipes until the log entry has been written.
     pipes: Vec<(Vec<String>, Format)>,
@@ -100,6 +103,7 @@ impl<D: Disk> CollectorCore<D> {
             founding: None,
             layout: Arc::default(),
             marks: Marks::new(),
+            events: EventStream::default(),
             pipes: Vec::new(),
             pipe_rows: Vec::new(),
         }
@@ -113,6 +117,7 @@ impl<D: Disk> CollectorCore<D> {
         self.marks = read_marks(view)?;
         let layout = view.get(Table::State, LAYOUT_KEY)?.unwrap_or_default();
         self.set_layout(wire::Layout::decode(layout.as_slice()).map_err(decode_error)?);
+        self.events = EventStream::open(view, &self.layout)?;
         self.writer.open(self.founding, &self.layout, &self.marks)?;
         self.written();
         Ok(())
@@ -154,12 +159,17 @@ impl<D: Disk> CollectorCore<D> {
         if let Some(layout) = &layout {
             changes.put(Table::State, LAYOUT_KEY, &layout.encode_to_vec());
             self.set_layout(layout.clone());
+            self.events.set_layout(layout, changes);
         }
         self.writer.prepare_entry(&entry, founding, committed.index, &self.marks);
-        let mut rows = Vec::new();
+        let mut accepted = Vec::new();
         for batch in &entry.batches {
-            self.accept_batch(batch, &mut rows, changes);
+            self.accept_batch(batch, &mut accepted, changes);
         }
+        self.events.apply((founding, &entry), accepted.iter().map(|(_, _, row)| row), changes)?;
+        // Only the files can be ahead of the state, and they may differ in that between replicas.
+        accepted.retain(|(partition, at, row)| !self.writer.has_row(*partition, *at, row));
+        let rows: Vec<Record> = accepted.into_iter().map(|(_, _, row)| row).collect();
         self.writer.apply(&Job {
             index: committed.index,
             now: Timestamp(entry.now_ms),
@@ -183,7 +193,7 @@ impl<D: Disk> CollectorCore<D> {
     fn accept_batch(
         &mut self,
         batch: &wire::Batch,
-        rows: &mut Vec<Record>,
+        rows: &mut Vec<(GroupId, OutboxPosition, Record)>,
         changes: &mut dyn Changes,
     ) {
         let partition = wire::partition(batch.partition);
@@ -200,8 +210,7 @@ impl<D: Disk> CollectorCore<D> {
             mark = at;
             match codec::read_record(&row.record) {
                 Ok(record) if record.is_unlogged => {}
-                Ok(record) if self.writer.has_row(partition, at, &record) => {}
-                Ok(record) => rows.push(record),
+                Ok(record) => rows.push((partition, at, record)),
                 Err(error) => error!(
                     "cannot decode accounting row {partition}:{}.{}, skipping it: {error}",
                     at.index, at.n
@@ -234,6 +243,7 @@ impl<D: Disk> CollectorCore<D> {
             marks: self.marks.clone(),
             rotations: self.writer.rotations(),
             files: self.writer.file_stats(),
+            events_due: self.events.due(),
         });
         for (command, line) in self.pipe_rows.drain(..) {
             self.shared.pipes.feed(&command, line);

@@ -168,7 +168,8 @@ impl Collector {
         // configured.
         let new_layout = (state.founding.is_none() || *layout != *state.layout)
             .then(|| wire::Layout::clone(&layout));
-        let due = state.rotations.due(now, utc_offset_s);
+        let due =
+            state.rotations.due(now, utc_offset_s) || state.events_due.is_some_and(|at| at <= now);
         if gathered.is_empty() && new_layout.is_none() && !due {
             return;
         }

@@ -131,6 +131,10 @@ arguments! {
         .word(&r.pattern);
     admin::EnableSourceRequest: |r, w| w.word(&r.source).word(&r.pattern);
     admin::ScheduleRequest: |r, w| w.word(&r.pattern).flag("retry-recipients", r.retry_recipients);
+    admin::MessageContentRequest: |r, w| w
+        .word(&r.id)
+        .flag("headers", r.headers)
+        .flag("body", r.body);
     admin::TraceRequest: |r, w| w.word(&r.queue).flag("retry-recipients", r.retry_recipients);
     admin::ClearDnsCacheRequest: |r, w| w.word(&r.domain);
     admin::ForgetBrokenTlsRequest: |r, w| w.word(&r.host);

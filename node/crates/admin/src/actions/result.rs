@@ -67,6 +67,7 @@ summaries! {
         Some(Item::Done(r)) => except(format!("{} recipient(s) changed", r.recipients), &r.missing),
         Some(Item::Row(_) | Item::Examined(_)) | None => String::new(),
     };
+    Stream<admin::ContentPiece>: |_| "shown".to_owned();
     Stream<admin::TraceLine>: |_| "started".to_owned();
     admin::ClearDnsCacheReply: |r| except(DONE, &r.missing);
     admin::ForgetBrokenTlsReply: |r| except(format!("{} host(s)", r.forgotten), &r.missing);

@@ -56,6 +56,8 @@ const REQUIRED_ROLES: &[(&str, Role)] = &[
     ("Schedule", Role::Operator),
     // A trace reveals addresses and message content, and can make recipients due.
     ("Trace", Role::Operator),
+    ("MessageContent", Role::Operator),
+    ("Events", Role::Operator),
     ("ClearDnsCache", Role::Operator),
     ("ForgetBrokenTls", Role::Operator),
     ("ResetCounters", Role::Operator),

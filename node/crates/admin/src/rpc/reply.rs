@@ -23,7 +23,19 @@ where
     T: Send + 'static,
     F: Future<Output = Result<(), Status>> + Send + 'static,
 {
-    let (items, reply) = mpsc::channel(STREAM_BUFFER);
+    stream_with_buffer(STREAM_BUFFER, produce)
+}
+
+/// Like [`stream`], for large items of which only `buffer` may wait for the client.
+pub(crate) fn stream_with_buffer<T, F>(
+    buffer: usize,
+    produce: impl FnOnce(mpsc::Sender<Result<T, Status>>) -> F + Send + 'static,
+) -> Stream<T>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<(), Status>> + Send + 'static,
+{
+    let (items, reply) = mpsc::channel(buffer);
     tokio::spawn(async move {
         if let Err(status) = produce(items.clone()).await {
             let _gone = items.send(Err(status)).await;

@@ -9,6 +9,7 @@ mod domain;
 mod domain_keys;
 mod dummy_smtp;
 mod egress;
+mod event_stream;
 mod host_limits;
 mod included_headers;
 mod learning;
@@ -71,7 +72,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
     server.web.tls =
         listener::default_tls(&listeners, &global).map(|usual| web::tls(usual, &global));
     server.dummy_smtp = dummy_smtp::dummy_smtp(&global, &listeners, diagnostics);
-    let acct_files = acct_file::acct_files(root, diagnostics);
+    let (acct_files, event_stream) = acct_file::acct_files(root, diagnostics);
     let processors = processors::processors(root, &macros, diagnostics);
     let mut relay = relay(&global, &server.local_names, &macros, diagnostics);
     processors::allow_processor_recipients(&processors, &mut relay);
@@ -94,8 +95,8 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         address_lists: processors::named_lists(root, &macros, diagnostics),
         includes_headers: false,
         categories: categories(root),
-        headers: headers(&acct_files),
-        report_fields: report_fields(&acct_files),
+        headers: headers(acct_files.iter().chain(&event_stream)),
+        report_fields: report_fields(acct_files.iter().chain(&event_stream)),
     };
     let sealing_key_file = View::new(Scope::Global, vec![&global]).path("sealing-key-file");
     let mut config = Config {
@@ -113,6 +114,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         rollups: rollups::rollups(root, &macros, diagnostics),
         host_limits: host_limits::host_limits(&global, &macros, diagnostics),
         acct_files,
+        event_stream,
         processors,
         domain_keys: domain_keys::domain_keys(root, &global, &macros, diagnostics),
         signing_keys: HashMap::new(),
@@ -315,7 +317,7 @@ fn reply_patterns(
 
 /// The message headers that each type of accounting record needs: headers named as columns, headers
 /// mapped to fields, and headers included by `*`.
-fn headers(files: &[AcctFile]) -> HashMap<RecordType, Vec<String>> {
+fn headers<'a>(files: impl Iterator<Item = &'a AcctFile>) -> HashMap<RecordType, Vec<String>> {
     let mut headers: HashMap<RecordType, Vec<String>> = HashMap::new();
     let mut add = |kind, name: &str| {
         let list = headers.entry(kind).or_default();
@@ -346,8 +348,8 @@ fn headers(files: &[AcctFile]) -> HashMap<RecordType, Vec<String>> {
 }
 
 /// The fields of FBL (ARF) reports that accounting records need.
-fn report_fields(files: &[AcctFile]) -> Vec<String> {
-    let columns = files.iter().flat_map(|file| &file.records).flat_map(|columns| &columns.fields);
+fn report_fields<'a>(files: impl Iterator<Item = &'a AcctFile>) -> Vec<String> {
+    let columns = files.flat_map(|file| &file.records).flat_map(|columns| &columns.fields);
     let mut names: Vec<_> = columns
         .filter_map(|field| match field {
             FieldItem::Named(name) => name.strip_prefix("arf_").map(str::to_owned),

@@ -175,6 +175,10 @@ fn delete(_: &Fake, _: &admin::DeleteRequest) -> Stream<admin::DeleteProgress> {
     stream((1..=ROWS).map(report))
 }
 
+fn events(_: &Fake, _: &admin::EventsRequest) -> Stream<admin::EventPage> {
+    stream(std::iter::once(admin::EventPage::default()))
+}
+
 fn endless(fake: &Fake, _: &admin::DeleteRequest) -> Stream<admin::DeleteProgress> {
     let (sender, receiver) = mpsc::channel(1);
     fake.deletions.lock().unwrap().push(sender);
@@ -204,6 +208,7 @@ fake_queue! {
     list(ListRequest) -> Stream<admin::ListItem> = list;
     delete(DeleteRequest) -> Stream<admin::DeleteProgress> = delete;
     delete_with_dsn(DeleteRequest) -> Stream<admin::DeleteProgress> = endless;
+    events(EventsRequest) -> Stream<admin::EventPage> = events;
     pause(PauseRequest) -> admin::SwitchReply = empty;
     pauses(PausesRequest) -> admin::PausesReply = empty;
     actions(ActionsRequest) -> admin::ActionsReply = empty;

@@ -52,7 +52,8 @@ operator | Admin.pause_tenant | name: "a" | POST /tenants/a/delivery/pause
 operator | Admin.resume_tenant | name: "a" | POST /tenants/a/delivery/resume
 operator | Admin.pause | Job, name: "j", reason: "r", duration_ms: 2000 | POST /pauses {"kind":"job","name":"j","reason":"r","duration_seconds":2}
 monitor | Admin.pauses | PausesRequest | GET /pauses
-operator | Admin.actions | Suppressions, max_items: 5, before: 9, since_ms: 1000 | GET /actions?suppressions=true&page_size=5&before=9&since=1970-01-01T00:00:01Z
+operator | Admin.actions | Suppressions, max_items: 5, before: 9, since_ms: 1000, author: "a" | GET /actions?suppressions=true&page_size=5&before=9&since=1970-01-01T00:00:01Z&author=a
+operator | Admin.events | after: "end", page_size: 5, wait_ms: 2000, follow: false | GET /events?after=end&page_size=5&wait_seconds=2
 operator | Admin.disable_source | reenable_after_ms: 2000 | POST /sources/disable {"source":"::1","pattern":"d","reenable_after_seconds":2}
 operator | Admin.enable_source | source: "::1" | POST /sources/enable {"source":"::1","pattern":"d"}
 monitor | Admin.disabled_sources | pattern: "d" | GET /sources/disabled?pattern=d

@@ -6,10 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
+use convoy_proto::admin::EventPage;
 use convoy_proto::objects::TenantUsage;
 use futures_util::future::BoxFuture;
 
 use super::ReportError;
+use crate::events::{NoEvents, Start};
 use crate::meta::pause::{PauseChange, PauseOutcome};
 use crate::model::{Oldest, Operation, PauseRules, QueueStats, Stored};
 use crate::partition::audit::PartitionAudit;
@@ -59,6 +61,12 @@ pub trait Inspect: Send + Sync + 'static {
 
     /// Executes an operator command. Resolves at commit with the number of recipients changed.
     fn operate(&self, operation: Operation) -> BoxFuture<'_, Result<u64, ReportError>>;
+
+    /// Reads up to `limit` events from this node's replica of the accounting group. The default
+    /// implementation has no event stream.
+    fn events(&self, _start: Start, _limit: usize) -> BoxFuture<'_, Result<EventPage, NoEvents>> {
+        Box::pin(std::future::ready(Err(NoEvents::NotStarted)))
+    }
 
     /// The current pause rules.
     fn switches(&self) -> PauseRules;

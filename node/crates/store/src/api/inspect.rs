@@ -7,10 +7,12 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
+use convoy_proto::admin::EventPage;
 use convoy_proto::objects::TenantUsage;
 use convoy_state::api::{DeliverySource, Inspect, Located, ReportError};
 use convoy_state::codec::entry_size::{ITEM_OVERHEAD_BYTES, record_bytes, runs};
 use convoy_state::command::Draft;
+use convoy_state::events::{self, NoEvents, Start};
 use convoy_state::machine::CommandResult;
 use convoy_state::meta::pause::{PauseChange, PauseOutcome};
 use convoy_state::model::{Oldest, Operation, PauseRules, QueueStats, Stored, Target};
@@ -136,6 +138,13 @@ impl Inspect for Queue {
             }
             Ok(changed)
         })
+    }
+
+    fn events(&self, start: Start, limit: usize) -> BoxFuture<'_, Result<EventPage, NoEvents>> {
+        let page = self.read(GroupId::ACCOUNTING, move |state| {
+            events::read(state.view(), start, limit).map(Some)
+        });
+        Box::pin(async move { page.await.unwrap_or(Err(NoEvents::NotStarted)) })
     }
 
     fn switches(&self) -> PauseRules {

@@ -66,6 +66,7 @@ fn log() -> Vec<wire::Entry> {
             file("slow.csv", "d", 10_000, ""),
             wire::AcctFile { post_interval_s: Some(60), ..file("hook.csv", "d,b", 100, "") },
         ],
+        event_stream: None,
     };
     (0..ALL as u64)
         .map(|n| {
@@ -416,6 +417,7 @@ async fn snapshot_transfers_the_files_to_another_store_while_rows_are_written() 
             file("logs/all.csv", "d,b", 1 << 30, "done"),
             file("slow.csv", "d", 10_000_000, ""),
         ],
+        event_stream: None,
     };
     log[0].layout = Some(layout);
     // Make the file larger than one chunk.
@@ -456,7 +458,8 @@ async fn files_are_synced_before_the_state_is_written() {
     let directory = tempfile::tempdir().unwrap();
     let (store, _foundation) = store(directory.path());
     let mut log = log();
-    let layout = wire::Layout { files: vec![file("slow.csv", "d", 10_000_000, "")] };
+    let layout =
+        wire::Layout { files: vec![file("slow.csv", "d", 10_000_000, "")], event_stream: None };
     log[0].layout = Some(layout);
     let settled = || {
         let slots = checkpoint::CheckpointSlots::load(&SystemDisk, directory.path().join("state"));

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use convoy_message::RecordType;
 
-use super::{Checked, Diagnostics, Scope, Setting, Settings, View, merged, privacy, view, webhook};
+use super::{
+    Checked, Diagnostics, Scope, Setting, Settings, View, event_stream, merged, privacy, view,
+    webhook,
+};
 use crate::diagnostic::{Diagnostic, did_you_mean};
 use crate::schema::record_fields::{self, FieldName};
 use crate::schema::table;
@@ -17,9 +20,12 @@ use crate::syntax::value::Value;
 /// The lowest allowed value of `max-size`.
 const MIN_MAX_SIZE_BYTES: u64 = 1 << 20;
 
-/// All accounting files, in file order.
-pub(super) fn acct_files(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<AcctFile> {
-    let mut files = Vec::new();
+/// All accounting files, in file order, and the event stream.
+pub(super) fn acct_files(
+    root: &Checked,
+    diagnostics: &mut Diagnostics,
+) -> (Vec<AcctFile>, Option<AcctFile>) {
+    let (mut files, mut stream) = (Vec::new(), None);
     for (section, settings) in merged(root, Scope::AcctFile) {
         let Some(target) = diagnostics.keep(target(section)) else { continue };
         let own = view(Scope::AcctFile, &settings);
@@ -27,7 +33,7 @@ pub(super) fn acct_files(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<A
         warn_without_move_to(&own, diagnostics);
         let records = columns(&settings, &own, diagnostics);
         let escapes_formulas = escapes_formulas(&own, &target, webhook.is_some(), diagnostics);
-        files.push(AcctFile {
+        let file = AcctFile {
             target,
             header_maps: header_maps(&settings, &records, diagnostics),
             records,
@@ -49,9 +55,15 @@ pub(super) fn acct_files(root: &Checked, diagnostics: &mut Diagnostics) -> Vec<A
             privacy: privacy::privacy(&own, diagnostics),
             counts_moved: own.flag("count-moved-records"),
             escapes_formulas,
-        });
+        };
+        if own.flag("event-stream") {
+            event_stream::check(&own, &file, stream.is_some(), diagnostics);
+            stream = Some(file);
+        } else {
+            files.push(file);
+        }
     }
-    files
+    (files, stream)
 }
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -132,6 +144,7 @@ fn columns(
 ) -> Vec<RecordColumns> {
     let default = [RecordType::Delivery, RecordType::Bounce];
     let kinds: &[RecordType] = match own.value("records") {
+        _ if own.flag("event-stream") && own.last("records").is_none() => &RecordType::ALL,
         Some(Value::Records(kinds)) => kinds,
         _ => &default,
     };

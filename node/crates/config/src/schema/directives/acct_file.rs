@@ -123,6 +123,17 @@ pub(super) const TABLE: &[Directive] = &[
              ordinary mail addresses are not changed. The default is yes for files, and no for \
              pipes and webhooks. Requires cluster format version (level) 2.",
         ),
+    Directive::new("event-stream", ACCT_FILE, BOOLEAN)
+        .default("no")
+        .since("convoy 0.2")
+        .example("event-stream yes")
+        .doc(
+            "Keep this section's records in the replicated event stream, which mtactl events \
+             reads, instead of writing a file. The section then has all record types by default. \
+             max-size limits the size of the whole stream, and delete-after the age of its \
+             records. Only one section can have this directive. Requires cluster format version \
+             (level) 2.",
+        ),
     Directive::new("count-moved-records", ACCT_FILE, BOOLEAN)
         .default("no")
         .since("5.0")
