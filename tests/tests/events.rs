@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use convoy_tests::client::submit;
 use convoy_tests::cluster::{Cluster, ClusterSpec};
-use convoy_tests::node::{Node, eventually, program};
+use convoy_tests::node::{Node, base_config, eventually, program};
 use convoy_tests::programs::{free_port, run};
 use convoy_tests::sink::{Behaviour, Sink, Tls};
 use serde_json::Value;
@@ -87,6 +87,29 @@ async fn a_reader_gets_every_record_once_while_the_collector_is_killed() -> Resu
         eventually("the same events on each node", rest).await?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn turning_the_stream_off_invalidates_its_positions() -> Result<()> {
+    let (directory, sink) = (TempDir::new()?, Sink::start(Behaviour::new(Tls::NotOffered)).await?);
+    let on = format!("smtp-listener 127.0.0.1:0\n{}", config(&sink, " records d\n"));
+    let node = Node::start(directory.path(), &on).await?;
+    node.submit("ann@a.test", "").await?;
+    let first = async || parse(&node.mtactl(&["events"]).await.ok()?).ok()?.pop();
+    let first = eventually("the first event", first).await?;
+    let reload = async |config: &str| {
+        std::fs::write(directory.path().join("config"), base_config(directory.path()) + config)?;
+        node.mtactl(&["reload"]).await
+    };
+    reload(&on.replace("event-stream yes", "").replace("file events", "file acct.csv")).await?;
+    node.submit("bob@a.test", "").await?;
+    node.row("d", "bob@a.test").await?;
+    let off = node.mtactl(&["events"]).await;
+    ensure!(off.is_err_and(|error| error.to_string().contains("event-stream yes")));
+    reload(&on).await?;
+    let missed = node.mtactl(&["events", "--after", text(&first["position"])]).await;
+    ensure!(missed.is_err_and(|error| error.to_string().contains("no longer stored")));
+    node.stop().await
 }
 
 #[tokio::test(flavor = "multi_thread")]

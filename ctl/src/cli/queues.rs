@@ -25,7 +25,7 @@ const PAUSE_EXAMPLES: &str = "Examples:
   mtactl pause queue '*/customer1' --for 2h --reason 'listed at a blocklist'
 
 Mail is still accepted and queued. Matching queues that are created later are paused too. If a
-domain shares its queue with others, only its own mail is paused. To end the pause, run
+domain's mail waits in a queue of another name, only that mail is paused. To end the pause, run
 `mtactl resume queue` with the same pattern or a wider one.";
 
 const PAUSE_JOB_EXAMPLES: &str = "Examples:

@@ -380,7 +380,11 @@ async fn supervise(
                 unsent.wakes = wakes.into();
             }
             changed = pause_rules.changed() => match changed {
-                Ok(()) => unsent.settings_changed = true,
+                Ok(()) => {
+                    // Earlier scans may have skipped mail that is no longer paused.
+                    shared.schedule.no_source.reset_scans();
+                    unsent.settings_changed = true;
+                }
                 Err(_) => return,
             },
             // Never fails: the sender lives as long as the shared context.

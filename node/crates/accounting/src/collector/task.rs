@@ -158,10 +158,14 @@ impl Collector {
             gathered.reject();
             return;
         }
-        let layout = (self.layouts)();
+        let mut layout = (self.layouts)();
         self.shared.pipes.set(&layout);
         self.webhooks.set(&layout);
         let state = self.shared.applied_state();
+        // An outdated configuration must not turn the event stream off, which would delete it.
+        if state.layout.event_stream.is_some() && !self.propose.has_active_configuration() {
+            Arc::make_mut(&mut layout).event_stream.clone_from(&state.layout.event_stream);
+        }
         let now = Timestamp::now();
         let utc_offset_s = now.local().offset().seconds();
         // The very first entry assigns the log's ID, so it is proposed even if no file is

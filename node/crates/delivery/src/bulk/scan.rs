@@ -29,6 +29,8 @@ use crate::store::QueueStore;
 use crate::store::commit::{commit_reports, commit_results};
 
 const PAGE_ROWS: usize = 512;
+/// The size to which a page grows while paused rows with one due time fill it.
+const MAX_PAGE_ROWS: usize = 1 << 17;
 /// How many messages are processed concurrently.
 const CONCURRENCY: usize = 16;
 /// For each unexpired row that a sweep skips, the next expiry sweep is delayed by this much, which
@@ -71,6 +73,8 @@ pub(crate) struct SweepResult {
 /// What the sweep did with one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MessageResult {
+    /// All its recipients belong to paused domains.
+    Paused,
     Done,
     /// The message is too recent to bounce. The value is the index of its Raft log entry.
     Young(u64),
@@ -143,11 +147,11 @@ impl Sweep {
 
     async fn group(&self, group: GroupId, term: u64, swept: &mut SweepResult) {
         let now = if self.all { Timestamp(u64::MAX) } else { Timestamp::now() };
-        let (mut from, mut young_from) = (Timestamp(0), u64::MAX);
+        let (mut from, mut young_from, mut limit) = (Timestamp(0), u64::MAX, PAGE_ROWS);
         loop {
-            let due = self.store.source.due(group, self.queue.clone(), from, now, PAGE_ROWS).await;
+            let due = self.store.source.due(group, self.queue.clone(), from, now, limit).await;
             let Some(last) = due.last().cloned() else { return };
-            let full = due.len() >= PAGE_ROWS;
+            let full = due.len() >= limit;
             let passed = due.iter().filter(|row| row.locator.index >= young_from);
             swept.pause += passed.map(|_| PAUSE_PER_ROW).sum::<Duration>();
             let page_results = self.page(term, due, young_from).await;
@@ -155,8 +159,11 @@ impl Sweep {
                 page_results.iter().filter(|result| **result == MessageResult::Done).count();
             let young = page_results.iter().filter_map(|result| match result {
                 MessageResult::Young(index) => Some(*index),
-                MessageResult::Done | MessageResult::Skipped => None,
+                MessageResult::Done | MessageResult::Skipped | MessageResult::Paused => None,
             });
+            let paused = page_results.iter().filter(|result| **result == MessageResult::Paused);
+            let paused = u32::try_from(paused.count()).unwrap_or(u32::MAX);
+            swept.pause += PAUSE_PER_MESSAGE * paused;
             swept.pause += young.clone().map(|_| PAUSE_PER_MESSAGE).sum::<Duration>();
             let before = young_from;
             young_from = young.fold(before, u64::min);
@@ -166,6 +173,11 @@ impl Sweep {
             }
             if young_from < before && self.is_all_young(group).await {
                 return;
+            }
+            // Paused rows stay in the queue, and must not hide others with the same due time.
+            if paused > 0 && last.at == from && limit < MAX_PAGE_ROWS {
+                limit *= 2;
+                continue;
             }
             // Processed rows have left the queue, so the next page can start at the last row's due
             // time. If no row was processed and that would not advance the scan, step past this due
@@ -199,34 +211,37 @@ impl Sweep {
         }
     }
 
+    /// The result for a message that an expiry sweep must leave in the queue.
+    fn unexpired(&self, stored: &Excerpt, now: Timestamp) -> Option<MessageResult> {
+        let SweepAction::Bounce { after, .. } = self.action else { return None };
+        if schedule_ended(stored, now) {
+            return None;
+        }
+        if stored.envelope.received_at + after > now {
+            return Some(MessageResult::Young(stored.locator.index));
+        }
+        // A scheduled message expires when its schedule ends, not by age. It is not reported as
+        // `Young`, because the messages after it may have expired even though it has not.
+        (!after.is_zero() && stored.envelope.schedule.is_some()).then_some(MessageResult::Skipped)
+    }
+
     async fn message(&self, term: u64, first: Due, recipients: Vec<u16>) -> MessageResult {
         let Some(claim) = self.store.claims.take(first.locator, recipients) else {
             return MessageResult::Skipped;
         };
         let stored = self.store.source.excerpt(first.locator, &claim.recipients).await;
         let Some(mut stored) = stored else { return MessageResult::Skipped };
-        drop_paused_domains(&mut stored, &PauseMatcher::new(&self.store.pause_rules.borrow()));
-        if stored.waiting.is_empty() {
-            return MessageResult::Skipped;
-        }
         let now = Timestamp::now();
+        if let Some(result) = self.unexpired(&stored, now) {
+            return result;
+        }
+        let held = PauseMatcher::new(&self.store.pause_rules.borrow());
+        if drop_paused_domains(&mut stored, &held) && stored.waiting.is_empty() {
+            return MessageResult::Paused;
+        }
         let open = || stored.waiting.iter();
         let away = |one: &OpenRecipient| home_elsewhere(&self.config, &self.queue, &stored, one);
         let reports = match &self.action {
-            SweepAction::Bounce { after, .. }
-                if !schedule_ended(&stored, now) && stored.envelope.received_at + *after > now =>
-            {
-                return MessageResult::Young(first.locator.index);
-            }
-            // A scheduled message expires when its schedule ends, not by age. It is not reported as
-            // `Young`, because the messages after it may have expired even though it has not.
-            SweepAction::Bounce { after, .. }
-                if !after.is_zero()
-                    && stored.envelope.schedule.is_some()
-                    && !schedule_ended(&stored, now) =>
-            {
-                return MessageResult::Skipped;
-            }
             SweepAction::Bounce { outcome, .. }
                 if is_about_domain(outcome) && open().any(|one| away(one).is_some()) =>
             {
@@ -301,12 +316,14 @@ impl Sweep {
     }
 }
 
-/// Leaves out the recipients of paused domains. Like the mail of a paused queue, they are neither
-/// bounced nor moved.
-pub(super) fn drop_paused_domains(stored: &mut Excerpt, held: &PauseMatcher) {
-    let mut waiting = std::mem::take(&mut stored.waiting);
-    waiting.retain(|one| held.recipient_paused_by(stored.recipient(one.recipient)).is_none());
-    stored.waiting = waiting;
+/// Leaves out the recipients of paused domains, and returns whether there were any. Like the mail
+/// of a paused queue, they are neither bounced nor moved.
+pub(super) fn drop_paused_domains(stored: &mut Excerpt, held: &PauseMatcher) -> bool {
+    let (paused, free): (Vec<_>, _) = std::mem::take(&mut stored.waiting)
+        .into_iter()
+        .partition(|one| held.recipient_paused_by(stored.recipient(one.recipient)).is_some());
+    stored.waiting = free;
+    !paused.is_empty()
 }
 
 /// Whether the message has a schedule that has ended.

@@ -75,7 +75,8 @@ impl DueQueues {
     pub(crate) fn retry_now(&mut self, queue: &QueueName, groups: &[GroupId]) {
         if self.queues.contains_key(queue) {
             self.change(queue, |rest| {
-                rest.not_before = Timestamp(0);
+                // Reading from the beginning finds paused mail again, if there still is any.
+                (rest.not_before, rest.has_paused) = (Timestamp(0), false);
                 for group in groups {
                     rest.due.insert(*group, Timestamp(0));
                 }

@@ -8,6 +8,7 @@ use actix::prelude::SendError;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::{Config, DomainSettings};
+use convoy_message::Envelope;
 use convoy_message::{Outcome, RequireTls};
 use convoy_state::meta::queue_pattern::PauseMatcher;
 use tokio::sync::{mpsc, watch};
@@ -124,6 +125,12 @@ impl SessionContext {
     /// entered back-off mode.
     pub(super) fn must_wind_down(&self) -> bool {
         self.entered_backoff() || self.is_paused()
+    }
+
+    /// Whether a pause holds any of the recipients in `envelope`.
+    pub(super) fn is_held(&self, envelope: &Envelope) -> bool {
+        let held = PauseMatcher::new(&self.shared.store.pause_rules.borrow());
+        envelope.recipients.iter().any(|recipient| held.holds_recipient(envelope, recipient))
     }
 
     pub(super) fn is_paused(&self) -> bool {

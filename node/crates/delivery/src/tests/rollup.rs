@@ -187,6 +187,29 @@ async fn a_paused_domain_waits_in_its_rollup_without_using_up_the_rate() {
 }
 
 #[actix_rt::test]
+async fn a_reroute_leaves_a_paused_domain_and_moves_the_mail_behind_it() {
+    let sink = Sink::start(Behaviour::default()).await;
+    let site = Harness::start(&sink, FakePolicies::default(), "");
+    let pause = |pattern: &str| {
+        let paused_queues = vec![pattern.to_owned()];
+        site.queue.pause_rules.send_replace(PauseRules { paused_queues, ..PauseRules::default() });
+    };
+    pause("big.rollup/*");
+    // More paused recipients with one due time than a sweep reads at first.
+    let many: Vec<String> = (0..600).map(|n| format!("u{n}@a.test")).collect();
+    let all: Vec<&str> = many.iter().map(String::as_str).chain(["free@b.test"]).collect();
+    site.queue.submit(to(&all));
+    site.queue.until(|state| (moved(state) == all.len()).then_some(())).await;
+    let rerouted = "</domain>\n<domain big.rollup>\n reroute-to-virtual-mta v";
+    site.config.store(Arc::new(configuration(&sink, rerouted)));
+    site.delivery.config_changed();
+    pause("a.test/{default}");
+    assert_eq!(site.row("free@b.test").await.queue, "big.rollup/v");
+    // The free recipient has moved to its own queue of that virtual MTA, and then to the rollup.
+    assert_eq!(site.queue.until(|state| Some(moved(state))).await, all.len() + 2);
+}
+
+#[actix_rt::test]
 async fn mail_deferred_by_a_skipped_host_records_the_reply_of_that_host() {
     let rcpt = vec![("u@c.test", "550 5.7.1 you are blocked")];
     let sink = Sink::start(Behaviour { rcpt, ..Behaviour::default() }).await;

@@ -41,6 +41,11 @@ pub trait Propose: Send + Sync + 'static {
     /// Proposes an entry; resolves with its index when it is committed and applied on this node.
     fn propose(&self, group: GroupId, payload: Bytes) -> BoxFuture<'_, Result<u64, ReportError>>;
 
+    /// Whether this node uses the active version of the shared configuration, if there is one.
+    fn has_active_configuration(&self) -> bool {
+        true
+    }
+
     /// The storage format in which entries are written, and which every replica can read.
     fn format(&self) -> u32 {
         crate::format::OLDEST_FORMAT

@@ -314,6 +314,12 @@ impl Outbox for Queue {
 }
 
 impl Propose for Queue {
+    fn has_active_configuration(&self) -> bool {
+        let cluster = self.meta.cluster.borrow();
+        let versions = cluster.configuration.as_ref().zip(cluster.members.get(&self.node));
+        versions.is_none_or(|(active, own)| own.configuration_version >= active.version)
+    }
+
     fn format(&self) -> u32 {
         Self::format(self)
     }

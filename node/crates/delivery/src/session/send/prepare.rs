@@ -12,7 +12,6 @@ use convoy_message::{BodyType, RequireTls};
 use convoy_smtp::client::{Rcpt, Transaction};
 use convoy_state::activity::EventKind;
 use convoy_state::excerpt::Excerpt;
-use convoy_state::meta::queue_pattern::PauseMatcher;
 use convoy_state::model::{BodyFault, OpenRecipient};
 use convoy_tls::policy::PolicyInput;
 
@@ -202,9 +201,7 @@ fn select(
     mut stored: Excerpt,
     body: Bytes,
 ) -> Result<LoadedBatch, BatchEnd> {
-    let held = PauseMatcher::new(&session.shared.store.pause_rules.borrow());
-    let is_paused = |recipient| held.holds_recipient(&stored.envelope, recipient);
-    if stored.envelope.recipients.iter().any(is_paused) {
+    if session.is_held(&stored.envelope) {
         return Err(BatchEnd::Paused);
     }
     let wanted = |waiting: &OpenRecipient| {

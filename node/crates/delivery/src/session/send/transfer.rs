@@ -150,6 +150,10 @@ async fn start(
         }
     };
     if !prepared.has_begun {
+        // A pause may have been set while the message waited for its turn or for a connection.
+        if session.is_held(&prepared.loaded.stored.envelope) {
+            return Err(TransferResult { result: BatchEnd::Paused, after: NextStep::Ready });
+        }
         link.driver.client.send(monotonic(), transaction(&prepared.loaded));
     }
     Ok(prepared)
