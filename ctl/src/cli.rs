@@ -176,13 +176,13 @@ pub(crate) enum Command {
     /// Move queued mail to another virtual MTA
     #[command(after_help = recipients::REROUTE_EXAMPLES)]
     Reroute(Reroute),
-    /// Pause delivery for a queue or a job
+    /// Pause delivery for queues, jobs or a tenant
     #[command(subcommand, infer_subcommands = true)]
     #[command(
         after_help = "Examples:\n  mtactl pause queue 'yahoo.com/*'\n  mtactl pause job spring"
     )]
     Pause(Pause),
-    /// Resume delivery for a paused queue or job
+    /// Resume delivery for paused queues, jobs or a tenant
     #[command(subcommand, infer_subcommands = true)]
     #[command(
         after_help = "Examples:\n  mtactl resume queue 'yahoo.com/*'\n  mtactl resume job spring"

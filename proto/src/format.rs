@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::admin::{DamagedFile, DeleteProgress, SwitchReply};
+use crate::idn::to_ascii;
 use crate::objects::{Pause, PauseTarget};
 
 /// Replaces control characters with `?`, because text from a remote host must not control the
@@ -78,11 +79,29 @@ pub fn caveats(reply: &SwitchReply) -> Vec<String> {
 pub fn shared_queue<'a>(pattern: &str, shown: impl IntoIterator<Item = &'a str>) -> Option<String> {
     let domain_of = |name: &'a str| name.split('/').next().unwrap_or_default();
     let asked = pattern.split('/').next().filter(|it| !it.is_empty() && !it.contains('*'))?;
-    let own = crate::idn::to_ascii(asked);
+    let own = to_ascii(asked);
     let shared = shown.into_iter().map(domain_of).find(|it| !it.eq_ignore_ascii_case(&own))?;
     Some(plain(&format!(
         "Mail for {asked} is in {shared}, whose figures include the other domains there."
     )))
+}
+
+/// Whether a queue pattern names one mail domain, and the address `rcpt` has another.
+#[must_use]
+pub fn is_of_other_domain(pattern: &str, rcpt: &str) -> bool {
+    let asked = pattern.split('/').next().unwrap_or_default();
+    let domain = rcpt.rsplit('@').next().unwrap_or_default();
+    let is_domain = !asked.is_empty() && !asked.contains(['*', '{']) && !asked.ends_with(".rollup");
+    is_domain && !to_ascii(asked).eq_ignore_ascii_case(&to_ascii(domain))
+}
+
+/// Warns that a selection includes recipients for which [`is_of_other_domain`] is true.
+#[must_use]
+pub fn other_domains(recipients: u64) -> String {
+    format!(
+        "{recipients} recipient(s) belong to other domains that share this queue; mtactl's --rcpt \
+         selects one domain."
+    )
 }
 
 /// Describes a damaged file in one sentence.

@@ -139,6 +139,8 @@ async fn events_are_redacted_served_over_http_and_expire() -> Result<()> {
     let is_gone = async || node.mtactl(&["events"]).await.ok().filter(String::is_empty);
     eventually("the event to expire", is_gone).await?;
     assert_eq!(get(&query).await?["error"]["code"], "events_missed");
+    let beyond = format!("after={}999&wait_seconds=20", text(&start["position"]));
+    assert_eq!(get(&beyond).await?["error"]["code"], "events_missed");
     let missed = node.mtactl(&["events", "--after", text(&start["position"])]).await;
     ensure!(missed.is_err_and(|error| error.to_string().contains("no longer stored")));
     node.stop().await

@@ -22,6 +22,7 @@ fn config(sink: &Sink) -> String {
          <smtp-pattern-list busy>\n reply /slow down/ mode=backoff\n</smtp-pattern-list>\n\
          <domain a.test>\n queue-to big.rollup\n</domain>\n\
          <domain b.test>\n queue-to big.rollup\n</domain>\n\
+         <domain d.test>\n queue-to c.test\n</domain>\n\
          <domain *>\n smtp-hosts [127.0.0.1]:{}\n smtp-pattern-list busy\n retry-after 1h\n\
          </domain>\n",
         sink.address.port()
@@ -83,6 +84,7 @@ async fn a_domain_means_its_mail_in_a_shared_queue() -> Result<()> {
     let note = format!("queue a.test/* was paused by {} at ", user().await?);
     ensure!(why.contains(&note) && why.contains(": blocked\n"), "{why}");
     ensure!(why.contains("mtactl resume queue 'a.test/*'"), "{why}");
+    ensure!(node.mtactl(&["why", "big.rollup"]).await?.contains(&note));
     for command in [["show", "queues", "a.test/*"], ["show", "domains", "a.test"]] {
         let shown = node.mtactl(&command).await?;
         ensure!(shown.contains("Mail for a.test is in big.rollup,"), "{shown}");
@@ -109,10 +111,24 @@ async fn a_domain_means_its_mail_in_a_shared_queue() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_warns_if_the_domain_is_the_name_of_a_shared_queue() -> Result<()> {
+    let (_directory, _sink, node) = start().await?;
+    node.mtactl(&["pause", "queue", "*/*"]).await?;
+    submit(node.listeners[0], &["u@C.test", "u@d.test", "u@a.test"], "Subject: x\n\nhello").await?;
+    for (pattern, warns) in [("c.test/*", true), ("d.test/*", false), ("big.rollup/*", false)] {
+        let said = node.mtactl(&["delete", "--queue", pattern, "--dry-run"]).await?;
+        assert_eq!(said.contains("1 recipient(s) belong to other domains"), warns, "{said}");
+    }
+    node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_timed_pause_ends_by_itself_also_after_a_restart() -> Result<()> {
     let (directory, _sink, node) = start().await?;
     node.mtactl(&["tenant", "create", "acme"]).await?;
-    node.mtactl(&["pause", "job", "spring", "--reason", "wrong link"]).await?;
+    // Pausing again removes the end, and keeps the reason.
+    node.mtactl(&["pause", "job", "spring", "--reason", "wrong link", "--for", "4s"]).await?;
+    node.mtactl(&["pause", "job", "spring"]).await?;
     let began = Instant::now();
     node.mtactl(&["pause", "queue", "x.test/*", "--for", "5s"]).await?;
     node.mtactl(&["pause", "tenant", "acme", "--for", "5s"]).await?;

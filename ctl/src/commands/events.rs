@@ -3,9 +3,11 @@
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use convoy_proto::admin::{AcctEvent, EventsRequest};
+use tonic::{Code, Status};
 
 use crate::client::Client;
 use crate::commands::{CommandStatus, truncated_reply};
+use crate::error::Error;
 use crate::output::Output;
 
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -33,15 +35,31 @@ pub(crate) struct Events {
 }
 
 pub(crate) async fn events(mut client: Client, output: &Output, options: Events) -> CommandStatus {
-    let after = options.after.unwrap_or_default();
-    let request = EventsRequest { after, page_size: PAGE_SIZE, wait_ms: 0, follow: true };
+    let mut after = options.after.unwrap_or_default();
+    let request =
+        EventsRequest { after: after.clone(), page_size: PAGE_SIZE, wait_ms: 0, follow: true };
     let mut pages = client.events(request).await?.into_inner();
     loop {
-        let page = pages.message().await?.ok_or_else(truncated_reply)?;
+        let page = pages.message().await.map_err(|status| interrupted(status, &after))?;
+        let page = page.ok_or_else(truncated_reply)?;
         output.raw(&page.events.iter().map(line).collect::<String>())?;
         if !page.more && !options.follow {
             return Ok(());
         }
+        after = page.position;
+    }
+}
+
+/// Says how to continue, if the node or the collector has gone away.
+fn interrupted(status: Status, after: &str) -> Error {
+    let reason = match status.code() {
+        Code::Unavailable => status.message(),
+        Code::Unknown | Code::Internal | Code::Cancelled => "the connection to mtad broke",
+        _ => return status.into(),
+    };
+    match after {
+        "" => Error::Local(reason.to_owned()),
+        _ => Error::Local(format!("{reason}: continue at any node with --after {after}")),
     }
 }
 

@@ -87,8 +87,9 @@ fn print_tenant_resumed(output: &Output, reply: &SwitchReply) -> CommandStatus {
     let Some(name) = reply.still_held_by.first() else {
         return print_result(output, reply, "Tenant resumed.", "tenant resume");
     };
+    let state = if reply.changed { "no longer" } else { "not" };
     let message = format!(
-        "The tenant is not paused, but its mail waits because it is suspended: mtactl tenant \
+        "The tenant is {state} paused, but its mail waits because it is suspended: mtactl tenant \
          resume {name}"
     );
     let answer = CommandOutput { text: String::new(), ..render(reply, &message, "") };

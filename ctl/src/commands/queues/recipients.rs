@@ -8,7 +8,7 @@ use convoy_proto::admin::list_item::Item;
 use convoy_proto::admin::{
     DeleteProgress, DeleteRequest, Filter as Conditions, ListAction, ListDone, ListRequest, ListRow,
 };
-use convoy_proto::format::deletion;
+use convoy_proto::format::{deletion, is_of_other_domain, other_domains};
 use convoy_proto::powermta::tables;
 use convoy_proto::tree;
 use serde_json::json;
@@ -340,14 +340,23 @@ fn deleted(done: &DeleteProgress, with_dsn: bool) -> CommandOutput {
 /// Counts the recipients that `delete` would remove. It sends a `list` request, so that no node can
 /// mistake it for a real deletion.
 async fn would_delete(mut client: Client, output: &Output, filter: Conditions) -> CommandStatus {
-    let action = ListAction::Show.into();
+    let (action, pattern, mut others) = (ListAction::Show.into(), filter.queue.clone(), 0);
     let request = ListRequest { action, filter: Some(filter), ..ListRequest::default() };
     let mut items = client.list(request).await?.into_inner();
     let mut queues: HashMap<String, u64> = HashMap::new();
     loop {
         match items.message().await?.and_then(|item| item.item) {
-            Some(Item::Row(row)) => *queues.entry(row.queue).or_default() += 1,
-            Some(Item::Done(done)) => return Ok(output.answer(&render_dry_run(queues, &done))?),
+            Some(Item::Row(row)) => {
+                others += u64::from(is_of_other_domain(&pattern, &row.rcpt));
+                *queues.entry(row.queue).or_default() += 1;
+            }
+            Some(Item::Done(done)) => {
+                let mut answer = render_dry_run(queues, &done);
+                if others > 0 {
+                    answer.text += &format!("{}\n", other_domains(others));
+                }
+                return Ok(output.answer(&answer)?);
+            }
             Some(Item::Examined(_)) => {}
             None => return Err(truncated_reply()),
         }

@@ -22,6 +22,8 @@ const MAX_WAIT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a reader that follows the stream waits for a collector before the call fails.
 const FAILOVER_WAIT: Duration = Duration::from_secs(30);
+/// A leader that has heard from a majority within this time cannot have been replaced yet.
+const RECENT_CONTACT: Duration = Duration::from_millis(300);
 
 /// Streams one page or, with `follow`, all pages until the client disconnects.
 pub(crate) fn events(
@@ -121,10 +123,22 @@ async fn read(ports: &Ports, scope: Scope, request: &EventsRequest) -> Result<Ev
         return read_there(ports, collector, request).await;
     }
     let start = request.after.parse().map_err(refused)?;
+    let has_all = has_all_events(ports);
     ports.queue.events(start, request.page_size as usize).await.map_err(|reason| match reason {
-        // A new collector may still be applying the last entries.
+        NoEvents::Ahead(_) if has_all => Status::out_of_range(reason.to_string()),
         NoEvents::NotStarted | NoEvents::Ahead(_) => Status::unavailable(reason.to_string()),
         NoEvents::Removed(_) | NoEvents::Foreign(_) => Status::out_of_range(reason.to_string()),
+    })
+}
+
+/// Whether this node is the collector and has applied its whole log. Any other replica may lack
+/// events that a reader has already seen.
+fn has_all_events(ports: &Ports) -> bool {
+    let me = ports.meta.me();
+    ports.cluster.groups().iter().any(|group| {
+        (group.group, group.leader) == (GroupId::ACCOUNTING, Some(me))
+            && group.applied >= group.last
+            && group.is_at_work(me, RECENT_CONTACT)
     })
 }
 

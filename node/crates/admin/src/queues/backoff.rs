@@ -122,7 +122,9 @@ async fn record_change(
         let subject = ThrottleTarget { source, queues };
         ThrottleProposal { subject, word: word.clone(), instead_of: None }
     };
-    let targets = shared_queues.iter().cloned().chain([pattern.to_string()]);
+    // A setting for the unused queue would outlast a command that lifts it on the shared queue.
+    let own = (!holds || !selection.is_all_shared()).then(|| pattern.to_string());
+    let targets = shared_queues.iter().cloned().chain(own);
     let said: Vec<_> = targets.map(proposal).collect();
     match ports.meta.change(Change::restrain(&said)).await.map_err(not_recorded)? {
         ChangeOutcome::Number(stored) if stored < said.len() as u64 => Err(too_many_settings()),

@@ -42,11 +42,15 @@ pub(crate) async fn pause(
             (PauseKind::PausedQueues, pattern.to_string())
         }
         PauseTarget::Job => (PauseKind::PausedJobs, job(&request.name)?.to_owned()),
-        PauseTarget::Tenant => return tenants::pause_delivery(ports, &request.name, note).await,
+        PauseTarget::Tenant => {
+            let note = with_old_reason(ports, (PauseTarget::Tenant, &request.name), note);
+            return tenants::pause_delivery(ports, &request.name, note).await;
+        }
         PauseTarget::Unspecified | PauseTarget::SuspendedTenant => {
             return Err(refused("only a queue, a job or a tenant can be paused"));
         }
     };
+    let note = with_old_reason(ports, (request.target(), &rule), note);
     let outcome = add(ports, kind, &rule, note).await?;
     if outcome == PauseOutcome::TooMany {
         return Err(Status::resource_exhausted(format!(
@@ -72,6 +76,15 @@ fn note(ports: &Ports, request: &proto::PauseRequest, author: String) -> Result<
     let since = ports.meta.now().as_millis();
     let until = if request.duration_ms == 0 { 0 } else { since + request.duration_ms };
     Ok(PauseNote { author, reason, since, until })
+}
+
+/// Keeps the reason of an existing pause if the new note has none.
+fn with_old_reason(ports: &Ports, paused: (PauseTarget, &str), note: PauseNote) -> PauseNote {
+    let old = list::all(ports).into_iter().find(|old| (old.target(), &*old.name) == paused);
+    match old.and_then(|old| old.note) {
+        Some(PauseNote { reason, .. }) if note.reason.is_empty() => PauseNote { reason, ..note },
+        _ => note,
+    }
 }
 
 /// Stores a rule, with its note if the cluster's format allows that.

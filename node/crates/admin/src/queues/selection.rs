@@ -52,6 +52,11 @@ impl Selection {
         &self.shared
     }
 
+    /// Whether the domain's mail is in one shared queue for all selected virtual MTAs.
+    pub(crate) fn is_all_shared(&self) -> bool {
+        matches!(&self.shared[..], [only] if only.vmta() == self.pattern.vmta())
+    }
+
     fn patterns(&self) -> impl Iterator<Item = &QueuePattern> {
         std::iter::once(&self.pattern).chain(&self.shared)
     }

@@ -1,9 +1,11 @@
 //! Explains why a queue is not sending, or not sending more, and names the command that changes it.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
+use convoy_config::Config;
 use convoy_config::model::pseudo_queues::PseudoQueue;
 use convoy_proto::admin as proto;
 use convoy_proto::objects::Pause;
@@ -84,6 +86,7 @@ impl ExhaustedLimits {
 
 /// The pauses with their notes, for looking up those of many queues.
 pub(crate) struct PauseIndex {
+    config: Arc<Config>,
     of_queues: Vec<(QueuePattern, Pause)>,
     /// The first pauses of jobs and tenants.
     others: Vec<Pause>,
@@ -93,21 +96,32 @@ impl PauseIndex {
     pub(crate) fn new(ports: &Ports, rules: &PauseRules) -> Self {
         let parsed = |pause: Pause| Some((QueuePattern::parse_idn(&pause.name).ok()?, pause));
         Self {
+            config: ports.runtime.config(),
             of_queues: rules.pauses(PauseKind::PausedQueues).filter_map(parsed).collect(),
             others: pause::list::of_jobs_and_tenants(ports, rules).take(MAX_NAMED_PAUSES).collect(),
         }
     }
 
-    /// The pauses of a queue, and of the domain in it whose own queue would be `own`. If none of
-    /// its mail is due, also the pauses of jobs and tenants that may be the cause.
+    /// The pauses of a queue, and of the domain in it whose own queue would be `own` or else of
+    /// all domains that `queue-to` puts there. If none of its mail is due, also the pauses of jobs
+    /// and tenants that may be the cause.
     pub(crate) fn of(
         &self,
         queue: &QueueName,
         own: Option<&QueueName>,
         on_hold: bool,
     ) -> Vec<Pause> {
-        let applies =
-            |rule: &QueuePattern| rule.matches(queue) || own.is_some_and(|own| rule.matches(own));
+        let applies = |rule: &QueuePattern| {
+            let is_member = |domain| self.config.queue_domain(domain, &queue.vmta) == queue.domain;
+            rule.matches(queue)
+                || own.map_or_else(
+                    || {
+                        rule.matches_vmta(&queue.vmta)
+                            && rule.single_domain().is_some_and(is_member)
+                    },
+                    |own| rule.matches(own),
+                )
+        };
         let direct =
             self.of_queues.iter().filter(|(rule, _)| applies(rule)).map(|(_, pause)| pause);
         let others = self.others.iter().filter(|_| on_hold);
@@ -138,7 +152,9 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> S
         return String::new();
     }
     if let Some(pattern) = paused_by {
-        return format!("until the queue is resumed: mtactl resume queue '{pattern}'");
+        let is_whole = queue.parse().is_ok_and(|name| pattern.matches(&name));
+        let what = if is_whole { "until the queue" } else { "here; the paused part until it" };
+        return format!("{what} is resumed: mtactl resume queue '{pattern}'");
     }
     if queue.split('/').next().and_then(PseudoQueue::of) == Some(PseudoQueue::Scheduled) {
         return format!("for the times in their schedules: mtactl list --queue '{queue}'");
@@ -255,7 +271,7 @@ mod tests {
     fn only_possible_causes_of_a_hold_are_named() {
         let held = "they are held: mtactl list --queue q --release";
         assert_eq!(hold_causes("q", &PauseRules::default()), held);
-        let held_tenants = std::sync::Arc::new(["acme".to_owned()].into());
+        let held_tenants = Arc::new(["acme".to_owned()].into());
         let tenant = "they belong to a paused or suspended tenant (acme), see mtactl tenant list";
         let rules = PauseRules { held_tenants, ..PauseRules::default() };
         assert_eq!(hold_causes("q", &rules), format!("{tenant}, or {held}"));

@@ -61,7 +61,7 @@ pub(super) fn answer(found: &PageData, form: ResponseFormat, encrypted: bool) ->
         }
         PageData::Jobs(listed) => List::of(listed, ("job", "jobs"), "totalJobsWithRcp", tree::jobs),
         PageData::Recipients(rows, done) => return Some(recipients(rows, done, form)),
-        PageData::Deletion(_)
+        PageData::Deletion(..)
         | PageData::Cluster(_)
         | PageData::Tls(_)
         | PageData::Certificates(_) => return None,

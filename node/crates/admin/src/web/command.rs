@@ -132,7 +132,8 @@ fn from<T>(caller: &Peer, message: T) -> Request<T> {
 
 fn switched(done: &str, reply: &proto::SwitchReply) -> String {
     let first = match &reply.still_held_by[..] {
-        [] => done.to_owned(),
+        [] if reply.changed => done.to_owned(),
+        [] => format!("{done} Nothing was changed: this was already the case."),
         others => format!("Still paused by {}.", others.join(", ")),
     };
     [vec![first], caveats(reply)].concat().join(" ")

@@ -7,6 +7,7 @@ use std::time::Duration;
 use convoy_config::model::monitor::{RowOrder, WebMonitor};
 use convoy_proto::admin as proto;
 use convoy_proto::admin::list_item::Item;
+use convoy_proto::format::is_of_other_domain;
 use futures_util::StreamExt as _;
 use tonic::Status;
 
@@ -34,8 +35,9 @@ pub(super) enum PageData {
     Vmtas(Listed<proto::VmtaRow>),
     Jobs(Listed<proto::JobRow>),
     Recipients(Vec<proto::ListRow>, proto::ListDone),
-    /// The recipients that a deletion would remove; `more` if counting them took too long.
-    Deletion(proto::ListDone),
+    /// The recipients that a deletion would remove, with `more` if counting them took too long, and
+    /// how many of them belong to another domain than the one that was named.
+    Deletion(proto::ListDone, u64),
     Cluster(Box<proto::ClusterStatusReply>),
     Tls(Box<proto::TlsReply>),
     Certificates(proto::CertShowReply),
@@ -82,7 +84,7 @@ pub(super) async fn find(
         }
         Topic::Job => PageData::Jobs(job(ports, scope, &ask.mail.job_id).await),
         Topic::Recipients => queued_recipients(ports, scope, ask).await?,
-        Topic::Deletion => PageData::Deletion(count(ports, &ask.queue).await?),
+        Topic::Deletion => count(ports, &ask.queue).await?,
         // One node's view of the cluster says little, so always ask all nodes.
         Topic::Cluster => {
             PageData::Cluster(Box::new(members::status(ports, Scope::Everywhere).await))
@@ -156,20 +158,24 @@ async fn queued_recipients(
 }
 
 /// Counts the recipients that `delete --queue` selects, on all nodes.
-async fn count(ports: &Arc<Ports>, queue: &str) -> Result<proto::ListDone, Status> {
+async fn count(ports: &Arc<Ports>, queue: &str) -> Result<PageData, Status> {
     let filter = proto::Filter { queue: queue.to_owned(), ..proto::Filter::default() };
     let request = proto::ListRequest { filter: Some(filter), ..proto::ListRequest::default() };
     let items = recipients::list(ports, Scope::Everywhere, request)?;
     let mut items = Box::pin(items.take_until(tokio::time::sleep(SCAN_TIMEOUT)));
-    let mut recipients = 0;
+    let (mut recipients, mut others) = (0, 0);
     while let Some(item) = items.next().await {
         match item?.item {
-            Some(Item::Row(_)) => recipients += 1,
-            Some(Item::Done(done)) => return Ok(done),
+            Some(Item::Row(row)) => {
+                recipients += 1;
+                others += u64::from(is_of_other_domain(queue, &row.rcpt));
+            }
+            Some(Item::Done(done)) => return Ok(PageData::Deletion(done, others)),
             Some(Item::Examined(_)) | None => {}
         }
     }
-    Ok(proto::ListDone { recipients, more: true, ..proto::ListDone::default() })
+    let counted = proto::ListDone { recipients, more: true, ..proto::ListDone::default() };
+    Ok(PageData::Deletion(counted, others))
 }
 
 const fn rows(wanted: u32) -> u32 {

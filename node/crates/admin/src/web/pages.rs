@@ -132,7 +132,7 @@ fn content(html: &mut Html, found: &PageData, frame: &Frame<'_>) {
         PageData::Jobs(listed) if ask.topic == Topic::Job => mail::job(html, listed, frame),
         PageData::Jobs(listed) => jobs(html, listed, ask),
         PageData::Recipients(rows, done) => mail::recipients(html, rows, done),
-        PageData::Deletion(counted) => mail::deletion(html, counted, frame),
+        PageData::Deletion(counted, others) => mail::deletion(html, counted, *others, frame),
         PageData::Cluster(reply) => cluster::members(html, reply),
         PageData::Tls(reply) => cluster::tls(html, reply),
         PageData::Certificates(reply) => cluster::certificates(html, reply),

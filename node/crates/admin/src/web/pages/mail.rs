@@ -1,7 +1,7 @@
 //! Renders the pages of one job, of queued recipients and of a deletion. Performs no I/O.
 
 use convoy_proto::admin as proto;
-use convoy_proto::format::kbytes;
+use convoy_proto::format::{kbytes, other_domains};
 
 use super::{Frame, command_button, command_form, missing};
 use crate::queues::show::Listed;
@@ -48,7 +48,7 @@ pub(super) fn recipients(html: &mut Html, rows: &[proto::ListRow], done: &proto:
 }
 
 /// Says how much mail a deletion would remove, and offers the button that does it.
-pub(super) fn deletion(html: &mut Html, counted: &proto::ListDone, frame: &Frame<'_>) {
+pub(super) fn deletion(html: &mut Html, counted: &proto::ListDone, others: u64, frame: &Frame<'_>) {
     let (queue, count) = (&frame.ask.queue, counted.recipients);
     let is_whole = !counted.more && counted.missing.is_empty();
     let amount = format!("{}{count} recipient(s)", if is_whole { "" } else { "at least " });
@@ -57,6 +57,9 @@ pub(super) fn deletion(html: &mut Html, counted: &proto::ListDone, frame: &Frame
         html.warning("Counting took too long. For the full number, use mtactl delete --dry-run.");
     }
     html.paragraph(format_args!("The cluster has {amount} for {queue}."));
+    if others > 0 {
+        html.warning(other_domains(others));
+    }
     let Some(token) = frame.token.filter(|_| count > 0 || !is_whole) else { return };
     html.paragraph(
         "A deletion cannot be undone, and sends no DSNs. It also removes matching mail that has \

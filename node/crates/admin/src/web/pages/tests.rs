@@ -102,7 +102,10 @@ fn all() -> Vec<(Topic, PageData)> {
         (Topic::Jobs, PageData::Jobs(listed(JobRow { id: text(), ..JobRow::default() }))),
         (Topic::Job, PageData::Jobs(listed(JobRow { id: text(), ..JobRow::default() }))),
         (Topic::Recipients, hostile_recipients()),
-        (Topic::Deletion, PageData::Deletion(proto::ListDone { more: true, ..Default::default() })),
+        (
+            Topic::Deletion,
+            PageData::Deletion(proto::ListDone { more: true, ..Default::default() }, 1),
+        ),
         (Topic::Cluster, PageData::Cluster(Box::new(cluster))),
         (Topic::Tls, PageData::Tls(Box::new(tls))),
         (
