@@ -226,6 +226,10 @@ impl Admin for Service {
         action.run(pause::pause(&self.ports, request.into_inner(), author)).await
     }
 
+    async fn overview(&self, _: Request<proto::OverviewRequest>) -> Reply<proto::OverviewReply> {
+        Err(tonic::Status::unimplemented("this node cannot answer the call Overview"))
+    }
+
     async fn pauses(&self, _: Request<proto::PausesRequest>) -> Reply<proto::PausesReply> {
         Ok(Response::new(pause::list::reply(&self.ports)))
     }
@@ -426,6 +430,14 @@ impl Admin for Service {
     async fn events(&self, request: Request<proto::EventsRequest>) -> Reply<Self::EventsStream> {
         let scope = Scope::of(&request);
         accounting::events::events(&self.ports, scope, request.into_inner()).map(Response::new)
+    }
+
+    async fn history(&self, _: Request<proto::HistoryRequest>) -> Reply<proto::HistoryReply> {
+        Err(tonic::Status::unimplemented("this node cannot answer the call History"))
+    }
+
+    async fn traffic(&self, _: Request<proto::TrafficRequest>) -> Reply<proto::TrafficReply> {
+        Err(tonic::Status::unimplemented("this node cannot answer the call Traffic"))
     }
 
     async fn reset_counters(

@@ -7,6 +7,8 @@ use convoy_base::id::Role;
 const REQUIRED_ROLES: &[(&str, Role)] = &[
     ("Version", Role::Monitor),
     ("Status", Role::Monitor),
+    ("Overview", Role::Monitor),
+    ("Traffic", Role::Monitor),
     ("Queues", Role::Monitor),
     ("Domains", Role::Monitor),
     ("Vmtas", Role::Monitor),
@@ -58,6 +60,7 @@ const REQUIRED_ROLES: &[(&str, Role)] = &[
     ("Trace", Role::Operator),
     ("MessageContent", Role::Operator),
     ("Events", Role::Operator),
+    ("History", Role::Operator),
     ("ClearDnsCache", Role::Operator),
     ("ForgetBrokenTls", Role::Operator),
     ("ResetCounters", Role::Operator),
