@@ -35,6 +35,7 @@ use std::time::Duration;
 use actix::{Actor as _, Addr};
 use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
+use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::Config;
 use convoy_message::{RecentTlsStats, TlsStats};
@@ -128,6 +129,13 @@ impl Delivery {
     #[must_use]
     pub fn connections_by_queue(&self) -> Vec<(QueueName, u64)> {
         self.shared.observer.status.connections()
+    }
+
+    /// The status of each queue that has a failure, without its events. `last_error` is the latest
+    /// failure of the queue, of a connection or of a recipient.
+    #[must_use]
+    pub fn failures(&self) -> Vec<(QueueName, Activity)> {
+        self.shared.observer.status.failures(Timestamp::now())
     }
 
     /// The number of DKIM signatures made since startup, and the number that were requested but

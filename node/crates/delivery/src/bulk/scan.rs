@@ -304,6 +304,7 @@ impl Sweep {
         }
         self.store.counters().count_domains(by_domain);
         self.store.counters().count(&self.queue, outcomes);
+        self.store.counters().count_source(&self.queue, &path.source_ip, outcomes);
         MessageResult::Done
     }
 

@@ -97,10 +97,15 @@ impl Destination {
             // send.
             SessionEnd::Unused { .. } if has_waited && !had_batch => {}
             SessionEnd::Throttled { until } => self.connect_hold = Some(until),
-            SessionEnd::Failed { failure, path, .. }
-            | SessionEnd::Unused { failure, path, skip: None } => self.failed(failure, path, ctx),
+            // The session has counted each host that it could not connect to.
+            SessionEnd::Failed { failure, path, .. } => self.failed(failure, path, ctx),
+            SessionEnd::Unused { failure, path, skip: None } => {
+                self.shared.store.counters().count_failed_connection(&self.queue, &path.source_ip);
+                self.failed(failure, path, ctx);
+            }
             SessionEnd::HostUnavailable { host, failure, path }
             | SessionEnd::Unused { failure, path, skip: host @ Some(_) } => {
+                self.shared.store.counters().count_failed_connection(&self.queue, &path.source_ip);
                 let outcome = failure.while_waiting();
                 self.record(&outcome, &path);
                 if let Some(host) = host {

@@ -60,6 +60,12 @@ impl HeavyHitters {
         true
     }
 
+    /// Removes a member, whose place goes to the next key that is added.
+    pub(super) fn remove(&mut self, key: u64) {
+        self.members.remove(&key);
+        self.floor = 0;
+    }
+
     /// Halves all counts `times` times, so that recent traffic outweighs old traffic.
     pub(super) fn decay(&mut self, times: u64) {
         let votes = self.candidates.iter_mut().map(|candidate| &mut candidate.votes);

@@ -10,7 +10,7 @@ use convoy_message::Outcomes;
 use convoy_message::attempt_stats::RECENT_WINDOW;
 
 /// Number of time slots in the window. The oldest slot is dropped when a new one starts.
-const SLOTS: usize = 30;
+pub(super) const SLOTS: usize = 30;
 /// Maximum number of queues counted individually. Further queues are counted under `*/VMTA`.
 const QUEUES_MAX: usize = 2000;
 
@@ -38,7 +38,7 @@ impl Key for SharedDomain {
 /// This node's recent outcome counts.
 #[derive(Debug)]
 pub(crate) struct RecentOutcomes<K> {
-    began: Option<Instant>,
+    clock: SlotClock,
     queues: HashMap<K, Ring>,
     /// The time slot in which inactive queues were last evicted.
     swept: u64,
@@ -46,13 +46,13 @@ pub(crate) struct RecentOutcomes<K> {
 
 impl<K> Default for RecentOutcomes<K> {
     fn default() -> Self {
-        Self { began: None, queues: HashMap::new(), swept: 0 }
+        Self { clock: SlotClock::default(), queues: HashMap::new(), swept: 0 }
     }
 }
 
 impl<K: Key> RecentOutcomes<K> {
     pub(crate) fn add(&mut self, now: Instant, key: &K, outcomes: Outcomes) {
-        let slot = self.slot(now);
+        let slot = self.clock.slot(now);
         if let Some(ring) = self.queues.get_mut(key) {
             return ring.add(slot, outcomes);
         }
@@ -62,37 +62,50 @@ impl<K: Key> RecentOutcomes<K> {
 
     /// The outcome counts of each key that was active within [`RECENT_WINDOW`].
     pub(crate) fn recent(&mut self, now: Instant) -> Vec<(K, Outcomes)> {
-        let slot = self.slot(now);
+        let slot = self.clock.slot(now);
         let sums = self.queues.iter().map(|(key, ring)| (key, ring.sum(slot)));
         let busy = sums.filter(|(_, sum)| *sum != Outcomes::default());
         busy.map(|(key, sum)| (key.clone(), sum)).collect()
     }
 
-    /// The number of the time slot for `now`, counted from the first call.
-    fn slot(&mut self, now: Instant) -> u64 {
-        let began = *self.began.get_or_insert(now);
-        now.saturating_duration_since(began).as_secs() / (RECENT_WINDOW.as_secs() / SLOTS as u64)
-    }
-
     fn has_room(&mut self, slot: u64) -> bool {
         if self.queues.len() >= QUEUES_MAX && self.swept < slot {
             self.swept = slot;
-            self.queues.retain(|_, ring| ring.last + SLOTS as u64 > slot);
+            self.queues.retain(|_, ring| ring.is_active(slot));
         }
         self.queues.len() < QUEUES_MAX
     }
 }
 
+/// Numbers the time slots.
+#[derive(Debug, Default)]
+pub(super) struct SlotClock {
+    began: Option<Instant>,
+}
+
+impl SlotClock {
+    /// The number of the time slot for `now`, counted from the first call.
+    pub(super) fn slot(&mut self, now: Instant) -> u64 {
+        let began = *self.began.get_or_insert(now);
+        now.saturating_duration_since(began).as_secs() / (RECENT_WINDOW.as_secs() / SLOTS as u64)
+    }
+}
+
 /// A ring buffer of one queue's time slots.
 #[derive(Debug, Default)]
-struct Ring {
+pub(super) struct Ring {
     /// The most recent slot that has any counts.
     last: u64,
     slots: [Outcomes; SLOTS],
 }
 
 impl Ring {
-    fn add(&mut self, slot: u64, outcomes: Outcomes) {
+    /// Whether the window that ends with `slot` has any counts.
+    pub(super) const fn is_active(&self, slot: u64) -> bool {
+        self.last + SLOTS as u64 > slot
+    }
+
+    pub(super) fn add(&mut self, slot: u64, outcomes: Outcomes) {
         // Clear the counts left over from the previous pass around the ring.
         for passed in (self.last + 1..=slot).rev().take(SLOTS) {
             self.slots[ring_index(passed)] = Outcomes::default();
@@ -101,7 +114,7 @@ impl Ring {
         self.slots[ring_index(slot)] += outcomes;
     }
 
-    fn sum(&self, slot: u64) -> Outcomes {
+    pub(super) fn sum(&self, slot: u64) -> Outcomes {
         let first = (slot + 1).saturating_sub(SLOTS as u64);
         (first..=slot.min(self.last)).map(|slot| self.slots[ring_index(slot)]).sum()
     }

@@ -2,6 +2,7 @@
 //! error and recent events.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,13 +12,14 @@ use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::settings::RecordedEvents;
-use convoy_message::attempt_stats::LabelledAttempts;
+use convoy_message::attempt_stats::{LabelledAttempts, RECENT_WINDOW};
 use convoy_message::{Attempts, Class, Outcomes};
 use convoy_state::activity::{Activity, Event, EventKind};
 use convoy_state::excerpt::Excerpt;
 use convoy_state::model::AttemptReport;
 use parking_lot::Mutex;
 
+use super::by_source::SourceOutcomes;
 use super::labelled::LabelledCounters;
 use super::rates::{RecentOutcomes, SharedDomain};
 
@@ -36,6 +38,8 @@ const QUEUES_MAX: usize = 10_000;
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 /// Maximum length of an event's text, in characters.
 const TEXT_MAX: usize = 500;
+/// What separates the failure from the host in the event for a failed connection.
+pub(crate) const WHILE_CONNECTING: &str = " while connecting to ";
 
 /// The totals and the labelled series share a lock, which each report takes once for both.
 #[derive(Debug, Default)]
@@ -55,6 +59,7 @@ pub struct Counters {
     attempts: Mutex<AttemptCounters>,
     flow: Mutex<RecentOutcomes<QueueName>>,
     shared_flow: Mutex<RecentOutcomes<SharedDomain>>,
+    by_source: Mutex<SourceOutcomes>,
 }
 
 impl Counters {
@@ -105,6 +110,27 @@ impl Counters {
     #[must_use]
     pub fn lately_in_shared_queues(&self) -> Vec<((QueueName, String), Outcomes)> {
         self.shared_flow.lock().recent(monotonic())
+    }
+
+    /// Recent outcomes of the busiest providers by source address. A connection that failed counts
+    /// as one deferral.
+    #[must_use]
+    pub fn lately_by_source(&self) -> Vec<(String, IpAddr, Outcomes)> {
+        self.by_source.lock().recent(monotonic())
+    }
+
+    /// Adds outcomes to the recent counts of the queue's provider on the address `source`. Does
+    /// nothing if that is no specific address, as for local delivery.
+    pub(crate) fn count_source(&self, queue: &QueueName, source: &str, outcomes: Outcomes) {
+        let source = source.parse().ok().filter(|source: &IpAddr| !source.is_unspecified());
+        if let Some(source) = source.filter(|_| outcomes != Outcomes::default()) {
+            self.by_source.lock().add(monotonic(), &queue.domain, source, outcomes);
+        }
+    }
+
+    /// Counts a connection from `source` that failed or was refused.
+    pub(crate) fn count_failed_connection(&self, queue: &QueueName, source: &str) {
+        self.count_source(queue, source, Outcomes { deferred: 1, ..Outcomes::default() });
     }
 
     /// Adds recipient outcomes to the recent counts of domains in shared queues.
@@ -195,6 +221,17 @@ impl StatusTable {
         self.known.lock().queues.clone()
     }
 
+    /// The status of each queue that has a failure, without its events. `last_error` is the latest
+    /// failure of the queue, of a connection or of a recipient.
+    pub(crate) fn failures(&self, now: Timestamp) -> Vec<(QueueName, Activity)> {
+        let failure = |(queue, activity): (&QueueName, &Activity)| {
+            let (at, text) = latest_failure(activity, now)?;
+            let last_error = Some((at, text.to_owned()));
+            Some((queue.clone(), Activity { last_error, events: Vec::new(), ..*activity }))
+        };
+        self.known.lock().queues.iter().filter_map(failure).collect()
+    }
+
     /// The number of open connections of each queue that has any.
     pub(crate) fn connections(&self) -> Vec<(QueueName, u64)> {
         let known = self.known.lock();
@@ -268,6 +305,19 @@ impl StatusTable {
         }
         known.events += activity.events.len();
     }
+}
+
+/// The queue's last error or its latest recent failure event, whichever is newer. A recipient's
+/// address is left out.
+fn latest_failure(activity: &Activity, now: Timestamp) -> Option<(Timestamp, &str)> {
+    let recent = activity.events.iter().rev().take_while(|e| now.since(e.at) < RECENT_WINDOW);
+    let mut failures = recent.filter_map(|Event { kind, at, text }| match kind {
+        EventKind::Recipient => Some((*at, text.split_once(": ")?.1)),
+        EventKind::Queue => text.contains(WHILE_CONNECTING).then_some((*at, text.as_str())),
+        EventKind::Mode => None,
+    });
+    let of_queue = activity.last_error.as_ref().map(|(at, text)| (*at, text.as_str()));
+    failures.next().into_iter().chain(of_queue).max_by_key(|(at, _)| *at)
 }
 
 /// Appends an event and drops the oldest events that exceed the limit.
@@ -357,6 +407,18 @@ mod tests {
             assert_eq!((recipients.len(), recipients.first().copied()), (of_recipients, first));
             assert_eq!(of(EventKind::Queue), of_queue, "{name}");
         }
+    }
+
+    #[test]
+    fn the_latest_failure_names_no_recipient_and_only_errors_of_the_queue_stay() {
+        let (table, a) = (table(""), queue("a"));
+        let latest = |now| table.failures(now).pop().map(|(_, one)| one.last_error.unwrap().1);
+        table.event(&a, EventKind::Queue, Timestamp(1), "3 recipients rerouted");
+        assert_eq!(latest(Timestamp(9)), None);
+        table.failed(&a, Timestamp(2), "421 busy", None);
+        table.event(&a, EventKind::Recipient, Timestamp(3), "ann@a: 452 full: try later");
+        assert_eq!(latest(Timestamp(9)).as_deref(), Some("452 full: try later"));
+        assert_eq!(latest(Timestamp(9) + RECENT_WINDOW).as_deref(), Some("421 busy"));
     }
 
     #[test]

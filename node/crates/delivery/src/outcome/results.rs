@@ -64,6 +64,11 @@ impl<'a> AttemptResults<'a> {
         self.attempt.stored
     }
 
+    /// The source address of the attempt, as in its accounting records.
+    pub(crate) fn source_ip(&self) -> &'a str {
+        &self.attempt.path.source_ip
+    }
+
     /// The results that have not been put in a report yet, without their accounting records.
     pub(crate) fn remaining(&self) -> impl Iterator<Item = &RecipientResult> {
         self.pending.iter().map(|one| &one.result)

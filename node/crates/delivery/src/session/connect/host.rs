@@ -18,7 +18,8 @@ use tokio::sync::watch;
 use super::dial::{DialError, Dialed, dial};
 use super::hosts::{ConnectionScope, HostFailed, SmtpConnection, deferred, smtp_path};
 use super::login::LoginState;
-use super::source_ip::{NoSource, SourceSelector};
+use super::source_ip::{NoSource, SourceSelector, default_source};
+use crate::observe::status::WHILE_CONNECTING;
 use crate::observe::trace::{LineKind, Transcript};
 use crate::outcome::classify::{self, QueueFailure};
 use crate::outcome::record::DeliveryPath;
@@ -393,10 +394,21 @@ impl<'a> HostAttempt<'a> {
         self.candidate.address
     }
 
+    /// Counts the failure for the source address. Without a connection, an address that the system
+    /// chooses is not known yet, so it is looked up.
+    fn count_failure(&self) {
+        let source = self.local.or(self.sources.address());
+        if let Some(source) = source.or_else(|| default_source(self.candidate.address)) {
+            let counters = &self.session.shared.observer.status.counters;
+            counters.count_failed_connection(&self.session.queue, &source.to_string());
+        }
+    }
+
     fn record_failure(&self, failure: &QueueFailure) {
         let Outcome { reply, reason, mta, .. } = failure.outcome();
         let what = if reply.is_empty() { reason } else { reply };
-        let text = format!("{what} while connecting to {mta}");
+        let text = format!("{what}{WHILE_CONNECTING}{mta}");
+        self.count_failure();
         self.transcript.write(LineKind::Connection, &text);
         self.session.shared.observer.status.event(
             &self.session.queue,

@@ -93,6 +93,7 @@ async fn record(
     let delivered = of(Class::Delivered).count();
     let in_all: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
     let by_domain = results.of_other_domains(&session.queue);
+    let source = results.source_ip();
     let after = Timestamp::now().since(loaded.stored.envelope.received_at);
     log::record_failures(session, &results, loaded);
     let line = settings.log_messages.then(|| log::log_line(session, &results, loaded));
@@ -107,6 +108,7 @@ async fn record(
         tracing::info!("{line}");
     }
     session.shared.observer.status.counters.count(&session.queue, in_all);
+    session.shared.observer.status.counters.count_source(&session.queue, source, in_all);
     session.shared.observer.status.counters.count_delivery(delivered, loaded.body.len(), after);
     if delivered > 0 && settings.backoff.to_normal_after_delivery {
         let reason = "a message was delivered";
