@@ -16,6 +16,7 @@ mod diagnose;
 mod http;
 pub mod node;
 pub mod objects;
+mod overview;
 pub mod ports;
 mod queues;
 pub mod rpc;

@@ -8,7 +8,7 @@ mod unready;
 pub mod window;
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -186,6 +186,18 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// there are too many domains to track, the excess ones are combined under `*`.
     fn lately_in_shared_queues(&self) -> Vec<((QueueName, String), Outcomes)> {
         Vec::new()
+    }
+
+    /// Delivery results of the busiest providers by source address, over the same window as
+    /// [`Self::lately`]. A connection that failed counts as one deferral.
+    fn lately_by_source(&self) -> Vec<(String, IpAddr, Outcomes)> {
+        Vec::new()
+    }
+
+    /// The activity of each queue that has a failure. `last_error` is the latest failure of any
+    /// kind, and the events may be left out.
+    fn failures(&self) -> Vec<(QueueName, Activity)> {
+        self.activity().into_iter().filter(|(_, one)| one.last_error.is_some()).collect()
     }
 
     /// Outbound connections.

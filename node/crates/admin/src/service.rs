@@ -17,6 +17,7 @@ use crate::diagnose::{check_sources, dkim, resolve, spf};
 use crate::node::{control, status};
 use crate::objects::signing_keys::sealing;
 use crate::objects::{commit, tenants};
+use crate::overview;
 pub(crate) use crate::ports::Ports;
 use crate::queues::delete::{self, Dsn};
 use crate::queues::{
@@ -226,8 +227,12 @@ impl Admin for Service {
         action.run(pause::pause(&self.ports, request.into_inner(), author)).await
     }
 
-    async fn overview(&self, _: Request<proto::OverviewRequest>) -> Reply<proto::OverviewReply> {
-        Err(tonic::Status::unimplemented("this node cannot answer the call Overview"))
+    async fn overview(
+        &self,
+        request: Request<proto::OverviewRequest>,
+    ) -> Reply<proto::OverviewReply> {
+        let scope = Scope::of(&request);
+        reply(overview::overview(&self.ports, scope).map(Ok)).await
     }
 
     async fn pauses(&self, _: Request<proto::PausesRequest>) -> Reply<proto::PausesReply> {

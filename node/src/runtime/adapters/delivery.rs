@@ -1,6 +1,7 @@
 //! Adapter that implements the admin service's delivery operations.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,6 +67,14 @@ impl DeliveryPort for DeliveryAdapter {
 
     fn lately_in_shared_queues(&self) -> Vec<((QueueName, String), Outcomes)> {
         self.delivery.counters().lately_in_shared_queues()
+    }
+
+    fn lately_by_source(&self) -> Vec<(String, IpAddr, Outcomes)> {
+        self.delivery.counters().lately_by_source()
+    }
+
+    fn failures(&self) -> Vec<(QueueName, Activity)> {
+        self.delivery.failures()
     }
 
     fn connections(&self) -> ConnectionCounts {

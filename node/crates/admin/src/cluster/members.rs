@@ -15,6 +15,7 @@ use convoy_state::meta::model::{Cluster, Member, MemberLifecycle};
 use convoy_state::model::RaftGroupStatus;
 use tonic::Status;
 
+pub(crate) use self::warnings::Outage;
 use self::warnings::warnings;
 use self::wire::{read_view, view};
 use super::quorum::{GroupVoters, fault_tolerance, keeps_quorum};

@@ -54,6 +54,19 @@ impl Modes {
         })
     }
 
+    /// Whether the source address is disabled for the queue.
+    pub(crate) fn is_disabled(&self, queue: &QueueName, source: IpAddr) -> bool {
+        let setting = self.restraints.last_word(queue, Some(source));
+        setting.is_some_and(|setting| setting.holds_at(self.now, None))
+    }
+
+    /// The targets of the settings that impose back-off mode or disable an address. A later setting
+    /// or the configured duration may have ended the restriction for some of their queues.
+    pub(crate) fn restricted(&self) -> impl Iterator<Item = &ThrottleTarget> {
+        let imposed = self.restraints.all().filter(|(_, one)| one.holds_at(self.now, None));
+        imposed.map(|(target, _)| target)
+    }
+
     /// Maps `usual`, the name of a limit's directive in normal mode, to the directive that applies
     /// in the queue's current mode.
     pub(crate) fn directive<'n>(&self, queue: &QueueName, usual: &'n str) -> &'n str {

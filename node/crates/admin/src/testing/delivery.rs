@@ -31,6 +31,7 @@ pub(crate) struct Delivery {
     pub(crate) connections: Mutex<ConnectionCounts>,
     pub(crate) activity: Mutex<HashMap<QueueName, Activity>>,
     pub(crate) lately: Mutex<Vec<(QueueName, Outcomes)>>,
+    pub(crate) by_source: Mutex<Vec<(String, IpAddr, Outcomes)>>,
     pub(crate) on_hold: Mutex<Vec<QueueName>>,
     pub(crate) woken: Mutex<Vec<QueueName>>,
     pub(crate) trace: Mutex<Option<mpsc::Receiver<(Timestamp, String)>>>,
@@ -53,6 +54,10 @@ impl DeliveryPort for Delivery {
 
     fn lately(&self) -> Vec<(QueueName, Outcomes)> {
         self.lately.lock().clone()
+    }
+
+    fn lately_by_source(&self) -> Vec<(String, IpAddr, Outcomes)> {
+        self.by_source.lock().clone()
     }
 
     fn connections(&self) -> ConnectionCounts {

@@ -6,6 +6,7 @@ mod diagnose;
 mod fan_out;
 mod idn;
 mod node;
+mod overview;
 mod recipients;
 mod show;
 

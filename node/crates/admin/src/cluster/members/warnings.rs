@@ -9,6 +9,30 @@ use convoy_state::model::RaftGroupStatus;
 use super::{Groups, in_sync, is_behind, leader, names, replicas};
 use crate::cluster::quorum::has_majority;
 
+const NO_MAJORITY: &str = "no majority answers for";
+const NO_LEADER: &str = "no leader yet for";
+const NO_COMMIT: &str = "does not commit";
+
+/// Why some groups cannot commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outage {
+    NoMajority,
+    NoLeader,
+    Stalled,
+}
+
+impl Outage {
+    /// The outage that a warning of `cluster status` reports, if it reports one.
+    pub(crate) fn of(warning: &str) -> Option<Self> {
+        let kinds = [
+            (warning.starts_with(NO_MAJORITY), Self::NoMajority),
+            (warning.starts_with(NO_LEADER), Self::NoLeader),
+            (warning.ends_with(NO_COMMIT), Self::Stalled),
+        ];
+        kinds.into_iter().find_map(|(matches, kind)| matches.then_some(kind))
+    }
+}
+
 /// All warnings, the most serious first.
 pub(super) fn warnings(
     cluster: &Cluster,
@@ -36,13 +60,13 @@ fn unavailable(groups: &Groups<'_>, reachable: &BTreeSet<NodeId>) -> Vec<String>
     if !stuck.is_empty() {
         let (all, these) = (stuck.len() == groups.len(), names(&stuck));
         let what = if all { "no mail is accepted or sent" } else { "their mail waits" };
-        warnings.push(format!("no majority answers for {these}: {what} until more nodes are back"));
+        warnings.push(format!("{NO_MAJORITY} {these}: {what} until more nodes are back"));
     }
     if !headless.is_empty() {
-        warnings.push(format!("no leader yet for {}", names(&headless)));
+        warnings.push(format!("{NO_LEADER} {}", names(&headless)));
     }
     if !stalled.is_empty() {
-        warnings.push(format!("the log of {} does not commit", names(&stalled)));
+        warnings.push(format!("the log of {} {NO_COMMIT}", names(&stalled)));
     }
     warnings
 }

@@ -37,7 +37,7 @@ fn of_tenant(tenant: &Tenant) -> Vec<Pause> {
 }
 
 /// All pauses.
-pub(super) fn all(ports: &Ports) -> Vec<Pause> {
+pub(crate) fn all(ports: &Ports) -> Vec<Pause> {
     let rules = ports.queue.switches();
     rules.pauses(PauseKind::PausedQueues).chain(of_jobs_and_tenants(ports, &rules)).collect()
 }

@@ -8,7 +8,7 @@ use convoy_state::partition::audit::PartitionAudit;
 use super::*;
 
 /// Starts two nodes that are connected to each other, in a cluster whose third node is unreachable.
-async fn two(messages: u64) -> (Fixture, Fixture) {
+pub(super) async fn two(messages: u64) -> (Fixture, Fixture) {
     let (one, two) =
         (Fixture::start_node(1, messages).await, Fixture::start_node(2, messages).await);
     let gone = (NodeId(3), Err("connection refused".to_owned()));

@@ -1,0 +1,86 @@
+//! The `Overview` call: the health of the cluster, its nodes, and the providers in trouble.
+//!
+//! Each node describes itself and a bounded number of its providers. The node that was asked merges
+//! these reports with `cluster status`. All nodes are asked concurrently, so the call takes no
+//! longer than one forwarded call may, and it needs no quorum.
+
+mod health;
+mod node;
+mod providers;
+mod survey;
+mod trouble;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_message::attempt_stats::RECENT_WINDOW;
+use convoy_proto::admin as proto;
+
+use crate::cluster::members;
+use crate::queues::pause;
+use crate::rpc::fan_out::{self, Scope};
+use crate::service::Ports;
+
+/// How long a node waits for its queued recipients to be counted after startup or a snapshot.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a node waits for the survey of its queues. Together with [`COUNT_TIMEOUT`] it is below
+/// [`fan_out::DEADLINE`], so that a slow node still reports its health.
+const SURVEY_TIMEOUT: Duration = Duration::from_millis(1400);
+
+/// The overview of the nodes in `scope`.
+pub(crate) async fn overview(ports: &Arc<Ports>, scope: Scope) -> proto::OverviewReply {
+    if scope == Scope::Here {
+        return here(ports).await;
+    }
+    let others = fan_out::call_all(ports, scope, fan_out::DEADLINE, |mut peer| async move {
+        Ok(peer.overview(proto::OverviewRequest {}).await?.into_inner())
+    });
+    let (status, (others, _), own) =
+        tokio::join!(members::status(ports, scope), others, here(ports));
+    let (pauses, window_ms) = (own.pauses, own.window_ms);
+    let mut reports: health::Reports = others.into_iter().map(|(id, one)| (id.0, one)).collect();
+    reports.insert(status.me, own);
+    proto::OverviewReply {
+        queued_recipients: reports.values().map(|one| one.queued_recipients).sum(),
+        connections: reports.values().map(|one| one.connections).sum(),
+        pauses,
+        window_ms,
+        providers: providers::merge(reports.values().flat_map(|one| &one.providers)),
+        ..health::assess(&status, &reports)
+    }
+}
+
+/// This node's report. It lists the node as missing if its figures are incomplete.
+async fn here(ports: &Arc<Ports>) -> proto::OverviewReply {
+    let is_counted = tokio::time::timeout(COUNT_TIMEOUT, ports.queue.counted()).await.is_ok();
+    // The survey is linear in the number of queues, which is too long for an async worker.
+    let shared = Arc::clone(ports);
+    let surveying = tokio::task::spawn_blocking(move || survey::survey(&shared));
+    let survey = tokio::time::timeout(SURVEY_TIMEOUT, surveying).await.ok().and_then(Result::ok);
+    let is_complete = is_counted && survey.is_some();
+    let survey::Survey { queued_recipients, providers } = survey.unwrap_or_default();
+    let (mut own, findings) = node::assess(ports.cluster.me(), &ports.runtime.figures());
+    own.queued_recipients = queued_recipients;
+    own.connections = ports.delivery.connections().current;
+    proto::OverviewReply {
+        level: own.level,
+        headline: format!("Only n{} was asked, so the health of the cluster is unknown.", own.id),
+        findings,
+        queued_recipients,
+        connections: own.connections,
+        pauses: pause::list::all(ports).len() as u64,
+        window_ms: u64::try_from(RECENT_WINDOW.as_millis()).unwrap_or(u64::MAX),
+        providers,
+        missing: if is_complete { Vec::new() } else { vec![own.name.clone()] },
+        nodes: vec![own],
+    }
+}
+
+fn finding(level: proto::HealthLevel, text: String) -> proto::HealthFinding {
+    proto::HealthFinding { level: level.into(), text }
+}
+
+/// The highest level among the findings.
+fn highest(findings: &[proto::HealthFinding]) -> proto::HealthLevel {
+    findings.iter().map(proto::HealthFinding::level).max().unwrap_or_default()
+}

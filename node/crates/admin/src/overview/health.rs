@@ -1,0 +1,155 @@
+//! Judges the health of the cluster from `cluster status` and the nodes' own reports. Performs no
+//! I/O.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use convoy_base::id::GroupId;
+use convoy_proto::admin::HealthLevel::{Critical, Warning};
+use convoy_proto::admin::{
+    ClusterGroup, ClusterMember, ClusterStatusReply, HealthFinding, HealthLevel, MemberStanding,
+    NodeOverview, OverviewReply,
+};
+
+use super::node::UP;
+use super::{finding, highest};
+use crate::cluster::members::Outage;
+
+/// The report of each node that has sent one, by node id.
+pub(super) type Reports = BTreeMap<u64, OverviewReply>;
+
+/// The parts of the overview that concern health: level, headline, findings, nodes and missing.
+pub(super) fn assess(status: &ClusterStatusReply, reports: &Reports) -> OverviewReply {
+    let mut findings = outages(status);
+    let (mut nodes, mut missing) = (Vec::new(), Vec::new());
+    for member in &status.members {
+        let report = reports.get(&member.node);
+        let of_node = member_findings(member, report);
+        let node = node_row(status, member, report, highest(&of_node));
+        if !is_complete(report) {
+            missing.push(node.name.clone());
+        }
+        findings.extend(of_node);
+        nodes.push(node);
+    }
+    if nodes.len() > 1 && nodes.iter().all(|node| node.state != UP) {
+        findings.push(finding(Critical, "no node that answers accepts mail".to_owned()));
+    }
+    findings.extend(redundancy(status));
+    let others = status.warnings.iter().filter(|warning| Outage::of(warning).is_none());
+    findings.extend(others.map(|warning| finding(Warning, warning.clone())));
+    findings.sort_by_key(|one| Reverse(one.level));
+    OverviewReply {
+        level: highest(&findings).into(),
+        headline: headline(status, &findings),
+        findings,
+        nodes,
+        missing,
+        ..OverviewReply::default()
+    }
+}
+
+fn is_complete(report: Option<&OverviewReply>) -> bool {
+    report.is_some_and(|report| report.missing.is_empty())
+}
+
+fn partitions(status: &ClusterStatusReply) -> impl Iterator<Item = &ClusterGroup> {
+    let others = [GroupId::META, GroupId::ACCOUNTING].map(|group| group.to_string());
+    status.groups.iter().filter(move |group| !others.contains(&group.name))
+}
+
+/// The findings about groups that cannot commit.
+fn outages(status: &ClusterStatusReply) -> Vec<HealthFinding> {
+    let outages = status.warnings.iter().filter(|warning| Outage::of(warning).is_some());
+    let mut findings: Vec<_> = outages.map(|text| finding(Critical, text.clone())).collect();
+    let leaderless = partitions(status).filter(|group| group.leader == 0).count();
+    if leaderless > 0 {
+        let text = format!("mail in {leaderless} partition(s) without a leader is not counted");
+        findings.push(finding(Warning, text));
+    }
+    findings
+}
+
+fn member_findings(member: &ClusterMember, report: Option<&OverviewReply>) -> Vec<HealthFinding> {
+    let node = member.node;
+    if !member.reachable {
+        let text = format!("n{node} is down or unreachable: {}", member.unreachable);
+        return vec![finding(Critical, text)];
+    }
+    let mut findings = report.map(|report| report.findings.clone()).unwrap_or_default();
+    if !is_complete(report) {
+        let text = format!("n{node} reports no figures: it is starting, busy or an older version");
+        findings.push(finding(Warning, text));
+    }
+    findings
+}
+
+fn node_row(
+    status: &ClusterStatusReply,
+    member: &ClusterMember,
+    report: Option<&OverviewReply>,
+    level: HealthLevel,
+) -> NodeOverview {
+    let own = report.and_then(|report| report.nodes.first()).cloned();
+    let state = match (member.standing(), &own) {
+        _ if !member.reachable => "down",
+        (MemberStanding::MemberRemoving, _) => "removing",
+        (_, Some(own)) => &own.state,
+        (MemberStanding::MemberDraining, None) => "draining",
+        (MemberStanding::MemberActive | MemberStanding::Unspecified, None) => UP,
+    };
+    let led = partitions(status).filter(|group| group.leader == member.node);
+    NodeOverview {
+        id: member.node,
+        name: if member.name.is_empty() {
+            format!("n{}", member.node)
+        } else {
+            member.name.clone()
+        },
+        level: level.into(),
+        state: state.to_owned(),
+        led_partitions: led.count() as u64,
+        ..own.unwrap_or_default()
+    }
+}
+
+/// Warns if the failure of one more node could stop mail. A single node never has redundancy, which
+/// the headline says instead.
+fn redundancy(status: &ClusterStatusReply) -> Option<HealthFinding> {
+    if status.members.len() < 2 || status.can_lose_any > 0 || has_lost_quorum(status) {
+        return None;
+    }
+    let text = match status.can_lose.as_slice() {
+        [] => "the cluster can lose no node".to_owned(),
+        spare => format!("the cluster can lose only one of {}", names(spare.iter().copied())),
+    };
+    Some(finding(Warning, text))
+}
+
+fn has_lost_quorum(status: &ClusterStatusReply) -> bool {
+    status.warnings.iter().any(|warning| Outage::of(warning) == Some(Outage::NoMajority))
+}
+
+fn names(nodes: impl Iterator<Item = u64>) -> String {
+    nodes.map(|node| format!("n{node}")).collect::<Vec<_>>().join(" ")
+}
+
+/// `findings` must have the most severe first.
+fn headline(status: &ClusterStatusReply, findings: &[HealthFinding]) -> String {
+    let all = status.members.len();
+    let down = || status.members.iter().filter(|one| !one.reachable).map(|one| one.node);
+    let verb = if down().count() == 1 { "is" } else { "are" };
+    let which = format!("{} of {all} nodes {verb} down ({})", down().count(), names(down()));
+    match (down().count(), findings.first()) {
+        (1.., _) if has_lost_quorum(status) => format!("Quorum is lost: {which}."),
+        (1.., _) => format!("{which}."),
+        (0, Some(first)) => format!("Needs attention: {}.", first.text),
+        (0, None) if all < 2 => "The only node is up; its mail has no other replica.".to_owned(),
+        (0, None) => {
+            format!("All {all} nodes are up; the cluster can lose any {}.", status.can_lose_any)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

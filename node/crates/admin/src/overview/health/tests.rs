@@ -1,0 +1,81 @@
+//! Tests of the health that follows from a cluster status and the nodes' reports.
+
+use convoy_base::id::NodeId;
+
+use super::*;
+use crate::overview::node;
+use crate::ports::{NodeSnapshot, Unready};
+use crate::testing::node_figures;
+
+const NO_MAJORITY: &str = "no majority answers for meta p0: no mail is accepted or sent";
+
+fn report(id: u64, refusing: Option<Unready>) -> OverviewReply {
+    let snapshot = NodeSnapshot { refusing, damage: Vec::new(), ..node_figures() };
+    let (row, findings) = node::assess(NodeId(id), &snapshot);
+    OverviewReply { nodes: vec![row], findings, ..OverviewReply::default() }
+}
+
+/// A cluster with a node per character: `u` is up, `x` down, `d` draining, `f` has a full disk, and
+/// `o` is too old to report. The first node leads all groups.
+fn judge(nodes: &str, can_lose_any: u32, warnings: &[&str]) -> OverviewReply {
+    let nodes = || (1..).zip(nodes.chars());
+    let member = |(node, kind)| ClusterMember {
+        node,
+        name: format!("mx{node}"),
+        reachable: kind != 'x',
+        unreachable: "refused".to_owned(),
+        ..ClusterMember::default()
+    };
+    let group = |name: &str| ClusterGroup { name: name.into(), leader: 1, ..Default::default() };
+    let status = ClusterStatusReply {
+        members: nodes().map(member).collect(),
+        groups: ["meta", "accounting", "p0"].map(group).into(),
+        can_lose_any,
+        warnings: warnings.iter().map(ToString::to_string).collect(),
+        ..ClusterStatusReply::default()
+    };
+    let reports = nodes().filter_map(|(id, kind)| match kind {
+        'u' => Some((id, report(id, None))),
+        'd' => Some((id, report(id, Some(Unready::Draining)))),
+        'f' => Some((id, report(id, Some(Unready::DiskFull)))),
+        _ => None,
+    });
+    assess(&status, &reports.collect())
+}
+
+#[test]
+fn the_level_and_headline_name_the_worst_problem() {
+    use HealthLevel::Ok;
+    let (lag, stall) = ("n3 is catching up with p0", "the log of p0 does not commit");
+    for (nodes, can_lose, warnings, level, headline) in [
+        ("u", 0, &[][..], Ok, "The only node is up; its mail has no other replica."),
+        ("uuu", 1, &[], Ok, "All 3 nodes are up; the cluster can lose any 1."),
+        ("uu", 0, &[], Warning, "Needs attention: the cluster can lose no node."),
+        ("uuuuu", 1, &[lag], Warning, "Needs attention: n3 is catching up with p0."),
+        ("uud", 1, &[], Warning, "Needs attention: n3 accepts no mail: draining."),
+        ("ddd", 1, &[], Critical, "Needs attention: no node that answers accepts mail."),
+        ("duf", 1, &[], Critical, "Needs attention: n3 accepts no mail: disk full."),
+        ("uuu", 1, &[lag, stall], Critical, "Needs attention: the log of p0 does not commit."),
+        ("uuu", 0, &["no leader yet for p0"], Critical, "Needs attention: no leader yet for p0."),
+        ("uuuux", 1, &[], Critical, "1 of 5 nodes is down (n5)."),
+        ("uxx", 0, &[NO_MAJORITY], Critical, "Quorum is lost: 2 of 3 nodes are down (n2 n3)."),
+    ] {
+        let found = judge(nodes, can_lose, warnings);
+        assert_eq!((found.level(), found.headline.as_str()), (level, headline), "{nodes}");
+    }
+}
+
+#[test]
+fn nodes_without_figures_are_missing_and_never_healthy() {
+    let found = judge("uox", 0, &[]);
+    let rows = found.nodes.iter().map(|one| (one.state.as_str(), one.level(), one.led_partitions));
+    let expected = [("up", HealthLevel::Ok, 1), ("up", Warning, 0), ("down", Critical, 0)];
+    assert_eq!(rows.collect::<Vec<_>>(), expected);
+    assert_eq!(found.missing, ["mx2", "mx3"]);
+    let expected = [
+        "n3 is down or unreachable: refused",
+        "n2 reports no figures: it is starting, busy or an older version",
+        "the cluster can lose no node",
+    ];
+    assert_eq!(found.findings.iter().map(|one| &one.text).collect::<Vec<_>>(), expected);
+}

@@ -1,0 +1,69 @@
+//! Judges the health of one node from its own status. Performs no I/O.
+
+use convoy_base::id::NodeId;
+use convoy_proto::admin::{HealthFinding, HealthLevel, NodeOverview};
+use convoy_state::damage::Repair;
+
+use super::{finding, highest};
+use crate::ports::{NodeSnapshot, Unready};
+
+/// The state of a node that accepts mail.
+pub(super) const UP: &str = "up";
+
+/// The node's row, without its figures, and its findings.
+pub(super) fn assess(id: NodeId, node: &NodeSnapshot) -> (NodeOverview, Vec<HealthFinding>) {
+    let refusal = node
+        .refusing
+        .map(|reason| finding(state_of(reason).1, format!("{id} accepts no mail: {reason}")));
+    let damage = [(Repair::Impossible, "cannot repair"), (Repair::Pending, "is repairing")];
+    let damage = damage.into_iter().filter_map(|(repair, verb)| {
+        let count = node.damage.iter().filter(|file| file.repair == repair).count();
+        let text = || format!("{id} {verb} {count} damaged file(s): see mtactl show status");
+        (count > 0).then(|| finding(HealthLevel::Warning, text()))
+    });
+    let findings: Vec<_> = refusal.into_iter().chain(damage).collect();
+    let row = NodeOverview {
+        id: id.0,
+        name: node.host_name.clone(),
+        level: highest(&findings).into(),
+        state: node.refusing.map_or(UP, |reason| state_of(reason).0).to_owned(),
+        ..NodeOverview::default()
+    };
+    (row, findings)
+}
+
+/// A node that refuses mail on request, or briefly while it starts, is only worth a warning.
+const fn state_of(reason: Unready) -> (&'static str, HealthLevel) {
+    match reason {
+        Unready::Starting | Unready::CatchingUp => ("starting", HealthLevel::Warning),
+        Unready::Draining => ("draining", HealthLevel::Warning),
+        Unready::Stopping => ("stopping", HealthLevel::Warning),
+        Unready::DiskFull
+        | Unready::OthersFull
+        | Unready::Stalled
+        | Unready::Crowded
+        | Unready::LowMemory
+        | Unready::NoLeader => ("refusing", HealthLevel::Critical),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::node_figures;
+
+    #[test]
+    fn a_node_that_accepts_no_mail_says_why() {
+        use HealthLevel::{Critical, Ok, Warning};
+        for (refusing, state, level, text) in [
+            (None, "up", Ok, None),
+            (Some(Unready::Draining), "draining", Warning, Some("n2 accepts no mail: draining")),
+            (Some(Unready::DiskFull), "refusing", Critical, Some("n2 accepts no mail: disk full")),
+        ] {
+            let node = NodeSnapshot { refusing, damage: Vec::new(), ..node_figures() };
+            let (row, findings) = assess(NodeId(2), &node);
+            assert_eq!((row.state.as_str(), row.level()), (state, level));
+            assert_eq!(findings.first().map(|one| one.text.as_str()), text);
+        }
+    }
+}

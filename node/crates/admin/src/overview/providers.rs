@@ -1,0 +1,99 @@
+//! Merges the providers that the nodes report, and chooses the providers and source addresses that
+//! a reply lists. Performs no I/O.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use convoy_proto::admin::{ProviderOverview, SourceOutcomes};
+
+use super::trouble::{self, Condition};
+
+/// Maximum number of providers in the overview of the cluster.
+const PROVIDERS_MAX: usize = 50;
+/// Maximum number of distinct source addresses in a reply.
+const SOURCES_MAX: usize = 64;
+
+/// Sums the nodes' rows by provider, and judges each provider from its sums.
+pub(super) fn merge<'a>(rows: impl Iterator<Item = &'a ProviderOverview>) -> Vec<ProviderOverview> {
+    let mut by_name: BTreeMap<&str, Vec<&ProviderOverview>> = BTreeMap::new();
+    for row in rows {
+        by_name.entry(&row.name).or_default().push(row);
+    }
+    shortlist(by_name.values().map(|rows| sum(rows)).collect(), PROVIDERS_MAX)
+}
+
+fn sum(rows: &[&ProviderOverview]) -> ProviderOverview {
+    let total = |of: fn(&ProviderOverview) -> u64| rows.iter().map(|row| of(row)).sum();
+    // The queue and the error come from the node that has the most trouble with the provider.
+    let mut ranked = rows.to_vec();
+    ranked.sort_by_key(|row| {
+        (row.trouble.is_empty(), Reverse((row.deferred + row.bounced, row.queued_recipients)))
+    });
+    let first = |of: fn(&ProviderOverview) -> &String| {
+        ranked.iter().map(|row| of(row)).find(|text| !text.is_empty()).cloned().unwrap_or_default()
+    };
+    let provider = ProviderOverview {
+        name: first(|row| &row.name),
+        queued_recipients: total(|row| row.queued_recipients),
+        delivered: total(|row| row.delivered),
+        deferred: total(|row| row.deferred),
+        bounced: total(|row| row.bounced),
+        trouble: String::new(),
+        last_error: first(|row| &row.last_error),
+        queue: first(|row| &row.queue),
+        sources: sum_sources(rows.iter().flat_map(|row| &row.sources)),
+    };
+    let conditions = rows.iter().flat_map(|row| Condition::named_in(&row.trouble)).collect();
+    ProviderOverview { trouble: trouble::describe(&provider, &conditions), ..provider }
+}
+
+/// Sums the outcomes by address, in the numerical order of the addresses.
+fn sum_sources<'a>(parts: impl Iterator<Item = &'a SourceOutcomes>) -> Vec<SourceOutcomes> {
+    let mut sums: BTreeMap<Option<IpAddr>, SourceOutcomes> = BTreeMap::new();
+    for part in parts {
+        let sum = sums.entry(part.address.parse().ok()).or_default();
+        sum.address.clone_from(&part.address);
+        sum.delivered += part.delivered;
+        sum.deferred += part.deferred;
+        sum.bounced += part.bounced;
+        sum.is_disabled |= part.is_disabled;
+    }
+    sums.into_values().collect()
+}
+
+/// The rows of a reply: at most `limit` providers, with a bounded set of source addresses.
+pub(super) fn shortlist(all: Vec<ProviderOverview>, limit: usize) -> Vec<ProviderOverview> {
+    let mut chosen = choose(all, limit, |one| {
+        let volume = one.queued_recipients + one.delivered + one.deferred + one.bounced;
+        (!one.trouble.is_empty(), volume)
+    });
+    limit_sources(&mut chosen);
+    chosen
+}
+
+/// Chooses up to `limit` items: those in trouble first, then the busiest. `rank` says whether an
+/// item is in trouble and what its volume is. Two fifths of the places go to the busiest in any
+/// case, so that a long tail of dead domains cannot displace the large providers. Items of equal
+/// rank keep their order.
+pub(super) fn choose<T>(mut all: Vec<T>, limit: usize, rank: impl Fn(&T) -> (bool, u64)) -> Vec<T> {
+    all.sort_by_cached_key(|one| Reverse(rank(one).1));
+    let reserved = all.len().min(limit * 2 / 5);
+    all[reserved..].sort_by_cached_key(|one| !rank(one).0);
+    all.truncate(limit);
+    all.sort_by_key(|one| Reverse(rank(one)));
+    all
+}
+
+/// Keeps the addresses that are disabled or have the most failures, and then the busiest.
+fn limit_sources(providers: &mut [ProviderOverview]) {
+    let mut sums = sum_sources(providers.iter().flat_map(|provider| &provider.sources));
+    sums.sort_by_key(|one| Reverse((one.is_disabled, one.deferred + one.bounced, one.delivered)));
+    let kept: BTreeSet<_> = sums.into_iter().take(SOURCES_MAX).map(|one| one.address).collect();
+    for provider in providers {
+        provider.sources.retain(|source| kept.contains(&source.address));
+    }
+}
+
+#[cfg(test)]
+mod tests;

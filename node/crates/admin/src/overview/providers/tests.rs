@@ -1,0 +1,52 @@
+//! Tests of merging and limiting the providers.
+
+use super::*;
+
+fn row(name: &str, delivered: u64, deferred: u64, trouble: &str) -> ProviderOverview {
+    let (name, trouble) = (name.to_owned(), trouble.to_owned());
+    ProviderOverview { name, delivered, deferred, trouble, ..ProviderOverview::default() }
+}
+
+#[test]
+fn shares_are_judged_from_the_sums_and_conditions_from_any_node() {
+    for (one, other, expected) in [
+        (row("a", 0, 10, ""), row("a", 0, 10, ""), "100% deferred"),
+        (row("a", 0, 20, "100% deferred"), row("a", 980, 0, ""), ""),
+        (row("a", 5, 0, ""), row("a", 0, 0, "hosts unavailable"), "hosts unavailable"),
+        (row("a", 0, 0, "paused"), row("a", 0, 0, "in back-off, paused"), "in back-off, paused"),
+    ] {
+        assert_eq!(merge([&one, &other].into_iter())[0].trouble, expected);
+    }
+}
+
+#[test]
+fn the_queue_and_error_are_those_of_the_node_in_trouble() {
+    let with =
+        |row, text: &str| ProviderOverview { queue: text.into(), last_error: text.into(), ..row };
+    let rows = [with(row("a", 900, 9, ""), "calm"), with(row("a", 0, 0, "paused"), "troubled")];
+    let merged = merge(rows.iter()).remove(0);
+    assert_eq!((merged.queue.as_str(), merged.last_error.as_str()), ("troubled", "troubled"));
+}
+
+#[test]
+fn dead_domains_come_first_but_leave_room_for_the_busiest() {
+    let dead = (0..500).map(|n| row(&format!("dead{n}"), 0, 1, "hosts unavailable"));
+    let busy = (0..500).map(|n| row(&format!("busy{n}"), 100 + n, 0, ""));
+    let merged = merge(dead.chain(busy).collect::<Vec<_>>().iter());
+    let in_trouble = merged.iter().take_while(|one| !one.trouble.is_empty()).count();
+    assert_eq!((merged.len(), in_trouble, merged[30].name.as_str()), (50, 30, "busy499"));
+}
+
+#[test]
+fn failing_addresses_are_kept_when_there_are_too_many() {
+    let source = |n: u64| SourceOutcomes {
+        address: format!("192.0.2.{n}"),
+        delivered: 200 - n,
+        deferred: u64::from(n == 200),
+        ..SourceOutcomes::default()
+    };
+    let row = ProviderOverview { sources: (1..=200).map(source).collect(), ..row("a", 1, 0, "") };
+    let sources = merge([&row, &row].into_iter()).remove(0).sources;
+    assert_eq!((sources.len(), sources[0].delivered), (SOURCES_MAX, 398));
+    assert_eq!(sources[SOURCES_MAX - 1], SourceOutcomes { deferred: 2, ..source(200) });
+}

@@ -1,0 +1,224 @@
+//! Sums this node's queues and recent outcomes by provider.
+//!
+//! The work is linear in the number of queues, with a small cost for each. The costly lookups, of
+//! back-off modes, disabled addresses and pauses, are made only for a bounded number of them.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use convoy_base::id::{DEFAULT_VMTA, QueueName};
+use convoy_config::Config;
+use convoy_message::Outcomes;
+use convoy_proto::admin::{ProviderOverview, SourceOutcomes};
+use convoy_state::activity::Activity;
+use convoy_state::meta::queue_pattern::PauseMatcher;
+
+use super::providers::{choose, shortlist};
+use super::trouble::{self, Condition};
+use crate::queues::backoff::Modes;
+use crate::service::Ports;
+
+/// Maximum number of providers that a node reports. It is larger than the number in the overview,
+/// so that the sums over all nodes are complete for the providers that matter.
+const PROVIDERS_MAX: usize = 200;
+/// Maximum number of a provider's queues that are examined.
+const QUEUES_MAX: usize = 16;
+/// The provider under which delivery counts the queues that it has no room for.
+const OVERFLOW: &str = "*";
+
+/// This node's share of the overview.
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) queued_recipients: u64,
+    pub(super) providers: Vec<ProviderOverview>,
+}
+
+/// A queue that has mail or recent outcomes.
+struct Queue<'a> {
+    name: &'a QueueName,
+    recipients: u64,
+    outcomes: Outcomes,
+    failure: Option<&'a Activity>,
+}
+
+impl Queue<'_> {
+    /// A retry time without mail is left over from mail that is gone or has another leader.
+    fn is_unavailable(&self) -> bool {
+        self.recipients > 0 && self.failure.is_some_and(|failure| failure.retry_at.is_some())
+    }
+}
+
+/// The recent outcomes of each provider by source address.
+type BySource<'a> = HashMap<&'a str, BTreeMap<IpAddr, Outcomes>>;
+
+pub(super) fn survey(ports: &Ports) -> Survey {
+    let (queued, lately) = (ports.queue.queues(), ports.delivery.lately());
+    let (failures, by_source) = (ports.delivery.failures(), ports.delivery.lately_by_source());
+    let failures: HashMap<_, _> = failures.iter().map(|(name, one)| (name, one)).collect();
+    let with_mail =
+        queued.iter().map(|(name, stats)| (name, stats.recipients, Outcomes::default()));
+    let with_outcomes = lately.iter().map(|(name, outcomes)| (name, 0, *outcomes));
+    let queues = join(with_mail.chain(with_outcomes), &failures);
+    let examiner =
+        Examiner::new(ports, &by_source, lately.iter().any(|(q, _)| q.domain == OVERFLOW));
+    let all = queues.chunk_by(|a, b| a.name.domain == b.name.domain).collect();
+    let candidates = choose(all, PROVIDERS_MAX, |queues| examiner.rank(queues));
+    let rows = candidates.into_iter().map(|queues| examiner.provider(queues)).collect();
+    Survey {
+        queued_recipients: queued.iter().map(|(_, stats)| stats.recipients).sum(),
+        providers: shortlist(rows, PROVIDERS_MAX),
+    }
+}
+
+/// Sums the recipients and outcomes of each queue, and sorts the queues by name. Pseudo-queues,
+/// such as that of the bounce processor, belong to no provider and are left out.
+fn join<'a>(
+    parts: impl Iterator<Item = (&'a QueueName, u64, Outcomes)>,
+    failures: &HashMap<&QueueName, &'a Activity>,
+) -> Vec<Queue<'a>> {
+    let mut parts: Vec<_> =
+        parts.filter(|(name, ..)| !name.domain.starts_with(['{', '*'])).collect();
+    parts.sort_by_key(|(name, ..)| *name);
+    let queue = |parts: &[(&'a QueueName, u64, Outcomes)]| Queue {
+        name: parts[0].0,
+        recipients: parts.iter().map(|part| part.1).sum(),
+        outcomes: parts.iter().map(|part| part.2).sum(),
+        failure: failures.get(parts[0].0).copied(),
+    };
+    parts.chunk_by(|a, b| a.0 == b.0).map(queue).collect()
+}
+
+/// What is needed to judge the queues of a provider.
+struct Examiner<'a> {
+    config: Arc<Config>,
+    modes: Modes,
+    pauses: PauseMatcher,
+    by_source: BySource<'a>,
+    /// Whether some queues are missing from the recent outcomes by queue.
+    has_overflow: bool,
+    /// The providers that a back-off setting, a disabled address or a pause names.
+    restricted: HashSet<String>,
+    /// The addresses that may be disabled for some queue.
+    disabled: BTreeSet<IpAddr>,
+}
+
+impl<'a> Examiner<'a> {
+    fn new(ports: &Ports, cells: &'a [(String, IpAddr, Outcomes)], has_overflow: bool) -> Self {
+        let (modes, rules) = (Modes::new(ports), ports.queue.switches());
+        let mut by_source = BySource::new();
+        for (provider, source, outcomes) in cells {
+            by_source.entry(provider).or_default().insert(*source, *outcomes);
+        }
+        let patterns = modes.restricted().map(|target| &target.queues).chain(&*rules.paused_queues);
+        let domains = patterns.filter_map(|pattern| pattern.split('/').next());
+        Self {
+            config: ports.runtime.config(),
+            pauses: PauseMatcher::new(&rules),
+            by_source,
+            has_overflow,
+            restricted: domains.map(str::to_owned).collect(),
+            disabled: modes.restricted().filter_map(|target| target.source).collect(),
+            modes,
+        }
+    }
+
+    /// Whether the provider of these queues may be in trouble, and its volume.
+    fn rank(&self, queues: &[Queue<'_>]) -> (bool, u64) {
+        let Outcomes { delivered, deferred, bounced } = self.outcomes(queues);
+        let is_suspect = queues.iter().any(Queue::is_unavailable)
+            || self.restricted.contains(&queues[0].name.domain)
+            || trouble::high_shares(delivered, deferred, bounced).next().is_some();
+        let recipients: u64 = queues.iter().map(|queue| queue.recipients).sum();
+        (is_suspect, recipients + delivered + deferred + bounced)
+    }
+
+    /// The provider's recent outcomes. If its queues may have been counted under [`OVERFLOW`], the
+    /// counts by source address stand in for them.
+    fn outcomes(&self, queues: &[Queue<'_>]) -> Outcomes {
+        let counted: Outcomes = queues.iter().map(|queue| queue.outcomes).sum();
+        if !self.has_overflow || counted != Outcomes::default() {
+            return counted;
+        }
+        let sources = self.by_source.get(queues[0].name.domain.as_str());
+        sources.into_iter().flat_map(BTreeMap::values).copied().sum()
+    }
+
+    fn provider(&self, queues: &[Queue<'_>]) -> ProviderOverview {
+        let mut examined: Vec<_> = queues.iter().collect();
+        examined.sort_by_key(|queue| {
+            let Outcomes { delivered, deferred, bounced } = queue.outcomes;
+            Reverse((queue.is_unavailable(), deferred + bounced, queue.recipients, delivered))
+        });
+        examined.truncate(QUEUES_MAX);
+        let conditions: Vec<_> = examined.iter().map(|queue| self.conditions(queue)).collect();
+        let worst = examined[conditions.iter().position(|all| !all.is_empty()).unwrap_or(0)];
+        let Outcomes { delivered, deferred, bounced } = self.outcomes(queues);
+        let provider = ProviderOverview {
+            name: worst.name.domain.clone(),
+            queued_recipients: queues.iter().map(|queue| queue.recipients).sum(),
+            delivered,
+            deferred,
+            bounced,
+            trouble: String::new(),
+            last_error: self.last_error(queues, worst),
+            queue: worst.name.to_string(),
+            sources: self.sources(&examined),
+        };
+        let conditions = conditions.into_iter().flatten().collect();
+        ProviderOverview { trouble: trouble::describe(&provider, &conditions), ..provider }
+    }
+
+    fn conditions(&self, queue: &Queue<'_>) -> Vec<Condition> {
+        let all = [
+            (queue.is_unavailable(), Condition::Unavailable),
+            (self.modes.backoff(queue.name).is_some(), Condition::Backoff),
+            (self.pauses.paused_by(queue.name).is_some(), Condition::Paused),
+        ];
+        all.into_iter().filter_map(|(holds, condition)| holds.then_some(condition)).collect()
+    }
+
+    /// The latest failure of any of the queues, or the reply that put `worst` into back-off mode.
+    fn last_error(&self, queues: &[Queue<'_>], worst: &Queue<'_>) -> String {
+        let cause = self.modes.backoff(worst.name).and_then(|backoff| backoff.into_reply());
+        let errors = queues.iter().filter_map(|queue| queue.failure?.last_error.as_ref());
+        errors.chain(&cause).max().map(|(_, text)| text.clone()).unwrap_or_default()
+    }
+
+    /// The addresses that have recent outcomes with the provider, or are disabled for it.
+    fn sources(&self, queues: &[&Queue<'_>]) -> Vec<SourceOutcomes> {
+        let provider = queues[0].name.domain.as_str();
+        let used = self.by_source.get(provider).cloned().unwrap_or_default();
+        let disabled: BTreeSet<IpAddr> =
+            queues.iter().flat_map(|queue| self.disabled_for(queue.name, &used)).collect();
+        let all: BTreeSet<&IpAddr> = used.keys().chain(&disabled).collect();
+        let row = |address: &IpAddr| {
+            let Outcomes { delivered, deferred, bounced } =
+                used.get(address).copied().unwrap_or_default();
+            let is_disabled = disabled.contains(address);
+            SourceOutcomes {
+                address: address.to_string(),
+                delivered,
+                deferred,
+                bounced,
+                is_disabled,
+            }
+        };
+        all.into_iter().map(row).collect()
+    }
+
+    /// The disabled addresses that the queue would otherwise use. If its virtual MTA names none,
+    /// these are among the addresses that the provider has `used`.
+    fn disabled_for(&self, queue: &QueueName, used: &BTreeMap<IpAddr, Outcomes>) -> Vec<IpAddr> {
+        let of_vmta = self.config.vmtas.get(&queue.vmta).map(|vmta| &vmta.source_hosts[..]);
+        let hosts = match of_vmta.unwrap_or_default() {
+            [] if queue.vmta == DEFAULT_VMTA => &self.config.server.source_hosts[..],
+            hosts => hosts,
+        };
+        let chosen_by_system = used.keys().copied().filter(|_| hosts.is_empty());
+        let addresses = hosts.iter().map(|host| host.address).chain(chosen_by_system);
+        let suspects = addresses.filter(|address| self.disabled.contains(address));
+        suspects.filter(|address| self.modes.is_disabled(queue, *address)).collect()
+    }
+}

@@ -1,0 +1,135 @@
+//! Decides whether a provider is in trouble, and why. Performs no I/O.
+
+use std::collections::BTreeSet;
+
+use convoy_proto::admin::{ProviderOverview, SourceOutcomes};
+
+/// Below this many outcomes, the shares of deferrals and bounces say too little.
+const MIN_OUTCOMES: u64 = 20;
+/// The share of deferrals, in percent, from which a provider is in trouble.
+const DEFERRED_PERCENT: u64 = 25;
+/// The share of bounces, in percent, from which a provider is in trouble.
+const BOUNCED_PERCENT: u64 = 10;
+/// A source address that has delivered nothing is taken to be refused after this many failures. The
+/// number is low, because a queue waits after each refused connection.
+const MIN_SOURCE_FAILURES: u64 = 3;
+
+/// A state of a queue that holds back its mail, the most serious first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Condition {
+    /// The queue waits to retry, because no host could be reached or would take mail.
+    Unavailable,
+    Backoff,
+    Paused,
+}
+
+impl Condition {
+    const fn text(self) -> &'static str {
+        match self {
+            Self::Unavailable => "hosts unavailable",
+            Self::Backoff => "in back-off",
+            Self::Paused => "paused",
+        }
+    }
+
+    /// The conditions that a result of [`describe`] names. Nodes report them to each other in this
+    /// form, so the texts must not change.
+    pub(super) fn named_in(trouble: &str) -> BTreeSet<Self> {
+        let is_named = |one: &Self| trouble.split(SEPARATOR).any(|part| part == one.text());
+        [Self::Unavailable, Self::Backoff, Self::Paused].into_iter().filter(is_named).collect()
+    }
+}
+
+const SEPARATOR: &str = ", ";
+
+/// All reasons why the provider is in trouble; empty if it is not.
+pub(super) fn describe(provider: &ProviderOverview, conditions: &BTreeSet<Condition>) -> String {
+    let conditions = conditions.iter().map(|one| one.text().to_owned());
+    let shares = high_shares(provider.delivered, provider.deferred, provider.bounced);
+    let shares = shares.map(|(percent, outcome)| format!("{percent}% {outcome}"));
+    let others_deliver = provider.sources.iter().any(|source| source.delivered > 0);
+    let is_refused = |source: &SourceOutcomes| {
+        let has_failed = source.deferred + source.bounced >= MIN_SOURCE_FAILURES;
+        others_deliver && has_failed && source.delivered == 0 && !source.is_disabled
+    };
+    let refused = sources(provider, is_refused, "failing");
+    let disabled = sources(provider, |source| source.is_disabled, "disabled");
+    conditions.chain(shares).chain(refused).chain(disabled).collect::<Vec<_>>().join(SEPARATOR)
+}
+
+/// The shares of deferrals and bounces that are too high, in percent and with their names.
+pub(super) fn high_shares(
+    delivered: u64,
+    deferred: u64,
+    bounced: u64,
+) -> impl Iterator<Item = (u64, &'static str)> {
+    let all = delivered + deferred + bounced;
+    let shares = [(deferred, DEFERRED_PERCENT, "deferred"), (bounced, BOUNCED_PERCENT, "bounced")];
+    shares.into_iter().filter_map(move |(count, limit, name)| {
+        (all >= MIN_OUTCOMES && count * 100 >= all * limit).then(|| (count * 100 / all, name))
+    })
+}
+
+/// Names the source address that is in `state`, or counts them if there are several.
+fn sources(
+    provider: &ProviderOverview,
+    is_in_state: impl Fn(&SourceOutcomes) -> bool,
+    state: &str,
+) -> Option<String> {
+    let found: Vec<_> = provider.sources.iter().filter(|source| is_in_state(source)).collect();
+    match found.as_slice() {
+        [] => None,
+        [one] => Some(format!("source {} {state}", one.address)),
+        several => Some(format!("{} sources {state}", several.len())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_count_only_above_the_minimum_volume() {
+        for ((delivered, deferred, bounced), expected) in [
+            ((0, 0, 0), ""),
+            ((0, 10, 9), ""),
+            ((0, 20, 0), "100% deferred"),
+            ((76, 24, 0), ""),
+            ((75, 25, 0), "25% deferred"),
+            ((91, 0, 9), ""),
+            ((50, 40, 10), "40% deferred, 10% bounced"),
+        ] {
+            let provider = ProviderOverview { delivered, deferred, bounced, ..Default::default() };
+            assert_eq!(describe(&provider, &BTreeSet::new()), expected);
+        }
+    }
+
+    #[test]
+    fn a_source_is_named_if_it_is_disabled_or_fails_while_others_deliver() {
+        for (sources, expected) in [
+            (&[(9, 0, false), (0, 2, false)][..], ""),
+            (&[(9, 0, false), (0, 3, false)], "source ::2 failing"),
+            (&[(9, 0, false), (1, 3, false)], ""),
+            (&[(0, 3, false), (0, 3, false)], ""),
+            (&[(9, 0, false), (0, 3, true)], "source ::2 disabled"),
+            (&[(0, 0, true), (0, 0, true)], "2 sources disabled"),
+        ] {
+            let source = |(n, &(delivered, deferred, is_disabled))| {
+                let address = format!("::{n}");
+                SourceOutcomes { address, delivered, deferred, bounced: 0, is_disabled }
+            };
+            let sources = (1..).zip(sources).map(source).collect();
+            let provider = ProviderOverview { sources, ..ProviderOverview::default() };
+            assert_eq!(describe(&provider, &BTreeSet::new()), expected);
+        }
+    }
+
+    #[test]
+    fn conditions_come_first_and_can_be_read_back() {
+        let all = BTreeSet::from([Condition::Paused, Condition::Backoff, Condition::Unavailable]);
+        let text = describe(&ProviderOverview { deferred: 20, ..Default::default() }, &all);
+        assert_eq!(text, "hosts unavailable, in back-off, paused, 100% deferred");
+        assert_eq!(Condition::named_in(&text), all);
+        assert_eq!(Condition::named_in("100% deferred"), BTreeSet::new());
+    }
+}
