@@ -211,6 +211,9 @@ pub(crate) enum Command {
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl rotate acct\n  mtactl rotate log")]
     Rotate(Rotate),
+    /// Show what happened to the mail of a recipient, sender, message, job or tenant
+    #[command(after_help = crate::commands::history::EXAMPLES)]
+    History(crate::commands::history::History),
     /// Print the accounting records of the event stream, as JSON lines
     #[command(after_help = crate::commands::events::EXAMPLES)]
     Events(crate::commands::events::Events),

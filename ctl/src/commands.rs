@@ -11,6 +11,7 @@ pub(crate) mod credentials;
 pub(crate) mod diagnose;
 mod dkim_keys;
 pub(crate) mod events;
+pub(crate) mod history;
 pub(crate) mod queues;
 mod shell;
 mod status;
@@ -100,6 +101,7 @@ async fn run_connected(client: Client, output: &mut Output, command: Command) ->
         Command::Rotate(Rotate::Log) => control::rotate_log(client, output).await,
         Command::Acct(Acct::Status) => acct::status(client, output).await,
         Command::Events(options) => events::events(client, output, options).await,
+        Command::History(options) => history::history(client, output, options).await,
         Command::Trace(options) => diagnose::trace(client, output, options).await,
         Command::Resolve(options) => diagnose::resolve(client, output, options).await,
         Command::Clear(what) => control::clear(client, output, what).await,

@@ -58,6 +58,12 @@ fn date_prefix(text: &str) -> Option<String> {
         .or_else(compact)
 }
 
+/// The time that was `age` ago, in milliseconds since 1970; 0 if it was before then.
+pub(crate) fn millis_ago(age: Duration) -> u64 {
+    let time = Timestamp::now().checked_sub(age).ok();
+    time.and_then(|time| time.as_millisecond().try_into().ok()).unwrap_or(0)
+}
+
 /// Parses a duration or a point in time into an age. A bare number means seconds, as in other
 /// durations.
 pub(crate) fn age(text: &str) -> Result<Duration, String> {

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::admin::{DamagedFile, DeleteProgress, SwitchReply};
+use crate::admin::{DamagedFile, DeleteProgress, HistoryEventKind, SwitchReply};
 use crate::idn::to_ascii;
 use crate::objects::{Pause, PauseTarget};
 
@@ -12,6 +12,22 @@ use crate::objects::{Pause, PauseTarget};
 #[must_use]
 pub fn plain(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '?' } else { c }).collect()
+}
+
+/// The name of an event in the history, as commands and the API show it.
+#[must_use]
+pub const fn history_event(kind: HistoryEventKind) -> &'static str {
+    match kind {
+        HistoryEventKind::Unspecified => "unknown",
+        HistoryEventKind::Accepted => "accepted",
+        HistoryEventKind::Deferred => "deferred",
+        HistoryEventKind::Delivered => "delivered",
+        HistoryEventKind::Bounced => "bounced",
+        HistoryEventKind::Deleted => "deleted",
+        HistoryEventKind::RemoteBounce => "remote-bounce",
+        HistoryEventKind::RemoteStatus => "remote-status",
+        HistoryEventKind::Complaint => "complaint",
+    }
 }
 
 /// Says what a deletion did, in one sentence.

@@ -1,9 +1,10 @@
-//! gRPC clients for a node's tenants, credentials and suppression lists.
+//! gRPC clients for a node's admin service, tenants, credentials and suppression lists.
 
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
+use convoy_proto::admin::admin_client::AdminClient;
 use convoy_proto::objects::credentials_client::CredentialsClient;
 use convoy_proto::objects::signing_keys_client::SigningKeysClient;
 use convoy_proto::objects::suppressions_client::SuppressionsClient;
@@ -24,6 +25,12 @@ impl Objects {
         let socket = format!("unix://{}", directory.join("mtad.sock").display());
         let endpoint = Endpoint::from_shared(socket)?.timeout(timeout).connect_timeout(timeout);
         Ok(Self(endpoint.connect().await?))
+    }
+
+    /// The admin service.
+    #[must_use]
+    pub fn admin(&self) -> AdminClient<Channel> {
+        AdminClient::new(self.0.clone())
     }
 
     /// The service for tenants.

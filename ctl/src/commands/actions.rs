@@ -5,7 +5,6 @@ use std::time::Duration;
 use clap::Args;
 use convoy_proto::admin::{ActionsReply, ActionsRequest};
 use convoy_proto::objects::{Action, ActionLog};
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -48,10 +47,9 @@ pub(crate) struct Actions {
 
 pub(crate) async fn show(mut client: Client, output: &Output, options: Actions) -> CommandStatus {
     let log = if options.suppressions { ActionLog::Suppressions } else { ActionLog::General };
-    let since = options.since.and_then(|age| Timestamp::now().checked_sub(age).ok());
     let mut request = ActionsRequest {
         log: log.into(),
-        since_ms: since.and_then(|time| time.as_millisecond().try_into().ok()).unwrap_or(0),
+        since_ms: options.since.map_or(0, moment::millis_ago),
         author: options.by.unwrap_or_default(),
         command: options.command.unwrap_or_default(),
         ..ActionsRequest::default()

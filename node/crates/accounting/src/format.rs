@@ -3,5 +3,4 @@
 pub(crate) mod columns;
 pub(crate) mod fields;
 mod filter;
-pub(crate) mod privacy;
 pub(crate) mod row;

@@ -228,7 +228,7 @@ impl Node {
         });
         let rows = Arc::new(FakeOutbox::default());
         let address = Arc::new(Address(Mutex::new(None), AtomicU64::new(1)));
-        let layout = Arc::new(wire::Layout { files: vec![file], event_stream: None });
+        let layout = Arc::new(wire::Layout { files: vec![file], ..Default::default() });
         let accounting = Accounting::start_with(
             &setup,
             Arc::clone(&rows) as _,
@@ -440,7 +440,7 @@ async fn open_queue(directory: &Path, setup: &AccountingSetup) -> Arc<Queue> {
 async fn run_on_a_queue(directory: &Path, run: u64, drains: bool) {
     let setup = AccountingSetup::new(directory.into(), directory.join("state"));
     let queue = open_queue(directory, &setup).await;
-    let layout = Arc::new(wire::Layout { files: vec![definition()], event_stream: None });
+    let layout = Arc::new(wire::Layout { files: vec![definition()], ..Default::default() });
     let address = Arc::new(Address(Mutex::new(None), AtomicU64::new(1)));
     let accounting = Accounting::start_with(
         &setup,

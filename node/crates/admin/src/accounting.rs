@@ -1,5 +1,6 @@
 //! Admin commands for accounting: status and search.
 
 pub(crate) mod events;
+pub(crate) mod history;
 pub(crate) mod rows;
 pub(crate) mod status;

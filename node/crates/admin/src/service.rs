@@ -437,12 +437,22 @@ impl Admin for Service {
         accounting::events::events(&self.ports, scope, request.into_inner()).map(Response::new)
     }
 
-    async fn history(&self, _: Request<proto::HistoryRequest>) -> Reply<proto::HistoryReply> {
-        Err(tonic::Status::unimplemented("this node cannot answer the call History"))
+    async fn history(&self, request: Request<proto::HistoryRequest>) -> Reply<proto::HistoryReply> {
+        let scope = Scope::of(&request);
+        reply(accounting::history::search(&self.ports, scope, request.into_inner())).await
     }
 
-    async fn traffic(&self, _: Request<proto::TrafficRequest>) -> Reply<proto::TrafficReply> {
-        Err(tonic::Status::unimplemented("this node cannot answer the call Traffic"))
+    async fn traffic(&self, request: Request<proto::TrafficRequest>) -> Reply<proto::TrafficReply> {
+        let scope = Scope::of(&request);
+        reply(accounting::history::traffic(&self.ports, scope, request.into_inner())).await
+    }
+
+    async fn recipient_index(
+        &self,
+        request: Request<proto::RecipientIndexRequest>,
+    ) -> Reply<proto::RecipientIndexReply> {
+        let scope = Scope::of(&request);
+        reply(accounting::history::recipient_index(&self.ports, scope, request.into_inner())).await
     }
 
     async fn reset_counters(

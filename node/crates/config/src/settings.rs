@@ -17,8 +17,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use self::accounting::{
-    AcctFile, AcctTarget, Endpoint, FieldItem, HeaderMap, Privacy, QueuePattern, RecordColumns,
-    Webhook, WebhookSecret,
+    AcctFile, AcctTarget, Endpoint, FieldItem, HeaderMap, History, Privacy, QueuePattern,
+    RecordColumns, Webhook, WebhookSecret,
 };
 pub use self::dkim::{Identity, Sign, SignatureSettings, SigningKey};
 pub use self::domain::{
@@ -85,6 +85,8 @@ pub struct Config {
     pub acct_files: Vec<AcctFile>,
     /// The `<acct-file>` with `event-stream yes`, which is not among `acct_files`.
     pub event_stream: Option<AcctFile>,
+    /// The message history; `None` with `history no`.
+    pub history: Option<History>,
     /// `<bounce-processor>` and `<feedback-loop-processor>`.
     pub processors: Processors,
     /// `domain-key`: the DKIM keys and the domains that they sign for.

@@ -174,7 +174,8 @@ pub struct Record {
     pub report: Option<Box<ReportFields>>,
     /// The entry that the event adds to a suppression list.
     pub learned: Option<Box<Learned>>,
-    /// Whether the row exists only to carry `learned`, and is not written to accounting files.
+    /// Whether the row exists only for `learned` or for the message history, and is not written to
+    /// accounting files.
     pub is_unlogged: bool,
 }
 

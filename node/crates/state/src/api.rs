@@ -4,6 +4,7 @@
 mod delivery;
 mod departures;
 mod export;
+mod history;
 mod inspect;
 mod meta;
 mod outbox;
@@ -16,6 +17,7 @@ pub use self::delivery::{
 };
 pub use self::departures::{Departure, Departures};
 pub use self::export::Export;
+pub use self::history::History;
 pub use self::inspect::{AuditError, AuditPartitions, AuditPoint, Inspect, Located};
 pub use self::meta::{Meta, RaftGroups};
 pub use self::outbox::{Outbox, Propose};

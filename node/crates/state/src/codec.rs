@@ -2,6 +2,7 @@
 //!
 //! Encoding cannot fail. Decoding rejects any value that this version could not have written.
 
+mod acceptance;
 mod dkim;
 pub mod entry_size;
 mod origin;
@@ -21,6 +22,7 @@ use convoy_message::{
 use convoy_proto::storage as proto;
 use prost::Message as _;
 
+pub use self::acceptance::{Acceptance, CollectedRow, acceptance, read_row};
 pub use self::pause::{read_switch_change, read_switches, switch_change, switches};
 pub(crate) use self::record::flag_possible_duplicate;
 pub use self::record::{encode_record, read_record, record};
@@ -302,6 +304,7 @@ pub fn submit(s: &Submission, body: Vec<proto::BodyRef>) -> proto::Submit {
         body,
         shared: None,
         keyed: false,
+        history_message_id: None,
     }
 }
 

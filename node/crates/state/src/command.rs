@@ -9,11 +9,13 @@ use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{MessageId, NodeId};
 use convoy_message::Record;
+use convoy_message::headers::Headers;
 use convoy_proto::storage as proto;
 use prost::Message;
 
 use crate::codec;
 use crate::codec::entry_size::MAX_ENTRY_BYTES;
+use crate::history::{HISTORY_FORMAT, header_message_id};
 use crate::idempotency::{IDEMPOTENCY_FORMAT, KeyedRequest};
 use crate::lane::LANES_FORMAT;
 use crate::meta::model::Change;
@@ -109,6 +111,24 @@ impl Draft {
         {
             submit.keyed = true;
             self.format = self.format.max(IDEMPOTENCY_FORMAT);
+        }
+        self
+    }
+
+    /// Makes the partition tell the history of `mail`, which this command stores.
+    pub fn with_history(mut self, mail: &Submission) -> Self {
+        let submit = match &mut self.command.kind {
+            Some(proto::command::Kind::Submit(submit)) => Some(submit),
+            Some(proto::command::Kind::Report(report)) => report.notice.as_mut(),
+            _ => None,
+        };
+        if let Some(submit) = submit {
+            let header = Headers::first(&mail.body, "Message-ID").unwrap_or_default();
+            let message_id = header_message_id(&header);
+            submit.history_message_id = Some(message_id.to_owned());
+            self.size_bytes += message_id.len();
+            self.rows += 1;
+            self.format = self.format.max(HISTORY_FORMAT);
         }
         self
     }

@@ -8,6 +8,7 @@ pub mod damage;
 pub mod events;
 pub mod excerpt;
 pub mod format;
+pub mod history;
 pub mod idempotency;
 pub mod lane;
 pub mod learning;
@@ -15,6 +16,7 @@ pub mod machine;
 pub mod meta;
 pub mod model;
 pub mod partition;
+pub mod privacy;
 pub mod sharing;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;

@@ -4,6 +4,7 @@ mod audit;
 mod dequeue;
 mod excerpts;
 mod export;
+pub(crate) mod history;
 mod idempotency;
 mod in_doubt;
 mod inspect;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
+use crate::api::history::HistoryAccess;
 use crate::api::meta::{self, addresses};
 use crate::api::submit::InDoubtIds;
 use crate::api::tenant_ledgers::Ledgers;
@@ -182,6 +183,7 @@ pub struct Queue {
     pub(crate) meta: MetaView,
     pub(crate) leaders: LeaderCache,
     pub(crate) affinity: OptionalAffinity,
+    pub(crate) history: OnceLock<HistoryAccess>,
     pub(crate) progress: Progress,
     pub(crate) node: NodeId,
     pub(crate) pressure: watch::Receiver<Pressure>,
@@ -246,6 +248,7 @@ impl Queue {
             meta: opened.meta,
             leaders: LeaderCache::default(),
             affinity: OptionalAffinity::new(),
+            history: OnceLock::new(),
             progress: Progress::default(),
             node,
             pressure,

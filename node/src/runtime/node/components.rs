@@ -85,6 +85,8 @@ impl Components {
             config: Arc::clone(&config),
             mx_cache: Arc::clone(&resolvers.mx_cache),
         }));
+        let current = Arc::clone(&config);
+        queue.enable_history(move || current.load().history.is_some());
         let (limits, limiting) = start_limits(&queue, &peers, &runtime);
         let InDoubtTracking { journal, peer_transactions, tasks: mut until_drained } =
             start_in_doubt_tracking(&started_with.server.spool, &queue, &runtime).await?;

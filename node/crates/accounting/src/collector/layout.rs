@@ -1,15 +1,17 @@
 //! The file layout: the definitions of the accounting files as stored in the group's log. It comes
 //! from the collector's configuration and is therefore the same on every replica.
 
-use convoy_config::settings::{AcctFile, AcctTarget};
+use bytes::Bytes;
+use convoy_config::settings::{AcctFile, AcctTarget, History, Privacy};
 
-use crate::format::{columns, privacy};
+use crate::format::columns;
 use crate::wire;
+use crate::wire::privacy::Method;
 
 /// Builds the layout of the configured files, with all columns resolved. If two sections have the
 /// same target, the first one wins.
 pub(crate) fn describe(files: &[AcctFile]) -> wire::Layout {
-    let mut layout = wire::Layout { files: Vec::new(), event_stream: None };
+    let mut layout = wire::Layout::default();
     for file in files.iter().map(describe_file) {
         let taken = layout.files.iter().any(|f| f.path == file.path && f.command == file.command);
         if !taken {
@@ -22,6 +24,14 @@ pub(crate) fn describe(files: &[AcctFile]) -> wire::Layout {
 /// The layout of the event stream, whose records are JSON whatever its section is called.
 pub(crate) fn describe_event_stream(section: &AcctFile) -> wire::AcctFile {
     wire::AcctFile { path: "events.json".to_owned(), ..describe_file(section) }
+}
+
+pub(crate) fn describe_history(history: &History) -> wire::HistorySettings {
+    wire::HistorySettings {
+        max_bytes: history.max_bytes,
+        max_age_ms: millis(history.max_age),
+        privacy: history.privacy.as_ref().map(describe_privacy),
+    }
 }
 
 /// Turns off the settings that a replica of storage format 1 would ignore. All replicas must write
@@ -38,6 +48,7 @@ pub(crate) fn restrict_to_format_1(layout: &mut wire::Layout) {
             "no events are kept: event-stream needs cluster level 2; run mtactl cluster upgrade"
         );
     }
+    layout.history = None;
     for file in &mut layout.files {
         file.escape_formulas = false;
     }
@@ -80,10 +91,20 @@ fn describe_file(file: &AcctFile) -> wire::AcctFile {
         write_timeout_ms: millis(file.write_timeout),
         retry_interval_ms: millis(file.retry_interval),
         post_interval_s: file.webhook.as_ref().map(|webhook| webhook.max_interval.as_secs()),
-        privacy: file.privacy.as_ref().map(privacy::describe),
+        privacy: file.privacy.as_ref().map(describe_privacy),
         count_moved: file.counts_moved,
         escape_formulas: file.escapes_formulas,
     }
+}
+
+/// Converts the configured policy to the form stored in the group's log.
+fn describe_privacy(policy: &Privacy) -> wire::Privacy {
+    let method = match policy {
+        Privacy::Redacted(text) => Method::Text(text.clone()),
+        Privacy::SipHash(key) => Method::SiphashKey(Bytes::copy_from_slice(key)),
+        Privacy::HmacSha256(key) => Method::HmacSha256Key(Bytes::copy_from_slice(key)),
+    };
+    wire::Privacy { method: Some(method) }
 }
 
 fn millis(duration: std::time::Duration) -> u64 {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_message::Record;
-use convoy_state::codec;
+use convoy_state::codec::{self, CollectedRow};
+use convoy_state::history::{self, LAYOUT_KEY, NewEvents};
 use convoy_state::machine::{
     Changes, CommandResult, CommittedEntry, Files, LiveBodies, MachineError, StateMachine, Table,
     View, no_bodies,
@@ -23,7 +24,6 @@ use crate::format::row::Format;
 use crate::model::{AccountingDirs, Marks};
 use crate::wire;
 
-const LAYOUT_KEY: &[u8] = b"layout";
 const LOG_ID_KEY: &[u8] = b"founding";
 const MARK_PREFIX: &[u8] = b"mark/";
 const MARKS_END: &[u8] = b"mark0";
@@ -89,6 +89,7 @@ pub(crate) struct CollectorCore<D: Disk> {
     layout: Arc<wire::Layout>,
     marks: Marks,
     events: EventStream,
+    history: history::Writer,
     /// The command and row format of each configured pipe. `pipe_rows` buffers the rows for the
     /// pipes until the log entry has been written.
     pipes: Vec<(Vec<String>, Format)>,
@@ -104,6 +105,7 @@ impl<D: Disk> CollectorCore<D> {
             layout: Arc::default(),
             marks: Marks::new(),
             events: EventStream::default(),
+            history: history::Writer::default(),
             pipes: Vec::new(),
             pipe_rows: Vec::new(),
         }
@@ -118,6 +120,7 @@ impl<D: Disk> CollectorCore<D> {
         let layout = view.get(Table::State, LAYOUT_KEY)?.unwrap_or_default();
         self.set_layout(wire::Layout::decode(layout.as_slice()).map_err(decode_error)?);
         self.events = EventStream::open(view, &self.layout)?;
+        self.history = history::Writer::open(view, self.layout.history.clone())?;
         self.writer.open(self.founding, &self.layout, &self.marks)?;
         self.written();
         Ok(())
@@ -160,11 +163,15 @@ impl<D: Disk> CollectorCore<D> {
             changes.put(Table::State, LAYOUT_KEY, &layout.encode_to_vec());
             self.set_layout(layout.clone());
             self.events.set_layout(layout, changes);
+            self.history.set(layout.history.clone(), changes);
         }
         self.writer.prepare_entry(&entry, founding, committed.index, &self.marks);
-        let mut accepted = Vec::new();
+        let (mut accepted, mut events) = (Vec::new(), self.history.begin());
         for batch in &entry.batches {
-            self.accept_batch(batch, &mut accepted, changes);
+            self.accept_batch(batch, &mut accepted, events.as_mut(), changes);
+        }
+        if let Some(events) = events {
+            self.history.append(events, (Timestamp(entry.now_ms), founding), changes)?;
         }
         self.events.apply((founding, &entry), accepted.iter().map(|(_, _, row)| row), changes)?;
         // Only the files can be ahead of the state, and they may differ in that between replicas.
@@ -187,13 +194,14 @@ impl<D: Disk> CollectorCore<D> {
         Ok(Vec::new())
     }
 
-    /// Appends the new rows of a batch to `rows`. A batch that starts beyond its partition's
-    /// high-water mark would leave a gap in the rows, so it is ignored entirely and the sender
-    /// resends from the mark.
+    /// Appends the new rows of a batch to `rows` and `events`. A batch that starts beyond its
+    /// partition's high-water mark would leave a gap in the rows, so it is ignored entirely and the
+    /// sender resends from the mark.
     fn accept_batch(
         &mut self,
         batch: &wire::Batch,
         rows: &mut Vec<(GroupId, OutboxPosition, Record)>,
+        mut events: Option<&mut NewEvents>,
         changes: &mut dyn Changes,
     ) {
         let partition = wire::partition(batch.partition);
@@ -208,9 +216,18 @@ impl<D: Disk> CollectorCore<D> {
                 continue;
             }
             mark = at;
-            match codec::read_record(&row.record) {
-                Ok(record) if record.is_unlogged => {}
-                Ok(record) => rows.push((partition, at, record)),
+            match codec::read_row(&row.record) {
+                Ok(CollectedRow::Acceptance(message)) => {
+                    events
+                        .iter_mut()
+                        .for_each(|it| it.add_acceptance(partition, at.index, &message));
+                }
+                Ok(CollectedRow::Record(record)) => {
+                    events.iter_mut().for_each(|it| it.add_record(&record));
+                    if !record.is_unlogged {
+                        rows.push((partition, at, record));
+                    }
+                }
                 Err(error) => error!(
                     "cannot decode accounting row {partition}:{}.{}, skipping it: {error}",
                     at.index, at.n
@@ -243,7 +260,7 @@ impl<D: Disk> CollectorCore<D> {
             marks: self.marks.clone(),
             rotations: self.writer.rotations(),
             files: self.writer.file_stats(),
-            events_due: self.events.due(),
+            expiry_due: self.events.due().into_iter().chain(self.history.due()).min(),
         });
         for (command, line) in self.pipe_rows.drain(..) {
             self.shared.pipes.feed(&command, line);

@@ -46,8 +46,8 @@ pub(crate) struct AppliedState {
     pub marks: Marks,
     pub rotations: Rotations,
     pub files: Vec<AccountingFileStats>,
-    /// When old events must be removed from the event stream.
-    pub events_due: Option<Timestamp>,
+    /// When old events must be removed from the event stream or the history.
+    pub expiry_due: Option<Timestamp>,
 }
 
 #[derive(Debug, Default)]

@@ -162,9 +162,8 @@ impl Collector {
         self.shared.pipes.set(&layout);
         self.webhooks.set(&layout);
         let state = self.shared.applied_state();
-        // An outdated configuration must not turn the event stream off, which would delete it.
-        if state.layout.event_stream.is_some() && !self.propose.has_active_configuration() {
-            Arc::make_mut(&mut layout).event_stream.clone_from(&state.layout.event_stream);
+        if *layout != *state.layout && !self.propose.has_active_configuration() {
+            keep_stored_records(Arc::make_mut(&mut layout), &state.layout);
         }
         let now = Timestamp::now();
         let utc_offset_s = now.local().offset().seconds();
@@ -173,7 +172,7 @@ impl Collector {
         let new_layout = (state.founding.is_none() || *layout != *state.layout)
             .then(|| wire::Layout::clone(&layout));
         let due =
-            state.rotations.due(now, utc_offset_s) || state.events_due.is_some_and(|at| at <= now);
+            state.rotations.due(now, utc_offset_s) || state.expiry_due.is_some_and(|at| at <= now);
         if gathered.is_empty() && new_layout.is_none() && !due {
             return;
         }
@@ -231,6 +230,15 @@ impl Collector {
             let _ = reply.send(Ok(()));
         }
     }
+}
+
+/// Undoes the changes of an outdated configuration that could delete the event stream or the
+/// history.
+fn keep_stored_records(outdated: &mut wire::Layout, current: &wire::Layout) {
+    if current.event_stream.is_some() {
+        outdated.event_stream.clone_from(&current.event_stream);
+    }
+    outdated.history.clone_from(&current.history);
 }
 
 /// Builds the response for a sender that has sent rows up to `last`. It contains the partition's

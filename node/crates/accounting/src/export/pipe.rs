@@ -246,7 +246,7 @@ mod tests {
             retry_interval_ms: 1,
             ..wire::AcctFile::default()
         };
-        wire::Layout { files: vec![file], event_stream: None }
+        wire::Layout { files: vec![file], ..wire::Layout::default() }
     }
 
     /// Polls the script's output until it equals `expected`.

@@ -5,11 +5,11 @@ use std::borrow::Cow;
 
 use convoy_message::{Record, RecordType};
 use convoy_proto::csv_cell;
+use convoy_state::privacy::Privacy;
 
 use super::columns::{self, HEADER_PREFIX, REPORT_PREFIX};
 use super::fields::{self, DateCache, Field, ValueOptions};
 use super::filter::QueueFilter;
-use super::privacy::Privacy;
 use crate::wire;
 
 /// How records are written to one file or pipe.
@@ -84,7 +84,7 @@ impl Format {
             filter: QueueFilter::new(&file.queue_filter),
             iso_times: file.iso_times,
             user_string: file.user_string.clone(),
-            privacy: Privacy::new(file),
+            privacy: file.privacy.as_ref().map(Privacy::new),
             escape_formulas: file.escape_formulas,
             syntax: if file.path.ends_with(".json") { Syntax::Json } else { Syntax::Csv },
         }

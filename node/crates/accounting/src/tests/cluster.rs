@@ -208,7 +208,7 @@ fn layout(directory: &Path) -> Arc<wire::Layout> {
         retry_interval_ms: 10,
         ..file.clone()
     };
-    Arc::new(wire::Layout { files: vec![file, pipe, hook], event_stream: None })
+    Arc::new(wire::Layout { files: vec![file, pipe, hook], ..Default::default() })
 }
 
 impl Node {

@@ -64,7 +64,7 @@ fn entry(second: u64, rows: &[(u64, u64, &str)]) -> wire::Entry {
 fn log(file: wire::AcctFile) -> Vec<wire::Entry> {
     let rows = (1..).zip(["a", "b", "c", "d"]);
     let mut log: Vec<_> = rows.map(|(n, rcpt)| entry(n, &[(n, n, rcpt)])).collect();
-    log[0].layout = Some(wire::Layout { files: vec![file], event_stream: None });
+    log[0].layout = Some(wire::Layout { files: vec![file], ..Default::default() });
     log
 }
 

@@ -18,6 +18,7 @@ use tonic::Status;
 use super::filter::Filter;
 use super::paginate::{MessageCursor, operate};
 use super::recipients::{CHANGE_DEADLINE, Items, target};
+use crate::accounting::history;
 use crate::rpc::fan_out::{self, Peer, Scope};
 use crate::rpc::reply::{Stream, not_recorded, refused, stream};
 use crate::service::Ports;
@@ -120,7 +121,7 @@ impl Deletion<'_> {
         mut self,
         items: &Items<DeleteProgress>,
     ) -> Result<Option<DeleteProgress>, Status> {
-        let mut walk = MessageCursor::new(Arc::clone(&self.ports.queue));
+        let mut walk = MessageCursor::matching(self.ports, self.filter).await;
         while let Some(page) = walk.next().await {
             self.page(&page).await?;
             self.progress.examined = walk.examined;
@@ -136,6 +137,7 @@ impl Deletion<'_> {
 
     async fn page(&mut self, page: &[Stored]) -> Result<(), Status> {
         let (ports, filter, now) = (self.ports, self.filter, self.started);
+        let keeps_history = history::check_enabled(ports).is_ok();
         let (mut targets, mut logged_bytes) = (Vec::new(), 0);
         for stored in page {
             let selected: Vec<_> = filter.select(stored, now).collect();
@@ -151,8 +153,10 @@ impl Deletion<'_> {
                 false => Vec::new(),
             };
             for (waiting, recipient) in selected {
-                let record = (has_rows && wants_row(ports, recipient)).then(|| Record {
+                let is_logged = has_rows && wants_row(ports, recipient);
+                let record = (is_logged || keeps_history).then(|| Record {
                     headers: headers.clone(),
+                    is_unlogged: !is_logged,
                     ..deletion(ports, &stored.envelope, waiting, now)
                 });
                 targets.push(Target { record, ..target(stored, waiting) });

@@ -153,7 +153,7 @@ async fn list_here(
     let most = if request.max_items == 0 { u64::MAX } else { request.max_items };
     let held = PauseMatcher::new(&ports.queue.switches());
     let now = Timestamp::now();
-    let mut walk = MessageCursor::new(Arc::clone(&ports.queue));
+    let mut walk = MessageCursor::matching(ports, filter).await;
     let mut done = proto::ListDone::default();
     'pages: while let Some(page) = walk.next().await {
         let mut targets = Vec::new();

@@ -1,7 +1,5 @@
 //! The `reroute` action, which moves queued recipients to other virtual MTAs.
 
-use std::sync::Arc;
-
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Locator, QueueName};
 use convoy_config::model::pseudo_queues::sends_nothing;
@@ -47,7 +45,7 @@ pub(crate) async fn here(
     items: &Items<proto::ListItem>,
 ) -> proto::ListDone {
     let now = Timestamp::now();
-    let mut walk = MessageCursor::new(Arc::clone(&ports.queue));
+    let mut walk = MessageCursor::matching(ports, filter).await;
     let mut done = proto::ListDone::default();
     while let Some(page) = walk.next().await {
         let selected: Vec<_> =

@@ -10,6 +10,7 @@ mod domain_keys;
 mod dummy_smtp;
 mod egress;
 mod event_stream;
+mod history;
 mod host_limits;
 mod included_headers;
 mod learning;
@@ -113,6 +114,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         precached: dns::precached(root, diagnostics),
         rollups: rollups::rollups(root, &macros, diagnostics),
         host_limits: host_limits::host_limits(&global, &macros, diagnostics),
+        history: history::history(&global, acct_files.iter().chain(&event_stream), diagnostics),
         acct_files,
         event_stream,
         processors,

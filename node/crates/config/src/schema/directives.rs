@@ -18,6 +18,7 @@ mod domain_routing;
 mod domain_tls;
 mod domain_types;
 mod dummy_smtp;
+mod history;
 mod http;
 mod learning;
 mod listener;
@@ -67,6 +68,7 @@ pub const TABLES: &[&[Directive]] = &[
     spool::SECTION,
     logging::TABLE,
     convoy::TABLE,
+    history::TABLE,
     learning::TABLE,
     sealing::TABLE,
     virtual_mta::MEMBERS,

@@ -40,6 +40,17 @@ pub struct AcctFile {
     pub escapes_formulas: bool,
 }
 
+/// The limits of the message history.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct History {
+    /// `history-max-age`.
+    pub max_age: Duration,
+    /// `history-max-size`.
+    pub max_bytes: u64,
+    /// The strictest `privacy-policy` of all `<acct-file>` sections.
+    pub privacy: Option<Privacy>,
+}
+
 /// `privacy-policy`: what replaces the local part of recipient addresses.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Privacy {

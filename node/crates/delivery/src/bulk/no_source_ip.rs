@@ -173,6 +173,7 @@ impl NoSourceScan {
             body: &body,
             path: &path,
             learns: false,
+            keeps_history: self.shared.store.source.keeps_history(),
             now: Timestamp::now(),
         };
         let open = stored.waiting.iter().filter(|w| claim.recipients.contains(&w.recipient));

@@ -295,7 +295,8 @@ impl Sweep {
         };
         let (config, settings, now) = (&*self.config, &*self.settings, Timestamp::now());
         let learns = self.store.learning(config.learning.defaults, &stored.envelope).hard_bounces;
-        let attempt = Attempt { config, settings, stored, body: &body, path, now, learns };
+        let (body, keeps_history) = (&body, self.store.source.keeps_history());
+        let attempt = Attempt { config, settings, stored, body, path, now, learns, keeps_history };
         let results = bounces(&attempt, recipients, outcome, is_lost);
         let outcomes: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
         let by_domain = results.of_other_domains(&self.queue);

@@ -105,6 +105,7 @@ impl DelayNotifier {
             body: &body,
             path: &DeliveryPath::default(),
             learns: false,
+            keeps_history: self.store.source.keeps_history(),
             now: Timestamp::now(),
         };
         let results = if is_lost {

@@ -56,6 +56,8 @@ pub(crate) struct Attempt<'a> {
     pub(crate) now: Timestamp,
     /// Whether `suppress-hard-bounces` applies to the outcomes.
     pub(crate) learns: bool,
+    /// Whether the message history needs a record of every outcome.
+    pub(crate) keeps_history: bool,
 }
 
 /// Whether records of this type are written for the queue.
@@ -72,8 +74,8 @@ const fn kind(outcome: &Outcome) -> RecordType {
     }
 }
 
-/// The encoded accounting record for one recipient, or `None` if no accounting file wants it and
-/// it adds nothing to a suppression list.
+/// The encoded accounting record for one recipient, or `None` if neither an accounting file nor
+/// the history wants it and it adds nothing to a suppression list.
 pub(crate) fn of_recipient(
     attempt: &Attempt<'_>,
     headers: Option<&Headers<'_>>,
@@ -86,7 +88,7 @@ pub(crate) fn of_recipient(
         if discarded && discards_as_bounce(settings) { RecordType::Bounce } else { kind(outcome) };
     let learned = hard_bounce::learned(attempt, waiting, outcome);
     let is_unlogged = !is_wanted(config, settings, kind);
-    if is_unlogged && learned.is_none() {
+    if is_unlogged && learned.is_none() && !attempt.keeps_history {
         return None;
     }
     let mut record = Record::of(kind, now, &stored.envelope, stored.position(waiting.recipient));

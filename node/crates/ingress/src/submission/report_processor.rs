@@ -284,7 +284,7 @@ impl Reception<'_> {
     }
 
     /// Creates a row with the known details of the original message, if any accounting file logs
-    /// this record type or the report returns a token.
+    /// this record type, a history is kept or the report returns a token.
     fn row(
         &self,
         kind: RecordType,
@@ -292,10 +292,14 @@ impl Reception<'_> {
         token: &str,
     ) -> Option<Record> {
         let is_unlogged = !self.config.wants_records(kind);
-        if is_unlogged && token.is_empty() {
+        if is_unlogged && token.is_empty() && self.config.history.is_none() {
             return None;
         }
         let mut headers = original.values(self.config.accounting_headers(kind));
+        if self.config.history.is_some() {
+            // The history finds the original message by this header.
+            headers.extend(original.values(&["Message-ID".to_owned()]));
+        }
         for (_, value) in &mut headers {
             *value = recipient_token::mask(value).into_owned();
         }

@@ -39,7 +39,9 @@ pub(crate) async fn apply(
             let cluster = Arc::clone(&deps.meta.cluster().borrow());
             verify_report(&cluster, config, records);
         }
-        records.retain(|row| !row.is_unlogged || row.learned.is_some());
+        let has_format = deps.is_some_and(|deps| deps.meta.cluster().borrow().supports_objects());
+        let keeps_history = has_format && config.history.is_some();
+        records.retain(|row| keeps_history || !row.is_unlogged || row.learned.is_some());
     }
     let tenant = envelope.tenant.as_deref().unwrap_or_default();
     if let Some(deps) = deps.filter(|deps| deps.lists.may_have_entries(tenant)) {

@@ -37,6 +37,11 @@ pub trait DeliverySource: Send + Sync + 'static {
     /// Partitions that this node leads now, with their terms.
     fn led(&self) -> Vec<(GroupId, u64)>;
 
+    /// Whether the message history needs an accounting record of every outcome.
+    fn keeps_history(&self) -> bool {
+        false
+    }
+
     /// Waits until some queues have new work, then removes and returns the list of wake-ups.
     /// Wake-ups for the same queue are merged, so the list is bounded by the number of queues. When
     /// this node becomes leader of a partition, every non-empty queue of that partition gets a

@@ -10,7 +10,7 @@ use convoy_proto::admin::EventPage;
 use convoy_proto::objects::TenantUsage;
 use futures_util::future::BoxFuture;
 
-use super::ReportError;
+use super::{History, ReportError};
 use crate::events::{NoEvents, Start};
 use crate::meta::pause::{PauseChange, PauseOutcome};
 use crate::model::{Oldest, Operation, PauseRules, QueueStats, Stored};
@@ -66,6 +66,11 @@ pub trait Inspect: Send + Sync + 'static {
     /// implementation has no event stream.
     fn events(&self, _start: Start, _limit: usize) -> BoxFuture<'_, Result<EventPage, NoEvents>> {
         Box::pin(std::future::ready(Err(NoEvents::NotStarted)))
+    }
+
+    /// The message history. The default implementation has none.
+    fn history(&self) -> Option<&dyn History> {
+        None
     }
 
     /// The current pause rules.

@@ -95,6 +95,7 @@ pub fn encode_record(r: Record) -> Bytes {
         }),
         learned: r.learned.map(|learned| entry(*learned, r.logged_at)),
         unlogged: r.is_unlogged,
+        acceptance: None,
     };
     fields.encode_to_vec().into()
 }
@@ -124,7 +125,10 @@ fn read_headers(headers: Vec<proto::Header>) -> Vec<(String, String)> {
 
 /// Decodes an accounting record.
 pub fn read_record(bytes: &[u8]) -> Result<Record> {
-    let r = proto::Record::decode(bytes).map_err(|_| Unreadable("record"))?;
+    from_fields(proto::Record::decode(bytes).map_err(|_| Unreadable("record"))?)
+}
+
+pub(super) fn from_fields(r: proto::Record) -> Result<Record> {
     Ok(Record {
         kind: read_record_type(r.kind())?,
         logged_at: Timestamp(r.logged_at),

@@ -63,6 +63,10 @@ impl DeliverySource for Queue {
         led
     }
 
+    fn keeps_history(&self) -> bool {
+        Self::keeps_history(self)
+    }
+
     fn wakes(&self) -> BoxFuture<'_, Vec<Wake>> {
         Box::pin(self.index.wakes())
     }
@@ -225,14 +229,15 @@ impl DeliverySource for Queue {
             };
             if let Some(notice) = report.before_results() {
                 let draft = Draft::submit(notice, pieces(notice).await?).in_term(term);
+                let draft = self.with_history(draft, notice);
                 let result = self.propose(group, draft, AckWhen::Applied).await;
                 result.map_err(report_error)?;
             }
-            let pieces = match report.with_results() {
-                Some(mail) => pieces(mail).await?,
-                None => None,
+            let draft = match report.with_results() {
+                Some(mail) => self.with_history(Draft::report(report, pieces(mail).await?), mail),
+                None => Draft::report(report, None),
             };
-            let draft = Draft::report(report, pieces).in_term(term);
+            let draft = draft.in_term(term);
             // Wait until the result is applied, not just committed, so that a later read cannot
             // find the recipient still due.
             let result = self.propose(group, draft, AckWhen::Applied).await;

@@ -9,7 +9,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
 use convoy_proto::admin::EventPage;
 use convoy_proto::objects::TenantUsage;
-use convoy_state::api::{DeliverySource, Inspect, Located, ReportError};
+use convoy_state::api::{DeliverySource, History, Inspect, Located, ReportError};
 use convoy_state::codec::entry_size::{ITEM_OVERHEAD_BYTES, record_bytes, runs};
 use convoy_state::command::Draft;
 use convoy_state::events::{self, NoEvents, Start};
@@ -145,6 +145,10 @@ impl Inspect for Queue {
             events::read(state.view(), start, limit).map(Some)
         });
         Box::pin(async move { page.await.unwrap_or(Err(NoEvents::NotStarted)) })
+    }
+
+    fn history(&self) -> Option<&dyn History> {
+        Some(self)
     }
 
     fn switches(&self) -> PauseRules {

@@ -280,7 +280,7 @@ impl Queue {
         let _lent = first.map(|first| self.fresh.lend(group, first, submission.body.clone()));
         let exact = has_pieces || repeated;
         let when = if exact { AckWhen::Applied } else { AckWhen::Committed };
-        let draft = Draft::submit(submission, pieces).keyed(keyed);
+        let draft = self.with_history(Draft::submit(submission, pieces).keyed(keyed), submission);
         self.propose_submission(group, draft, when, has_pieces).await
     }
 

@@ -143,7 +143,7 @@ fn random_layout(random: &mut Xoshiro256PlusPlus) -> wire::Layout {
         all.move_to = "done".into();
         all.move_interval_s = 3600;
     }
-    wire::Layout { files: vec![all, file("/other/bounces.csv", "b", "")], event_stream: None }
+    wire::Layout { files: vec![all, file("/other/bounces.csv", "b", "")], ..Default::default() }
 }
 
 /// The outbox of a partition, and its sender.
@@ -363,7 +363,7 @@ fn checkpoint_of_another_log_does_not_suppress_rows() {
     };
     let entry = |founding, index| wire::Entry {
         founding,
-        layout: Some(wire::Layout { files: vec![file("acct.csv", "d", "")], event_stream: None }),
+        layout: Some(wire::Layout { files: vec![file("acct.csv", "d", "")], ..Default::default() }),
         batches: vec![batch(index)],
         ..wire::Entry::default()
     };
@@ -394,7 +394,7 @@ fn only_the_proposing_process_feeds_its_pipes() {
         let mut replica = Replica::new(1);
         let entry = wire::Entry {
             proposer,
-            layout: Some(wire::Layout { files: vec![pipe.clone()], event_stream: None }),
+            layout: Some(wire::Layout { files: vec![pipe.clone()], ..Default::default() }),
             batches: vec![row(1)],
             ..wire::Entry::default()
         };

@@ -66,7 +66,7 @@ fn log() -> Vec<wire::Entry> {
             file("slow.csv", "d", 10_000, ""),
             wire::AcctFile { post_interval_s: Some(60), ..file("hook.csv", "d,b", 100, "") },
         ],
-        event_stream: None,
+        ..Default::default()
     };
     (0..ALL as u64)
         .map(|n| {
@@ -417,7 +417,7 @@ async fn snapshot_transfers_the_files_to_another_store_while_rows_are_written() 
             file("logs/all.csv", "d,b", 1 << 30, "done"),
             file("slow.csv", "d", 10_000_000, ""),
         ],
-        event_stream: None,
+        ..Default::default()
     };
     log[0].layout = Some(layout);
     // Make the file larger than one chunk.
@@ -459,7 +459,7 @@ async fn files_are_synced_before_the_state_is_written() {
     let (store, _foundation) = store(directory.path());
     let mut log = log();
     let layout =
-        wire::Layout { files: vec![file("slow.csv", "d", 10_000_000, "")], event_stream: None };
+        wire::Layout { files: vec![file("slow.csv", "d", 10_000_000, "")], ..Default::default() };
     log[0].layout = Some(layout);
     let settled = || {
         let slots = checkpoint::CheckpointSlots::load(&SystemDisk, directory.path().join("state"));

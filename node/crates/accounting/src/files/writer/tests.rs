@@ -64,7 +64,7 @@ impl Fixture {
             checkpoint: directory.path().join("state"),
         };
         let mut writer = FileWriter::new(SystemDisk, dirs, Box::new(operator));
-        let layout = wire::Layout { files: vec![definition], event_stream: None };
+        let layout = wire::Layout { files: vec![definition], ..Default::default() };
         writer.open(Some(1), &layout, &Marks::new()).unwrap();
         Self { directory, writer, failures, index: 0, utc_offset_s: 0 }
     }
@@ -121,7 +121,7 @@ impl Fixture {
         let failures = Arc::clone(&self.failures);
         let operator = RecordingRetryPolicy { failures, help: Box::new(|| false) };
         self.writer = FileWriter::new(SystemDisk, dirs, Box::new(operator));
-        let layout = wire::Layout { files: vec![definition()], event_stream: None };
+        let layout = wire::Layout { files: vec![definition()], ..Default::default() };
         self.writer.open(Some(1), &layout, &Marks::new()).unwrap();
         self.index = self.writer.applied();
     }
@@ -314,7 +314,7 @@ fn only_a_format_or_path_change_starts_a_new_file() {
         fixture.rows(NOON, &["a"]);
         let mut changed = definition();
         change(&mut changed);
-        let layout = wire::Layout { files: vec![changed], event_stream: None };
+        let layout = wire::Layout { files: vec![changed], ..Default::default() };
         fixture.job(NOON, &["b"], None, Some(&layout)).unwrap();
         assert_eq!(fixture.files(""), expected);
     };
@@ -344,7 +344,7 @@ fn removed_or_truncated_file_is_followed_by_a_new_file() {
         let mut fixture = Fixture::new(definition());
         fixture.rows(NOON, &["a"]);
         interfere(&fixture.directory.path().join("acct-2016-05-29-0000.csv"));
-        let layout = wire::Layout { files: vec![definition()], event_stream: None };
+        let layout = wire::Layout { files: vec![definition()], ..Default::default() };
         fixture.writer.open(Some(1), &layout, &Marks::new()).unwrap();
         fixture.rows(NOON, &["b"]);
         assert_eq!(fixture.files(""), expected, "at start");
@@ -465,7 +465,7 @@ fn files_with_the_same_name_do_not_overwrite_each_other_in_move_to() {
     let of =
         |path: &str| wire::AcctFile { path: path.into(), move_to: "done".into(), ..definition() };
     let layout =
-        wire::Layout { files: vec![of("one/acct.csv"), of("two/acct.csv")], event_stream: None };
+        wire::Layout { files: vec![of("one/acct.csv"), of("two/acct.csv")], ..Default::default() };
     let mut fixture = Fixture::new(definition());
     fixture.job(NOON, &["a"], None, Some(&layout)).unwrap();
     fixture.job(NOON, &["b"], Some(""), None).unwrap();
@@ -578,7 +578,7 @@ fn a_large_directory_is_not_searched_for_old_batches_every_second() {
 #[test]
 fn readded_webhook_resumes_and_webhook_changed_to_a_file_posts_nothing() {
     let layout =
-        |files: &[wire::AcctFile]| wire::Layout { files: files.to_vec(), event_stream: None };
+        |files: &[wire::AcctFile]| wire::Layout { files: files.to_vec(), ..Default::default() };
     let mut fixture = Fixture::new(definition());
     // Rows written before the file became a webhook are not posted.
     fixture.rows(NOON, &["plain"]);
@@ -607,7 +607,7 @@ fn member_that_lost_its_disk_rewrites_its_files_under_the_same_names() {
             RecordingRetryPolicy { failures: Arc::clone(&failures), help: Box::new(|| false) };
         let dirs = AccountingDirs { base: base.clone(), checkpoint: base.join(state) };
         let mut writer = FileWriter::new(SystemDisk, dirs, Box::new(operator));
-        let layout = wire::Layout { files: vec![definition()], event_stream: None };
+        let layout = wire::Layout { files: vec![definition()], ..Default::default() };
         writer.open(Some(1), &layout, &Marks::new()).unwrap();
         let directory = tempfile::tempdir().unwrap();
         let mut second = Fixture { directory, writer, failures, index: 0, utc_offset_s: 0 };

@@ -21,7 +21,8 @@ fn rows(to: &[&str], outcome: impl Fn(&DomainSettings) -> Outcome) -> Vec<Record
     let message = Message { to, ..Message::default() };
     let stored = &message.stored(Locator { group: GROUP, index: 1, slot: 0 }, now);
     let (body, path) = (&Bytes::new(), &DeliveryPath::default());
-    let attempt = Attempt { config, settings, stored, body, path, now, learns: false };
+    let attempt =
+        Attempt { config, settings, stored, body, path, now, learns: false, keeps_history: false };
     let row = |waiting| of_recipient(&attempt, None, waiting, &outcome(settings)).unwrap();
     stored.waiting.iter().map(|waiting| codec::read_record(&row(waiting)).unwrap()).collect()
 }

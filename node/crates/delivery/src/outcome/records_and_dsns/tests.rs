@@ -32,7 +32,16 @@ impl Case {
 
     fn attempt<'a>(&'a self, body: &'a Bytes) -> Attempt<'a> {
         let Self { config, settings, stored, path, now } = self;
-        Attempt { config, settings, stored, body, path, now: *now, learns: false }
+        Attempt {
+            config,
+            settings,
+            stored,
+            body,
+            path,
+            now: *now,
+            learns: false,
+            keeps_history: false,
+        }
     }
 
     fn reports(&self, outcomes: &[Outcome]) -> Vec<AttemptReport> {

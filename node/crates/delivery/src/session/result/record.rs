@@ -78,7 +78,8 @@ fn attempt<'a>(
     let LoadedBatch { stored, body, .. } = loaded;
     let defaults = session.shared.config.load().learning.defaults;
     let learns = session.shared.store.learning(defaults, &stored.envelope).hard_bounces;
-    Attempt { config: &session.config, settings, stored, body, path, now: Timestamp::now(), learns }
+    let (now, keeps_history) = (Timestamp::now(), session.shared.store.source.keeps_history());
+    Attempt { config: &session.config, settings, stored, body, path, now, learns, keeps_history }
 }
 
 async fn record(

@@ -48,6 +48,10 @@ impl ApplyContext<'_> {
         let ages_from = if submit.keyed { now + ID_LIFETIME } else { now };
         let by_age = keys::token_at(ages_from.0, &envelope.id);
         self.changes.insert(Table::Token, by_age, Vec::new());
+        if let Some(message_id) = submit.history_message_id.take() {
+            let number = self.counters.accepted_messages;
+            self.outbox(&codec::acceptance(submit.envelope.clone(), message_id, number))?;
+        }
         for record in &submit.records {
             self.outbox(record)?;
         }

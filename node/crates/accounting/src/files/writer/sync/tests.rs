@@ -43,7 +43,7 @@ fn open(
 ) -> Result<FileWriter<MemoryDisk>, MachineError> {
     let dirs = AccountingDirs { base: "/base".into(), checkpoint: "/state".into() };
     let mut writer = FileWriter::new(disk.clone(), dirs, Box::new(FixedRetryPolicy(tries)));
-    writer.open(Some(1), &wire::Layout { files, event_stream: None }, &Marks::new())?;
+    writer.open(Some(1), &wire::Layout { files, ..Default::default() }, &Marks::new())?;
     Ok(writer)
 }
 

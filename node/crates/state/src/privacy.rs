@@ -1,23 +1,20 @@
-//! Recipient redaction in accounting rows (`privacy-policy`). If local parts are replaced by
-//! hashes, all rows for the same recipient get the same hash.
+//! Recipient redaction in accounting rows and the history (`privacy-policy`). If local parts are
+//! replaced by hashes, all rows for the same recipient get the same hash.
 //!
-//! Redaction depends only on the file's definition and the record, so every replica writes the same
+//! Redaction depends only on the stored policy and the record, so every replica writes the same
 //! bytes.
 
 use std::borrow::Cow;
 use std::fmt;
 
-use bytes::Bytes;
-use convoy_config::settings::Privacy as Configured;
 use convoy_message::Record;
 use convoy_message::address::unquoted;
+use convoy_proto::accounting as wire;
+use convoy_proto::accounting::privacy::Method;
 use data_encoding::HEXLOWER;
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use siphasher::sip::SipHasher24;
-
-use crate::wire;
-use crate::wire::privacy::Method;
 
 /// Minimum length of a local part for it to be redacted where it appears as a bare word in a
 /// diagnostic.
@@ -34,8 +31,8 @@ const RECIPIENT_COLUMNS: &[&str] = &[
     "arf_Removal-Recipient",
 ];
 
-/// The redaction method of a file.
-pub(crate) struct Privacy(Method);
+/// A redaction method.
+pub struct Privacy(Method);
 
 /// Never prints a key.
 impl fmt::Debug for Privacy {
@@ -45,32 +42,27 @@ impl fmt::Debug for Privacy {
 }
 
 /// Redacts the values of one row.
-pub(crate) struct Redactor<'a> {
+pub struct Redactor<'a> {
     privacy: &'a Privacy,
     /// The lower-case local part and domain of each address of the recipient (`rcpt` and `orcpt`).
     names: Vec<(String, String)>,
 }
 
-/// Converts the configured policy to the form stored in the group's log.
-pub(crate) fn describe(policy: &Configured) -> wire::Privacy {
-    let method = match policy {
-        Configured::Redacted(text) => Method::Text(text.clone()),
-        Configured::SipHash(key) => Method::SiphashKey(Bytes::copy_from_slice(key)),
-        Configured::HmacSha256(key) => Method::HmacSha256Key(Bytes::copy_from_slice(key)),
-    };
-    wire::Privacy { method: Some(method) }
-}
-
 impl Privacy {
-    /// Returns `None` if the file has no privacy policy.
-    pub(crate) fn new(file: &wire::AcctFile) -> Option<Self> {
+    /// Applies a stored policy.
+    #[must_use]
+    pub fn new(policy: &wire::Privacy) -> Self {
         // If this version does not know the method, it still redacts, using a fixed text.
-        let unknown = || Method::Text("redacted".to_owned());
-        file.privacy.as_ref().map(|privacy| Self(privacy.method.clone().unwrap_or_else(unknown)))
+        Self(policy.method.clone().unwrap_or_else(|| Method::Text("redacted".to_owned())))
+    }
+
+    /// Whether different recipients can still be told apart.
+    pub(crate) const fn is_hash(&self) -> bool {
+        !matches!(self.0, Method::Text(_))
     }
 
     /// Creates the redactor for this record's row.
-    pub(crate) fn redactor(&self, record: &Record) -> Redactor<'_> {
+    pub fn redactor(&self, record: &Record) -> Redactor<'_> {
         let original = record.orcpt.split_once(';').map_or("", |(_, address)| address);
         let name = |address: &str| {
             let (local, domain) = address.rsplit_once('@').unwrap_or((address, ""));
@@ -103,7 +95,7 @@ impl Privacy {
         }
     }
 
-    fn address(&self, address: &str) -> String {
+    pub(crate) fn address(&self, address: &str) -> String {
         match address.rsplit_once('@') {
             Some((local, domain)) => format!("{}@{domain}", self.replacement(local)),
             None => self.replacement(address),
@@ -129,7 +121,7 @@ impl Privacy {
 
 impl Redactor<'_> {
     /// Redacts the value of one column.
-    pub(crate) fn redact<'v>(&self, column: &str, value: Cow<'v, str>) -> Cow<'v, str> {
+    pub fn redact<'v>(&self, column: &str, value: Cow<'v, str>) -> Cow<'v, str> {
         if value.is_empty() {
             return value;
         }
@@ -227,19 +219,17 @@ mod tests {
 
     use super::*;
 
-    fn privacy(policy: &Configured) -> Privacy {
-        let privacy = Some(describe(policy));
-        Privacy::new(&wire::AcctFile { privacy, ..wire::AcctFile::default() }).unwrap()
-    }
-
     #[test]
     fn hashes_match_the_published_test_vectors() {
         // SipHash-2-4 of the bytes 0 to 7 under the key 0 to 15, from its authors' test vectors.
-        let key = std::array::from_fn(|n| u8::try_from(n).unwrap());
+        let key: [u8; 16] = std::array::from_fn(|n| u8::try_from(n).unwrap());
         let input: String = (0..8u8).map(char::from).collect();
-        assert_eq!(privacy(&Configured::SipHash(key)).replacement(&input), "93f5f5799a932462");
+        assert_eq!(
+            Privacy(Method::SiphashKey(key.to_vec().into())).replacement(&input),
+            "93f5f5799a932462"
+        );
         // RFC 4231, test case 2, whose input is all lower case.
-        let hmac = privacy(&Configured::HmacSha256(b"Jefe".to_vec()));
+        let hmac = Privacy(Method::HmacSha256Key(b"Jefe".to_vec().into()));
         assert_eq!(
             hmac.replacement("what do ya want for nothing?"),
             "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843"
@@ -250,7 +240,7 @@ mod tests {
 
     #[test]
     fn quoted_local_parts_are_redacted_with_their_quotes() {
-        let privacy = privacy(&Configured::Redacted("X".to_owned()));
+        let privacy = Privacy(Method::Text("X".to_owned()));
         for rcpt in ["ann..lee@b.example", "\"ann..lee\"@b.example"] {
             let record =
                 Record { rcpt: rcpt.into(), ..Record::new(RecordType::Bounce, Timestamp(0)) };
@@ -271,7 +261,7 @@ mod tests {
 
     #[test]
     fn rows_do_not_reveal_the_recipient() {
-        let privacy = privacy(&Configured::Redacted("X".to_owned()));
+        let privacy = Privacy(Method::Text("X".to_owned()));
         let record = Record {
             rcpt: "Ann.Lee@b.example".into(),
             orcpt: "rfc822;info@shop.example".into(),

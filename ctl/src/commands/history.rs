@@ -1,0 +1,186 @@
+//! The `history` command, which shows what happened to the mail that matches a search.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser as NonEmpty;
+use clap::{ArgGroup, Args};
+use convoy_proto::admin::{
+    HistoryEvent, HistoryEventKind as Kind, HistoryReply, HistoryRequest, Timeline,
+};
+use convoy_proto::format::{history_event, plain};
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::commands::CommandStatus;
+use crate::format::{time, time_zoned};
+use crate::moment;
+use crate::output::Output;
+
+pub(crate) const EXAMPLES: &str = "Examples:
+  mtactl history --rcpt bob@example.org --since 2d
+  mtactl history --message-id '<20260131.42@example.com>'
+  mtactl --json history --tenant acme --job spring --maxitems 0
+
+Shows the acceptance of each matching recipient, its delivery attempts, and any later bounce or
+complaint, starting with the most recently active. All given options must match. They ignore case
+and take no wildcards.";
+
+/// The most recipients that a node returns at a time.
+const PAGE_ITEMS: usize = 1000;
+
+/// Options of `history`.
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("search").required(true).multiple(true)))]
+pub(crate) struct History {
+    /// Mail to this address
+    #[arg(long, group = "search", value_name = "ADDRESS", value_parser = NonEmpty::new())]
+    rcpt: Option<String>,
+    /// Mail from this envelope sender; '<>' selects DSNs
+    #[arg(long, group = "search", value_name = "ADDRESS", value_parser = NonEmpty::new())]
+    sender: Option<String>,
+    /// The message with this Message-ID header, or with this id from a 250 reply
+    #[arg(long, group = "search", value_name = "ID", value_parser = NonEmpty::new())]
+    message_id: Option<String>,
+    /// Mail of this job
+    #[arg(long, group = "search", value_name = "JOB", value_parser = NonEmpty::new())]
+    job: Option<String>,
+    /// Mail of this tenant
+    #[arg(long, group = "search", value_name = "NAME", value_parser = NonEmpty::new())]
+    tenant: Option<String>,
+    /// Only recipients with an event since this time: 1h, 2026-01-31, '2026-01-31 14:30'
+    #[arg(long, value_name = "TIME", value_parser = moment::age)]
+    since: Option<Duration>,
+    /// Maximum number of recipients to show; 0 shows all
+    #[arg(long, value_name = "N", default_value_t = 20)]
+    maxitems: usize,
+}
+
+pub(crate) async fn history(
+    mut client: Client,
+    output: &Output,
+    options: History,
+) -> CommandStatus {
+    let mut request = HistoryRequest {
+        rcpt: options.rcpt.unwrap_or_default(),
+        sender: options.sender.unwrap_or_default(),
+        message_id: options.message_id.unwrap_or_default(),
+        job: options.job.unwrap_or_default(),
+        tenant: options.tenant.unwrap_or_default(),
+        since_ms: options.since.map_or(0, moment::millis_ago),
+        ..HistoryRequest::default()
+    };
+    let mut left = if options.maxitems == 0 { usize::MAX } else { options.maxitems };
+    let (mut items, mut is_empty) = (output.items("recipient"), true);
+    let last = loop {
+        request.max_items = PAGE_ITEMS.min(left).try_into().unwrap_or(0);
+        let page = client.history(request.clone()).await?.into_inner();
+        let render = |timeline| match output.is_machine_readable() {
+            true => items.next(&data(timeline)),
+            false => text(timeline),
+        };
+        output.raw(&page.timelines.iter().map(render).collect::<String>())?;
+        is_empty &= page.timelines.is_empty();
+        left = left.saturating_sub(page.timelines.len());
+        if left == 0 || page.next_page_token.is_empty() {
+            break page;
+        }
+        request.page_token = page.next_page_token;
+    };
+    let end = summary(&request, &last, is_empty);
+    Ok(output.raw(&if output.is_machine_readable() { items.end(&end.1, None) } else { end.0 })?)
+}
+
+/// What follows the timelines, as text and as data.
+fn summary(request: &HistoryRequest, last: &HistoryReply, is_empty: bool) -> (String, Value) {
+    let (mut text, more) = (String::new(), !last.next_page_token.is_empty());
+    if is_empty {
+        let _ =
+            writeln!(text, "No mail matches. The history begins at {}.", time(last.kept_since_ms));
+        let HistoryRequest { rcpt, sender, message_id, job, tenant, .. } = request;
+        if [rcpt, sender, message_id, job, tenant].iter().any(|value| value.contains('*')) {
+            text.push_str("The history is searched for exact values: * is not a wildcard.\n");
+        }
+    }
+    if more {
+        text.push_str("Older mail may match too: use --maxitems.\n");
+    }
+    if !last.warning.is_empty() {
+        let _ = writeln!(text, "Warning: {}.", plain(&last.warning));
+    }
+    let begins = time_zoned(last.kept_since_ms);
+    (text, json!({"more": more, "keptSince": begins, "warning": last.warning}))
+}
+
+fn text(timeline: &Timeline) -> String {
+    let Timeline { id, message_id, sender, rcpt, job, tenant, events, omitted_events } = timeline;
+    let rcpt = if rcpt.is_empty() { "an unknown recipient" } else { rcpt };
+    let header = if message_id.is_empty() { String::new() } else { format!("<{message_id}>") };
+    let names = [("id ", id), ("Message-ID ", &header), ("job ", job), ("tenant ", tenant)];
+    let mut lines = vec![format!("{rcpt} from <{sender}>"), format!("  {}", labelled(&names))];
+    lines.retain(|line| !line.trim().is_empty());
+    lines.extend(events.iter().flat_map(event_lines));
+    if *omitted_events > 0 {
+        lines.push(format!("  {omitted_events} deferrals are not shown."));
+    }
+    if events.iter().all(|event| matches!(event.kind(), Kind::Accepted | Kind::Deferred)) {
+        lines.push(format!("  No result yet. To see what it waits for: mtactl show message {id}"));
+    }
+    lines.iter().map(|line| plain(line) + "\n").collect::<String>() + "\n"
+}
+
+fn event_lines(event: &HistoryEvent) -> Vec<String> {
+    let HistoryEvent { remote, source_ip, user, queue, reply, .. } = event;
+    let is_attempt = matches!(event.kind(), Kind::Deferred | Kind::Delivered | Kind::Bounced);
+    let tls = match (event.tls.as_str(), event.tls_verdict.as_str()) {
+        ("", _) if remote.is_empty() || !(is_attempt || event.kind() == Kind::Accepted) => {
+            String::new()
+        }
+        ("", "") => "plaintext".to_owned(),
+        ("", verdict) => format!("plaintext ({verdict})"),
+        (tls, "") => tls.to_owned(),
+        (tls, verdict) => format!("{tls} ({verdict})"),
+    };
+    let remote = (if is_attempt { "MX " } else { "from " }, remote);
+    let facts = [remote, ("source ", source_ip), ("", &tls), ("user ", user), ("queue ", queue)];
+    let (at, word) = (time(event.at_ms), history_event(event.kind()));
+    let mut lines = vec![format!("  {at}  {word:<13} {}", labelled(&facts)).trim_end().to_owned()];
+    let duplicate = event.possible_duplicate.then_some("may be a duplicate of an earlier attempt");
+    let notes = [reply.as_str()].into_iter().filter(|reply| !reply.is_empty()).chain(duplicate);
+    lines.extend(notes.map(|note| format!("      {note}")));
+    lines
+}
+
+/// Joins the values that are not empty, each after its label.
+fn labelled(values: &[(&str, &String)]) -> String {
+    let given = values.iter().filter(|(_, value)| !value.is_empty());
+    given.map(|(label, value)| format!("{label}{value}")).collect::<Vec<_>>().join(", ")
+}
+
+fn data(timeline: &Timeline) -> Value {
+    let event = |event: &HistoryEvent| {
+        json!({
+            "type": history_event(event.kind()),
+            "time": time_zoned(event.at_ms),
+            "queue": event.queue,
+            "remote": event.remote,
+            "sourceIp": event.source_ip,
+            "tls": event.tls,
+            "tlsVerdict": event.tls_verdict,
+            "status": event.status,
+            "reply": event.reply,
+            "user": event.user,
+            "possibleDuplicate": event.possible_duplicate,
+        })
+    };
+    json!({
+        "id": timeline.id,
+        "messageId": timeline.message_id,
+        "sender": timeline.sender,
+        "rcpt": timeline.rcpt,
+        "job": timeline.job,
+        "tenant": timeline.tenant,
+        "event": timeline.events.iter().map(event).collect::<Vec<_>>(),
+        "omittedEvents": timeline.omitted_events,
+    })
+}

@@ -1,0 +1,155 @@
+//! The calls that read the message history and its traffic counts.
+//!
+//! The collector answers, because its replica is the most recent. If it cannot, any replica does,
+//! so that the history stays readable without a quorum.
+
+use std::time::Duration;
+
+use convoy_base::id::{GroupId, NodeId};
+use convoy_proto::admin as proto;
+use convoy_state::api::History;
+use convoy_state::history::{Query, SearchError};
+use tonic::{Code, Response, Status};
+
+use crate::ports::Ports;
+use crate::rpc::fan_out::{self, Peer, Scope};
+
+/// Timeout for another node's search, which may have to wait for earlier ones.
+const SEARCH_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Whether the cluster keeps a history, and if not, why.
+pub(crate) fn check_enabled(ports: &Ports) -> Result<(), Status> {
+    if ports.runtime.config().history.is_none() {
+        return Err(Status::failed_precondition("no history is kept: `history no` is set"));
+    }
+    if !ports.meta.cluster().borrow().supports_objects() {
+        return Err(Status::failed_precondition(
+            "the history needs format 2: upgrade all nodes, then run `mtactl cluster upgrade \
+             --finish`",
+        ));
+    }
+    Ok(())
+}
+
+pub(crate) async fn search(
+    ports: &Ports,
+    scope: Scope,
+    request: proto::HistoryRequest,
+) -> Result<proto::HistoryReply, Status> {
+    let query = Query::new(request.clone()).map_err(status)?;
+    let here = async { replica(ports)?.search(query).await.map_err(status) };
+    let there = |mut peer: Peer| {
+        let request = request.clone();
+        async move { peer.history(request).await }
+    };
+    let (reply, failure) = read(ports, (scope, SEARCH_DEADLINE), here, there).await?;
+    let warning = failure.map(|reason| format!("recent events may be missing: {reason}"));
+    Ok(proto::HistoryReply { warning: warning.unwrap_or_default(), ..reply })
+}
+
+pub(crate) async fn traffic(
+    ports: &Ports,
+    scope: Scope,
+    request: proto::TrafficRequest,
+) -> Result<proto::TrafficReply, Status> {
+    let here = async { Ok(replica(ports)?.traffic(request.span()).await) };
+    let there = |mut peer: Peer| async move { peer.traffic(request).await };
+    Ok(read(ports, (scope, fan_out::DEADLINE), here, there).await?.0)
+}
+
+/// The messages for one address. An older replica is as good as the collector's, because the reply
+/// says which messages it covers.
+pub(crate) async fn recipient_index(
+    ports: &Ports,
+    scope: Scope,
+    request: proto::RecipientIndexRequest,
+) -> Result<proto::RecipientIndexReply, Status> {
+    check_enabled(ports)?;
+    if let Ok(replica) = replica(ports) {
+        return Ok(replica.indexed_messages(request.rcpt).await);
+    }
+    let there = |mut peer: Peer| {
+        let request = request.clone();
+        async move { peer.recipient_index(request).await }
+    };
+    // The caller is itself waited for, and can do without the index.
+    let deadline = fan_out::DEADLINE / 2;
+    Ok(read(ports, (scope, deadline), async { Err(no_replica()) }, there).await?.0)
+}
+
+fn status(error: SearchError) -> Status {
+    let code = match error {
+        SearchError::Invalid(_) => Code::InvalidArgument,
+        SearchError::Redacted => Code::FailedPrecondition,
+        SearchError::NotStarted => Code::Unavailable,
+    };
+    Status::new(code, error.to_string())
+}
+
+fn no_replica() -> Status {
+    Status::unavailable("this node has no copy of the history")
+}
+
+/// This node's replica, if it is a voter of the accounting group.
+fn replica(ports: &Ports) -> Result<&dyn History, Status> {
+    let (me, groups) = (ports.meta.me(), ports.cluster.groups());
+    let is_voter =
+        groups.iter().any(|it| it.group == GroupId::ACCOUNTING && it.voters.contains(&me));
+    ports.queue.history().filter(|_| is_voter).ok_or_else(no_replica)
+}
+
+/// Reads from the collector, or else from another replica, in which case the reason is returned.
+async fn read<T, F>(
+    ports: &Ports,
+    (scope, deadline): (Scope, Duration),
+    here: impl Future<Output = Result<T, Status>>,
+    there: impl Fn(Peer) -> F,
+) -> Result<(T, Option<String>), Status>
+where
+    F: Future<Output = Result<Response<T>, Status>>,
+{
+    check_enabled(ports)?;
+    let collector = ports.meta.leader(GroupId::ACCOUNTING);
+    if scope == Scope::Here || collector == Some(ports.meta.me()) {
+        return Ok((here.await?, None));
+    }
+    let failure = match collector {
+        None => "no node is the collector".to_owned(),
+        Some(collector) => match ask(ports, deadline, |node| node == collector, &there).await {
+            Ok(reply) => return Ok((reply?, None)),
+            Err(reason) => format!("the collector {collector} did not answer ({reason})"),
+        },
+    };
+    let reply = match here.await {
+        Err(status) if status.code() == Code::Unavailable => {
+            let others = ask(ports, deadline, |node| Some(node) != collector, &there).await;
+            others.map_err(|_| Status::unavailable(format!("no history: {failure}")))?
+        }
+        reply => reply,
+    };
+    Ok((reply?, Some(failure)))
+}
+
+/// The first answer of the `wanted` nodes, or why there is none. A refusal counts as an answer.
+async fn ask<T, F>(
+    ports: &Ports,
+    deadline: Duration,
+    wanted: impl Fn(NodeId) -> bool,
+    there: &impl Fn(Peer) -> F,
+) -> Result<Result<T, Status>, String>
+where
+    F: Future<Output = Result<Response<T>, Status>>,
+{
+    let call = |peer| {
+        let reply = there(peer);
+        async move {
+            match reply.await {
+                Err(status) if status.code() == Code::FailedPrecondition => Ok(Err(status)),
+                reply => reply.map(|reply| Ok(reply.into_inner())),
+            }
+        }
+    };
+    let (answers, missing) = fan_out::call_some(ports, deadline, wanted, call).await;
+    let reason = || missing.first().map_or("no answer", |gone| &gone.reason).to_owned();
+    answers.into_iter().next().map(|(_, answer)| answer).ok_or_else(reason)
+}

@@ -1,0 +1,33 @@
+//! Top-level directives of the message history.
+
+use super::shorthand::{BOOLEAN, GLOBAL, SIZE, TIME};
+use crate::schema::directive::Directive;
+
+/// Whether the history is kept, and its limits.
+pub(super) const TABLE: &[Directive] = &[
+    Directive::new("history", GLOBAL, BOOLEAN)
+        .default("yes")
+        .since("convoy 0.2")
+        .example("history yes")
+        .doc(
+            "Keep the replicated message history, which mtactl history searches and from which \
+             the traffic charts are drawn. Turning it off deletes it. Requires cluster format \
+             version (level) 2.",
+        ),
+    Directive::new("history-max-age", GLOBAL, TIME)
+        .default("7d")
+        .since("convoy 0.2")
+        .example("history-max-age 30d")
+        .doc(
+            "How long the history keeps an event, at least 1s. An event may stay a sixteenth of \
+             this time longer.",
+        ),
+    Directive::new("history-max-size", GLOBAL, SIZE)
+        .default("4G")
+        .since("convoy 0.2")
+        .example("history-max-size 20G")
+        .doc(
+            "The size of the history before compression, at least 1M. Beyond it, the oldest \
+             events are removed. Each replica of the accounting group has a copy in its spool.",
+        ),
+];

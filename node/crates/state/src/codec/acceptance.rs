@@ -1,0 +1,53 @@
+//! The outbox row that tells the history of a stored message. It is a `Record` that no accounting
+//! file shows, and stands for all recipients of the message.
+
+use bytes::Bytes;
+use convoy_message::{Envelope, Record};
+use convoy_proto::storage as proto;
+use prost::Message as _;
+
+use super::record::from_fields;
+use super::{Result, Unreadable, read_envelope};
+
+/// A message that a partition has stored.
+#[derive(Clone, Debug)]
+pub struct Acceptance {
+    /// The envelope as it was stored.
+    pub envelope: Envelope,
+    /// The Message-ID header, without angle brackets.
+    pub message_id: String,
+    /// How many messages the partition had stored before this one.
+    pub number: u64,
+}
+
+/// A decoded row of an outbox.
+#[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant, reason = "a value is taken apart as soon as it is decoded")]
+pub enum CollectedRow {
+    /// An accounting record.
+    Record(Record),
+    /// A row for the history only.
+    Acceptance(Acceptance),
+}
+
+/// Encodes the row for a message whose envelope is already encoded.
+#[must_use]
+pub fn acceptance(envelope: Bytes, message_id: String, number: u64) -> Vec<u8> {
+    let record = proto::Record {
+        kind: proto::RecordType::Receipt.into(),
+        unlogged: true,
+        acceptance: Some(proto::Acceptance { envelope, message_id, number }),
+        ..proto::Record::default()
+    };
+    record.encode_to_vec()
+}
+
+/// Decodes a row of an outbox.
+pub fn read_row(bytes: &[u8]) -> Result<CollectedRow> {
+    let mut fields = proto::Record::decode(bytes).map_err(|_| Unreadable("record"))?;
+    let Some(proto::Acceptance { envelope, message_id, number }) = fields.acceptance.take() else {
+        return from_fields(fields).map(CollectedRow::Record);
+    };
+    let envelope = read_envelope(&envelope)?;
+    Ok(CollectedRow::Acceptance(Acceptance { envelope, message_id, number }))
+}

@@ -1,0 +1,45 @@
+//! The message history: what happened to each recipient, in the accounting group's state.
+//!
+//! Events are appended in chunks, and consecutive chunks form a segment. Each segment has an index
+//! from hashed search terms to its chunks, and is removed as a whole. A search therefore reads one
+//! row per segment and term, and nothing is ever written at a random position.
+
+mod event;
+mod keys;
+mod reader;
+mod search;
+mod term;
+#[cfg(test)]
+mod tests;
+mod timeline;
+pub mod traffic;
+mod writer;
+
+use convoy_proto::accounting::{HistoryBounds, HistorySettings, Layout};
+use prost::Message;
+
+pub use self::event::{NewEvents, header_message_id};
+pub use self::search::{Query, SearchError, indexed_messages, search};
+pub use self::writer::Writer;
+use crate::machine::{MachineError, Table, View};
+
+/// The first format version that has the history.
+pub const HISTORY_FORMAT: u32 = 2;
+/// The key of the accounting group's `Layout`, which has the settings of the history.
+pub const LAYOUT_KEY: &[u8] = b"layout";
+
+/// Reads a row. One that cannot be decoded counts as missing, because the history must never stop
+/// a node.
+fn get<M: Message + Default>(
+    view: &dyn View,
+    table: Table,
+    key: &[u8],
+) -> Result<Option<M>, MachineError> {
+    Ok(view.get(table, key)?.and_then(|row| M::decode(row.as_slice()).ok()))
+}
+
+/// The settings and extent of the history; `None` while it is turned off.
+fn open(view: &dyn View) -> Result<Option<(HistorySettings, HistoryBounds)>, MachineError> {
+    let settings = get::<Layout>(view, Table::State, LAYOUT_KEY)?.and_then(|it| it.history);
+    Ok(settings.zip(get(view, Table::State, keys::BOUNDS)?))
+}

@@ -1,0 +1,158 @@
+//! Turns the rows of the partitions' outboxes into events of the history.
+
+use std::borrow::Cow;
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::GroupId;
+use convoy_message::{Record, RecordType};
+use convoy_proto::accounting::{HistorySettings, RecipientEvent};
+use convoy_proto::admin::{HistoryEvent, HistoryEventKind as Kind};
+
+use crate::codec::{self, Acceptance};
+use crate::privacy::Privacy;
+
+/// The size at which a reply or any other value is cut off.
+const MAX_VALUE_BYTES: usize = 1000;
+/// The diagnostic of a recipient that an administrator has deleted.
+const DELETED: &str = "x-pmta;deleted by administrator";
+
+/// The events of one entry of the accounting log.
+pub struct NewEvents {
+    privacy: Option<Privacy>,
+    pub(super) events: Vec<RecipientEvent>,
+    /// The partition, log index and number of each accepted message.
+    pub(super) accepted: Vec<(GroupId, u64, u64)>,
+}
+
+impl NewEvents {
+    pub(super) fn new(settings: &HistorySettings) -> Self {
+        let privacy = settings.privacy.as_ref().map(Privacy::new);
+        Self { privacy, events: Vec::new(), accepted: Vec::new() }
+    }
+
+    /// Adds an event for each recipient of the message at `index` of the log of `partition`.
+    pub fn add_acceptance(&mut self, partition: GroupId, index: u64, acceptance: &Acceptance) {
+        let Acceptance { envelope, message_id, number } = acceptance;
+        self.accepted.push((partition, index, *number));
+        for recipient in 0..envelope.recipients.len() {
+            let record = Record::of(RecordType::Receipt, envelope.received_at, envelope, recipient);
+            let event = self.event(Kind::Accepted, &record, message_id);
+            let is_only_recipient = envelope.recipients.len() == 1;
+            self.events.push(RecipientEvent { is_only_recipient, ..event });
+        }
+    }
+
+    /// Adds the event of an accounting record, if it has one.
+    pub fn add_record(&mut self, record: &Record) {
+        let kind = match record.kind {
+            // A receipt record repeats the acceptance, and a queue's failure has no recipient.
+            RecordType::Receipt | RecordType::TransientQueue => return,
+            RecordType::Delivery => Kind::Delivered,
+            RecordType::Transient => Kind::Deferred,
+            RecordType::Bounce if record.dsn_diag == DELETED => Kind::Deleted,
+            RecordType::Bounce => Kind::Bounced,
+            RecordType::RemoteBounce => Kind::RemoteBounce,
+            RecordType::RemoteStatus => Kind::RemoteStatus,
+            RecordType::FeedbackLoop => Kind::Complaint,
+        };
+        let mut returned = record.headers.iter().filter(|_| is_report_kind(kind));
+        let message_id = returned.find(|(name, _)| name.eq_ignore_ascii_case("Message-ID"));
+        let message_id = message_id.map_or("", |(_, value)| header_message_id(value));
+        self.events.push(self.event(kind, record, message_id));
+    }
+
+    fn event(&self, kind: Kind, record: &Record, message_id: &str) -> RecipientEvent {
+        let redactor = self.privacy.as_ref().map(|privacy| privacy.redactor(record));
+        let value = |column: &str, text: &str| {
+            let text = Cow::Borrowed(text);
+            let text = match &redactor {
+                Some(redactor) => redactor.redact(column, text),
+                None => text,
+            };
+            text[..text.floor_char_boundary(MAX_VALUE_BYTES)].to_owned()
+        };
+        // The id in a report's record is that of the report, not of the message that it is about.
+        let id = record.message.filter(|_| !is_report_kind(kind));
+        RecipientEvent {
+            id: id.map(codec::message_id).unwrap_or_default(),
+            message_id: value("header_Message-ID", message_id),
+            sender: value("orig", &record.orig),
+            rcpt: value("rcpt", &record.rcpt),
+            job: value("jobId", &record.job_id),
+            tenant: record.tenant.clone(),
+            event: Some(details(kind, record, value)),
+            is_only_recipient: false,
+        }
+    }
+}
+
+/// What happened. `value` prepares the text of an accounting column for storage.
+fn details(kind: Kind, record: &Record, value: impl Fn(&str, &str) -> String) -> HistoryEvent {
+    let common = HistoryEvent {
+        kind: kind.into(),
+        at_ms: record.logged_at.as_millis(),
+        queue: record.queue.clone(),
+        ..HistoryEvent::default()
+    };
+    if kind == Kind::Accepted {
+        return HistoryEvent {
+            remote: value("srcMta", &record.src_mta),
+            tls: tls(&record.rcv_tls_protocol, &record.rcv_tls_cipher),
+            user: value("rcvSmtpUser", &record.rcv_smtp_user),
+            ..common
+        };
+    }
+    let report = record.report.as_deref();
+    let remote = report.map(|report| &report.reporting_mta).filter(|name| !name.is_empty());
+    let (status, description) = record.dsn_status.split_once(' ').unwrap_or_default();
+    let reply = match report {
+        Some(report) if kind == Kind::Complaint => value("feedbackType", &report.feedback_type),
+        _ if record.dsn_diag.is_empty() => description.trim_matches(['(', ')']).to_owned(),
+        _ => without_type(value("dsnDiag", &record.dsn_diag)),
+    };
+    HistoryEvent {
+        remote: value("dsnMta", remote.unwrap_or(&record.dsn_mta)),
+        source_ip: value("dlvSourceIp", &record.dlv_source_ip),
+        tls: tls(&record.dlv_tls_protocol, &record.dlv_tls_cipher),
+        tls_verdict: record.dlv_tls_verdict.clone(),
+        status: status.to_owned(),
+        reply,
+        possible_duplicate: record.possible_duplicate,
+        ..common
+    }
+}
+
+fn tls(protocol: &str, cipher: &str) -> String {
+    if protocol.is_empty() { String::new() } else { [protocol, cipher].join(" ") }
+}
+
+/// Removes the diagnostic type of RFC 3464 2.3.6.
+fn without_type(diagnostic: String) -> String {
+    let text = ["smtp;", "x-pmta;"].iter().find_map(|prefix| diagnostic.strip_prefix(prefix));
+    text.map(|text| text.trim_start().to_owned()).unwrap_or(diagnostic)
+}
+
+/// The identifier in the value of a Message-ID header, without its angle brackets.
+#[must_use]
+pub fn header_message_id(value: &str) -> &str {
+    let inside = value.split_once('<').and_then(|(_, rest)| rest.split_once('>'));
+    let id = inside.map_or(value, |(id, _)| id).trim();
+    &id[..id.floor_char_boundary(MAX_VALUE_BYTES)]
+}
+
+pub(super) fn kind(event: &RecipientEvent) -> Kind {
+    event.event.as_ref().map_or(Kind::Unspecified, HistoryEvent::kind)
+}
+
+pub(super) fn time(event: &RecipientEvent) -> Timestamp {
+    Timestamp(event.event.as_ref().map_or(0, |event| event.at_ms))
+}
+
+/// Whether the event is a DSN or complaint that arrived by mail.
+pub(super) fn is_report(event: &RecipientEvent) -> bool {
+    is_report_kind(kind(event))
+}
+
+const fn is_report_kind(kind: Kind) -> bool {
+    matches!(kind, Kind::RemoteBounce | Kind::RemoteStatus | Kind::Complaint)
+}

@@ -1,0 +1,123 @@
+//! Search terms, their hashes, and the postings that say which chunk has a term.
+
+use std::borrow::Cow;
+use std::hash::Hasher as _;
+
+use convoy_message::address::unquoted;
+use convoy_proto::accounting::RecipientEvent;
+use convoy_proto::idn;
+use siphasher::sip::SipHasher13;
+
+use super::event::is_report;
+
+/// The hash of a term (4 bytes) and the number of a chunk (2 bytes), both big-endian.
+pub(super) type Posting = [u8; 6];
+
+/// A field of an event by which it can be found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Field {
+    Id,
+    Rcpt,
+    Sender,
+    MessageId,
+    /// The Message-ID to which a bounce or complaint refers.
+    ReportedMessageId,
+    Job,
+    Tenant,
+}
+
+impl Field {
+    const ALL: [Self; 7] = [
+        Self::Id,
+        Self::Rcpt,
+        Self::Sender,
+        Self::MessageId,
+        Self::ReportedMessageId,
+        Self::Job,
+        Self::Tenant,
+    ];
+
+    /// The field's value in the spelling in which it is compared; `None` if the event has none.
+    fn of(self, event: &RecipientEvent) -> Option<Cow<'_, [u8]>> {
+        let text = match self {
+            Self::Id => return Some(Cow::Borrowed(&*event.id)).filter(|id| !id.is_empty()),
+            Self::Sender => return Some(self.normalise(&event.sender)),
+            Self::ReportedMessageId if !is_report(event) => return None,
+            Self::MessageId | Self::ReportedMessageId => &event.message_id,
+            Self::Rcpt => &event.rcpt,
+            Self::Job => &event.job,
+            Self::Tenant => &event.tenant,
+        };
+        (!text.is_empty()).then(|| self.normalise(text))
+    }
+
+    /// Ignores case, as the filters of `list` do, and the different spellings of an address.
+    fn normalise(self, text: &str) -> Cow<'_, [u8]> {
+        if !text.bytes().any(|byte| byte.is_ascii_uppercase() || byte == b'"' || byte > 0x7f) {
+            return Cow::Borrowed(text.as_bytes());
+        }
+        if !matches!(self, Self::Rcpt | Self::Sender) {
+            return Cow::Owned(text.to_ascii_lowercase().into_bytes());
+        }
+        let address = unquoted(text).to_ascii_lowercase();
+        Cow::Owned(match address.rsplit_once('@') {
+            Some((local, domain)) => format!("{local}@{}", idn::to_ascii(domain)).into_bytes(),
+            None => address.into_bytes(),
+        })
+    }
+
+    /// The hash is keyed, so that senders cannot choose addresses that fill one bucket.
+    fn hash(self, key: u64, value: &[u8]) -> u32 {
+        let mut hasher = SipHasher13::new_with_keys(key, self as u64);
+        hasher.write(value);
+        (hasher.finish() >> 32) as u32
+    }
+}
+
+/// The condition that a field has a value.
+#[derive(Clone, Debug)]
+pub(super) struct Term {
+    field: Field,
+    value: Vec<u8>,
+}
+
+impl Term {
+    pub(super) fn new(field: Field, text: &str) -> Self {
+        Self { field, value: field.normalise(text).into_owned() }
+    }
+
+    pub(super) fn id(id: &[u8]) -> Self {
+        Self { field: Field::Id, value: id.to_vec() }
+    }
+
+    pub(super) fn matches(&self, event: &RecipientEvent) -> bool {
+        self.field.of(event).is_some_and(|value| *value == *self.value)
+    }
+
+    pub(super) fn hash(&self, key: u64) -> u32 {
+        self.field.hash(key, &self.value)
+    }
+}
+
+/// The postings of one chunk, each once.
+pub(super) fn postings(key: u64, chunk: u16, events: &[RecipientEvent]) -> Vec<Posting> {
+    let [high, low] = chunk.to_be_bytes();
+    let mut postings = Vec::with_capacity(events.len() * Field::ALL.len());
+    for event in events {
+        for field in Field::ALL {
+            let Some(value) = field.of(event) else { continue };
+            let [a, b, c, d] = field.hash(key, &value).to_be_bytes();
+            postings.push([a, b, c, d, high, low]);
+        }
+    }
+    postings.sort_unstable();
+    postings.dedup();
+    postings
+}
+
+/// The chunks that the postings of a row name for `hash`.
+pub(super) fn chunks_with(row: &[u8], hash: u32) -> Vec<u16> {
+    let hash = hash.to_be_bytes();
+    let found = row.as_chunks::<6>().0.iter().filter(|posting| posting.starts_with(&hash));
+    found.map(|posting| u16::from_be_bytes([posting[4], posting[5]])).collect()
+}

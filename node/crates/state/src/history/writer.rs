@@ -1,0 +1,215 @@
+//! Appends events to the history, closes its segments and removes the oldest.
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::GroupId;
+use convoy_proto::accounting::{
+    HistoryBounds, HistoryChunk, HistorySegment, HistorySettings, PartitionCoverage, RecipientEvent,
+};
+use prost::Message as _;
+
+use super::event::NewEvents;
+use super::keys::{self, CHUNK_EVENTS, Kind, SEGMENT_CHUNKS, TABLE};
+use super::reader::open_postings;
+use super::term::{self, Posting};
+use super::{get, traffic};
+use crate::machine::{Changes, MachineError, Table, View};
+
+/// The number of postings at which a segment is closed, which bounds the work of closing it.
+const SEGMENT_TERMS: u64 = 1 << 18;
+/// A segment covers at most this fraction of the size and age limits, since it is removed whole.
+const MIN_SEGMENTS: u64 = 16;
+/// The most segments that one log entry removes.
+const MAX_REMOVED_SEGMENTS: usize = 64;
+
+/// The history's part of the accounting group's state machine.
+#[derive(Default)]
+pub struct Writer {
+    /// `None` while the history is turned off.
+    settings: Option<HistorySettings>,
+    /// `None` before the first entry after the history was turned on.
+    bounds: Option<HistoryBounds>,
+}
+
+impl Writer {
+    /// Continues the history in `view`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the state cannot be read.
+    pub fn open(view: &dyn View, settings: Option<HistorySettings>) -> Result<Self, MachineError> {
+        Ok(Self { settings, bounds: get(view, Table::State, keys::BOUNDS)? })
+    }
+
+    /// Switches to new settings. Turning the history off removes its events. So does another
+    /// privacy policy, under which they could neither be shown nor found.
+    pub fn set(&mut self, settings: Option<HistorySettings>, changes: &mut dyn Changes) {
+        let old = std::mem::replace(&mut self.settings, settings);
+        let privacy = |settings: Option<&HistorySettings>| settings.map(|it| it.privacy.clone());
+        if privacy(old.as_ref()) != privacy(self.settings.as_ref()) && self.bounds.take().is_some()
+        {
+            remove_segments(0, u64::MAX, changes);
+            changes.delete(Table::State, keys::BOUNDS);
+        }
+    }
+
+    /// An empty list for the events of one entry; `None` while the history is turned off.
+    #[must_use]
+    pub fn begin(&self) -> Option<NewEvents> {
+        self.settings.as_ref().map(NewEvents::new)
+    }
+
+    /// Stores the events of one entry and enforces the limits. `random` is the same on all
+    /// replicas.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the state cannot be read.
+    pub fn append(
+        &mut self,
+        new: NewEvents,
+        (now, random): (Timestamp, u64),
+        changes: &mut dyn Changes,
+    ) -> Result<(), MachineError> {
+        let Some(settings) = &self.settings else { return Ok(()) };
+        let bounds = self.bounds.get_or_insert_with(|| HistoryBounds {
+            hash_key: random,
+            kept_since_ms: now.0,
+            ..HistoryBounds::default()
+        });
+        traffic::count(&new.events, now, changes)?;
+        // The coverage comes first, so that a segment that is closed below includes its messages.
+        for (partition, index, number) in new.accepted {
+            cover(&mut bounds.coverage, partition, index, number);
+        }
+        let mut events = new.events.into_iter().peekable();
+        loop {
+            if closes_at(bounds, settings).is_some_and(|at| at <= now) {
+                close_segment(bounds, now, changes)?;
+            }
+            if events.peek().is_none() {
+                break;
+            }
+            add_chunk(bounds, events.by_ref().take(CHUNK_EVENTS.into()).collect(), now, changes);
+        }
+        for _ in 0..MAX_REMOVED_SEGMENTS {
+            if removes_at(bounds, settings).is_some_and(|at| at <= now) {
+                remove_first(bounds, changes)?;
+            }
+        }
+        changes.put(Table::State, keys::BOUNDS, &bounds.encode_to_vec());
+        Ok(())
+    }
+
+    /// When an entry is needed to close or remove a segment.
+    #[must_use]
+    pub fn due(&self) -> Option<Timestamp> {
+        let (settings, bounds) = (self.settings.as_ref()?, self.bounds.as_ref()?);
+        closes_at(bounds, settings).into_iter().chain(removes_at(bounds, settings)).min()
+    }
+}
+
+/// Extends a partition's coverage by a message, or starts it again there if one was left out.
+fn cover(coverage: &mut Vec<PartitionCoverage>, partition: GroupId, index: u64, number: u64) {
+    let (partition, after_index) = (partition.0, index);
+    let fresh =
+        PartitionCoverage { partition, after_index, last_index: index, last_number: number };
+    match coverage.iter_mut().find(|known| known.partition == partition) {
+        Some(known) if known.last_number + 1 == number && known.last_index <= index => {
+            *known = PartitionCoverage { after_index: known.after_index, ..fresh };
+        }
+        Some(known) => *known = fresh,
+        None => coverage.push(fresh),
+    }
+}
+
+fn add_chunk(
+    bounds: &mut HistoryBounds,
+    events: Vec<RecipientEvent>,
+    now: Timestamp,
+    changes: &mut dyn Changes,
+) {
+    let opened = || HistorySegment { opened_ms: now.0, ..HistorySegment::default() };
+    let segment = bounds.open_segment.get_or_insert_with(opened);
+    let number = u16::try_from(segment.chunks).unwrap_or(u16::MAX);
+    let postings = term::postings(bounds.hash_key, number, &events);
+    let chunk = HistoryChunk { events }.encode_to_vec();
+    changes.put(TABLE, &Kind::Chunk.key(bounds.open, number), &chunk);
+    changes.put(TABLE, &Kind::OpenPostings.key(bounds.open, number), postings.as_flattened());
+    segment.chunks += 1;
+    segment.terms += postings.len() as u64;
+    segment.bytes += (chunk.len() + postings.as_flattened().len()) as u64;
+}
+
+/// When the open segment must be closed.
+fn closes_at(bounds: &HistoryBounds, settings: &HistorySettings) -> Option<Timestamp> {
+    let open = bounds.open_segment.as_ref()?;
+    let is_full = open.chunks >= SEGMENT_CHUNKS.into()
+        || open.terms >= SEGMENT_TERMS
+        || open.bytes >= settings.max_bytes / MIN_SEGMENTS;
+    let ends_ms = open.opened_ms.saturating_add(settings.max_age_ms / MIN_SEGMENTS);
+    Some(Timestamp(if is_full { 0 } else { ends_ms }))
+}
+
+/// When the first segment must be removed.
+fn removes_at(bounds: &HistoryBounds, settings: &HistorySettings) -> Option<Timestamp> {
+    let open_bytes = bounds.open_segment.as_ref().map_or(0, |open| open.bytes);
+    let is_too_large = bounds.closed_bytes + open_bytes > settings.max_bytes;
+    let expires_ms = bounds.first_closed_ms.saturating_add(settings.max_age_ms);
+    (bounds.first < bounds.open).then_some(Timestamp(if is_too_large { 0 } else { expires_ms }))
+}
+
+/// Sorts the postings of the open segment into buckets. Empty buckets are written too, so that a
+/// reader notices a missing one.
+fn close_segment(
+    bounds: &mut HistoryBounds,
+    now: Timestamp,
+    changes: &mut dyn Changes,
+) -> Result<(), MachineError> {
+    let (number, open) = (bounds.open, bounds.open_segment.take().unwrap_or_default());
+    if let Some(row) = open_postings(changes, number, open.chunks)? {
+        let mut buckets: Vec<Vec<Posting>> = vec![Vec::new(); 256];
+        for posting in row.as_chunks().0 {
+            buckets[usize::from(posting[0])].push(*posting);
+        }
+        for (bucket, postings) in (0..).zip(&buckets) {
+            changes.put(TABLE, &Kind::Bucket.key(number, bucket), postings.as_flattened());
+        }
+    }
+    let range = [number, number + 1].map(|segment| Kind::OpenPostings.key(segment, 0));
+    changes.delete_range(TABLE, &range[0], &range[1]);
+    let closed = HistorySegment { closed_ms: now.0, coverage: bounds.coverage.clone(), ..open };
+    changes.put(TABLE, &Kind::Segment.key(number, 0), &closed.encode_to_vec());
+    if bounds.first == number {
+        bounds.first_closed_ms = now.0;
+    }
+    bounds.closed_bytes += closed.bytes;
+    bounds.open += 1;
+    Ok(())
+}
+
+fn remove_first(bounds: &mut HistoryBounds, changes: &mut dyn Changes) -> Result<(), MachineError> {
+    let segment = |changes: &dyn Changes, number| {
+        get::<HistorySegment>(changes, TABLE, &Kind::Segment.key(number, 0))
+    };
+    // A salvaged store may lack the row.
+    let unknown = || HistorySegment { coverage: bounds.coverage.clone(), ..Default::default() };
+    let removed = segment(changes, bounds.first)?.unwrap_or_else(unknown);
+    for lost in &removed.coverage {
+        for known in bounds.coverage.iter_mut().filter(|it| it.partition == lost.partition) {
+            known.after_index = known.after_index.max(lost.last_index);
+        }
+    }
+    remove_segments(bounds.first, bounds.first + 1, changes);
+    bounds.first += 1;
+    bounds.kept_since_ms = bounds.kept_since_ms.max(removed.closed_ms);
+    bounds.first_closed_ms = segment(changes, bounds.first)?.map_or(0, |next| next.closed_ms);
+    let left = bounds.closed_bytes.saturating_sub(removed.bytes);
+    bounds.closed_bytes = if bounds.first == bounds.open { 0 } else { left };
+    Ok(())
+}
+
+fn remove_segments(from: u64, to: u64, changes: &mut dyn Changes) {
+    for kind in Kind::ALL {
+        changes.delete_range(TABLE, &kind.key(from, 0), &kind.key(to, 0));
+    }
+}
