@@ -14,6 +14,7 @@ pub mod flow;
 pub mod goals;
 pub mod handshakes;
 pub mod latency;
+mod lookups;
 pub mod message;
 pub mod objects;
 pub mod plots;

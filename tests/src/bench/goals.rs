@@ -101,6 +101,15 @@ const GOALS: &[(&str, &[Row])] = &[
             ("higher priority, worst ms", Convoy, Absolute(Metric::PriorityWait), AtMost(1000.0)),
         ],
     ),
+    (
+        "history",
+        &[
+            ("one node, % without history", Convoy, Absolute(Metric::BaselineRate), AtLeast(90.0)),
+            ("three nodes, the same", Convoy3, Absolute(Metric::BaselineRate), AtLeast(90.0)),
+        ],
+    ),
+    ("history-10m", LOOKUP),
+    ("list-10m", LOOKUP),
     ("backlog", BACKLOG),
     ("backlog-single", BACKLOG),
     // The bound is twice the value of `max-bytes-in-delivery`.
@@ -113,6 +122,8 @@ const GOALS: &[(&str, &[Row])] = &[
         ],
     ),
 ];
+
+const LOOKUP: &[Row] = &[("slowest lookup, ms", Convoy, Absolute(Metric::Lookup), AtMost(1000.0))];
 
 const CAMPAIGN: &[Row] = &[
     ("one node, x postfix", Convoy, TimesPostfix, AtLeast(9.0)),

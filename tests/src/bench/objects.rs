@@ -156,7 +156,7 @@ pub(super) fn node_directory<'a>(stage: &'a Testbed<'_>) -> Result<&'a Path> {
 }
 
 /// Measures both systems alternately. Returns the last sample of `stage`, with the comparison.
-async fn compare(
+pub(super) async fn compare(
     stage: &Testbed<'_>,
     baseline: &Testbed<'_>,
     load: impl Fn(&Testbed<'_>) -> Result<Load>,

@@ -106,6 +106,8 @@ pub enum Metric {
     TenantWait,
     /// The same behind a backlog with a lower priority.
     PriorityWait,
+    /// The longest time that `mtactl` took to find mail, in milliseconds.
+    Lookup,
 }
 
 /// A series of points to plot.
@@ -220,6 +222,7 @@ impl Metric {
         Self::JobWait,
         Self::TenantWait,
         Self::PriorityWait,
+        Self::Lookup,
     ];
 
     const fn row(self) -> (&'static str, &'static str, usize) {
@@ -273,6 +276,7 @@ impl Metric {
             Self::JobWait => ("other_job_ms_max", "other job ms", 0),
             Self::TenantWait => ("other_tenant_ms_max", "other tenant ms", 0),
             Self::PriorityWait => ("higher_priority_ms_max", "higher priority ms", 0),
+            Self::Lookup => ("lookup_ms_max", "lookup ms", 0),
         }
     }
 

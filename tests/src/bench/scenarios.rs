@@ -9,6 +9,7 @@ use super::campaign::Form;
 use super::flow::{Content, Receivers, Workload, campaign, crowd, domains, flow, nodes};
 use super::handshakes::{connections, handshakes};
 use super::latency::latency;
+use super::lookups;
 use super::objects::{suppression, tenants};
 use super::priority::{self, priority};
 use super::results::{Metric, Sample};
@@ -73,6 +74,12 @@ pub enum Method {
     Suppression,
     /// The latency of single messages behind a backlog in the same queue.
     Priority,
+    /// Maximum throughput, alternating with a system that keeps no history.
+    HistoryCost,
+    /// Searches of the history of delivered mail.
+    HistoryLookup,
+    /// Searches for single recipients in a backlog.
+    QueueLookup,
 }
 
 impl Method {
@@ -91,7 +98,10 @@ impl Method {
             | Self::RateLimit
             | Self::Tenants
             | Self::Suppression
-            | Self::Priority => None,
+            | Self::Priority
+            | Self::HistoryCost
+            | Self::HistoryLookup
+            | Self::QueueLookup => None,
         }
     }
 
@@ -110,6 +120,9 @@ impl Method {
             Self::Tenants => tenants(stage, workload).await,
             Self::Suppression => suppression(stage, workload).await,
             Self::Priority => priority(stage, workload).await,
+            Self::HistoryCost => lookups::history_cost(stage, workload).await,
+            Self::HistoryLookup => lookups::delivered(stage, workload).await,
+            Self::QueueLookup => lookups::queued(stage, workload).await,
             Self::Domains => domains(stage, workload).await,
             Self::Nodes => nodes(stage, workload).await,
             Self::Crowd => crowd(stage, workload).await,
@@ -207,6 +220,7 @@ pub fn scenarios() -> Vec<Scenario> {
         client_scenarios,
         target_scenarios,
         object_scenarios,
+        history_scenarios,
         backlog_scenarios,
     ];
     groups.into_iter().flat_map(|group| group()).collect()
@@ -333,6 +347,28 @@ fn object_scenarios() -> Vec<Scenario> {
             ..Scenario::new("priority", "single messages behind a million newsletters", newsletter)
         }
         .on_request(),
+    ]
+}
+
+fn history_scenarios() -> Vec<Scenario> {
+    let ten_million = |recipients: u32| Workload {
+        recipients,
+        amount: Amount::Messages(10_000_000 / recipients),
+        sizes: vec![KIB / 2],
+        sessions: 100,
+        lines: "history-max-size 20G",
+        ..default_workload()
+    };
+    let one = |method, name, about, workload| {
+        let scenario = Scenario::new(name, about, workload);
+        Scenario { method, systems: &[System::Convoy], ..scenario }.on_request()
+    };
+    let about = "the campaign with and without the history";
+    let cost = one(Method::HistoryCost, "history", about, campaign_workload());
+    vec![
+        Scenario { systems: &[System::Convoy, System::Convoy3], ..cost },
+        one(Method::HistoryLookup, "history-10m", "ten million messages", ten_million(1)),
+        one(Method::QueueLookup, "list-10m", "ten million queued recipients", ten_million(100)),
     ]
 }
 

@@ -63,7 +63,7 @@ const SPARE_RECIPIENTS: u32 = 4_000_000;
 /// The number of unmeasured messages sent first, to open connections and files and to fill caches.
 const WARM_UP: u32 = 500;
 /// The timeout for a whole run.
-const RUN_TIMEOUT: Duration = Duration::from_secs(1200);
+const RUN_TIMEOUT: Duration = Duration::from_secs(3600);
 
 impl Bench {
     /// Empties the directory and creates certificates in it.
