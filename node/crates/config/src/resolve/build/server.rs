@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use super::{
     Checked, Diagnostic, Diagnostics, Scope, Setting, Settings, View, is_complete, merged, view,
@@ -29,25 +30,7 @@ pub(super) fn server(
     if local_names.is_empty() {
         local_names.push(host_name);
     }
-    let spools = merged(root, Scope::Spool);
-    for (section, _) in spools.iter().skip(1) {
-        let message =
-            "this spool is not used: there is only one store, in the first spool directory";
-        diagnostics.push(Diagnostic::warning(&section.argument, message));
-    }
-    if let (Some((section, _)), Some(line)) = (spools.first(), top.last("spool"))
-        && line.text(0) != Some(section.name.as_str())
-    {
-        let message = format!("this spool is not used: <spool {}> takes precedence", section.name);
-        let warning = Diagnostic::warning(line.at(0), message);
-        diagnostics.push(warning.with_help("set the directory in that section"));
-    }
-    let spool = match spools.first() {
-        Some((section, _)) => Some(section.name.as_str().into()),
-        None => top.path("spool"),
-    };
-    let min_free =
-        spools.first().and_then(|(_, own)| view(Scope::Spool, own).size_bytes("min-free-space"));
+    let (spool, min_free_space_bytes) = spool(root, &top, diagnostics);
     let tls_report = top.flag("tls-report").then(|| tls_reporting(&top, &local_names[0]));
     let aliases = aliases(global, &local_names, diagnostics);
     let own_suffix = || local_names[0].split_once('.').map(|(_, suffix)| suffix.to_owned());
@@ -64,8 +47,8 @@ pub(super) fn server(
             .limit("edns-udp-length")
             .and_then(|bytes| bytes.clamp(512, 2048).try_into().ok()),
         dnssec_trust_anchors: top.path("dnssec-trust-anchors"),
-        spool: spool.unwrap_or_else(|| "/var/spool/convoy".into()),
-        min_free_space_bytes: min_free.or_else(|| old_min_free(&top)).unwrap_or(0),
+        spool,
+        min_free_space_bytes,
         max_stored_recipients: max_recipients(&top, diagnostics),
         mailmerge_expands_undefined: top.flag("mailmerge-expands-undefined-variables"),
         pickup: pickup(&top),
@@ -105,6 +88,31 @@ pub(super) fn server(
         web: web::web_monitor(&top, diagnostics),
         dummy_smtp: None,
     }
+}
+
+/// Chooses the spool directory, and returns it with the free space that it must keep.
+fn spool(root: &Checked, top: &View<'_>, diagnostics: &mut Diagnostics) -> (PathBuf, u64) {
+    let spools = merged(root, Scope::Spool);
+    for (section, _) in spools.iter().skip(1) {
+        let message =
+            "this spool is not used: there is only one store, in the first spool directory";
+        diagnostics.push(Diagnostic::warning(&section.argument, message));
+    }
+    if let (Some((section, _)), Some(line)) = (spools.first(), top.last("spool"))
+        && line.text(0) != Some(section.name.as_str())
+    {
+        let message = format!("this spool is not used: <spool {}> takes precedence", section.name);
+        let warning = Diagnostic::warning(line.at(0), message);
+        diagnostics.push(warning.with_help("set the directory in that section"));
+    }
+    let spool = match spools.first() {
+        Some((section, _)) => Some(section.name.as_str().into()),
+        None => top.path("spool"),
+    };
+    let min_free =
+        spools.first().and_then(|(_, own)| view(Scope::Spool, own).size_bytes("min-free-space"));
+    let min_free = min_free.or_else(|| old_min_free(top)).unwrap_or(0);
+    (spool.unwrap_or_else(|| "/var/spool/convoy".into()), min_free)
 }
 
 /// Reads the `alias` directives. An alias without a domain applies to every name of this host.
