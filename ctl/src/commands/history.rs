@@ -121,7 +121,7 @@ fn text(timeline: &Timeline) -> String {
     lines.retain(|line| !line.trim().is_empty());
     lines.extend(events.iter().flat_map(event_lines));
     if *omitted_events > 0 {
-        lines.push(format!("  {omitted_events} deferrals are not shown."));
+        lines.push(format!("  {omitted_events} events in the middle are not shown."));
     }
     if events.iter().all(|event| matches!(event.kind(), Kind::Accepted | Kind::Deferred)) {
         lines.push(format!("  No result yet. To see what it waits for: mtactl show message {id}"));
@@ -132,10 +132,11 @@ fn text(timeline: &Timeline) -> String {
 fn event_lines(event: &HistoryEvent) -> Vec<String> {
     let HistoryEvent { remote, source_ip, user, queue, reply, .. } = event;
     let is_attempt = matches!(event.kind(), Kind::Deferred | Kind::Delivered | Kind::Bounced);
+    // A recipient that expires names its last MX host, but no source address.
+    let has_connection = !remote.is_empty()
+        && (event.kind() == Kind::Accepted || is_attempt && !source_ip.is_empty());
     let tls = match (event.tls.as_str(), event.tls_verdict.as_str()) {
-        ("", _) if remote.is_empty() || !(is_attempt || event.kind() == Kind::Accepted) => {
-            String::new()
-        }
+        ("", _) if !has_connection => String::new(),
         ("", "") => "plaintext".to_owned(),
         ("", verdict) => format!("plaintext ({verdict})"),
         (tls, "") => tls.to_owned(),

@@ -388,7 +388,8 @@ fn layout_source(
         }
         let mut layout = layout::describe(&config.acct_files);
         layout.event_stream = config.event_stream.as_ref().map(layout::describe_event_stream);
-        layout.history = config.history.as_ref().map(layout::describe_history);
+        layout.history =
+            config.history.as_ref().map(|it| layout::describe_history(it, &config.server.spool));
         if format < 2 {
             layout::restrict_to_format_1(&mut layout);
         }

@@ -1,12 +1,16 @@
 //! The file layout: the definitions of the accounting files as stored in the group's log. It comes
 //! from the collector's configuration and is therefore the same on every replica.
 
+use std::path::Path;
+
 use bytes::Bytes;
 use convoy_config::settings::{AcctFile, AcctTarget, History, Privacy};
 
 use crate::format::columns;
 use crate::wire;
 use crate::wire::privacy::Method;
+
+const DEFAULT_HISTORY_BYTES: u64 = 4 << 30;
 
 /// Builds the layout of the configured files, with all columns resolved. If two sections have the
 /// same target, the first one wins.
@@ -26,9 +30,15 @@ pub(crate) fn describe_event_stream(section: &AcctFile) -> wire::AcctFile {
     wire::AcctFile { path: "events.json".to_owned(), ..describe_file(section) }
 }
 
-pub(crate) fn describe_history(history: &History) -> wire::HistorySettings {
+/// The settings of the history. By default it takes only a small part of the file system of `spool`,
+/// because a full disk stops mail.
+pub(crate) fn describe_history(history: &History, spool: &Path) -> wire::HistorySettings {
+    let default_bytes = || {
+        let disk = rustix::fs::statvfs(spool).map(|it| it.f_blocks.saturating_mul(it.f_frsize));
+        disk.map_or(DEFAULT_HISTORY_BYTES, |bytes| DEFAULT_HISTORY_BYTES.min(bytes / 10))
+    };
     wire::HistorySettings {
-        max_bytes: history.max_bytes,
+        max_bytes: history.max_bytes.unwrap_or_else(default_bytes),
         max_age_ms: millis(history.max_age),
         privacy: history.privacy.as_ref().map(describe_privacy),
     }

@@ -85,7 +85,7 @@ impl StateMachine for CollectorMachine {
 pub(crate) struct CollectorCore<D: Disk> {
     writer: FileWriter<D>,
     shared: Arc<SharedState>,
-    founding: Option<u64>,
+    log_id: Option<u64>,
     layout: Arc<wire::Layout>,
     marks: Marks,
     events: EventStream,
@@ -101,7 +101,7 @@ impl<D: Disk> CollectorCore<D> {
         Self {
             writer: writer.reporting_to(Arc::clone(&shared.integrity)),
             shared,
-            founding: None,
+            log_id: None,
             layout: Arc::default(),
             marks: Marks::new(),
             events: EventStream::default(),
@@ -112,7 +112,7 @@ impl<D: Disk> CollectorCore<D> {
     }
 
     pub(crate) fn opened(&mut self, view: &dyn View) -> Result<(), MachineError> {
-        self.founding = match view.get(Table::State, LOG_ID_KEY)? {
+        self.log_id = match view.get(Table::State, LOG_ID_KEY)? {
             None => None,
             Some(bytes) => Some(u64::from_be_bytes(fixed(&bytes)?)),
         };
@@ -121,7 +121,7 @@ impl<D: Disk> CollectorCore<D> {
         self.set_layout(wire::Layout::decode(layout.as_slice()).map_err(decode_error)?);
         self.events = EventStream::open(view, &self.layout)?;
         self.history = history::Writer::open(view, self.layout.history.clone())?;
-        self.writer.open(self.founding, &self.layout, &self.marks)?;
+        self.writer.open(self.log_id, &self.layout, &self.marks)?;
         self.written();
         Ok(())
     }
@@ -154,7 +154,7 @@ impl<D: Disk> CollectorCore<D> {
         changes: &mut dyn Changes,
     ) -> Result<Vec<CommandResult>, MachineError> {
         let mut entry = wire::Entry::decode(committed.payload.clone()).map_err(decode_error)?;
-        let founding = *self.founding.get_or_insert_with(|| {
+        let log_id = *self.log_id.get_or_insert_with(|| {
             changes.put(Table::State, LOG_ID_KEY, &entry.founding.to_be_bytes());
             entry.founding
         });
@@ -165,15 +165,15 @@ impl<D: Disk> CollectorCore<D> {
             self.events.set_layout(layout, changes);
             self.history.set(layout.history.clone(), changes);
         }
-        self.writer.prepare_entry(&entry, founding, committed.index, &self.marks);
+        self.writer.prepare_entry(&entry, log_id, committed.index, &self.marks);
         let (mut accepted, mut events) = (Vec::new(), self.history.begin());
         for batch in &entry.batches {
             self.accept_batch(batch, &mut accepted, events.as_mut(), changes);
         }
         if let Some(events) = events {
-            self.history.append(events, (Timestamp(entry.now_ms), founding), changes)?;
+            self.history.append(events, (Timestamp(entry.now_ms), log_id), changes)?;
         }
-        self.events.apply((founding, &entry), accepted.iter().map(|(_, _, row)| row), changes)?;
+        self.events.apply((log_id, &entry), accepted.iter().map(|(_, _, row)| row), changes)?;
         // Only the files can be ahead of the state, and they may differ in that between replicas.
         accepted.retain(|(partition, at, row)| !self.writer.has_row(*partition, *at, row));
         let rows: Vec<Record> = accepted.into_iter().map(|(_, _, row)| row).collect();
@@ -181,7 +181,7 @@ impl<D: Disk> CollectorCore<D> {
             index: committed.index,
             now: Timestamp(entry.now_ms),
             utc_offset_s: entry.utc_offset_s,
-            founding,
+            log_id,
             layout: layout.as_ref(),
             rotate: entry.rotate.as_ref(),
             posted: &entry.posted,
@@ -253,7 +253,7 @@ impl<D: Disk> CollectorCore<D> {
 
     pub(crate) fn written(&mut self) {
         self.shared.publish(AppliedState {
-            founding: self.founding,
+            log_id: self.log_id,
             applied: self.writer.applied(),
             now: self.writer.now(),
             layout: Arc::clone(&self.layout),

@@ -37,7 +37,7 @@ pub(crate) struct SharedState {
 /// The state of the accounting group as this node has applied it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AppliedState {
-    pub founding: Option<u64>,
+    pub log_id: Option<u64>,
     /// Index of the last entry written to the files. The next field, `now`, is the latest timestamp
     /// of any entry.
     pub applied: u64,

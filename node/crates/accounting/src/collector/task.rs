@@ -169,7 +169,7 @@ impl Collector {
         let utc_offset_s = now.local().offset().seconds();
         // The very first entry assigns the log's ID, so it is proposed even if no file is
         // configured.
-        let new_layout = (state.founding.is_none() || *layout != *state.layout)
+        let new_layout = (state.log_id.is_none() || *layout != *state.layout)
             .then(|| wire::Layout::clone(&layout));
         let due =
             state.rotations.due(now, utc_offset_s) || state.expiry_due.is_some_and(|at| at <= now);
@@ -183,7 +183,7 @@ impl Collector {
             layout: new_layout,
             batches: gathered.batches.iter().map(|(batch, _)| batch.clone()).collect(),
             rotate: gathered.rotate.as_ref().map(|(rotate, _)| rotate.clone()),
-            founding: state.founding.unwrap_or_else(rand::random),
+            founding: state.log_id.unwrap_or_else(rand::random),
             posted: gathered.posted.iter().map(|(posted, _)| posted.clone()).collect(),
         };
         let rotated = gathered.rotate.as_ref().map(|(rotate, _)| rotated(rotate, &state));

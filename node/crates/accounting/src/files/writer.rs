@@ -58,7 +58,7 @@ pub(crate) struct Job<'a> {
     pub now: Timestamp,
     pub utc_offset_s: i32,
     /// Random ID of the accounting log, which distinguishes it from the log of another cluster.
-    pub founding: u64,
+    pub log_id: u64,
     /// A new layout of the files, which takes effect with this entry.
     pub layout: Option<&'a wire::Layout>,
     pub rotate: Option<&'a wire::Rotate>,
@@ -117,11 +117,11 @@ impl<D: Disk> FileWriter<D> {
         Self { integrity, ..self }
     }
 
-    /// Loads the checkpoint and resumes the files that it lists. `founding` (the log's ID),
-    /// `layout` and `marks` come from the group's state, which may be older than the checkpoint.
+    /// Loads the checkpoint and resumes the files that it lists. `log_id`, `layout` and `marks`
+    /// come from the group's state, which may be older than the checkpoint.
     pub(crate) fn open(
         &mut self,
-        founding: Option<u64>,
+        log_id: Option<u64>,
         layout: &wire::Layout,
         marks: &Marks,
     ) -> Result<(), MachineError> {
@@ -139,8 +139,8 @@ impl<D: Disk> FileWriter<D> {
         self.lock_directories();
         let recovered = self.recover_if_behind(marks);
         self.try_repair();
-        if let Some(founding) = founding {
-            self.bind_to_log(founding);
+        if let Some(log_id) = log_id {
+            self.bind_to_log(log_id);
         }
         if self.add_checksums() || recovered {
             self.store_amended();
@@ -177,13 +177,13 @@ impl<D: Disk> FileWriter<D> {
 
     /// Binds the checkpoint to the log with this ID. A checkpoint of a different log is discarded,
     /// and its files are left untouched.
-    fn bind_to_log(&mut self, founding: u64) {
-        if self.ledger.founding != 0 && self.ledger.founding != founding {
+    fn bind_to_log(&mut self, log_id: u64) {
+        if self.ledger.founding != 0 && self.ledger.founding != log_id {
             warn!("the accounting checkpoint belongs to another cluster, starting new files");
             self.ledger = wire::Ledger::default();
             self.has_other_cluster_files = true;
         }
-        self.ledger.founding = founding;
+        self.ledger.founding = log_id;
     }
 
     /// Detects a change of log or a rewind of the store. Call this before selecting the entry's
@@ -191,11 +191,11 @@ impl<D: Disk> FileWriter<D> {
     pub(crate) fn prepare_entry(
         &mut self,
         entry: &wire::Entry,
-        founding: u64,
+        log_id: u64,
         index: u64,
         marks: &Marks,
     ) {
-        self.bind_to_log(founding);
+        self.bind_to_log(log_id);
         if rewind::detect_rewind(&mut self.ledger, index, Timestamp(entry.now_ms), marks) {
             warn!(
                 "the store is older than the accounting files, rows already in the files will be \
@@ -211,7 +211,7 @@ impl<D: Disk> FileWriter<D> {
 
     /// Applies a log entry to the files, unless it has already been applied.
     pub(crate) fn apply(&mut self, job: &Job<'_>) -> Result<(), MachineError> {
-        self.bind_to_log(job.founding);
+        self.bind_to_log(job.log_id);
         let before = job.layout.map(|layout| {
             let files = self.out_files(layout);
             std::mem::replace(&mut self.files, files)

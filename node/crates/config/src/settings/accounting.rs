@@ -45,8 +45,8 @@ pub struct AcctFile {
 pub struct History {
     /// `history-max-age`.
     pub max_age: Duration,
-    /// `history-max-size`.
-    pub max_bytes: u64,
+    /// `history-max-size`; `None` if the size depends on the disk.
+    pub max_bytes: Option<u64>,
     /// The strictest `privacy-policy` of all `<acct-file>` sections.
     pub privacy: Option<Privacy>,
 }

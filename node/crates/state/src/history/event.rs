@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
-use convoy_message::{Record, RecordType};
+use convoy_message::{Record, RecordType, report};
 use convoy_proto::accounting::{HistorySettings, RecipientEvent};
 use convoy_proto::admin::{HistoryEvent, HistoryEventKind as Kind};
 
@@ -76,13 +76,24 @@ impl NewEvents {
         RecipientEvent {
             id: id.map(codec::message_id).unwrap_or_default(),
             message_id: value("header_Message-ID", message_id),
-            sender: value("orig", &record.orig),
+            sender: self.verp_sender(kind, record).unwrap_or_else(|| value("orig", &record.orig)),
             rcpt: value("rcpt", &record.rcpt),
             job: value("jobId", &record.job_id),
             tenant: record.tenant.clone(),
             event: Some(details(kind, record, value)),
             is_only_recipient: false,
         }
+    }
+
+    /// The redacted sender of a report, if it has a recipient in it. After forwarding, that is not
+    /// the recipient that the report names.
+    fn verp_sender(&self, kind: Kind, record: &Record) -> Option<String> {
+        let privacy = self.privacy.as_ref().filter(|_| is_report_kind(kind))?;
+        let named = Record {
+            rcpt: report::verp(&record.orig)?,
+            ..Record::new(record.kind, record.logged_at)
+        };
+        Some(privacy.redactor(&named).redact("orig", Cow::Borrowed(&record.orig)).into_owned())
     }
 }
 

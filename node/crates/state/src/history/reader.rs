@@ -41,7 +41,7 @@ pub(super) struct Scan {
     /// All matches at or after this position have been returned.
     pub(super) position: Position,
     /// The segment at which the scan ends.
-    first_segment: u64,
+    pub(super) first_segment: u64,
     /// The chunks of the current segment that remain to be read; `None` before its lookup.
     chunks: Option<Vec<u16>>,
 }
@@ -110,6 +110,7 @@ impl<'a> Reader<'a> {
             found.filter(|(at, it)| *at < before && scan.terms.iter().all(|t| t.matches(it)));
         let mut found: Vec<Found> = found.map(|(at, event)| (at, event.clone())).collect();
         found.reverse();
+        self.cost += found.len() as u64 / CHUNK_COST;
         Ok(Some(found))
     }
 

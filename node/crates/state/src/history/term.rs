@@ -20,6 +20,8 @@ pub(super) enum Field {
     Rcpt,
     Sender,
     MessageId,
+    /// The Message-ID of an accepted message, which no number of reports can make slow to find.
+    AcceptedMessageId,
     /// The Message-ID to which a bounce or complaint refers.
     ReportedMessageId,
     Job,
@@ -27,11 +29,12 @@ pub(super) enum Field {
 }
 
 impl Field {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Id,
         Self::Rcpt,
         Self::Sender,
         Self::MessageId,
+        Self::AcceptedMessageId,
         Self::ReportedMessageId,
         Self::Job,
         Self::Tenant,
@@ -43,7 +46,10 @@ impl Field {
             Self::Id => return Some(Cow::Borrowed(&*event.id)).filter(|id| !id.is_empty()),
             Self::Sender => return Some(self.normalise(&event.sender)),
             Self::ReportedMessageId if !is_report(event) => return None,
-            Self::MessageId | Self::ReportedMessageId => &event.message_id,
+            Self::AcceptedMessageId if is_report(event) => return None,
+            Self::MessageId | Self::AcceptedMessageId | Self::ReportedMessageId => {
+                &event.message_id
+            }
             Self::Rcpt => &event.rcpt,
             Self::Job => &event.job,
             Self::Tenant => &event.tenant,

@@ -50,7 +50,8 @@ impl Replica {
         }
     }
 
-    /// Message `n` has the log index `10 * n` and the Message-ID `m<n>@example.com`.
+    /// Message `n` has the log index `10 * n` and the Message-ID `m<n>@example.com`, except that
+    /// all messages of the job `merge` have `m0@example.com`.
     fn accept(&mut self, job: &str, to: &[&str]) -> Envelope {
         self.messages += 1;
         let number = self.messages;
@@ -63,7 +64,7 @@ impl Replica {
         envelope.recipients = to.iter().map(recipient).collect();
         (envelope.id, envelope.job) = (MessageId(number.into()), Some(job.to_owned()));
         envelope.received_at = Timestamp(self.now);
-        let message_id = format!("m{number}@example.com");
+        let message_id = format!("m{}@example.com", if job == "merge" { 0 } else { number });
         let acceptance = Acceptance { envelope: envelope.clone(), message_id, number };
         self.apply(|events| events.add_acceptance(PARTITION, 10 * number, &acceptance));
         envelope
@@ -77,6 +78,7 @@ impl Replica {
     fn report(&mut self, kind: RecordType, rcpt: &str, message_id: &str) {
         let record = Record {
             rcpt: rcpt.into(),
+            orig: "news-robert=example.org@example.com".into(),
             message: Some(MessageId(u128::MAX)),
             headers: vec![("Message-ID".into(), message_id.into())],
             report: Some(Box::new(ReportFields::default())),
@@ -170,6 +172,30 @@ fn a_report_joins_only_the_recipient_that_it_is_about() {
 }
 
 #[test]
+fn a_shared_message_id_neither_hides_a_bounce_nor_blames_a_recipient() {
+    let mut replica = Replica::new(settings());
+    let names: Vec<_> = (0..30).map(|n| format!("r{n}@example.org")).collect();
+    names.iter().for_each(|name| drop(replica.accept("merge", &[name])));
+    for name in &names {
+        replica.report(RecordType::RemoteBounce, name, "<m0@example.com>");
+    }
+    replica.report(RecordType::FeedbackLoop, "", "<m0@example.com>");
+    let expected = names.iter().rev().map(|name| format!("{name}: accepted remote-bounce"));
+    assert_eq!(replica.find(|it| it.job = "merge".into()), expected.collect::<Vec<_>>());
+}
+
+#[test]
+fn redacted_recipients_of_one_message_and_domain_are_one_timeline() {
+    let privacy = Some(wire::Privacy { method: Some(Method::Text("X".into())) });
+    let mut replica = Replica::new(HistorySettings { privacy, ..settings() });
+    let names: Vec<_> = (0..500).map(|n| format!("r{n}@example.org")).collect();
+    replica.accept("j", &names.iter().map(String::as_str).collect::<Vec<_>>());
+    let page = replica.page(request(|it| it.job = "j".into())).unwrap();
+    let omitted: Vec<_> = page.timelines.iter().map(|timeline| timeline.omitted_events).collect();
+    assert_eq!((omitted, page.next_page_token.as_str()), (vec![400], ""));
+}
+
+#[test]
 fn pages_list_each_recipient_once_while_the_history_grows() {
     let mut replica = Replica::new(HistorySettings { max_bytes: 1 << 20, ..settings() });
     let names: Vec<_> = (0..500).map(|n| format!("r{n}@example.org")).collect();
@@ -194,12 +220,12 @@ fn pages_list_each_recipient_once_while_the_history_grows() {
 fn a_long_timeline_keeps_its_ends() {
     let mut replica = Replica::new(settings());
     let envelope = replica.accept("j", &["a@example.org"]);
-    (0..80).for_each(|n| replica.attempt(RecordType::Transient, &envelope, &format!("smtp;{n}")));
+    (0..128).for_each(|n| replica.attempt(RecordType::Transient, &envelope, &format!("smtp;{n}")));
     replica.attempt(RecordType::Bounce, &envelope, &"ü".repeat(900));
     let timeline = replica.page(request(|it| it.job = "j".into())).unwrap().timelines.remove(0);
     let replies: Vec<_> = timeline.events.iter().map(|event| event.reply.as_str()).collect();
-    assert_eq!((timeline.omitted_events, replies.len()), (30, 52));
-    assert_eq!((replies[25], replies[26], replies[51].len()), ("24", "55", 1000));
+    assert_eq!((timeline.omitted_events, replies.len()), (30, 100));
+    assert_eq!((replies[49], replies[50], replies[99].len()), ("48", "79", 1000));
 }
 
 #[test]
@@ -252,6 +278,7 @@ fn a_privacy_policy_keeps_local_parts_out_of_the_state() {
         replica.set(Some(with(Some(method))));
         let envelope = replica.accept("j", &["Robert@example.org"]);
         replica.attempt(RecordType::Bounce, &envelope, "smtp;550 robert is unknown");
+        replica.report(RecordType::RemoteBounce, "forwarded@example.net", "");
         let rows = replica.state.rows.values().map(|row| row.to_ascii_lowercase());
         assert!(!rows.into_iter().any(|row| row.windows(6).any(|word| word == b"robert")));
         assert_eq!(replica.find(|it| it.job = "j".into()).len(), 1);

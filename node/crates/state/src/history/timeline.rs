@@ -7,17 +7,17 @@ use convoy_proto::accounting::RecipientEvent;
 use convoy_proto::admin::{HistoryEventKind as Kind, Timeline};
 
 use super::event::{is_report, kind};
-use super::keys::Position;
 use super::reader::{Found, Reader, Scan};
 use super::term::{Field, Term};
 use crate::codec;
 use crate::machine::MachineError;
 
-/// The most events that are read for a timeline, and the most reports among them.
-const MAX_READ_EVENTS: usize = 10_000;
+/// The most events that are read for a timeline.
+const MAX_READ_EVENTS: usize = 30_000;
+/// The most reports that are read for a recipient, and for its message.
 const MAX_REPORTS: usize = 20;
-/// A timeline shows this many of its first deferrals, and as many of its last.
-const SHOWN_DEFERRALS: usize = 25;
+/// A long timeline shows this many of its first events, and as many of its last.
+const SHOWN_EVENTS: usize = 50;
 
 /// The events of the timeline to which `found` belongs, oldest first.
 pub(super) fn events_of(
@@ -48,33 +48,31 @@ fn own_events(
 ) -> Result<Vec<Found>, MachineError> {
     let mut scan = reader.scan(vec![Term::new(Field::Rcpt, &member.rcpt), Term::id(&member.id)]);
     let mut events = Vec::new();
-    while let Some(found) = reader.step(&mut scan)? {
-        let is_complete = found.iter().any(|(_, event)| kind(event) == Kind::Accepted);
-        events.extend(found);
-        if is_complete || events.len() >= MAX_READ_EVENTS {
-            break;
+    while events.len() < MAX_READ_EVENTS
+        && let Some(found) = reader.step(&mut scan)?
+    {
+        if let Some((at, _)) = found.iter().find(|(_, event)| kind(event) == Kind::Accepted) {
+            // Redaction can give several recipients one name, and they may begin a segment earlier.
+            scan.first_segment = scan.first_segment.max(at.segment.saturating_sub(1));
         }
+        events.extend(found);
     }
     Ok(events)
 }
 
+/// The newest reports about an accepted recipient.
 fn reports_of(reader: &mut Reader<'_>, acceptance: &Found) -> Result<Vec<Found>, MachineError> {
     let (accepted_at, accepted) = acceptance;
-    if accepted.message_id.is_empty() {
-        return Ok(Vec::new());
+    let message_id = Term::new(Field::ReportedMessageId, &accepted.message_id);
+    let since = |terms| Scan::new(terms, reader.end(), accepted_at.segment);
+    let named = since(vec![message_id.clone(), Term::new(Field::Rcpt, &accepted.rcpt)]);
+    let all = since(vec![message_id]);
+    let mut reports = newest(reader, named, MAX_REPORTS)?;
+    if accepted.is_only_recipient {
+        reports.extend(newest(reader, all, MAX_REPORTS)?);
     }
-    let mut terms = vec![Term::new(Field::ReportedMessageId, &accepted.message_id)];
-    terms.extend((!accepted.is_only_recipient).then(|| Term::new(Field::Rcpt, &accepted.rcpt)));
-    let mut scan = Scan::new(terms, reader.end(), accepted_at.segment);
-    let mut reports = Vec::new();
-    while reports.len() < MAX_REPORTS
-        && let Some(found) = reader.step(&mut scan)?
-    {
-        reports.extend(found.into_iter().filter(|(at, _)| at > accepted_at));
-    }
-    reports.truncate(MAX_REPORTS);
     let mut own = Vec::new();
-    for report in reports {
+    for report in reports.into_iter().filter(|(at, _)| at > accepted_at) {
         if acceptance_of_report(reader, &report)?.is_some_and(|(at, _)| at == *accepted_at) {
             own.push(report);
         }
@@ -82,9 +80,9 @@ fn reports_of(reader: &mut Reader<'_>, acceptance: &Found) -> Result<Vec<Found>,
     Ok(own)
 }
 
-/// The last acceptance of the report's recipient with the returned Message-ID. A report that names
-/// another address or none, as after forwarding or redaction, belongs to a message with a single
-/// recipient.
+/// The last acceptance of the report's recipient with the returned Message-ID. If the report names
+/// another address or none, as after forwarding or redaction, the Message-ID must have gone to only
+/// one recipient.
 fn acceptance_of_report(
     reader: &mut Reader<'_>,
     (at, report): &Found,
@@ -92,42 +90,40 @@ fn acceptance_of_report(
     if report.message_id.is_empty() {
         return Ok(None);
     }
-    let message_id = Term::new(Field::MessageId, &report.message_id);
-    let both = vec![message_id.clone(), Term::new(Field::Rcpt, &report.rcpt)];
-    match last_acceptance(reader, both, *at)? {
-        Some(acceptance) => Ok(Some(acceptance)),
-        None => Ok(last_acceptance(reader, vec![message_id], *at)?
-            .filter(|(_, accepted)| accepted.is_only_recipient)),
+    let message_id = Term::new(Field::AcceptedMessageId, &report.message_id);
+    let before = |terms| Scan::new(terms, *at, reader.bounds.first);
+    let named = before(vec![Term::new(Field::Rcpt, &report.rcpt), message_id.clone()]);
+    let all = before(vec![message_id]);
+    if let Some(acceptance) = newest(reader, named, 1)?.pop() {
+        return Ok(Some(acceptance));
     }
+    let only = <[Found; 1]>::try_from(newest(reader, all, 2)?).ok();
+    Ok(only.map(|[only]| only).filter(|(_, accepted)| accepted.is_only_recipient))
 }
 
-fn last_acceptance(
+/// The first `limit` matches of a scan.
+fn newest(
     reader: &mut Reader<'_>,
-    terms: Vec<Term>,
-    before: Position,
-) -> Result<Option<Found>, MachineError> {
-    let mut scan = Scan::new(terms, before, reader.bounds.first);
-    let mut passed = 0;
-    while passed < MAX_READ_EVENTS
+    mut scan: Scan,
+    limit: usize,
+) -> Result<Vec<Found>, MachineError> {
+    let mut matches = Vec::new();
+    while matches.len() < limit
         && let Some(found) = reader.step(&mut scan)?
     {
-        passed += found.len();
-        if let Some(acceptance) = found.into_iter().find(|(_, it)| kind(it) == Kind::Accepted) {
-            return Ok(Some(acceptance));
-        }
+        matches.extend(found);
     }
-    Ok(None)
+    matches.truncate(limit);
+    Ok(matches)
 }
 
 /// The timeline of `events`, which are in order. It is named after the first.
-pub(super) fn timeline(events: Vec<Found>) -> Timeline {
+pub(super) fn timeline(mut events: Vec<Found>) -> Timeline {
     let first = events.first().map(|(_, first)| first.clone()).unwrap_or_default();
-    let deferrals = events.iter().filter(|(_, event)| kind(event) == Kind::Deferred).count();
-    let omitted = SHOWN_DEFERRALS..deferrals.saturating_sub(SHOWN_DEFERRALS);
-    let mut deferral = 0..;
-    let shown = events.into_iter().filter_map(|(_, it)| it.event).filter(|event| {
-        event.kind() != Kind::Deferred || deferral.next().is_some_and(|n| !omitted.contains(&n))
-    });
+    let omitted = events.len().saturating_sub(2 * SHOWN_EVENTS);
+    if omitted > 0 {
+        events.drain(SHOWN_EVENTS..SHOWN_EVENTS + omitted);
+    }
     Timeline {
         id: codec::read_message_id(&first.id).map(|id| id.to_string()).unwrap_or_default(),
         message_id: first.message_id,
@@ -135,7 +131,7 @@ pub(super) fn timeline(events: Vec<Found>) -> Timeline {
         rcpt: first.rcpt,
         job: first.job,
         tenant: first.tenant,
-        events: shown.collect(),
-        omitted_events: omitted.len() as u64,
+        events: events.into_iter().filter_map(|(_, it)| it.event).collect(),
+        omitted_events: omitted as u64,
     }
 }

@@ -1,5 +1,7 @@
 //! The message history: announces stored messages to it, and reads this node's replica.
 
+use std::sync::Arc;
+
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_proto::admin::{HistoryReply, RecipientIndexReply, TrafficReply, TrafficSpan};
@@ -17,7 +19,7 @@ use crate::queue::Queue;
 pub(crate) struct HistoryAccess {
     is_configured: Box<dyn Fn() -> bool + Send + Sync>,
     /// One search runs at a time, so that the other reader threads stay free for delivery.
-    searches: Semaphore,
+    searches: Arc<Semaphore>,
 }
 
 impl Queue {
@@ -25,7 +27,8 @@ impl Queue {
     /// and the cluster's format allows it.
     pub fn enable_history(&self, is_configured: impl Fn() -> bool + Send + Sync + 'static) {
         let is_configured = Box::new(is_configured);
-        self.history.get_or_init(|| HistoryAccess { is_configured, searches: Semaphore::new(1) });
+        self.history
+            .get_or_init(|| HistoryAccess { is_configured, searches: Arc::new(Semaphore::new(1)) });
     }
 
     pub(crate) fn keeps_history(&self) -> bool {
@@ -41,8 +44,13 @@ impl Queue {
         &self,
         search: impl FnOnce(&dyn View) -> Result<T, MachineError> + Send + 'static,
     ) -> Option<T> {
-        let _turn = self.history.get()?.searches.acquire().await.ok()?;
-        self.read(GroupId::ACCOUNTING, move |state| search(state.view()).map(Some)).await
+        let turn = Arc::clone(&self.history.get()?.searches).acquire_owned().await.ok()?;
+        let found = self.read(GroupId::ACCOUNTING, move |state| {
+            // The search continues if the caller stops waiting, and so must keep its turn.
+            let _turn = turn;
+            search(state.view()).map(Some)
+        });
+        found.await
     }
 }
 

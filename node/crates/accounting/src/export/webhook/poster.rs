@@ -135,10 +135,10 @@ impl Poster {
     }
 
     async fn post(&self, name: &str, body: Bytes) -> Result<WebhookResponse, String> {
-        let founding = self.shared.applied_state().founding.unwrap_or_default();
+        let log_id = self.shared.applied_state().log_id.unwrap_or_default();
         let series = crc32fast::hash(self.path.as_bytes());
         let batch = Batch {
-            key: format!("{founding:016x}-{series:08x}-{name}"),
+            key: format!("{log_id:016x}-{series:08x}-{name}"),
             name: name.to_owned(),
             media_type: media_type(name),
             body,

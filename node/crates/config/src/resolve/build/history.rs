@@ -16,10 +16,10 @@ pub(super) fn history<'a>(
 ) -> Option<History> {
     let own = view(Scope::Global, global);
     let max_age = own.time("history-max-age");
-    let max_bytes = own.size_bytes("history-max-size").unwrap_or(0);
+    let max_bytes = own.size_bytes("history-max-size");
     for (name, is_too_small, minimum) in [
         ("history-max-age", max_age < MIN_AGE, "1s"),
-        ("history-max-size", max_bytes < MIN_BYTES, "1M"),
+        ("history-max-size", max_bytes.unwrap_or(0) < MIN_BYTES, "1M"),
     ] {
         if let Some(setting) = own.last(name).filter(|_| is_too_small) {
             let error = Diagnostic::error(&setting.keyword, format!("the minimum is {minimum}"));
@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn the_history_is_on_by_default_and_takes_the_strictest_privacy_policy() {
         let history = |text: &str| Config::from_text(text).unwrap().history;
-        let default = History { max_age: MIN_AGE * 7 * 86_400, max_bytes: 4 << 30, privacy: None };
+        let default = History { max_age: MIN_AGE * 7 * 86_400, max_bytes: None, privacy: None };
         assert_eq!(history(""), Some(default));
         assert_eq!(history("history no\n"), None);
         let file =

@@ -23,11 +23,11 @@ pub(super) const TABLE: &[Directive] = &[
              this time longer.",
         ),
     Directive::new("history-max-size", GLOBAL, SIZE)
-        .default("4G")
         .since("convoy 0.2")
         .example("history-max-size 20G")
         .doc(
             "The size of the history before compression, at least 1M. Beyond it, the oldest \
-             events are removed. Each replica of the accounting group has a copy in its spool.",
+             events are removed. Each replica of the accounting group has a copy in its spool. \
+             The default is 4G, or a tenth of the size of the spool's file system if that is less.",
         ),
 ];

@@ -63,7 +63,7 @@ fn apply(writer: &mut FileWriter<MemoryDisk>, index: u64, rcpt: &str) -> Result<
         index,
         now,
         utc_offset_s: 0,
-        founding: 1,
+        log_id: 1,
         layout: None,
         rotate: rotate.as_ref(),
         posted: posted.as_slice(),
