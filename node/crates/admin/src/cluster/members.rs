@@ -1,6 +1,7 @@
 //! The `cluster status` call, which merges the views of all nodes, and the calls that change
 //! membership.
 
+mod takeover;
 mod warnings;
 mod wire;
 mod zones;
@@ -15,6 +16,7 @@ use convoy_state::meta::model::{Cluster, Member, MemberLifecycle};
 use convoy_state::model::RaftGroupStatus;
 use tonic::Status;
 
+pub(crate) use self::takeover::Leaders;
 pub(crate) use self::warnings::Outage;
 use self::warnings::warnings;
 use self::wire::{read_view, view};

@@ -19,6 +19,7 @@ use super::filter::Filter;
 use super::paginate::{MessageCursor, operate};
 use super::recipients::{CHANGE_DEADLINE, Items, target};
 use crate::accounting::history;
+use crate::cluster::members::Leaders;
 use crate::rpc::fan_out::{self, Peer, Scope};
 use crate::rpc::reply::{Stream, not_recorded, refused, stream};
 use crate::service::Ports;
@@ -52,6 +53,7 @@ pub(crate) fn delete(
     filter.normalise(&mut request.filter);
     let ports = Arc::clone(ports);
     Ok(stream(move |items| async move {
+        let leaders = Leaders::now(&ports, scope).await;
         let deletion = Deletion {
             ports: &ports,
             filter: &filter,
@@ -68,6 +70,7 @@ pub(crate) fn delete(
                 missing.push(fan_out::missing(node, &fan_out::reason(&status)));
             }
         }
+        let missing = leaders.relevant(&ports, missing).await;
         let _gone = items.send(Ok(DeleteProgress { finished: true, missing, ..progress })).await;
         Ok(())
     }))
