@@ -327,6 +327,9 @@ fn text(reply: &ClusterStatusReply) -> String {
     )
 }
 
+/// How the reason begins if a member answers other nodes but does not serve the admin API yet.
+const STILL_STARTING: &str = "it is still starting";
+
 /// Advises the operator what to do about each member that is down. There is no advice while the
 /// meta group has no leader, because a replacement node could not be admitted then.
 fn next_step(reply: &ClusterStatusReply) -> String {
@@ -336,6 +339,12 @@ fn next_step(reply: &ClusterStatusReply) -> String {
     };
     let down = reply.members.iter().filter(is_down).filter(|_| is_led);
     let step = |member: &ClusterMember| {
+        if member.unreachable.starts_with(STILL_STARTING) {
+            return format!(
+                "n{} is running, and is starting or rebuilding its store: wait, and see its log\n",
+                member.node
+            );
+        }
         format!(
             "If n{0} is down, start it; if its disk is lost: mtactl cluster replace n{0}\n",
             member.node

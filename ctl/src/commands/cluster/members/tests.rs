@@ -81,6 +81,16 @@ fn a_node_that_is_down_is_shown_with_advice() {
 }
 
 #[test]
+fn a_node_that_is_rebuilding_its_store_is_not_to_be_replaced() {
+    let mut reply = reply();
+    reply.groups[0].name = "meta".into();
+    reply.members[2].unreachable = "it is still starting, or its version is too old".into();
+    let expected =
+        "n3 is running, and is starting or rebuilding its store: wait, and see its log\n";
+    assert_eq!(next_step(&reply), expected);
+}
+
+#[test]
 fn fault_tolerance_is_shown_as_a_sentence() {
     for (any, single, expected) in [
         (0, vec![], "Can lose: no node"),

@@ -136,8 +136,8 @@ pub(crate) fn timed_out(deadline: Duration) -> Status {
 /// A short reason why a node did not respond, taken from the innermost cause, which is the most
 /// specific.
 pub(crate) fn reason(status: &Status) -> String {
-    // A member that is joining answers other nodes before its admin service is up, and returns
-    // `Unimplemented` until then.
+    // A member that is joining or rebuilding its store answers other nodes before its admin service
+    // is up, and returns `Unimplemented` until then. `mtactl` recognises the start of this text.
     if status.code() == Code::Unimplemented {
         return "it is still starting, or its version is too old for this".to_owned();
     }
