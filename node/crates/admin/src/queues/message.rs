@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{MessageId, NodeId};
+use convoy_config::settings::AcctTarget;
 use convoy_message::schedule::ScheduleState;
 use convoy_message::{Origin, Outcome, Recipient};
 use convoy_proto::admin as proto;
@@ -72,7 +73,7 @@ pub(crate) async fn message(
     };
     let finished = match found {
         true => FINISHED.to_owned(),
-        false => format!("{FINISHED}; {}{}", accounting_hint(ports).await, why_no_row(&filed)),
+        false => format!("{FINISHED}; {}", accounting_hint(ports, &filed).await),
     };
     let proto::MessageReply { outcomes, unnamed, cut, .. } = filed;
     Ok(proto::MessageReply { missing, finished, outcomes, unnamed, cut, ..best })
@@ -108,20 +109,27 @@ async fn not_found_text(
         true => String::new(),
         false => format!(" (these nodes did not answer: {})", gone.join("; ")),
     };
-    let place = accounting_hint(ports).await;
-    let why = why_no_row(filed);
-    format!("no message {id} is queued{gone}: it is finished, or was never here; {place}{why}")
+    let place = accounting_hint(ports, filed).await;
+    format!("no message {id} is queued{gone}: it is finished, or was never here; {place}")
 }
 
 /// A hint that names the accounting files, which have the rows of finished messages.
-async fn accounting_hint(ports: &Ports) -> String {
-    let figures = ports.accounting.figures().await;
+/// The files of webhooks are batches that are removed once they are posted, so they are left out.
+async fn accounting_hint(ports: &Ports, filed: &proto::MessageReply) -> String {
+    let (figures, config) = (ports.accounting.figures().await, ports.runtime.config());
+    let is_batch = |target: &String| {
+        let path = AcctTarget::File(target.into());
+        config.acct_files.iter().any(|file| file.webhook.is_some() && file.target == path)
+    };
     let node = figures.collector.map(|node| format!(" of {node}")).unwrap_or_default();
-    let files: Vec<String> = figures.here.files.into_iter().map(|file| file.target).collect();
-    if files.is_empty() {
-        return format!("look in the accounting files{node}");
+    let targets = figures.here.files.into_iter().map(|file| file.target);
+    let (batches, files): (Vec<String>, Vec<String>) = targets.partition(is_batch);
+    let why = why_no_row(filed);
+    match (files.is_empty(), batches.is_empty()) {
+        (true, false) => "accounting records go only to webhooks: look at their endpoints".into(),
+        (true, true) => format!("look in the accounting files{node}{why}"),
+        (false, _) => format!("look in the accounting files{node}: {}{why}", files.join(", ")),
     }
-    format!("look in the accounting files{node}: {}", files.join(", "))
 }
 
 /// Looks a message up on this node.
@@ -355,5 +363,28 @@ pub(crate) fn waiting_for(
             }
             _ => format!("for a connection of its queue: mtactl show queues {queue}"),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use convoy_config::Config;
+
+    use super::*;
+    use crate::testing::{Runtime, ports};
+
+    #[tokio::test]
+    async fn the_batches_of_a_webhook_are_not_offered_for_a_search() {
+        let webhook = "http-webhook-url https://events.example/mail";
+        for (setting, expected) in [
+            ("", "look in the accounting files of n1: acct.csv"),
+            (webhook, "accounting records go only to webhooks: look at their endpoints"),
+        ] {
+            let text = format!("<acct-file acct.csv>\n records d\n {setting}\n</acct-file>\n");
+            let ports = ports(Arc::new(Runtime::new(Config::from_text(&text).unwrap())));
+            assert_eq!(accounting_hint(&ports, &proto::MessageReply::default()).await, expected);
+        }
     }
 }
