@@ -320,11 +320,14 @@ fn file_and_line(at: &config::Position) -> String {
 /// may have thousands of DKIM keys, so the keys are listed only if the request is not for a
 /// specific domain.
 fn vmta_settings(config: &Config, domain: &str, vmta: &str) -> Vec<proto::Setting> {
-    let Some(vmta) = config.vmtas.get(vmta) else { return Vec::new() };
     let setting = |name: &str, value: String| proto::Setting {
         name: name.to_owned(),
         value: if value.is_empty() { "\"\"".to_owned() } else { value },
         origin: String::new(),
+    };
+    let Some(vmta) = config.vmtas.get(vmta) else {
+        let members = config.pools.get(vmta).into_iter().flat_map(|pool| &pool.members);
+        return members.map(|member| setting("virtual-mta", member.clone())).collect();
     };
     let hosts = vmta.source_hosts.iter().map(|SourceHost { address, host_name, way }| {
         let name = host_name.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
@@ -368,6 +371,15 @@ fn rate(rate: Rate) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pool_is_shown_with_its_members() {
+        let text = "<virtual-mta a>\n</virtual-mta>\n<virtual-mta b>\n</virtual-mta>\n\
+                    <virtual-mta-pool p>\n virtual-mta b\n virtual-mta a\n</virtual-mta-pool>\n";
+        let settings = vmta_settings(&Config::from_text(text).unwrap(), "*", "p");
+        let shown = settings.iter().map(|one| format!("{} {}", one.name, one.value));
+        assert_eq!(shown.collect::<Vec<_>>(), ["virtual-mta b", "virtual-mta a"]);
+    }
 
     #[test]
     fn a_virtual_mta_is_shown_with_its_addresses_and_keys() {
