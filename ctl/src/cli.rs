@@ -160,6 +160,9 @@ pub(crate) enum Command {
     /// Show traffic, connections and queues
     #[command(after_help = "Examples:\n  mtactl status\n  mtactl --local status")]
     Status,
+    /// Watch the health of the cluster, its traffic and the providers in trouble
+    #[command(after_help = crate::commands::top::EXAMPLES)]
+    Top,
     /// Show queues, domains, virtual MTAs, jobs, settings or a message
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl show topqueues\n  mtactl show queues --help")]

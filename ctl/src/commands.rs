@@ -18,6 +18,7 @@ mod status;
 pub(crate) mod suppress;
 pub(crate) mod tenant;
 pub(crate) mod tls;
+pub(crate) mod top;
 
 use convoy_proto::admin::MessageContentRequest;
 
@@ -47,6 +48,7 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
         Command::Acct(Acct::Find(options)) => return find::find(output, options),
         Command::Acct(Acct::Stats(options)) => return stats::stats(output, options),
         Command::Tlsrpt(tlsrpt::Tlsrpt::Show { file }) => return tlsrpt::show(output, file),
+        Command::Top => return top::top(target()?, cli.local, output).await,
         Command::Backup(options) => {
             return backup::backup(open(&target()?, cli.local).await?, output, options).await;
         }
@@ -123,6 +125,7 @@ async fn run_connected(client: Client, output: &mut Output, command: Command) ->
         | Command::Dkim(_)
         | Command::Completions { .. }
         | Command::Man
+        | Command::Top
         | Command::Acct(Acct::Find(_) | Acct::Stats(_)) => Ok(()),
     }
 }

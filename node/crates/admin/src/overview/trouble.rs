@@ -65,9 +65,9 @@ pub(super) fn high_shares(
 ) -> impl Iterator<Item = (u64, &'static str)> {
     let all = delivered + deferred + bounced;
     let shares = [(deferred, DEFERRED_PERCENT, "deferred"), (bounced, BOUNCED_PERCENT, "bounced")];
-    shares.into_iter().filter_map(move |(count, limit, name)| {
-        (all >= MIN_OUTCOMES && count * 100 >= all * limit).then(|| (count * 100 / all, name))
-    })
+    let is_high = move |count: u64, limit: u64| all >= MIN_OUTCOMES && count * 100 >= all * limit;
+    let high = shares.into_iter().filter(move |(count, limit, _)| is_high(*count, *limit));
+    high.map(move |(count, _, name)| (count * 100 / all, name))
 }
 
 /// Names the source address that is in `state`, or counts them if there are several.

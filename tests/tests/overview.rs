@@ -1,0 +1,114 @@
+//! Tests that the overview of a cluster shows providers in trouble, a dead node and a lost quorum.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use convoy_tests::client::submit;
+use convoy_tests::cluster::{Cluster, ClusterSpec};
+use convoy_tests::node::eventually;
+use convoy_tests::sink::{Behaviour, Observer, Sink, Tls};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::time::Instant;
+
+const GOOD: &str = "127.0.0.21";
+const BLOCKED: &str = "127.0.0.22";
+
+/// Refuses connections from one source address, and defers the recipients of `slow.test`.
+struct Receiver;
+
+impl Observer for Receiver {
+    fn opened(&self, peer: SocketAddr) -> Result<u32, String> {
+        let is_blocked = peer.ip().to_string() == BLOCKED;
+        if is_blocked { Err("421 4.7.0 address blocked".to_owned()) } else { Ok(0) }
+    }
+
+    fn recipient(&self, argument: &str) -> Option<String> {
+        argument.contains("slow.test").then(|| "450 4.7.0 slow down".to_owned())
+    }
+}
+
+fn config(sink: &Sink) -> String {
+    format!(
+        "<source 127.0.0.0/8>\n always-allow-relaying yes\n process-x-virtual-mta yes\n</source>\n\
+         <virtual-mta good>\n smtp-source-host {GOOD} good.example\n</virtual-mta>\n\
+         <virtual-mta blocked>\n smtp-source-host {BLOCKED} blocked.example\n</virtual-mta>\n\
+         <domain *>\n smtp-hosts [127.0.0.1]:{}\n retry-after 1h\n</domain>\n",
+        sink.address.port()
+    )
+}
+
+/// Sends one message with `count` recipients at `domain`.
+async fn send(cluster: &Cluster, node: u8, vmta: &str, domain: &str, count: u32) -> Result<()> {
+    let to: Vec<String> = (0..count).map(|n| format!("user{n}@{domain}")).collect();
+    let to: Vec<&str> = to.iter().map(String::as_str).collect();
+    let text = format!("x-virtual-mta: {vmta}\nSubject: x\n\nhello");
+    submit(cluster.member(node).smtp, &to, &text).await.map(drop)
+}
+
+async fn top(cluster: &Cluster, what: &str, wanted: impl Fn(&Value) -> bool) -> Result<Value> {
+    eventually(what, async || cluster.json(0, &["top"]).await.ok().filter(&wanted)).await
+}
+
+async fn check_providers(cluster: &Cluster) -> Result<()> {
+    for node in cluster.all() {
+        send(cluster, node, "good", "slow.test", 10).await?;
+    }
+    send(cluster, 1, "good", "big.test", 2).await?;
+    send(cluster, 2, "blocked", "big.test", 1).await?;
+    let overview = top(cluster, "both providers in trouble", |overview| {
+        let (slow, big) = (&overview["provider"][0], &overview["provider"][1]);
+        let has_all = slow["deferred"] == 30 && big["delivered"] == 2;
+        has_all && big["trouble"] == "hosts unavailable" && overview["queuedRecipients"] == 31
+    })
+    .await?;
+    assert_eq!(overview["headline"], "All 3 nodes are up; the cluster can lose any 1.");
+    let (slow, big) = (&overview["provider"][0], &overview["provider"][1]);
+    assert_eq!(slow["trouble"], "100% deferred");
+    assert_eq!(slow["lastError"], "450 4.7.0 slow down");
+    assert_eq!(big["queue"], "big.test/blocked");
+    let source = |address, delivered, deferred| {
+        json!({"address": address, "delivered": delivered, "deferred": deferred, "bounced": 0,
+               "disabled": false})
+    };
+    assert_eq!(big["source"], json!([source(GOOD, 2, 0), source(BLOCKED, 0, 1)]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn top_shows_providers_in_trouble_a_dead_node_and_a_lost_quorum() -> Result<()> {
+    let observer: Arc<dyn Observer> = Arc::new(Receiver);
+    let behaviour = Behaviour { observer: Some(observer), ..Behaviour::new(Tls::NotOffered) };
+    let (directory, sink) = (TempDir::new()?, Sink::start(behaviour).await?);
+    let spec = ClusterSpec::new(3, directory.path(), config(&sink));
+    let mut cluster = Cluster::bootstrap(spec).await?;
+    cluster.wait_redundant().await?;
+    check_providers(&cluster).await?;
+    let expected = json!({"accepted": 33, "delivered": 2, "deferred": 30, "bounced": 0});
+    top(&cluster, "the traffic", |overview| overview["traffic"]["hour"] == expected).await?;
+
+    cluster.kill(2).await?;
+    let overview = top(&cluster, "the takeover", |overview| {
+        let has_leaders = overview["finding"].as_array().is_some_and(|all| all.len() == 2);
+        has_leaders && overview["queuedRecipients"] == 31
+    })
+    .await?;
+    assert_eq!(overview["headline"], "1 of 3 nodes is down (n3).");
+    assert_eq!(overview["finding"][1]["text"], "the cluster can lose no node");
+    assert_eq!(overview["node"][2]["state"], "down");
+    assert_eq!(overview["missing"], json!([overview["node"][2]["name"]]));
+    // The other nodes have taken over, so a deletion is complete without the dead one.
+    let deleted = cluster.mtactl(0, &["delete", "--queue", "slow.test/*"]).await?;
+    assert_eq!(deleted.trim(), "30 recipient(s) deleted.");
+
+    // A frozen node keeps its connections open, so only the deadline ends the calls to it.
+    cluster.pause(1)?;
+    let asked = Instant::now();
+    let text = cluster.mtactl(0, &["top"]).await?;
+    ensure!(asked.elapsed() < Duration::from_secs(5), "{:?}", asked.elapsed());
+    ensure!(text.starts_with("CRITICAL: Quorum is lost: 2 of 3 nodes are down (n2 n3)."), "{text}");
+    ensure!(text.contains("no mail is accepted or sent"), "{text}");
+    Ok(())
+}
