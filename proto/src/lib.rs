@@ -9,6 +9,7 @@ pub mod csv_cell;
 pub mod dom;
 pub mod format;
 pub mod idn;
+pub mod obstacles;
 pub mod powermta;
 pub mod status_text;
 pub mod tree;

@@ -2,11 +2,11 @@
 
 use clap::Args;
 use convoy_proto::admin::{
-    DisabledSource, DisabledSourcesRequest, LimitRow, LimitState, LimitsReply, LimitsRequest,
-    ListEnd, QueueMode, QueueRow, QueuesRequest, Sort,
+    DisabledSource, DisabledSourcesRequest, LimitsReply, LimitsRequest, ListEnd, QueueMode,
+    QueueRow, QueuesRequest, Sort,
 };
+use convoy_proto::obstacles::{disabled_sources, exhausted_limits};
 use convoy_proto::tree;
-use convoy_proto::wildcard::matches;
 use serde_json::{Value, json};
 
 use super as queues;
@@ -102,9 +102,11 @@ fn render(pattern: &str, home: Option<&str>, found: &QueueDetails) -> CommandOut
     let mut data = tree::queues(rows, end);
     for (row, queue) in rows.iter().zip(data["queue"].as_array_mut().into_iter().flatten()) {
         queue["pause"] = row.pauses.iter().map(tree::pause).collect();
-        queue["disabledSource"] = disabled(row, found).map(source_data).collect();
-        queue["limitReached"] =
-            exhausted_limits(row, found).map(|limit| json!(limit.name)).collect();
+        queue["disabledSource"] =
+            disabled_sources(&row.name, &found.disabled).map(source_data).collect();
+        queue["limitReached"] = exhausted_limits(&row.name, &found.limits.rows)
+            .map(|limit| json!(limit.name))
+            .collect();
     }
     CommandOutput::data(text, data)
 }
@@ -139,14 +141,14 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     if row.mode() == QueueMode::Backoff {
         line(format!("{}: mtactl set queue --mode=normal {queue}", queues::backoff(row)));
     }
-    for one in disabled(row, found) {
+    for one in disabled_sources(&row.name, &found.disabled) {
         let (source, reason) = (&one.source, plain(&one.reason));
         line(format!(
             "{source} is disabled: {reason}: mtactl enable source {source} '{}'",
             one.queues
         ));
     }
-    for limit in exhausted_limits(row, found) {
+    for limit in exhausted_limits(&row.name, &found.limits.rows) {
         let amount = limits::amount(limit, limit.limit);
         line(format!("n{} has used up its share of {} {amount}", limit.node, limit.name));
     }
@@ -174,34 +176,6 @@ fn resolvable(queue: &str, asked: &str) -> Option<String> {
     is_one.then(|| format!("{domain}/{vmta}"))
 }
 
-/// The source addresses that are disabled for this queue.
-fn disabled<'a>(
-    row: &QueueRow,
-    found: &'a QueueDetails,
-) -> impl Iterator<Item = &'a DisabledSource> {
-    found.disabled.iter().filter(move |one| pattern_matches(&one.queues, &row.name))
-}
-
-/// Whether `pattern` matches `queue`. Patterns from the node always have the form `DOMAIN/VMTA`.
-fn pattern_matches(pattern: &str, queue: &str) -> bool {
-    let parts = pattern.split_once('/').zip(queue.split_once('/'));
-    parts.is_some_and(|((domain, vmta), (of, by))| matches(domain, of) && matches(vmta, by))
-}
-
-/// The queue's limits that are exhausted on some node, because that node either uses all the
-/// connections it was granted or was granted no share of the limit.
-fn exhausted_limits<'a>(
-    row: &QueueRow,
-    found: &'a QueueDetails,
-) -> impl Iterator<Item = &'a LimitRow> {
-    let full = |limit: &LimitRow| {
-        let connections = limit.period_ms == 0 && limit.used > 0 && limit.used >= limit.granted;
-        connections || limit.state() == LimitState::Nothing
-    };
-    let own = found.limits.rows.iter().filter(move |limit| limit.queue == row.name);
-    own.filter(move |limit| full(limit))
-}
-
 fn source_data(one: &DisabledSource) -> Value {
     json!({"source": one.source, "queue": one.queues, "until": time_zoned(one.until_ms),
            "reason": one.reason})
@@ -209,7 +183,7 @@ fn source_data(one: &DisabledSource) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::admin::QueueEvent;
+    use convoy_proto::admin::{LimitRow, QueueEvent};
 
     use super::*;
     use crate::output::{to_json, to_text};
