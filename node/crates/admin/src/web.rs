@@ -9,6 +9,7 @@
 mod api;
 mod command;
 mod commands_post;
+mod console;
 mod data;
 mod form;
 mod html;
@@ -17,6 +18,7 @@ mod pages;
 mod request;
 mod rest_api;
 mod show;
+mod token_clients;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -31,7 +33,7 @@ use hyper::header::{
     ALLOW, CONTENT_SECURITY_POLICY, HOST, HeaderValue, LOCATION, REFERRER_POLICY,
     STRICT_TRANSPORT_SECURITY, X_CONTENT_TYPE_OPTIONS,
 };
-use hyper::{Method, StatusCode, Uri};
+use hyper::{HeaderMap, Method, StatusCode, Uri};
 use rustls::{ServerConfig, ServerConnection};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -39,10 +41,14 @@ use tokio::sync::Semaphore;
 use tonic::Code;
 use tracing::{error, info};
 
+use self::console::MountedConsole;
+pub use self::console::{ConsoleConnection, ConsolePort};
 use self::pages::Frame;
 use self::request::{PageRequest, ResponseFormat, Route};
 use self::rest_api::MountedApi;
-pub use self::rest_api::{API_PREFIX, Client, RestPort};
+pub use self::rest_api::{API_PREFIX, RestPort};
+pub use self::token_clients::Client;
+use self::token_clients::TokenClients;
 use crate::http::{HttpRequest, HttpResponse, Listener, Mount, PLAIN, Site, reply};
 use crate::service::Ports;
 
@@ -81,7 +87,9 @@ pub struct Pages {
     token: Arc<str>,
     /// The clients that have sent wrong API keys.
     lockout: Lockout,
+    token_clients: Arc<TokenClients>,
     api: Option<MountedApi>,
+    console: Option<MountedConsole>,
 }
 
 impl Pages {
@@ -94,6 +102,7 @@ impl Pages {
         let token = format!("{:032x}", rand::random::<u128>()).into();
         Self {
             ports,
+            token_clients: Arc::new(TokenClients::new(Arc::clone(&port))),
             port,
             render_permits,
             scan_permits,
@@ -101,13 +110,22 @@ impl Pages {
             token,
             lockout: Lockout::default(),
             api: None,
+            console: None,
         }
     }
 
     /// Also serves the REST API, below [`API_PREFIX`].
     #[must_use]
     pub fn with_api(self, api: Arc<dyn RestPort>) -> Self {
-        Self { api: Some(MountedApi::new(api, Arc::clone(&self.port))), ..self }
+        let clients = Arc::clone(&self.token_clients);
+        Self { api: Some(MountedApi { api, clients }), ..self }
+    }
+
+    /// Also serves the console, below `/console`.
+    #[must_use]
+    pub fn with_console(self, console: Arc<dyn ConsolePort>) -> Self {
+        let clients = Arc::clone(&self.token_clients);
+        Self { console: Some(MountedConsole { console, clients }), ..self }
     }
 }
 
@@ -154,6 +172,9 @@ impl Site for Pages {
     }
 
     fn mount(&self, path: &str) -> Option<&dyn Mount> {
+        if console::is_console_path(path) {
+            return Some(self.console.as_ref()?);
+        }
         let api = self.api.as_ref()?;
         if rest_api::is_api_path(path) { Some(api) } else { None }
     }
@@ -206,12 +227,7 @@ impl Pages {
             return refusal;
         }
         if !asked.encrypted && web.redirect_to_https && self.port.tls().is_some() {
-            return match https_url(asked) {
-                Some(location) => redirect(&location),
-                None => {
-                    reply(StatusCode::BAD_REQUEST, PLAIN, "a Host header is required\n".to_owned())
-                }
-            };
+            return redirect_to_https(&asked.headers, &asked.uri);
         }
         if takes {
             return self.handle_command(asked, role, &config.server).await;
@@ -242,7 +258,8 @@ fn add_security_headers(answer: &mut HttpResponse, web: &WebMonitor, encrypted: 
     // URLs contain queue names, which must not leak to other sites.
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
     if let Ok(policy) = HeaderValue::from_str(&html::POLICY) {
-        headers.insert(CONTENT_SECURITY_POLICY, policy);
+        // The console has a policy of its own.
+        headers.entry(CONTENT_SECURITY_POLICY).or_insert(policy);
     }
     let age = format!("max-age={}", web.strict_transport_s);
     if encrypted
@@ -330,11 +347,13 @@ async fn render(
     reply(StatusCode::OK, kind, pages::page(&found, &frame))
 }
 
-/// The HTTPS URL of the request, with the host that the client named.
-fn https_url(asked: &HttpRequest) -> Option<String> {
-    let host = asked.headers.get(HOST)?.to_str().ok()?;
-    let target = asked.uri.path_and_query()?;
-    Some(format!("https://{host}{target}"))
+/// Redirects to the HTTPS URL of a request, with the host that the client named.
+fn redirect_to_https(headers: &HeaderMap, uri: &Uri) -> HttpResponse {
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
+    match host.zip(uri.path_and_query()) {
+        Some((host, target)) => redirect(&format!("https://{host}{target}")),
+        None => reply(StatusCode::BAD_REQUEST, PLAIN, "a Host header is required\n".to_owned()),
+    }
 }
 
 /// Builds a temporary redirect.

@@ -5,7 +5,7 @@
 
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
-use convoy_admin::rpc::access::{role_for, role_for_objects};
+use convoy_admin::rpc::access::{role_for_call, role_of_key};
 use convoy_admin::web::Client;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{Peer, Role};
@@ -29,8 +29,7 @@ impl Requirement {
     ///
     /// If operators cannot make the call. The tests build all routes.
     pub(crate) fn of(service: &str, call: &str) -> Self {
-        let role =
-            if service == "Admin" { role_for(call) } else { role_for_objects(service, call) };
+        let role = role_for_call(service, call);
         let role = role.unwrap_or_else(|| panic!("{service}/{call} has no role"));
         Self { role, is_suppression: service == "Suppressions" }
     }
@@ -58,7 +57,7 @@ impl Key {
         client: Client,
     ) -> Result<Self> {
         let address = client.address;
-        if !may_send_tokens(client) {
+        if !client.may_send_tokens() {
             return Err(ErrorCode::TlsRequired.because(format!(
                 "use HTTPS: plaintext is accepted only from loopback and from addresses with the \
                  http-access level admin, not from {address}"
@@ -85,8 +84,7 @@ impl Key {
     pub(crate) fn authorise(&self, needed: Requirement) -> Result<Caller> {
         let Self(key) = self;
         let tenant = Some(key.tenant.clone()).filter(|tenant| !tenant.is_empty());
-        // Roles cover all tenants, so a tenant's key has none, whatever its scopes are.
-        let role = key.scopes().filter_map(role_of).max().filter(|_| tenant.is_none());
+        let role = role_of_key(key);
         let suppresses = needed.is_suppression && key.scopes().any(|s| s == Scope::Suppress);
         let role = role.filter(|role| *role >= needed.role).or(suppresses.then_some(needed.role));
         let role = role.ok_or_else(|| {
@@ -122,22 +120,7 @@ pub(crate) fn lapsed_key(directory: &Directory, headers: &HeaderMap) -> Option<L
     directory.lapsed_key(token.as_bytes(), Timestamp::now())
 }
 
-/// Whether the connection protects a token. A network with the level `admin` is trusted already,
-/// and may contain a proxy that terminates TLS.
-fn may_send_tokens(client: Client) -> bool {
-    client.encrypted || client.address.is_loopback() || client.role == Some(Role::Admin)
-}
-
 fn bearer_token(header: &str) -> Option<&str> {
     let (scheme, token) = header.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
-}
-
-const fn role_of(scope: Scope) -> Option<Role> {
-    match scope {
-        Scope::Monitor => Some(Role::Monitor),
-        Scope::Operator => Some(Role::Operator),
-        Scope::Admin => Some(Role::Admin),
-        Scope::Unspecified | Scope::Send | Scope::Suppress => None,
-    }
 }

@@ -2,6 +2,7 @@
 //! node's Unix socket may make any call.
 
 use convoy_base::id::Role;
+use convoy_proto::objects::{ApiKey, Scope};
 
 /// The minimum role for each call of the admin service.
 const REQUIRED_ROLES: &[(&str, Role)] = &[
@@ -110,6 +111,25 @@ pub fn role_for_objects(service: &str, call: &str) -> Option<Role> {
         }
         _ => None,
     }
+}
+
+/// The minimum role for a call of `Admin` or of a service of the package `convoy.objects.v1`.
+#[must_use]
+pub fn role_for_call(service: &str, call: &str) -> Option<Role> {
+    if service == "Admin" { role_for(call) } else { role_for_objects(service, call) }
+}
+
+/// The highest role among the scopes of an API key. Roles cover all tenants, so a tenant's key has
+/// none, whatever its scopes are.
+#[must_use]
+pub fn role_of_key(key: &ApiKey) -> Option<Role> {
+    let role_of = |scope| match scope {
+        Scope::Monitor => Some(Role::Monitor),
+        Scope::Operator => Some(Role::Operator),
+        Scope::Admin => Some(Role::Admin),
+        Scope::Unspecified | Scope::Send | Scope::Suppress => None,
+    };
+    key.scopes().filter_map(role_of).max().filter(|_| key.tenant.is_empty())
 }
 
 #[cfg(test)]

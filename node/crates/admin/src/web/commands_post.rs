@@ -15,7 +15,7 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use convoy_base::id::Role;
 use convoy_config::settings::Server;
 use hyper::header::{CONTENT_TYPE, HOST};
-use hyper::{StatusCode, Uri};
+use hyper::{HeaderMap, StatusCode, Uri};
 use tokio::time::timeout;
 use tracing::{error, info};
 
@@ -162,13 +162,13 @@ impl Pages {
 
 /// Whether the request is safe from DNS rebinding, because it uses HTTPS or names this node.
 fn is_rebinding_safe(asked: &HttpRequest, host_name: &str) -> bool {
-    asked.encrypted || is_own_name(asked, host_name)
+    asked.encrypted || names_this_node(&asked.headers, host_name)
 }
 
 /// Whether the `Host` header is an IP address, or a name that an attacker cannot point at this
 /// node.
-fn is_own_name(asked: &HttpRequest, host_name: &str) -> bool {
-    let host = asked.headers.get(HOST).and_then(|host| host.to_str().ok());
+pub(super) fn names_this_node(headers: &HeaderMap, host_name: &str) -> bool {
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
     let uri = host.and_then(|host| format!("http://{host}/").parse::<Uri>().ok());
     let host = uri.as_ref().and_then(Uri::host).unwrap_or_default();
     let host = host.trim_matches(['[', ']']);
@@ -178,8 +178,8 @@ fn is_own_name(asked: &HttpRequest, host_name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use hyper::Method;
     use hyper::header::HeaderValue;
-    use hyper::{HeaderMap, Method};
 
     use super::*;
 
@@ -206,7 +206,7 @@ mod tests {
                 headers,
                 content: None,
             };
-            assert_eq!(is_own_name(&asked, "mx1.example.com"), expected, "{host:?}");
+            assert_eq!(is_rebinding_safe(&asked, "mx1.example.com"), expected, "{host:?}");
         }
     }
 }

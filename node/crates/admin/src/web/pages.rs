@@ -113,7 +113,7 @@ fn header(html: &mut Html, frame: &Frame<'_>) {
             html.link(&link, title);
         }
     }
-    html.markup("</nav>");
+    html.markup("<a href=\"../console/\">Console</a></nav>");
 }
 
 fn content(html: &mut Html, found: &PageData, frame: &Frame<'_>) {
