@@ -1,9 +1,11 @@
-//! The services for operators, behind the admin socket, the cluster listener and the REST API.
+//! The services for operators, behind the admin socket, the cluster listener, the REST API and
+//! the console.
 
 use std::sync::Arc;
 
 use convoy_admin as admin;
 use convoy_admin::objects::{credentials, signing_keys, suppressions, tenants};
+use convoy_console::Console;
 use convoy_ingress::Ingress;
 use convoy_proto::objects::credentials_server::CredentialsServer;
 use convoy_proto::objects::signing_keys_server::SigningKeysServer;
@@ -45,6 +47,7 @@ pub(crate) struct OperatorServices {
     /// The gRPC routes. A clone shares the services.
     pub(crate) grpc: RoutesBuilder,
     pub(crate) rest: Arc<Api>,
+    pub(crate) console: Arc<Console>,
 }
 
 impl OperatorServices {
@@ -72,6 +75,12 @@ impl OperatorServices {
         if let Err(reason) = add_reflection(&mut grpc) {
             error!("gRPC reflection is not available: {reason}");
         }
+        let console = convoy_console::Services {
+            admin: commands.clone(),
+            tenants: Arc::clone(&tenants) as _,
+            suppressions: Arc::clone(&suppressions) as _,
+        };
+        let console = Arc::new(Console::new(console, directory.clone()));
         let services = Services {
             tenants,
             credentials,
@@ -79,7 +88,7 @@ impl OperatorServices {
             suppressions,
             queue: Arc::new(commands),
         };
-        Self { grpc, rest: Arc::new(Api::new(services, directory)) }
+        Self { grpc, rest: Arc::new(Api::new(services, directory)), console }
     }
 }
 

@@ -9,7 +9,6 @@ use convoy_admin::Ports;
 use convoy_admin::web::{Pages, Web, WebPort};
 use convoy_config::{ActiveConfigVersion, Config};
 use convoy_ingress::smtp::listener;
-use convoy_rest::Api;
 use convoy_tls::acceptor::failure;
 use convoy_tls::suite::openssl_names::Negotiated;
 use rustls::{ServerConfig, ServerConnection};
@@ -17,6 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, info};
 
+use super::operator_services::OperatorServices;
 use crate::runtime::config::certificates::CertificateState;
 
 /// The web monitor's view of the node.
@@ -56,12 +56,13 @@ impl WebPort for WebAdapter {
 pub(crate) fn start(
     adapter: WebAdapter,
     admin_ports: &Arc<Ports>,
-    api: Arc<Api>,
+    services: &OperatorServices,
     mut reloads: watch::Receiver<ActiveConfigVersion>,
 ) -> (Vec<SocketAddr>, JoinHandle<()>) {
     let config = Arc::clone(&adapter.config);
     let pages = Pages::new(Arc::clone(admin_ports), Arc::new(adapter));
-    let pages = Arc::new(pages.with_api(api));
+    let pages = pages.with_api(Arc::clone(&services.rest) as _);
+    let pages = Arc::new(pages.with_console(Arc::clone(&services.console) as _));
     let mut wanted = config.load().server.web.addresses();
     let mut open = listen(&wanted, &pages);
     let addresses = open.iter().map(Web::address).collect();

@@ -1,0 +1,114 @@
+//! Identifies a visitor by session or by address, and derives the CSRF tokens.
+//!
+//! A browser adds its cookie and its address to requests that other web sites cause, so every form
+//! carries a token that those sites cannot read. With DNS rebinding, a site could read the pages
+//! that an address may see. A request that is open to this gets at most the role `monitor`.
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::hmac;
+use convoy_admin::rpc::access::role_of_key;
+use convoy_admin::web::ConsoleConnection;
+use convoy_base::clock::Timestamp;
+use convoy_base::id::Role;
+use convoy_state::meta::directory::Directory;
+use data_encoding::HEXLOWER;
+use hyper::HeaderMap;
+use hyper::header::COOKIE;
+
+use crate::sessions::Sessions;
+
+pub(crate) const SESSION_COOKIE: &str = "convoy_session";
+
+/// The secret that the forms of one session, or of one address, carry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct CsrfToken(pub(crate) String);
+
+impl CsrfToken {
+    pub(crate) fn matches(&self, posted: &str) -> bool {
+        verify_slices_are_equal(self.0.as_bytes(), posted.as_bytes()).is_ok()
+    }
+}
+
+/// A client that may use the console.
+#[derive(Clone, Debug)]
+pub(crate) struct Visitor {
+    /// The author of the visitor's actions, as the REST API and the web monitor write it.
+    pub(crate) name: String,
+    pub(crate) role: Role,
+    /// The id of the session. A visitor without one has the role of its address.
+    pub(crate) session: Option<String>,
+    pub(crate) csrf_token: CsrfToken,
+}
+
+/// The API keys, the sessions, and the key from which CSRF tokens are derived.
+pub(crate) struct Access {
+    pub(crate) directory: Directory,
+    pub(crate) sessions: Sessions,
+    csrf_key: hmac::Key,
+}
+
+impl Access {
+    pub(crate) fn new(directory: Directory) -> Self {
+        let csrf_key = hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>());
+        Self { directory, sessions: Sessions::default(), csrf_key }
+    }
+
+    /// The visitor of a request. A session takes precedence over the address.
+    pub(crate) fn identify(
+        &self,
+        headers: &HeaderMap,
+        connection: &ConsoleConnection,
+    ) -> Option<Visitor> {
+        let id = session_id(headers).filter(|_| connection.client.may_send_tokens());
+        id.and_then(|id| self.by_session(id)).or_else(|| self.by_address(connection))
+    }
+
+    fn by_session(&self, id: &str) -> Option<Visitor> {
+        let now = Timestamp::now();
+        let token = self.sessions.resume(id, now)?;
+        let Some(key) = self.directory.authenticate(token.as_bytes(), now) else {
+            self.sessions.close(id);
+            return None;
+        };
+        Some(Visitor {
+            name: format!("API key {}", key.value.name),
+            role: role_of_key(&key.value)?,
+            session: Some(id.to_owned()),
+            csrf_token: self.token_for(&format!("session {id}")),
+        })
+    }
+
+    fn by_address(&self, connection: &ConsoleConnection) -> Option<Visitor> {
+        let (role, address) = (connection.client.role?, connection.client.address);
+        // A token that was read by DNS rebinding must not be valid under the node's real name.
+        let (role, holder) = match connection.is_rebinding_safe {
+            true => (role, format!("address {address}")),
+            false => (Role::Monitor, format!("reader {address}")),
+        };
+        let name = format!("web client {address}");
+        Some(Visitor { name, role, session: None, csrf_token: self.token_for(&holder) })
+    }
+
+    /// The token of the login form. It is valid for no other form.
+    pub(crate) fn login_token(&self, connection: &ConsoleConnection) -> CsrfToken {
+        self.token_for(&format!("login {}", connection.client.address))
+    }
+
+    fn token_for(&self, holder: &str) -> CsrfToken {
+        CsrfToken(HEXLOWER.encode(hmac::sign(&self.csrf_key, holder.as_bytes()).as_ref()))
+    }
+}
+
+/// Whether the browser reports that a page of another origin has caused the request.
+pub(crate) fn is_cross_site(headers: &HeaderMap) -> bool {
+    headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site" || site == "same-site")
+}
+
+fn session_id(headers: &HeaderMap) -> Option<&str> {
+    let lines = headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
+    let mut cookies = lines.flat_map(|line| line.split(';'));
+    cookies.find_map(|cookie| cookie.trim().strip_prefix(SESSION_COOKIE)?.strip_prefix('='))
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

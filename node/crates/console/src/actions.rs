@@ -1,0 +1,192 @@
+//! The forms that change something. Each makes one gRPC call, which records itself in the action
+//! log, and then redirects to a page that shows the result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_proto::admin::{self, Missing, SwitchReply};
+use convoy_proto::format::{caveats, deletion};
+use convoy_proto::objects::{self, PauseTarget};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, StreamExt as _};
+use hyper::StatusCode;
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+use crate::context::Context;
+use crate::figures::Figure as _;
+use crate::links;
+use crate::notice::Notice;
+use crate::response::{self, Response};
+
+/// How long the response waits for an action. The action keeps running after that.
+const RESULT_TIMEOUT: Duration = Duration::from_secs(20);
+
+type Outcome = Result<Notice, Status>;
+type Action = fn(&Context) -> BoxFuture<'_, Outcome>;
+
+/// The action that a form posts to `path`.
+pub(crate) fn find(path: &str) -> Option<Action> {
+    let action: Action = match path {
+        "pause" => |context| pause(context).boxed(),
+        "resume" => |context| resume(context).boxed(),
+        "retry" => |context| retry(context).boxed(),
+        "end-backoff" => |context| end_backoff(context).boxed(),
+        "enable-source" => |context| enable_source(context).boxed(),
+        "delete" => |context| delete(context).boxed(),
+        "suspend" => |context| suspend(context).boxed(),
+        "suppress" => |context| suppress(context).boxed(),
+        "unsuppress" => |context| unsuppress(context).boxed(),
+        _ => return None,
+    };
+    Some(action)
+}
+
+/// Runs an action in its own task, so that it finishes even if the browser stops waiting.
+pub(crate) async fn run(action: Action, context: Context) -> Response {
+    let shared = Arc::clone(&context.shared);
+    let back = links::local(context.parameters.get("back")).to_owned();
+    let permit = Arc::clone(&shared.action_permits).try_acquire_owned();
+    let task = tokio::spawn(async move {
+        let _permit = permit.map_err(|_| Status::unavailable("too many actions are running"))?;
+        action(&context).await
+    });
+    let result = match timeout(RESULT_TIMEOUT, task).await {
+        Ok(Ok(Err(status))) if status.code() == Code::PermissionDenied => {
+            return response::refusal(StatusCode::FORBIDDEN, &Notice::from(status).text);
+        }
+        Ok(Ok(outcome)) => outcome.unwrap_or_else(|it| Notice { tone: "critical", ..it.into() }),
+        Ok(Err(failed)) => Status::internal(failed.to_string()).into(),
+        Err(_) => Notice::warning("The action is still running. Its result will be in the log."),
+    };
+    response::redirect(&links::with_result(&back, &shared.results.keep(result)))
+}
+
+/// A result that is a warning if there is anything to add to `done`.
+fn result(done: String, remarks: Vec<String>) -> Notice {
+    match remarks.is_empty() {
+        true => Notice::success(done),
+        false => Notice::warning(format!("{done} {}", remarks.join(" "))),
+    }
+}
+
+fn switched(done: String, reply: &SwitchReply) -> Notice {
+    let mut remarks = caveats(reply);
+    if !reply.still_held_by.is_empty() {
+        remarks.push(format!("Still restricted by {}.", reply.still_held_by.join(", ")));
+    }
+    result(if reply.changed { done } else { "Nothing was changed.".to_owned() }, remarks)
+}
+
+fn unreached(missing: &[Missing]) -> Vec<String> {
+    let text = |gone: &Missing| format!("n{} was not reached: {}.", gone.node, gone.reason);
+    missing.iter().map(text).collect()
+}
+
+fn target(context: &Context) -> Result<PauseTarget, Status> {
+    let target = PauseTarget::from_str_name(context.parameters.get("target"));
+    target.ok_or_else(|| Status::invalid_argument("the form names no queue, job or tenant"))
+}
+
+async fn pause(context: &Context) -> Outcome {
+    let minutes = context.parameters.number("minutes");
+    let minutes = minutes.ok_or_else(|| Status::invalid_argument("the form has no duration"))?;
+    let request = admin::PauseRequest {
+        target: target(context)?.into(),
+        name: context.text("name"),
+        reason: context.text("reason"),
+        duration_ms: minutes.saturating_mul(60_000),
+    };
+    Ok(switched(format!("Paused {}.", request.name), &context.pause(request).await?))
+}
+
+async fn resume(context: &Context) -> Outcome {
+    let name = context.text("name");
+    let done = format!("Resumed {name}.");
+    let reply = match target(context)? {
+        PauseTarget::Queue => context.resume_queue(admin::QueueRequest { pattern: name }).await?,
+        PauseTarget::Job => context.resume_job(admin::JobRequest { id: name }).await?,
+        PauseTarget::Tenant => context.resume_tenant(admin::TenantRequest { name }).await?,
+        PauseTarget::SuspendedTenant => {
+            let request = objects::NameRequest { name, expected_version: None };
+            let changed = context.end_suspension(request).await?.changed;
+            SwitchReply { changed, ..SwitchReply::default() }
+        }
+        PauseTarget::Unspecified => return Err(Status::invalid_argument("nothing to resume")),
+    };
+    Ok(switched(done, &reply))
+}
+
+async fn retry(context: &Context) -> Outcome {
+    let request = admin::ScheduleRequest { pattern: context.text("name"), retry_recipients: true };
+    let reply = context.schedule(request).await?;
+    let done = format!("Scheduled a new attempt for {}.", reply.matching.of("queue"));
+    Ok(result(done, unreached(&reply.missing)))
+}
+
+async fn end_backoff(context: &Context) -> Outcome {
+    let (pattern, mode) = (context.text("name"), admin::QueueMode::Normal.into());
+    let done = format!("{pattern} is in normal mode.");
+    Ok(switched(done, &context.set_queue_mode(admin::SetQueueModeRequest { pattern, mode }).await?))
+}
+
+async fn enable_source(context: &Context) -> Outcome {
+    let (source, pattern) = (context.text("source"), context.text("name"));
+    let done = format!("Enabled {source} for {pattern}.");
+    Ok(switched(
+        done,
+        &context.enable_source(admin::EnableSourceRequest { source, pattern }).await?,
+    ))
+}
+
+/// Deletes the mail that was queued when the confirmation counted it.
+async fn delete(context: &Context) -> Outcome {
+    let counted = context.parameters.number("counted");
+    let counted = counted.ok_or_else(|| Status::invalid_argument("the mail was not counted"))?;
+    let older_than_ms = Timestamp::now().as_millis().saturating_sub(counted);
+    let filter = admin::Filter { queue: context.text("name"), older_than_ms, ..Default::default() };
+    let request = admin::DeleteRequest { filter: Some(filter), no_accounting: false };
+    let sends_dsn = context.parameters.get("dsn") == "yes";
+    let mut pages = match sends_dsn {
+        true => context.delete_with_dsn(request).await?,
+        false => context.delete(request).await?,
+    };
+    let mut done = admin::DeleteProgress::default();
+    while let Some(page) = pages.next().await {
+        done = page?;
+    }
+    Ok(result(deletion(&done, sends_dsn), unreached(&done.missing)))
+}
+
+async fn suspend(context: &Context) -> Outcome {
+    let request = objects::NameRequest { name: context.text("name"), expected_version: None };
+    let done = format!("Suspended {}.", request.name);
+    let changed = context.suspend_tenant(request).await?.changed;
+    Ok(switched(done, &SwitchReply { changed, ..SwitchReply::default() }))
+}
+
+async fn suppress(context: &Context) -> Outcome {
+    let entry = objects::Suppression {
+        tenant: context.text("tenant"),
+        address: context.text("address"),
+        reason: context.text("reason"),
+        source: "manual".to_owned(),
+        ..objects::Suppression::default()
+    };
+    let done = format!("Suppressed {}.", entry.address);
+    let request = objects::AddSuppressionsRequest { entries: vec![entry] };
+    match context.add_suppressions(request).await?.skipped.pop() {
+        Some(skipped) => Err(Status::invalid_argument(skipped.reason)),
+        None => Ok(Notice::success(done)),
+    }
+}
+
+async fn unsuppress(context: &Context) -> Outcome {
+    let (tenant, addresses) = (context.text("tenant"), vec![context.text("address")]);
+    let request = objects::RemoveSuppressionsRequest { tenant, addresses };
+    Ok(match context.remove_suppressions(request).await?.removed {
+        0 => Notice::warning("Nothing was changed: the address is not on this list."),
+        _ => Notice::success(format!("Removed {} from the list.", context.text("address"))),
+    })
+}

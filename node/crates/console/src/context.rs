@@ -1,0 +1,37 @@
+//! What a page or an action has to work with.
+
+use std::sync::Arc;
+
+use convoy_admin::web::ConsoleConnection;
+use tokio::sync::Semaphore;
+
+use crate::access::{Access, Visitor};
+use crate::calls::Services;
+use crate::notice::Results;
+use crate::parameters::Parameters;
+
+/// The state that all requests share.
+pub(crate) struct Shared {
+    pub(crate) services: Services,
+    pub(crate) access: Access,
+    pub(crate) results: Results,
+    pub(crate) scan_permits: Semaphore,
+    pub(crate) action_permits: Arc<Semaphore>,
+}
+
+/// One request of a visitor who has a role.
+pub(crate) struct Context {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) visitor: Visitor,
+    pub(crate) connection: ConsoleConnection,
+    /// The URL of the page, to which its forms return.
+    pub(crate) here: String,
+    pub(crate) parameters: Parameters,
+}
+
+impl Context {
+    /// The value of a parameter, which is empty if the request does not have it.
+    pub(crate) fn text(&self, name: &str) -> String {
+        self.parameters.get(name).to_owned()
+    }
+}

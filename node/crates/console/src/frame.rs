@@ -1,0 +1,79 @@
+//! What the layout shows around every page: the menu, the visitor and the result of an action.
+
+use convoy_base::clock::Timestamp;
+use convoy_base::id::Role;
+use convoy_proto::format::time_zoned;
+
+use crate::context::Context;
+use crate::links;
+use crate::notice::Notice;
+
+/// An entry of the menu.
+pub(crate) struct MenuItem {
+    pub(crate) path: &'static str,
+    pub(crate) title: &'static str,
+    /// The key that opens the page when it is pressed after `g`.
+    pub(crate) key: char,
+    /// The outline of a 24 by 24 icon, as SVG path data.
+    pub(crate) icon: &'static str,
+}
+
+const fn item(path: &'static str, title: &'static str, key: char, icon: &'static str) -> MenuItem {
+    MenuItem { path, title, key, icon }
+}
+
+pub(crate) const MENU: [MenuItem; 11] = [
+    item("", "Overview", 'o', "M3 12h4l3-8 4 16 3-8h4"),
+    item("providers", "Providers", 'p', "M4 4h6v6H4zM14 4h6v6h-6zM4 14h6v6H4zM14 14h6v6h-6z"),
+    item("queues", "Queues", 'q', "M4 6h16M4 12h16M4 18h10"),
+    item("messages", "Messages", 'm', "M3 5h18v14H3zM3 7l9 6 9-6"),
+    item("tenants", "Tenants", 't', "M4 21V4h10v17M14 10h6v11M2 21h20M8 8h2M8 12h2M8 16h2"),
+    item("suppression", "Suppression", 's', "M3 12a9 9 0 1018 0 9 9 0 10-18 0M6 6l12 12"),
+    item("pauses", "Pauses", 'u', "M6 5h4v14H6zM14 5h4v14h-4z"),
+    item("tls", "TLS", 'l', "M5 11h14v10H5zM8 11V7a4 4 0 018 0v4"),
+    item("certificates", "Certificates", 'e', "M6 9a6 6 0 1012 0A6 6 0 106 9M9 14v7l3-2 3 2v-7"),
+    item("configuration", "Configuration", 'c', "M4 7h16M4 17h16M9 4v6M15 14v6"),
+    item("actions", "Action log", 'a', "M3 12a9 9 0 1018 0 9 9 0 10-18 0M12 7v5l3 2"),
+];
+
+/// The data of the layout.
+pub(crate) struct Frame {
+    /// The path of the menu entry to which the page belongs.
+    pub(crate) section: &'static str,
+    pub(crate) host_name: String,
+    pub(crate) visitor: String,
+    pub(crate) role: Role,
+    pub(crate) has_session: bool,
+    /// Whether the address would have a higher role under the node's own name.
+    pub(crate) is_restricted: bool,
+    pub(crate) csrf: String,
+    pub(crate) here: String,
+    /// The node's offset from UTC, such as `+0100`.
+    pub(crate) zone: String,
+    pub(crate) result: Option<Notice>,
+}
+
+impl Frame {
+    pub(crate) fn new(context: &Context, section: &'static str) -> Self {
+        let Context { visitor, connection, .. } = context;
+        let has_session = visitor.session.is_some();
+        let now = time_zoned(Timestamp::now().as_millis());
+        Self {
+            section,
+            host_name: connection.host_name.clone(),
+            visitor: visitor.name.clone(),
+            role: visitor.role,
+            has_session,
+            is_restricted: !has_session && connection.client.role > Some(visitor.role),
+            csrf: visitor.csrf_token.0.clone(),
+            here: context.here.clone(),
+            zone: now[now.rfind(['+', '-']).unwrap_or_default()..].to_owned(),
+            result: context.shared.results.take(context.parameters.get(links::RESULT)),
+        }
+    }
+
+    /// Whether the page offers actions. The role is checked again for each call.
+    pub(crate) fn may_act(&self) -> bool {
+        self.role >= Role::Operator
+    }
+}

@@ -1,0 +1,36 @@
+//! The health of the cluster, which every open page polls for its badge and its banner.
+
+use askama::Template;
+use convoy_proto::admin::{HealthLevel, OverviewReply, OverviewRequest};
+
+use crate::context::Context;
+use crate::notice::{Loaded, Notice};
+use crate::response::{self, Response};
+
+#[derive(Template)]
+#[template(path = "health.html")]
+struct Health {
+    overview: Loaded<OverviewReply>,
+}
+
+pub(crate) async fn fragment(context: &Context) -> Response {
+    let overview = context.overview(OverviewRequest {}).await.map_err(Notice::from);
+    response::html(&Health { overview })
+}
+
+/// The CSS class of a level.
+pub(super) const fn tone(level: HealthLevel) -> &'static str {
+    match level {
+        HealthLevel::Ok => "ok",
+        HealthLevel::Warning => "warning",
+        HealthLevel::Critical => "critical",
+    }
+}
+
+pub(super) const fn label(level: HealthLevel) -> &'static str {
+    match level {
+        HealthLevel::Ok => "Healthy",
+        HealthLevel::Warning => "Warning",
+        HealthLevel::Critical => "Critical",
+    }
+}

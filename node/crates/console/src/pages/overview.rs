@@ -1,0 +1,71 @@
+//! The first page: cluster health, traffic charts and the providers in trouble.
+
+use std::time::Duration;
+
+use askama::Template;
+use convoy_proto::admin::{
+    OverviewReply, OverviewRequest, ProviderOverview, TrafficReply, TrafficRequest, TrafficSpan,
+    TrafficStep,
+};
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::health;
+use crate::calls::timed_out;
+use crate::context::Context;
+use crate::figures::Figure as _;
+use crate::frame::{Frame, MENU};
+use crate::notice::{Loaded, Notice};
+use crate::response::{self, Response};
+use crate::{assets, links};
+
+/// The page waits only briefly for the charts, so that they never hold up the cluster's health.
+const TRAFFIC_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The name of each chart's series, and its title.
+const CHARTS: [(&str, &str); 4] = [
+    ("accepted", "Accepted"),
+    ("delivered", "Delivered"),
+    ("deferred", "Deferred"),
+    ("bounced", "Bounced"),
+];
+
+#[derive(Template)]
+#[template(path = "overview.html")]
+struct OverviewPage {
+    frame: Frame,
+    overview: Loaded<OverviewReply>,
+    is_day: bool,
+    /// The data of the charts, as JSON.
+    series: Loaded<String>,
+}
+
+pub(crate) async fn page(context: &Context) -> Response {
+    let is_day = context.parameters.get("span") == "day";
+    let span = if is_day { TrafficSpan::Day } else { TrafficSpan::Hour };
+    let traffic = timeout(TRAFFIC_TIMEOUT, context.traffic(TrafficRequest { span: span.into() }));
+    let (overview, traffic) = tokio::join!(context.overview(OverviewRequest {}), traffic);
+    let traffic = traffic.unwrap_or_else(|_| Err(timed_out(TRAFFIC_TIMEOUT)));
+    response::html(&OverviewPage {
+        frame: Frame::new(context, ""),
+        overview: overview.map_err(Notice::from),
+        is_day,
+        series: traffic.map(|reply| series(&reply)).map_err(Notice::from),
+    })
+}
+
+fn series(reply: &TrafficReply) -> String {
+    let column = |of: fn(&TrafficStep) -> u64| reply.steps.iter().map(of).collect::<Vec<_>>();
+    let counts = json!({
+        "accepted": column(|step| step.accepted),
+        "delivered": column(|step| step.delivered),
+        "deferred": column(|step| step.deferred),
+        "bounced": column(|step| step.bounced),
+    });
+    let starts = column(|step| step.start_ms / 1000);
+    json!({"stepSeconds": reply.step_ms / 1000, "starts": starts, "counts": counts}).to_string()
+}
+
+fn in_trouble(overview: &OverviewReply) -> Vec<&ProviderOverview> {
+    overview.providers.iter().filter(|provider| !provider.trouble.is_empty()).collect()
+}

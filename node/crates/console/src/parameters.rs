@@ -1,0 +1,58 @@
+//! The parameters of a query or a form, with their limits. Performs no I/O.
+
+const MAX_PARAMETERS: usize = 16;
+const MAX_VALUE_BYTES: usize = 4096;
+
+/// Decoded names and values.
+#[derive(Debug)]
+pub(crate) struct Parameters(Vec<(String, String)>);
+
+impl Parameters {
+    /// Decodes `application/x-www-form-urlencoded` text. The error is a sentence for the visitor.
+    pub(crate) fn parse(encoded: &[u8]) -> Result<Self, String> {
+        let pairs = form_urlencoded::parse(encoded).into_owned();
+        let pairs: Vec<_> = pairs.take(MAX_PARAMETERS + 1).collect();
+        if pairs.len() > MAX_PARAMETERS {
+            return Err(format!("A request may have at most {MAX_PARAMETERS} parameters."));
+        }
+        if pairs.iter().any(|(_, value)| value.len() > MAX_VALUE_BYTES) {
+            return Err(format!("A parameter may have at most {MAX_VALUE_BYTES} bytes."));
+        }
+        Ok(Self(pairs))
+    }
+
+    /// The first value of `name` without surrounding white space. It is empty if there is none.
+    pub(crate) fn get(&self, name: &str) -> &str {
+        self.0.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value.trim())
+    }
+
+    /// The value of `name`, if it is a whole number.
+    pub(crate) fn number(&self, name: &str) -> Option<u64> {
+        self.get(name).parse().ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_decoded_and_trimmed() {
+        let parameters = Parameters::parse(b"a=+x%2Fy+&n=12&a=second").unwrap();
+        assert_eq!((parameters.get("a"), parameters.get("absent")), ("x/y", ""));
+        assert_eq!((parameters.number("n"), parameters.number("a")), (Some(12), None));
+    }
+
+    #[test]
+    fn input_beyond_the_limits_is_refused() {
+        let value = |bytes| format!("a={}", "x".repeat(bytes));
+        for (encoded, is_valid) in [
+            ("a=1&".repeat(MAX_PARAMETERS), true),
+            ("a=1&".repeat(MAX_PARAMETERS + 1), false),
+            (value(MAX_VALUE_BYTES), true),
+            (value(MAX_VALUE_BYTES + 1), false),
+        ] {
+            assert_eq!(Parameters::parse(encoded.as_bytes()).is_ok(), is_valid);
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Maps the paths below `/console/` to pages and actions.
+
+use futures_util::FutureExt as _;
+use hyper::StatusCode;
+
+use crate::context::Context;
+use crate::pages::{
+    action_log, certificates, configuration, confirm, health, message, messages, overview, pauses,
+    providers, queue, queues, suppression, tenants, tls,
+};
+use crate::response::{self, Response};
+use crate::{actions, login};
+
+pub(crate) async fn get(path: &str, context: &Context) -> Response {
+    let page = match path {
+        "" => overview::page(context).boxed(),
+        "health" => health::fragment(context).boxed(),
+        "providers" => providers::page(context).boxed(),
+        "queues" => queues::page(context).boxed(),
+        "queue" => queue::page(context).boxed(),
+        "messages" => messages::page(context).boxed(),
+        "message" => message::page(context).boxed(),
+        "tenants" => tenants::page(context).boxed(),
+        "suppression" => suppression::page(context).boxed(),
+        "pauses" => pauses::page(context).boxed(),
+        "tls" => tls::page(context).boxed(),
+        "certificates" => certificates::page(context).boxed(),
+        "configuration" => configuration::page(context).boxed(),
+        "actions" => action_log::page(context).boxed(),
+        "delete" => confirm::deletion(context).boxed(),
+        "suspend" => confirm::suspension(context).boxed(),
+        "unsuppress" => confirm::removal(context).boxed(),
+        _ => return not_found(),
+    };
+    page.await
+}
+
+pub(crate) async fn post(path: &str, context: Context) -> Response {
+    match path {
+        "logout" => login::log_out(&context),
+        "message" => message::page_with_subject(context).boxed().await,
+        _ => match actions::find(path) {
+            Some(action) => actions::run(action, context).await,
+            None => not_found(),
+        },
+    }
+}
+
+fn not_found() -> Response {
+    response::refusal(StatusCode::NOT_FOUND, "The console has no such page.")
+}
