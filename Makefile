@@ -19,6 +19,14 @@ SSLYZE_VERSION := 6.3.1
 SMTP_SERVER_VERSION := 3.21.7
 NODEMAILER_VERSION := 10.6.7
 NODEMAILER := $(TOOLS)/nodemailer/$(SMTP_SERVER_VERSION)-$(NODEMAILER_VERSION)
+PLAYWRIGHT_VERSION := 1.66.1
+ESLINT_VERSION := 10.17.0
+TYPESCRIPT_VERSION := 7.1.2
+# The console's browser test and its checks. uPlot is installed only for its types.
+BROWSER_MODULES := playwright-core@$(PLAYWRIGHT_VERSION) eslint@$(ESLINT_VERSION) @eslint/js@10.0.1 \
+  typescript@$(TYPESCRIPT_VERSION) @types/node@20.19.25 uplot@$(file < node/crates/console/assets/uplot/VERSION)
+BROWSER_TOOLS := $(TOOLS)/browser
+BROWSER_STAMP := $(BROWSER_TOOLS)/$(PLAYWRIGHT_VERSION)-$(ESLINT_VERSION)-$(TYPESCRIPT_VERSION)
 DKIMPY_VERSION := 1.1.8
 SPARKPOST_VERSION := 1.3.10
 STANDARDWEBHOOKS_VERSION := 1.4.2
@@ -30,7 +38,7 @@ OPENAPI_CLIENT_VERSION := 0.29.1
 
 # What the build needs (bindgen for RocksDB wants libclang), and the programs that tests talk to.
 BUILD_PACKAGES := build-essential libclang-dev xz-utils
-TEST_PACKAGES := valgrind openssl swaks libnet-ssleay-perl libdigest-hmac-perl postfix opendkim haproxy bind9 bind9-utils bind9-dnsutils iproute2 util-linux nftables python3 python3-venv python3-yaml bsdextrautils procps curl
+TEST_PACKAGES := valgrind openssl swaks libnet-ssleay-perl libdigest-hmac-perl postfix opendkim haproxy bind9 bind9-utils bind9-dnsutils iproute2 util-linux nftables python3 python3-venv python3-yaml bsdextrautils procps curl chromium
 # For network partitions and per-node disks.
 CHAOS_PACKAGES := iproute2 nftables mount
 export DEBIAN_FRONTEND := noninteractive
@@ -189,7 +197,7 @@ run/smtp-cert.pem:
 # nextest lists them as skipped.
 NEED_NAMESPACES := binary(egress) | binary(dane_postfix) | test(a_leader_without_a_majority_accepts) \
   | (binary(interoperation) & test(/^(exim|opensmtpd)_/))
-NEED_NODE := binary(interoperation) & test(/^nodemailer_/)
+NEED_NODE := binary(console) | (binary(interoperation) & test(/^nodemailer_/))
 CANNOT_RUN = none() $(shell unshare --mount --net true 2>/dev/null || echo '| $(NEED_NAMESPACES)') \
   $(shell command -v npm >/dev/null || echo '| ($(NEED_NODE))')
 
@@ -198,6 +206,7 @@ test: setup-test ## run all checks and tests
 	cargo fmt --all -- --check
 	$(VENV)/bin/codespell
 	$(VENV)/bin/ruff check --quiet --no-cache
+	@$(MAKE) --no-print-directory check-scripts
 	cargo clippy --quiet --workspace --all-targets -- -D warnings
 	$(TOOLS)/bin/cargo-deny --log-level error check bans licenses sources
 	cargo build --workspace --all-targets
@@ -207,6 +216,19 @@ test: setup-test ## run all checks and tests
 	@# The seed is fixed, so that a failure can be reproduced.
 	PATH="$(TOOLS)/bin:$$PATH" CONVOY_FUZZ_SECONDS=60 \
 	  cargo nextest run --workspace --test fuzz --test-threads $(FUZZ_TARGETS)
+
+# The tools are outside the clone, so a tsconfig.json beside them extends ours.
+.PHONY: check-scripts
+check-scripts: $(BROWSER_STAMP) ## lint and type-check the JavaScript of the console and its test
+ifeq ($(shell command -v npm),)
+	@echo "SKIP check-scripts: Node.js with npm is missing"
+else
+	NODE_PATH=$(BROWSER_TOOLS)/node_modules $(BROWSER_TOOLS)/node_modules/.bin/eslint \
+	  --config tests/console/eslint.config.js node/crates/console/assets tests/console
+	echo '{"extends": "$(CURDIR)/tests/console/tsconfig.json",' \
+	  '"compilerOptions": {"paths": {"*": ["./node_modules/*"]}}}' > $(BROWSER_TOOLS)/tsconfig.json
+	$(BROWSER_TOOLS)/node_modules/.bin/tsc --project $(BROWSER_TOOLS)
+endif
 
 .PHONY: model
 model: setup-build ## simulate shared limits with 2,000 seeds, or with SEEDS=N
@@ -244,7 +266,7 @@ setup-build:
 	@$(call install,$(BUILD_PACKAGES))
 
 .PHONY: setup-test
-setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/schemathesis-$(SCHEMATHESIS_VERSION) $(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION) $(VENV)/sparkpost-$(SPARKPOST_VERSION) $(VENV)/grpcio-$(GRPCIO_VERSION) $(VENV)/ruff-$(RUFF_VERSION) $(TOOLS)/bin/promtool $(VENV)/standardwebhooks-$(STANDARDWEBHOOKS_VERSION)
+setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(BROWSER_STAMP) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/schemathesis-$(SCHEMATHESIS_VERSION) $(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION) $(VENV)/sparkpost-$(SPARKPOST_VERSION) $(VENV)/grpcio-$(GRPCIO_VERSION) $(VENV)/ruff-$(RUFF_VERSION) $(TOOLS)/bin/promtool $(VENV)/standardwebhooks-$(STANDARDWEBHOOKS_VERSION)
 	@$(call install,$(TEST_PACKAGES) $(CHAOS_PACKAGES))
 
 # Writes the manual pages of the programs in $(1).
@@ -326,6 +348,12 @@ $(NODEMAILER):
 	  mkdir -p $(@D) && npm install --silent --no-audit --no-fund --prefix $(@D) \
 	    smtp-server@$(SMTP_SERVER_VERSION) nodemailer@$(NODEMAILER_VERSION) && touch $@; \
 	else echo "Node.js with npm is missing: the test with nodemailer is skipped"; fi
+
+$(BROWSER_STAMP):
+	@if command -v npm >/dev/null; then \
+	  mkdir -p $(@D) && npm install --silent --no-audit --no-fund --prefix $(@D) \
+	    $(BROWSER_MODULES) && touch $@; \
+	else echo "Node.js with npm is missing: the browser test of the console is skipped"; fi
 
 $(VENV)/dkimpy-$(DKIMPY_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	$(VENV)/bin/pip install --quiet "dkimpy[ed25519]==$(DKIMPY_VERSION)"

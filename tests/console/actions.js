@@ -1,0 +1,84 @@
+// Actions take effect on the whole cluster, and another node's action log names their author.
+const assert = require("node:assert/strict");
+const { asOperator, follow, screenshot, shows } = require("./browser.js");
+const { request, setup, url } = require("./cluster.js");
+
+/**
+ * Checks that the newest entry of the action log is by the key `olga`, and matches `command`.
+ * @param {RegExp} command
+ * @param {string[]} options
+ */
+async function isLogged(command, ...options) {
+  const reply = await request("mtactl", "--json", "show", "actions", "--maxitems=1", ...options);
+  const [newest] = JSON.parse(reply).data.action;
+  assert.equal(newest.by, "API key olga");
+  assert.match(newest.command, command);
+}
+
+async function aQueueIsPausedAndResumed() {
+  const page = await asOperator("queue?name=busy.test%2Fv1");
+  await page.getByLabel("Reason").fill(setup.hostile);
+  await page.getByLabel("Duration").selectOption("1 hour");
+  await follow(page, "button", "Pause");
+  await shows(page, "main", "Paused busy.test/v1.", "paused by API key olga", setup.hostile);
+  await screenshot(page, "paused");
+  await isLogged(/^pause queue busy.test\/v1 --for 3600s/);
+  await follow(page, "button", "Resume busy.test/v1");
+  await isLogged(/^resume queue busy.test\/v1/);
+  await page.goto(url("pauses"));
+  await follow(page, "button", `Resume old${setup.hostileWord}`);
+  await shows(page, "main", "Nothing is paused.");
+  await page.getByLabel("Name or pattern").fill("no pattern");
+  await follow(page, "button", "Pause");
+  await shows(page, "#result.critical", "is not a queue pattern");
+}
+
+async function obstaclesAreRemovedFromTheDiagnosis() {
+  const page = await asOperator("queue?name=slow.test%2Fv1");
+  await follow(page, "button", "Enable slow.test/*");
+  await isLogged(/^enable source 127.0.0.12/);
+  await follow(page, "button", "End back-off slow.test/v1");
+  await shows(page, "#result", "slow.test/v1 is in normal mode.");
+  await isLogged(/^set queue .*normal/);
+}
+
+async function aDeletionRemovesTheMailThatItCounted() {
+  const page = await asOperator("queue?name=busy.test%2Fv1");
+  await follow(page, "link", "Delete mail…");
+  await request("submit", "full-late@busy.test");
+  await follow(page, "button", "Delete 28 recipients");
+  await shows(page, "#result", "28 recipient(s) deleted.");
+  await shows(page, "#recipients", "full-late@busy.test");
+  await isLogged(/^delete .*busy.test\/v1/);
+}
+
+async function aTenantIsSuspendedAndResumed() {
+  const page = await asOperator("tenants");
+  await follow(page, "link", "Suspend acme");
+  await shows(page, "main", "Suspend acme and hold its 0 queued recipients?");
+  await follow(page, "button", "Suspend acme");
+  await shows(page, "table", "Suspended");
+  await isLogged(/^tenant suspend acme/);
+  await follow(page, "button", "Resume acme");
+  await shows(page, "table", "Active");
+}
+
+async function anAddressIsSuppressedAndRemoved() {
+  const page = await asOperator("suppression?tenant=acme");
+  await page.getByLabel("Address to suppress").fill("left@good.test");
+  await follow(page, "button", "Suppress");
+  await isLogged(/^suppress add .*left@good.test/, "--suppressions");
+  await follow(page, "link", "Remove left@good.test");
+  await shows(page, "main", "from the list of acme?", "stays on the global list");
+  await screenshot(page, "removal");
+  await follow(page, "button", "Remove 1 entry");
+  await shows(page, "main", "Removed left@good.test", "No entries.");
+}
+
+module.exports = {
+  aQueueIsPausedAndResumed,
+  obstaclesAreRemovedFromTheDiagnosis,
+  aDeletionRemovesTheMailThatItCounted,
+  aTenantIsSuspendedAndResumed,
+  anAddressIsSuppressedAndRemoved,
+};

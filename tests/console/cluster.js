@@ -1,0 +1,29 @@
+// The cluster that tests/tests/console.rs has started, and requests to that process.
+const readline = require("node:readline");
+
+/**
+ * @type {{ports: number[], tokens: Record<string, string>, configFile: string, hostile: string,
+ *   hostileWord: string}}
+ */
+const setup = JSON.parse(process.argv[2]);
+
+const replies = readline.createInterface({ input: process.stdin })[Symbol.asyncIterator]();
+
+/**
+ * @param {string[]} words
+ * @returns {Promise<string>}
+ */
+async function request(...words) {
+  process.stdout.write(`${JSON.stringify(words)}\n`);
+  return JSON.parse((await replies.next()).value);
+}
+
+/**
+ * The URL of a page of the console.
+ * @param {string} path
+ */
+function url(path, { node = 0, scheme = "http", host = "127.0.0.1" } = {}) {
+  return `${scheme}://${host}:${setup.ports[node]}/console/${path}`;
+}
+
+module.exports = { setup, request, url };

@@ -1,0 +1,33 @@
+// Pages that are left open report a dead node, a lost quorum and the loss of their own node.
+const assert = require("node:assert/strict");
+const { asOperator, checkProblems, logIn, screenshot, shows } = require("./browser.js");
+const { request, url } = require("./cluster.js");
+
+async function openPagesReportEachFailure() {
+  const [overview, other] = [await logIn("olga"), await asOperator("tls")];
+  await other.locator("#health-badge .badge:not(.critical, .neutral)").waitFor();
+
+  await request("kill", "2");
+  await overview.locator(".health.critical .nodes li.critical").waitFor();
+  await other.locator("#health-banner .critical").waitFor();
+  assert.match(await other.title(), /^⚠ Critical/);
+  await screenshot(overview, "dead-node");
+  await screenshot(other, "dead-node-banner");
+
+  await request("kill", "1");
+  await overview.locator(".health.critical h2", { hasText: /quorum/i }).waitFor();
+  await other.locator("#health-banner .critical", { hasText: /quorum/i }).waitFor();
+  await screenshot(overview, "no-quorum");
+  await other.goto(url("queues"));
+  await shows(other, "main", "n2 does not answer", "n3 does not answer");
+  checkProblems();
+
+  await request("kill", "0");
+  await overview.locator(".stale #unreachable:visible").waitFor();
+  await shows(overview, "#health-badge", "Unknown");
+  await screenshot(overview, "unreachable");
+  await Promise.all([overview.close(), other.close()]);
+  checkProblems(/net::ERR_/);
+}
+
+module.exports = { openPagesReportEachFailure };

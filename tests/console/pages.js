@@ -1,0 +1,115 @@
+// Every page shows the data of the whole cluster, as text, in both themes and at 390 px.
+const assert = require("node:assert/strict");
+const { asOperator, follow, logIn, screenshot, shows } = require("./browser.js");
+const { setup, url } = require("./cluster.js");
+
+/** @typedef {import("playwright-core").Page} Page */
+
+const { hostile, hostileWord } = setup;
+const EVIL_ADDRESS = `"evil${hostileWord}"@busy.test`;
+
+/** @type {Record<string, string[]>} The path of each page, and texts that it must show. */
+const PAGES = {
+  overview: ["", "Providers in trouble", "busy.test", "slow.test"],
+  day: ["?span=day", "in the last day"],
+  providers: ["providers", "127.0.0.11", "127.0.0.12", "good.test", "100% 28 attempts", "25%"],
+  queues: ["queues", "busy.test/v1", "slow.test/v1", "Back-off"],
+  queue: ["queue?name=busy.test/v1", "28 recipients wait", hostile, hostileWord, EVIL_ADDRESS],
+  backoff: ["queue?name=slow.test/v1", "450 4.7.0 slow down", "127.0.0.12 is disabled"],
+  deletion: ["delete?name=busy.test/v1", "Delete 28 recipients from busy.test/v1?"],
+  search: ["messages", "Find out what happened"],
+  messages: [`messages?job=${encodeURIComponent(hostileWord)}`, "Accepted", "Deferred", hostile],
+  job: ["messages?job=spring", "Delivered", "Older messages"],
+  tenants: ["tenants", "acme", "Active", "100 messages per second"],
+  suppression: ["suppression", "left@good.test", hostile],
+  pauses: ["pauses", `old${hostileWord}`, hostile],
+  tls: ["tls", "100.0%", "good.test", "TLSv1.3"],
+  certificates: ["certificates", "mta.example", "n1", "n2", "n3"],
+  configuration: ["configuration", "Version 2", "+http-access 127.0.0.2 monitor", `+# ${hostile}`],
+  oldest: ["configuration?version=1", "<virtual-mta v1>"],
+  actions: ["actions", "tenant create", "alert(2)"],
+  reflected: [`suppression?address=${encodeURIComponent(hostile)}`],
+};
+
+/** @param {Page} page */
+async function isDark(page) {
+  const colour = await page.evaluate(() => getComputedStyle(document.body).backgroundColor);
+  return Number(colour.match(/\d+/)?.[0]) < 128;
+}
+
+/**
+ * Checks the open page in the light theme, in the dark theme and on a phone.
+ * @param {Page} page
+ * @param {string} name
+ */
+async function checkLooks(page, name) {
+  assert.equal(await page.locator("[id^=hostile], body script").count(), 0, name);
+  /** @type {[string, number, "light" | "dark"][]} */
+  const looks = [["dark", 1360, "dark"], ["phone", 390, "light"], ["light", 1360, "light"]];
+  for (const [look, width, colorScheme] of looks) {
+    await page.setViewportSize({ width, height: 900 });
+    await page.emulateMedia({ colorScheme });
+    assert.equal(await isDark(page), colorScheme === "dark", name);
+    assert.deepEqual(await page.evaluate(overflowing), [], `${name} at ${width} px`);
+    await screenshot(page, `${name}-${look}`);
+  }
+}
+
+/** Runs in the browser: the elements that widen the page or are cut off by their card. */
+async function overflowing() {
+  // The charts follow a change of size within two frames.
+  for (let frame = 0; frame < 2; frame++) await new Promise(requestAnimationFrame);
+  const boxes = [document.documentElement, ...document.querySelectorAll(".card")];
+  return boxes.filter((box) => box.scrollWidth > box.clientWidth).map((box) => box.className);
+}
+
+async function theChartsCountTheMailOfAllNodes() {
+  const page = await asOperator("");
+  // Each of the three bounces adds a DSN to the 56 submitted and the 24 delivered recipients.
+  for (const [chart, total] of [["accepted", 59], ["delivered", 27], ["bounced", 3]]) {
+    await page.locator(`[data-chart=${chart}] strong:text-is("${total}")`).waitFor();
+  }
+  await page.locator("[data-chart=deferred] strong", { hasText: /^[1-9]/ }).waitFor();
+  assert.equal(await page.locator("figure canvas").count(), 4);
+  assert.equal(await page.locator(".nodes li.ok").count(), 3);
+}
+
+async function everyPageShowsItsDataAsText() {
+  const page = await logIn("olga", url("", { node: 1 }));
+  for (const [name, [path, ...texts]] of Object.entries(PAGES)) {
+    const response = await page.goto(url(path, { node: 1 }));
+    assert.match(response?.headers()["content-security-policy"] ?? "", /script-src 'self';/);
+    await page.locator("#health-badge .badge:not(.neutral)").waitFor();
+    await shows(page, "main", ...texts);
+    await checkLooks(page, name);
+  }
+  await follow(page, "button", "Log out");
+  await checkLooks(page, "login");
+}
+
+async function aQueueGroupsRepliesAndLeadsToASubject() {
+  const page = await asOperator("queue?name=busy.test%2Fv1");
+  assert.deepEqual(await page.locator("#replies td.n").allInnerTexts(), ["24", "4"]);
+  await follow(page, "link", EVIL_ADDRESS);
+  assert(!(await page.content()).includes("Grüße"));
+  await follow(page, "button", "Show subject");
+  assert.equal(await page.locator("#subject").innerText(), `Grüße ${hostile}`);
+  await shows(page, ".timeline", "Accepted", "Deferred", "127.0.0.11", "TLSv1.3");
+  await checkLooks(page, "message");
+}
+
+async function theChosenThemeOutlastsThePage() {
+  const page = await asOperator("");
+  await page.getByRole("button", { name: "Dark mode" }).click();
+  await page.goto(url("tls"));
+  assert(await isDark(page));
+  await page.getByRole("button", { name: "Light mode" }).click();
+  assert(!(await isDark(page)));
+}
+
+module.exports = {
+  theChartsCountTheMailOfAllNodes,
+  everyPageShowsItsDataAsText,
+  aQueueGroupsRepliesAndLeadsToASubject,
+  theChosenThemeOutlastsThePage,
+};
