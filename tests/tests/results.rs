@@ -46,7 +46,8 @@ async fn a_result_larger_than_a_raft_entry_is_recorded_and_the_message_is_sent_o
     ensure!(reply.starts_with("250"), "{reply}");
     eventually("all rows in the accounting group", async || {
         let total = cluster.json(0, &["audit"]).await.ok()?["total"].clone();
-        (total["delivered"] == 200 && total["rowsAcknowledged"] == 200).then_some(())
+        // One more row tells the history of the message.
+        (total["delivered"] == 200 && total["rowsAcknowledged"] == 201).then_some(())
     })
     .await?;
     ensure!(sink.messages().len() == 1, "{} copies", sink.messages().len());

@@ -143,6 +143,7 @@ mod tests {
         "ObjectsAwait",
         "OldestMail",
         "PauseAwait",
+        "RecipientIndex",
         "SealingKeyIds",
     ];
 

@@ -238,11 +238,14 @@ fn recipients_without_a_processor_are_unaffected() {
 }
 
 #[test]
-fn no_rows_are_created_if_no_accounting_file_logs_them() {
+fn rows_that_no_accounting_file_logs_are_created_only_for_the_history() {
     let text = "<bounce-processor>\n<address-list>\n domain b.example\n</address-list>\n\
                 </bounce-processor>\n";
-    let config = Config::from_text(text).unwrap();
+    let config = Config::from_text(&format!("history no\n{text}")).unwrap();
     assert!(accept(&config, &["a@b.example"], fixture!("postfix")).records.is_empty());
+    let config = Config::from_text(text).unwrap();
+    let rows = accept(&config, &["a@b.example"], fixture!("postfix")).records;
+    assert!(!rows.is_empty() && rows.iter().all(|row| row.is_unlogged));
 }
 
 #[test]
