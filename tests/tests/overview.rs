@@ -1,4 +1,5 @@
-//! Tests that the overview of a cluster shows providers in trouble, a dead node and a lost quorum.
+//! Tests what operators see of a cluster: providers in trouble, a dead node, a lost quorum, and the
+//! diagnosis of a queue after a change of leader.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -110,5 +111,29 @@ async fn top_shows_providers_in_trouble_a_dead_node_and_a_lost_quorum() -> Resul
     ensure!(asked.elapsed() < Duration::from_secs(5), "{:?}", asked.elapsed());
     ensure!(text.starts_with("CRITICAL: Quorum is lost: 2 of 3 nodes are down (n2 n3)."), "{text}");
     ensure!(text.contains("no mail is accepted or sent"), "{text}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_knows_that_deferred_mail_waits_for_its_next_attempt() -> Result<()> {
+    let behaviour = Behaviour::new(Tls::NotOffered).answering("full@", "452 4.2.2 mailbox full");
+    let (directory, sink) = (TempDir::new()?, Sink::start(behaviour).await?);
+    let shared = format!(
+        "queue-partitions 1\n<source 127.0.0.0/8>\n always-allow-relaying yes\n</source>\n\
+         <domain *>\n smtp-hosts [127.0.0.1]:{}\n</domain>\n",
+        sink.address.port()
+    );
+    let cluster = Cluster::bootstrap(ClusterSpec::new(3, directory.path(), shared)).await?;
+    cluster.wait_redundant().await?;
+    let first = cluster.wait_leader("p0").await?;
+    cluster.submit_to(first, "full@a.test").await?;
+    for leader in [first, (first + 1) % 3] {
+        cluster.transfer("p0", leader).await?;
+        eventually("the right diagnosis", async || {
+            let why = cluster.mtactl(leader, &["why", "a.test"]).await.ok()?;
+            why.contains("for their next attempt").then_some(())
+        })
+        .await?;
+    }
     Ok(())
 }

@@ -209,6 +209,11 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// The delivery activity of each queue that has any.
     fn activity(&self) -> HashMap<QueueName, Activity>;
 
+    /// When the earliest recipient of an idle queue is due, if that is known.
+    fn next_due(&self, _queue: &QueueName) -> Option<Timestamp> {
+        None
+    }
+
     /// Whether the queue has no recipient that is due now or scheduled for later. Any recipients in
     /// it are then on hold or belong to a paused job.
     fn is_on_hold(&self, queue: &QueueName) -> bool;

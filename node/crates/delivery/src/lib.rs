@@ -169,6 +169,13 @@ impl Delivery {
         known
     }
 
+    /// When the earliest recipient of an idle queue is due. Unlike [`Self::activity`], this also
+    /// knows queues that this node has taken over but not yet tried.
+    #[must_use]
+    pub fn next_due(&self, queue: &QueueName) -> Option<Timestamp> {
+        self.shared.schedule.due_queues.lock().due(queue)
+    }
+
     /// Whether the queue has nothing due, now or later. Any recipients in it are then on hold or
     /// belong to a paused job.
     #[must_use]

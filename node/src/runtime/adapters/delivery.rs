@@ -90,6 +90,10 @@ impl DeliveryPort for DeliveryAdapter {
         self.delivery.activity()
     }
 
+    fn next_due(&self, queue: &QueueName) -> Option<Timestamp> {
+        self.delivery.next_due(queue)
+    }
+
     fn is_on_hold(&self, queue: &QueueName) -> bool {
         self.delivery.is_on_hold(queue)
     }

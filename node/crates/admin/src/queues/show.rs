@@ -170,7 +170,8 @@ fn local_summaries(ports: &Ports, wanted: impl Fn(&QueueName) -> bool) -> Vec<Qu
             // The store's due time may belong to a recipient that has since been tried, so prefer
             // the due time from the delivery engine.
             if figures.recipients > 0 {
-                figures.next_due = activity.next_due.or(figures.next_due);
+                let scheduled = activity.next_due.or_else(|| ports.delivery.next_due(&name));
+                figures.next_due = scheduled.or(figures.next_due);
             }
             let is_here = figures.recipients > 0;
             let is_on_hold = is_here && ports.delivery.is_on_hold(&name);
