@@ -17,8 +17,6 @@ use hyper::header::COOKIE;
 
 use crate::sessions::Sessions;
 
-pub(crate) const SESSION_COOKIE: &str = "convoy_session";
-
 /// The secret that the forms of one session, or of one address, carry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CsrfToken(pub(crate) String);
@@ -59,7 +57,7 @@ impl Access {
         headers: &HeaderMap,
         connection: &ConsoleConnection,
     ) -> Option<Visitor> {
-        let id = session_id(headers).filter(|_| connection.client.may_send_tokens());
+        let id = session_id(headers, connection).filter(|_| connection.client.may_send_tokens());
         id.and_then(|id| self.by_session(id)).or_else(|| self.by_address(connection))
     }
 
@@ -104,10 +102,18 @@ pub(crate) fn is_cross_site(headers: &HeaderMap) -> bool {
     headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site" || site == "same-site")
 }
 
-fn session_id(headers: &HeaderMap) -> Option<&str> {
+/// The name of this node's session cookie. Browsers share cookies among the ports of a host, and an
+/// operator may reach several nodes through tunnels on `localhost`.
+pub(crate) fn session_cookie(connection: &ConsoleConnection) -> String {
+    let node = connection.host_name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+    format!("convoy_session_{node}")
+}
+
+fn session_id<'a>(headers: &'a HeaderMap, connection: &ConsoleConnection) -> Option<&'a str> {
+    let name = session_cookie(connection);
     let lines = headers.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
     let mut cookies = lines.flat_map(|line| line.split(';'));
-    cookies.find_map(|cookie| cookie.trim().strip_prefix(SESSION_COOKIE)?.strip_prefix('='))
+    cookies.find_map(|cookie| cookie.trim().strip_prefix(&name)?.strip_prefix('='))
 }
 
 #[cfg(test)]

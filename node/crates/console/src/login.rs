@@ -3,13 +3,13 @@
 
 use askama::Template;
 use convoy_admin::rpc::access::role_of_key;
-use convoy_admin::web::{Client, ConsoleConnection};
+use convoy_admin::web::ConsoleConnection;
 use convoy_base::clock::Timestamp;
 use hyper::StatusCode;
 use hyper::header::{HeaderValue, SET_COOKIE};
 use tracing::info;
 
-use crate::access::{Access, SESSION_COOKIE};
+use crate::access::{Access, session_cookie};
 use crate::context::Context;
 use crate::parameters::Parameters;
 use crate::response::{self, Response};
@@ -76,21 +76,26 @@ pub(crate) fn submit(
     }
     info!("console: {} logged in with API key {}", client.address, key.value.name);
     let id = access.sessions.open(token, now);
-    redirect_with_cookie(links::local(form.get("next")), client, &id, MAX_AGE.as_secs())
+    redirect_with_cookie(links::local(form.get("next")), connection, &id, MAX_AGE.as_secs())
 }
 
 pub(crate) fn log_out(context: &Context) -> Response {
     if let Some(id) = &context.visitor.session {
         context.shared.access.sessions.close(id);
     }
-    redirect_with_cookie(links::HOME, context.connection.client, "", 0)
+    redirect_with_cookie(links::HOME, &context.connection, "", 0)
 }
 
-fn redirect_with_cookie(location: &str, client: Client, id: &str, max_age_s: u64) -> Response {
-    let secure = if client.encrypted { "; Secure" } else { "" };
-    let cookie = format!(
-        "{SESSION_COOKIE}={id}; Path=/console; Max-Age={max_age_s}; HttpOnly; SameSite=Lax{secure}"
-    );
+fn redirect_with_cookie(
+    location: &str,
+    connection: &ConsoleConnection,
+    id: &str,
+    max_age_s: u64,
+) -> Response {
+    let name = session_cookie(connection);
+    let secure = if connection.client.encrypted { "; Secure" } else { "" };
+    let cookie =
+        format!("{name}={id}; Path=/console; Max-Age={max_age_s}; HttpOnly; SameSite=Lax{secure}");
     let cookie = HeaderValue::from_str(&cookie).expect("a session id is hexadecimal");
     let mut response = response::redirect(location);
     response.headers_mut().insert(SET_COOKIE, cookie);
@@ -99,6 +104,7 @@ fn redirect_with_cookie(location: &str, client: Client, id: &str, max_age_s: u64
 
 #[cfg(test)]
 mod tests {
+    use convoy_admin::web::Client;
     use convoy_proto::objects::Scope;
     use convoy_state::meta::directory::{Directory, LapsedKey};
 

@@ -22,7 +22,11 @@ pub(crate) fn add_key(access: &Access, name: &str, scope: Scope, revoked: bool) 
 fn logged_in(access: &Access, name: &str, scope: Scope) -> HeaderMap {
     add_key(access, name, scope, false);
     let id = access.sessions.open(name, Timestamp::now());
-    HeaderMap::from_iter([(COOKIE, format!("a=b; {SESSION_COOKIE}={id}").parse().unwrap())])
+    let cookie = session_cookie(&connection("::1", None));
+    HeaderMap::from_iter([(
+        COOKIE,
+        format!("convoy_session_other=b; {cookie}={id}").parse().unwrap(),
+    )])
 }
 
 #[test]

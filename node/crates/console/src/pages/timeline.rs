@@ -27,7 +27,7 @@ pub(super) fn details(event: &HistoryEvent) -> Vec<(&'static str, &str)> {
         ("Queue", &event.queue),
         ("Status", &event.status),
         ("TLS", &event.tls),
-        ("Certificate", &event.tls_verdict),
+        (if event.tls.is_empty() { "TLS" } else { "Certificate" }, &event.tls_verdict),
     ];
     let given = fields.into_iter().filter(|(_, value)| !value.is_empty());
     given.map(|(label, value)| (label, value.as_str())).collect()
