@@ -20,9 +20,12 @@ pub(crate) enum Moment {
     Date(String),
 }
 
-/// Parses an age (`1h` is an hour ago), a date prefix or a Unix timestamp.
+/// Parses an age (`1h` is an hour ago), a date prefix, an RFC 3339 time in UTC or a Unix timestamp.
 pub(crate) fn moment(text: &str) -> Result<Moment, String> {
     let wrong = || SYNTAX_HINT.to_owned();
+    if let Some(time) = text.parse::<Timestamp>().ok().filter(|_| text.ends_with('Z')) {
+        return Ok(Moment::Second(time.as_second()));
+    }
     if text.ends_with(|c: char| c.is_ascii_alphabetic()) {
         let ago = parse_duration(text).map_err(|_| wrong())?.as_secs();
         let ago = i64::try_from(ago).map_err(|_| wrong())?;
@@ -130,6 +133,7 @@ mod tests {
             ("05-03-2026", None),
             ("1768046400", Some(Moment::Second(1_768_046_400))),
             ("31.01.2026", None),
+            ("2026-01-10T12:00:00Z", Some(Moment::Second(1_768_046_400))),
             ("yesterday", None),
             ("1h30", None),
             ("h", None),

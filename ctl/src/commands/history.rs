@@ -37,13 +37,15 @@ pub(crate) struct History {
     #[arg(long, group = "search", value_name = "ADDRESS", value_parser = NonEmpty::new())]
     rcpt: Option<String>,
     /// Mail from this envelope sender; '<>' selects DSNs
-    #[arg(long, group = "search", value_name = "ADDRESS", value_parser = NonEmpty::new())]
+    #[arg(long, alias = "orig", group = "search")]
+    #[arg(value_name = "ADDRESS", value_parser = NonEmpty::new())]
     sender: Option<String>,
     /// The message with this Message-ID header, or with this id from a 250 reply
     #[arg(long, group = "search", value_name = "ID", value_parser = NonEmpty::new())]
     message_id: Option<String>,
     /// Mail of this job
-    #[arg(long, group = "search", value_name = "JOB", value_parser = NonEmpty::new())]
+    #[arg(long, alias = "jobid", group = "search")]
+    #[arg(value_name = "JOB", value_parser = NonEmpty::new())]
     job: Option<String>,
     /// Mail of this tenant
     #[arg(long, group = "search", value_name = "NAME", value_parser = NonEmpty::new())]
@@ -97,10 +99,7 @@ fn summary(request: &HistoryRequest, last: &HistoryReply, is_empty: bool) -> (St
     if is_empty {
         let _ =
             writeln!(text, "No mail matches. The history begins at {}.", time(last.kept_since_ms));
-        let HistoryRequest { rcpt, sender, message_id, job, tenant, .. } = request;
-        if [rcpt, sender, message_id, job, tenant].iter().any(|value| value.contains('*')) {
-            text.push_str("The history is searched for exact values: * is not a wildcard.\n");
-        }
+        text.extend(hints(request).map(|hint| hint + "\n"));
     }
     if more {
         text.push_str("Older mail may match too: use --maxitems.\n");
@@ -110,6 +109,32 @@ fn summary(request: &HistoryRequest, last: &HistoryReply, is_empty: bool) -> (St
     }
     let begins = time_zoned(last.kept_since_ms);
     (text, json!({"more": more, "keptSince": begins, "warning": last.warning}))
+}
+
+/// The possible reasons why a search has no result.
+fn hints(request: &HistoryRequest) -> impl Iterator<Item = String> {
+    let HistoryRequest { rcpt, sender, message_id, job, tenant, since_ms, .. } = request;
+    let is_odd = |address: &String| {
+        let is_one = address.matches('@').count() == 1 && !address.trim().contains([' ', ',']);
+        !address.is_empty() && address != "<>" && (!is_one || address.starts_with('@'))
+    };
+    let has_star = [rcpt, sender, message_id, job, tenant].iter().any(|value| value.contains('*'));
+    let hints = [
+        (*since_ms > 0, format!("Only events since {} were searched.", time(*since_ms))),
+        (has_star, "The history is searched for exact values: * is not a wildcard.".to_owned()),
+        (is_odd(rcpt) || is_odd(sender), "Give one whole address, such as bob@example.org.".into()),
+    ];
+    hints.into_iter().filter_map(|(applies, hint)| applies.then_some(hint))
+}
+
+/// Whether an accepted or deferred recipient has no result. Redaction can give several recipients
+/// one timeline, so the results are counted.
+fn is_unfinished(timeline: &Timeline) -> bool {
+    let count =
+        |kinds: &[Kind]| timeline.events.iter().filter(|it| kinds.contains(&it.kind())).count();
+    let is_deferred = timeline.events.last().is_some_and(|last| last.kind() == Kind::Deferred);
+    let results = count(&[Kind::Delivered, Kind::Bounced, Kind::Deleted]);
+    is_deferred || timeline.omitted_events == 0 && results < count(&[Kind::Accepted])
 }
 
 fn text(timeline: &Timeline) -> String {
@@ -123,7 +148,7 @@ fn text(timeline: &Timeline) -> String {
     if *omitted_events > 0 {
         lines.push(format!("  {omitted_events} events in the middle are not shown."));
     }
-    if events.iter().all(|event| matches!(event.kind(), Kind::Accepted | Kind::Deferred)) {
+    if is_unfinished(timeline) {
         lines.push(format!("  No result yet. To see what it waits for: mtactl show message {id}"));
     }
     lines.iter().map(|line| plain(line) + "\n").collect::<String>() + "\n"
@@ -138,7 +163,7 @@ fn event_lines(event: &HistoryEvent) -> Vec<String> {
     let tls = match (event.tls.as_str(), event.tls_verdict.as_str()) {
         ("", _) if !has_connection => String::new(),
         ("", "") => "plaintext".to_owned(),
-        ("", verdict) => format!("plaintext ({verdict})"),
+        ("", verdict) => verdict.replacen("Clear", "plaintext", 1),
         (tls, "") => tls.to_owned(),
         (tls, verdict) => format!("{tls} ({verdict})"),
     };
@@ -184,4 +209,42 @@ fn data(timeline: &Timeline) -> Value {
         "event": timeline.events.iter().map(event).collect::<Vec<_>>(),
         "omittedEvents": timeline.omitted_events,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_result_names_what_may_have_excluded_the_mail() {
+        for (rcpt, since_ms, expected) in [
+            ("<bob@example.org>", 0, ""),
+            ("bob@example.org", 1, "Only events since"),
+            ("*@example.org", 0, "not a wildcard"),
+            ("Bob <bob@example.org>", 0, "one whole address"),
+            ("a@example.org,b@example.org", 0, "one whole address"),
+            ("example.org", 0, "one whole address"),
+        ] {
+            let request = HistoryRequest { rcpt: rcpt.into(), since_ms, ..Default::default() };
+            let hint: String = hints(&request).collect();
+            assert!(hint.contains(expected) && hint.is_empty() == expected.is_empty(), "{hint}");
+        }
+    }
+
+    #[test]
+    fn a_timeline_is_unfinished_while_a_recipient_has_no_result() {
+        use Kind::{Accepted, Complaint, Deferred, Delivered};
+        for (kinds, expected) in [
+            (&[Accepted][..], true),
+            (&[Deferred], true),
+            (&[Accepted, Deferred, Delivered], false),
+            (&[Accepted, Accepted, Deferred, Delivered], true),
+            (&[Complaint], false),
+        ] {
+            let event = |kind: &Kind| HistoryEvent { kind: (*kind).into(), ..Default::default() };
+            let timeline =
+                Timeline { events: kinds.iter().map(event).collect(), ..Default::default() };
+            assert_eq!(is_unfinished(&timeline), expected, "{kinds:?}");
+        }
+    }
 }
