@@ -356,7 +356,7 @@ impl Services {
             config: Arc::clone(&components.config),
             certificates: Arc::clone(&controls.certificates),
         };
-        let (web_addresses, reload_task) = web::start(adapter, admin_ports, &operator, reloads());
+        let (web_addresses, reload_task) = web::start(adapter, admin_ports, operator, reloads());
         tasks.until_shutdown.push(reload_task);
         let (config, ingress) = (Arc::clone(&components.config), Arc::clone(&components.ingress));
         let (sink_address, reload_task) =
