@@ -136,6 +136,17 @@ impl Output {
         printed.map_or_else(Error::from, |()| Error::Found(message.to_owned()))
     }
 
+    /// Returns the error that ends a list early. A machine-readable list that has begun is closed
+    /// with that error, so that the output stays one valid document.
+    pub(crate) fn fail_list(&self, items: ListWriter, error: Error) -> Error {
+        if items.count == 0 {
+            return error;
+        }
+        let message = plain(&error.to_string());
+        let printed = self.raw(&items.end(&json!({}), Some(&message)));
+        printed.map_or_else(Error::from, |()| Error::Found(message))
+    }
+
     /// Prints text verbatim.
     pub(crate) fn raw(&self, text: &str) -> io::Result<()> {
         let mut out = io::stdout().lock();
@@ -351,6 +362,15 @@ mod tests {
                 assert!(text.contains(expected), "{program}: {text}");
             }
         }
+    }
+
+    #[test]
+    fn a_list_that_has_begun_reports_its_error_itself() {
+        let (output, lost) = (Output::new(OutputFormat::Json), || Error::Local("lost".into()));
+        assert!(matches!(output.fail_list(output.items("line"), lost()), Error::Local(_)));
+        let mut items = output.items("line");
+        items.next(&json!(1));
+        assert!(matches!(output.fail_list(items, lost()), Error::Found(text) if text == "lost"));
     }
 
     #[test]

@@ -74,9 +74,17 @@ pub(crate) async fn history(
     };
     let mut left = if options.maxitems == 0 { usize::MAX } else { options.maxitems };
     let (mut items, mut is_empty) = (output.items("recipient"), true);
+    let mut warning = String::new();
     let last = loop {
         request.max_items = PAGE_ITEMS.min(left).try_into().unwrap_or(0);
-        let page = client.history(request.clone()).await?.into_inner();
+        let page = match client.history(request.clone()).await {
+            Ok(page) => page.into_inner(),
+            Err(status) => return Err(output.fail_list(items, status.into())),
+        };
+        // A warning about any page applies to the whole result.
+        if warning.is_empty() {
+            warning.clone_from(&page.warning);
+        }
         let render = |timeline| match output.is_machine_readable() {
             true => items.next(&data(timeline)),
             false => text(timeline),
@@ -85,7 +93,7 @@ pub(crate) async fn history(
         is_empty &= page.timelines.is_empty();
         left = left.saturating_sub(page.timelines.len());
         if left == 0 || page.next_page_token.is_empty() {
-            break page;
+            break HistoryReply { warning, ..page };
         }
         request.page_token = page.next_page_token;
     };

@@ -97,7 +97,11 @@ async fn show_or_change(
     let (action, output) = (request.action(), rows.output);
     let mut items = client.list(request).await?.into_inner();
     loop {
-        match items.message().await?.and_then(|item| item.item) {
+        let item = match items.message().await {
+            Ok(item) => item.and_then(|item| item.item),
+            Err(status) => return Err(output.fail_list(rows.items, status.into())),
+        };
+        match item {
             Some(Item::Row(_)) if action != ListAction::Show => {
                 return Err(Error::Local(
                     "nothing was done: the node's version does not support this action".into(),
