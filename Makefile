@@ -38,7 +38,7 @@ OPENAPI_CLIENT_VERSION := 0.29.1
 
 # What the build needs (bindgen for RocksDB wants libclang), and the programs that tests talk to.
 BUILD_PACKAGES := build-essential libclang-dev xz-utils
-TEST_PACKAGES := valgrind openssl swaks libnet-ssleay-perl libdigest-hmac-perl postfix opendkim haproxy bind9 bind9-utils bind9-dnsutils iproute2 util-linux nftables python3 python3-venv python3-yaml bsdextrautils procps curl chromium
+TEST_PACKAGES := valgrind openssl swaks libnet-ssleay-perl libdigest-hmac-perl postfix opendkim rspamd haproxy bind9 bind9-utils bind9-dnsutils iproute2 util-linux nftables python3 python3-venv python3-yaml bsdextrautils procps curl chromium
 # For network partitions and per-node disks.
 CHAOS_PACKAGES := iproute2 nftables mount
 export DEBIAN_FRONTEND := noninteractive

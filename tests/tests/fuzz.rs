@@ -6,11 +6,14 @@
 use std::collections::BTreeMap;
 
 use convoy_base::clock::Timestamp;
+use convoy_base::id::MessageId;
 use convoy_config::settings::{CertificateFile, Config};
 use convoy_dns::tlsa::Tlsa;
+use convoy_ingress::filter::{self, Verdict, hook, milter};
 use convoy_mailauth::dkim;
 use convoy_mailauth::spf::{SpfAnswer, SpfCheck, SpfInput, SpfQuery, Step};
-use convoy_message::address::{Address, split_path};
+use convoy_message::Envelope;
+use convoy_message::address::{Address, ReversePath, split_path};
 use convoy_message::headers::Headers;
 use convoy_message::report::{self, ParsedReport, RECIPIENTS_MAX};
 use convoy_smtp::command::Command;
@@ -524,6 +527,64 @@ fn fuzz_tlsa_records() {
         if record.matching == 0 && dane::matches_certificate(&record, &certificate) {
             let part = certificate.windows(record.data.len()).any(|part| part == record.data);
             assert!(part, "{text:?}");
+        }
+    });
+}
+
+/// Whatever a filter answers, its changes leave one well-formed header, and its reason is printable.
+fn check_verdict(verdict: &Verdict) {
+    if let Verdict::Accept(changes) | Verdict::Hold(changes, _) = verdict {
+        let header = filter::header::edited(FILTERED_HEADER, &changes.headers);
+        let parsed = Headers::parse(&header);
+        assert_eq!(parsed.section(), &*header);
+        assert!(parsed.fields().count() <= 2 + changes.headers.len());
+    }
+    if let Verdict::Hold(_, reason) | Verdict::Defer(reason) | Verdict::Reject(reason) = verdict {
+        assert!(!reason.contains(char::is_control), "{reason:?}");
+    }
+}
+
+const FILTERED_HEADER: &[u8] = b"Subject: a\r\nTo: b\r\n";
+
+#[test]
+fn fuzz_milter_replies() {
+    let packet = |data: &[u8]| [&(data.len() as u32).to_be_bytes(), data].concat();
+    let options = packet(b"O\0\0\0\x06\0\0\0\xff\0\x0f\xf0\x80");
+    let answers: [&[&[u8]]; 3] = [
+        &[b"hA\0b\n\tc\0", b"m\0\0\0\x01Subject\0d\0", b"i\0\0\0\0E\0f\0", b"a"],
+        &[b"p", b"bnew body", b"qvirus\0", b"m\0\0\0\x01To\0\0", b"c"],
+        &[b"y554-5.7.1 a\r\n554 5.7.1 b\0"],
+    ];
+    let good = answers
+        .map(|all| options.iter().copied().chain(all.iter().flat_map(|one| packet(one))).collect());
+    let envelope = &Envelope::new(MessageId(1), Timestamp(0), ReversePath::Null, Vec::new());
+    let (header, body, name) = (FILTERED_HEADER, b"text\r\n", "a");
+    let message =
+        filter::Message { envelope, header, body, source: name, vmta: name, host_name: name };
+    let words = ["\0", "\n", "\r", "\r\n", " ", ":", "\0\0\0\x01c", "\0\0\0\x01s", "%%"];
+    feed("milter", Corpus { valid: &good, words: &words }, |input| {
+        let mut session = milter::Session::new(message);
+        session.receive(input);
+        if let Ok(milter::Next::Done(verdict)) = session.poll(&mut Vec::new()) {
+            check_verdict(&verdict);
+        }
+    });
+}
+
+#[test]
+fn fuzz_hook_responses() {
+    let good = [
+        r#"{"action":"hold","reason":"a","vmta":"b","headers":[{"op":"set","name":"To","value":"c\n d"}]}"#,
+        r#"{"action":"accept","headers":[{"op":"add","name":"A","value":"b"},{"op":"remove","name":"To"}]}"#,
+        r#"{"action":"reject","reason":"spam"}"#,
+    ];
+    let good = good.map(|text| text.as_bytes().to_vec());
+    let words = [r"\n", r"\r", r"\u0000", r"\t", " ", ":", "\"", "null", "[", "{", "\u{fc}"];
+    feed("hook", Corpus { valid: &good, words: &words }, |input| {
+        if let Ok(verdict) =
+            hook::verdict(&hook::HookResponse { status: 200, body: input.to_vec() })
+        {
+            check_verdict(&verdict);
         }
     });
 }

@@ -93,6 +93,9 @@ pub(crate) struct TenantSettings {
     /// Virtual MTAs and pools that it may use, separated by commas; '*' allows all
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = values::item)]
     pub(crate) vmtas: Option<Vec<String>>,
+    /// Content filters that scan its mail, in order and separated by commas, or none
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = values::filter)]
+    pub(crate) content_filters: Option<Vec<String>>,
     /// Messages that it may submit: 100/s, 50000/d, several separated by commas, or unlimited
     #[arg(long, value_name = "RATES", value_parser = values::rates)]
     pub(crate) max_msg_rate: Option<RateList>,

@@ -136,6 +136,10 @@ fn with(old: Tenant, settings: &TenantSettings) -> Result<Tenant, Error> {
     Ok(Tenant {
         sender_domains: allowed(&settings.sender_domains, old.sender_domains)?,
         vmtas: allowed(&settings.vmtas, old.vmtas)?,
+        content_filters: match &settings.content_filters {
+            Some(names) => values::filters(names)?,
+            None => old.content_filters,
+        },
         max_message_rates: rates(&settings.max_msg_rate, old.max_message_rates),
         max_recipient_rates: rates(&settings.max_rcpt_rate, old.max_recipient_rates),
         max_queued_recipients: limit(settings.max_queued_recipients, old.max_queued_recipients),

@@ -5,4 +5,5 @@ pub(crate) mod cluster;
 pub(crate) mod delivery;
 pub(crate) mod dns;
 pub(crate) mod health;
+pub(crate) mod hooks;
 pub(crate) mod webhooks;

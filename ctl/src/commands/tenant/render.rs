@@ -3,7 +3,7 @@
 use convoy_proto::objects::{Rate, Tenant, TenantReply};
 use serde_json::{Value, json};
 
-use super::values::{ALL, UNLIMITED, rate_text};
+use super::values::{ALL, NO_FILTERS, UNLIMITED, rate_text};
 use crate::format::{plain, time, time_zoned};
 use crate::output::CommandOutput;
 use crate::table::{Align, Table};
@@ -67,6 +67,7 @@ pub(super) fn show(reply: &TenantReply) -> CommandOutput {
         ("queued", queued),
         ("sender-domains", names(&tenant.sender_domains)),
         ("vmtas", names(&tenant.vmtas)),
+        ("content-filters", filters(&tenant.content_filters)),
         ("max-msg-rate", rates(&tenant.max_message_rates)),
         ("max-rcpt-rate", rates(&tenant.max_recipient_rates)),
         ("max-queued-recipients", limit(tenant.max_queued_recipients)),
@@ -99,6 +100,7 @@ fn data(tenant: &Tenant) -> Value {
         "paused": tenant.paused,
         "senderDomains": tenant.sender_domains,
         "vmtas": tenant.vmtas,
+        "contentFilters": tenant.content_filters,
         "maxMsgRate": texts(&tenant.max_message_rates),
         "maxRcptRate": texts(&tenant.max_recipient_rates),
         "maxQueuedRecipients": tenant.max_queued_recipients,
@@ -123,6 +125,10 @@ const fn state(tenant: &Tenant) -> &'static str {
 
 fn names(names: &[String]) -> String {
     if names.is_empty() { ALL.to_owned() } else { names.join(",") }
+}
+
+fn filters(names: &[String]) -> String {
+    if names.is_empty() { NO_FILTERS.to_owned() } else { names.join(",") }
 }
 
 fn rates(rates: &[Rate]) -> String {

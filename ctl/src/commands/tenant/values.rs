@@ -9,6 +9,8 @@ use crate::error::Error;
 pub(super) const UNLIMITED: &str = "unlimited";
 /// The list that allows everything.
 pub(super) const ALL: &str = "*";
+/// Stands for an empty list of content filters.
+pub(super) const NO_FILTERS: &str = "none";
 
 /// The seconds and the spellings of each period. The first spelling is the one that is printed.
 const PERIODS: [(u64, &[&str]); 4] = [
@@ -50,6 +52,22 @@ pub(crate) fn item(text: &str) -> Result<String, String> {
     match text.trim() {
         "" => Err(format!("a name is missing; '{ALL}' allows all")),
         name => Ok(name.to_owned()),
+    }
+}
+
+/// The name of a content filter. An empty one is refused, as in [`item`].
+pub(crate) fn filter(text: &str) -> Result<String, String> {
+    item(text).map_err(|_| format!("a name is missing; '{NO_FILTERS}' removes all filters"))
+}
+
+/// The stored form of a list of content filters.
+pub(super) fn filters(names: &[String]) -> Result<Vec<String>, Error> {
+    match names {
+        [only] if only == NO_FILTERS => Ok(Vec::new()),
+        _ if names.iter().any(|name| name == NO_FILTERS) => Err(Error::Local(format!(
+            "'{NO_FILTERS}' removes all filters, so it must be the only item of its list"
+        ))),
+        _ => Ok(names.to_vec()),
     }
 }
 

@@ -109,6 +109,11 @@ pub trait IngressPort: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// For each content filter and verdict, the number of messages since startup.
+    fn filter_verdicts(&self) -> Vec<(String, &'static str, u64)> {
+        Vec::new()
+    }
+
     /// Resets the peak connection count to the current count.
     fn reset_top(&self);
 }

@@ -127,6 +127,7 @@ const SECRETS: &[(&str, usize)] = &[
     ("api-key", 1),
     ("http-api-key", 1),
     ("http-webhook-secret", 1),
+    ("hook-secret", 1),
     ("access-token", 1),
     ("volume-audit-api-key", 1),
     ("imprinter-password", 1),

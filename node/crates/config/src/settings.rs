@@ -38,6 +38,7 @@ pub use self::virtual_mta::{
     ProxyRoute, ProxyServer, ProxyVersion, SourceHost, VirtualMta, VirtualMtaPool,
 };
 use crate::model::api::Api;
+use crate::model::content_filter::ContentFilter;
 use crate::model::domain_keys::{DomainKeys, SigningKeys};
 use crate::model::host_limits::HostLimits;
 use crate::model::learning::Learning;
@@ -73,6 +74,8 @@ pub struct Config {
     pub reply_patterns: HashMap<String, Arc<ReplyPatterns>>,
     /// `<rewrite-list>` by name.
     pub rewrite_lists: HashMap<String, Arc<RewriteList>>,
+    /// `<content-filter>` by name.
+    pub content_filters: HashMap<String, Arc<ContentFilter>>,
     /// `<pattern-list>`.
     pub pattern_lists: PatternLists,
     /// `<dns>`.

@@ -1,6 +1,6 @@
-//! The HTTP POST client for webhooks and `type http-delivery`. It supports plain HTTP and verified
-//! TLS, client certificates, and extra headers from a file. It uses connect and idle timeouts
-//! rather than an overall deadline.
+//! The HTTP POST client for webhooks, content filters and `type http-delivery`. It supports plain
+//! HTTP and verified TLS, client certificates, and extra headers from a file. It uses connect and
+//! idle timeouts rather than an overall deadline.
 //!
 //! It does not follow redirects, use a proxy or reuse connections.
 
@@ -137,11 +137,34 @@ impl HttpPoster {
         post: Post,
         secrets: &[WebhookSecret],
     ) -> Result<Reply, String> {
-        let mut ready = prepare(to, post.clone()).await?;
-        if !secrets.is_empty() {
-            ready.sign(post, secrets.to_vec()).await?;
-        }
+        let ready = prepare_signed(to, post, secrets).await?;
         self.open(to).await?.send(ready, to.io_timeout).await
+    }
+
+    /// Like [`Self::post_signed`], for a caller that needs the response body. Returns the status
+    /// and the body, of which at most `max_bytes` are read.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::post`], and if the body ends prematurely.
+    pub async fn query(
+        &self,
+        to: &Endpoint,
+        post: Post,
+        secrets: &[WebhookSecret],
+        max_bytes: usize,
+    ) -> Result<(u16, Vec<u8>), String> {
+        let PreparedPost(request) = prepare_signed(to, post, secrets).await?;
+        let read = move |response: Response<hyper::body::Incoming>| async move {
+            let (status, mut body) = (response.status().as_u16(), Vec::new());
+            let reading = read_body_prefix(response.into_body(), &mut body, max_bytes).await;
+            reading.map_err(|error| format!("the response is incomplete: {error}"))?;
+            Ok((status, body))
+        };
+        match self.open(to).await?.stream {
+            Stream::Plain(stream) => exchange(stream, request, to.io_timeout, read).await?,
+            Stream::Tls(stream) => exchange(*stream, request, to.io_timeout, read).await?,
+        }
     }
 
     /// Connects to a server and, for HTTPS, verifies its certificate.
@@ -243,8 +266,8 @@ impl HttpConnection {
         time_limit: Duration,
     ) -> Result<Reply, String> {
         match self.stream {
-            Stream::Plain(stream) => exchange(stream, request, time_limit).await,
-            Stream::Tls(stream) => exchange(*stream, request, time_limit).await,
+            Stream::Plain(stream) => exchange(stream, request, time_limit, read).await,
+            Stream::Tls(stream) => exchange(*stream, request, time_limit, read).await,
         }
     }
 }
@@ -265,6 +288,18 @@ pub async fn prepare(to: &Endpoint, post: Post) -> Result<PreparedPost, String> 
     });
     let (extra, body) = reading.await.map_err(|error| error.to_string())??;
     request(to, &post, extra, body).map(PreparedPost)
+}
+
+async fn prepare_signed(
+    to: &Endpoint,
+    post: Post,
+    secrets: &[WebhookSecret],
+) -> Result<PreparedPost, String> {
+    let mut ready = prepare(to, post.clone()).await?;
+    if !secrets.is_empty() {
+        ready.sign(post, secrets.to_vec()).await?;
+    }
+    Ok(ready)
 }
 
 fn compressed(body: &[u8]) -> Result<Bytes, String> {
@@ -305,11 +340,12 @@ fn request(
 
 /// Sends the request and reads the response. Fails if the server neither reads nor writes for
 /// `time_limit`.
-async fn exchange<S>(
+async fn exchange<S, F: Future>(
     stream: S,
     request: Request<Full<Bytes>>,
     time_limit: Duration,
-) -> Result<Reply, String>
+    read: impl FnOnce(Response<hyper::body::Incoming>) -> F,
+) -> Result<F::Output, String>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
@@ -338,7 +374,8 @@ async fn read(response: Response<hyper::body::Incoming>) -> Reply {
     let retry_after = asked.and_then(|seconds| seconds.trim().parse().ok());
     let mut text = Vec::new();
     // On timeout, use the part of the body that has arrived.
-    let _ended = timeout(BODY_TIMEOUT, read_body_prefix(response.into_body(), &mut text)).await;
+    let reading = read_body_prefix(response.into_body(), &mut text, MAX_BODY_BYTES);
+    let _ended = timeout(BODY_TIMEOUT, reading).await;
     Reply {
         status: status.as_u16(),
         phrase: status.to_string(),
@@ -347,15 +384,20 @@ async fn read(response: Response<hyper::body::Incoming>) -> Reply {
     }
 }
 
-/// Reads the start of the response body, up to the size limit.
-async fn read_body_prefix(mut body: hyper::body::Incoming, text: &mut Vec<u8>) {
-    while text.len() < MAX_BODY_BYTES {
-        let Some(Ok(frame)) = body.frame().await else { return };
-        if let Some(piece) = frame.data_ref() {
-            let room = MAX_BODY_BYTES - text.len();
+/// Reads the start of the response body, up to `max_bytes`.
+async fn read_body_prefix(
+    mut body: hyper::body::Incoming,
+    text: &mut Vec<u8>,
+    max_bytes: usize,
+) -> Result<(), hyper::Error> {
+    while text.len() < max_bytes {
+        let Some(frame) = body.frame().await else { break };
+        if let Some(piece) = frame?.data_ref() {
+            let room = max_bytes - text.len();
             text.extend_from_slice(&piece[..piece.len().min(room)]);
         }
     }
+    Ok(())
 }
 
 #[cfg(test)]

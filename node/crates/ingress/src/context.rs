@@ -2,6 +2,7 @@
 //! queue.
 
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,6 +12,7 @@ use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::MessageId;
 use convoy_config::settings::{Config, SmtpListener, SourceSettings};
 use convoy_dns::mx_cache::MxCache;
+use convoy_message::Envelope;
 use convoy_smtp::reply::Reply;
 use convoy_smtp::server::{Conditions, Incoming};
 use convoy_state::api::Inbox;
@@ -25,6 +27,7 @@ use tracing::{error, warn};
 use crate::IngressDeps;
 use crate::admission::memory::MemoryMonitor;
 use crate::admission::{Admission, ByteLease, ConnectionPermit};
+use crate::filter::{Chain, FilterServers, NotAdmitted};
 use crate::metrics::Counters;
 use crate::policy::auth::{AuthFailures, CertificateUsers, Logins};
 use crate::policy::sender_checks::{CheckResults, SenderChecks};
@@ -94,6 +97,7 @@ pub(crate) struct IngressContext {
     pub(crate) dedup: DedupCache,
     pub(crate) checks: SenderChecks,
     pub(crate) tenants: Tenants,
+    pub(crate) filters: FilterServers,
     pub(crate) directory: Directory,
     members: watch::Receiver<Arc<Cluster>>,
     dedup_peers: Option<Arc<dyn DedupPeers>>,
@@ -141,8 +145,16 @@ impl IngressContext {
         patience: CommitTimeouts,
         deps: IngressDeps,
     ) -> Self {
-        let IngressDeps { living, others, resolver, members, exchangers, warming_up, suppression } =
-            deps;
+        let IngressDeps {
+            living,
+            others,
+            resolver,
+            members,
+            exchangers,
+            warming_up,
+            suppression,
+            hooks,
+        } = deps;
         let directory = members.borrow().directory.clone();
         let counters = Arc::new(Counters::default());
         let logins = Logins::new(members.borrow().directory.clone());
@@ -159,6 +171,7 @@ impl IngressContext {
             auth_failures: AuthFailures::default(),
             logins,
             dedup: DedupCache::default(),
+            filters: FilterServers::new(Arc::clone(&resolver), hooks),
             checks: SenderChecks::new(resolver),
             directory,
             members,
@@ -269,12 +282,25 @@ impl IngressContext {
             None => MessageId::generate(),
         };
         let reception = self.reception(config, &passage, findings, id, Timestamp::now());
-        let admitted = match reception.compose(incoming) {
-            Ok(submission) => self.admit(config, submission).await,
+        let admitted = match Chain::of(config, &self.tenants, reception.tenant, &incoming.settings)
+        {
+            Ok(None) => match reception.compose(incoming) {
+                Ok(submission) => self.admit(config, submission).await.map(Some),
+                Err(reply) => Err(reply),
+            },
+            Ok(Some(chain)) => {
+                let fingerprint = (is_named && keyed.is_none()).then_some(fingerprint);
+                Box::pin(self.await_filters(chain, &reception, incoming, fingerprint)).await
+            }
             Err(reply) => Err(reply),
         };
         let admitted = match admitted {
-            Ok(admitted) => admitted,
+            Ok(Some(admitted)) => admitted,
+            Ok(None) => {
+                let unconfirmed =
+                    Some(Unconfirmed { fingerprint, id, repeated: true, has_message_id: is_named });
+                return Submitted::Stored { id, unconfirmed };
+            }
             Err(reply) => {
                 // The next retry needs the id as much as this one did.
                 if let Some(entry) = known.filter(|_| keyed.is_none()) {
@@ -303,6 +329,35 @@ impl IngressContext {
             }
             Err(error) => Submitted::Refused(refusal(&error)),
         }
+    }
+
+    /// Admits a message that has content filters. If they are slow, the message is recorded as
+    /// pending under `fingerprint`, so that an impatient client's retry is not stored as well.
+    async fn await_filters(
+        &self,
+        chain: Chain,
+        reception: &Reception<'_>,
+        incoming: Incoming,
+        fingerprint: Option<Fingerprint>,
+    ) -> Result<Option<(Submission, Reservation)>, Reply> {
+        let (id, mut admitting) =
+            (reception.id, pin!(self.admit_filtered(&chain, reception, incoming)));
+        let soon = tokio::time::timeout(self.commit_timeouts.slow, &mut admitting).await;
+        let admitted = match (soon, fingerprint) {
+            (Ok(admitted), _) => admitted,
+            (Err(_), None) => admitting.await,
+            (Err(_), Some(fingerprint)) => {
+                let pending = DedupEntry { id, fate: CommitState::Pending };
+                self.dedup.insert(monotonic(), fingerprint, pending);
+                let admitted = admitting.await;
+                // Otherwise the commit resolves the entry.
+                if !matches!(admitted, Ok(Some(_))) {
+                    self.dedup.resolve(&fingerprint, id, None);
+                }
+                admitted
+            }
+        };
+        admitted.map_err(|(NotAdmitted::Refused(reply) | NotAdmitted::Filtered(reply))| reply)
     }
 
     /// The context in which a client's message is composed.
@@ -337,12 +392,16 @@ impl IngressContext {
         config: &Config,
         mut submission: Submission,
     ) -> Result<(Submission, Reservation), Reply> {
-        let envelope = &submission.envelope;
-        let volumes = &[tenants::volume_of(envelope)];
-        let demand = Demand { tenant: envelope.tenant.as_deref(), first: envelope.id, volumes };
-        let reservation = self.tenants.admit(&*self.inbox, demand).await?;
+        let reservation = self.reserve(&submission.envelope).await?;
         self.finalize_queues(config, &mut submission).await;
         Ok((submission, reservation))
+    }
+
+    /// Reserves room for a single message within its tenant's limits.
+    pub(crate) async fn reserve(&self, envelope: &Envelope) -> Result<Reservation, Reply> {
+        let volumes = &[tenants::volume_of(envelope)];
+        let demand = Demand { tenant: envelope.tenant.as_deref(), first: envelope.id, volumes };
+        self.tenants.admit(&*self.inbox, demand).await
     }
 
     /// Stores an admitted message. The mail of all channels reaches the queue through this method.
@@ -375,6 +434,11 @@ impl IngressContext {
         if submission.envelope.schedule.is_some() && self.all_members_on_this_version() {
             pseudo_queues::hold_until_scheduled(submission, Timestamp::now());
         }
+    }
+
+    /// Whether the cluster is at level 2.
+    pub(crate) fn supports_objects(&self) -> bool {
+        self.members.borrow().supports_objects()
     }
 
     /// Whether all cluster members run the same Convoy version as this node, and therefore

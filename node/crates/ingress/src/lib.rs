@@ -6,6 +6,7 @@
 
 mod admission;
 mod context;
+pub mod filter;
 mod http;
 mod metrics;
 mod pickup;
@@ -42,6 +43,7 @@ use tracing::info;
 use self::admission::memory;
 pub use self::admission::memory::Usage as MemoryUsage;
 use self::context::{CommitTimeouts, IngressContext, Phase};
+use self::filter::hook::HookClient;
 pub use self::http::grpc::{GrpcBody, GrpcCaller, GrpcRefusal, MAX_GRPC_REQUEST_BYTES};
 pub use self::metrics::{Counters, IngressStats};
 use self::policy::auth::CertificateUsers;
@@ -137,6 +139,8 @@ pub struct IngressDeps {
     pub warming_up: Option<WarmUpDeps>,
     /// The replicated suppression lists. If `None`, no recipient is checked against them.
     pub suppression: Option<SuppressionDeps>,
+    /// The HTTP client for content filters. If `None`, every hook counts as down.
+    pub hooks: Option<Arc<dyn HookClient>>,
 }
 
 #[cfg(test)]
@@ -153,6 +157,7 @@ impl IngressDeps {
             exchangers: None,
             warming_up: None,
             suppression: None,
+            hooks: None,
         }
     }
 }
@@ -282,6 +287,12 @@ impl Ingress {
     #[must_use]
     pub fn tenant_refusals(&self) -> Vec<(&'static str, u64)> {
         self.shared.tenants.refusals.counts()
+    }
+
+    /// For each content filter and verdict, the number of messages since startup.
+    #[must_use]
+    pub fn filter_verdicts(&self) -> Vec<(String, &'static str, u64)> {
+        self.shared.filters.counts(&self.shared.config.load())
     }
 
     /// Ends the hold that `start_on_hold` began. Waiting clients are greeted, or get `421` if

@@ -27,6 +27,7 @@ use convoy_base::id::MessageId;
 use convoy_config::settings::{Config, InboundChecks, Pickup, SourceSettings};
 use convoy_smtp::merge::{Batch, MessageOrBatch, apply_verp};
 use convoy_smtp::reply::Reply;
+use convoy_smtp::server::Incoming;
 use convoy_state::model::{Pressure, Submission, SubmitError};
 use convoy_state::sharing::{BodyOwner, Sharing};
 use futures_util::{StreamExt as _, stream};
@@ -40,6 +41,7 @@ use self::parser::PickupParser;
 use self::watch::{FileStamp, FileTracker, MAX_FILES_PER_SCAN, ReadyFile};
 use crate::admission::ByteLease;
 use crate::context::{IdSource, IngressContext, Phase};
+use crate::filter::{Chain, NotAdmitted};
 use crate::smtp::mail_merge::{BatchError, Progress};
 use crate::submission::sharing::Submitter;
 use crate::submission::{Reception, SubmitChannel};
@@ -258,6 +260,8 @@ impl IngressContext {
 enum Content {
     /// A single message for all recipients.
     Whole(Box<Submission>),
+    /// A single message that has content filters, and its id.
+    Unscanned(Box<Incoming>, MessageId, Chain),
     /// One message per recipient, and the id of the first.
     Each(Box<Batch>, MessageId),
 }
@@ -301,14 +305,26 @@ impl Importer {
             return Err(ImportError::RetrySoon);
         }
         let (this, read) = (Arc::clone(self), file.clone());
-        let submission = match blocking(move || this.read(&read)).await? {
-            Content::Whole(submission) => *submission,
+        let admitted = match blocking(move || this.read(&read)).await? {
+            Content::Whole(submission) => {
+                let admitted = self.shared.admit(&self.config, *submission).await;
+                admitted.map_err(|reply| self.refused(&reply))?
+            }
+            Content::Unscanned(incoming, id, chain) => {
+                let reception = self.reception(id);
+                let admitting = self.shared.admit_filtered(&chain, &reception, *incoming);
+                let admitted = Box::pin(admitting).await.map_err(|why| self.not_admitted(why))?;
+                let Some(admitted) = admitted else {
+                    self.log_repetition(file, id);
+                    return Ok(());
+                };
+                admitted
+            }
             Content::Each(batch, first) => {
                 return self.store_each(file, &batch, &lease, first).await;
             }
         };
-        let admitted = self.shared.admit(&self.config, submission).await;
-        let (submission, reservation) = admitted.map_err(|reply| self.refused(&reply))?;
+        let (submission, reservation) = admitted;
         let (id, recipients) = (submission.envelope.id, submission.envelope.recipients.len());
         let size_bytes = submission.envelope.size_bytes;
         let sharing = Sharing { owner: self.body_owner(), merge: None };
@@ -318,14 +334,13 @@ impl Importer {
             SubmitError::TooLarge => ImportError::Invalid(error.to_string()),
             _ => ImportError::AllBlocked(error.to_string()),
         })?;
-        let path = self.path(file);
         if accepted.repeated {
-            info!("pickup: {} was already stored as message {id}", path.display());
+            self.log_repetition(file, id);
             return Ok(());
         }
         self.shared.counters.record_message(recipients, size_bytes);
         if self.source.log_connections {
-            info!("pickup: {} stored as message {id}", path.display());
+            info!("pickup: {} stored as message {id}", self.path(file).display());
         }
         Ok(())
     }
@@ -372,6 +387,20 @@ impl Importer {
         ImportError::RetrySoon
     }
 
+    /// Like [`Self::refused`]. A file that a filter defers waits without holding up other files.
+    fn not_admitted(&self, why: NotAdmitted) -> ImportError {
+        match why {
+            NotAdmitted::Filtered(reply) if reply.is_transient() => {
+                ImportError::RetryLater(bsmtp::reply_text(&reply))
+            }
+            NotAdmitted::Filtered(reply) | NotAdmitted::Refused(reply) => self.refused(&reply),
+        }
+    }
+
+    fn log_repetition(&self, file: &ReadyFile, id: MessageId) {
+        info!("pickup: {} was already stored as message {id}", self.path(file).display());
+    }
+
     fn body_owner(&self) -> BodyOwner {
         Submitter::Pickup(&self.pickup.directory).body_owner()
     }
@@ -408,8 +437,18 @@ impl Importer {
                 return Ok(Content::Each(batch, first));
             }
         };
+        let chain = Chain::of(&self.config, &self.shared.tenants, None, &incoming.settings);
+        if let Some(chain) = chain.map_err(|reply| self.refused(&reply))? {
+            return Ok(Content::Unscanned(Box::new(incoming), id, chain));
+        }
+        let submission =
+            self.reception(id).compose(incoming).map_err(|reply| self.refused(&reply))?;
+        Ok(Content::Whole(Box::new(submission)))
+    }
+
+    fn reception(&self, id: MessageId) -> Reception<'_> {
         let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        let reception = Reception {
+        Reception {
             config: &self.config,
             tenants: &self.shared.tenants,
             tenant: None,
@@ -422,9 +461,7 @@ impl Importer {
             transactional: false,
             id,
             at: Timestamp::now(),
-        };
-        let submission = reception.compose(incoming).map_err(|reply| self.refused(&reply))?;
-        Ok(Content::Whole(Box::new(submission)))
+        }
     }
 
     async fn remove(self: Arc<Self>, file: ReadyFile) -> FileOutcome {

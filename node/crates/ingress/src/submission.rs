@@ -44,6 +44,7 @@ use self::alias::expand_aliases;
 use self::header_options::{dkim_options, require_tls};
 use self::report_processor::{Disposition, ProcessedReport};
 use self::vmta::{PoolRoundRobin, Selection, VmtaChoice};
+use crate::filter::Amendments;
 use crate::http::personaliser::Personaliser;
 use crate::policy::sender_checks::CheckResults;
 use crate::tenants::{Tenants, rules};
@@ -127,7 +128,21 @@ impl Reception<'_> {
     /// # Errors
     ///
     /// Returns the rejection reply if the message is not acceptable.
-    pub(crate) fn compose(&self, mut incoming: Incoming) -> Result<Submission, Reply> {
+    pub(crate) fn compose(&self, incoming: Incoming) -> Result<Submission, Reply> {
+        self.compose_amended(incoming, None)
+    }
+
+    /// Like [`Self::compose`], for a submission that is only looked at.
+    pub(crate) fn draft(&self, incoming: Incoming) -> Result<Submission, Reply> {
+        Reception { round_robin: &PoolRoundRobin::detached(), ..*self }.compose(incoming)
+    }
+
+    /// Like [`Self::compose`], with what the content filters have decided about the draft.
+    pub(crate) fn compose_amended(
+        &self,
+        mut incoming: Incoming,
+        amendments: Option<&Amendments>,
+    ) -> Result<Submission, Reply> {
         self.qualify_address(&mut incoming);
         if let Some(body) = with_repaired_header(&incoming.body) {
             incoming.body = body;
@@ -135,7 +150,7 @@ impl Reception<'_> {
         let settings = &incoming.settings;
         let text = &incoming.body[HEADROOM_BYTES..];
         let headers = header(text)?;
-        let wishes = self.message_options(&incoming, &headers)?;
+        let mut wishes = self.message_options(&incoming, &headers)?;
         // Expand aliases only now, because pattern lists that select a virtual MTA match the
         // original recipients.
         expand_aliases(self.config, &mut incoming.recipients);
@@ -145,11 +160,16 @@ impl Reception<'_> {
             .map(|name| (name.clone(), headers.get(name).unwrap_or_default()))
             .collect();
         limit_logged(&mut shown);
-        let section = self.header_section(&incoming, &headers, wishes.job.as_deref());
+        let mut section = self.header_section(&incoming, &headers, wishes.job.as_deref());
+        if let Some(amendments) = amendments {
+            section = amendments.edit(section);
+            wishes.choice = amendments.vmta.clone().unwrap_or(wishes.choice);
+        }
         let body_offset = HEADROOM_BYTES + headers.body_offset();
         let reports = ProcessedReport::new(self.config, client_recipients(&incoming), text);
 
         let mut envelope = self.envelope(&incoming, wishes, &reports);
+        envelope.hold_reason = amendments.and_then(|all| all.hold_reason.clone());
         logged::check(self.config, &shown, &section, envelope.recipients.len())?;
         self.prioritise(&incoming, &headers, &mut envelope);
         envelope.require_tls = require_tls(incoming.mail.require_tls, &headers);
@@ -191,8 +211,7 @@ impl Reception<'_> {
     /// See [`Self::compose`].
     pub(crate) fn measure(&self, header: Incoming, size_bytes: u64) -> Result<Volume, Reply> {
         let rest = size_bytes.saturating_sub((header.body.len() - HEADROOM_BYTES) as u64);
-        let reception = Reception { round_robin: &PoolRoundRobin::detached(), ..*self };
-        let envelope = reception.compose(header)?.envelope;
+        let envelope = self.draft(header)?.envelope;
         Ok(Volume::of_message(envelope.recipients.len(), envelope.size_bytes + rest))
     }
 
@@ -388,6 +407,7 @@ impl Reception<'_> {
             tenant: wishes.tenant,
             transactional: self.transactional,
             schedule: wishes.schedule,
+            hold_reason: None,
         }
     }
 

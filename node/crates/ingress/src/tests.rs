@@ -1,6 +1,7 @@
 //! Tests of listeners and connections over real sockets, with a fake queue.
 
 mod api;
+mod filters;
 mod logins;
 mod sharing;
 mod submitters;

@@ -53,6 +53,8 @@ pub struct Envelope {
     pub tenant: Option<String>,
     /// Whether the sender marked the message as transactional, such as a password reset.
     pub transactional: bool,
+    /// Why the recipients were put on hold when the message was stored. It stays after a release.
+    pub hold_reason: Option<String>,
 }
 
 impl Envelope {
@@ -86,6 +88,7 @@ impl Envelope {
             schedule: None,
             tenant: None,
             transactional: false,
+            hold_reason: None,
         }
     }
 }

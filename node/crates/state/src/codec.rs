@@ -143,6 +143,7 @@ pub fn envelope(e: &Envelope) -> proto::Envelope {
         names_vmta: e.names_vmta,
         dated_when_sent: e.dated_when_sent,
         tenant: e.tenant.clone(),
+        hold_reason: e.hold_reason.clone(),
         transactional: e.transactional,
         schedule: e.schedule.iter().flat_map(|schedule| schedule.spans()).map(span).collect(),
     }
@@ -193,6 +194,7 @@ pub fn read_envelope(bytes: &[u8]) -> Result<Envelope> {
         names_vmta: e.names_vmta,
         dated_when_sent: e.dated_when_sent,
         tenant: e.tenant,
+        hold_reason: e.hold_reason,
         transactional: e.transactional,
         schedule: Schedule::new(e.schedule.into_iter().map(read_span).collect()).map(Box::new),
     })
@@ -423,6 +425,7 @@ mod tests {
         rich.dated_when_sent = true;
         rich.tenant = Some("acme".to_owned());
         rich.transactional = true;
+        rich.hold_reason = Some("held by a content filter".to_owned());
         let span = |from, until| Span { from: Timestamp(from), until: Timestamp(until) };
         rich.schedule = Schedule::new(vec![span(1, 2), span(5, 9)]).map(Box::new);
         rich.recipients[1].priority = Some(0);

@@ -75,6 +75,9 @@ pub fn check_with(config: &Config, now: Timestamp, check_headers: CheckHeaders) 
     for webhook in config.acct_files.iter().filter_map(|file| file.webhook.as_ref()) {
         check.endpoint(&webhook.endpoint);
     }
+    for hook in config.content_filters.values().filter_map(|filter| filter.hook()) {
+        check.endpoint(&hook.endpoint);
+    }
     for user in config.users.values() {
         if let UserMethod::Certificate(path) = &user.method {
             check.user(path);

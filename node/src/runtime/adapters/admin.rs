@@ -62,6 +62,10 @@ impl IngressPort for IngressAdapter {
         self.0.tenant_refusals()
     }
 
+    fn filter_verdicts(&self) -> Vec<(String, &'static str, u64)> {
+        self.0.filter_verdicts()
+    }
+
     fn reset_top(&self) {
         self.0.counters().reset_top();
     }

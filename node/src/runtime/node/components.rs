@@ -25,6 +25,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::runtime::adapters::dns::Resolvers;
+use crate::runtime::adapters::hooks::HookAdapter;
 use crate::runtime::adapters::webhooks::WebhookAdapter;
 use crate::runtime::cluster::dedup::{self, Announcer};
 use crate::runtime::cluster::in_doubt::{InDoubtTracking, start_in_doubt_tracking};
@@ -226,6 +227,7 @@ fn ingress_deps(
         members: queue.cluster(),
         exchangers: Some(Arc::clone(&resolvers.mx_cache)),
         suppression: Some(SuppressionDeps { lists: queue.clone(), meta: queue.clone() }),
+        hooks: Some(Arc::new(HookAdapter(HttpPoster::new(Arc::clone(&resolvers.default))))),
         warming_up: Some(WarmUpDeps {
             meta: queue.clone(),
             is_free: Arc::new(move |queue: &QueueName| sending.is_free(queue)),

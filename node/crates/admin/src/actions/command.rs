@@ -236,6 +236,7 @@ fn tenant(tenant: &objects::Tenant, words: Words) -> Words {
     words
         .word(&tenant.name)
         .option("vmtas", &tenant.vmtas.join(","))
+        .option("content-filters", &tenant.content_filters.join(","))
         .option("max-message-rate", &rates(&tenant.max_message_rates))
         .option("max-recipient-rate", &rates(&tenant.max_recipient_rates))
         .optional("max-queued-recipients", tenant.max_queued_recipients)

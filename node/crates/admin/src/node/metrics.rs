@@ -70,6 +70,8 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) suppressed: u64,
     /// Rejections of tenants' mail since startup, by reason.
     pub(crate) tenant_refusals: Vec<(&'static str, u64)>,
+    /// Scans since startup: the content filter, the verdict and their number.
+    pub(crate) filter_verdicts: Vec<(String, &'static str, u64)>,
     /// Messages without a requested signature: the cause, those sent and those deferred.
     pub(crate) unsigned: Vec<(&'static str, u64, u64)>,
     /// Failed logins since startup: the protocol, the reason and their number.
@@ -96,6 +98,7 @@ pub(crate) fn text(figures: &MetricsSnapshot) -> String {
          limits, by reason.",
         figures.tenant_refusals.iter().map(|(reason, count)| (label("reason", reason), *count)),
     );
+    content_filters(&mut page, figures);
     failed_logins(&mut page, figures);
     tunnels(&mut page, figures.node.tunnels);
     groups(&mut page, &figures.groups);
@@ -244,6 +247,18 @@ fn mail(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
         "counter",
         "Messages deferred for lack of a DKIM signature since startup; each deferral counts.",
         figures.unsigned.iter().map(|(cause, _, held)| (label("cause", cause), *held)),
+    );
+}
+
+fn content_filters(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
+    page.family(
+        "convoy_content_filter_verdicts_total",
+        "counter",
+        "Messages offered to each content filter since startup, by the filter's verdict or the \
+         reason that it gave none.",
+        figures.filter_verdicts.iter().map(|(filter, verdict, count)| {
+            (format!("{},{}", label("filter", filter), label("verdict", verdict)), *count)
+        }),
     );
 }
 
@@ -572,6 +587,17 @@ mod tests {
             signatures: (18, 19),
             suppressed: 36,
             tenant_refusals: vec![("message-rate", 4)],
+            filter_verdicts: [
+                "accept",
+                "hold",
+                "defer",
+                "reject",
+                "unavailable",
+                "invalid",
+                "busy",
+            ]
+            .map(|verdict| ("rspamd".to_owned(), verdict, 5))
+            .into(),
             unsigned: ["no-key", "no-from", "bad-key", "malformed-header", "signing-failed"]
                 .map(|cause| (cause, 7, 8))
                 .into(),
@@ -638,6 +664,7 @@ mod tests {
             r#"convoy_inbound_tls_sessions_total{protocol="TLSv1.3"} 0"#,
             "convoy_inbound_tls_resumed_total 30",
             r#"convoy_tenant_refusals_total{reason="message-rate"} 4"#,
+            r#"convoy_content_filter_verdicts_total{filter="rspamd",verdict="hold"} 5"#,
             r#"convoy_inbound_tls_ciphers_total{cipher="TLS_AES_256_GCM_SHA384"} 32"#,
             r#"convoy_inbound_tls_ciphers_total{cipher="ECDHE-RSA-AES128-GCM-SHA256"} 33"#,
             r#"convoy_inbound_tls_failures_total{kind="not TLS"} 1"#,
@@ -658,7 +685,7 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
         }
         let samples = text.lines().filter(|line| !line.starts_with('#')).count();
-        assert_eq!(samples, 101, "{text}");
+        assert_eq!(samples, 108, "{text}");
     }
 
     #[test]

@@ -153,6 +153,7 @@ impl HealthSite {
             signatures: ports.delivery.signatures(),
             suppressed: ports.delivery.suppressed_recipients(),
             tenant_refusals: ports.ingress.tenant_refusals(),
+            filter_verdicts: ports.ingress.filter_verdicts(),
             unsigned: ports.delivery.unsigned_messages(),
             failed_logins: convoy_secret::login::counts(),
         }

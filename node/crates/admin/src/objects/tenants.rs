@@ -81,6 +81,7 @@ async fn create(ports: &Ports, tenant: Tenant) -> Result<TenantReply, Status> {
     names::check(Tenant::NOUN, &tenant.name)?;
     let tenant = settings::normalise(tenant)?;
     settings::check_vmtas(&ports.runtime.config(), &tenant.vmtas, &[])?;
+    settings::check_filters(&ports.runtime.config(), &tenant.content_filters, &[])?;
     let tenant = commit::create(ports, tenant, Bytes::new()).await?;
     Ok(TenantReply { tenant: Some(tenant), changed: true, ..TenantReply::default() })
 }
@@ -92,6 +93,8 @@ async fn update(
     let new = settings::normalise(tenant.unwrap_or_default())?;
     let edit = |Entry { value: old, .. }: &mut Entry<Tenant>| {
         settings::check_vmtas(&ports.runtime.config(), &new.vmtas, &old.vmtas)?;
+        let (filters, kept) = (&new.content_filters, &old.content_filters);
+        settings::check_filters(&ports.runtime.config(), filters, kept)?;
         let Tenant { revision, suspended, paused, pause_note, suspension_note, .. } = old.clone();
         *old = Tenant { revision, suspended, paused, pause_note, suspension_note, ..new.clone() };
         Ok(())

@@ -253,7 +253,7 @@ fn recipient_state(
         first_attempt_ms: waiting.first_attempt_at.map_or(0, Timestamp::as_millis),
         held: waiting.held,
         last_status: last.map(|o| o.status.to_string()).unwrap_or_default(),
-        last_reply: last.map(explanation).unwrap_or_default(),
+        last_reply: last_event(stored, waiting),
         last_mta: last.map(|o| o.mta.clone()).unwrap_or_default(),
         waiting_for: match &around.backoff {
             None => why_not_now(stored, waiting, recipient, around),
@@ -265,6 +265,13 @@ fn recipient_state(
         unknown: waiting.unknown.map(unknown),
         ..state
     }
+}
+
+/// The result of the recipient's last attempt. Before the first, the reason for which it was stored
+/// on hold, until it is released.
+pub(crate) fn last_event(stored: &Stored, waiting: &OpenRecipient) -> String {
+    let hold_reason = || stored.envelope.hold_reason.clone().filter(|_| waiting.held);
+    waiting.last.as_ref().map(explanation).or_else(hold_reason).unwrap_or_default()
 }
 
 /// The server's SMTP reply, or the local reason if there was no reply.
@@ -342,7 +349,11 @@ pub(crate) fn waiting_for(
     match (waiting.held, held.recipient_paused_by(recipient), job) {
         (true, _, _) => {
             let address = &recipient.address;
-            format!("until it is released: mtactl list --queue {queue} --rcpt {address} --release")
+            let by_filter = stored.envelope.hold_reason.is_some() && waiting.last.is_none();
+            let whose = if by_filter { " from a content filter's hold" } else { "" };
+            format!(
+                "until it is released{whose}: mtactl list --queue {queue} --rcpt {address} --release"
+            )
         }
         (false, Some(pattern), _) => {
             format!("until its queue is resumed: mtactl resume queue '{pattern}'")

@@ -241,7 +241,7 @@ fn row(
         attempts: waiting.attempts,
         held: waiting.held,
         priority: Some(waiting.priority.into()),
-        last_error: waiting.last.as_ref().map(message::explanation).unwrap_or_default(),
+        last_error: message::last_event(stored, waiting),
         unknown: waiting.unknown.map(message::unknown),
         next: message::waiting_for(stored, waiting, recipient, held, now),
     }

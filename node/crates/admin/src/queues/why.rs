@@ -211,7 +211,10 @@ fn hold_causes(queue: &str, rules: &PauseRules) -> String {
             names.join(", ")
         ));
     }
-    causes.push(format!("they are held: mtactl list --queue {queue} --release"));
+    // A content filter may have held them, so the reasons come before the release.
+    causes.push(format!(
+        "they are held; see why before you add --release: mtactl list --queue {queue}"
+    ));
     causes.join(", or ")
 }
 
@@ -254,7 +257,7 @@ mod tests {
         let around =
             QueueContext { paused_by: None, most, spent: None, rules, now: Timestamp(1000) };
         let got = waiting_for(&on_hold, &around);
-        assert!(got.ends_with("mtactl list --queue a.example/v --release"), "{got}");
+        assert!(got.ends_with("--release: mtactl list --queue a.example/v"), "{got}");
         let spent = Some("for max-msg-rate");
         let around = QueueContext { paused_by: None, most, spent, rules, now: Timestamp(1000) };
         for (row, expected) in [
@@ -269,7 +272,7 @@ mod tests {
 
     #[test]
     fn only_possible_causes_of_a_hold_are_named() {
-        let held = "they are held: mtactl list --queue q --release";
+        let held = "they are held; see why before you add --release: mtactl list --queue q";
         assert_eq!(hold_causes("q", &PauseRules::default()), held);
         let held_tenants = Arc::new(["acme".to_owned()].into());
         let tenant = "they belong to a paused or suspended tenant (acme), see mtactl tenant list";

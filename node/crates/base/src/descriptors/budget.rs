@@ -40,11 +40,13 @@ pub enum Consumer {
     Joining,
     /// `mtactl`, on the Unix socket or on the cluster listener.
     Admin,
+    /// A connection to a content filter.
+    Filter,
 }
 
 impl Consumer {
     /// Every consumer, in the order of declaration.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Inbound,
         Self::Outbound,
         Self::Pipe,
@@ -57,6 +59,7 @@ impl Consumer {
         Self::Handshake,
         Self::Joining,
         Self::Admin,
+        Self::Filter,
     ];
 
     /// The value of the label `consumer` in metrics.
@@ -75,6 +78,7 @@ impl Consumer {
             Self::Handshake => "cluster-handshake",
             Self::Joining => "cluster-join",
             Self::Admin => "admin",
+            Self::Filter => "content-filter",
         }
     }
 
@@ -92,7 +96,7 @@ impl Consumer {
     const fn guarantee(self) -> (u32, u32) {
         match self {
             Self::Inbound | Self::Outbound => (2, 64),
-            Self::Dns | Self::Tunnel | Self::Handshake => (1, 8),
+            Self::Dns | Self::Tunnel | Self::Handshake | Self::Filter => (1, 8),
             // One more lease than usual is needed, because the node connects to its own Unix socket
             // while it is the accounting collector.
             Self::Admin => (3, 8),

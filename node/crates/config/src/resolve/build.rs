@@ -4,6 +4,7 @@ mod acct_file;
 mod address_file;
 mod api;
 mod cold_vmta;
+mod content_filter;
 mod dns;
 mod domain;
 mod domain_keys;
@@ -110,6 +111,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         source_groups: source::source_groups(root),
         reply_patterns: reply_patterns(root, diagnostics),
         rewrite_lists: rewriting::rewrite_lists(root, &macros, diagnostics),
+        content_filters: content_filter::content_filters(root, diagnostics),
         pattern_lists: pattern_list::pattern_lists(root, diagnostics),
         precached: dns::precached(root, diagnostics),
         rollups: rollups::rollups(root, &macros, diagnostics),

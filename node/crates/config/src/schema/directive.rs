@@ -91,6 +91,7 @@ pub enum Scope {
     Dns,
     TransmissionsApi,
     TransmissionsApiListener,
+    ContentFilter,
     Proxy,
     Vault,
     Signals,
@@ -336,7 +337,7 @@ impl Arg {
 
 impl Scope {
     /// All sections, in the order of the manual.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 29] = [
         Self::Global,
         Self::SmtpListener,
         Self::Source,
@@ -360,6 +361,7 @@ impl Scope {
         Self::Dns,
         Self::TransmissionsApi,
         Self::TransmissionsApiListener,
+        Self::ContentFilter,
         Self::Proxy,
         Self::Vault,
         Self::Signals,
@@ -393,6 +395,7 @@ impl Scope {
             | Self::SmtpPatternList
             | Self::RewriteList
             | Self::DomainKeyList
+            | Self::ContentFilter
             | Self::Proxy => TagArgument::Required("NAME"),
             Self::AddressList | Self::SignalsFilter => TagArgument::Optional("NAME"),
             Self::Global
@@ -458,6 +461,7 @@ impl Scope {
             | Self::MxRollupList
             | Self::Dns
             | Self::TransmissionsApi
+            | Self::ContentFilter
             | Self::Proxy
             | Self::Vault
             | Self::Signals
@@ -493,6 +497,7 @@ impl Scope {
             Self::Dns => "dns",
             Self::TransmissionsApi => "transmissions-api",
             Self::TransmissionsApiListener => "transmissions-api-listener",
+            Self::ContentFilter => "content-filter",
             Self::Proxy => "proxy",
             Self::Vault => "vault",
             Self::Signals => "signals",

@@ -9,6 +9,7 @@
 
 mod acct_file;
 mod api;
+mod content_filter;
 mod convoy;
 mod domain_dkim;
 mod domain_limits;
@@ -60,6 +61,7 @@ pub const TABLES: &[&[Directive]] = &[
     source_message::TABLE,
     source_checks::TABLE,
     tenants::TABLE,
+    content_filter::TABLE,
     users::USER_LINES,
     users::GROUP_LINES,
     secrets::TABLE,

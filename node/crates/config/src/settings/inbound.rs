@@ -125,6 +125,8 @@ pub struct SourceSettings {
     pub jobid_prefix: Option<String>,
     /// `default-tenant`, in lower case like the names of all tenants.
     pub default_tenant: Option<String>,
+    /// The names of `<content-filter>` sections, in the order in which they run.
+    pub content_filters: Vec<String>,
     pub process_x_envid: bool,
     pub process_x_schedule: bool,
     pub retain_x_schedule: bool,

@@ -35,6 +35,7 @@ const REFERENCES: &[(Scope, &str, Target)] = &[
     (Scope::VirtualMta, "rewrite-list", Target::Section(Scope::RewriteList)),
     (Scope::VirtualMtaPool, "rewrite-list", Target::Section(Scope::RewriteList)),
     (Scope::Source, "suppression-lists", Target::Section(Scope::AddressList)),
+    (Scope::Source, "content-filters", Target::Section(Scope::ContentFilter)),
     (Scope::Domain, "smtp-pattern-list", Target::Section(Scope::SmtpPatternList)),
     (Scope::Global, "use-proxy", Target::Section(Scope::Proxy)),
     (Scope::VirtualMta, "use-proxy", Target::Section(Scope::Proxy)),

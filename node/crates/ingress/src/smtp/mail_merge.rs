@@ -4,6 +4,8 @@
 //! before the first is stored. If storing fails later or the reply is lost, the client retries the
 //! merge. The messages then get the same ids, which lets the queue skip those that it already has.
 
+mod scan;
+
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::pin;
 use std::time::Duration;
@@ -23,10 +25,12 @@ use futures_util::future::join_all;
 use tokio::sync::Mutex;
 use tracing::warn;
 
+use self::scan::ScanResults;
 use crate::admission::{ByteLease, merge_budget};
 use crate::context::{
     IdSource, IngressContext, Submitted, Unconfirmed, commit_timeout_reply, refusal,
 };
+use crate::filter::{Chain, Scanned};
 use crate::policy::sender_checks::CheckResults;
 use crate::submission::dedup::{CommitState, DedupEntry, Fingerprint, MergeHasher};
 use crate::submission::sharing::merged_body;
@@ -70,7 +74,7 @@ impl IngressContext {
             if let Err(reply) = merge.admit(&mut plan, &Progress::default()).await {
                 return Submitted::Refused(reply);
             }
-            let stored = merge.store(&plan, &mut Progress::default()).await;
+            let stored = merge.scan_and_store(&mut plan).await;
             let stored = stored.map(|()| Submitted::Stored { id: first, unconfirmed: None });
             return stored.unwrap_or_else(Submitted::Refused);
         }
@@ -87,7 +91,7 @@ impl IngressContext {
         // Record the id before storing anything. A client that retries on any node then gets the
         // same message ids, so that only the missing messages are stored.
         self.record_submission(fingerprint, DedupEntry { id, fate: CommitState::Stored });
-        if let Err(reply) = merge.store(&plan, &mut Progress::default()).await {
+        if let Err(reply) = merge.scan_and_store(&mut plan).await {
             return Submitted::Refused(reply);
         }
         // The deduplication entry no longer exists if the client has meanwhile retried on another
@@ -121,11 +125,13 @@ impl IngressContext {
         let passage = ConnectionInfo { channel, client: here, local: here, owner, request };
         let (shared, findings) = (self, None);
         let merge = Merge { shared, config, passage, batch, text, findings, terms, first, at };
-        let mut plan = merge.check().await.map_err(|reply| match reply.is_transient() {
+        let by_class = |reply: Reply| match reply.is_transient() {
             true => BatchError::Failed(reply),
             false => BatchError::Refused(reply),
-        })?;
+        };
+        let mut plan = merge.check().await.map_err(by_class)?;
         merge.admit(&mut plan, progress).await.map_err(BatchError::Failed)?;
+        merge.scan(&mut plan, progress).await.map_err(by_class)?;
         merge.store(&plan, progress).await.map_err(BatchError::Failed)
     }
 }
@@ -171,6 +177,9 @@ struct MergePlan {
     copies: Vec<usize>,
     /// The room for all messages within their tenant's limits.
     reservation: Reservation,
+    /// The content filters, until they have run, and then their results.
+    chain: Option<Chain>,
+    scanned: Option<ScanResults>,
 }
 
 /// The template that the messages of a merge share in the store, and the lease for its text.
@@ -224,7 +233,14 @@ impl Merge<'_> {
         }
         let copied: Vec<u64> = plan.copies.iter().map(|copy| plan.sizes[*copy]).collect();
         plan.sizes.extend(copied);
+        let tenant = self.passage.request.tenant.as_deref();
+        plan.chain = Chain::of(self.config, &self.shared.tenants, tenant, &self.batch.settings)?;
         Ok(plan)
+    }
+
+    async fn scan_and_store(&self, plan: &mut MergePlan) -> Result<(), Reply> {
+        self.scan(plan, &Progress::default()).await?;
+        self.store(plan, &mut Progress::default()).await
     }
 
     /// Reserves room for all messages that are not stored yet, so that no limit of their tenant
@@ -346,12 +362,12 @@ impl Merge<'_> {
     }
 
     /// Builds a message, and lists the pieces of it that come from the template.
-    fn expand(
+    async fn build(
         &self,
         number: usize,
         plan: &MergePlan,
         template: Option<&SharedTemplate<'_>>,
-    ) -> (Incoming, Vec<CopiedText>) {
+    ) -> Result<(Incoming, Vec<CopiedText>), Reply> {
         let copy = number.checked_sub(self.batch.recipients.len());
         let recipient = copy.map_or(number, |copy| plan.copies[copy]);
         let (personal, size_bytes) = (&self.batch.recipients[recipient], plan.sizes[number]);
@@ -360,7 +376,10 @@ impl Merge<'_> {
             None => (self.batch.message(personal, &self.terms, size_bytes), Vec::new()),
         };
         incoming.choices.is_copy = copy.is_some();
-        (incoming, copied)
+        if let Some(personaliser) = &self.passage.request.personaliser {
+            personaliser.personalise(recipient, &mut incoming).await?;
+        }
+        Ok((incoming, copied))
     }
 
     /// Stores one message and returns its index.
@@ -370,6 +389,11 @@ impl Merge<'_> {
         plan: &MergePlan,
         template: Option<&SharedTemplate<'_>>,
     ) -> Result<usize, Reply> {
+        let amendments = match plan.scanned.as_ref().map(|all| &all.messages[number]) {
+            Some(Scanned::AlreadyStored) => return Ok(number),
+            Some(Scanned::Passed(amendments)) => Some(amendments),
+            None => None,
+        };
         let shared = self.shared;
         let mut lease = shared.admission.lease();
         // Raise the limit by the size of the template, whose leases also count towards the total.
@@ -380,13 +404,8 @@ impl Merge<'_> {
         if !has_room || shared.inbox.pressure() != Pressure::Normal {
             return Err(refusal(&SubmitError::Busy));
         }
-        let (mut incoming, copied) = self.expand(number, plan, template);
-        if let Some(personaliser) = &self.passage.request.personaliser {
-            let copy = number.checked_sub(self.batch.recipients.len());
-            let recipient = copy.map_or(number, |copy| plan.copies[copy]);
-            personaliser.personalise(recipient, &mut incoming).await?;
-        }
-        let mut submission = self.reception(number).compose(incoming)?;
+        let (incoming, copied) = self.build(number, plan, template).await?;
+        let mut submission = self.reception(number).compose_amended(incoming, amendments)?;
         let merge =
             template.and_then(|one| merged_body(one.scanned.text(), copied, &submission.body));
         // The segments count as message bytes. A message can be stored without them.

@@ -34,6 +34,7 @@ pub(crate) enum Reason {
     SenderDomain,
     Vmta,
     NoVmta,
+    NoFilter,
     MessageRate,
     RecipientRate,
     QueuedRecipients,
@@ -41,13 +42,14 @@ pub(crate) enum Reason {
 }
 
 /// The metric label of each reason, in the order of their declaration.
-const LABELS: [&str; 10] = [
+const LABELS: [&str; 11] = [
     "unknown-tenant",
     "unknown-user",
     "suspended",
     "sender-domain",
     "vmta",
     "no-vmta",
+    "no-filter",
     "message-rate",
     "recipient-rate",
     "queued-recipients",
@@ -110,7 +112,7 @@ impl Refusals {
     pub(crate) fn reply(&self, Refusal { reason, text }: Refusal) -> Reply {
         self.counts[reason as usize].fetch_add(1, Ordering::Relaxed);
         let (code, subject, detail) = match reason {
-            Reason::UnknownTenant | Reason::NoVmta => (451, 3, 5),
+            Reason::UnknownTenant | Reason::NoVmta | Reason::NoFilter => (451, 3, 5),
             Reason::UnknownUser => (451, 7, 0),
             Reason::SenderDomain | Reason::Vmta => (550, 7, 1),
             Reason::Suspended
@@ -121,7 +123,9 @@ impl Refusals {
         };
         if self.is_log_due(reason) {
             match reason {
-                Reason::UnknownTenant | Reason::NoVmta => warn!("mail is refused: {text}"),
+                Reason::UnknownTenant | Reason::NoVmta | Reason::NoFilter => {
+                    warn!("mail is refused: {text}")
+                }
                 _ => info!("mail is refused: {}", text.replace(char::is_control, "?")),
             }
         }

@@ -66,6 +66,11 @@ struct TenantSettings {
     #[serde(default)]
     #[schema(max_items = 1000)]
     vmtas: Vec<String>,
+    /// The `<content-filter>` sections that scan the tenant's mail, in this order, after those of
+    /// its source.
+    #[serde(default)]
+    #[schema(max_items = 16)]
+    content_filters: Vec<String>,
     /// Limits on submitted messages. All of them apply.
     #[serde(default, deserialize_with = "objects")]
     max_message_rates: Vec<Rate>,
@@ -309,6 +314,7 @@ impl TenantSettings {
             suspension_note: None,
             sender_domains: self.sender_domains,
             vmtas: self.vmtas,
+            content_filters: self.content_filters,
             max_message_rates: each(self.max_message_rates),
             max_recipient_rates: each(self.max_recipient_rates),
             max_queued_recipients: self.max_queued_recipients,
@@ -327,6 +333,7 @@ impl From<proto::Tenant> for Tenant {
         let settings = TenantSettings {
             sender_domains: tenant.sender_domains,
             vmtas: tenant.vmtas,
+            content_filters: tenant.content_filters,
             max_message_rates: each(tenant.max_message_rates),
             max_recipient_rates: each(tenant.max_recipient_rates),
             max_queued_recipients: tenant.max_queued_recipients,

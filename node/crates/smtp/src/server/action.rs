@@ -74,7 +74,7 @@ pub struct SenderClaim {
 }
 
 /// A message that has been received completely.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Incoming {
     /// The client's `HELO` or `EHLO`.
     pub greeting: Greeting,

@@ -320,6 +320,8 @@ impl Reconciling<'_> {
             let row = proto::RecipientRow {
                 due: Timestamp::now().0,
                 queue: recipient.queue.clone(),
+                // Only the due index knows of a release.
+                held: envelope.hold_reason.is_some() && !self.queued.contains_key(&(at, number)),
                 size_bytes: envelope.size_bytes,
                 job: envelope.job.clone(),
                 tenant: envelope.tenant.clone(),

@@ -10,6 +10,7 @@ const DEFAULT_WEIGHT: u32 = 10;
 const MAX_WEIGHT: u32 = 1000;
 /// The maximum number of sender domains, and of virtual MTAs.
 const MAX_LIST_ITEMS: usize = 1000;
+const MAX_FILTERS: usize = 16;
 const MAX_DOMAIN_BYTES: usize = 253;
 const MAX_LABEL_BYTES: usize = 63;
 const MAX_RATE_COUNT: u64 = 1_000_000_000;
@@ -30,6 +31,11 @@ pub(super) fn normalise(mut tenant: Tenant) -> Result<Tenant, Status> {
     // The order of the virtual MTAs matters, because the first one is the tenant's default.
     let mut seen = std::collections::BTreeSet::new();
     tenant.vmtas.retain(|name| seen.insert(name.clone()));
+    if tenant.content_filters.len() > MAX_FILTERS {
+        return Err(refused(format!("a tenant can have at most {MAX_FILTERS} content filters")));
+    }
+    seen.clear();
+    tenant.content_filters.retain(|name| seen.insert(name.clone()));
     sort_rates(&mut tenant.max_message_rates)?;
     sort_rates(&mut tenant.max_recipient_rates)?;
     tenant.weight = match tenant.weight {
@@ -51,6 +57,22 @@ pub(super) fn check_vmtas(
     match names.iter().find(|name| !exists(name) && !kept.contains(name)) {
         Some(name) => Err(Status::failed_precondition(format!(
             "the configuration has no virtual MTA or pool {:?}",
+            shortened(name)
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Like [`check_vmtas`], for content filters.
+pub(super) fn check_filters(
+    config: &Config,
+    names: &[String],
+    kept: &[String],
+) -> Result<(), Status> {
+    let is_unknown = |name: &&String| !config.content_filters.contains_key(*name);
+    match names.iter().filter(is_unknown).find(|name| !kept.contains(name)) {
+        Some(name) => Err(Status::failed_precondition(format!(
+            "the configuration has no content filter {:?}",
             shortened(name)
         ))),
         None => Ok(()),

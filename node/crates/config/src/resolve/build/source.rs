@@ -46,6 +46,7 @@ pub(crate) fn source_settings(name: String, view: &View<'_>) -> SourceSettings {
         jobid_header: view.text("jobid-header"),
         jobid_prefix: view.text("jobid-prefix"),
         default_tenant: view.text("default-tenant").map(|name| name.to_ascii_lowercase()),
+        content_filters: view.list("content-filters"),
         process_x_envid: view.flag("process-x-envid"),
         process_x_schedule: view.flag("process-x-schedule"),
         retain_x_schedule: view.flag("retain-x-schedule"),

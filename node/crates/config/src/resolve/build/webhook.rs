@@ -1,12 +1,13 @@
 //! Builds the webhook settings of an `<acct-file>` from its `http-webhook-…` directives.
 
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use data_encoding::BASE64_NOPAD;
 
 use super::domain::client_tls;
-use super::{Diagnostic, Diagnostics, Scope, View};
+use super::{Diagnostic, Diagnostics, Scope, Setting, View};
 use crate::settings::{AcctTarget, CertificateFile, ClientTls, Endpoint, Webhook, WebhookSecret};
 
 const PREFIX: &str = "http-webhook-";
@@ -53,17 +54,18 @@ pub(super) fn webhook(
     let endpoint = Endpoint {
         url,
         extra_headers: own.path("http-webhook-extra-headers"),
-        tls: tls(own),
+        tls: tls(own.path("http-webhook-certificate"), own.path("http-webhook-ca-file")),
         gzip: own.text("http-webhook-transfer-encoding").is_some(),
         connect_timeout: own.time("http-webhook-connect-timeout"),
         io_timeout: own.time("http-webhook-io-timeout"),
     };
     let log_verbose = own.flag("http-webhook-log-verbose");
-    Some(Webhook { endpoint, max_interval, log_verbose, secrets: secrets(own, diagnostics) })
+    let secrets = secrets(own.all("http-webhook-secret"), diagnostics);
+    Some(Webhook { endpoint, max_interval, log_verbose, secrets })
 }
 
-fn secrets(own: &View<'_>, diagnostics: &mut Diagnostics) -> Vec<WebhookSecret> {
-    let settings = own.all("http-webhook-secret");
+/// The keys with which requests are signed.
+pub(super) fn secrets(settings: &[Setting], diagnostics: &mut Diagnostics) -> Vec<WebhookSecret> {
     if let Some(excess) = settings.get(SECRETS_MAX) {
         diagnostics.error(excess.at(0), "a webhook can have at most two secrets");
     }
@@ -83,11 +85,11 @@ fn decode_secret(text: &str) -> Option<WebhookSecret> {
 }
 
 /// The webhook's TLS settings. Versions and ciphers are the defaults of `<domain>`.
-fn tls(own: &View<'_>) -> ClientTls {
+pub(super) fn tls(certificate: Option<PathBuf>, ca_file: Option<PathBuf>) -> ClientTls {
     let file = |path| CertificateFile { path, password: None };
     ClientTls {
-        certificate: own.path("http-webhook-certificate").map(file),
-        ca_file: own.path("http-webhook-ca-file"),
+        certificate: certificate.map(file),
+        ca_file,
         ..client_tls(&View::new(Scope::Domain, Vec::new()))
     }
 }

@@ -1,7 +1,7 @@
 //! Directives that keep secrets out of the configuration: a password hash, and the `-file` and
 //! `-env` forms of each directive whose value is a secret.
 
-use super::shorthand::{ACCT_FILE, API, DOMAIN, FILE, GLOBAL, USER};
+use super::shorthand::{ACCT_FILE, API, CONTENT_FILTER, DOMAIN, FILE, GLOBAL, USER};
 use crate::schema::directive::{Arg, Directive, Kind};
 
 const VARIABLE: &[Arg] = &[Arg::required("VARIABLE", Kind::Word)];
@@ -71,6 +71,10 @@ pub(crate) const INDIRECT: &[Directive] = &[
     from_env!("http-webhook-url", ACCT_FILE),
     from_file!("http-webhook-secret", ACCT_FILE).repeated(),
     from_env!("http-webhook-secret", ACCT_FILE).repeated(),
+    from_file!("hook-url", CONTENT_FILTER),
+    from_env!("hook-url", CONTENT_FILTER),
+    from_file!("hook-secret", CONTENT_FILTER).repeated(),
+    from_env!("hook-secret", CONTENT_FILTER).repeated(),
     from_file!("privacy-policy", ACCT_FILE),
     from_env!("privacy-policy", ACCT_FILE),
     from_file!("api-key", API).repeated(),

@@ -191,6 +191,15 @@ pub const SECTIONS: &[Section] = &[
         example: "<transmissions-api-listener 10.0.0.1:8443>",
     },
     Section {
+        scope: Scope::ContentFilter,
+        support: Support::Active,
+        since: "convoy 0.2",
+        doc: "A milter or an HTTP hook that scans each message before it is stored. A source \
+             selects filters with content-filters, and a tenant with the option --content-filters \
+             of mtactl tenant.",
+        example: "<content-filter rspamd>",
+    },
+    Section {
         scope: Scope::Proxy,
         support: Support::Active,
         since: "5.0r5",

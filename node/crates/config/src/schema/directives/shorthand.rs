@@ -25,6 +25,7 @@ pub(super) const ROLLUP_LIST: &[Scope] = &[Scope::MxRollupList];
 pub(super) const DNS: &[Scope] = &[Scope::Dns];
 pub(super) const API: &[Scope] = &[Scope::TransmissionsApi];
 pub(super) const API_LISTENER: &[Scope] = &[Scope::TransmissionsApiListener];
+pub(super) const CONTENT_FILTER: &[Scope] = &[Scope::ContentFilter];
 pub(super) const PROXY: &[Scope] = &[Scope::Proxy];
 pub(super) const VAULT: &[Scope] = &[Scope::Vault];
 pub(super) const SIGNALS: &[Scope] = &[Scope::Signals];

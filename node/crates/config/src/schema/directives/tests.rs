@@ -304,6 +304,9 @@ const PREAMBLE: &str = "
     </smtp-pattern-list>
     <rewrite-list brand>
     </rewrite-list>
+    <content-filter viruses>
+        milter 127.0.0.1:7357
+    </content-filter>
     <proxy egress-1>
         server 10.0.0.1:5000
         client 192.0.2.7 news.example.com
@@ -324,6 +327,10 @@ fn configuration(scope: Scope, line: &str) -> String {
         Scope::Global => return format!("{PREAMBLE}\n{line}\n"),
         // A user needs a password.
         Scope::SmtpUser if !line.starts_with("password") => format!("password s3cret\n{line}"),
+        // A content filter needs a server.
+        Scope::ContentFilter if !line.starts_with("milter") => {
+            format!("hook-url https://filter.example.com/\n{line}")
+        }
         // A pool needs a member.
         Scope::VirtualMtaPool => format!("virtual-mta other\n{line}"),
         _ => line.to_owned(),

@@ -97,7 +97,7 @@ impl ApplyContext<'_> {
                 attempts: 0,
                 first_attempt_at: None,
                 last: None,
-                held: false,
+                held: envelope.hold_reason.is_some(),
                 queue: recipient.queue,
                 size_bytes: envelope.size_bytes,
                 job: envelope.job.clone(),
@@ -109,14 +109,15 @@ impl ApplyContext<'_> {
             self.changes.insert(Table::Recipient, key, row.encode_to_vec());
             let queue = codec::read_queue_name(row.queue)?;
             let waits = Due { at: Timestamp(row.due), locator: at, recipient: number, lane };
-            for key in keys::due_keys(&queue, &waits) {
+            let waits = (!row.held).then_some(waits);
+            for key in waits.iter().flat_map(|waits| keys::due_keys(&queue, waits)) {
                 self.changes.insert(Table::Due, key, Vec::new());
             }
             self.effects.push(Effect::Opened {
                 queue,
                 job: row.job,
                 bytes: row.size_bytes,
-                due: Some(waits),
+                due: waits,
             });
         }
         self.counters.accepted_recipients += u64::from(count);

@@ -1,0 +1,236 @@
+//! The client side of the milter protocol, versions 2 to 6, as a state machine without I/O.
+//!
+//! A session replays one complete SMTP transaction. Sendmail's `libmilter/mfdef.h` and `mfapi.h`
+//! define the protocol: a packet is a 32-bit length, a command byte and data.
+
+mod commands;
+pub(super) mod connection;
+
+use bytes::{Buf as _, BytesMut};
+
+use self::commands::{CHUNK_BYTES, Commands, HEADER_LEADING_SPACE, Sent};
+use super::header::{Field, HeaderEdit, checked_name};
+use super::{Changes, Failure, MAX_ANSWER_BYTES, Message, Verdict, printable};
+
+/// A milter selects the virtual MTA by adding this field, which is not stored.
+const VMTA_FIELD: &[u8] = b"x-virtual-mta";
+const REPLACE_BODY: u8 = b'b';
+const PROGRESS: u8 = b'p';
+
+/// What the caller must do after it has sent the output.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Next {
+    /// Call [`Session::poll`] again.
+    Poll,
+    /// Read from the milter, and pass the bytes to [`Session::receive`].
+    Read,
+    /// Close the connection.
+    Done(Verdict),
+}
+
+#[derive(Clone, Copy)]
+enum State {
+    Sending,
+    /// Waiting for the reply to this command.
+    Waiting(Sent),
+}
+
+/// One connection to a milter, for one message.
+pub struct Session<'a> {
+    commands: Commands<'a>,
+    state: State,
+    input: BytesMut,
+    /// The bytes of a replacement body that are still to come. They are not kept.
+    skipping: usize,
+    /// The size of the replies at the end of the message so far.
+    answer_bytes: usize,
+    changes: Changes,
+    hold_reason: Option<String>,
+}
+
+impl<'a> Session<'a> {
+    /// Starts a session on a new connection.
+    #[must_use]
+    pub fn new(message: Message<'a>) -> Self {
+        Self {
+            commands: Commands::new(message),
+            state: State::Sending,
+            input: BytesMut::new(),
+            skipping: 0,
+            answer_bytes: 0,
+            changes: Changes::default(),
+            hold_reason: None,
+        }
+    }
+
+    /// Takes bytes from the milter.
+    pub fn receive(&mut self, bytes: &[u8]) {
+        self.input.extend_from_slice(bytes);
+    }
+
+    /// Processes the input, and appends the bytes for the milter to `output`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the milter violates the protocol or a limit. The session is then over.
+    pub fn poll(&mut self, output: &mut Vec<u8>) -> Result<Next, Failure> {
+        while output.len() < CHUNK_BYTES {
+            let State::Waiting(sent) = self.state else {
+                self.state =
+                    self.commands.write_next(output).map_or(State::Sending, State::Waiting);
+                continue;
+            };
+            let Some((command, data)) = self.next_packet()? else { return Ok(Next::Read) };
+            if let Some(verdict) = self.on_reply(sent, command, &data)? {
+                commands::write_quit(output);
+                return Ok(Next::Done(verdict));
+            }
+        }
+        Ok(Next::Poll)
+    }
+
+    /// Takes the next complete packet from the input. A replacement body comes without its data.
+    fn next_packet(&mut self) -> Result<Option<(u8, BytesMut)>, Failure> {
+        let skipped = self.skipping.min(self.input.len());
+        self.input.advance(skipped);
+        self.skipping -= skipped;
+        let Some(&[a, b, c, d, command]) = self.input.first_chunk::<5>() else { return Ok(None) };
+        let length = u32::from_be_bytes([a, b, c, d]) as usize;
+        let data_bytes = length.checked_sub(1).ok_or_else(|| malformed(command))?;
+        if command == REPLACE_BODY {
+            self.input.advance(5);
+            self.skipping = data_bytes;
+            return Ok(Some((command, BytesMut::new())));
+        }
+        if length > MAX_ANSWER_BYTES - self.answer_bytes {
+            return Err(Failure::oversized());
+        }
+        if self.input.len() < 5 + data_bytes {
+            return Ok(None);
+        }
+        self.answer_bytes += data_bytes;
+        self.input.advance(5);
+        Ok(Some((command, self.input.split_to(data_bytes))))
+    }
+
+    fn on_reply(
+        &mut self,
+        sent: Sent,
+        command: u8,
+        data: &[u8],
+    ) -> Result<Option<Verdict>, Failure> {
+        match (sent, command) {
+            (_, PROGRESS) => return Ok(None),
+            (Sent::Options, b'O') => self.commands.negotiate(data)?,
+            (Sent::Options, _) => return Err(unexpected(command)),
+            (_, b'a') | (Sent::EndOfMessage, b'c') => return Ok(Some(self.accept())),
+            (_, b'd') => {
+                self.hold_reason = Some("the milter asked to discard the message".to_owned());
+                return Ok(Some(self.accept()));
+            }
+            (_, b'r') => return Ok(Some(Verdict::Reject(String::new()))),
+            (_, b't') => return Ok(Some(Verdict::Defer(String::new()))),
+            (_, b'y') => return smtp_reply(data).map(Some),
+            (_, b'4' | b'f') => {
+                return Err(Failure::Unavailable("the milter refused the connection".to_owned()));
+            }
+            (Sent::EndOfMessage, _) => return self.on_modification(command, data).map(|()| None),
+            (Sent::Step, b'c') => {}
+            (Sent::Step, b's') => self.commands.skip(),
+            (Sent::Step, _) => return Err(unexpected(command)),
+        }
+        self.state = State::Sending;
+        Ok(None)
+    }
+
+    fn accept(&mut self) -> Verdict {
+        let changes = std::mem::take(&mut self.changes);
+        match self.hold_reason.take() {
+            Some(reason) => Verdict::Hold(changes, reason),
+            None => Verdict::Accept(changes),
+        }
+    }
+
+    /// A change that Convoy does not make holds the message, which thus is neither lost nor sent
+    /// against the milter's decision.
+    fn on_modification(&mut self, command: u8, data: &[u8]) -> Result<(), Failure> {
+        let unsupported = match command {
+            b'h' | b'i' | b'm' => return self.on_header(command, data),
+            b'q' => {
+                self.hold_reason = Some(printable(&text_of(data)));
+                return Ok(());
+            }
+            REPLACE_BODY => "replace the body",
+            b'+' | b'2' => "add a recipient",
+            b'-' => "remove a recipient",
+            b'e' => "change the sender",
+            _ => return Err(unexpected(command)),
+        };
+        let reason = || format!("the milter asked to {unsupported}, which is not supported");
+        self.hold_reason.get_or_insert_with(reason);
+        Ok(())
+    }
+
+    fn on_header(&mut self, command: u8, mut data: &[u8]) -> Result<(), Failure> {
+        let index = match command {
+            b'h' => usize::MAX,
+            _ => data.try_get_u32().map_err(|_| malformed(command))? as usize,
+        };
+        let mut strings = data.split(|byte| *byte == 0);
+        let (Some(name), Some(value), Some([]), None) =
+            (strings.next(), strings.next(), strings.next(), strings.next())
+        else {
+            return Err(malformed(command));
+        };
+        if name.eq_ignore_ascii_case(VMTA_FIELD) && !value.is_empty() {
+            self.changes.vmta = Some(text_of(value).trim().to_owned());
+            return Ok(());
+        }
+        let space: &[u8] = if self.commands.has(HEADER_LEADING_SPACE) { b"" } else { b" " };
+        let field = || Field::new(name, &[space, value].concat());
+        // Only the position of a changed field counts from 1.
+        let nth = index.saturating_sub(1);
+        self.changes.edit(match command {
+            b'm' if value.is_empty() => HeaderEdit::Remove(nth, checked_name(name)?),
+            b'm' => HeaderEdit::Replace(nth, field()?),
+            _ => HeaderEdit::Insert(index, field()?),
+        })
+    }
+}
+
+/// Reads a reply such as `554 5.7.1 text`, which may have several lines. Only the class of its code
+/// is kept, because some codes have a meaning of their own for Convoy's clients.
+fn smtp_reply(data: &[u8]) -> Result<Verdict, Failure> {
+    let is_status = |word: &&str| {
+        word.split('.').count() == 3 && word.bytes().all(|b| b.is_ascii_digit() || b == b'.')
+    };
+    // libmilter has filters write a percent sign twice.
+    let reply = text_of(data).replace("%%", "%");
+    let mut words = Vec::new();
+    for line in reply.lines() {
+        let mut line = line.get(4..).unwrap_or_default().split_whitespace().peekable();
+        line.next_if(is_status);
+        words.extend(line);
+    }
+    let reason = printable(&words.join(" "));
+    match data {
+        [b'4', b'0'..=b'9', b'0'..=b'9', ..] => Ok(Verdict::Defer(reason)),
+        [b'5', b'0'..=b'9', b'0'..=b'9', ..] => Ok(Verdict::Reject(reason)),
+        _ => Err(malformed(b'y')),
+    }
+}
+
+fn text_of(data: &[u8]) -> String {
+    String::from_utf8_lossy(data.strip_suffix(b"\0").unwrap_or(data)).into_owned()
+}
+
+fn malformed(command: u8) -> Failure {
+    Failure::Invalid(format!("malformed packet '{}'", command.escape_ascii()))
+}
+
+fn unexpected(command: u8) -> Failure {
+    Failure::Invalid(format!("unexpected packet '{}'", command.escape_ascii()))
+}
+
+#[cfg(test)]
+mod tests;

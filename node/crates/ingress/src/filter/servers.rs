@@ -1,0 +1,96 @@
+//! The node's connections to each filter, within its limits, and the counters of its verdicts.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use convoy_base::descriptors::{self, Consumer};
+use convoy_config::model::content_filter::{ContentFilter, FilterServer};
+use convoy_config::settings::Config;
+use convoy_dns::Resolve;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::hook::{self, HookClient};
+use super::{Failure, Message, Verdict, milter};
+
+/// The metric label of each result of a scan.
+const LABELS: [&str; 7] = ["accept", "hold", "defer", "reject", "unavailable", "invalid", "busy"];
+
+/// Reaches the servers of all content filters.
+pub(crate) struct FilterServers {
+    resolver: Arc<dyn Resolve>,
+    hooks: Option<Arc<dyn HookClient>>,
+    /// By filter name: `max-connections`, and as many permits.
+    connections: Mutex<HashMap<String, (u32, Arc<Semaphore>)>>,
+    counts: Mutex<HashMap<String, [u64; LABELS.len()]>>,
+}
+
+impl FilterServers {
+    pub(crate) fn new(resolver: Arc<dyn Resolve>, hooks: Option<Arc<dyn HookClient>>) -> Self {
+        Self { resolver, hooks, connections: Mutex::default(), counts: Mutex::default() }
+    }
+
+    /// Asks one filter about one message.
+    pub(super) async fn ask(
+        &self,
+        filter: &ContentFilter,
+        message: Message<'_>,
+    ) -> Result<Verdict, Failure> {
+        let permits = self.permits(filter);
+        // The semaphore is never closed.
+        let waiting =
+            async { (permits.acquire().await, descriptors::lease(Consumer::Filter).await) };
+        let _connection = timeout(filter.timeout, waiting).await.map_err(|_| Failure::Busy)?;
+        let asking = async {
+            match &filter.server {
+                FilterServer::Milter(address) => {
+                    milter::connection::scan(address, &*self.resolver, message).await
+                }
+                FilterServer::Hook(to) => {
+                    let missing = || Failure::Unavailable("there is no HTTP client".to_owned());
+                    let client = self.hooks.as_ref().ok_or_else(missing)?;
+                    let response = client.post(to, message.envelope.id, hook::request(&message));
+                    hook::verdict(&response.await.map_err(Failure::Unavailable)?)
+                }
+            }
+        };
+        timeout(filter.timeout, asking).await.unwrap_or(Err(Failure::TimedOut))
+    }
+
+    /// After a reload has changed the limit, scans in flight do not count against the new one.
+    fn permits(&self, filter: &ContentFilter) -> Arc<Semaphore> {
+        let (max, mut all) = (filter.max_connections, self.connections.lock());
+        if let Some((_, permits)) = all.get(&filter.name).filter(|(known, _)| *known == max) {
+            return Arc::clone(permits);
+        }
+        let permits = Arc::new(Semaphore::new(max as usize));
+        all.insert(filter.name.clone(), (max, Arc::clone(&permits)));
+        permits
+    }
+
+    pub(super) fn count(&self, filter: &ContentFilter, result: Result<&Verdict, &Failure>) {
+        let label = match result {
+            Ok(Verdict::Accept(_)) => 0,
+            Ok(Verdict::Hold(..)) => 1,
+            Ok(Verdict::Defer(_)) => 2,
+            Ok(Verdict::Reject(_)) => 3,
+            Err(Failure::Unavailable(_) | Failure::TimedOut) => 4,
+            Err(Failure::Invalid(_)) => 5,
+            Err(Failure::Busy) => 6,
+        };
+        self.counts.lock().entry(filter.name.clone()).or_default()[label] += 1;
+    }
+
+    /// For each configured filter and each result, the number of messages since startup.
+    pub(crate) fn counts(&self, config: &Config) -> Vec<(String, &'static str, u64)> {
+        let mut names: Vec<&String> = config.content_filters.keys().collect();
+        names.sort_unstable();
+        let counts = self.counts.lock();
+        let rows = names.into_iter().flat_map(|name| {
+            let own = counts.get(name).copied().unwrap_or_default();
+            LABELS.into_iter().zip(own).map(|(label, count)| (name.clone(), label, count))
+        });
+        rows.collect()
+    }
+}

@@ -1,0 +1,81 @@
+//! Has the content filters scan every message of a merge before the first is stored.
+
+use std::collections::HashSet;
+
+use convoy_smtp::reply::Reply;
+use convoy_state::model::SubmitError;
+use futures_util::{StreamExt as _, stream};
+
+use super::{Merge, MergePlan, Progress};
+use crate::admission::{ByteLease, merge_budget};
+use crate::context::refusal;
+use crate::filter::{Chain, Scanned};
+
+/// Maximum number of messages of one merge that are scanned at a time, so that other clients' mail
+/// does not wait for the filters behind a whole merge.
+const MAX_SCANS: usize = 16;
+
+/// The results for all messages of a merge, and the lease for their memory.
+pub(super) struct ScanResults {
+    pub(super) messages: Vec<Scanned>,
+    _lease: ByteLease,
+}
+
+impl Merge<'_> {
+    /// Adds the filters' results to the plan. Fails as soon as one message is refused.
+    pub(super) async fn scan(
+        &self,
+        plan: &mut MergePlan,
+        progress: &Progress,
+    ) -> Result<(), Reply> {
+        if let Some(chain) = plan.chain.take() {
+            plan.scanned = Some(Box::pin(self.scan_all(&chain, plan, progress)).await?);
+        }
+        Ok(())
+    }
+
+    async fn scan_all(
+        &self,
+        chain: &Chain,
+        plan: &MergePlan,
+        progress: &Progress,
+    ) -> Result<ScanResults, Reply> {
+        let largest = plan.sizes.iter().copied().max().unwrap_or_default().max(1);
+        let fitting = merge_budget::max_group_bytes(self.memory_limit()) / largest;
+        let at_a_time = MAX_SCANS.min(chain.max_connections()).min(fitting as usize).max(1);
+        let stored: &HashSet<usize> = &progress.others.iter().copied().collect();
+        let scan = |number: usize| async move {
+            if number < progress.from || stored.contains(&number) {
+                return Ok(Scanned::AlreadyStored);
+            }
+            self.scan_one(chain, number, plan).await
+        };
+        let mut scans = stream::iter(0..plan.sizes.len()).map(scan).buffered(at_a_time);
+        let (mut messages, mut lease) = (Vec::new(), self.shared.admission.lease());
+        while let Some(scanned) = scans.next().await {
+            let scanned = scanned?;
+            let max = self.memory_limit().saturating_add(self.text.held_bytes());
+            if !lease.resize(lease.held_bytes() + scanned.size_bytes(), max) {
+                return Err(refusal(&SubmitError::Busy));
+            }
+            messages.push(scanned);
+        }
+        Ok(ScanResults { messages, _lease: lease })
+    }
+
+    async fn scan_one(
+        &self,
+        chain: &Chain,
+        number: usize,
+        plan: &MergePlan,
+    ) -> Result<Scanned, Reply> {
+        let mut lease = self.shared.admission.lease();
+        let max = self.memory_limit().saturating_add(self.text.held_bytes());
+        if !lease.resize(plan.sizes[number], max) {
+            return Err(refusal(&SubmitError::Busy));
+        }
+        let (incoming, _) = self.build(number, plan, None).await?;
+        let draft = self.reception(number).draft(incoming)?;
+        chain.scan(self.shared, self.config, &draft).await
+    }
+}
