@@ -18,6 +18,7 @@ pub mod outcome;
 pub mod priority;
 pub mod received;
 pub mod record;
+pub mod reply_urls;
 pub mod report;
 pub mod schedule;
 pub mod status;

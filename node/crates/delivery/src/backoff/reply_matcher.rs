@@ -12,12 +12,13 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::model::smtp_patterns::{QueueAction, ReplyPatterns};
 use convoy_config::{Config, DomainSettings};
+use convoy_message::reply_urls;
 use convoy_smtp::client::{Phase, RemoteReply};
 
 use super::{BackoffState, ModeTrigger};
 use crate::route::plan;
 
-/// Maximum number of characters of a reply that are quoted in a reason.
+/// Maximum number of characters of a reply that are quoted in a reason, apart from its URLs.
 const QUOTED_MAX: usize = 200;
 /// If two source addresses of a queue are disabled within this time, the queue is deferred before
 /// it tries a further address.
@@ -55,7 +56,7 @@ impl ReplyMatcher {
         let reply = answer.to_string();
         let Some(rule) = self.patterns.find(&reply) else { return };
         let (list, mta, modes) = (self.patterns.name(), &self.mta, &self.backoff);
-        let quoted: String = reply.chars().take(QUOTED_MAX).collect();
+        let quoted = reply_urls::shorten(&reply, QUOTED_MAX);
         let reason = format!(
             "\"{quoted}\" from {mta} matches /{}/ of smtp-pattern-list {list}",
             rule.pattern

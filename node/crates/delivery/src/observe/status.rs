@@ -13,7 +13,7 @@ use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::settings::RecordedEvents;
 use convoy_message::attempt_stats::{LabelledAttempts, RECENT_WINDOW};
-use convoy_message::{Attempts, Class, Outcomes};
+use convoy_message::{Attempts, Class, Outcomes, reply_urls};
 use convoy_state::activity::{Activity, Event, EventKind};
 use convoy_state::excerpt::Excerpt;
 use convoy_state::model::AttemptReport;
@@ -36,7 +36,7 @@ const QUEUES_MAX: usize = 10_000;
 /// A failure is not added as an event if the previous event contains the same text and occurred
 /// within this time.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
-/// Maximum length of an event's text, in characters.
+/// Maximum length of an event's text, in characters, apart from its URLs.
 const TEXT_MAX: usize = 500;
 /// What separates the failure from the host in the event for a failed connection.
 pub(crate) const WHILE_CONNECTING: &str = " while connecting to ";
@@ -266,7 +266,7 @@ impl StatusTable {
         text: &str,
         retry_at: Option<Timestamp>,
     ) {
-        let text: String = text.chars().take(TEXT_MAX).collect();
+        let text = reply_urls::shorten(text, TEXT_MAX);
         let recorded = self.recorded(queue);
         self.change(queue, |activity| {
             activity.retry_at = retry_at.or(activity.retry_at);
@@ -280,7 +280,7 @@ impl StatusTable {
     }
 
     pub(crate) fn event(&self, queue: &QueueName, kind: EventKind, at: Timestamp, text: &str) {
-        let text = text.chars().take(TEXT_MAX).collect();
+        let text = reply_urls::shorten(text, TEXT_MAX);
         let recorded = self.recorded(queue);
         self.change(queue, |activity| push(activity, Event { kind, at, text }, recorded));
     }

@@ -4,6 +4,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use convoy_message::reply_urls;
+
 use crate::reply::Enhanced;
 
 /// How many bytes of one reply line are kept. RFC 5321 4.5.3.1.5 allows 512, but some real servers
@@ -15,7 +17,7 @@ const KEPT_BYTES: usize = 8192;
 /// Maximum bytes of one reply as it is received, including the stray lines before it.
 const MAX_BYTES: usize = 256 << 10;
 /// Maximum characters in the display form of a [`RemoteReply`], which is stored in the queue and in
-/// accounting rows.
+/// accounting rows. The URLs in the rest of the reply are appended.
 const MAX_TEXT_CHARS: usize = 1000;
 
 /// A complete reply from a remote server.
@@ -75,9 +77,9 @@ impl fmt::Display for RemoteReply {
                 text.push_str(line);
             }
         }
-        match text.char_indices().nth(MAX_TEXT_CHARS) {
-            Some((cut, _)) => f.write_str(&text[..cut]),
-            None => f.write_str(&text),
+        match text.len() > MAX_TEXT_CHARS {
+            true => f.write_str(&reply_urls::shorten(&text, MAX_TEXT_CHARS)),
+            false => f.write_str(&text),
         }
     }
 }
