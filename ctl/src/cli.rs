@@ -24,7 +24,7 @@ pub(crate) use self::recipients::{Delete, Filter, List, Reroute};
 pub(crate) use self::show::{
     Disabled, Domains, Limits, Mode, Queues, Rates, RatesBy, Show, Sort, Sorted, Warmup,
 };
-pub(crate) use self::source::{Disable, Enable};
+pub(crate) use self::source::{Disable, DiversionName, Enable};
 pub(crate) use self::tenant::{Tenant, TenantSettings};
 pub(crate) use self::tls::{ShowTls, Tls};
 use crate::commands::backup::{Backup, Restore};
@@ -195,10 +195,10 @@ pub(crate) enum Command {
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl set queue --mode=backoff yahoo.com/customer1")]
     Set(Set),
-    /// Disable a source address for queues
+    /// Disable a source address for queues, or a pool's diversion
     #[command(subcommand, infer_subcommands = true, after_help = source::EXAMPLES)]
     Disable(Disable),
-    /// Re-enable a source address for queues
+    /// Re-enable a source address for queues, or a pool's diversion
     // The alias `e` keeps that abbreviation, which would otherwise also match `events`.
     #[command(subcommand, infer_subcommands = true, alias = "e", after_help = source::EXAMPLES)]
     Enable(Enable),

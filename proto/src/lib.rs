@@ -4,8 +4,10 @@
 //! Each protobuf package is one module. `bytes` fields are [`bytes::Bytes`], so that a message body
 //! received in a frame is not copied.
 
+pub mod advice;
 pub mod backup_file;
 pub mod csv_cell;
+pub mod diversion;
 pub mod dom;
 pub mod format;
 pub mod idn;

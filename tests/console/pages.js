@@ -15,7 +15,7 @@ const PAGES = {
   providers: ["providers", "127.0.0.11", "127.0.0.12", "good.test", "100% 28 attempts", "25%"],
   queues: ["queues", "busy.test/v1", "slow.test/v1", "Back-off"],
   queue: ["queue?name=busy.test/v1", "28 recipients wait", hostile, hostileWord, EVIL_ADDRESS],
-  backoff: ["queue?name=slow.test/v1", "450 4.7.0 slow down", "127.0.0.12 is disabled"],
+  backoff: ["queue?name=slow.test/v1", "450 4.7.0 not now", "127.0.0.12 is disabled"],
   deletion: ["delete?name=busy.test/v1", "Delete 28 recipients from busy.test/v1?"],
   search: ["messages", "Find out what happened"],
   messages: [`messages?job=${encodeURIComponent(hostileWord)}`, "Accepted", "Deferred", hostile],

@@ -34,7 +34,7 @@ const SOURCE: &str = "<source 127.0.0.0/8>\n always-allow-relaying yes\n process
 fn shared_config(sink: &Sink) -> String {
     format!(
         "{SOURCE}http-access 127.0.0.2 monitor\nhttp-redirect-to-https no\n\
-         <smtp-pattern-list busy>\n reply /slow down/ mode=backoff\n</smtp-pattern-list>\n\
+         <smtp-pattern-list busy>\n reply /not now/ mode=backoff\n</smtp-pattern-list>\n\
          <domain *>\n smtp-hosts [127.0.0.1]:{}\n use-starttls yes\n smtp-pattern-list busy\n \
          retry-after 1h\n</domain>\n",
         sink.address.port()
@@ -160,7 +160,7 @@ async fn the_console_works_in_a_browser() -> Result<()> {
     let behaviour = Behaviour::new(Tls::Offered(identity.server_config(None)?))
         .answering("gone", "550 5.1.1 no such user")
         .answering("full", "452 4.2.2 the mailbox is full")
-        .answering("slow", "450 4.7.0 slow down")
+        .answering("slow", "450 4.7.0 not now")
         .answering("evil", &format!("451 4.3.0 {HOSTILE} {}", "x".repeat(150)));
     let sink = Sink::start(behaviour).await?;
     let mut cluster =

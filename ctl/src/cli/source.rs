@@ -1,9 +1,9 @@
-//! Options of `disable source` and `enable source`.
+//! Options of `disable` and `enable`.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 use super::queues::QUEUE_PATTERN_HELP;
 use crate::format::parse_duration;
@@ -15,6 +15,24 @@ pub(super) const EXAMPLES: &str = "Examples:
 
 While an address is disabled, the queue uses the other addresses of its virtual MTA. If there are
 none, its mail stays queued.";
+
+const DIVERSION_EXAMPLES: &str = "Examples:
+  mtactl why gmail.com
+  mtactl disable diversion newsletters gmail.com
+  mtactl enable diversion newsletters gmail.com
+
+A pool with route-around-blocks diverts the mail of members that a provider blocks. A disabled
+diversion stays off until it is enabled or no member is blocked. Mail that has moved stays where it
+is. Enabling a diversion that has stopped exposes one more member to the mail.";
+
+/// The arguments that name a diversion.
+#[derive(Args, Debug)]
+pub(crate) struct DiversionName {
+    /// Name of the pool
+    pub(crate) pool: String,
+    /// Recipient domain or rollup; * matches any characters
+    pub(crate) domain: String,
+}
 
 /// Subcommands of `disable`.
 #[derive(Debug, Subcommand)]
@@ -31,6 +49,9 @@ pub(crate) enum Disable {
         #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
         pattern: String,
     },
+    /// Stop a pool from diverting a domain's mail away from its blocked members
+    #[command(after_help = DIVERSION_EXAMPLES)]
+    Diversion(DiversionName),
 }
 
 /// Subcommands of `enable`.
@@ -44,4 +65,7 @@ pub(crate) enum Enable {
         #[arg(value_name = "DOMAIN[/VMTA]", help = QUEUE_PATTERN_HELP)]
         pattern: String,
     },
+    /// Restart a pool's diversion that was disabled or has stopped
+    #[command(after_help = DIVERSION_EXAMPLES)]
+    Diversion(DiversionName),
 }

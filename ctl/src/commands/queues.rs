@@ -1,6 +1,7 @@
 //! The `show queues` and `show topqueues` commands.
 
 pub(crate) mod content;
+mod diversions;
 pub(crate) mod limits;
 pub(crate) mod message;
 pub(crate) mod pause;
@@ -56,6 +57,7 @@ pub(super) async fn queues(
         mode_events: options.mode_events,
         unfiltered: false,
         ages: true,
+        queued_replies: false,
     };
     let (rows, end) = fetch_queues(&mut client, request).await?;
     let events = options.errors || options.mode_events;

@@ -544,6 +544,7 @@ fn spawn_background_tasks(
         runtime.spawn(ensure_secret(queue.clone(), generate_secret)),
         runtime.spawn(delivery.share_broken_tls(queue.clone())),
         runtime.spawn(delivery.share_modes(queue.clone(), queue.clone())),
+        runtime.spawn(delivery.route_around_blocks(queue.clone())),
     ]);
     tasks
 }

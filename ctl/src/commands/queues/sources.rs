@@ -10,6 +10,7 @@ use convoy_proto::admin::{
 use convoy_proto::powermta::tables;
 use convoy_proto::tree;
 
+use super::diversions;
 use super::pause::{confirmation, print_result, suggest_other_vmtas};
 use crate::cli::{Disable, Disabled, Enable};
 use crate::client::Client;
@@ -19,7 +20,10 @@ use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
 
 pub(crate) async fn disable(mut client: Client, output: &Output, what: Disable) -> CommandStatus {
-    let Disable::Source { reenable_after, ip, pattern } = what;
+    let (reenable_after, ip, pattern) = match what {
+        Disable::Source { reenable_after, ip, pattern } => (reenable_after, ip, pattern),
+        Disable::Diversion(name) => return diversions::set(client, output, name, false).await,
+    };
     let ms = reenable_after.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     let request = DisableSourceRequest {
         source: ip.to_string(),
@@ -33,7 +37,10 @@ pub(crate) async fn disable(mut client: Client, output: &Output, what: Disable) 
 }
 
 pub(crate) async fn enable(mut client: Client, output: &Output, what: Enable) -> CommandStatus {
-    let Enable::Source { ip, pattern } = what;
+    let (ip, pattern) = match what {
+        Enable::Source { ip, pattern } => (ip, pattern),
+        Enable::Diversion(name) => return diversions::set(client, output, name, true).await,
+    };
     let request = EnableSourceRequest { source: ip.to_string(), pattern: pattern.clone() };
     let reply = client.enable_source(request).await?.into_inner();
     print_result(output, &reply, &confirmation("Source enabled.", &pattern), &enable_command(ip))?;
@@ -63,7 +70,9 @@ pub(crate) async fn show(mut client: Client, output: &Output, what: Disabled) ->
     let Disabled::Sources { pattern } = what;
     let request = DisabledSourcesRequest { pattern: pattern.unwrap_or_default() };
     let reply = client.disabled_sources(request).await?.into_inner();
-    Ok(output.table(&render(&reply.sources), &[], || tables::disabled_sources(&reply.sources))?)
+    let mut answer = render(&reply.sources);
+    diversions::append(&mut answer, &reply.diversions);
+    Ok(output.table(&answer, &[], || tables::disabled_sources(&reply.sources))?)
 }
 
 fn render(sources: &[DisabledSource]) -> CommandOutput {

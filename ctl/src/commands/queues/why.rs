@@ -2,15 +2,16 @@
 
 use clap::Args;
 use convoy_proto::admin::{
-    DisabledSource, DisabledSourcesRequest, LimitsReply, LimitsRequest, ListEnd, QueueMode,
-    QueueRow, QueuesRequest, Sort,
+    Advice, DisabledSource, DisabledSourcesReply, DisabledSourcesRequest, LimitsReply,
+    LimitsRequest, ListEnd, QueueMode, QueueRow, QueuesRequest, Sort,
 };
+use convoy_proto::objects::Diversion;
 use convoy_proto::obstacles::{disabled_sources, exhausted_limits};
 use convoy_proto::tree;
 use serde_json::{Value, json};
 
 use super as queues;
-use super::{limits, shared_queue};
+use super::{diversions, limits, shared_queue};
 use crate::client::Client;
 use crate::commands::CommandStatus;
 use crate::error::Error;
@@ -25,7 +26,8 @@ pub(crate) const EXAMPLES: &str = "Examples:
 
 For each queue, shows what its recipients are waiting for, who paused it and why, the last error,
 back-off mode, disabled source addresses, exhausted limits and recent events, each with the command
-that changes it.
+that changes it. If a provider's reply is the cause, advises what to do, and suggests no command that
+would make it worse. Also shows how pools route around blocked members.
 `mtactl show message ID` does the same for a single message.";
 
 /// Options of `why`.
@@ -50,6 +52,7 @@ struct QueueDetails {
     rows: Vec<QueueRow>,
     end: ListEnd,
     disabled: Vec<DisabledSource>,
+    diversions: Vec<Diversion>,
     limits: LimitsReply,
 }
 
@@ -69,14 +72,16 @@ async fn fetch_details(
         pattern: pattern.to_owned(),
         sort: Sort::Recipients.into(),
         max_items,
+        queued_replies: true,
         ..QueuesRequest::default()
     };
     let (rows, end) = queues::fetch_queues(client, request).await?;
     let request = DisabledSourcesRequest { pattern: pattern.to_owned() };
-    let disabled = client.disabled_sources(request).await?.into_inner().sources;
+    let DisabledSourcesReply { sources: disabled, diversions } =
+        client.disabled_sources(request).await?.into_inner();
     let request = LimitsRequest { pattern: pattern.to_owned(), max_items: 0 };
     let limits = client.limits(request).await?.into_inner();
-    Ok(QueueDetails { rows, end, disabled, limits })
+    Ok(QueueDetails { rows, end, disabled, diversions, limits })
 }
 
 /// Extends a bare domain to `DOMAIN/*`, so that it matches all virtual MTAs.
@@ -102,13 +107,18 @@ fn render(pattern: &str, home: Option<&str>, found: &QueueDetails) -> CommandOut
     let mut data = tree::queues(rows, end);
     for (row, queue) in rows.iter().zip(data["queue"].as_array_mut().into_iter().flatten()) {
         queue["pause"] = row.pauses.iter().map(tree::pause).collect();
+        if let Some(advice) = &row.advice {
+            queue["advice"] = advice.data();
+        }
         queue["disabledSource"] =
             disabled_sources(&row.name, &found.disabled).map(source_data).collect();
         queue["limitReached"] = exhausted_limits(&row.name, &found.limits.rows)
             .map(|limit| json!(limit.name))
             .collect();
     }
-    CommandOutput::data(text, data)
+    let mut answer = CommandOutput::data(text, data);
+    diversions::append(&mut answer, &found.diversions);
+    answer
 }
 
 /// The text for when no queue matches, with a hint to search the accounting files.
@@ -135,16 +145,22 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     for pause in &row.pauses {
         line(convoy_proto::format::pause(pause));
     }
-    if !row.last_error.is_empty() {
-        line(format!("last error {}: {}", time(row.last_error_ms), plain(&row.last_error)));
+    if let Some((at_ms, error)) = row.latest_error() {
+        let label = format!("last error {}", time(at_ms));
+        line(format!("{}: {}", label.trim_end(), plain(error)));
     }
+    row.advice.iter().flat_map(|advice| advice_lines(row, advice)).for_each(&mut line);
     if row.mode() == QueueMode::Backoff {
-        line(format!("{}: mtactl set queue --mode=normal {queue}", queues::backoff(row)));
+        line(match row.avoids_retry() {
+            true => queues::backoff(row),
+            false => format!("{}: mtactl set queue --mode=normal {queue}", queues::backoff(row)),
+        });
     }
     for one in disabled_sources(&row.name, &found.disabled) {
         let (source, reason) = (&one.source, plain(&one.reason));
+        let when = if row.must_await_unblocking(one) { "; only after delisting" } else { "" };
         line(format!(
-            "{source} is disabled: {reason}: mtactl enable source {source} '{}'",
+            "{source} is disabled: {reason}{when}: mtactl enable source {source} '{}'",
             one.queues
         ));
     }
@@ -159,11 +175,28 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     if row.connections == 0 && !row.paused && !row.on_hold {
         if row.events.last().map_or(&row.last_error, |event| &event.text).contains(UNSIGNED) {
             line("can its mail be signed? mtactl status; mtactl dkim list".to_owned());
-        } else if let Some(queue) = resolvable(&queue, asked) {
+        } else if let Some(queue) = resolvable(&queue, asked)
+            && row.known_cause().is_none()
+        {
             line(format!("can its servers be reached? mtactl resolve {queue} --connect"));
         }
     }
     text
+}
+
+/// The advice, with its steps and the provider's URLs indented below it.
+fn advice_lines(row: &QueueRow, advice: &Advice) -> Vec<String> {
+    let mut lines = Vec::new();
+    if row.known_cause().is_some() {
+        lines.push(format!("advice: {}", advice.summary));
+        lines.extend(row.other_advised_reply().map(|reply| format!("    because of: {reply}")));
+    }
+    lines.extend(advice.steps.iter().map(|step| match step.command.is_empty() {
+        true => format!("    {}", step.text),
+        false => format!("    {}: {}", step.text, step.command),
+    }));
+    lines.extend(advice.urls.iter().map(|url| format!("    the provider's page: {url}")));
+    lines.iter().map(|line| plain(line)).collect()
 }
 
 /// The queue name to suggest for `mtactl resolve`. A rollup queue serves many domains, each with
@@ -219,6 +252,7 @@ mod tests {
             rows: vec![row],
             end: ListEnd { shown: 1, total: 3, missing: vec![] },
             disabled: vec![source("yahoo.com/*"), source("yahoo.com/v2")],
+            diversions: vec![],
             limits: LimitsReply {
                 rows: vec![limit("yahoo.com/v1", 7), limit("yahoo.com/v1", 6), limit("*/v1", 7)],
                 end: None,
@@ -230,7 +264,7 @@ mod tests {
     fn every_obstacle_is_shown_with_its_command() {
         let expected = "\
 yahoo.com/v1: 12 recipient(s) wait until the queue is tried again at 12:00: mtactl schedule
-    last error : 421 ?busy
+    last error: 421 ?busy
     backoff since : 421 busy: mtactl set queue --mode=normal yahoo.com/v1
     192.0.2.7 is disabled: by administrator: mtactl enable source 192.0.2.7 'yahoo.com/*'
     n2 has used up its share of max-smtp-out 20

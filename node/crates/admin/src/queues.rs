@@ -1,8 +1,10 @@
 //! Admin commands that show and change queues and queued mail.
 
+pub(crate) mod advice;
 pub(crate) mod backoff;
 pub(crate) mod content;
 pub(crate) mod delete;
+pub(crate) mod diversions;
 mod filter;
 pub(crate) mod limits;
 pub(crate) mod message;

@@ -19,9 +19,11 @@ use crate::objects::signing_keys::sealing;
 use crate::objects::{commit, tenants};
 use crate::overview;
 pub(crate) use crate::ports::Ports;
+use crate::queues::advice::queued_replies;
 use crate::queues::delete::{self, Dsn};
 use crate::queues::{
-    backoff, content, limits, message, oldest, pause, rates, recipients, schedule, show, warm_up,
+    backoff, content, diversions, limits, message, oldest, pause, rates, recipients, schedule,
+    show, warm_up,
 };
 use crate::rpc::caller;
 use crate::rpc::fan_out::Scope;
@@ -103,6 +105,13 @@ impl Admin for Service {
     ) -> Reply<proto::OldestMailReply> {
         let request = request.into_inner();
         reply(async move { Ok(oldest::here(&self.ports, &request).await) }).await
+    }
+
+    async fn queued_replies(
+        &self,
+        request: Request<proto::QueuedRepliesRequest>,
+    ) -> Reply<proto::QueuedRepliesReply> {
+        reply(async move { Ok(queued_replies::here(&self.ports, request.get_ref()).await) }).await
     }
 
     async fn rates(&self, request: Request<proto::RatesRequest>) -> Reply<proto::RatesReply> {
@@ -289,6 +298,16 @@ impl Admin for Service {
         let action = self.action("enable source", &request).await;
         let author = action.author();
         action.run(backoff::enable(&self.ports, request.get_ref(), &author)).await
+    }
+
+    async fn set_diversion(
+        &self,
+        request: Request<proto::SetDiversionRequest>,
+    ) -> Reply<proto::SwitchReply> {
+        let verb = if request.get_ref().enabled { "enable diversion" } else { "disable diversion" };
+        let action = self.action(verb, &request).await;
+        let author = action.author();
+        action.run(diversions::set(&self.ports, request.get_ref(), &author)).await
     }
 
     async fn disabled_sources(

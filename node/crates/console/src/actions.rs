@@ -34,6 +34,8 @@ pub(crate) fn find(path: &str) -> Option<Action> {
         "retry" => |context| retry(context).boxed(),
         "end-backoff" => |context| end_backoff(context).boxed(),
         "enable-source" => |context| enable_source(context).boxed(),
+        "enable-diversion" => |context| set_diversion(context, true).boxed(),
+        "disable-diversion" => |context| set_diversion(context, false).boxed(),
         "delete" => |context| delete(context).boxed(),
         "suspend" => |context| suspend(context).boxed(),
         "suppress" => |context| suppress(context).boxed(),
@@ -138,6 +140,14 @@ async fn enable_source(context: &Context) -> Outcome {
         done,
         &context.enable_source(admin::EnableSourceRequest { source, pattern }).await?,
     ))
+}
+
+async fn set_diversion(context: &Context, enabled: bool) -> Outcome {
+    let (pool, domain) = (context.text("pool"), context.text("name"));
+    let verb = if enabled { "Restarted" } else { "Disabled" };
+    let done = format!("{verb} the diversion of {domain} in pool {pool}.");
+    let request = admin::SetDiversionRequest { pool, domain, enabled };
+    Ok(switched(done, &context.set_diversion(request).await?))
 }
 
 /// Deletes the mail that was queued when the confirmation counted it.

@@ -95,6 +95,8 @@ calls! {
         admin::SetQueueModeRequest => admin::SwitchReply;
     enable_source = admin.enable_source, "Admin/EnableSource",
         admin::EnableSourceRequest => admin::SwitchReply;
+    set_diversion = admin.set_diversion, "Admin/SetDiversion",
+        admin::SetDiversionRequest => admin::SwitchReply;
     schedule = admin.schedule, "Admin/Schedule", admin::ScheduleRequest => admin::ScheduleReply;
     delete = admin.delete, "Admin/Delete", admin::DeleteRequest => <Service as Admin>::DeleteStream;
     delete_with_dsn = admin.delete_with_dsn, "Admin/DeleteWithDsn",

@@ -19,6 +19,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::model::smtp_patterns::ActionDuration;
 use convoy_config::{Config, DomainSettings};
+use convoy_message::reply_urls::MAX_URL_BYTES;
 use convoy_state::meta::model::Cluster;
 use convoy_state::meta::throttle::{ThrottleExpiry, ThrottleSetting, ThrottleTarget, Throttles};
 use parking_lot::Mutex;
@@ -28,8 +29,8 @@ use self::pending::PendingChanges;
 pub(crate) use self::transition::ModeTrigger;
 use self::transition::{Transition, transition};
 
-/// Maximum length of a stored reason, in characters.
-const REASON_MAX: usize = 500;
+/// Maximum length of a stored reason, in characters. It has room for the URLs of a quoted reply.
+const REASON_MAX: usize = 500 + MAX_URL_BYTES;
 
 /// This node's view of back-off modes and disabled source addresses.
 pub(crate) struct BackoffState {
@@ -56,6 +57,11 @@ impl BackoffState {
     pub(crate) fn new(cluster: watch::Receiver<Arc<Cluster>>) -> Self {
         let (memory, news) = (Mutex::default(), Notify::new());
         Self { pending: memory, cluster, has_pending: news, changed: watch::Sender::default() }
+    }
+
+    /// The cluster state, without this node's pending changes.
+    pub(crate) fn cluster(&self) -> Arc<Cluster> {
+        Arc::clone(&self.cluster.borrow())
     }
 
     fn replicated(&self) -> Arc<Throttles> {

@@ -21,6 +21,7 @@ pub mod limits;
 mod messages;
 mod observe;
 mod outcome;
+mod pool_routing;
 pub mod route;
 mod runtime;
 mod scheduler;
@@ -38,7 +39,7 @@ use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::Config;
-use convoy_message::{RecentTlsStats, TlsStats};
+use convoy_message::{Envelope, RecentTlsStats, TlsStats};
 use convoy_state::activity::Activity;
 use convoy_state::api::{Inbox, Meta, ReportError};
 use convoy_state::meta::model::BrokenHost;
@@ -201,6 +202,26 @@ impl Delivery {
     #[must_use]
     pub fn is_free(&self, queue: &QueueName) -> bool {
         can_send::can_send_now(&self.shared, queue)
+    }
+
+    /// The recipients of a new message that their pool diverts from a blocked member, by index,
+    /// each with its new queue.
+    #[must_use]
+    pub fn diverted(&self, config: &Config, envelope: &Envelope) -> Vec<(usize, QueueName)> {
+        pool_routing::divert_new(&self.shared, config, envelope)
+    }
+
+    /// Decides the diversions of pools while this node leads the meta group, and moves the queued
+    /// mail that they concern. Runs until delivery stops.
+    pub fn route_around_blocks(&self, meta: Arc<dyn Meta>) -> impl Future<Output = ()> + use<> {
+        let shared = Arc::clone(&self.shared);
+        async move {
+            tokio::select! {
+                () = shared.runtime.stopped() => {}
+                () = pool_routing::leader::run(&shared, meta.as_ref()) => {}
+                () = pool_routing::mover::run(&shared) => {}
+            }
+        }
     }
 
     /// Immediately retries a queue that is waiting because its hosts were unreachable.
@@ -389,6 +410,7 @@ async fn supervise(
             } => {
                 next_poll = tokio::time::Instant::now() + WAKE_BATCH_INTERVAL;
                 no_source_ip::on_new_work(&shared, &wakes);
+                pool_routing::mover::on_new_work(&shared, &wakes);
                 let SharedContext { store, schedule, runtime, .. } = &*shared;
                 tls_optional_search::on_new_work(store, schedule, runtime, &scheduler, &wakes);
                 early_retry::on_new_work(&shared, &scheduler, &wakes);

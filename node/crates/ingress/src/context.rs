@@ -34,7 +34,7 @@ use crate::policy::sender_checks::{CheckResults, SenderChecks};
 use crate::submission::dedup::{CommitState, DedupCache, DedupEntry, DedupPeers, Fingerprint};
 use crate::submission::sharing::within_tenant;
 use crate::submission::suppression::{self, SuppressionDeps};
-use crate::submission::vmta::PoolRoundRobin;
+use crate::submission::vmta::{FindDiverted, PoolRoundRobin, reassign};
 use crate::submission::warm_up::WarmUp;
 use crate::submission::{ConnectionInfo, Reception, pseudo_queues};
 use crate::tenants::{self, Demand, Reservation, Tenants};
@@ -103,6 +103,7 @@ pub(crate) struct IngressContext {
     dedup_peers: Option<Arc<dyn DedupPeers>>,
     pub(crate) round_robin: PoolRoundRobin,
     warm_up: Option<WarmUp>,
+    diverted: Option<FindDiverted>,
     pub(crate) suppression: Option<SuppressionDeps>,
     pub(crate) mx_cache: Option<Arc<MxCache>>,
     pub(crate) phase: watch::Receiver<Phase>,
@@ -152,6 +153,7 @@ impl IngressContext {
             members,
             exchangers,
             warming_up,
+            diverted,
             suppression,
             hooks,
         } = deps;
@@ -178,6 +180,7 @@ impl IngressContext {
             dedup_peers: others,
             round_robin: PoolRoundRobin::new(living),
             warm_up: warming_up.map(WarmUp::new),
+            diverted,
             suppression,
             mx_cache: exchangers,
             phase,
@@ -433,6 +436,11 @@ impl IngressContext {
         }
         if submission.envelope.schedule.is_some() && self.all_members_on_this_version() {
             pseudo_queues::hold_until_scheduled(submission, Timestamp::now());
+        }
+        // This comes after warm-up, so that diverted mail never reaches a cold virtual MTA.
+        if let Some(diverted) = &self.diverted {
+            let moves = diverted(config, &submission.envelope);
+            reassign(submission, moves);
         }
     }
 

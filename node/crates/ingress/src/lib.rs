@@ -50,7 +50,7 @@ use self::policy::auth::CertificateUsers;
 use self::smtp::listener::{self, Listener, ListenerProtocol, ListenerState, Stop};
 pub use self::submission::dedup::{DedupPeers, DedupStatus, DedupUpdate};
 pub use self::submission::suppression::SuppressionDeps;
-pub use self::submission::vmta::IsAddressUsable;
+pub use self::submission::vmta::{FindDiverted, IsAddressUsable};
 pub use self::submission::warm_up::{CanQueueSend, WarmUpDeps};
 
 /// How often a graceful shutdown checks whether the last connection has ended.
@@ -137,6 +137,8 @@ pub struct IngressDeps {
     /// Dependencies of IP warm-up. If `None`, no mail is diverted to the virtual MTAs that are
     /// being warmed up.
     pub warming_up: Option<WarmUpDeps>,
+    /// Pool routing. If `None`, new mail is not diverted from blocked members.
+    pub diverted: Option<FindDiverted>,
     /// The replicated suppression lists. If `None`, no recipient is checked against them.
     pub suppression: Option<SuppressionDeps>,
     /// The HTTP client for content filters. If `None`, every hook counts as down.
@@ -156,6 +158,7 @@ impl IngressDeps {
             members,
             exchangers: None,
             warming_up: None,
+            diverted: None,
             suppression: None,
             hooks: None,
         }

@@ -5,6 +5,7 @@
 mod actions;
 mod api_keys;
 mod controls;
+mod diversions;
 mod dkim_keys;
 mod events;
 mod messages;
@@ -76,6 +77,7 @@ pub(crate) fn all() -> Routes {
         status::routes(),
         queues::routes(),
         controls::routes(),
+        diversions::routes(),
         pauses::routes(),
         actions::routes(),
         events::routes(),

@@ -71,6 +71,7 @@ queue_commands! {
     set_queue_mode(SetQueueModeRequest) -> proto::SwitchReply;
     disable_source(DisableSourceRequest) -> proto::SwitchReply;
     enable_source(EnableSourceRequest) -> proto::SwitchReply;
+    set_diversion(SetDiversionRequest) -> proto::SwitchReply;
     disabled_sources(DisabledSourcesRequest) -> proto::DisabledSourcesReply;
     schedule(ScheduleRequest) -> proto::ScheduleReply;
 }

@@ -3,6 +3,7 @@
 pub mod actions;
 pub mod apply;
 pub mod directory;
+pub mod diversions;
 pub mod force_new_cluster;
 pub mod learning;
 pub mod model;

@@ -220,6 +220,7 @@ fn ingress_deps(
     announcer: Arc<Announcer>,
 ) -> IngressDeps {
     let (addresses, sending) = (Arc::clone(tunnels), Arc::clone(delivery));
+    let routing = Arc::clone(delivery);
     IngressDeps {
         living: Arc::new(move |address| addresses.lives(address)),
         others: Some(announcer),
@@ -228,6 +229,7 @@ fn ingress_deps(
         exchangers: Some(Arc::clone(&resolvers.mx_cache)),
         suppression: Some(SuppressionDeps { lists: queue.clone(), meta: queue.clone() }),
         hooks: Some(Arc::new(HookAdapter(HttpPoster::new(Arc::clone(&resolvers.default))))),
+        diverted: Some(Arc::new(move |config, envelope| routing.diverted(config, envelope))),
         warming_up: Some(WarmUpDeps {
             meta: queue.clone(),
             is_free: Arc::new(move |queue: &QueueName| sending.is_free(queue)),

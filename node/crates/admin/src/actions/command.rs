@@ -130,6 +130,7 @@ arguments! {
         .word(&r.source)
         .word(&r.pattern);
     admin::EnableSourceRequest: |r, w| w.word(&r.source).word(&r.pattern);
+    admin::SetDiversionRequest: |r, w| w.word(&r.pool).word(&r.domain);
     admin::ScheduleRequest: |r, w| w.word(&r.pattern).flag("retry-recipients", r.retry_recipients);
     admin::MessageContentRequest: |r, w| w
         .word(&r.id)

@@ -17,6 +17,8 @@ use convoy_state::meta::throttle::{
 };
 use tonic::Status;
 
+use super::advice::TimedReply;
+use super::diversions;
 use super::filter::queues_or_all;
 use super::selection::Selection;
 use crate::rpc::reply::{not_recorded, refused};
@@ -60,6 +62,16 @@ impl Modes {
         setting.is_some_and(|setting| setting.holds_at(self.now, None))
     }
 
+    /// The replies that have put the queue into back-off mode or disabled its source addresses.
+    pub(crate) fn causes(&self, queue: &QueueName) -> Vec<TimedReply> {
+        let own = self.config.vmtas.get(&queue.vmta).map_or(&[][..], |vmta| &vmta.source_hosts);
+        let sources = own.iter().filter(|_| self.restraints.names_sources());
+        let disabled = sources.filter_map(|it| self.restraints.last_word(queue, Some(it.address)));
+        let disabled = disabled.filter(|setting| setting.holds_at(self.now, None));
+        let replies = disabled.filter_map(|setting| quoted_reply(setting.since, &setting.reason));
+        replies.chain(self.backoff(queue).and_then(Backoff::into_reply)).collect()
+    }
+
     /// The targets of the settings that impose back-off mode or disable an address. A later setting
     /// or the configured duration may have ended the restriction for some of their queues.
     pub(crate) fn restricted(&self) -> impl Iterator<Item = &ThrottleTarget> {
@@ -88,11 +100,16 @@ impl Modes {
 }
 
 impl Backoff {
-    /// The SMTP reply that caused the mode, with its time. The reason begins by quoting it.
-    pub(crate) fn into_reply(self) -> Option<(Timestamp, String)> {
-        let (reply, _) = self.reason.strip_prefix('"')?.split_once("\" from ")?;
-        Some((self.since, reply.to_owned()))
+    /// The SMTP reply that caused the mode, with its time.
+    pub(crate) fn into_reply(self) -> Option<TimedReply> {
+        quoted_reply(self.since, &self.reason)
     }
+}
+
+/// The SMTP reply that the reason for a setting begins by quoting, if a reply caused it.
+fn quoted_reply(since: Timestamp, reason: &str) -> Option<TimedReply> {
+    let (reply, _) = reason.strip_prefix('"')?.split_once("\" from ")?;
+    Some((since, reply.to_owned()))
 }
 
 impl std::fmt::Display for Backoff {
@@ -213,7 +230,7 @@ pub(crate) async fn enable(
     record_change(ports, target, (false, ThrottleExpiry::Never), author).await
 }
 
-/// Lists the source addresses that are currently disabled.
+/// Lists the source addresses that are currently disabled, and the resulting diversions.
 pub(crate) async fn disabled(
     ports: &Ports,
     request: &proto::DisabledSourcesRequest,
@@ -231,5 +248,6 @@ pub(crate) async fn disabled(
             reason: word.reason.clone(),
         })
     };
-    Ok(proto::DisabledSourcesReply { sources: known(ports).all().filter_map(source).collect() })
+    let sources = known(ports).all().filter_map(source).collect();
+    Ok(proto::DisabledSourcesReply { sources, diversions: diversions::selected(ports, &wanted) })
 }

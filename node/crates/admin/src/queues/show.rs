@@ -13,6 +13,7 @@ use convoy_state::meta::queue_pattern::{PauseMatcher, QueuePattern, matches};
 use convoy_state::model::QueueStats;
 use tonic::Status;
 
+use super::advice::{advise, queued_replies};
 use super::backoff::{Backoff, Modes};
 use super::filter::queues_or_all;
 use super::oldest;
@@ -287,6 +288,13 @@ pub(crate) async fn list_queues(
     let size = |row: &(bool, proto::QueueRow)| (row.1.recipients, row.1.bytes);
     let mut listed = sort_and_truncate(rows, request.sort(), request.max_items, missing, size);
     if !request.unfiltered {
+        let mut queued = match request.queued_replies {
+            true => {
+                let names = listed.rows.iter().map(|(_, row)| row.name.clone()).collect();
+                queued_replies::of(ports, scope, names).await.into_iter()
+            }
+            false => Vec::new().into_iter(),
+        };
         let config = ports.runtime.config();
         let all_spent = ExhaustedLimits::of(ports);
         let pauses = PauseIndex::new(ports, rules);
@@ -301,6 +309,9 @@ pub(crate) async fn list_queues(
             let most = modes.max_connections(&name);
             let around = QueueContext { paused_by, most, spent, rules, now };
             row.priority = Some(u32::from(settings.priority.level));
+            let mut replies = modes.causes(&name);
+            replies.extend(queued.next().into_iter().flatten().map(|it| (Timestamp(0), it)));
+            row.advice = advise(&config, row, &replies, now);
             row.waiting_for = why::waiting_for(row, &around);
             row.pauses = pauses.of(&name, selection.own_queue(&name).as_ref(), row.on_hold);
         }

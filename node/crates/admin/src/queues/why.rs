@@ -144,7 +144,8 @@ pub(crate) struct QueueContext<'a> {
     pub now: Timestamp,
 }
 
-/// Describes what a queue's recipients are waiting for. Empty if it has none.
+/// Describes what a queue's recipients are waiting for. Empty if it has none. An early retry is
+/// not suggested against the advice in the row.
 pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> String {
     let QueueContext { paused_by, most, spent, rules, now } = *around;
     let queue = &row.name;
@@ -175,17 +176,19 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> S
     if row.on_hold {
         return format!("for an operator: {}", hold_causes(queue, rules));
     }
+    let retry = |option: &str| match row.avoids_retry() {
+        true => String::new(),
+        false => format!(": mtactl schedule {queue}{option}"),
+    };
     // If the next recipient is due in the future, it was deferred individually. Retrying the queue
     // would not send it, so the suggested command needs `--retry-recipients`.
     if row.next_due_ms > now.as_millis() {
         let due = Timestamp(row.next_due_ms);
-        return format!(
-            "for their next attempt at {due}: mtactl schedule {queue} --retry-recipients"
-        );
+        return format!("for their next attempt at {due}{}", retry(" --retry-recipients"));
     }
     if row.retry_ms > now.as_millis() {
         let due = Timestamp(row.retry_ms);
-        return format!("until the queue is tried again at {due}: mtactl schedule {queue}");
+        return format!("until the queue is tried again at {due}{}", retry(""));
     }
     match spent {
         Some(spent) => spent.to_owned(),

@@ -56,6 +56,7 @@ const REQUIRED_ROLES: &[(&str, Role)] = &[
     ("SetQueueMode", Role::Operator),
     ("DisableSource", Role::Operator),
     ("EnableSource", Role::Operator),
+    ("SetDiversion", Role::Operator),
     ("Schedule", Role::Operator),
     // A trace reveals addresses and message content, and can make recipients due.
     ("Trace", Role::Operator),
@@ -143,6 +144,7 @@ mod tests {
         "ObjectsAwait",
         "OldestMail",
         "PauseAwait",
+        "QueuedReplies",
         "RecipientIndex",
         "SealingKeyIds",
     ];

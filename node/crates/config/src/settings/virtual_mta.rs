@@ -101,4 +101,6 @@ pub struct VirtualMtaPool {
     pub name: String,
     /// The members in file order, used round-robin. Repeating a member increases its weight.
     pub members: Vec<String>,
+    /// `route-around-blocks`.
+    pub routes_around_blocks: bool,
 }

@@ -9,6 +9,8 @@ use convoy_proto::admin::{
     DisabledSource, DisabledSourcesRequest, LimitRow, LimitsRequest, ListRow, QueueMode, QueueRow,
     QueuesRequest, Sort,
 };
+use convoy_proto::advice::is_web_url;
+use convoy_proto::objects::Diversion;
 use convoy_proto::{format, obstacles};
 use tonic::Status;
 
@@ -37,10 +39,17 @@ struct QueuePage {
     sample: Option<Loaded<Sample>>,
 }
 
+impl QueuePage {
+    fn offers_retry(&self) -> bool {
+        !self.diagnosis.as_ref().is_ok_and(|diagnosis| diagnosis.row.avoids_retry())
+    }
+}
+
 /// The facts that `mtactl why` reports.
 struct Diagnosis {
     row: QueueRow,
     disabled: Vec<DisabledSource>,
+    diversions: Vec<Diversion>,
     limits: Vec<LimitRow>,
     warnings: Vec<Notice>,
 }
@@ -50,6 +59,10 @@ impl Diagnosis {
     fn waiting_for(&self) -> (&str, &str) {
         let text = self.row.waiting_for.as_str();
         text.rfind(": mtactl ").map_or((text, ""), |at| (&text[..at], &text[at + 2..]))
+    }
+
+    fn enable_label(&self, source: &DisabledSource) -> &'static str {
+        if self.row.must_await_unblocking(source) { "Enable after delisting" } else { "Enable" }
     }
 
     fn oldest(&self) -> String {
@@ -85,6 +98,7 @@ async fn diagnose(context: &Context, name: &str) -> Loaded<Diagnosis> {
         tokio::try_join!(find(context, name), disabled, limits)?;
     Ok(Diagnosis {
         disabled: obstacles::disabled_sources(&row.name, &disabled.sources).cloned().collect(),
+        diversions: disabled.diversions,
         limits: obstacles::exhausted_limits(&row.name, &limits.rows).cloned().collect(),
         row,
         warnings,
@@ -98,6 +112,7 @@ async fn find(context: &Context, name: &str) -> Result<(QueueRow, Vec<Notice>), 
         sort: Sort::Recipients.into(),
         max_items: 1,
         ages: true,
+        queued_replies: true,
         errors,
         ..QueuesRequest::default()
     };

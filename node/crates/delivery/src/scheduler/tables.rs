@@ -10,6 +10,7 @@ use super::retry_on_new_mail::RetryOnNewMail;
 use super::tls_blocked::TlsBlockedQueues;
 use crate::destination::next_connection::NextConnections;
 use crate::destination::reconnects::Reconnects;
+use crate::pool_routing::mover::DivertedWork;
 
 /// When each queue is due, and what the deferred queues are waiting for.
 #[derive(Default)]
@@ -21,4 +22,5 @@ pub(crate) struct ScheduleTables {
     pub(crate) last_failures: LastFailures,
     pub(crate) next_connections: NextConnections,
     pub(crate) reconnects: Reconnects,
+    pub(crate) diverted_work: DivertedWork,
 }

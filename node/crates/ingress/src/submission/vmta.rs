@@ -4,9 +4,11 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use convoy_base::id::DEFAULT_VMTA;
+use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_config::settings::{BY_SOURCE_IP, Config, SourceSettings};
+use convoy_message::{Envelope, RecordType};
 use convoy_smtp::reply::Reply;
+use convoy_state::model::Submission;
 use parking_lot::Mutex;
 
 /// The virtual MTA or pool selected for a message.
@@ -124,6 +126,26 @@ fn by_address(config: &Config, local: IpAddr) -> Option<VmtaChoice> {
     matching.sort_unstable();
     matching.first().map(|name| VmtaChoice::One((*name).to_owned()))
 }
+
+/// Moves recipients, given by index, to other queues. Receipt rows are updated to match, except
+/// that a pool name in `vmta` is kept.
+pub(crate) fn reassign(submission: &mut Submission, moves: Vec<(usize, QueueName)>) {
+    for (number, queue) in moves {
+        // The receipt rows, if any, come first, one per recipient.
+        let row = submission.records.get_mut(number);
+        if let Some(record) = row.filter(|record| record.kind == RecordType::Receipt) {
+            if record.vmta_pool.is_empty() {
+                record.vmta.clone_from(&queue.vmta);
+            }
+            record.queue = queue.to_string();
+        }
+        submission.envelope.recipients[number].queue = queue;
+    }
+}
+
+/// Returns the recipients that their pool diverts from a blocked member, by index, each with its
+/// new queue.
+pub type FindDiverted = Arc<dyn Fn(&Config, &Envelope) -> Vec<(usize, QueueName)> + Send + Sync>;
 
 /// Reports whether mail can currently be sent from a source address, on this node or another.
 pub type IsAddressUsable = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;

@@ -17,7 +17,7 @@ use convoy_base::clock::{Instant, Timestamp, monotonic};
 use convoy_base::id::QueueName;
 use convoy_config::settings::Config;
 use convoy_dns::mx_cache::MxCache;
-use convoy_message::{Recipient, RecordType};
+use convoy_message::Recipient;
 use convoy_state::api::Meta;
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::model::Submission;
@@ -25,6 +25,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared, join_all};
 use parking_lot::Mutex;
 use tracing::{debug, warn};
+
+use super::vmta::reassign;
 
 /// Maximum time that a message waits for the meta group to grant warm-up quota.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -187,7 +189,6 @@ impl WarmUp {
     }
 
     /// Moves recipients to the queues of cold virtual MTAs while these have quota left today.
-    /// Receipt rows are updated to match, except that a pool name in `vmta` is kept.
     pub(crate) async fn divert(&self, config: &Config, submission: &mut Submission) {
         let day = Timestamp::now().local_day();
         self.quota.lock().start_day(day);
@@ -203,17 +204,7 @@ impl WarmUp {
         });
         let chosen: Vec<(usize, QueueName)> =
             join_all(chosen).await.into_iter().flatten().collect();
-        for (number, queue) in chosen {
-            // The receipt rows, if any, come first, one per recipient.
-            let row = submission.records.get_mut(number);
-            if let Some(record) = row.filter(|record| record.kind == RecordType::Receipt) {
-                if record.vmta_pool.is_empty() {
-                    record.vmta.clone_from(&queue.vmta);
-                }
-                record.queue = queue.to_string();
-            }
-            submission.envelope.recipients[number].queue = queue;
-        }
+        reassign(submission, chosen);
     }
 
     /// Chooses which recipients of one queue to divert, and returns the index and new queue of

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
+use super::diversions::Diversion;
 use super::objects::Named;
 use super::queues::QueueMode;
 use super::scan::Outcome;
@@ -134,6 +135,8 @@ struct DisabledSource {
 #[derive(Serialize, ToSchema)]
 struct DisabledSources {
     items: Vec<DisabledSource>,
+    /// How pools route around the queues that have lost all their addresses.
+    diversions: Vec<Diversion>,
 }
 
 /// Pause queues
@@ -342,7 +345,8 @@ async fn list_disabled_sources(
 ) -> Result<Json<DisabledSources>> {
     let request = proto::DisabledSourcesRequest { pattern: choice.pattern.unwrap_or_default() };
     let reply = backend.services.queue.disabled_sources(caller.request(request)).await?;
-    Ok(Json(DisabledSources { items: each(reply.into_inner().sources) }))
+    let proto::DisabledSourcesReply { sources, diversions } = reply.into_inner();
+    Ok(Json(DisabledSources { items: each(sources), diversions: each(diversions) }))
 }
 
 pub(super) fn switched(reply: tonic::Response<proto::SwitchReply>) -> Json<Switched> {

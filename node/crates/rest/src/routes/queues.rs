@@ -48,6 +48,20 @@ struct Queue {
     last_error_at: Option<Time>,
     /// Why the queue is not delivering.
     waiting_for: Option<String>,
+    advice: Option<Advice>,
+}
+
+/// What to do about the most serious of the queue's recent SMTP replies.
+#[derive(Serialize, ToSchema)]
+struct Advice {
+    /// The cause that the reply names, such as `rate`, `authentication` or `address_blocked`.
+    kind: String,
+    reply: String,
+    summary: Option<String>,
+    /// The URLs in the reply. They come from the remote server, and may lack a scheme.
+    urls: Vec<String>,
+    /// Whether retrying early or ending back-off mode would be useless or make matters worse.
+    avoid_retry: bool,
 }
 
 #[derive(Clone, Copy, Deserialize, Serialize, ToSchema)]
@@ -219,6 +233,13 @@ impl From<proto::QueueRow> for Queue {
             last_error: non_empty(row.last_error),
             last_error_at: Time::if_set(row.last_error_ms),
             waiting_for: non_empty(row.waiting_for),
+            advice: row.advice.map(|advice| Advice {
+                kind: advice.kind_name(),
+                reply: advice.reply,
+                summary: non_empty(advice.summary),
+                urls: advice.urls,
+                avoid_retry: advice.avoid_retry,
+            }),
         }
     }
 }

@@ -56,6 +56,7 @@ operator | Admin.actions | Suppressions, max_items: 5, before: 9, since_ms: 1000
 operator | Admin.events | after: "end", page_size: 5, wait_ms: 2000, follow: false | GET /events?after=end&page_size=5&wait_seconds=2
 operator | Admin.disable_source | reenable_after_ms: 2000 | POST /sources/disable {"source":"::1","pattern":"d","reenable_after_seconds":2}
 operator | Admin.enable_source | source: "::1" | POST /sources/enable {"source":"::1","pattern":"d"}
+operator | Admin.set_diversion | pool: "p", domain: "d", enabled: true | POST /pools/diversion {"pool":"p","domain":"d","enabled":true}
 monitor | Admin.disabled_sources | pattern: "d" | GET /sources/disabled?pattern=d
 operator | Admin.list | older_than_ms: 3000 | GET /recipients?page_size=1&older_than_seconds=3
 operator | Admin.list | max_items: 2, action: Hold | POST /recipients/hold {"filter":{},"max_recipients":2}

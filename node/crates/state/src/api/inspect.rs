@@ -46,6 +46,12 @@ pub trait Inspect: Send + Sync + 'static {
     /// node leads. This reads from the store, and scans only part of a long queue.
     fn oldest(&self, queue: QueueName) -> BoxFuture<'_, Option<Oldest>>;
 
+    /// The distinct last replies to a few recipients of a queue whose next attempt is not yet due,
+    /// over all partitions that this node leads. The default implementation finds none.
+    fn deferrals(&self, _queue: QueueName) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
     /// When the oldest message in any queue was received, regardless of its state. Cheap to call.
     fn oldest_of_all(&self) -> BoxFuture<'_, Option<Timestamp>>;
 

@@ -1,6 +1,7 @@
 //! The state machine of the meta group, which holds the pause rules and the cluster metadata.
 
 mod ca_rotation;
+mod diversions;
 pub mod export;
 pub mod keys;
 pub mod members;

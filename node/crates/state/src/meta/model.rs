@@ -28,6 +28,7 @@ pub use self::throttle::ThrottleProposal;
 pub(crate) use self::throttle::{read as read_word, restrain, row as word_row};
 use self::tls::{ReportState, StsPolicy};
 use super::directory::Directory;
+use super::diversions::Diversions;
 use super::throttle::Throttles;
 
 /// The default replication factor. [`Cluster::replication_factor`] is the one in effect.
@@ -68,6 +69,8 @@ pub struct Cluster {
     pub tls_days: Arc<BTreeMap<(u32, String), ReportState>>,
     /// Back-off mode of queues, and source addresses that they must not use.
     pub restraints: Arc<Throttles>,
+    /// How pools route around the members that a provider blocks.
+    pub diversions: Arc<Diversions>,
     /// Tenants, credentials and DKIM keys. They change without a new `Cluster` being published.
     pub directory: Directory,
     /// The cluster format version: the newest format that may be proposed. Every member can read

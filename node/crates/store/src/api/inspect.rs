@@ -1,6 +1,6 @@
 //! Queue inspection and manipulation for operators: the implementation of `Inspect`.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -24,6 +24,8 @@ use crate::queue::Queue;
 
 /// The maximum number of recipients that one command changes.
 const MAX_TARGETS: usize = 500;
+/// The number of recipients in each partition whose last replies are read.
+const SAMPLED_DEFERRALS: usize = 8;
 
 impl Inspect for Queue {
     fn counted(&self) -> BoxFuture<'_, ()> {
@@ -69,6 +71,22 @@ impl Inspect for Queue {
                 };
             }
             oldest
+        })
+    }
+
+    fn deferrals(&self, queue: QueueName) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(async move {
+            let (mut replies, now, end) = (BTreeSet::new(), Timestamp::now(), Timestamp(u64::MAX));
+            for (group, _) in DeliverySource::led(self) {
+                let due = self.due(group, queue.clone(), now, end, SAMPLED_DEFERRALS).await;
+                for rows in due.chunk_by(|a, b| a.locator == b.locator) {
+                    let numbers: Vec<u16> = rows.iter().map(|row| row.recipient).collect();
+                    let stored = self.excerpt(rows[0].locator, &numbers).await;
+                    let open = stored.into_iter().flat_map(|stored| stored.waiting);
+                    replies.extend(open.filter_map(|one| one.last).map(|last| last.reply));
+                }
+            }
+            replies.into_iter().filter(|reply| !reply.is_empty()).collect()
         })
     }
 

@@ -84,8 +84,10 @@ fn inherit(root: &Checked, vmtas: &mut HashMap<String, VirtualMta>) {
 pub(super) fn pools(root: &Checked) -> HashMap<String, VirtualMtaPool> {
     let pools = merged(root, Scope::VirtualMtaPool).into_iter().map(|(section, settings)| {
         let name = section.name.as_str().to_owned();
-        let members = view(Scope::VirtualMtaPool, &settings).texts("virtual-mta");
-        (name.clone(), VirtualMtaPool { name, members })
+        let own = view(Scope::VirtualMtaPool, &settings);
+        let (members, routes_around_blocks) =
+            (own.texts("virtual-mta"), own.flag("route-around-blocks"));
+        (name.clone(), VirtualMtaPool { name, members, routes_around_blocks })
     });
     pools.collect()
 }

@@ -1,6 +1,6 @@
 //! Directives of `<virtual-mta>` and `<virtual-mta-pool>`.
 
-use super::shorthand::{DATA_RATE, HOST, LIMIT, NAME, POOL, RATE, SOURCE_HOST, VMTA};
+use super::shorthand::{BOOLEAN, DATA_RATE, HOST, LIMIT, NAME, POOL, RATE, SOURCE_HOST, VMTA};
 use crate::schema::directive::{Directive, Scope};
 
 /// Directives of `<virtual-mta NAME>`.
@@ -90,6 +90,16 @@ pub(super) const POOL_LINES: &[Directive] = &[
         .doc(
             "A member of the pool. Recipients are distributed round-robin among the members; a \
              member that is listed several times gets a proportionally larger share.",
+        ),
+    Directive::new("route-around-blocks", POOL, BOOLEAN)
+        .default("no")
+        .since("convoy 0.2")
+        .example("route-around-blocks yes")
+        .doc(
+            "While all source addresses of a member are disabled for a provider, give that \
+             member's share of the pool's mail for the provider, new and queued, to one other \
+             member. If the provider blocks that member too, the diversion stops. A cold virtual \
+             MTA never takes diverted mail. Requires cluster format version (level) 2.",
         ),
     Directive::new("max-smtp-out", POOL, LIMIT)
         .default("unlimited")

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use convoy_base::id::{GroupId, NodeId};
-use convoy_proto::objects::ObjectKind;
+use convoy_proto::objects::{Diversion, ObjectKind};
 
 use crate::meta::model::Serial;
 use crate::meta::throttle::ThrottleTarget;
@@ -44,6 +44,14 @@ pub(super) const THROTTLES: &[u8] = b"cluster/word/";
 pub(super) fn throttle(subject: &ThrottleTarget) -> Vec<u8> {
     let source = subject.source.map(|address| address.to_string()).unwrap_or_default();
     [THROTTLES, source.as_bytes(), b"/", subject.queues.as_bytes()].concat()
+}
+
+/// The key prefix of the diversions of pools.
+pub(super) const DIVERSIONS: &[u8] = b"cluster/diversion/";
+
+/// A provider contains no slash, so these keys are unique.
+pub(super) fn diversion(diversion: &Diversion) -> Vec<u8> {
+    [DIVERSIONS, diversion.provider.as_bytes(), b"/", diversion.pool.as_bytes()].concat()
 }
 
 /// The key prefix of MTA-STS policies.

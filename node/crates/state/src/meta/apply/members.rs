@@ -144,6 +144,7 @@ impl ClusterState {
         })?;
         tls::open(view, &mut cluster)?;
         throttle::open(view, &mut cluster)?;
+        super::diversions::open(view, &mut cluster)?;
         cluster.recipient_secrets = super::recipient_secrets::open(view)?;
         apply::open(view, &mut cluster)?;
         cluster.next_node = number(view, keys::NEXT_NODE)?.unwrap_or(0);
@@ -208,6 +209,7 @@ impl ClusterState {
             Kind::ClaimReport(claim) => tls::claim(&mut self.cluster, at, &claim, changes)?,
             Kind::EndReport(end) => tls::end(&mut self.cluster, at, &end, changes)?,
             Kind::Restrain(said) => throttle::restrain(&mut self.cluster, at, said, changes)?,
+            Kind::Divert(batch) => super::diversions::apply(&mut self.cluster, at, batch, changes)?,
             Kind::Restore(part) => restore::apply(&mut self.cluster, at, part, changes)?,
             // Warm-up counters are not part of the published metadata, so watchers are not
             // notified.

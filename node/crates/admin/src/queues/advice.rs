@@ -1,0 +1,66 @@
+//! Advises on the SMTP replies that keep a queue's mail waiting. Performs no I/O, except in
+//! `queued_replies`.
+
+mod cause;
+pub(crate) mod queued_replies;
+mod remedy;
+
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_config::Config;
+use convoy_message::reply_urls;
+use convoy_proto::admin::{Advice, AdviceKind, EventKind, QueueEvent, QueueRow};
+
+/// An older event no longer describes the queue.
+const MAX_EVENT_AGE: Duration = Duration::from_secs(15 * 60);
+const MAX_URLS: usize = 3;
+
+/// A reply and its time, which is 0 if it is not known.
+pub(crate) type TimedReply = (Timestamp, String);
+
+/// The advice on the most serious reply among the queue's error, its recent events and `others`.
+pub(crate) fn advise(
+    config: &Config,
+    row: &QueueRow,
+    others: &[TimedReply],
+    now: Timestamp,
+) -> Option<Advice> {
+    let judged = |(at, reply)| (cause::of(config, reply), at, reply);
+    let others = others.iter().map(|(at, reply)| (at.as_millis(), reply.as_str()));
+    let standing = others.chain([(row.last_error_ms, row.last_error.as_str())]);
+    let standing = standing.filter(|(_, text)| is_refusal(text)).map(judged);
+    let recent = row.events.iter().filter(|it| now.since(Timestamp(it.at_ms)) < MAX_EVENT_AGE);
+    let recent = recent.filter_map(|event| Some((event.at_ms, reply_in(event)?))).map(judged);
+    // A bounce matters to the waiting mail only if its cause concerns the sender.
+    let recent =
+        recent.filter(|(kind, _, reply)| reply.starts_with('4') || *kind > AdviceKind::Content);
+    let (kind, reply_ms, reply) = standing.chain(recent).max()?;
+    let mut urls: Vec<String> = reply_urls::find(reply).map(|(_, url)| url.to_owned()).collect();
+    urls.dedup();
+    urls.truncate(MAX_URLS);
+    Some(Advice { reply: reply.to_owned(), reply_ms, urls, ..remedy::for_cause(kind, row) })
+}
+
+/// Whether `text` begins with the code of a negative reply.
+fn is_refusal(text: &str) -> bool {
+    let code = text.split(' ').next().unwrap_or_default();
+    matches!(code.as_bytes(), [b'4' | b'5', b'0'..=b'9', b'0'..=b'9'])
+}
+
+/// The reply in an event, without the recipient's address before it or the host after it.
+fn reply_in(event: &QueueEvent) -> Option<&str> {
+    let text = event.text.as_str();
+    match event.kind() {
+        EventKind::RecipientEvent => {
+            let (_, after_domain) = text.split_once('@')?;
+            Some(after_domain.split_once(": ")?.1)
+        }
+        EventKind::QueueEvent => Some(text.rsplit_once(" while connecting to ")?.0),
+        EventKind::ModeEvent | EventKind::Unspecified => None,
+    }
+    .filter(|text| is_refusal(text))
+}
+
+#[cfg(test)]
+mod tests;

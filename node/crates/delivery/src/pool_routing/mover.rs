@@ -1,0 +1,201 @@
+//! Moves the pool mail that waits at a blocked member to the substitute.
+//!
+//! Mail that did not come through the pool stays, and there may be a lot of it. A queue is
+//! therefore scanned in full only when its diversions, the configuration, the pauses or the
+//! partition's leader change. Later scans begin at the earliest recipient that has arrived or was
+//! in flight.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::{Timestamp, monotonic};
+use convoy_base::id::{GroupId, QueueName};
+use convoy_config::Config;
+use convoy_state::activity::EventKind;
+use convoy_state::model::{Due, OpenRecipient, Wake};
+use futures_util::{StreamExt as _, stream};
+use parking_lot::Mutex;
+
+use super::Router;
+use crate::bulk::no_source_ip::{PAGE_ROWS, next_page};
+use crate::bulk::scan::move_report;
+use crate::context::SharedContext;
+use crate::store::commit::commit_reports;
+
+/// The shortest pause between two rounds of scans. After a long round, the pause is as long as the
+/// round took, up to the maximum.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// How many messages are processed concurrently.
+const CONCURRENCY: usize = 64;
+/// A time after all due times.
+const END: Timestamp = Timestamp(u64::MAX);
+
+/// The earliest due time of the work that diverted queues have received since the last round.
+#[derive(Debug, Default)]
+pub(crate) struct DivertedWork(Mutex<HashMap<(QueueName, GroupId), Timestamp>>);
+
+/// Notes new work in queues whose virtual MTA is blocked.
+pub(crate) fn on_new_work(shared: &SharedContext, wakes: &[Wake]) {
+    let cluster = shared.backoff.cluster();
+    if cluster.diversions.is_empty() {
+        return;
+    }
+    let mut new_work = shared.schedule.diverted_work.0.lock();
+    for Wake { queue, group, due, .. } in wakes {
+        if cluster.diversions.matching(&queue.domain).any(|it| it.blocked.contains(&queue.vmta)) {
+            let earliest = new_work.entry((queue.clone(), *group)).or_insert(END);
+            *earliest = (*earliest).min(*due);
+        }
+    }
+}
+
+/// How far a queue has been scanned in one partition.
+struct Progress {
+    term: u64,
+    /// The versions of the diversions that applied.
+    versions: Vec<u64>,
+    /// The earliest due time that must be scanned again.
+    from: Timestamp,
+}
+
+type ProgressTable = HashMap<(QueueName, GroupId), Progress>;
+
+/// Moves diverted mail in the partitions that this node leads. Never returns.
+pub(crate) async fn run(shared: &SharedContext) {
+    let mut pauses = shared.store.pause_rules.clone();
+    let (mut config, mut progress) = (shared.config.load_full(), ProgressTable::new());
+    loop {
+        let (began, current) = (monotonic(), shared.config.load_full());
+        if pauses.has_changed().unwrap_or(false) || !Arc::ptr_eq(&config, &current) {
+            pauses.mark_unchanged();
+            progress.clear();
+        }
+        config = current;
+        progress = round(shared, &config, progress).await;
+        tokio::time::sleep((monotonic() - began).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+    }
+}
+
+/// Scans the diverted queues as far as needed, and returns the progress of each.
+async fn round(shared: &SharedContext, config: &Config, mut old: ProgressTable) -> ProgressTable {
+    let new_work = std::mem::take(&mut *shared.schedule.diverted_work.0.lock());
+    let mut progress = ProgressTable::new();
+    for (queue, versions) in diverted_queues(shared, config) {
+        for (group, term) in shared.store.source.led() {
+            let key = (queue.clone(), group);
+            let known = old.remove(&key).filter(|it| it.term == term && it.versions == versions);
+            let from = known.map_or(Timestamp(0), |known| known.from);
+            let from = new_work.get(&key).map_or(from, |due| from.min(*due));
+            let from = Scan { shared, queue: &queue, group, term }.run(from).await;
+            progress.insert(key, Progress { term, versions: versions.clone(), from });
+        }
+    }
+    progress
+}
+
+/// This node's queues whose pool mail is diverted, with the versions of their diversions.
+fn diverted_queues(shared: &SharedContext, config: &Config) -> Vec<(QueueName, Vec<u64>)> {
+    let cluster = shared.backoff.cluster();
+    let diversions = Arc::clone(&cluster.diversions);
+    if diversions.is_empty() {
+        return Vec::new();
+    }
+    let is_matched = |queue: &QueueName| diversions.matching(&queue.domain).next().is_some();
+    let queues = shared.schedule.due_queues.lock().find(is_matched);
+    let router = Router::new(shared, config, cluster);
+    let with_versions = |queue: QueueName| {
+        let pools = diversions.matching(&queue.domain).map(|one| &one.pool);
+        let leaving = pools.filter_map(|pool| router.routes().leaving(pool, &queue));
+        let versions: Vec<u64> = leaving.map(|diversion| diversion.version).collect();
+        let is_diverted = !versions.is_empty() && router.pauses.paused_by(&queue).is_none();
+        is_diverted.then_some((queue, versions))
+    };
+    queues.into_iter().filter_map(with_versions).collect()
+}
+
+/// One scan of a queue in one partition.
+struct Scan<'a> {
+    shared: &'a SharedContext,
+    queue: &'a QueueName,
+    group: GroupId,
+    term: u64,
+}
+
+/// What a scan did with the recipients of one message.
+struct MessageResult {
+    moved: usize,
+    /// The due time of recipients that were in flight or could not be moved, or else [`END`].
+    again: Timestamp,
+}
+
+impl Scan<'_> {
+    /// Moves the recipients that are due at or after `from`. Returns where the next scan must
+    /// begin.
+    async fn run(self, mut from: Timestamp) -> Timestamp {
+        let Self { shared, queue, group, term } = self;
+        let (mut limit, mut moved, mut again) = (PAGE_ROWS, 0, END);
+        while from != END && shared.store.source.may_begin(group, term) {
+            let page = shared.store.source.due(group, queue.clone(), from, END, limit).await;
+            let results = self.page(&page).await;
+            let of_page: usize = results.iter().map(|result| result.moved).sum();
+            moved += of_page;
+            again = results.iter().map(|result| result.again).fold(again, Timestamp::min);
+            (from, limit) = match page.last().filter(|_| page.len() >= limit) {
+                None => (END, limit),
+                // Moved rows have left the queue, so the same due time yields further rows.
+                Some(last) if of_page > 0 => (last.at, limit),
+                Some(last) => next_page(from, last.at, limit),
+            };
+        }
+        if moved > 0 {
+            let text = format!("{moved} recipients diverted to another member of their pool");
+            shared.observer.status.event(queue, EventKind::Mode, Timestamp::now(), &text);
+        }
+        again.min(from)
+    }
+
+    /// Each page is routed by the current state, so that a long scan ends with its diversion.
+    async fn page(&self, page: &[Due]) -> Vec<MessageResult> {
+        let config = self.shared.config.load_full();
+        let router = Router::new(self.shared, &config, self.shared.backoff.cluster());
+        let messages = page.chunk_by(|a, b| a.locator == b.locator);
+        let moving: Vec<_> = messages.map(|rows| self.message(&router, rows)).collect();
+        stream::iter(moving).buffer_unordered(CONCURRENCY).collect().await
+    }
+
+    async fn message(&self, router: &Router<'_>, rows: &[Due]) -> MessageResult {
+        let (store, Due { locator, at, .. }) = (&self.shared.store, &rows[0]);
+        let failed = MessageResult { moved: 0, again: *at };
+        let claim = store.claims.take(*locator, rows.iter().map(|row| row.recipient));
+        let Some(claim) = claim else { return failed };
+        let again = if claim.recipients.len() < rows.len() { *at } else { END };
+        let unmoved = MessageResult { moved: 0, again };
+        let stored = store.source.excerpt(*locator, &claim.recipients).await;
+        let Some(stored) = stored else { return unmoved };
+        let envelope = &stored.envelope;
+        let pool = envelope.vmta_pool.as_ref().filter(|_| !router.pauses.holds(envelope));
+        let Some(pool) = pool else { return unmoved };
+        let with_target = |waiting: &OpenRecipient| {
+            let recipient = stored.recipient(waiting.recipient);
+            let is_here = recipient.queue == *self.queue && !waiting.held;
+            Some((waiting.recipient, router.target(pool, recipient).filter(|_| is_here)?))
+        };
+        let targets: HashMap<_, _> = stored.waiting.iter().filter_map(with_target).collect();
+        if targets.is_empty() {
+            return unmoved;
+        }
+        // The retry delay came from the blocked member. Only a schedule still applies.
+        let next = |waiting: &OpenRecipient| {
+            let due = if envelope.schedule.is_none() { router.now } else { waiting.due };
+            (targets[&waiting.recipient].clone(), due)
+        };
+        let moving = stored.waiting.iter().filter(|one| targets.contains_key(&one.recipient));
+        let report = move_report(self.queue, *locator, moving, next);
+        match commit_reports(store, self.term, vec![report]).await {
+            true => MessageResult { moved: targets.len(), again },
+            false => failed,
+        }
+    }
+}
