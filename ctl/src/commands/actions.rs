@@ -17,10 +17,11 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl show actions
   mtactl show actions --command 'delete*' --since 1d
   mtactl show actions --by 'API key *' --suppressions --maxitems 0
+  mtactl show actions --automatic --by 'circuit breaker'
 
 Lists the commands that change something or reveal secrets, from mtactl, the REST API and the web
 monitor, including those that failed. The cluster keeps the last 20,000 actions, and separately the
-last 20,000 changes of suppression lists.";
+last 20,000 changes of suppression lists and the last 20,000 automatic actions.";
 
 /// The most actions that a node returns at a time.
 const PAGE_ITEMS: usize = 1000;
@@ -28,7 +29,8 @@ const PAGE_ITEMS: usize = 1000;
 /// Options of `show actions`.
 #[derive(Args, Debug)]
 pub(crate) struct Actions {
-    /// Only actions of this user, operator, API key or web client; * matches any characters
+    /// Only actions of this user, operator, API key, web client or mechanism; * matches any
+    /// characters
     #[arg(long, value_name = "PATTERN")]
     by: Option<String>,
     /// Only commands that match this pattern as a whole, such as 'delete*' or '*spring*'
@@ -40,13 +42,20 @@ pub(crate) struct Actions {
     /// Show the changes of suppression lists instead of the other actions
     #[arg(long)]
     suppressions: bool,
+    /// Show what the cluster did by itself to protect the sender's reputation, with the evidence
+    #[arg(long, conflicts_with = "suppressions")]
+    automatic: bool,
     /// Maximum number of actions to show; 0 shows all
     #[arg(long, value_name = "N", default_value_t = 20)]
     maxitems: usize,
 }
 
 pub(crate) async fn show(mut client: Client, output: &Output, options: Actions) -> CommandStatus {
-    let log = if options.suppressions { ActionLog::Suppressions } else { ActionLog::General };
+    let log = match (options.automatic, options.suppressions) {
+        (true, _) => ActionLog::Automatic,
+        (false, true) => ActionLog::Suppressions,
+        (false, false) => ActionLog::General,
+    };
     let mut request = ActionsRequest {
         log: log.into(),
         since_ms: options.since.map_or(0, moment::millis_ago),
@@ -63,14 +72,15 @@ pub(crate) async fn show(mut client: Client, output: &Output, options: Actions) 
         all.actions.extend(page.actions);
         all.more = page.more;
     }
-    Ok(output.answer(&render(&all))?)
+    Ok(output.answer(&render(&all, log))?)
 }
 
-fn render(reply: &ActionsReply) -> CommandOutput {
+fn render(reply: &ActionsReply, log: ActionLog) -> CommandOutput {
     let cells = |Action { at, node, author, command, result, .. }: &Action| {
         [time(*at), format!("n{node}"), author.clone(), format!("{command}: {result}")]
     };
-    let headings = ["time", "node", "by", "command: result"];
+    let last = if log == ActionLog::Automatic { "action: evidence" } else { "command: result" };
+    let headings = ["time", "node", "by", last];
     let mut text = table::listing(headings, reply.actions.iter().map(cells), "No actions match.");
     if reply.more {
         text.push_str("Older actions match too: use --maxitems.\n");

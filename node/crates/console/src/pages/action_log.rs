@@ -1,4 +1,4 @@
-//! The replicated log of administrative actions, newest first.
+//! The replicated logs of administrative and automatic actions, newest first.
 
 use askama::Template;
 use convoy_proto::admin::{ActionsReply, ActionsRequest};
@@ -12,30 +12,52 @@ use crate::response::{self, Response};
 use crate::{assets, links};
 
 const PAGE_SIZE: u32 = 100;
+/// Each log with its value of the parameter `log` and its title. The first is the default.
+const LOGS: [(ActionLog, &str, &str); 3] = [
+    (ActionLog::General, "", "General"),
+    (ActionLog::Automatic, "automatic", "Automatic"),
+    (ActionLog::Suppressions, "suppressions", "Suppression lists"),
+];
 
 #[derive(Template)]
 #[template(path = "action_log.html")]
 struct ActionLogPage {
     frame: Frame,
-    is_suppressions: bool,
+    /// The parameter `log`.
+    chosen: &'static str,
     log: Loaded<ActionsReply>,
 }
 
 impl ActionLogPage {
     fn next_page(&self, last: &Action) -> String {
-        let log = if self.is_suppressions { "suppressions" } else { "" };
-        links::page("actions", &[("log", log), ("before", &last.number.to_string())])
+        links::page("actions", &[("log", self.chosen), ("before", &last.number.to_string())])
+    }
+
+    /// The link to each log, its title, and whether it is shown.
+    fn choices(&self) -> [(String, &'static str, bool); 3] {
+        LOGS.map(|(_, name, title)| {
+            (links::page("actions", &[("log", name)]), title, name == self.chosen)
+        })
+    }
+
+    /// The headings of an action's command, result and author.
+    fn headings(&self) -> (&'static str, &'static str, &'static str) {
+        match self.chosen {
+            "automatic" => ("Action", "Evidence", "Mechanism"),
+            _ => ("Command", "Result", "Author"),
+        }
     }
 }
 
 pub(crate) async fn page(context: &Context) -> Response {
-    let is_suppressions = context.parameters.get("log") == "suppressions";
+    let asked = LOGS.into_iter().find(|(_, name, _)| *name == context.parameters.get("log"));
+    let (log, chosen, _) = asked.unwrap_or(LOGS[0]);
     let request = ActionsRequest {
-        log: if is_suppressions { ActionLog::Suppressions } else { ActionLog::General }.into(),
+        log: log.into(),
         max_items: PAGE_SIZE,
         before: context.parameters.number("before").unwrap_or_default(),
         ..ActionsRequest::default()
     };
     let log = context.actions(request).await.map_err(Notice::from);
-    response::html(&ActionLogPage { frame: Frame::new(context, "actions"), is_suppressions, log })
+    response::html(&ActionLogPage { frame: Frame::new(context, "actions"), chosen, log })
 }

@@ -7,6 +7,7 @@ use axum::extract::State;
 use convoy_proto::admin as proto;
 use convoy_proto::objects::{self, ActionLog};
 use serde::{Deserialize, Serialize};
+use tonic::Status;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
@@ -26,6 +27,9 @@ pub(super) fn routes() -> Routes {
 struct ActionChoice {
     /// Read the log of changes to suppression lists instead of the general log.
     suppressions: Option<bool>,
+    /// Read the log of automatic actions instead of the general log. `author` is then the
+    /// mechanism, `command` what it did, and `result` its evidence.
+    automatic: Option<bool>,
     /// A pattern, where `*` matches any characters.
     author: Option<String>,
     /// A pattern for the whole command, such as `delete*`.
@@ -46,7 +50,7 @@ struct ActionChoice {
 struct Action {
     number: u64,
     time: Time,
-    /// The node that received the command.
+    /// The node that received the command, or that acted by itself.
     node: u64,
     author: String,
     command: String,
@@ -73,9 +77,13 @@ async fn list_actions(
     caller: Caller,
     Params(choice): Params<ActionChoice>,
 ) -> Result<Json<Actions>> {
-    let log = match choice.suppressions {
-        Some(true) => ActionLog::Suppressions,
-        Some(false) | None => ActionLog::General,
+    let log = match [choice.suppressions, choice.automatic].map(Option::unwrap_or_default) {
+        [false, false] => ActionLog::General,
+        [true, false] => ActionLog::Suppressions,
+        [false, true] => ActionLog::Automatic,
+        [true, true] => {
+            return Err(Status::invalid_argument("give suppressions or automatic, not both").into());
+        }
     };
     let request = caller.request(proto::ActionsRequest {
         log: log.into(),
