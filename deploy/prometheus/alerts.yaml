@@ -208,6 +208,26 @@ groups:
           description: Paused queues have held mail for a day. The mail bounces when it expires.
           next: mtactl show queues --paused
 
+      - alert: ConvoyCircuitBreakerPaused
+        expr: max by (job, namespace) (convoy_circuit_breakers_tripped{action="pause"}) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "Circuit breakers have paused {{ $value }} job(s) or tenant(s) of {{ or $labels.namespace $labels.job }}"
+          description: >-
+            Too much of their mail bounced, was blocked or drew complaints. The rest waits until an
+            operator resumes or deletes it.
+          next: mtactl show pauses
+
+      - alert: ConvoyCircuitBreakerWarns
+        expr: max by (job, namespace) (convoy_circuit_breakers_tripped{action="notify"}) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "Circuit breakers report {{ $value }} job(s) or tenant(s) of {{ or $labels.namespace $labels.job }}"
+          description: >-
+            Too much of their mail bounces, is blocked or draws complaints, and it is still being
+            sent. Continuing to send harms your reputation.
+          next: mtactl show actions --automatic
+
       - alert: ConvoyMailForgotten
         expr: max by (job, namespace) (convoy_queue_oldest_seconds) > 7 * 86400
         for: 1h

@@ -63,7 +63,7 @@ pub const fn pause_target(target: PauseTarget) -> &'static str {
 pub fn pause(pause: &Pause) -> String {
     let mut text = match pause.target() {
         PauseTarget::SuspendedTenant => format!("tenant {} was suspended", pause.name),
-        target => format!("{} {} was paused", pause_target(target), pause.name),
+        target => format!("{} {} was paused", pause_target(target), paused_name(pause)),
     };
     if let Some(note) = &pause.note {
         text += &format!(" by {} at {}", note.author, time(note.since));
@@ -74,7 +74,47 @@ pub fn pause(pause: &Pause) -> String {
             text += &format!(": {}", note.reason);
         }
     }
+    if is_by_breaker(pause) {
+        text += &format!(": {}", resume_command(pause));
+    }
     plain(&text)
+}
+
+/// The author of the pauses and actions of circuit breakers.
+pub const BREAKER_AUTHOR: &str = "circuit breaker";
+
+/// Whether a circuit breaker has set this pause.
+#[must_use]
+pub fn is_by_breaker(pause: &Pause) -> bool {
+    pause.note.as_ref().is_some_and(|note| note.author == BREAKER_AUTHOR)
+}
+
+/// The name of what is paused, with the tenant to which a job's pause is confined.
+#[must_use]
+pub fn paused_name(pause: &Pause) -> String {
+    match pause.tenant.as_deref() {
+        None | Some("") => pause.name.clone(),
+        Some(tenant) => format!("{} of tenant {tenant}", pause.name),
+    }
+}
+
+/// The command that ends a circuit breaker's pause, and no other.
+#[must_use]
+pub fn resume_command(pause: &Pause) -> String {
+    let tenant = pause.tenant.as_deref().map(|name| format!(" --tenant {}", shell_word(name)));
+    let separator = if pause.name.starts_with('-') { " --" } else { "" };
+    let (target, name) = (pause_target(pause.target()), shell_word(&pause.name));
+    format!("mtactl resume {target}{}{separator} {name}", tenant.unwrap_or_default())
+}
+
+/// Quotes a word for a shell, if it needs that.
+#[must_use]
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_.,:/@+=".contains(c);
+    match !word.is_empty() && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
 }
 
 /// One sentence for each way in which a change went further, or less far, than its command says.

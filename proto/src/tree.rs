@@ -154,6 +154,7 @@ pub fn pause(pause: &crate::objects::Pause) -> Value {
     json!({
         "type": crate::format::pause_target(pause.target()),
         "name": pause.name,
+        "tenant": pause.tenant.as_deref().unwrap_or_default(),
         "by": note.author,
         "since": time_zoned(note.since),
         "until": time_zoned(note.until),

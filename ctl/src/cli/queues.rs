@@ -112,11 +112,16 @@ pub(crate) enum Resume {
     },
     /// Resume delivery for paused jobs
     #[command(
-        after_help = "Examples:\n  mtactl resume job spring\n  mtactl resume job 'spammer-*'"
+        after_help = "Examples:\n  mtactl resume job spring\n  mtactl resume job 'spammer-*'\n  \
+                      mtactl resume job --tenant acme spring"
     )]
     Job {
         #[arg(help = JOB_PATTERN_HELP)]
         id: String,
+        /// End only a circuit breaker's pause of this tenant's job, whose id is then no pattern; ''
+        /// stands for mail without a tenant
+        #[arg(long, value_name = "NAME")]
+        tenant: Option<String>,
     },
     /// Resume delivery for a paused tenant
     #[command(after_help = "Examples:\n  mtactl resume tenant acme")]

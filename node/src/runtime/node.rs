@@ -545,6 +545,7 @@ fn spawn_background_tasks(
         runtime.spawn(delivery.share_broken_tls(queue.clone())),
         runtime.spawn(delivery.share_modes(queue.clone(), queue.clone())),
         runtime.spawn(delivery.route_around_blocks(queue.clone())),
+        runtime.spawn(components.circuit_breakers()),
     ]);
     tasks
 }

@@ -51,7 +51,9 @@ async fn send_pause(
     let is_plain = reason.is_none() && duration.is_none();
     let reply = match target {
         PauseTarget::Queue if is_plain => client.pause_queue(QueueRequest { pattern: name }).await,
-        PauseTarget::Job if is_plain => client.pause_job(JobRequest { id: name }).await,
+        PauseTarget::Job if is_plain => {
+            client.pause_job(JobRequest { id: name, tenant: None }).await
+        }
         PauseTarget::Tenant if is_plain => client.pause_tenant(TenantRequest { name }).await,
         _ => {
             let duration_ms =
@@ -66,8 +68,8 @@ async fn send_pause(
 pub(crate) async fn resume(mut client: Client, output: &Output, what: Resume) -> CommandStatus {
     let pattern = match what {
         Resume::Queue { pattern } => pattern,
-        Resume::Job { id } => {
-            let reply = client.resume_job(JobRequest { id }).await?.into_inner();
+        Resume::Job { id, tenant } => {
+            let reply = client.resume_job(JobRequest { id, tenant }).await?.into_inner();
             return print_result(output, &reply, "resumed job.", "resume job");
         }
         Resume::Tenant { name } => {

@@ -1,7 +1,7 @@
 //! The `show pauses` command.
 
 use convoy_proto::admin::{PausesReply, PausesRequest};
-use convoy_proto::format::pause_target;
+use convoy_proto::format::{pause_target, paused_name};
 use convoy_proto::objects::Pause;
 use convoy_proto::tree;
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ fn render(PausesReply { pauses, total }: &PausesReply) -> CommandOutput {
         let [author, since, until] =
             [note.author, time(note.since), time(note.until)].map(|text| or_dash(&text));
         let target = pause_target(pause.target()).to_owned();
-        [target, pause.name.clone(), author, since, until, note.reason]
+        [target, paused_name(pause), author, since, until, note.reason]
     };
     let headings = ["type", "name", "by", "since", "until", "reason"];
     let mut text = table::listing(headings, pauses.iter().map(cells), "Nothing is paused.");

@@ -9,6 +9,7 @@
 //!
 //! This module does not decide the content of a row: ingress and delivery supply complete records.
 
+mod breakers;
 mod collector;
 mod export;
 pub mod files;
@@ -37,6 +38,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+pub use self::breakers::{BreakerDeps, ComposeMails};
 use self::collector::layout;
 pub use self::collector::state_machine::CollectorMachine;
 use self::collector::status::SharedState;
@@ -235,6 +237,12 @@ impl Accounting {
             stopping: self.stopping.subscribe(),
         };
         self.tasks.lock().push(tokio::spawn(Scrub { verifier, meta, peers }.run()));
+    }
+
+    /// Runs the circuit breakers, until the future is dropped.
+    pub fn circuit_breakers(&self, deps: BreakerDeps) -> impl Future<Output = ()> + use<> {
+        let (shared, propose) = (Arc::clone(&self.shared), Arc::clone(&self.propose));
+        breakers::Driver { shared, propose, deps }.run()
     }
 
     /// The gRPC service from which other replicas fetch good copies of their damaged files.

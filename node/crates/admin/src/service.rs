@@ -27,7 +27,7 @@ use crate::queues::{
 };
 use crate::rpc::caller;
 use crate::rpc::fan_out::Scope;
-use crate::rpc::reply::{Reply, Stream, reply};
+use crate::rpc::reply::{Reply, Stream, refused, reply};
 use crate::tls::{certificates, mta_sts_tlsrpt, stats};
 
 /// The admin service of a node.
@@ -205,13 +205,16 @@ impl Admin for Service {
     }
 
     async fn pause_job(&self, request: Request<proto::JobRequest>) -> Reply<proto::SwitchReply> {
+        if request.get_ref().tenant.is_some() {
+            return Err(refused("a tenant can be given only to resume a job"));
+        }
         let action = self.action("pause job", &request).await;
         self.pause_without_note(action, PauseTarget::Job, request.into_inner().id).await
     }
 
     async fn resume_job(&self, request: Request<proto::JobRequest>) -> Reply<proto::SwitchReply> {
         let action = self.action("resume job", &request).await;
-        action.run(pause::resume_job(&self.ports, &request.get_ref().id)).await
+        action.run(pause::resume_job(&self.ports, request.get_ref())).await
     }
 
     async fn pause_tenant(

@@ -4,6 +4,7 @@ pub(crate) mod address_list;
 pub mod api;
 pub(crate) mod bounce_categories;
 pub(crate) mod builtin_categories;
+pub mod circuit_breakers;
 pub mod content_filter;
 pub mod domain_keys;
 pub mod host_limits;

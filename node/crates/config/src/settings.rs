@@ -38,6 +38,7 @@ pub use self::virtual_mta::{
     ProxyRoute, ProxyServer, ProxyVersion, SourceHost, VirtualMta, VirtualMtaPool,
 };
 use crate::model::api::Api;
+use crate::model::circuit_breakers::CircuitBreaker;
 use crate::model::content_filter::ContentFilter;
 use crate::model::domain_keys::{DomainKeys, SigningKeys};
 use crate::model::host_limits::HostLimits;
@@ -90,6 +91,8 @@ pub struct Config {
     pub event_stream: Option<AcctFile>,
     /// The message history; `None` with `history no`.
     pub history: Option<History>,
+    /// `<circuit-breaker>`, in file order.
+    pub circuit_breakers: Vec<CircuitBreaker>,
     /// `<bounce-processor>` and `<feedback-loop-processor>`.
     pub processors: Processors,
     /// `domain-key`: the DKIM keys and the domains that they sign for.

@@ -108,7 +108,14 @@ async fn resume(context: &Context) -> Outcome {
     let done = format!("Resumed {name}.");
     let reply = match target(context)? {
         PauseTarget::Queue => context.resume_queue(admin::QueueRequest { pattern: name }).await?,
-        PauseTarget::Job => context.resume_job(admin::JobRequest { id: name }).await?,
+        PauseTarget::Job => {
+            let exact = |field| context.parameters.exact(field).map(str::to_owned);
+            let request = admin::JobRequest {
+                id: exact("name").unwrap_or_default(),
+                tenant: exact("tenant"),
+            };
+            context.resume_job(request).await?
+        }
         PauseTarget::Tenant => context.resume_tenant(admin::TenantRequest { name }).await?,
         PauseTarget::SuspendedTenant => {
             let request = objects::NameRequest { name, expected_version: None };

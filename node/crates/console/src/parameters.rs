@@ -23,7 +23,12 @@ impl Parameters {
 
     /// The first value of `name` without surrounding white space. It is empty if there is none.
     pub(crate) fn get(&self, name: &str) -> &str {
-        self.0.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value.trim())
+        self.exact(name).unwrap_or_default().trim()
+    }
+
+    /// The first value of `name` with any surrounding spaces, if there is one.
+    pub(crate) fn exact(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
     /// The value of `name`, if it is a whole number.

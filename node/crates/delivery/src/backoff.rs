@@ -5,7 +5,7 @@
 //! changes. The node applies a change immediately, then replicates it through the meta group, where
 //! it outlives this node. Expiry needs no coordination: each node evaluates the end time itself.
 
-mod notify;
+pub(crate) mod notify;
 mod pending;
 pub(crate) mod reply_matcher;
 pub(crate) mod sync;

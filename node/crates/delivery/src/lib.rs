@@ -48,6 +48,7 @@ use convoy_state::model::{Bounced, Target, Wake};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+pub use self::backoff::notify::operator_mails;
 use self::bulk::{manual_bounce, manual_reroute, no_source_ip};
 pub use self::context::DeliveryDeps;
 use self::context::SharedContext;

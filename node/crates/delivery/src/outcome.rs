@@ -8,4 +8,5 @@ pub(crate) mod record;
 pub(crate) mod records_and_dsns;
 pub(crate) mod results;
 pub(crate) mod retry;
+mod signal;
 pub(crate) mod unavailable_key;

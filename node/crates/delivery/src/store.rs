@@ -9,8 +9,10 @@ pub(crate) mod unknown_attempts;
 use std::sync::Arc;
 
 use convoy_base::id::GroupId;
-use convoy_message::Envelope;
+use convoy_config::Config;
+use convoy_config::model::circuit_breakers;
 use convoy_message::learning::LearningOptions;
+use convoy_message::{Envelope, Origin};
 use convoy_state::api::{DeliverySource, TrackInDoubt};
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::PauseRules;
@@ -74,6 +76,13 @@ impl QueueStore {
             None if defaults == LearningOptions::default() => defaults,
             name => self.metadata.borrow().learning(defaults, name.as_deref().unwrap_or_default()),
         }
+    }
+
+    /// Whether circuit breakers may count the results of a message.
+    pub(crate) fn feeds_breakers(&self, config: &Config, envelope: &Envelope) -> bool {
+        circuit_breakers::may_count(&config.circuit_breakers, envelope)
+            && envelope.origin != Origin::Internal
+            && self.metadata.borrow().supports_objects()
     }
 
     /// The counters to which committed results are added.

@@ -21,6 +21,7 @@ pub mod record;
 pub mod reply_urls;
 pub mod report;
 pub mod schedule;
+pub mod signal;
 pub mod status;
 pub mod submitted_text;
 mod tls_incompatibility;

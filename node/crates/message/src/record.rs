@@ -10,6 +10,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::MessageId;
 
 use crate::learning::Learned;
+use crate::signal::{Harm, Signal};
 use crate::{Class, Envelope, Origin, Outcome, TlsInfo, status};
 
 /// The kind of event, `type` in an accounting file.
@@ -174,8 +175,10 @@ pub struct Record {
     pub report: Option<Box<ReportFields>>,
     /// The entry that the event adds to a suppression list.
     pub learned: Option<Box<Learned>>,
-    /// Whether the row exists only for `learned` or for the message history, and is not written to
-    /// accounting files.
+    /// What circuit breakers count of the event.
+    pub signal: Option<Signal>,
+    /// Whether the row exists only for `learned`, `signal` or the message history, and is not
+    /// written to accounting files.
     pub is_unlogged: bool,
 }
 
@@ -197,8 +200,8 @@ pub struct ReportFields {
     pub fields: Vec<(String, String)>,
     /// The unverified token in the returned header; may be empty. It is not stored.
     pub token: String,
-    /// Whether the report, if genuine, justifies suppressing the recipient. It is not stored.
-    pub is_evidence: bool,
+    /// What the report, if genuine, tells suppression lists and circuit breakers. It is not stored.
+    pub harm: Option<Harm>,
 }
 
 impl Record {
@@ -246,6 +249,7 @@ impl Record {
             headers: Vec::new(),
             report: None,
             learned: None,
+            signal: None,
             is_unlogged: false,
         }
     }

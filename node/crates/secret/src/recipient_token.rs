@@ -2,7 +2,8 @@
 //! header field that bounces and complaints return.
 //!
 //! A token is a prefix and, in URL-safe Base64, a random nonce and the AES-256-GCM-SIV encryption
-//! of the time, the tenant, a zero byte and the address. The purpose is authenticated with them.
+//! of the time, the tenant, a zero byte and the address, and optionally another zero byte and the
+//! hash of the job in hexadecimal. The purpose is authenticated with them.
 
 use std::borrow::Cow;
 
@@ -34,6 +35,8 @@ pub struct SentTo {
     pub address: String,
     /// When the message was sent, in milliseconds since 1970.
     pub at: u64,
+    /// The hash of the message's job; 0 if the token does not name one.
+    pub job_hash: u64,
 }
 
 /// Generates a secret. Returns `None` only if the system has no source of randomness.
@@ -54,6 +57,9 @@ pub fn seal(secret: &[u8; 32], purpose: Purpose, sent: &SentTo) -> Option<String
     aws_lc_rs::rand::fill(&mut nonce).ok()?;
     let at = sent.at.to_be_bytes();
     let mut data = [&at[..], sent.tenant.as_bytes(), &[0], sent.address.as_bytes()].concat();
+    if sent.job_hash != 0 {
+        data.extend(format!("\0{:x}", sent.job_hash).bytes());
+    }
     let (unique, aad) = (Nonce::assume_unique_for_key(nonce), Aad::from([purpose as u8]));
     key(secret)?.seal_in_place_append_tag(unique, aad, &mut data).ok()?;
     Some(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode([&nonce[..], &data].concat())))
@@ -71,8 +77,10 @@ pub fn open(secrets: &[[u8; 32]], purpose: Purpose, token: &str) -> Option<SentT
         let plain = key(secret)?.open_in_place(nonce, aad, &mut data).ok()?;
         let (at, names) = plain.split_first_chunk::<8>()?;
         let (tenant, address) = str::from_utf8(names).ok()?.split_once('\0')?;
+        let (address, job_hash) = address.split_once('\0').unwrap_or((address, "0"));
+        let job_hash = u64::from_str_radix(job_hash, 16).ok()?;
         let (tenant, address) = (tenant.to_owned(), address.to_owned());
-        Some(SentTo { tenant, address, at: u64::from_be_bytes(*at) })
+        Some(SentTo { tenant, address, at: u64::from_be_bytes(*at), job_hash })
     })
 }
 

@@ -2,6 +2,7 @@
 
 pub mod actions;
 pub mod apply;
+pub mod breakers;
 pub mod directory;
 pub mod diversions;
 pub mod force_new_cluster;

@@ -11,7 +11,7 @@ use convoy_base::id::{GroupId, Locator, NodeId, QueueName};
 use convoy_message::{Class, Envelope, Outcome, Outcomes, Record};
 
 use crate::lane::Lane;
-use crate::meta::pause::PauseNotes;
+use crate::meta::pause::{PauseNotes, TrippedJobs};
 
 /// A received message to be stored.
 #[derive(Clone, Debug)]
@@ -335,7 +335,7 @@ pub struct Bounced {
     pub in_flight: Vec<Target>,
 }
 
-/// The cluster-wide pause rules set by operators, kept in the meta group.
+/// The cluster-wide pause rules, kept in the meta group.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct PauseRules {
     /// Queue patterns (`domain/vmta` with `*`) that are paused.
@@ -344,6 +344,8 @@ pub struct PauseRules {
     pub paused_jobs: Vec<String>,
     /// The notes of those rules that have one.
     pub notes: PauseNotes,
+    /// The jobs that circuit breakers have paused.
+    pub tripped_jobs: Arc<TrippedJobs>,
     /// Tenants that are suspended or paused. This is stored with each tenant, not with the rules.
     pub held_tenants: Arc<BTreeSet<String>>,
 }

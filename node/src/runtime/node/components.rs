@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use arc_swap::ArcSwap;
-use convoy_accounting::{Accounting, AccountingSetup};
+use convoy_accounting::{Accounting, AccountingSetup, BreakerDeps};
 use convoy_base::id::QueueName;
 use convoy_cluster::egress::{self, Tunnels};
 use convoy_cluster::in_doubt::{Journal, PeerTransactions};
@@ -17,7 +17,7 @@ use convoy_delivery::{Delivery, DeliveryDeps};
 use convoy_dns::Resolve;
 use convoy_http::post::HttpPoster;
 use convoy_ingress::{Ingress, IngressDeps, SuppressionDeps, WarmUpDeps};
-use convoy_state::api::{Meta as _, Peers};
+use convoy_state::api::{DeliverySource, Meta as _, Peers};
 use convoy_state::learning::LearningOutbox;
 use convoy_store::Queue;
 use convoy_tls::acceptor::tickets::TicketSecrets;
@@ -126,6 +126,17 @@ impl Components {
             ticket_secrets,
         };
         Ok((components, Tasks { until_shutdown, limiting, until_drained }))
+    }
+
+    /// The task of the circuit breakers.
+    pub(super) fn circuit_breakers(&self) -> impl Future<Output = ()> + use<> {
+        self.accounting.circuit_breakers(BreakerDeps {
+            config: Arc::clone(&self.config),
+            meta: self.queue.clone(),
+            pauses: DeliverySource::switches(&*self.queue),
+            inbox: self.queue.clone(),
+            compose: convoy_delivery::operator_mails,
+        })
     }
 }
 

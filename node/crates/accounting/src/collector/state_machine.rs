@@ -117,6 +117,7 @@ impl<D: Disk> CollectorCore<D> {
             Some(bytes) => Some(u64::from_be_bytes(fixed(&bytes)?)),
         };
         self.marks = read_marks(view)?;
+        self.shared.breakers.lock().clear();
         let layout = view.get(Table::State, LAYOUT_KEY)?.unwrap_or_default();
         self.set_layout(wire::Layout::decode(layout.as_slice()).map_err(decode_error)?);
         self.events = EventStream::open(view, &self.layout)?;
@@ -168,7 +169,12 @@ impl<D: Disk> CollectorCore<D> {
         self.writer.prepare_entry(&entry, log_id, committed.index, &self.marks);
         let (mut accepted, mut events) = (Vec::new(), self.history.begin());
         for batch in &entry.batches {
-            self.accept_batch(batch, &mut accepted, events.as_mut(), changes);
+            self.accept_batch(
+                (batch, Timestamp(entry.now_ms)),
+                &mut accepted,
+                events.as_mut(),
+                changes,
+            );
         }
         if let Some(events) = events {
             self.history.append(events, (Timestamp(entry.now_ms), log_id), changes)?;
@@ -199,7 +205,7 @@ impl<D: Disk> CollectorCore<D> {
     /// sender resends from the mark.
     fn accept_batch(
         &mut self,
-        batch: &wire::Batch,
+        (batch, now): (&wire::Batch, Timestamp),
         rows: &mut Vec<(GroupId, OutboxPosition, Record)>,
         mut events: Option<&mut NewEvents>,
         changes: &mut dyn Changes,
@@ -224,6 +230,9 @@ impl<D: Disk> CollectorCore<D> {
                 }
                 Ok(CollectedRow::Record(record)) => {
                     events.iter_mut().for_each(|it| it.add_record(&record));
+                    if record.signal.is_some() {
+                        self.shared.breakers.lock().count(&record, now);
+                    }
                     if !record.is_unlogged {
                         rows.push((partition, at, record));
                     }

@@ -9,6 +9,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 use tracing::{error, info};
 
+use crate::breakers::counts::Counts;
 use crate::export::pipe::Pipes;
 use crate::files::integrity::Integrity;
 use crate::files::output::AccountingFileStats;
@@ -27,6 +28,8 @@ pub(crate) struct SharedState {
     pub proposer: u64,
     pub pipes: Pipes,
     pub integrity: Arc<Integrity>,
+    /// What the circuit breakers have counted of the applied rows.
+    pub breakers: Mutex<Counts>,
     /// Signals that the pending batches of a webhook may have changed.
     pub batches_changed: watch::Sender<()>,
     applied_state: Mutex<AppliedState>,
@@ -63,6 +66,7 @@ impl SharedState {
             proposer,
             integrity: Arc::new(integrity),
             pipes: Pipes::default(),
+            breakers: Mutex::default(),
             batches_changed: watch::Sender::new(()),
             applied_state: Mutex::default(),
             retry_state: Mutex::default(),

@@ -25,14 +25,13 @@ impl Words {
     /// Adds a word, quoted as for a shell. An empty word is left out.
     fn word(mut self, word: impl Display) -> Self {
         let word = word.to_string();
-        let is_plain = |c: char| c.is_alphanumeric() || "-_.,:/@+=".contains(c);
-        if !self.0.is_empty() && !word.is_empty() {
+        if word.is_empty() {
+            return self;
+        }
+        if !self.0.is_empty() {
             self.0.push(' ');
         }
-        match word.chars().all(is_plain) {
-            true => self.0 += &word,
-            false => self.0 += &format!("'{}'", word.replace('\'', r"'\''")),
-        }
+        self.0 += &convoy_proto::format::shell_word(&word);
         self
     }
 
@@ -47,6 +46,14 @@ impl Words {
 
     fn optional(self, name: &str, value: Option<impl Display>) -> Self {
         self.option(name, &value.map(|value| value.to_string()).unwrap_or_default())
+    }
+
+    /// Adds the tenant of a job, whose empty name stands for mail without a tenant.
+    fn job_tenant(self, tenant: Option<&str>) -> Self {
+        match tenant {
+            Some("") => Self(self.0 + " --tenant ''"),
+            tenant => self.optional("tenant", tenant),
+        }
     }
 
     /// Adds an option, unless its value is 0.
@@ -114,7 +121,7 @@ macro_rules! arguments {
 
 arguments! {
     admin::QueueRequest: |r, w| w.word(&r.pattern);
-    admin::JobRequest: |r, w| w.word(&r.id);
+    admin::JobRequest: |r, w| w.word(&r.id).job_tenant(r.tenant.as_deref());
     admin::TenantRequest: |r, w| w.word(&r.name);
     admin::PauseRequest: |r, w| w
         .word(pause_target(r.target()))

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use convoy_base::clock::Timestamp;
+use convoy_proto::objects::Pause;
 use convoy_proto::storage as proto;
 use convoy_proto::storage::cluster_change as command;
 use convoy_proto::storage::cluster_change::Kind as Command;
@@ -103,6 +104,11 @@ pub struct RestorePlan {
     pub operators_to_renew: BTreeSet<String>,
 }
 
+/// The pauses of jobs that circuit breakers have set.
+fn tripped_jobs(backup: &Backup) -> impl Iterator<Item = &Pause> {
+    backup.pause_notes.iter().filter(|pause| pause.tenant.is_some())
+}
+
 impl RestorePlan {
     /// Counts the items in a backup, by kind.
     #[must_use]
@@ -110,7 +116,7 @@ impl RestorePlan {
         let mut counts = Counts::from([
             (Kind::Configurations, backup.configurations.len()),
             (Kind::PausedQueues, backup.paused_queues.len()),
-            (Kind::PausedJobs, backup.paused_jobs.len()),
+            (Kind::PausedJobs, backup.paused_jobs.len() + tripped_jobs(backup).count()),
             (Kind::Restraints, backup.restraints.len()),
             (Kind::WarmUps, backup.warm_ups.len()),
             (Kind::StsPolicies, backup.sts_policies.len()),
@@ -133,6 +139,7 @@ impl RestorePlan {
         let mut plan = Self { versions, counts, ..Self::default() };
         plan.pauses(Kind::PausedQueues, PauseKind::PausedQueues, (saved, current), now);
         plan.pauses(Kind::PausedJobs, PauseKind::PausedJobs, (saved, current), now);
+        plan.tripped_jobs(saved, current);
         for kind in objects::KINDS {
             plan.add(
                 kind,
@@ -177,6 +184,18 @@ impl RestorePlan {
             count += 1;
         }
         self.counts.insert(kind, count);
+    }
+
+    /// Plans the missing pauses of jobs that circuit breakers have set.
+    fn tripped_jobs(&mut self, saved: &Backup, current: &Backup) {
+        let is_known = |pause: &Pause| {
+            tripped_jobs(current)
+                .any(|old| (&old.tenant, &old.name) == (&pause.tenant, &pause.name))
+        };
+        for pause in tripped_jobs(saved).filter(|pause| !is_known(pause)) {
+            self.changes.push(Change::add_pause(pause.clone()));
+            *self.counts.entry(Kind::PausedJobs).or_default() += 1;
+        }
     }
 
     /// Adds the saved secrets to the cluster's own, so that the links in sent mail stay valid.

@@ -128,6 +128,11 @@ fn full() -> Backup {
         configurations: vec![version(7, "old"), version(8, "new")],
         paused_queues: vec!["a.example/*".into()],
         paused_jobs: vec!["spring".into()],
+        pause_notes: vec![convoy_proto::objects::Pause {
+            tenant: Some("acme".into()),
+            ..convoy_state::meta::pause::PauseKind::PausedJobs
+                .pause("spring".into(), Some(Default::default()))
+        }],
         restraints: vec![restraint("*/v", true, 1), restraint("a.example/v", false, 2)],
         warm_ups: vec![warm_up("a.example", TODAY - 9, TODAY, 40)],
         sts_policies: vec![policy],

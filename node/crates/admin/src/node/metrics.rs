@@ -46,6 +46,8 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) oldest: Option<Timestamp>,
     /// Recipients in held queues, by cause: `pause` or `backoff`.
     pub(crate) held: [(&'static str, u64); 2],
+    /// Tripped circuit breakers in the cluster, by action.
+    pub(crate) tripped: [(&'static str, u64); 2],
     pub(crate) inbound: u64,
     pub(crate) outbound: u64,
     pub(crate) accepted: Tally,
@@ -205,6 +207,13 @@ fn mail(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
         "Recipients in queues that are paused or in back-off mode, in the partitions that this \
          node leads.",
         figures.held.iter().filter(|_| figures.is_counted).map(|(by, n)| (label("by", by), n)),
+    );
+    page.family(
+        "convoy_circuit_breakers_tripped",
+        "gauge",
+        "Jobs and tenants in the whole cluster that circuit breakers hold paused, or have only \
+         reported within the rule's window.",
+        figures.tripped.iter().map(|(action, count)| (label("action", action), count)),
     );
     let about = "Recipients marked since startup because it is unknown whether their message was \
          delivered.";
@@ -563,6 +572,7 @@ mod tests {
             bytes: 5,
             oldest: Some(Timestamp(86_357_000)),
             held: [("pause", 37), ("backoff", 38)],
+            tripped: [("pause", 45), ("notify", 46)],
             inbound: 6,
             outbound: 7,
             accepted: Tally { recipients: 8, messages: 9, bytes: 10 },
@@ -623,6 +633,7 @@ mod tests {
             "convoy_queue_oldest_seconds 43",
             r#"convoy_queue_held_recipients{by="pause"} 37"#,
             r#"convoy_queue_held_recipients{by="backoff"} 38"#,
+            r#"convoy_circuit_breakers_tripped{action="notify"} 46"#,
             r#"convoy_connections{direction="in"} 6"#,
             r#"convoy_connections{direction="out"} 7"#,
             "convoy_accepted_recipients_total 8",
@@ -685,7 +696,7 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
         }
         let samples = text.lines().filter(|line| !line.starts_with('#')).count();
-        assert_eq!(samples, 108, "{text}");
+        assert_eq!(samples, 110, "{text}");
     }
 
     #[test]

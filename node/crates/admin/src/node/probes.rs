@@ -134,6 +134,7 @@ impl HealthSite {
             bytes: sum(|figures| figures.bytes),
             oldest,
             held: held(ports, &queues),
+            tripped: crate::queues::pause::list::tripped(ports),
             inbound: ports.ingress.connections().current,
             outbound: ports.delivery.connections().current,
             accepted: ports.ingress.accepted(),

@@ -362,6 +362,12 @@ pub(crate) fn waiting_for(
             format!("until its job is resumed: mtactl resume job '{job}'")
         }
         (false, None, None) if held.holds(&stored.envelope) => {
+            if let Some(pause) = held.tripped_job(&stored.envelope) {
+                let command = convoy_proto::format::resume_command(&pause);
+                return format!(
+                    "until its job is resumed after a circuit breaker's pause: {command}"
+                );
+            }
             let tenant = stored.envelope.tenant.as_deref().unwrap_or_default();
             format!("until its tenant is resumed: mtactl tenant show {tenant}")
         }

@@ -6,12 +6,13 @@ pub(crate) mod list;
 use std::time::Duration;
 
 use convoy_proto::admin as proto;
-use convoy_proto::objects::{PauseNote, PauseTarget};
+use convoy_proto::objects::{Pause, PauseNote, PauseTarget};
 use convoy_state::meta::model::{Change, ChangeOutcome};
 use convoy_state::meta::pause::{
     MAX_PAUSE_RULES, PauseAction, PauseChange, PauseKind, PauseOutcome,
 };
 use convoy_state::meta::queue_pattern::{QueuePattern, jobs_overlap, matches};
+use convoy_state::model::PauseRules;
 use tonic::Status;
 
 use super::selection::Selection;
@@ -22,6 +23,8 @@ use crate::service::Ports;
 
 /// Maximum length in bytes of a job pattern.
 const MAX_JOB_ID_BYTES: usize = 512;
+/// No job that a message can have is longer.
+const MAX_EXACT_NAME_BYTES: usize = 1024;
 const MAX_REASON_BYTES: usize = 300;
 const MAX_DURATION_DAYS: u64 = 365;
 /// How long a node waits for a committed pause to reach its own replica.
@@ -80,7 +83,8 @@ fn note(ports: &Ports, request: &proto::PauseRequest, author: String) -> Result<
 
 /// Keeps the reason of an existing pause if the new note has none.
 fn with_old_reason(ports: &Ports, paused: (PauseTarget, &str), note: PauseNote) -> PauseNote {
-    let old = list::all(ports).into_iter().find(|old| (old.target(), &*old.name) == paused);
+    let is_same = |old: &Pause| (old.target(), &*old.name) == paused && old.tenant.is_none();
+    let old = list::all(ports).into_iter().find(is_same);
     match old.and_then(|old| old.note) {
         Some(PauseNote { reason, .. }) if note.reason.is_empty() => PauseNote { reason, ..note },
         _ => note,
@@ -180,8 +184,17 @@ pub(crate) async fn resume_queue(ports: &Ports, text: &str) -> Result<proto::Swi
 }
 
 /// Resumes the matching jobs.
-pub(crate) async fn resume_job(ports: &Ports, text: &str) -> Result<proto::SwitchReply, Status> {
-    let (pattern, rules) = (job(text)?, ports.queue.switches().paused_jobs);
+pub(crate) async fn resume_job(
+    ports: &Ports,
+    request: &proto::JobRequest,
+) -> Result<proto::SwitchReply, Status> {
+    let PauseRules { paused_jobs: rules, tripped_jobs, .. } = ports.queue.switches();
+    if let Some(tenant) = &request.tenant {
+        let changed = end_tripped_job(ports, tenant, &request.id).await?;
+        let still_held_by = rules.into_iter().filter(|rule| matches(rule, &request.id)).collect();
+        return Ok(proto::SwitchReply { changed, still_held_by, ..proto::SwitchReply::default() });
+    }
+    let pattern = job(&request.id)?;
     let changed = lift(ports, PauseKind::PausedJobs, pattern).await?;
     let mut reply = proto::SwitchReply { changed, ..proto::SwitchReply::default() };
     // The state machine removes only the identical rule, as it must on nodes of all versions.
@@ -192,7 +205,23 @@ pub(crate) async fn resume_job(ports: &Ports, text: &str) -> Result<proto::Switc
             reply.still_held_by.push(rule);
         }
     }
+    let covered: Vec<_> = tripped_jobs.pauses().filter(|one| matches(pattern, &one.name)).collect();
+    for Pause { tenant, name, .. } in covered {
+        reply.changed |= end_tripped_job(ports, &tenant.unwrap_or_default(), &name).await?;
+    }
     Ok(reply)
+}
+
+/// Ends a circuit breaker's pause of a tenant's job. Returns whether there was one.
+async fn end_tripped_job(ports: &Ports, tenant: &str, job: &str) -> Result<bool, Status> {
+    if tenant.len().max(job.len()) > MAX_EXACT_NAME_BYTES {
+        return Err(refused(format_args!("a name has at most {MAX_EXACT_NAME_BYTES} bytes")));
+    }
+    if !ports.meta.cluster().borrow().supports_objects() {
+        return Err(Status::failed_precondition("--tenant needs format 2"));
+    }
+    let outcome = ports.meta.change(Change::end_tripped_job(tenant, job)).await;
+    Ok(outcome.map_err(not_recorded)? == ChangeOutcome::Number(1))
 }
 
 fn job(id: &str) -> Result<&str, Status> {

@@ -1,5 +1,6 @@
 //! Explains why a queue is not sending, or not sending more, and names the command that changes it.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_config::model::pseudo_queues::PseudoQueue;
 use convoy_proto::admin as proto;
+use convoy_proto::format::is_by_breaker;
 use convoy_proto::objects::Pause;
 use convoy_state::meta::pause::PauseKind;
 use convoy_state::meta::queue_pattern::QueuePattern;
@@ -88,23 +90,31 @@ impl ExhaustedLimits {
 pub(crate) struct PauseIndex {
     config: Arc<Config>,
     of_queues: Vec<(QueuePattern, Pause)>,
-    /// The first pauses of jobs and tenants.
+    /// The latest pauses that circuit breakers have set.
+    tripped: Vec<Pause>,
+    /// The first other pauses of jobs and tenants.
     others: Vec<Pause>,
 }
 
 impl PauseIndex {
     pub(crate) fn new(ports: &Ports, rules: &PauseRules) -> Self {
         let parsed = |pause: Pause| Some((QueuePattern::parse_idn(&pause.name).ok()?, pause));
+        let all = || pause::list::of_jobs_and_tenants(ports, rules);
+        let mut tripped: Vec<_> = all().filter(is_by_breaker).collect();
+        tripped.sort_by_key(|pause| Reverse(pause.note.as_ref().map(|note| note.since)));
+        tripped.truncate(MAX_NAMED_PAUSES);
         Self {
+            tripped,
             config: ports.runtime.config(),
             of_queues: rules.pauses(PauseKind::PausedQueues).filter_map(parsed).collect(),
-            others: pause::list::of_jobs_and_tenants(ports, rules).take(MAX_NAMED_PAUSES).collect(),
+            others: all().filter(|pause| !is_by_breaker(pause)).take(MAX_NAMED_PAUSES).collect(),
         }
     }
 
     /// The pauses of a queue, and of the domain in it whose own queue would be `own` or else of
     /// all domains that `queue-to` puts there. If none of its mail is due, also the pauses of jobs
-    /// and tenants that may be the cause.
+    /// and tenants that may be the cause. Those of circuit breakers are always included, because
+    /// the operator may not know of them.
     pub(crate) fn of(
         &self,
         queue: &QueueName,
@@ -125,7 +135,7 @@ impl PauseIndex {
         let direct =
             self.of_queues.iter().filter(|(rule, _)| applies(rule)).map(|(_, pause)| pause);
         let others = self.others.iter().filter(|_| on_hold);
-        direct.take(MAX_NAMED_PAUSES).chain(others).cloned().collect()
+        direct.take(MAX_NAMED_PAUSES).chain(&self.tripped).chain(others).cloned().collect()
     }
 }
 
@@ -204,6 +214,9 @@ fn hold_causes(queue: &str, rules: &PauseRules) -> String {
     }
     if !rules.paused_jobs.is_empty() {
         causes.push("their job is paused, see mtactl show jobs".to_owned());
+    }
+    if !rules.tripped_jobs.is_empty() {
+        causes.push("a circuit breaker has paused their job, see mtactl show pauses".to_owned());
     }
     let tenants = &rules.held_tenants;
     if !tenants.is_empty() {

@@ -105,7 +105,7 @@ impl Command {
         let service = Service::new(Arc::clone(ports));
         let caller = Peer::Operator { name: author, role: REQUIRED_ROLE };
         let queue = |pattern| from(&caller, proto::QueueRequest { pattern });
-        let job = |id| from(&caller, proto::JobRequest { id });
+        let job = |id| from(&caller, proto::JobRequest { id, tenant: None });
         let (done, reply) = match self {
             Self::PauseQueue(name) => ("Queue(s) paused.", service.pause_queue(queue(name)).await?),
             Self::ResumeQueue(name) => {

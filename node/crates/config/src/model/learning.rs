@@ -6,7 +6,7 @@ use convoy_message::outcome::Stage;
 use super::bounce_categories::BounceCategories;
 
 /// The bounce categories that are evidence about the recipient's address.
-const HARD_CATEGORIES: [&str; 3] = ["bad-mailbox", "inactive-mailbox", "bad-domain"];
+pub(super) const HARD_CATEGORIES: [&str; 3] = ["bad-mailbox", "inactive-mailbox", "bad-domain"];
 
 /// The part of an unsubscribe link between `unsubscribe-url` and the token.
 pub const UNSUBSCRIBE_PATH: &str = "/unsubscribe/";

@@ -3,6 +3,7 @@
 mod acct_file;
 mod address_file;
 mod api;
+mod circuit_breakers;
 mod cold_vmta;
 mod content_filter;
 mod dns;
@@ -105,6 +106,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         listeners,
         api: api::api(root, &global, diagnostics),
         learning: learning::learning(&global, diagnostics),
+        circuit_breakers: circuit_breakers::rules(root, diagnostics),
         users,
         vmtas: virtual_mta::virtual_mtas(root, &ways, &proxies, diagnostics),
         pools: virtual_mta::pools(root),

@@ -76,6 +76,7 @@ pub enum Scope {
     Domain,
     VirtualMta,
     VirtualMtaPool,
+    CircuitBreaker,
     AcctFile,
     Spool,
     BounceProcessor,
@@ -337,7 +338,7 @@ impl Arg {
 
 impl Scope {
     /// All sections, in the order of the manual.
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 30] = [
         Self::Global,
         Self::SmtpListener,
         Self::Source,
@@ -346,6 +347,7 @@ impl Scope {
         Self::Domain,
         Self::VirtualMta,
         Self::VirtualMtaPool,
+        Self::CircuitBreaker,
         Self::AcctFile,
         Self::Spool,
         Self::BounceProcessor,
@@ -391,6 +393,7 @@ impl Scope {
             | Self::SmtpUser
             | Self::VirtualMta
             | Self::VirtualMtaPool
+            | Self::CircuitBreaker
             | Self::PatternList
             | Self::SmtpPatternList
             | Self::RewriteList
@@ -448,6 +451,7 @@ impl Scope {
             | Self::Domain
             | Self::VirtualMta
             | Self::VirtualMtaPool
+            | Self::CircuitBreaker
             | Self::AcctFile
             | Self::BounceProcessor
             | Self::FeedbackLoopProcessor
@@ -482,6 +486,7 @@ impl Scope {
             Self::Domain => "domain",
             Self::VirtualMta => "virtual-mta",
             Self::VirtualMtaPool => "virtual-mta-pool",
+            Self::CircuitBreaker => "circuit-breaker",
             Self::AcctFile => "acct-file",
             Self::Spool => "spool",
             Self::BounceProcessor => "bounce-processor",

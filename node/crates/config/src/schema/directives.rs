@@ -9,6 +9,7 @@
 
 mod acct_file;
 mod api;
+mod circuit_breaker;
 mod content_filter;
 mod convoy;
 mod domain_dkim;
@@ -88,6 +89,7 @@ pub const TABLES: &[&[Directive]] = &[
     domain_dkim::SECOND,
     domain_types::TABLE,
     domain_logging::TABLE,
+    circuit_breaker::TABLE,
     acct_file::TABLE,
     acct_file::WEBHOOK,
     processors::TABLE,

@@ -1,4 +1,4 @@
-//! Composes the email that notifies operators when a queue changes mode or a source address is
+//! Composes the emails that notify operators, as when a queue changes mode or a source address is
 //! disabled or enabled.
 
 use bytes::Bytes;
@@ -14,13 +14,31 @@ use crate::outcome::records_and_dsns::internal_envelope;
 /// Maximum characters per line of text (RFC 5322 2.1.1 allows 998 octets).
 const LINE_MAX: usize = 200;
 
-/// Builds one email per address. An address without a domain gets this host's name; an invalid
-/// address is skipped.
+/// Builds the emails about a queue. `text` may quote a remote server.
 pub(super) fn mails(
     config: &Config,
     to: &[String],
     queue: &QueueName,
     text: &str,
+    now: Timestamp,
+) -> Vec<Submission> {
+    let what = text.split(':').next().unwrap_or_default();
+    let what = what.split(" until ").next().unwrap_or_default();
+    let paragraphs = [
+        format!("Queue {queue}: {text}"),
+        format!("Its state now: mtactl show queues {queue} --mode-events"),
+    ];
+    operator_mails(config, to, &format!("{queue}: {what}"), &paragraphs, now)
+}
+
+/// Builds one email per address, without a job or tenant. An address without a domain gets this
+/// host's name; an invalid address is skipped. Control characters in the texts become spaces.
+#[must_use]
+pub fn operator_mails(
+    config: &Config,
+    to: &[String],
+    subject: &str,
+    paragraphs: &[String],
     now: Timestamp,
 ) -> Vec<Submission> {
     let host = &config.server.host_name;
@@ -30,7 +48,7 @@ pub(super) fn mails(
     };
     let mail = |address: Address| {
         let id = MessageId::new(now, rand::random());
-        let body = Bytes::from(compose(config, &address, id, queue, text, now));
+        let body = Bytes::from(compose(config, &address, id, subject, paragraphs, now));
         let envelope = internal_envelope(config, &address, id, &body, now);
         Submission { envelope, body, records: Vec::new() }
     };
@@ -41,29 +59,30 @@ fn compose(
     config: &Config,
     to: &Address,
     id: MessageId,
-    queue: &QueueName,
-    text: &str,
+    subject: &str,
+    paragraphs: &[String],
     now: Timestamp,
 ) -> String {
     let host = &config.server.host_name;
     let default_from = format!("Mail Delivery System <MAILER-DAEMON@{host}>");
     let from = config.server.dsn_from.as_deref().unwrap_or(&default_from);
-    // The text quotes a remote server, so strip control characters.
-    let clean: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
-    let what = clean.split(':').next().unwrap_or_default();
-    let what = what.split(" until ").next().unwrap_or_default();
-    let characters: Vec<char> = clean.chars().collect();
-    let lines: Vec<String> =
-        characters.chunks(LINE_MAX).map(|line| line.iter().collect()).collect();
-    let text = lines.join("\r\n");
-    format!(
-        "From: {from}\r\nTo: {to}\r\nSubject: {queue}: {what}\r\nDate: {}\r\n\
+    let subject = subject.replace(char::is_control, " ");
+    let mut mail = format!(
+        "From: {from}\r\nTo: {to}\r\nSubject: {subject}\r\nDate: {}\r\n\
          Message-ID: <{id}@{host}>\r\nAuto-Submitted: auto-generated\r\nMIME-Version: 1.0\r\n\
          Content-Type: text/plain; charset=utf-8\r\nContent-Transfer-Encoding: 8bit\r\n\r\n\
-         This is the mail system at {host}.\r\n\r\nQueue {queue}: {text}\r\n\r\n\
-         Its state now: mtactl show queues {queue} --mode-events\r\n",
+         This is the mail system at {host}.\r\n",
         received::date(now)
-    )
+    );
+    for paragraph in paragraphs {
+        mail += "\r\n";
+        let characters: Vec<char> = paragraph.replace(char::is_control, " ").chars().collect();
+        for line in characters.chunks(LINE_MAX) {
+            mail.extend(line);
+            mail += "\r\n";
+        }
+    }
+    mail
 }
 
 #[cfg(test)]

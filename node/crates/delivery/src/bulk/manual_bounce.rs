@@ -99,6 +99,7 @@ impl Bouncer<'_> {
             path: &path,
             now,
             learns: false,
+            feeds_breakers: false,
             keeps_history: self.store.source.keeps_history(),
         };
         let pending = |target: Target| {

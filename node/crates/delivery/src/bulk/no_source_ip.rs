@@ -173,6 +173,7 @@ impl NoSourceScan {
             body: &body,
             path: &path,
             learns: false,
+            feeds_breakers: false,
             keeps_history: self.shared.store.source.keeps_history(),
             now: Timestamp::now(),
         };

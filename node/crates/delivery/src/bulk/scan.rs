@@ -296,7 +296,20 @@ impl Sweep {
         let (config, settings, now) = (&*self.config, &*self.settings, Timestamp::now());
         let learns = self.store.learning(config.learning.defaults, &stored.envelope).hard_bounces;
         let (body, keeps_history) = (&body, self.store.source.keeps_history());
-        let attempt = Attempt { config, settings, stored, body, path, now, learns, keeps_history };
+        // A reply that bounces a whole queue is not about this message.
+        let feeds_breakers =
+            outcome.reply.is_empty() && self.store.feeds_breakers(config, &stored.envelope);
+        let attempt = Attempt {
+            config,
+            settings,
+            stored,
+            body,
+            path,
+            now,
+            learns,
+            keeps_history,
+            feeds_breakers,
+        };
         let results = bounces(&attempt, recipients, outcome, is_lost);
         let outcomes: Outcomes = results.remaining().map(RecipientResult::outcomes).sum();
         let by_domain = results.of_other_domains(&self.queue);

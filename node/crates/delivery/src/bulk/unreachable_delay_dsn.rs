@@ -105,6 +105,7 @@ impl DelayNotifier {
             body: &body,
             path: &DeliveryPath::default(),
             learns: false,
+            feeds_breakers: false,
             keeps_history: self.store.source.keeps_history(),
             now: Timestamp::now(),
         };

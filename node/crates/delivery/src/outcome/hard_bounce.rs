@@ -17,7 +17,7 @@ pub(super) fn learned(
     waiting: &OpenRecipient,
     outcome: &Outcome,
 ) -> Option<Box<Learned>> {
-    let Attempt { settings, stored, path, learns, .. } = *attempt;
+    let Attempt { stored, learns, .. } = *attempt;
     // A DSN goes to an address that the sender chose freely and that belongs to no tenant's list.
     if !learns || outcome.class != Class::Bounced || stored.envelope.origin == Origin::Internal {
         return None;
@@ -25,17 +25,26 @@ pub(super) fn learned(
     let recipient = stored.recipient(waiting.recipient);
     let Outcome { status, reply, reason, .. } = outcome;
     let is_evidence = if reply.is_empty() {
-        // Of the failures without a reply, only a DNS answer for the recipient's own domain counts.
-        (*status == NULL_MX || (*status == Status(5, 1, 2) && reason == NO_SUCH_DOMAIN))
-            && settings.smtp_hosts.is_empty()
-            && recipient.queue.domain == recipient.address.domain_key()
+        is_bad_domain(attempt, waiting, outcome)
     } else {
         let stage = record::stage(stored, waiting, outcome);
-        path.dlv_type == "smtp"
+        attempt.path.dlv_type == "smtp"
             && reply.starts_with('5')
             && is_hard_bounce(&format!("{status};smtp;{reply}"), stage)
     };
     let tenant = stored.envelope.tenant.as_deref().unwrap_or_default();
     let said = if reply.is_empty() { reason } else { reply };
     is_evidence.then(|| Learned::bounce(tenant, &recipient.address.to_string(), said))
+}
+
+/// Whether a bounce without a reply is due to a DNS answer for the recipient's own domain.
+pub(super) fn is_bad_domain(
+    attempt: &Attempt<'_>,
+    waiting: &OpenRecipient,
+    Outcome { status, reason, .. }: &Outcome,
+) -> bool {
+    let recipient = attempt.stored.recipient(waiting.recipient);
+    (*status == NULL_MX || (*status == Status(5, 1, 2) && reason == NO_SUCH_DOMAIN))
+        && attempt.settings.smtp_hosts.is_empty()
+        && recipient.queue.domain == recipient.address.domain_key()
 }

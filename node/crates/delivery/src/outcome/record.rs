@@ -15,7 +15,7 @@ use convoy_state::model::OpenRecipient;
 use convoy_tls::policy::PolicyInput;
 
 use super::classify::{NO_SUCH_DOMAIN, QUEUE_BOUNCED};
-use super::{damaged_body, hard_bounce};
+use super::{damaged_body, hard_bounce, signal};
 
 /// The connection details of a delivery attempt.
 #[derive(Clone, Debug, Default)]
@@ -58,6 +58,8 @@ pub(crate) struct Attempt<'a> {
     pub(crate) learns: bool,
     /// Whether the message history needs a record of every outcome.
     pub(crate) keeps_history: bool,
+    /// Whether circuit breakers count the outcomes.
+    pub(crate) feeds_breakers: bool,
 }
 
 /// Whether records of this type are written for the queue.
@@ -74,8 +76,8 @@ const fn kind(outcome: &Outcome) -> RecordType {
     }
 }
 
-/// The encoded accounting record for one recipient, or `None` if neither an accounting file nor
-/// the history wants it and it adds nothing to a suppression list.
+/// The encoded accounting record for one recipient, or `None` if no accounting file, history or
+/// circuit breaker wants it and it adds nothing to a suppression list.
 pub(crate) fn of_recipient(
     attempt: &Attempt<'_>,
     headers: Option<&Headers<'_>>,
@@ -87,12 +89,13 @@ pub(crate) fn of_recipient(
     let kind =
         if discarded && discards_as_bounce(settings) { RecordType::Bounce } else { kind(outcome) };
     let learned = hard_bounce::learned(attempt, waiting, outcome);
+    let signal = signal::of(attempt, waiting, outcome);
     let is_unlogged = !is_wanted(config, settings, kind);
-    if is_unlogged && learned.is_none() && !attempt.keeps_history {
+    if is_unlogged && learned.is_none() && signal.is_none() && !attempt.keeps_history {
         return None;
     }
     let mut record = Record::of(kind, now, &stored.envelope, stored.position(waiting.recipient));
-    (record.learned, record.is_unlogged) = (learned, is_unlogged);
+    (record.learned, record.signal, record.is_unlogged) = (learned, signal, is_unlogged);
     record.set_outcome(outcome);
     if path.is_final && outcome.class == Class::Delivered {
         record.dsn_action = "delivered".to_owned();

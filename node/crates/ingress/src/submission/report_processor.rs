@@ -8,7 +8,7 @@
 
 use std::cell::OnceCell;
 
-use convoy_config::model::learning::is_hard_bounce;
+use convoy_config::model::circuit_breakers::harm_of;
 use convoy_config::model::processors::{Processor, ProcessorKind, ReportPattern};
 use convoy_config::settings::Config;
 use convoy_message::address::Address;
@@ -17,6 +17,7 @@ use convoy_message::outcome::Stage;
 use convoy_message::report::{
     self, Action, Complaint, DeliveryReport, ParsedReport, ReportKind, ReportText,
 };
+use convoy_message::signal::Harm;
 use convoy_message::{Record, RecordType, ReportFields, status};
 use convoy_secret::recipient_token;
 use convoy_smtp::command::RcptTo;
@@ -214,7 +215,7 @@ impl Reception<'_> {
                 }
             };
             let mut row = self.row(kind, &report.original, &token)?;
-            let mut is_evidence = false;
+            let mut harm = None;
             row.rcpt.clone_from(&reported.recipient);
             if row.rcpt.is_empty() {
                 row.rcpt = report::verp(&orig).unwrap_or_default();
@@ -231,9 +232,9 @@ impl Reception<'_> {
                 let is_shared = report.recipients.len() > 1;
                 let stage = stage.for_recipient(&reported.diagnostic, &orig, &row.rcpt, is_shared);
                 self.config.bounce_category_at(&said, stage).clone_into(&mut row.bounce_cat);
-                is_evidence = reported.action == Action::Failed
-                    && !token.is_empty()
-                    && is_hard_bounce(&said, stage);
+                if reported.action == Action::Failed && !token.is_empty() {
+                    harm = harm_of(&said, stage);
+                }
             }
             "smtp".clone_into(&mut row.src_type);
             row.src_mta = format!("{helo} ({})", self.client);
@@ -242,7 +243,7 @@ impl Reception<'_> {
                 format: report.format.clone().into_owned(),
                 reporting_mta: report.reporting_mta.clone(),
                 token: token.clone(),
-                is_evidence,
+                harm,
                 ..ReportFields::default()
             }));
             Some(row)
@@ -266,6 +267,7 @@ impl Reception<'_> {
         row.dlv_source_ip.clone_from(&complaint.source_ip);
         row.rcv_destination_ip = self.local.to_string();
         let names = self.config.accounting_report_fields().iter();
+        let objects = !NO_OBJECTION.contains(&&*complaint.feedback_type.to_lowercase());
         row.report = Some(Box::new(ReportFields {
             format: complaint.format.clone().into_owned(),
             reporting_mta: complaint.reporting_mta.clone(),
@@ -274,7 +276,7 @@ impl Reception<'_> {
             reported_domain: complaint.reported_domain.clone(),
             fields: names.map(|name| (name.clone(), complaint.field(name))).collect(),
             token,
-            is_evidence: !NO_OBJECTION.contains(&&*complaint.feedback_type.to_lowercase()),
+            harm: objects.then_some(Harm::Complaint),
         }));
         if complaint.recipients.is_empty() {
             return vec![row];

@@ -1,5 +1,5 @@
 //! The replicated suppression lists at submission: checks the recipients, and verifies the bounces
-//! and complaints from which the lists may learn.
+//! and complaints from which the lists and the circuit breakers may learn.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +8,9 @@ use convoy_base::clock::Timestamp;
 use convoy_config::model::pseudo_queues::{PseudoQueue, sends_nothing};
 use convoy_config::settings::Config;
 use convoy_message::learning::{Learned, is_same_address};
+use convoy_message::signal::{Harm, ReportedCopy, Signal, name_hash};
 use convoy_message::{Envelope, Record, RecordType};
-use convoy_secret::recipient_token::{self, Purpose};
+use convoy_secret::recipient_token::{self, Purpose, SentTo};
 use convoy_state::api::{Meta, SuppressionQuery, Suppressions};
 use convoy_state::meta::model::Cluster;
 use convoy_state::model::Submission;
@@ -41,7 +42,8 @@ pub(crate) async fn apply(
         }
         let has_format = deps.is_some_and(|deps| deps.meta.cluster().borrow().supports_objects());
         let keeps_history = has_format && config.history.is_some();
-        records.retain(|row| keeps_history || !row.is_unlogged || row.learned.is_some());
+        let is_needed = |row: &Record| row.learned.is_some() || row.signal.is_some();
+        records.retain(|row| keeps_history || !row.is_unlogged || is_needed(row));
     }
     let tenant = envelope.tenant.as_deref().unwrap_or_default();
     if let Some(deps) = deps.filter(|deps| deps.lists.may_have_entries(tenant)) {
@@ -88,7 +90,11 @@ fn verify_report(cluster: &Cluster, config: &Config, records: &mut [Record]) {
         }
         row.tenant.clone_from(&sent.tenant);
         let is_on = if is_complaint { options.complaints } else { options.hard_bounces };
-        if is_on && report.is_evidence && !std::mem::replace(&mut has_learned, true) {
+        let Some(harm) = report.harm else { continue };
+        if !config.circuit_breakers.is_empty() {
+            row.signal = Some(Signal::Report(harm, reported_copy(&sent)));
+        }
+        if is_on && harm != Harm::Block && !std::mem::replace(&mut has_learned, true) {
             row.learned = Some(if is_complaint {
                 Learned::complaint(&sent.tenant, &sent.address, &report.feedback_type)
             } else {
@@ -96,4 +102,9 @@ fn verify_report(cluster: &Cluster, config: &Config, records: &mut [Record]) {
             });
         }
     }
+}
+
+fn reported_copy(sent: &SentTo) -> ReportedCopy {
+    let id = name_hash(&format!("{} {} {} {}", sent.at, sent.job_hash, sent.tenant, sent.address));
+    ReportedCopy { sent_at: Timestamp(sent.at), job_hash: sent.job_hash, id }
 }

@@ -27,6 +27,7 @@ fn sent_to(tenant: &str) -> SentTo {
         tenant: tenant.to_owned(),
         address: "ann@x.example".to_owned(),
         at: Timestamp::now().0,
+        job_hash: 7,
     }
 }
 

@@ -71,6 +71,16 @@ struct JobId {
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+struct JobToResume {
+    /// A job id, where `*` matches any characters unless `tenant` is given.
+    id: Text,
+    /// End only the pause that a circuit breaker has set on this tenant's job. The empty name
+    /// stands for mail without a tenant.
+    tenant: Option<String>,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 struct SourceToDisable {
     /// An IP address.
     source: Text,
@@ -235,7 +245,7 @@ async fn pause_job(
     caller: Caller,
     Input(job): Input<JobId>,
 ) -> Result<Json<Switched>> {
-    let request = caller.request(proto::JobRequest { id: job.id.0 });
+    let request = caller.request(proto::JobRequest { id: job.id.0, tenant: None });
     Ok(switched(backend.services.queue.pause_job(request).await?))
 }
 
@@ -244,15 +254,15 @@ async fn pause_job(
     post,
     path = "/jobs/resume",
     tag = "queues",
-    request_body = JobId,
+    request_body = JobToResume,
     responses((status = 200, description = "The result.", body = Switched))
 )]
 async fn resume_job(
     State(backend): State<Shared>,
     caller: Caller,
-    Input(job): Input<JobId>,
+    Input(job): Input<JobToResume>,
 ) -> Result<Json<Switched>> {
-    let request = caller.request(proto::JobRequest { id: job.id.0 });
+    let request = caller.request(proto::JobRequest { id: job.id.0, tenant: job.tenant });
     Ok(switched(backend.services.queue.resume_job(request).await?))
 }
 

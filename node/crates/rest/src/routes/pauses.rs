@@ -52,6 +52,9 @@ struct NewPause {
 struct Pause {
     kind: PauseKind,
     name: String,
+    /// Set if a circuit breaker has paused a job: `name` is then no pattern, and only this tenant's
+    /// mail is paused. The empty name stands for mail without a tenant.
+    tenant: Option<String>,
     /// Whether this is the suspension of a tenant, which also stops its submissions.
     suspended: bool,
     /// Unknown for a pause that was set before the upgrade to format 2.
@@ -119,6 +122,7 @@ impl From<objects::Pause> for Pause {
                 PauseTarget::Tenant | PauseTarget::SuspendedTenant => PauseKind::Tenant,
             },
             name: pause.name,
+            tenant: pause.tenant,
             suspended: target == PauseTarget::SuspendedTenant,
             author: non_empty(note.author),
             since: Time::if_set(note.since),

@@ -6,7 +6,7 @@ use convoy_proto::objects::Pause;
 use convoy_proto::storage as proto;
 
 use super::{Result, Unreadable};
-use crate::meta::pause::{PauseAction, PauseChange, PauseKind};
+use crate::meta::pause::{PauseAction, PauseChange, PauseKind, TrippedJobs};
 use crate::model::PauseRules;
 
 /// Encodes the pause rules.
@@ -17,7 +17,7 @@ pub fn switches(s: &PauseRules) -> proto::Switches {
     proto::Switches {
         paused_queues: s.paused_queues.clone(),
         paused_jobs: s.paused_jobs.clone(),
-        notes: notes.collect(),
+        notes: notes.chain(s.tripped_jobs.pauses()).collect(),
     }
 }
 
@@ -49,7 +49,12 @@ pub fn read_switch_change(change: proto::SwitchChange) -> Result<PauseChange> {
 #[must_use]
 pub fn read_switches(s: proto::Switches) -> PauseRules {
     let note = |pause: Pause| Some(((PauseKind::of(&pause)?, pause.name), pause.note?));
+    let mut tripped_jobs = TrippedJobs::default();
+    for pause in s.notes.iter().filter(|pause| pause.tenant.is_some()) {
+        tripped_jobs.add(pause.clone());
+    }
     PauseRules {
+        tripped_jobs: Arc::new(tripped_jobs),
         notes: Arc::new(s.notes.into_iter().filter_map(note).collect()),
         paused_queues: s.paused_queues,
         paused_jobs: s.paused_jobs,

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use convoy_base::clock::Timestamp;
 use convoy_message::learning::Learned;
+use convoy_message::signal::{Harm, ReportedCopy, Signal};
 use convoy_message::{Record, RecordType, ReportFields};
-use convoy_proto::objects::Suppression;
+use convoy_proto::objects::{BreakerSignal, Suppression, breaker_signal};
 use convoy_proto::storage as proto;
 use prost::Message as _;
 
@@ -96,6 +97,7 @@ pub fn encode_record(r: Record) -> Bytes {
         learned: r.learned.map(|learned| entry(*learned, r.logged_at)),
         unlogged: r.is_unlogged,
         acceptance: None,
+        signal: r.signal.map(signal),
     };
     fields.encode_to_vec().into()
 }
@@ -113,6 +115,37 @@ fn entry(Learned { tenant, address, source, reason }: Learned, at: Timestamp) ->
 
 fn read_entry(Suppression { tenant, address, source, reason, .. }: Suppression) -> Box<Learned> {
     Box::new(Learned { tenant, address, source, reason })
+}
+
+fn signal(signal: Signal) -> BreakerSignal {
+    let (harm, copy) = match signal {
+        Signal::Result(harm) => (harm, None),
+        Signal::Report(harm, copy) => (Some(harm), Some(copy)),
+    };
+    let harm = match harm {
+        None => breaker_signal::Harm::None,
+        Some(Harm::HardBounce) => breaker_signal::Harm::HardBounce,
+        Some(Harm::Block) => breaker_signal::Harm::Block,
+        Some(Harm::Complaint) => breaker_signal::Harm::Complaint,
+    };
+    BreakerSignal {
+        harm: harm.into(),
+        sent_at: copy.map(|copy| copy.sent_at.0),
+        job_hash: copy.map_or(0, |copy| copy.job_hash),
+        copy_id: copy.map_or(0, |copy| copy.id),
+    }
+}
+
+fn read_signal(signal: BreakerSignal) -> Option<Signal> {
+    let harm = match signal.harm() {
+        breaker_signal::Harm::None => None,
+        breaker_signal::Harm::HardBounce => Some(Harm::HardBounce),
+        breaker_signal::Harm::Block => Some(Harm::Block),
+        breaker_signal::Harm::Complaint => Some(Harm::Complaint),
+    };
+    let Some(sent_at) = signal.sent_at.map(Timestamp) else { return Some(Signal::Result(harm)) };
+    let copy = ReportedCopy { sent_at, job_hash: signal.job_hash, id: signal.copy_id };
+    Some(Signal::Report(harm?, copy))
 }
 
 fn header((name, value): (String, String)) -> proto::Header {
@@ -184,6 +217,7 @@ pub(super) fn from_fields(r: proto::Record) -> Result<Record> {
         }),
         learned: r.learned.map(read_entry),
         is_unlogged: r.unlogged,
+        signal: r.signal.and_then(read_signal),
     })
 }
 
@@ -199,6 +233,13 @@ mod tests {
             let mut r = Record::new(kind, Timestamp(5));
             r.message = Some(MessageId(7));
             r.dlv_size = Some(0);
+            let copy = ReportedCopy { sent_at: Timestamp(0), job_hash: 2, id: 3 };
+            r.signal = match kind {
+                RecordType::Delivery => Some(Signal::Result(None)),
+                RecordType::Bounce => Some(Signal::Result(Some(Harm::Block))),
+                RecordType::FeedbackLoop => Some(Signal::Report(Harm::Complaint, copy)),
+                _ => None,
+            };
             r.rcv_tls_protocol = "TLSv1.3".to_owned();
             r.rcv_tls_cipher = "C".to_owned();
             r.headers = vec![("X-A".to_owned(), "1".to_owned())];

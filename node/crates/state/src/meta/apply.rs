@@ -1,5 +1,6 @@
 //! The state machine of the meta group, which holds the pause rules and the cluster metadata.
 
+mod breakers;
 mod ca_rotation;
 mod diversions;
 pub mod export;
@@ -16,13 +17,14 @@ pub mod warm_up;
 
 use std::sync::Arc;
 
+use convoy_proto::objects::PauseTarget;
 use convoy_proto::storage as proto;
 use prost::Message;
 use tokio::sync::watch;
 
 use self::members::{ClusterState, number};
 use super::model::{BadRow, Cluster, ReplicationFactor};
-use super::pause::PauseOutcome;
+use super::pause::{PauseAction, PauseKind, PauseOutcome};
 use crate::codec;
 use crate::format::{FORMATS, Formats};
 use crate::machine::{
@@ -82,10 +84,40 @@ impl MetaMachine {
         let has_notes = self.roster.cluster.supports_objects();
         let outcome = match change.kind {
             Some(Kind::AddPause(pause)) if has_notes => self.switches.add(pause),
-            Some(Kind::EndPause(pause)) if has_notes => self.switches.end(&pause),
-            _ => return self.roster.apply(at, change, changes),
+            Some(Kind::EndPause(pause)) if has_notes => {
+                let outcome = self.switches.end(&pause);
+                if (outcome, pause.target()) == (PauseOutcome::Changed, PauseTarget::Job) {
+                    self.note_resumption(at, (pause.tenant, pause.name), changes);
+                }
+                outcome
+            }
+            Some(Kind::TripBreaker(trip)) if has_notes => {
+                return self.trip_breaker(at, trip, changes);
+            }
+            Some(Kind::AnnounceTrips(last)) if has_notes => {
+                return Ok(self.announce_trips(last, changes));
+            }
+            _ => return self.change_metadata(at, change, changes),
         };
         Ok(self.store_rules(outcome, changes))
+    }
+
+    /// Applies a change of the cluster metadata, which may resume tenants.
+    fn change_metadata(
+        &mut self,
+        at: members::EntryInfo,
+        change: proto::ClusterChange,
+        changes: &mut dyn Changes,
+    ) -> Result<CommandResult, MachineError> {
+        let before = self.roster.cluster.directory.held_tenants();
+        let answer = self.roster.apply(at, change, changes)?;
+        let after = self.roster.cluster.directory.held_tenants();
+        if !Arc::ptr_eq(&before, &after) {
+            for tenant in before.difference(&after) {
+                self.note_resumption(at, (Some(tenant.clone()), String::new()), changes);
+            }
+        }
+        Ok(answer)
     }
 
     /// Stores the pause rules if they have changed.
@@ -137,6 +169,7 @@ impl StateMachine for MetaMachine {
         use proto::command::Kind;
         let read: proto::Entry = decode(&entry.payload)?;
         let mut answers = Vec::with_capacity(read.commands.len());
+        let at = members::EntryInfo { index: entry.index, proposed_at: read.proposed_at };
         for command in read.commands {
             match command.kind {
                 Some(Kind::SwitchChange(change)) => {
@@ -144,13 +177,14 @@ impl StateMachine for MetaMachine {
                         |e: codec::Unreadable| MachineError::Inconsistent(e.to_string());
                     let change = codec::read_switch_change(change).map_err(unreadable)?;
                     let outcome = change.apply(&mut self.switches);
+                    let resumes_jobs =
+                        (change.switch, change.turn) == (PauseKind::PausedJobs, PauseAction::Off);
+                    if resumes_jobs && outcome == PauseOutcome::Changed {
+                        self.note_resumption(at, (None, change.what), changes);
+                    }
                     answers.push(self.store_rules(outcome, changes));
                 }
-                Some(Kind::Cluster(change)) => {
-                    let at =
-                        members::EntryInfo { index: entry.index, proposed_at: read.proposed_at };
-                    answers.push(self.change(at, change, changes)?);
-                }
+                Some(Kind::Cluster(change)) => answers.push(self.change(at, change, changes)?),
                 Some(_) | None => {
                     let what = format!("entry {} is not for this group", entry.index);
                     return Err(MachineError::Inconsistent(what));

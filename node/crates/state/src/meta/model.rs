@@ -58,6 +58,8 @@ pub struct Cluster {
     pub ticket_secrets: Vec<TicketSecret>,
     /// Secrets for the tokens in unsubscribe links and `X-Convoy-Ref`.
     pub recipient_secrets: super::learning::RecipientSecrets,
+    /// The recent trips of circuit breakers, and the ends of pauses.
+    pub breakers: Arc<super::breakers::Breakers>,
     /// Hosts whose TLS is broken, keyed by address and by whether certificate verification was
     /// required.
     pub broken_tls: BTreeMap<(SocketAddr, bool), BrokenHost>,

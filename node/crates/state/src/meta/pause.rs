@@ -21,6 +21,83 @@ pub const MAX_PAUSE_RULES: usize = 1000;
 /// The notes of pause rules, by kind and pattern.
 pub type PauseNotes = Arc<BTreeMap<(PauseKind, String), PauseNote>>;
 
+/// The most jobs of one tenant that circuit breakers pause, so that no tenant uses up the
+/// [`MAX_PAUSE_RULES`] that they may set in all.
+pub const MAX_TRIPPED_JOBS_OF_TENANT: usize = 100;
+
+/// The jobs that circuit breakers have paused, by tenant and exact name. Senders choose the names,
+/// so these are kept apart from the patterns of operators.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TrippedJobs(BTreeMap<String, BTreeMap<String, PauseNote>>);
+
+impl TrippedJobs {
+    /// The pause of a tenant's job. The empty name stands for no tenant.
+    #[must_use]
+    pub fn get(&self, tenant: &str, job: &str) -> Option<Pause> {
+        Some(Self::pause(tenant, job, Some(self.0.get(tenant)?.get(job)?.clone())))
+    }
+
+    /// Whether a tenant's job is paused.
+    #[must_use]
+    pub fn contains(&self, tenant: &str, job: &str) -> bool {
+        self.0.get(tenant).is_some_and(|jobs| jobs.contains_key(job))
+    }
+
+    /// Whether any tenant's job of this name is paused.
+    #[must_use]
+    pub fn contains_name(&self, job: &str) -> bool {
+        self.0.values().any(|jobs| jobs.contains_key(job))
+    }
+
+    /// Whether no job is paused.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether another job of this tenant can be paused.
+    #[must_use]
+    pub fn has_room(&self, tenant: &str) -> bool {
+        let own = self.0.get(tenant).filter(|_| !tenant.is_empty()).map_or(0, BTreeMap::len);
+        own < MAX_TRIPPED_JOBS_OF_TENANT
+            && self.0.values().map(BTreeMap::len).sum::<usize>() < MAX_PAUSE_RULES
+    }
+
+    /// All pauses.
+    pub fn pauses(&self) -> impl Iterator<Item = Pause> + '_ {
+        self.0.iter().flat_map(|(tenant, jobs)| {
+            jobs.iter().map(move |(job, note)| Self::pause(tenant, job, Some(note.clone())))
+        })
+    }
+
+    pub(crate) fn pause(tenant: &str, job: &str, note: Option<PauseNote>) -> Pause {
+        let tenant = Some(tenant.to_owned());
+        Pause { tenant, ..PauseKind::PausedJobs.pause(job.to_owned(), note) }
+    }
+
+    /// Adds a pause, unless the job has one.
+    pub(crate) fn add(&mut self, pause: Pause) -> PauseOutcome {
+        let (Some(tenant), Some(note)) = (pause.tenant, pause.note) else {
+            return PauseOutcome::Unchanged;
+        };
+        if pause.name.is_empty() || self.contains(&tenant, &pause.name) {
+            return PauseOutcome::Unchanged;
+        }
+        if !self.has_room(&tenant) {
+            return PauseOutcome::TooMany;
+        }
+        self.0.entry(tenant).or_default().insert(pause.name, note);
+        PauseOutcome::Changed
+    }
+
+    /// Removes a job's pause, whatever its note is.
+    fn end(&mut self, tenant: &str, job: &str) -> PauseOutcome {
+        let removed = self.0.get_mut(tenant).and_then(|jobs| jobs.remove(job));
+        self.0.retain(|_, jobs| !jobs.is_empty());
+        if removed.is_some() { PauseOutcome::Changed } else { PauseOutcome::Unchanged }
+    }
+}
+
 /// The kind of a pause rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PauseKind {
@@ -31,12 +108,13 @@ pub enum PauseKind {
 }
 
 impl PauseKind {
-    /// The kind of the rule for a pause. A tenant's pause is stored with the tenant instead.
+    /// The kind of the rule for a pause. A tenant's pause is stored with the tenant instead, and a
+    /// circuit breaker's pause of a job in [`TrippedJobs`].
     #[must_use]
     pub fn of(pause: &Pause) -> Option<Self> {
         match pause.target() {
             PauseTarget::Queue => Some(Self::PausedQueues),
-            PauseTarget::Job => Some(Self::PausedJobs),
+            PauseTarget::Job => pause.tenant.is_none().then_some(Self::PausedJobs),
             PauseTarget::Unspecified | PauseTarget::Tenant | PauseTarget::SuspendedTenant => None,
         }
     }
@@ -48,7 +126,7 @@ impl PauseKind {
             Self::PausedQueues => PauseTarget::Queue,
             Self::PausedJobs => PauseTarget::Job,
         };
-        Pause { target: target.into(), name, note }
+        Pause { target: target.into(), name, note, tenant: None }
     }
 }
 
@@ -168,6 +246,9 @@ impl PauseRules {
 
     /// Adds a rule with its note, or replaces the note of an existing rule.
     pub(crate) fn add(&mut self, pause: Pause) -> PauseOutcome {
+        if pause.tenant.is_some() {
+            return Arc::make_mut(&mut self.tripped_jobs).add(pause);
+        }
         let Some((kind, note)) = PauseKind::of(&pause).zip(pause.note) else {
             return PauseOutcome::Unchanged;
         };
@@ -184,6 +265,9 @@ impl PauseRules {
 
     /// Removes one rule, but none that it covers, unless its note has changed.
     pub(crate) fn end(&mut self, pause: &Pause) -> PauseOutcome {
+        if let Some(tenant) = &pause.tenant {
+            return Arc::make_mut(&mut self.tripped_jobs).end(tenant, &pause.name);
+        }
         let is_current = |kind: &PauseKind| self.pauses(*kind).any(|rule| rule == *pause);
         let Some(kind) = PauseKind::of(pause).filter(is_current) else {
             return PauseOutcome::Unchanged;
@@ -213,6 +297,13 @@ impl Change {
     #[must_use]
     pub const fn end_pause(pause: Pause) -> Self {
         Self(ClusterChange { kind: Some(Kind::EndPause(pause)) })
+    }
+
+    /// Removes a circuit breaker's pause of a tenant's job, and yields the number of pauses
+    /// changed. Refused in format 1.
+    #[must_use]
+    pub fn end_tripped_job(tenant: &str, job: &str) -> Self {
+        Self::end_pause(TrippedJobs::pause(tenant, job, None))
     }
 }
 

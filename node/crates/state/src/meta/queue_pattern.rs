@@ -7,8 +7,10 @@ use std::sync::Arc;
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_message::{Envelope, Recipient};
 use convoy_proto::idn;
+use convoy_proto::objects::Pause;
 pub use convoy_proto::wildcard::matches;
 
+use super::pause::TrippedJobs;
 use crate::model::PauseRules;
 
 /// A pattern for queues, `domain/vmta`.
@@ -190,6 +192,7 @@ fn overlap(a: &[u8], b: &[u8]) -> bool {
 pub struct PauseMatcher {
     paused: Vec<QueuePattern>,
     jobs: Vec<String>,
+    tripped_jobs: Arc<TrippedJobs>,
     tenants: Arc<BTreeSet<String>>,
 }
 
@@ -201,6 +204,7 @@ impl PauseMatcher {
         Self {
             paused: read(&switches.paused_queues),
             jobs: switches.paused_jobs.clone(),
+            tripped_jobs: Arc::clone(&switches.tripped_jobs),
             tenants: Arc::clone(&switches.held_tenants),
         }
     }
@@ -223,10 +227,17 @@ impl PauseMatcher {
         self.jobs.iter().map(String::as_str).find(|pattern| matches(pattern, job))
     }
 
-    /// Whether this job is paused.
+    /// Whether this job is paused, for at least one tenant.
     #[must_use]
     pub fn is_job_paused(&self, job: &str) -> bool {
-        self.job_paused_by(job).is_some()
+        self.job_paused_by(job).is_some() || self.tripped_jobs.contains_name(job)
+    }
+
+    /// The pause that a circuit breaker has set on a message's job, if any.
+    #[must_use]
+    pub fn tripped_job(&self, envelope: &Envelope) -> Option<Pause> {
+        let tenant = envelope.tenant.as_deref().unwrap_or_default();
+        self.tripped_jobs.get(tenant, envelope.job.as_deref()?)
     }
 
     /// Whether this tenant is suspended or paused.
@@ -238,8 +249,11 @@ impl PauseMatcher {
     /// Whether a message must wait because of its job or its tenant.
     #[must_use]
     pub fn holds(&self, envelope: &Envelope) -> bool {
-        self.is_job_paused(envelope.job.as_deref().unwrap_or_default())
-            || envelope.tenant.as_deref().is_some_and(|tenant| self.is_tenant_held(tenant))
+        let job = envelope.job.as_deref().unwrap_or_default();
+        let tenant = envelope.tenant.as_deref();
+        self.job_paused_by(job).is_some()
+            || self.tripped_jobs.contains(tenant.unwrap_or_default(), job)
+            || tenant.is_some_and(|tenant| self.is_tenant_held(tenant))
     }
 
     /// Whether a recipient of a message must wait because of any pause.

@@ -17,6 +17,7 @@ const SOURCES: [&str; 3] = [
 /// list the values.
 const FIXED_LABELS: &[&str] = &[
     "about",
+    "action",
     "by",
     "consumer",
     "direction",

@@ -1,6 +1,7 @@
 //! Lists the pauses of queues, jobs and tenants, as this node has applied them.
 
 use convoy_proto::admin::PausesReply;
+use convoy_proto::format::is_by_breaker;
 use convoy_proto::objects::{Pause, PauseTarget, Tenant};
 use convoy_state::meta::pause::PauseKind;
 use convoy_state::model::PauseRules;
@@ -18,7 +19,8 @@ pub(crate) fn of_jobs_and_tenants<'a>(
 ) -> impl Iterator<Item = Pause> + use<'a> {
     let directory = directory(ports);
     let tenants = rules.held_tenants.iter().filter_map(move |name| directory.get::<Tenant>(name));
-    rules.pauses(PauseKind::PausedJobs).chain(tenants.flat_map(|tenant| of_tenant(&tenant.value)))
+    let jobs = rules.pauses(PauseKind::PausedJobs).chain(rules.tripped_jobs.pauses());
+    jobs.chain(tenants.flat_map(|tenant| of_tenant(&tenant.value)))
 }
 
 fn of_tenant(tenant: &Tenant) -> Vec<Pause> {
@@ -31,6 +33,7 @@ fn of_tenant(tenant: &Tenant) -> Vec<Pause> {
             target: target.into(),
             name: tenant.name.clone(),
             note: note.clone(),
+            tenant: None,
         })
     };
     kinds.into_iter().filter_map(pause).collect()
@@ -40,6 +43,14 @@ fn of_tenant(tenant: &Tenant) -> Vec<Pause> {
 pub(crate) fn all(ports: &Ports) -> Vec<Pause> {
     let rules = ports.queue.switches();
     rules.pauses(PauseKind::PausedQueues).chain(of_jobs_and_tenants(ports, &rules)).collect()
+}
+
+/// The number of jobs and tenants that circuit breakers have paused, and of those that they have
+/// only reported within their windows.
+pub(crate) fn tripped(ports: &Ports) -> [(&'static str, u64); 2] {
+    let paused = of_jobs_and_tenants(ports, &ports.queue.switches()).filter(is_by_breaker).count();
+    let reported = ports.meta.cluster().borrow().breakers.warnings(ports.meta.now().0).count();
+    [("pause", paused as u64), ("notify", reported as u64)]
 }
 
 /// Handles `show pauses`.

@@ -15,7 +15,7 @@ async fn queues_and_jobs_are_paused_and_resumed() {
     node.client.resume_queue(queue("*/*")).await.unwrap();
     assert!(node.store.switches.lock().paused_queues.is_empty());
 
-    let job = || proto::JobRequest { id: "spring".into() };
+    let job = || proto::JobRequest { id: "spring".into(), tenant: None };
     assert!(node.client.pause_job(job()).await.unwrap().into_inner().changed);
     assert_eq!(node.store.switches.lock().paused_jobs, ["spring"]);
     assert!(node.client.resume_job(job()).await.unwrap().into_inner().changed);

@@ -68,6 +68,15 @@ pub const SECTIONS: &[Section] = &[
         example: "<virtual-mta-pool newsletters>",
     },
     Section {
+        scope: Scope::CircuitBreaker,
+        support: Support::Active,
+        since: "convoy 0.2",
+        doc: "A rule that pauses a job or tenant, or only reports it, when too much of its mail \
+             bounces, is blocked or draws complaints. There can be 20 rules. Requires cluster \
+             format version (level) 2.",
+        example: "<circuit-breaker bad-list>",
+    },
+    Section {
         scope: Scope::AcctFile,
         support: Support::Active,
         since: "3.0",

@@ -1,6 +1,7 @@
 //! Tests that a bounce blames an address only if the reply was about that address.
 
 use convoy_base::id::{DEFAULT_VMTA, Locator};
+use convoy_message::signal::{Harm, Signal};
 use convoy_smtp::client::{Failure, Phase, RcptResult, RemoteReply};
 
 use super::*;
@@ -20,9 +21,18 @@ fn rows(to: &[&str], outcome: impl Fn(&DomainSettings) -> Outcome) -> Vec<Record
     let now = Timestamp(1_000_000_000_000);
     let message = Message { to, ..Message::default() };
     let stored = &message.stored(Locator { group: GROUP, index: 1, slot: 0 }, now);
-    let (body, path) = (&Bytes::new(), &DeliveryPath::default());
-    let attempt =
-        Attempt { config, settings, stored, body, path, now, learns: false, keeps_history: false };
+    let (body, path) = (&Bytes::new(), &DeliveryPath { dlv_type: "smtp", ..Default::default() });
+    let attempt = Attempt {
+        config,
+        settings,
+        stored,
+        body,
+        path,
+        now,
+        learns: false,
+        keeps_history: false,
+        feeds_breakers: true,
+    };
     let row = |waiting| of_recipient(&attempt, None, waiting, &outcome(settings)).unwrap();
     stored.waiting.iter().map(|waiting| codec::read_record(&row(waiting)).unwrap()).collect()
 }
@@ -67,5 +77,29 @@ fn a_greeting_a_bounced_queue_and_expiry_blame_no_address() {
         rows(&to, |settings| classify::expired(Some(&at_rcpt(450)(settings)))),
     ] {
         assert_eq!(found[0].bounce_cat, "other", "{}", found[0].dsn_diag);
+    }
+}
+
+#[test]
+fn circuit_breakers_count_only_what_the_receiving_side_says_about_the_recipient() {
+    let settings = Config::from_text("").unwrap().queue("x.example", DEFAULT_VMTA);
+    let remote = |phase, code, text| refused(phase, code, text)(&settings);
+    let local = |status, why| classify::local_outcome(Class::Bounced, status, why);
+    let (unknown, spam) =
+        (remote(Phase::Rcpt, 550, "No such user"), remote(Phase::End, 554, "Spam"));
+    let suppressed = "550 5.7.1 recipient is in suppression list".to_owned();
+    for (outcome, expected) in [
+        (unknown.clone(), Some(Some(Harm::HardBounce))),
+        (local(Status(5, 1, 2), NO_SUCH_DOMAIN), Some(Some(Harm::HardBounce))),
+        (spam.clone(), Some(Some(Harm::Block))),
+        (remote(Phase::Rcpt, 552, "Mailbox full"), Some(None)),
+        (Outcome { reason: QUEUE_BOUNCED.to_owned(), ..spam }, None),
+        (classify::expired(Some(&remote(Phase::Rcpt, 450, "No such user"))), None),
+        (classify::expired(Some(&classify::deferred_because(unknown, "our relay"))), None),
+        (Outcome { reply: suppressed, ..local(Status(5, 7, 1), "manual") }, None),
+        (local(Status(5, 3, 0), "the body is lost"), None),
+    ] {
+        let row = rows(&["ann@x.example"], |_| outcome.clone()).remove(0);
+        assert_eq!(row.signal, expected.map(Signal::Result), "{outcome:?}");
     }
 }

@@ -40,6 +40,7 @@ impl Case {
             path,
             now: *now,
             learns: false,
+            feeds_breakers: false,
             keeps_history: false,
         }
     }

@@ -76,10 +76,21 @@ fn attempt<'a>(
     path: &'a DeliveryPath,
 ) -> Attempt<'a> {
     let LoadedBatch { stored, body, .. } = loaded;
-    let defaults = session.shared.config.load().learning.defaults;
-    let learns = session.shared.store.learning(defaults, &stored.envelope).hard_bounces;
-    let (now, keeps_history) = (Timestamp::now(), session.shared.store.source.keeps_history());
-    Attempt { config: &session.config, settings, stored, body, path, now, learns, keeps_history }
+    let (store, current) = (&session.shared.store, session.shared.config.load());
+    let learns = store.learning(current.learning.defaults, &stored.envelope).hard_bounces;
+    let feeds_breakers = store.feeds_breakers(&current, &stored.envelope);
+    let (now, keeps_history) = (Timestamp::now(), store.source.keeps_history());
+    Attempt {
+        config: &session.config,
+        settings,
+        stored,
+        body,
+        path,
+        now,
+        learns,
+        keeps_history,
+        feeds_breakers,
+    }
 }
 
 async fn record(

@@ -9,6 +9,7 @@ use convoy_base::clock::Timestamp;
 use convoy_message::Origin;
 use convoy_message::headers::Headers;
 use convoy_message::learning::REFERENCE_FIELD;
+use convoy_message::signal::name_hash;
 use convoy_secret::recipient_token::{self, Purpose, SentTo};
 use convoy_state::meta::model::Cluster;
 
@@ -34,9 +35,12 @@ pub(crate) struct PersonalFields {
 /// The fields that the message is to get, if any.
 pub(crate) fn wanted(session: &SessionContext, loaded: &LoadedBatch) -> Option<PersonalFields> {
     let envelope = &loaded.stored.envelope;
-    let defaults = session.shared.config.load().learning.defaults;
-    let options = session.shared.store.learning(defaults, envelope);
-    if !(options.one_click || options.hard_bounces || options.complaints)
+    let (store, current) = (&session.shared.store, session.shared.config.load());
+    let options = store.learning(current.learning.defaults, envelope);
+    let needs_reports = options.hard_bounces
+        || options.complaints
+        || !current.processors.is_empty() && store.feeds_breakers(&current, envelope);
+    if !(options.one_click || needs_reports)
         || envelope.origin == Origin::Internal
         || envelope.sender.address().is_none()
     {
@@ -58,9 +62,7 @@ pub(crate) fn wanted(session: &SessionContext, loaded: &LoadedBatch) -> Option<P
         });
     }
     let link_prefix = config.learning.link_prefix.as_ref().filter(|_| has_link).cloned();
-    let has_reference = (options.hard_bounces || options.complaints)
-        && !config.processors.is_empty()
-        && is_kept(REFERENCE_FIELD);
+    let has_reference = needs_reports && !config.processors.is_empty() && is_kept(REFERENCE_FIELD);
     (link_prefix.is_some() || has_reference)
         .then_some(PersonalFields { link_prefix, has_reference })
 }
@@ -108,9 +110,12 @@ impl PersonalFields {
             tenant: loaded.stored.envelope.tenant.clone().unwrap_or_default(),
             address: loaded.stored.recipient(loaded.waiting.first()?.recipient).address.to_string(),
             at: Timestamp::now().0,
+            job_hash: 0,
         };
         let mut text = String::new();
         if self.has_reference {
+            let job_hash = name_hash(loaded.stored.envelope.job.as_deref().unwrap_or_default());
+            let sent = SentTo { job_hash, ..sent.clone() };
             let token = recipient_token::seal(&secret, Purpose::Report, &sent)?;
             text.extend([REFERENCE_FIELD, ": ", &token, "\r\n"]);
         }

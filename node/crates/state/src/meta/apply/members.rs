@@ -55,7 +55,7 @@ pub(super) struct EntryInfo {
 pub(super) struct ClusterState {
     formats: Formats,
     pub(super) cluster: Cluster,
-    changed: bool,
+    pub(super) changed: bool,
     /// The log index of the last command for objects or suppression lists.
     pub(super) objects_applied: u64,
 }
@@ -146,6 +146,7 @@ impl ClusterState {
         throttle::open(view, &mut cluster)?;
         super::diversions::open(view, &mut cluster)?;
         cluster.recipient_secrets = super::recipient_secrets::open(view)?;
+        cluster.breakers = super::breakers::open(view)?;
         apply::open(view, &mut cluster)?;
         cluster.next_node = number(view, keys::NEXT_NODE)?.unwrap_or(0);
         objects::open(view, &cluster.directory)?;
@@ -219,7 +220,10 @@ impl ClusterState {
             Kind::Suppress(change) => return self.suppress(at, change, changes),
             Kind::AddAction(action) => return self.add_action(at, action, changes),
             // In format 2, the caller applies these to the pause rules.
-            Kind::AddPause(_) | Kind::EndPause(_) => return Ok(CommandResult::Refused),
+            Kind::AddPause(_)
+            | Kind::EndPause(_)
+            | Kind::TripBreaker(_)
+            | Kind::AnnounceTrips(_) => return Ok(CommandResult::Refused),
         };
         // Publish the metadata even after a refused change, because applying it may have removed
         // expired join tokens.

@@ -1,3 +1,4 @@
+mod breakers;
 mod objects;
 mod pauses;
 

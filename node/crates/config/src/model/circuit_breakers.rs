@@ -1,0 +1,161 @@
+//! The rules of `<circuit-breaker>`, and the replies that count against a job or tenant.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use convoy_message::Envelope;
+use convoy_message::outcome::Stage;
+use convoy_message::signal::Harm;
+
+use super::bounce_categories::BounceCategories;
+use super::learning::HARD_CATEGORIES;
+
+/// The bounce categories of a rejection that is about the sender or its mail.
+const BLOCK_CATEGORIES: [&str; 3] = ["spam-related", "policy-related", "virus-related"];
+
+/// One `<circuit-breaker>`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CircuitBreaker {
+    /// The name of the section.
+    pub name: String,
+    /// `applies-to`.
+    pub subject: SubjectKind,
+    /// The highest share of each kind of harm that is tolerated. There is at least one.
+    pub limits: Vec<(Harm, Share)>,
+    /// `window`.
+    pub window: Duration,
+    /// `min-recipients`.
+    pub min_recipients: u32,
+    /// Whether `trip-action` is `pause`.
+    pub pauses: bool,
+    /// `trip-notify`.
+    pub notify: Vec<String>,
+    /// `exempt-job`: patterns for the job and for its tenant.
+    pub exempt_jobs: Vec<(String, String)>,
+    /// `exempt-tenant`.
+    pub exempt_tenants: Vec<String>,
+}
+
+/// What a circuit breaker judges and pauses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubjectKind {
+    /// Each job of each tenant.
+    Job,
+    /// Each tenant.
+    Tenant,
+}
+
+/// Whether any of the rules may count the results of this message.
+#[must_use]
+pub fn may_count(rules: &[CircuitBreaker], envelope: &Envelope) -> bool {
+    rules.iter().any(|rule| match rule.subject {
+        SubjectKind::Job => envelope.job.is_some(),
+        SubjectKind::Tenant => envelope.tenant.is_some(),
+    })
+}
+
+/// The harm that the rejection `status;type;reply` shows. As for suppression, the built-in patterns
+/// decide.
+#[must_use]
+pub fn harm_of(text: &str, stage: Stage) -> Option<Harm> {
+    let categories = BounceCategories::builtin();
+    let category = categories.category(text, stage);
+    if HARD_CATEGORIES.contains(&category) {
+        return Some(Harm::HardBounce);
+    }
+    (text.starts_with('5') && BLOCK_CATEGORIES.contains(&category)).then_some(Harm::Block)
+}
+
+/// A share of recipients, in millionths.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Share(u64);
+
+impl Share {
+    const WHOLE: u64 = 1_000_000;
+    const PERCENT: u64 = Self::WHOLE / 100;
+    const DECIMALS: usize = 4;
+
+    /// The share that `part` is of `whole`, rounded up to a hundredth of a percent.
+    #[must_use]
+    pub fn of(part: u64, whole: u64) -> Self {
+        let step = Self::PERCENT / 100;
+        Self((part * (Self::WHOLE / step)).div_ceil(whole.max(1)) * step)
+    }
+
+    /// Whether `part` is more than this share of `whole`.
+    #[must_use]
+    pub const fn is_exceeded(self, part: u64, whole: u64) -> bool {
+        part * Self::WHOLE > whole * self.0
+    }
+}
+
+impl FromStr for Share {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parse = || {
+            let number = text.strip_suffix('%')?.trim_end();
+            let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
+            let digits = [whole, decimals].concat();
+            let missing = Self::DECIMALS.checked_sub(decimals.len())?;
+            let is_number = !digits.is_empty() && digits.bytes().all(|c| c.is_ascii_digit());
+            let millionths = (digits + &"0".repeat(missing)).parse().ok()?;
+            (is_number && millionths < Self::WHOLE).then_some(Self(millionths))
+        };
+        parse().ok_or_else(|| {
+            "a percentage below 100 with up to four decimals is expected, such as 5% or 0.3%"
+                .to_owned()
+        })
+    }
+}
+
+impl fmt::Display for Share {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let number = format!("{}.{:04}", self.0 / Self::PERCENT, self.0 % Self::PERCENT);
+        write!(f, "{}%", number.trim_end_matches('0').trim_end_matches('.'))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_share_is_a_percentage_with_its_sign() {
+        for (text, shown) in [
+            ("5%", "5%"),
+            ("10 %", "10%"),
+            (".30%", "0.3%"),
+            ("0%", "0%"),
+            ("99.9999%", "99.9999%"),
+        ] {
+            assert_eq!(text.parse::<Share>().unwrap().to_string(), shown);
+        }
+        for bad in ["5", "0.05", "%", ".%", "100%", "-1%", "+1%", "0,3%", "1e1%", "0.00001%"] {
+            assert!(bad.parse::<Share>().is_err(), "{bad}");
+        }
+        let limit: Share = "5%".parse().unwrap();
+        assert!(!limit.is_exceeded(50, 1000) && limit.is_exceeded(51, 1000));
+        assert_eq!(Share::of(1, 3).to_string(), "33.34%");
+    }
+
+    #[test]
+    fn only_permanent_rejections_of_the_address_or_the_sender_are_harm() {
+        for (text, stage, expected) in [
+            ("5.1.1;smtp;550 5.1.1 no such user", Stage::Recipient, Some(Harm::HardBounce)),
+            ("5.1.1;smtp;550 5.1.1 rejected as spam", Stage::Recipient, Some(Harm::Block)),
+            (
+                "5.7.1;smtp;550 5.7.1 part of your network is on our block list",
+                Stage::Session,
+                Some(Harm::Block),
+            ),
+            ("5.7.26;smtp;550 5.7.26 unauthenticated email", Stage::Content, Some(Harm::Block)),
+            ("4.7.28;smtp;421 4.7.28 unsolicited mail", Stage::Content, None),
+            ("5.2.2;smtp;552 5.2.2 mailbox full", Stage::Recipient, None),
+            ("5.3.4;smtp;552 5.3.4 message too big", Stage::Content, None),
+        ] {
+            assert_eq!(harm_of(text, stage), expected, "{text}");
+        }
+    }
+}
