@@ -214,6 +214,10 @@ impl Node {
     }
 
     async fn start_with(file: wire::AcctFile, web: Arc<dyn WebhookClient>) -> Self {
+        Self::start_as(true, file, web).await
+    }
+
+    async fn start_as(is_leader: bool, file: wire::AcctFile, web: Arc<dyn WebhookClient>) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let setup = AccountingSetup::new(directory.path().into(), directory.path().join("state"));
         let mut machine = setup.machine();
@@ -222,7 +226,7 @@ impl Node {
         let group = Arc::new(Group {
             replica: Mutex::new((machine, state, 0)),
             log: Mutex::default(),
-            leads: AtomicBool::new(true),
+            leads: AtomicBool::new(is_leader),
             hangs: AtomicBool::new(false),
             lose_response_every: AtomicU64::new(0),
         });

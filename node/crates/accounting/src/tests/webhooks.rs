@@ -56,9 +56,12 @@ impl WebhookClient for Server {
     }
 }
 
+fn posted_file() -> wire::AcctFile {
+    wire::AcctFile { post_interval_s: Some(300), retry_interval_ms: 5, ..definition() }
+}
+
 async fn start(server: &Arc<Server>) -> Node {
-    let file = wire::AcctFile { post_interval_s: Some(300), retry_interval_ms: 5, ..definition() };
-    Node::start_with(file, Arc::clone(server) as _).await
+    Node::start_with(posted_file(), Arc::clone(server) as _).await
 }
 
 /// Writes one row and rotates, which produces a batch of one row.
@@ -123,8 +126,9 @@ async fn rejected_batch_does_not_block_later_ones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn next_collector_posts_the_batches_of_the_previous_one() {
     let (away, server) = (Server::answering(0), Server::answering(200));
-    let (first, next) = (start(&away).await, start(&server).await);
-    next.group.leads.store(false, Ordering::SeqCst);
+    let first = start(&away).await;
+    // A node that had led would keep posting until its next tick, and then post the batch again.
+    let next = Node::start_as(false, posted_file(), Arc::clone(&server) as _).await;
     batch(&first, 1).await;
     until(&first, |f| f.failing.is_some()).await;
     next.group.follow(&first.group);
