@@ -170,9 +170,10 @@ impl Entry {
             self.repaid_at = self.repaid_at.max(busy_until);
             lease.busy_until = None;
         }
-        // While the nodes' configurations differ, the smallest limit applies.
+        // While the nodes' configurations differ, the smallest limit applies. A node without demand
+        // does not count, because it learns of a new limit only when it next uses it.
         let live =
-            self.leases.iter().filter(|(node, lease)| lease.limit > 0 && context.is_live(**node));
+            self.leases.iter().filter(|(node, lease)| lease.wanted > 0 && context.is_live(**node));
         if let Some(units) = live.map(|(_, lease)| lease.limit).min() {
             let changed = LimitSpec { units, ..item.bound.clone() };
             if changed != self.bound && units == item.bound.units {
