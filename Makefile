@@ -234,6 +234,11 @@ endif
 model: setup-build ## simulate shared limits with 2,000 seeds, or with SEEDS=N
 	CONVOY_SEEDS=$(or $(SEEDS),2000) cargo test --workspace --lib -- limits::tests::model
 
+.PHONY: shaping
+shaping: build ## measure adaptive shaping, in simulation and on three nodes
+	cargo test --workspace --lib --quiet -- --nocapture shaping::controller::simulation | grep '^|'
+	cargo test --workspace --test shaping -- --ignored --nocapture --test-threads 1
+
 # Fuzzes all parsers of untrusted input in parallel, from a seed that is printed.
 FUZZ_SECONDS ?= 600
 FUZZ_TARGETS = $$(grep -c '^fn fuzz_' tests/tests/fuzz.rs)

@@ -33,6 +33,7 @@ use crate::commands::cluster::audit::Audit;
 use crate::commands::credentials::{api_key, user};
 use crate::commands::diagnose::dkim::Dkim;
 use crate::commands::diagnose::spf::Check;
+use crate::commands::queues::shaping;
 use crate::commands::queues::why::{self, Why};
 use crate::commands::suppress::{self, Suppress};
 use crate::commands::tls::cert::Cert;
@@ -191,7 +192,7 @@ pub(crate) enum Command {
         after_help = "Examples:\n  mtactl resume queue 'yahoo.com/*'\n  mtactl resume job spring"
     )]
     Resume(Resume),
-    /// Switch queues between normal and back-off mode, or change the priority of mail
+    /// Switch queues between normal and back-off mode, fix shaped limits, or change priorities
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl set queue --mode=backoff yahoo.com/customer1")]
     Set(Set),
@@ -399,8 +400,12 @@ pub(crate) enum Clear {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Reset {
     /// Reset the traffic counters and the recorded peaks of traffic and connections
-    #[command(alias = "status", after_help = "Examples:\n  mtactl reset counters")]
+    // The alias `s` keeps that abbreviation, which would otherwise also match `shaping`.
+    #[command(aliases = ["status", "s"], after_help = "Examples:\n  mtactl reset counters")]
     Counters,
+    /// Forget what adaptive shaping has learned about a provider, and any fixed limits
+    #[command(after_help = shaping::EXAMPLES)]
+    Shaping(shaping::Controllers),
 }
 
 #[cfg(test)]

@@ -148,6 +148,7 @@ async fn run_show(client: Client, output: &mut Output, what: Show) -> CommandSta
         Show::Rates(options) => rates::rates(client, output, options).await,
         Show::Limits(options) => limits::limits(client, output, options).await,
         Show::Warmup(options) => warm_up::warm_up(client, output, options).await,
+        Show::Shaping(options) => queues::shaping::show(client, output, options).await,
         Show::Disabled(what) => sources::show(client, output, what).await,
         Show::Tls(options) => tls::show(client, output, options).await,
         Show::Settings { queue } => settings::settings(client, output, &queue).await,

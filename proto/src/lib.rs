@@ -13,6 +13,7 @@ pub mod format;
 pub mod idn;
 pub mod obstacles;
 pub mod powermta;
+pub mod shaping_text;
 pub mod status_text;
 pub mod tree;
 pub mod wildcard;
@@ -59,6 +60,7 @@ mod convoy {
         objects: "convoy.objects.v1",
         peer: "convoy.peer.v1",
         repeats: "convoy.repeats.v1",
+        shaping: "convoy.shaping.v1",
         storage: "convoy.storage.v1",
         submission: "convoy.submission.v1",
     }
@@ -85,6 +87,8 @@ pub use convoy::objects::v1 as objects;
 pub use convoy::peer::v1 as peer;
 /// `convoy.repeats.v1`: deduplication of submissions that clients retry at another node.
 pub use convoy::repeats::v1 as repeats;
+/// `convoy.shaping.v1`: the controllers of adaptive shaping.
+pub use convoy::shaping::v1 as shaping;
 /// `convoy.storage.v1`: the formats of stored data and Raft log entries.
 pub use convoy::storage::v1 as storage;
 /// `convoy.submission.v1`: submission of mail over gRPC.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use super::{Filter, Mode};
+use crate::commands::queues::shaping;
 use crate::format::parse_duration;
 
 /// Help for a queue pattern. It warns that a bare domain does not select all mail for that domain.
@@ -134,6 +135,9 @@ pub(crate) enum Resume {
 /// Subcommands of `set`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Set {
+    /// Fix the limits that adaptive shaping applies to a provider
+    #[command(after_help = shaping::EXAMPLES)]
+    Shaping(shaping::SetShaping),
     /// Switch queues to back-off mode or to normal mode
     #[command(after_help = MODE_EXAMPLES)]
     Queue {

@@ -5,6 +5,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::queues::{QUEUE_NAME_HELP, QUEUE_PATTERN_HELP};
 use crate::commands::actions;
+use crate::commands::queues::shaping;
 
 const QUEUES_EXAMPLES: &str = "Examples:
   mtactl show queues
@@ -111,6 +112,9 @@ pub(crate) enum Show {
     /// Warm-up of cold virtual MTAs: recipients sent today and the daily limit
     #[command(after_help = WARMUP_EXAMPLES)]
     Warmup(Warmup),
+    /// Limits that adaptive shaping has found, by provider and source address
+    #[command(after_help = shaping::EXAMPLES)]
+    Shaping(shaping::ShowShaping),
     /// Disabled source addresses
     #[command(subcommand, infer_subcommands = true)]
     #[command(after_help = "Examples:\n  mtactl show disabled sources")]

@@ -27,7 +27,9 @@ pub(super) async fn clear(mut client: Client, output: &Output, what: Clear) -> C
 }
 
 pub(super) async fn reset(mut client: Client, output: &Output, what: Reset) -> CommandStatus {
-    let Reset::Counters = what;
+    if let Reset::Shaping(controllers) = what {
+        return super::queues::shaping::reset(client, output, controllers).await;
+    }
     let reply = client.reset_counters(ResetCountersRequest {}).await?.into_inner();
     missing::print_result(output, CommandOutput::message("Traffic counters reset."), &reply.missing)
 }

@@ -8,6 +8,7 @@ pub(crate) mod pause;
 pub(crate) mod pauses;
 pub(crate) mod rates;
 pub(crate) mod recipients;
+pub(crate) mod shaping;
 mod shared_queue;
 pub(crate) mod sources;
 pub(crate) mod totals;

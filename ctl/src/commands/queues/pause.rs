@@ -105,6 +105,7 @@ fn print_tenant_resumed(output: &Output, reply: &SwitchReply) -> CommandStatus {
 pub(crate) async fn set(mut client: Client, output: &Output, what: Set) -> CommandStatus {
     let (chosen, pattern) = match what {
         Set::Queue { mode, pattern } => (mode, pattern),
+        Set::Shaping(options) => return super::shaping::set(client, output, options).await,
         Set::Priority { priority, filter } => {
             return super::recipients::set_priority(client, output, priority, filter).await;
         }

@@ -1,5 +1,7 @@
 //! The `why` command, which gathers every reason why a queue's mail is not being delivered.
 
+use std::collections::HashMap;
+
 use clap::Args;
 use convoy_proto::admin::{
     Advice, DisabledSource, DisabledSourcesReply, DisabledSourcesRequest, LimitsReply,
@@ -7,11 +9,12 @@ use convoy_proto::admin::{
 };
 use convoy_proto::objects::Diversion;
 use convoy_proto::obstacles::{disabled_sources, exhausted_limits};
+use convoy_proto::shaping::Controller;
 use convoy_proto::tree;
 use serde_json::{Value, json};
 
 use super as queues;
-use super::{diversions, limits, shared_queue};
+use super::{diversions, limits, shaping, shared_queue};
 use crate::client::Client;
 use crate::commands::CommandStatus;
 use crate::error::Error;
@@ -54,6 +57,8 @@ struct QueueDetails {
     disabled: Vec<DisabledSource>,
     diversions: Vec<Diversion>,
     limits: LimitsReply,
+    /// The controllers of adaptive shaping, by queue.
+    shaping: HashMap<String, Vec<Controller>>,
 }
 
 pub(crate) async fn why(mut client: Client, output: &Output, options: Why) -> CommandStatus {
@@ -81,7 +86,11 @@ async fn fetch_details(
         client.disabled_sources(request).await?.into_inner();
     let request = LimitsRequest { pattern: pattern.to_owned(), max_items: 0 };
     let limits = client.limits(request).await?.into_inner();
-    Ok(QueueDetails { rows, end, disabled, diversions, limits })
+    let mut shaping = HashMap::new();
+    for row in &rows {
+        shaping.insert(row.name.clone(), shaping::of_queue(client, &row.name).await?);
+    }
+    Ok(QueueDetails { rows, end, disabled, diversions, limits, shaping })
 }
 
 /// Extends a bare domain to `DOMAIN/*`, so that it matches all virtual MTAs.
@@ -112,6 +121,8 @@ fn render(pattern: &str, home: Option<&str>, found: &QueueDetails) -> CommandOut
         }
         queue["disabledSource"] =
             disabled_sources(&row.name, &found.disabled).map(source_data).collect();
+        queue["shaping"] =
+            found.shaping.get(&row.name).into_iter().flatten().map(shaping::data).collect();
         queue["limitReached"] = exhausted_limits(&row.name, &found.limits.rows)
             .map(|limit| json!(limit.name))
             .collect();
@@ -168,6 +179,13 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
         let amount = limits::amount(limit, limit.limit);
         line(format!("n{} has used up its share of {} {amount}", limit.node, limit.name));
     }
+    found
+        .shaping
+        .get(&row.name)
+        .into_iter()
+        .flatten()
+        .flat_map(shaping::explain)
+        .for_each(&mut line);
     let news = queues::distinct_events(row);
     for event in news.iter().skip(news.len().saturating_sub(MAX_EVENTS)) {
         line(format!("{} {}", time(event.at_ms), plain(&event.text)));
@@ -251,6 +269,7 @@ mod tests {
         QueueDetails {
             rows: vec![row],
             end: ListEnd { shown: 1, total: 3, missing: vec![] },
+            shaping: HashMap::new(),
             disabled: vec![source("yahoo.com/*"), source("yahoo.com/v2")],
             diversions: vec![],
             limits: LimitsReply {

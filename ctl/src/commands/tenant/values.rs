@@ -90,7 +90,7 @@ pub(crate) fn rates(text: &str) -> Result<RateList, String> {
     rates.map(RateList).ok_or_else(|| format!("expected 100/s, 100/m, 100/h, 100/d or {UNLIMITED}"))
 }
 
-fn rate(text: &str) -> Option<Rate> {
+pub(crate) fn rate(text: &str) -> Option<Rate> {
     let (count, period) = text.split_once('/')?;
     let period = period.trim().to_ascii_lowercase();
     let (period_seconds, _) = PERIODS.iter().find(|(_, names)| names.contains(&period.as_str()))?;

@@ -16,6 +16,7 @@ pub(crate) mod recipients;
 mod reroute;
 pub(crate) mod schedule;
 mod selection;
+pub(crate) mod shaping;
 pub(crate) mod show;
 pub(crate) mod warm_up;
 mod why;

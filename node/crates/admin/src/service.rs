@@ -6,6 +6,7 @@ use std::sync::Arc;
 use convoy_proto::admin as proto;
 use convoy_proto::admin::admin_server::Admin;
 use convoy_proto::objects::PauseTarget;
+use convoy_proto::shaping::{ChangeReply, FixRequest, ResetRequest, ShowReply, ShowRequest};
 use futures_util::FutureExt as _;
 use tonic::{Request, Response};
 
@@ -21,6 +22,7 @@ use crate::overview;
 pub(crate) use crate::ports::Ports;
 use crate::queues::advice::queued_replies;
 use crate::queues::delete::{self, Dsn};
+use crate::queues::shaping;
 use crate::queues::{
     backoff, content, diversions, limits, message, oldest, pause, rates, recipients, schedule,
     show, warm_up,
@@ -129,6 +131,21 @@ impl Admin for Service {
         request: Request<proto::WarmUpsRequest>,
     ) -> Reply<proto::WarmUpsReply> {
         reply(warm_up::rows(&self.ports, request.into_inner())).await
+    }
+
+    async fn shaping(&self, request: Request<ShowRequest>) -> Reply<ShowReply> {
+        reply(shaping::show(&self.ports, request.into_inner())).await
+    }
+
+    async fn fix_shaping(&self, request: Request<FixRequest>) -> Reply<ChangeReply> {
+        let action = self.action("set shaping", &request).await;
+        let author = action.author();
+        action.run(shaping::fix(&self.ports, request.get_ref(), &author)).await
+    }
+
+    async fn reset_shaping(&self, request: Request<ResetRequest>) -> Reply<ChangeReply> {
+        let action = self.action("reset shaping", &request).await;
+        action.run(shaping::reset(&self.ports, request.get_ref())).await
     }
 
     async fn settings(

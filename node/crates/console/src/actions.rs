@@ -36,6 +36,7 @@ pub(crate) fn find(path: &str) -> Option<Action> {
         "enable-source" => |context| enable_source(context).boxed(),
         "enable-diversion" => |context| set_diversion(context, true).boxed(),
         "disable-diversion" => |context| set_diversion(context, false).boxed(),
+        "reset-shaping" => |context| reset_shaping(context).boxed(),
         "delete" => |context| delete(context).boxed(),
         "suspend" => |context| suspend(context).boxed(),
         "suppress" => |context| suppress(context).boxed(),
@@ -155,6 +156,14 @@ async fn set_diversion(context: &Context, enabled: bool) -> Outcome {
     let done = format!("{verb} the diversion of {domain} in pool {pool}.");
     let request = admin::SetDiversionRequest { pool, domain, enabled };
     Ok(switched(done, &context.set_diversion(request).await?))
+}
+
+async fn reset_shaping(context: &Context) -> Outcome {
+    let (source, provider) = (context.text("source"), context.text("name"));
+    let done = format!("Removed the adaptive limits of {source} for {provider}.");
+    let request = convoy_proto::shaping::ResetRequest { provider, source };
+    let changed = context.reset_shaping(request).await?.changed > 0;
+    Ok(switched(done, &SwitchReply { changed, ..SwitchReply::default() }))
 }
 
 /// Deletes the mail that was queued when the confirmation counted it.

@@ -12,6 +12,7 @@ use convoy_proto::admin::{self, ListDone, ListEnd, ListRow, QueueRow, list_item,
 use convoy_proto::objects;
 use convoy_proto::objects::suppressions_server::Suppressions;
 use convoy_proto::objects::tenants_server::Tenants;
+use convoy_proto::shaping;
 use futures_util::StreamExt as _;
 use tokio::time::timeout;
 use tonic::{Request, Status};
@@ -57,6 +58,7 @@ calls! {
         admin::QueuesRequest => <Service as Admin>::QueuesStream;
     list_stream = admin.list, "Admin/List", admin::ListRequest => <Service as Admin>::ListStream;
     limits = admin.limits, "Admin/Limits", admin::LimitsRequest => admin::LimitsReply;
+    shaping = admin.shaping, "Admin/Shaping", shaping::ShowRequest => shaping::ShowReply;
     disabled_sources = admin.disabled_sources, "Admin/DisabledSources",
         admin::DisabledSourcesRequest => admin::DisabledSourcesReply;
     message = admin.message, "Admin/Message", admin::MessageRequest => admin::MessageReply;
@@ -97,6 +99,8 @@ calls! {
         admin::EnableSourceRequest => admin::SwitchReply;
     set_diversion = admin.set_diversion, "Admin/SetDiversion",
         admin::SetDiversionRequest => admin::SwitchReply;
+    reset_shaping = admin.reset_shaping, "Admin/ResetShaping",
+        shaping::ResetRequest => shaping::ChangeReply;
     schedule = admin.schedule, "Admin/Schedule", admin::ScheduleRequest => admin::ScheduleReply;
     delete = admin.delete, "Admin/Delete", admin::DeleteRequest => <Service as Admin>::DeleteStream;
     delete_with_dsn = admin.delete_with_dsn, "Admin/DeleteWithDsn",

@@ -21,6 +21,7 @@ use crate::route::egress::Egress;
 use crate::runtime::Runtime;
 use crate::scheduler::tables::ScheduleTables;
 use crate::session::Offers;
+use crate::shaping::Shaping;
 use crate::store::QueueStore;
 use crate::tls::OutboundTls;
 
@@ -59,6 +60,7 @@ pub(crate) struct SharedContext {
     pub(crate) schedule: Arc<ScheduleTables>,
     pub(crate) backoff: Arc<BackoffState>,
     pub(crate) limits: Arc<Limits>,
+    pub(crate) shaping: Arc<Shaping>,
     pub(crate) routing: Arc<Routing>,
     pub(crate) lists: Option<Arc<dyn Suppressions>>,
     /// The number of recipients that `lists` has bounced.
@@ -80,12 +82,14 @@ impl SharedContext {
         let keys = store.source.restraints().borrow().directory.clone();
         let content = MessageContent::new(&config.load(), keys);
         let limits = Limits::new(&config.load(), deps.shared);
+        let shaping = Arc::new(Shaping::new(store.source.restraints()));
         Self {
             config,
             store: Arc::new(store),
             schedule: Arc::default(),
             backoff: Arc::new(backoff),
             limits: Arc::new(limits),
+            shaping,
             routing: Arc::new(Routing::new(deps.resolver, deps.exchangers, deps.egress)),
             lists: deps.lists,
             suppressed: AtomicU64::new(0),

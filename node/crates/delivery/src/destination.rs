@@ -19,6 +19,7 @@ pub(crate) mod reconnects;
 mod rollup;
 mod screening;
 mod session_events;
+mod shaping;
 mod skipped_hosts;
 mod turns;
 
@@ -324,7 +325,8 @@ impl Destination {
             && self.lanes.ready() > 0
             && self.sessions.working() > 0;
         self.ramp_hold = self.ramp_up.hold(self.lanes.ready(), is_served, now).filter(|_| !enough);
-        let holds = [self.connect_hold, self.message_hold, self.ramp_hold];
+        let message_hold = self.message_hold.filter(|_| !self.shapes_several_sources());
+        let holds = [self.connect_hold, message_hold, self.ramp_hold];
         let held = holds.into_iter().flatten().any(|hold| hold > now);
         if self.acquiring || enough || held || self.is_rate_limited(now) {
             return;

@@ -26,6 +26,7 @@ pub mod route;
 mod runtime;
 mod scheduler;
 mod session;
+mod shaping;
 mod store;
 mod tls;
 
@@ -40,8 +41,9 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, QueueName};
 use convoy_config::Config;
 use convoy_message::{Envelope, RecentTlsStats, TlsStats};
+use convoy_proto::shaping::shaping_server::ShapingServer;
 use convoy_state::activity::Activity;
-use convoy_state::api::{Inbox, Meta, ReportError};
+use convoy_state::api::{Inbox, Meta, Peers, ReportError};
 use convoy_state::meta::model::BrokenHost;
 use convoy_state::meta::throttle::ThrottleTarget;
 use convoy_state::model::{Bounced, Target, Wake};
@@ -61,6 +63,7 @@ use self::route::probe;
 pub use self::route::probe::{ProbeEvent, ProbeOptions};
 use self::runtime::Runtime;
 use self::scheduler::{Scheduler, early_retry, tls_optional_search};
+pub use self::shaping::ShapingService;
 use self::tls::broken_hosts;
 
 /// Minimum interval between polls for new work, so that wake-ups are batched.
@@ -268,6 +271,21 @@ impl Delivery {
         inbox: Arc<dyn Inbox>,
     ) -> impl Future<Output = ()> + use<> {
         backoff::sync::sync_with_cluster(Arc::clone(&self.shared), meta, inbox)
+    }
+
+    /// Runs this node's part of adaptive shaping until delivery stops.
+    pub fn shape(
+        &self,
+        meta: Arc<dyn Meta>,
+        peers: Arc<dyn Peers>,
+    ) -> impl Future<Output = ()> + use<> {
+        shaping::run(Arc::clone(&self.shared), meta, peers)
+    }
+
+    /// The gRPC service of adaptive shaping, for the cluster listener.
+    #[must_use]
+    pub fn shaping_service(&self) -> ShapingServer<ShapingService> {
+        ShapingService::server(Arc::clone(&self.shared.shaping))
     }
 
     /// The hosts with broken TLS that this node has seen and that are not yet in the cluster state.

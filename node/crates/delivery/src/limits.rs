@@ -184,6 +184,11 @@ impl Limits {
         *self.total.lock() = total;
     }
 
+    /// Applies a new size to a cluster-wide connection limit. Excess connections are closed.
+    pub(crate) fn resize(&self, bound: &LimitSpec) {
+        self.shared_usage.resize(bound, monotonic());
+    }
+
     /// A watch that changes when shares have changed and `rebalance` should be called.
     pub(crate) fn changed(&self) -> tokio::sync::watch::Receiver<u64> {
         self.shared_usage.shared().changed()

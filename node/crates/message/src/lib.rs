@@ -24,6 +24,7 @@ pub mod schedule;
 pub mod signal;
 pub mod status;
 pub mod submitted_text;
+pub mod throttling;
 mod tls_incompatibility;
 pub mod tls_stats;
 pub mod transport;

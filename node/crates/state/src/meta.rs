@@ -10,5 +10,6 @@ pub mod learning;
 pub mod model;
 pub mod pause;
 pub mod queue_pattern;
+pub mod shaping;
 pub mod suppression;
 pub mod throttle;

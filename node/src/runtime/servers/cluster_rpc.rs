@@ -21,6 +21,7 @@ use convoy_cluster::pki::credentials::Credentials;
 use convoy_cluster::rpc::accept::accept;
 use convoy_cluster::rpc::authorize::{AuthorizeLayer, RequiredAccess};
 use convoy_config::Config;
+use convoy_delivery::Delivery;
 use convoy_ingress::Ingress;
 use convoy_state::api::Meta as _;
 use convoy_store::Queue;
@@ -76,6 +77,7 @@ pub(crate) struct ClusterRpcDeps {
     /// The in-doubt deliveries that other nodes have reported.
     pub(crate) peer_transactions: Arc<PeerTransactions>,
     pub(crate) tunnels: Arc<Tunnels>,
+    pub(crate) delivery: Arc<Delivery>,
     pub(crate) ingress: Arc<Ingress>,
     pub(crate) operator_routes: RoutesBuilder,
     /// Where the listener publishes its state.
@@ -115,6 +117,7 @@ fn services(deps: &ClusterRpcDeps) -> Routes {
         .add_service(deps.accounting.service())
         .add_service(deps.accounting.file_service())
         .add_service(deps.limits.service())
+        .add_service(deps.delivery.shaping_service())
         .add_service(InDoubtService::server(Arc::clone(&deps.peer_transactions)))
         .add_service(deps.tunnels.server())
         .add_service(RepeatsService::server(Arc::clone(&deps.ingress)))

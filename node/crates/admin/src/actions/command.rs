@@ -132,6 +132,13 @@ arguments! {
     admin::ListRequest: |r, w| list(r, w),
         if !matches!(r.action(), ListAction::Show | ListAction::Unspecified);
     admin::SetQueueModeRequest: |r, w| w.option("mode", mode(r.mode())).word(&r.pattern);
+    convoy_proto::shaping::FixRequest: |r, w| w
+        .word(&r.provider)
+        .option("source", &r.source)
+        .optional("msg-rate", r.limits.and_then(|it| it.per_hour).map(|it| format!("{it}/h")))
+        .optional("smtp-out", r.limits.and_then(|it| it.connections))
+        .duration("for", r.duration_ms);
+    convoy_proto::shaping::ResetRequest: |r, w| w.word(&r.provider).option("source", &r.source);
     admin::DisableSourceRequest: |r, w| w
         .duration("reenable-after", r.reenable_after_ms)
         .word(&r.source)

@@ -57,6 +57,7 @@ macro_rules! summaries {
 
 summaries! {
     admin::SwitchReply: |r| switched(r);
+    convoy_proto::shaping::ChangeReply: |r| changed(r.changed > 0);
     admin::ScheduleReply: |r| {
         except(format!("{} of {} matching queues scheduled", r.scheduled, r.matching), &r.missing)
     };

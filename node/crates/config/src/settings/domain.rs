@@ -83,6 +83,8 @@ pub struct DomainSettings {
     pub source_ip_max_data_volume_rate: PerSource<Rate>,
     /// The minimum interval between opening two connections.
     pub smtp_out_rampup_interval: Duration,
+    /// `adaptive-interval`, if `adaptive-shaping` is on.
+    pub adaptive_shaping: Option<Duration>,
     /// The maximum number of hosts to try in one attempt. `None` means unlimited.
     pub mx_connection_attempts: Option<u32>,
     /// The retry intervals. There is at least one, and the last one repeats.

@@ -222,6 +222,11 @@ impl<'a> Check<'a> {
                 self.diagnostics
                     .error(setting.at(0), "connection-idle-timeout must be at most 10m");
             }
+            ("adaptive-interval", Some(Value::Time(time)))
+                if !(1..=3600).contains(&time.as_secs()) =>
+            {
+                self.diagnostics.error(setting.at(0), "adaptive-interval must be from 1s to 1h");
+            }
             ("bcc-upon-delivery", _) => self.bcc_address(setting),
             ("queue-to", Some(Value::Text(name))) if sends_nothing(&name.to_lowercase()) => {
                 self.diagnostics

@@ -11,7 +11,8 @@ use convoy_proto::admin::{
 };
 use convoy_proto::advice::is_web_url;
 use convoy_proto::objects::Diversion;
-use convoy_proto::{format, obstacles};
+use convoy_proto::shaping::{Controller, ShowRequest};
+use convoy_proto::{format, obstacles, shaping_text};
 use tonic::Status;
 
 use self::replies::ReplyGroup;
@@ -26,6 +27,7 @@ use crate::{assets, links};
 /// The number of recipients whose replies are grouped.
 const MAX_SAMPLED: u64 = 1000;
 const MAX_LISTED: usize = 50;
+const MAX_CONTROLLERS: u32 = 10;
 const MAX_EVENTS: usize = 3;
 const SCAN_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -51,6 +53,7 @@ struct Diagnosis {
     disabled: Vec<DisabledSource>,
     diversions: Vec<Diversion>,
     limits: Vec<LimitRow>,
+    shaping: Vec<Controller>,
     warnings: Vec<Notice>,
 }
 
@@ -96,7 +99,9 @@ async fn diagnose(context: &Context, name: &str) -> Loaded<Diagnosis> {
     let limits = context.limits(LimitsRequest { pattern: name.to_owned(), max_items: 0 });
     let ((row, warnings), disabled, limits) =
         tokio::try_join!(find(context, name), disabled, limits)?;
+    let request = ShowRequest { provider: row.name.clone(), max_items: MAX_CONTROLLERS };
     Ok(Diagnosis {
+        shaping: context.shaping(request).await?.controllers,
         disabled: obstacles::disabled_sources(&row.name, &disabled.sources).cloned().collect(),
         diversions: disabled.diversions,
         limits: obstacles::exhausted_limits(&row.name, &limits.rows).cloned().collect(),

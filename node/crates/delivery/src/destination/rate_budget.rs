@@ -33,6 +33,7 @@ impl Destination {
     pub(super) fn drop_unsendable_batches(&mut self) {
         let is_limited = !self.limits.messages.is_empty()
             || !self.settings.source_ip_max_msg_rate.is_empty()
+            || self.settings.adaptive_shaping.is_some()
             || !self.limits.charged_upfront.is_empty();
         let source = &self.shared.store.source;
         let may_begin = |batch: &Batch| source.may_begin(batch.claim.locator.group, batch.term);
@@ -51,7 +52,8 @@ impl Destination {
         now: Instant,
     ) -> Result<(), Instant> {
         let count = u32::try_from(batch.claim.recipients.len()).unwrap_or(u32::MAX);
-        let of_sources = SourceLimits::new(&self.settings, &self.queue);
+        let of_sources =
+            SourceLimits::new(&self.settings, &self.queue).shaped_by(&self.shared.shaping);
         if self.limits.needs_sizes {
             let of_source = source.map(|source| of_sources.volumes(source)).unwrap_or_default();
             let bounds = self.limits.volumes.iter().cloned().chain(of_source).collect();

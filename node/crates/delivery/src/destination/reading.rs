@@ -23,7 +23,7 @@ impl Destination {
         let needs_lookup = self.limits.needs_sizes || self.is_screening;
         let is_free = self.may_work() && !needs_lookup && self.reroute_targets.is_empty();
         self.lanes.set_time(Timestamp::now());
-        self.lanes.add_arrivals(group, arrivals, is_free.then_some(self.limits.batch_max));
+        self.lanes.add_arrivals(group, arrivals, is_free.then_some(self.batch_max()));
     }
 
     /// After a delay, re-reads the rows that were skipped because another task had claimed them. A
@@ -86,7 +86,7 @@ impl Destination {
         let changes = self.priority_changes;
         let pages = pages(Arc::clone(&self.shared.store.source), self.queue.clone(), requests);
         ctx.spawn(pages.into_actor(self).map(move |pages, this, ctx| {
-            let batches = this.lanes.take(&pages, this.limits.batch_max);
+            let batches = this.lanes.take(&pages, this.batch_max());
             if this.screens() && !batches.is_empty() {
                 return this.screen(batches, changes, ctx);
             }

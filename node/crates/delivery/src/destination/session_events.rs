@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::Context;
 use convoy_base::clock::{Instant, Timestamp, monotonic};
@@ -135,12 +136,13 @@ impl Destination {
         let text = if outcome.reply.is_empty() { &outcome.reason } else { &outcome.reply };
         let now = Timestamp::now();
         let jitter = rand::random();
+        let max_wait = self.on_throttled_connection(&failure, &path).unwrap_or(Duration::MAX);
         if self.sessions.working() > 0 && !failure.is_from_pattern() {
             // Other sessions are working, so the server may just be limiting concurrent
             // connections.
             self.shared.observer.status.failed(&self.queue, now, text, None);
             let wait = retry::queue_wait(&self.settings, 1, jitter).min(CONNECT_HOLD_MAX);
-            self.connect_hold = Some(monotonic() + wait);
+            self.connect_hold = Some(monotonic() + wait.min(max_wait));
             self.record(&failure.while_waiting(), &path);
             return;
         }
@@ -155,6 +157,7 @@ impl Destination {
                 retry::queue_wait(&self.settings, self.failures, jitter)
             }
         };
+        let wait = wait.min(max_wait);
         // A back-off retry interval must not extend past the end of back-off mode.
         let until = self.mode_until.map_or(now + wait, |end| end.min(now + wait));
         self.reachability = if failure.is_from_pattern() {

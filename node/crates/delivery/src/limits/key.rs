@@ -12,6 +12,7 @@ use convoy_config::settings::Rate;
 /// A rate limit (on recipients or bytes) allows a burst of 1/`BURST_DIVISOR` of its allowance per
 /// period. The sustained rate is lowered to compensate, so that no period exceeds the allowance.
 const BURST_DIVISOR: u64 = 50;
+const SMOOTH_BURST_DIVISOR: u64 = 10_000;
 
 /// The name of a cluster-wide limit: a directive and the object that it applies to. Nodes identify
 /// limits to each other by this text.
@@ -106,8 +107,17 @@ impl LimitSpec {
 
     /// A limit on events per period.
     pub fn events(key: LimitKey, rate: Rate) -> Self {
+        Self::with_burst(key, rate, BURST_DIVISOR)
+    }
+
+    /// Like [`Self::events`], with so small a burst that the sustained rate is nearly the limit.
+    pub(crate) fn smooth(key: LimitKey, rate: Rate) -> Self {
+        Self::with_burst(key, rate, SMOOTH_BURST_DIVISOR)
+    }
+
+    fn with_burst(key: LimitKey, rate: Rate, divisor: u64) -> Self {
         let units = rate.events.max(1);
-        let step = (units / BURST_DIVISOR).max(1);
+        let step = (units / divisor).max(1);
         let gap = rate.period.mul_f64(to_f64(step) / to_f64(units));
         Self { key, measure: LimitKind::Events { step, gap }, units, period: rate.period }
     }

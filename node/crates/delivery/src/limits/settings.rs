@@ -7,6 +7,7 @@ use convoy_config::settings::{DeliveryType, PerSource, Rate};
 use convoy_config::{Config, DomainSettings};
 
 use super::key::{LimitKey, LimitSpec};
+use crate::shaping::Shaping;
 
 /// The limits of a queue that apply regardless of the source address.
 #[derive(Clone, Debug, Default)]
@@ -75,21 +76,34 @@ impl QueueLimits {
 }
 
 /// The limits that a queue has for each of its source addresses.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct SourceLimits<'a> {
     settings: &'a DomainSettings,
     queue: &'a QueueName,
+    /// Set if adaptive shaping adds its limits.
+    shaping: Option<&'a Shaping>,
 }
 
 impl<'a> SourceLimits<'a> {
     pub(crate) const fn new(settings: &'a DomainSettings, queue: &'a QueueName) -> Self {
-        Self { settings, queue }
+        Self { settings, queue, shaping: None }
     }
 
-    /// Whether any per-source limit is configured.
+    /// Adds the limits of adaptive shaping, if the queue uses it.
+    pub(crate) fn shaped_by(self, shaping: &'a Shaping) -> Self {
+        Self { shaping: shaping.interval(self.settings).map(|_| shaping), ..self }
+    }
+
+    /// The rate that adaptive shaping allows `source`, if it limits it.
+    pub(crate) fn shaped_rate(&self, source: IpAddr) -> Option<LimitSpec> {
+        self.shaping?.messages(&self.queue.domain, source)
+    }
+
+    /// Whether any per-source limit is configured, or may be set by adaptive shaping.
     pub(crate) fn any(&self) -> bool {
         let settings = self.settings;
-        !(settings.source_ip_max_smtp_out.is_empty()
+        !(settings.adaptive_shaping.is_none()
+            && settings.source_ip_max_smtp_out.is_empty()
             && settings.source_ip_max_connect_rate.is_empty()
             && settings.source_ip_max_msg_rate.is_empty()
             && settings.source_ip_max_data_volume_rate.is_empty())
@@ -99,7 +113,8 @@ impl<'a> SourceLimits<'a> {
     pub(crate) fn connections(&self, source: IpAddr) -> Vec<LimitSpec> {
         let limit = self.settings.source_ip_max_smtp_out.of(source);
         let key = || LimitKey::of_source("source-ip-max-smtp-out", self.queue, source);
-        limit.map(|n| LimitSpec::connections(key(), n)).into_iter().collect()
+        let shaped = self.shaping.map(|shaping| shaping.connections(&self.queue.domain, source));
+        limit.map(|n| LimitSpec::connections(key(), n)).into_iter().chain(shaped).collect()
     }
 
     /// Limits on the rate of new connections from `source`.
@@ -109,7 +124,10 @@ impl<'a> SourceLimits<'a> {
 
     /// Limits on the rate of recipients attempted from `source`.
     pub(crate) fn messages(&self, source: IpAddr) -> Vec<LimitSpec> {
-        self.rate("source-ip-max-msg-rate", &self.settings.source_ip_max_msg_rate, source)
+        let rates = &self.settings.source_ip_max_msg_rate;
+        let mut bounds = self.rate("source-ip-max-msg-rate", rates, source);
+        bounds.extend(self.shaped_rate(source));
+        bounds
     }
 
     /// Limits on the rate of bytes delivered from `source`.

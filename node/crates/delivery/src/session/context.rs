@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, watch};
 use crate::backoff::reply_matcher::ReplyMatcher;
 use crate::context::SharedContext;
 use crate::destination::Destination;
-use crate::limits::{LimitSpec, Permit};
+use crate::limits::{LimitSpec, Permit, SourceLimits};
 use crate::messages::{FromSession, SessionEnd, SessionEvent};
 use crate::tls::policy_lookup::PolicyLookup;
 
@@ -74,15 +74,28 @@ impl SessionContext {
         }
     }
 
-    /// Creates the reply matcher for a connection, if the queue has reply patterns.
+    /// The limits of the queue's source addresses.
+    pub(super) fn source_limits(&self) -> SourceLimits<'_> {
+        SourceLimits::new(&self.settings, &self.queue).shaped_by(&self.shared.shaping)
+    }
+
+    /// Creates the reply matcher for a connection, if the queue has reply patterns or is shaped.
     pub(super) fn reply_matcher(&self, source: Option<IpAddr>, mta: &str) -> Option<ReplyMatcher> {
-        let patterns = Arc::clone(self.config.patterns_of(&self.settings)?);
+        let patterns = self.config.patterns_of(&self.settings).cloned();
+        let shaping = &self.shared.shaping;
+        let meter = shaping.interval(&self.settings).zip(source).and_then(|(interval, source)| {
+            shaping.meters.meter(&self.queue, source, &self.settings, interval)
+        });
+        if patterns.is_none() && meter.is_none() {
+            return None;
+        }
         Some(ReplyMatcher {
             backoff: Arc::clone(&self.shared.backoff),
             config: Arc::clone(&self.shared.config),
             settings: Arc::clone(&self.settings),
             queue: self.queue.clone(),
             patterns,
+            meter,
             source,
             mta: mta.to_owned(),
             action: None,

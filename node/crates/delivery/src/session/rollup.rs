@@ -26,7 +26,6 @@ use super::send::{no_attempt, requiretls};
 use super::{SessionContext, SessionEnd, serve};
 use crate::bulk::scan::move_report;
 use crate::destination::cursor::Batch;
-use crate::limits::SourceLimits;
 use crate::messages::{BatchEnd, SessionEvent};
 use crate::outcome::classify::{self, QueueFailure};
 use crate::store::commit::commit_reports;
@@ -322,8 +321,7 @@ pub(super) fn charge_source(
     batch: &mut Batch,
 ) -> bool {
     let Some(source) = source else { return true };
-    let (of_source, limits) =
-        (SourceLimits::new(&session.settings, &session.queue), &session.shared.limits);
+    let (of_source, limits) = (session.source_limits(), &session.shared.limits);
     let now = monotonic();
     let volume = limits.charge(of_source.volumes(source), batch.size_bytes, now);
     let Ok(volume) = volume else { return false };

@@ -10,6 +10,7 @@ mod objects;
 mod operator_certs;
 mod recipient_secrets;
 mod restore;
+mod shaping;
 mod suppression;
 mod throttle;
 pub mod tls;

@@ -73,6 +73,8 @@ pub struct Cluster {
     pub restraints: Arc<Throttles>,
     /// How pools route around the members that a provider blocks.
     pub diversions: Arc<Diversions>,
+    /// The controllers of adaptive shaping.
+    pub shaping: Arc<super::shaping::Controllers>,
     /// Tenants, credentials and DKIM keys. They change without a new `Cluster` being published.
     pub directory: Directory,
     /// The cluster format version: the newest format that may be proposed. Every member can read

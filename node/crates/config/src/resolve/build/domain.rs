@@ -62,6 +62,7 @@ pub(crate) fn domain_settings(view: &View<'_>) -> DomainSettings {
             view.per_source("source-ip-max-data-volume-rate", data_rate_of),
         ),
         smtp_out_rampup_interval: view.time("smtp-out-rampup-interval"),
+        adaptive_shaping: view.flag("adaptive-shaping").then(|| view.time("adaptive-interval")),
         mx_connection_attempts: view.limit("mx-connection-attempts"),
         retry_after: view.times("retry-after"),
         retry_recipients_after: view.time("retry-recipients-after"),

@@ -169,6 +169,25 @@ pub(super) const TABLE: &[Directive] = &[
              of the cluster. A connection that only replaces another one, for instance to try \
              the next host, is not delayed.",
         ),
+    Directive::new("adaptive-shaping", DOMAIN, BOOLEAN)
+        .default("no")
+        .since("convoy 0.2")
+        .example("adaptive-shaping yes")
+        .doc(
+            "Find the message rate and the number of connections that the provider accepts from \
+             each source address: cut them after throttling replies, and raise them slowly. The \
+             configured limits still apply. A 4xx reply that matches mode=backoff counts as \
+             throttling and does not start backoff mode, unless backoff-reroute-to-virtual-mta is \
+             set. Needs cluster level 2.",
+        ),
+    Directive::new("adaptive-interval", DOMAIN, TIME)
+        .default("1m")
+        .since("convoy 0.2")
+        .example("adaptive-interval 5m")
+        .doc(
+            "The control period of adaptive-shaping, from 1s to 1h. The limits rise at most once \
+             in a period. Heavy throttling cuts them sooner.",
+        ),
     Directive::new("connection-idle-timeout", DOMAIN, TIME)
         .default("0")
         .since("5.0")

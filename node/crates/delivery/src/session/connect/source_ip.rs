@@ -15,6 +15,8 @@ use crate::session::SessionContext;
 
 /// Retry delay when all source addresses are at their connection limits.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Minimum retry delay when an address is at the rate that adaptive shaping allows.
+const SHAPED_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of failed origins to try for one host.
 const ORIGINS_MAX: usize = 4;
 
@@ -196,7 +198,7 @@ async fn admit_first<'a>(
     (to, of_host): (SocketAddr, &RemoteHostLimits),
     counted: Counted,
 ) -> Result<Admitted<'a>, Instant> {
-    let limits = SourceLimits::new(&session.settings, &session.queue);
+    let limits = session.source_limits();
     let unlimited = |origin: Origin<'a>| {
         let (address, connects) = (origin.address(), session.connects.clone());
         let counted = counted != Counted::No;
@@ -251,7 +253,11 @@ fn admit(
     if !session.shared.limits.extend(&session.permit, &places) {
         return Err(monotonic() + RETRY_DELAY);
     }
-    let spent = session.shared.limits.spend(&limits.connects(address), 1, monotonic());
+    // An address that has used up its shaped rate has no use for another connection.
+    let shaped = session.shared.limits.ready(limits.shaped_rate(address).as_slice(), monotonic());
+    let spent = shaped
+        .map_err(|when| when.max(monotonic() + SHAPED_RETRY_DELAY))
+        .and_then(|()| session.shared.limits.spend(&limits.connects(address), 1, monotonic()));
     if let Err(when) = spent {
         session.shared.limits.release_slots(&session.permit, &places);
         return Err(when);

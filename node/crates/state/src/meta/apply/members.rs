@@ -148,6 +148,7 @@ impl ClusterState {
         cluster.recipient_secrets = super::recipient_secrets::open(view)?;
         cluster.breakers = super::breakers::open(view)?;
         apply::open(view, &mut cluster)?;
+        super::shaping::open(view, &mut cluster)?;
         cluster.next_node = number(view, keys::NEXT_NODE)?.unwrap_or(0);
         objects::open(view, &cluster.directory)?;
         let objects_applied = number(view, keys::OBJECTS_APPLIED)?.unwrap_or(0);
@@ -211,6 +212,10 @@ impl ClusterState {
             Kind::EndReport(end) => tls::end(&mut self.cluster, at, &end, changes)?,
             Kind::Restrain(said) => throttle::restrain(&mut self.cluster, at, said, changes)?,
             Kind::Divert(batch) => super::diversions::apply(&mut self.cluster, at, batch, changes)?,
+            Kind::Shape(updates) if self.admit_object_command(at, changes) => {
+                super::shaping::apply(&mut self.cluster, at, updates, changes)?
+            }
+            Kind::Shape(_) => CommandResult::Refused,
             Kind::Restore(part) => restore::apply(&mut self.cluster, at, part, changes)?,
             // Warm-up counters are not part of the published metadata, so watchers are not
             // notified.

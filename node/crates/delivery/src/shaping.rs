@@ -1,0 +1,100 @@
+//! Adaptive shaping: finds the rate and the number of connections that a provider accepts from a
+//! source address.
+//!
+//! Each connection counts its replies (`meter`), and each node reports the counts to the leader of
+//! the meta group (`driver`). The leader sums them (`coordinator`), runs one `controller` for each
+//! provider and address, and commits its state. Every node then applies the controller's limits as
+//! cluster-wide limits, in addition to the configured ones.
+
+mod controller;
+mod coordinator;
+mod driver;
+pub(crate) mod meter;
+mod row;
+mod window;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use convoy_config::DomainSettings;
+use convoy_config::settings::{DeliveryType, Rate};
+use convoy_proto::shaping::Limits;
+use convoy_state::meta::model::Cluster;
+use convoy_state::meta::shaping::Controllers;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use self::coordinator::Coordinator;
+pub use self::driver::ShapingService;
+pub(crate) use self::driver::run;
+use self::meter::Meters;
+use crate::limits::{LimitKey, LimitSpec};
+
+/// Stands for no limit on connections. Connections take a slot even then, so that a later cut knows
+/// them.
+const UNLIMITED_CONNECTIONS: u32 = 1_000_000;
+const HOUR: Duration = Duration::from_secs(3600);
+/// One transaction carries at most one in this many of the recipients of a control period.
+const BATCH_DIVISOR: u64 = 20;
+
+/// The state of adaptive shaping on this node.
+pub(crate) struct Shaping {
+    cluster: watch::Receiver<Arc<Cluster>>,
+    pub(crate) meters: Meters,
+    /// Used while this node leads the meta group.
+    coordinator: Mutex<Coordinator>,
+    has_warned_of_level: AtomicBool,
+}
+
+impl Shaping {
+    pub(crate) fn new(cluster: watch::Receiver<Arc<Cluster>>) -> Self {
+        Self {
+            cluster,
+            meters: Meters::default(),
+            coordinator: Mutex::default(),
+            has_warned_of_level: AtomicBool::new(false),
+        }
+    }
+
+    /// The control period of a queue, or `None` if it is not shaped.
+    pub(crate) fn interval(&self, settings: &DomainSettings) -> Option<Duration> {
+        let interval = settings.adaptive_shaping?;
+        let is_supported = self.cluster.borrow().supports_objects();
+        if !is_supported && !self.has_warned_of_level.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "adaptive-shaping has no effect until `mtactl cluster upgrade --finish` is run"
+            );
+        }
+        (is_supported && settings.delivery_type == DeliveryType::Smtp).then_some(interval)
+    }
+
+    fn controllers(&self) -> Arc<Controllers> {
+        Arc::clone(&self.cluster.borrow().shaping)
+    }
+
+    fn limits(&self, provider: &str, source: IpAddr) -> Limits {
+        let controllers = self.controllers();
+        controllers.get(provider, source).and_then(|row| row.limits).unwrap_or_default()
+    }
+
+    /// The limit on connections from `source` to `provider`.
+    pub(crate) fn connections(&self, provider: &str, source: IpAddr) -> LimitSpec {
+        let limit = self.limits(provider, source).connections.unwrap_or(UNLIMITED_CONNECTIONS);
+        LimitSpec::connections(LimitKey::of_host("adaptive-smtp-out", provider, source), limit)
+    }
+
+    /// The limit on the rate of recipients from `source` to `provider`, if there is one.
+    pub(crate) fn messages(&self, provider: &str, source: IpAddr) -> Option<LimitSpec> {
+        let rate = Rate { events: self.limits(provider, source).per_hour?, period: HOUR };
+        Some(LimitSpec::smooth(LimitKey::of_host("adaptive-msg-rate", provider, source), rate))
+    }
+
+    /// The maximum number of recipients in one transaction to `provider`.
+    pub(crate) fn batch_max(&self, provider: &str, interval: Duration) -> usize {
+        let slowest = self.controllers().of(provider).filter_map(|row| row.limits?.per_hour).min();
+        let per_period = slowest.unwrap_or(u64::MAX).saturating_mul(interval.as_secs());
+        usize::try_from(per_period / HOUR.as_secs() / BATCH_DIVISOR).unwrap_or(usize::MAX).max(1)
+    }
+}

@@ -1,0 +1,93 @@
+//! Tests of the coordinator, with the reports of three nodes.
+
+use convoy_base::clock::monotonic;
+
+use super::*;
+
+const SOURCE: [u8; 4] = [192, 0, 2, 1];
+const SECOND: Duration = Duration::from_secs(1);
+
+struct World {
+    coordinator: Coordinator,
+    stored: Controllers,
+    now: Instant,
+}
+
+impl World {
+    fn new() -> Self {
+        Self {
+            coordinator: Coordinator::default(),
+            stored: Controllers::default(),
+            now: monotonic(),
+        }
+    }
+
+    /// Lets each node report these counts for `seconds`, and returns the recorded actions.
+    fn run(&mut self, seconds: u32, passed: u64, throttled: u64) -> Vec<String> {
+        let mut actions = Vec::new();
+        for _ in 0..seconds {
+            self.now += SECOND;
+            for node in 1..=3 {
+                let sample = Sample {
+                    provider: "a.example".into(),
+                    source: "192.0.2.1".into(),
+                    interval_ms: 60_000,
+                    passed,
+                    throttled,
+                    reply: if throttled > 0 { "451 slow down".into() } else { String::new() },
+                    ..Sample::default()
+                };
+                let report = ReportRequest { node, elapsed_ms: 1000, samples: vec![sample] };
+                self.coordinator.report(report, &self.stored, self.now);
+            }
+            for update in self.coordinator.decide(&self.stored, self.now, Timestamp(1)) {
+                actions.push(format!("{}: {}", update.action, update.evidence));
+                self.stored.insert(SOURCE.into(), update.controller.unwrap());
+            }
+        }
+        actions.retain(|action| action != ": ");
+        actions
+    }
+
+    fn row(&self) -> proto::Controller {
+        self.stored.get("a.example", SOURCE.into()).unwrap().clone()
+    }
+}
+
+#[test]
+fn a_provider_that_never_throttles_gets_no_controller() {
+    let mut world = World::new();
+    assert_eq!(world.run(200, 10, 0), [""; 0]);
+    assert_eq!(world.stored.all().count(), 0);
+    world.coordinator.decide(&world.stored, world.now + SECOND * 60, Timestamp(1));
+    world.coordinator.decide(&world.stored, world.now + SECOND * 700, Timestamp(1));
+    assert!(world.coordinator.is_empty());
+}
+
+#[test]
+fn one_cut_follows_from_the_sum_of_all_nodes_and_a_new_leader_continues() {
+    let mut world = World::new();
+    let cut = "cut a.example from 192.0.2.1 at 97200/h: \
+               45 of 135 attempts throttled in 3.0 s: 451 slow down";
+    assert_eq!(world.run(5, 10, 5), [cut]);
+    world.coordinator = Coordinator::default();
+    assert_eq!(world.run(60, 9, 0), [""; 0]);
+    let row = world.row();
+    assert_eq!(row.limits.unwrap().per_hour, Some(98_172));
+    assert_eq!(row.adjustments[1].evidence, "0 of 1620 attempts throttled in 60.0 s");
+}
+
+#[test]
+fn fixed_limits_stay_until_they_expire_and_unused_controllers_are_removed() {
+    let mut world = World::new();
+    world.run(5, 10, 5);
+    let fixed = proto::Controller { fixed_until: 5000, ..world.row() };
+    world.stored.insert(SOURCE.into(), fixed.clone());
+    assert_eq!(world.run(100, 1, 20), [""; 0]);
+    assert_eq!((world.row(), expired(&world.stored, Timestamp(4999))), (fixed, vec![]));
+    let ended = expired(&world.stored, Timestamp(5000)).remove(0);
+    assert!(!ended.remove);
+    world.stored.insert(SOURCE.into(), ended.controller.unwrap());
+    assert_eq!(expired(&world.stored, Timestamp(6000)), []);
+    assert!(expired(&world.stored, Timestamp(0) + RETENTION)[0].remove);
+}

@@ -1,0 +1,47 @@
+//! The replies that one provider gave to one source address during one control period.
+
+use std::time::Duration;
+
+/// A window ends early once it has this many throttled recipients, if they are more than
+/// `EARLY_SHARE` of the attempts and it has lasted `1 / EARLY_DIVISOR` of the interval.
+const EARLY_THROTTLED: u64 = 5;
+const EARLY_SHARE: f64 = 0.05;
+const EARLY_DIVISOR: u32 = 20;
+
+/// The evidence for one decision of a controller, summed over all nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Window {
+    pub(crate) elapsed: Duration,
+    /// Recipients whose reply was not throttling, even if it was a rejection.
+    pub(crate) passed: u64,
+    /// Recipients whose reply was throttling.
+    pub(crate) throttled: u64,
+    /// Connections that the provider accepted.
+    pub(crate) opened: u64,
+    /// Connections that the provider refused because there were too many.
+    pub(crate) refused: u64,
+    /// The most accepted connections that were open at the same time.
+    pub(crate) peak_connections: u32,
+}
+
+impl Window {
+    /// Whether the controller should decide now. Heavy throttling does not wait for the end of the
+    /// interval.
+    pub(crate) fn is_complete(&self, interval: Duration) -> bool {
+        let is_heavy = self.throttled >= EARLY_THROTTLED && self.throttled_share() > EARLY_SHARE;
+        self.elapsed >= if is_heavy { interval / EARLY_DIVISOR } else { interval }
+    }
+
+    pub(crate) const fn attempts(&self) -> u64 {
+        self.passed + self.throttled
+    }
+
+    pub(crate) fn throttled_share(&self) -> f64 {
+        self.throttled as f64 / self.attempts().max(1) as f64
+    }
+}
+
+/// The rate of `count` events in `time`.
+pub(crate) fn per_hour(count: u64, time: Duration) -> f64 {
+    count as f64 * 3600.0 / time.as_secs_f64().max(0.001)
+}
