@@ -146,6 +146,15 @@ async fn a_cluster_diverts_to_one_member_and_stops_when_that_is_blocked() -> Res
     }
     cluster.mtactl(1, &["enable", "diversion", "news", "x.test"]).await?;
     assert_eq!(provider.next(12).await?, "c".repeat(12));
+    let logged = eventually("three actions", async || {
+        let command = ["show", "actions", "--automatic", "--by", "pool routing"];
+        let logged = cluster.mtactl(2, &command).await.ok()?;
+        logged.contains("from a, b to c").then_some(logged)
+    });
+    let logged = logged.await?;
+    for part in ["from a to b: 127.0.0.21 of a", "blocked too: 127.0.0.22 of b"] {
+        assert_eq!(logged.matches(part).count(), 1, "{part}: {logged}");
+    }
     Ok(())
 }
 
