@@ -29,8 +29,8 @@ pub(crate) const EXAMPLES: &str = "Examples:
 
 For each queue, shows what its recipients are waiting for, who paused it and why, the last error,
 back-off mode, disabled source addresses, exhausted limits and recent events, each with the command
-that changes it. If a provider's reply is the cause, advises what to do, and suggests no command that
-would make it worse. Also shows how pools route around blocked members.
+that changes it. If a provider's reply is the cause, advises what to do, and suggests no command
+that would make it worse. Also shows how pools route around blocked members.
 `mtactl show message ID` does the same for a single message.";
 
 /// Options of `why`.
