@@ -1,6 +1,7 @@
 //! DNS resolution: the resolver trait that delivery uses, its hickory implementation, and the
 //! ordering of MX hosts (RFC 5321 5.1, RFC 7505).
 
+pub mod dmarc;
 pub mod dnssec;
 pub mod evict;
 pub mod hickory;

@@ -18,10 +18,11 @@ mod verify;
 
 pub use self::canon::{BodyHash, Canon};
 pub use self::field::{Draft, SignatureOptions, draft, is_field_name};
+pub(crate) use self::from_address::list_domains;
 pub use self::from_address::{first_from_address, responsible_address};
 pub use self::key::{Algorithm, Key, UnsupportedKey};
 pub use self::record::{published_problems, record, record_problems};
-pub use self::verify::{Keys, Signature, signatures, verify};
+pub use self::verify::{Keys, Signature, signatures, signing_domains, verify};
 
 /// Why a message cannot be signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,5 +1,6 @@
 //! Extraction of the `From` and `Sender` addresses from a message header.
 
+use std::iter::from_fn;
 use std::str::Chars;
 
 use convoy_message::address::Address;
@@ -17,6 +18,15 @@ pub fn responsible_address(headers: &Headers<'_>) -> Option<Address> {
 #[must_use]
 pub fn first_from_address(headers: &Headers<'_>) -> Option<Address> {
     headers.get("from").as_deref().and_then(first_address)
+}
+
+/// The domains of the well-formed addresses in a mailbox list.
+pub(crate) fn list_domains(value: &str) -> impl Iterator<Item = String> {
+    let mut rest = value.chars();
+    let mailboxes = from_fn(move || (!rest.as_str().is_empty()).then(|| mailbox(&mut rest)));
+    let addresses =
+        mailboxes.filter_map(|(text, is_balanced)| address(&text).filter(|_| is_balanced));
+    addresses.map(|address| address.domain_key()).filter(|domain| domain.contains('.'))
 }
 
 /// The first address in a mailbox list. Applications often leave a display name unquoted although

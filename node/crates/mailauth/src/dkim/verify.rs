@@ -79,6 +79,17 @@ pub fn signatures(headers: &Headers<'_>) -> Vec<Signature> {
     found.take(SIGNATURES_MAX).map(read).collect()
 }
 
+/// The `d=` tags of a message's signatures, in lower case. The signatures are not validated.
+#[must_use]
+pub fn signing_domains(headers: &Headers<'_>) -> Vec<String> {
+    let domain = |value: String| {
+        let mut tags = value.split(';').filter_map(|tag| tag.split_once('='));
+        let domain = tags.find(|(name, _)| name.trim() == "d")?.1.trim();
+        is_name(domain).then(|| domain.to_ascii_lowercase())
+    };
+    headers.all(NAME).take(SIGNATURES_MAX).filter_map(domain).collect()
+}
+
 impl Signature {
     fn unreadable(at: usize) -> Self {
         let [domain, selector, shown] = Default::default();
@@ -99,6 +110,18 @@ impl Signature {
             shown,
             validated: claim,
         }
+    }
+
+    /// Whether the signature covers a header field, whose name is given in lower case.
+    #[must_use]
+    pub fn covers(&self, field: &str) -> bool {
+        self.validated.as_ref().is_ok_and(|tags| tags.fields.iter().any(|name| name == field))
+    }
+
+    /// The algorithm. Returns `None` if the signature is invalid regardless of the key.
+    #[must_use]
+    pub fn algorithm(&self) -> Option<Algorithm> {
+        self.validated.as_ref().ok().map(|tags| tags.algorithm)
     }
 
     /// The DNS name of the key record. Returns `None` if the signature is invalid regardless of the
