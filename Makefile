@@ -28,6 +28,7 @@ BROWSER_MODULES := playwright-core@$(PLAYWRIGHT_VERSION) eslint@$(ESLINT_VERSION
 BROWSER_TOOLS := $(TOOLS)/browser
 BROWSER_STAMP := $(BROWSER_TOOLS)/$(PLAYWRIGHT_VERSION)-$(ESLINT_VERSION)-$(TYPESCRIPT_VERSION)
 DKIMPY_VERSION := 1.1.8
+CHECKDMARC_VERSION := 6.0.4
 SPARKPOST_VERSION := 1.3.10
 STANDARDWEBHOOKS_VERSION := 1.4.2
 CODESPELL_VERSION := 2.4.1
@@ -38,7 +39,7 @@ OPENAPI_CLIENT_VERSION := 0.29.1
 
 # What the build needs (bindgen for RocksDB wants libclang), and the programs that tests talk to.
 BUILD_PACKAGES := build-essential libclang-dev xz-utils
-TEST_PACKAGES := valgrind openssl swaks libnet-ssleay-perl libdigest-hmac-perl postfix opendkim rspamd haproxy bind9 bind9-utils bind9-dnsutils iproute2 util-linux nftables python3 python3-venv python3-yaml bsdextrautils procps curl chromium
+TEST_PACKAGES := valgrind openssl swaks libnet-ssleay-perl libdigest-hmac-perl libmail-dmarc-perl postfix opendkim rspamd haproxy bind9 bind9-utils bind9-dnsutils iproute2 util-linux nftables python3 python3-venv python3-yaml bsdextrautils procps curl chromium
 # For network partitions and per-node disks.
 CHAOS_PACKAGES := iproute2 nftables mount
 export DEBIAN_FRONTEND := noninteractive
@@ -362,6 +363,13 @@ $(BROWSER_STAMP):
 
 $(VENV)/dkimpy-$(DKIMPY_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	$(VENV)/bin/pip install --quiet "dkimpy[ed25519]==$(DKIMPY_VERSION)"
+	touch $@
+
+# In an environment of its own, because it and sslyze constrain the version of cryptography.
+setup-test: $(TOOLS)/checkdmarc/$(CHECKDMARC_VERSION)
+$(TOOLS)/checkdmarc/$(CHECKDMARC_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	python3 -m venv $(@D)
+	$(@D)/bin/pip install --quiet checkdmarc==$(CHECKDMARC_VERSION)
 	touch $@
 
 $(VENV)/grpcio-$(GRPCIO_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)

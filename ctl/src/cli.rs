@@ -52,6 +52,7 @@ Exit codes:
   1  the command was rejected or failed; the message says why
   2  usage error
   3  the node cannot be reached
+  4  preflight could not check every rule
 
 From another machine, use --node and --credentials (or MTACTL_NODE and MTACTL_CREDENTIALS) to
 connect to the cluster listener of any node. `mtactl cluster operator` issues the credentials.
@@ -181,7 +182,8 @@ pub(crate) enum Command {
     #[command(after_help = recipients::REROUTE_EXAMPLES)]
     Reroute(Reroute),
     /// Pause delivery for queues, jobs or a tenant
-    #[command(subcommand, infer_subcommands = true)]
+    // The alias `p` keeps that abbreviation, which would otherwise also match `preflight`.
+    #[command(subcommand, infer_subcommands = true, alias = "p")]
     #[command(
         after_help = "Examples:\n  mtactl pause queue 'yahoo.com/*'\n  mtactl pause job spring"
     )]
@@ -232,6 +234,9 @@ pub(crate) enum Command {
     #[command(after_help = "Examples:\n  mtactl check sources\n  mtactl check spf 192.0.2.7 \
                             mx1.example.com news@example.com")]
     Check(Check),
+    /// Check a message against the bulk sender rules of Gmail, Yahoo and Outlook without sending it
+    #[command(after_help = crate::commands::diagnose::preflight::EXAMPLES)]
+    Preflight(crate::commands::diagnose::preflight::Preflight),
     /// Check a configuration, or push a new one to all nodes
     #[command(subcommand, infer_subcommands = true)]
     #[command(
@@ -595,6 +600,7 @@ mod tests {
             ("delete --queue a --d", "delete --queue a --dry-run"),
             ("cluster a", "cluster authority"),
             ("te config", "test config"),
+            ("p job a", "pause job a"),
             ("e source ::1 a", "enable source ::1 a"),
             ("acct find --r ann -", "acct find --rcpt ann -"),
             ("acct find --rc ann -", "acct find --rcpt ann -"),

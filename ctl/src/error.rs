@@ -17,6 +17,10 @@ pub(crate) enum Error {
     /// The command ran and found a problem. Its findings have already been printed.
     #[error("{0}")]
     Found(String),
+    /// The command found no problem, but could not check everything. Its findings have already been
+    /// printed.
+    #[error("{0}")]
+    Inconclusive(String),
     /// An error in `mtactl` itself, such as a bad argument or an unreadable file.
     #[error("{0}")]
     Local(String),
@@ -36,6 +40,7 @@ impl Error {
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
             Self::Unreachable { .. } => ExitCode::from(3),
+            Self::Inconclusive(_) => ExitCode::from(4),
             Self::Refused(_) | Self::Found(_) | Self::Local(_) => ExitCode::from(1),
             Self::Output(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
             Self::Output(_) => ExitCode::from(1),

@@ -2,7 +2,8 @@
 //! the protocol, not on the node's code. Under the name `pmta`, it follows PowerMTA's conventions
 //! for output.
 //!
-//! Exit codes: 0 success; 1 rejected or failed; 2 usage error; 3 the node cannot be reached.
+//! Exit codes: 0 success; 1 rejected or failed; 2 usage error; 3 the node cannot be reached; 4 a
+//! check was inconclusive.
 
 mod cli;
 mod client;

@@ -161,7 +161,7 @@ impl Output {
         let silent = match error {
             Error::Output(closed) => closed.kind() == io::ErrorKind::BrokenPipe,
             // Machine-readable output has already included the error with the findings.
-            Error::Found(_) => self.is_machine_readable(),
+            Error::Found(_) | Error::Inconclusive(_) => self.is_machine_readable(),
             Error::Unreachable { .. } | Error::Refused(_) | Error::Local(_) => false,
         };
         if silent {

@@ -29,6 +29,9 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 /// Maximum size of a backup file, without its suppression lists.
 pub const MAX_BACKUP_BYTES: usize = 256 << 20;
 
+/// Maximum size of the message in a preflight check. The request then fits gRPC's limit of 4 MiB.
+pub const MAX_PREFLIGHT_BYTES: usize = 4_000_000;
+
 /// The packages under their full names, by which the generated code refers to them.
 #[allow(unreachable_pub, reason = "the public modules are re-exported below")]
 mod convoy {

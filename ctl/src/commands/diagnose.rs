@@ -2,6 +2,7 @@
 
 mod check_sources;
 pub(crate) mod dkim;
+pub(crate) mod preflight;
 pub(crate) mod spf;
 
 use std::io::{self, IsTerminal as _, Write as _};

@@ -1,6 +1,7 @@
-//! Diagnostic commands: DNS resolution, DKIM, SPF and checks of source addresses.
+//! Diagnostic commands: DNS resolution, DKIM, SPF, checks of source addresses, and preflight.
 
 pub(crate) mod check_sources;
 pub(crate) mod dkim;
+pub(crate) mod preflight;
 pub(crate) mod resolve;
 pub(crate) mod spf;

@@ -17,6 +17,7 @@ use convoy_base::clock::Timestamp;
 use convoy_base::id::{GroupId, Locator, MessageId, NodeId, QueueName};
 use convoy_config::{ActiveConfigVersion, Bundle, Config};
 use convoy_dns::Resolve;
+use convoy_message::address::Address;
 use convoy_message::attempt_stats::LabelledAttempts;
 use convoy_message::{Attempts, Outcome, Outcomes, RecentTlsStats, TlsStats};
 use convoy_proto::admin as proto;
@@ -26,6 +27,7 @@ use convoy_state::damage::Damage;
 use convoy_state::meta::model::tls::StsPolicy;
 use convoy_state::meta::model::{BrokenHost, Cluster, MemberLifecycle, ReplicationFactor};
 use convoy_state::model::{Bounced, OutboxPosition, Pressure, RaftGroupStatus, Target};
+use convoy_state::preview::{Composed, Preview};
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tonic::transport::Channel;
@@ -112,6 +114,12 @@ pub trait IngressPort: Send + Sync + 'static {
     /// For each content filter and verdict, the number of messages since startup.
     fn filter_verdicts(&self) -> Vec<(String, &'static str, u64)> {
         Vec::new()
+    }
+
+    /// Composes the message of a preflight check for one recipient, without storing it. The error
+    /// says why the request is invalid or the message would be rejected.
+    fn compose(&self, _: &proto::PreflightRequest, _to: Address) -> Result<Composed, String> {
+        Err("this node cannot preview messages".to_owned())
     }
 
     /// Resets the peak connection count to the current count.
@@ -245,6 +253,17 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// without the signature and deferred since startup.
     fn unsigned_messages(&self) -> Vec<(&'static str, u64, u64)> {
         Vec::new()
+    }
+
+    /// For each value of `dmarcAlignment`, the recipients of attempts since startup.
+    fn alignment_counts(&self) -> Vec<(&'static str, u64)> {
+        Vec::new()
+    }
+
+    /// Rewrites and signs a message as the queue would, without sending it. Returns `None` if that
+    /// fails or is not supported.
+    fn preview<'a>(&'a self, _: Composed, _: &'a QueueName) -> BoxFuture<'a, Option<Preview>> {
+        Box::pin(std::future::ready(None))
     }
 
     /// Recipients that the replicated suppression lists have bounced since startup.

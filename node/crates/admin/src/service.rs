@@ -14,7 +14,7 @@ use crate::accounting;
 use crate::actions::{self, Action, Arguments};
 use crate::cluster::{audit, bootstrap, ca, members, upgrade};
 use crate::config::{push, versions};
-use crate::diagnose::{check_sources, dkim, resolve, spf};
+use crate::diagnose::{check_sources, dkim, preflight, resolve, spf};
 use crate::node::{control, status};
 use crate::objects::signing_keys::sealing;
 use crate::objects::{commit, tenants};
@@ -690,6 +690,13 @@ impl Admin for Service {
         request: Request<proto::CheckSourcesRequest>,
     ) -> Reply<proto::CheckSourcesReply> {
         reply(check_sources::check(&self.ports, request.into_inner())).await
+    }
+
+    async fn preflight(
+        &self,
+        request: Request<proto::PreflightRequest>,
+    ) -> Reply<proto::PreflightReply> {
+        reply(preflight::check(&self.ports, request.into_inner())).await
     }
 
     async fn audit(&self, request: Request<proto::AuditRequest>) -> Reply<proto::AuditReply> {

@@ -286,6 +286,19 @@ impl Config {
         self.rules.headers.get(&kind).map_or(&[], Vec::as_slice)
     }
 
+    /// Whether delivery determines the DMARC alignment of the mail that it sends.
+    #[must_use]
+    pub const fn tracks_alignment(&self) -> bool {
+        self.rules.tracks_alignment
+    }
+
+    /// Whether `name` is a built-in source, or the name of a `<source>` that is not a network.
+    #[must_use]
+    pub fn has_source(&self, name: &str) -> bool {
+        [AUTH_SOURCE, PICKUP_SOURCE, API_SOURCE].contains(&name)
+            || self.rules.sources.named.contains_key(name)
+    }
+
     /// Whether any accounting file records this type.
     #[must_use]
     pub fn wants_records(&self, kind: RecordType) -> bool {

@@ -16,6 +16,7 @@ use crate::backoff::BackoffState;
 use crate::content::MessageContent;
 use crate::limits::{LimitAllocator, Limits};
 use crate::observe::Observer;
+use crate::observe::alignment::AlignmentTracker;
 use crate::route::Routing;
 use crate::route::egress::Egress;
 use crate::runtime::Runtime;
@@ -69,6 +70,7 @@ pub(crate) struct SharedContext {
     pub(crate) tls: OutboundTls,
     pub(crate) content: MessageContent,
     pub(crate) observer: Observer,
+    pub(crate) alignment: AlignmentTracker,
     pub(crate) runtime: Arc<Runtime>,
 }
 
@@ -90,6 +92,7 @@ impl SharedContext {
             backoff: Arc::new(backoff),
             limits: Arc::new(limits),
             shaping,
+            alignment: AlignmentTracker::new(Arc::clone(&deps.resolver)),
             routing: Arc::new(Routing::new(deps.resolver, deps.exchangers, deps.egress)),
             lists: deps.lists,
             suppressed: AtomicU64::new(0),

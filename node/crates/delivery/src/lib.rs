@@ -47,6 +47,7 @@ use convoy_state::api::{Inbox, Meta, Peers, ReportError};
 use convoy_state::meta::model::BrokenHost;
 use convoy_state::meta::throttle::ThrottleTarget;
 use convoy_state::model::{Bounced, Target, Wake};
+use convoy_state::preview::{Composed, Preview};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -155,6 +156,20 @@ impl Delivery {
     #[must_use]
     pub fn unsigned_messages(&self) -> Vec<(&'static str, u64, u64)> {
         self.shared.content.signer.unsigned()
+    }
+
+    /// For each value of `dmarcAlignment`, the recipients of attempts since startup. Empty if
+    /// alignment is not tracked.
+    #[must_use]
+    pub fn alignment_counts(&self) -> Vec<(&'static str, u64)> {
+        let is_tracked = self.shared.config.load().tracks_alignment();
+        if is_tracked { self.shared.alignment.counts() } else { Vec::new() }
+    }
+
+    /// Rewrites and signs a message as `queue` would, without sending it. Returns `None` if that
+    /// fails unexpectedly.
+    pub async fn preview(&self, message: Composed, queue: &QueueName) -> Option<Preview> {
+        session::preview(&self.shared, message, queue).await
     }
 
     /// The number of recipients that the replicated suppression lists have bounced since startup.

@@ -1,5 +1,6 @@
 //! Statistics, rates and SMTP transcripts of delivery, for operators.
 
+pub(crate) mod alignment;
 mod by_source;
 mod heavy_hitters;
 mod labelled;

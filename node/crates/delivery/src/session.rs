@@ -44,6 +44,7 @@ pub(crate) use self::context::SessionContext;
 pub(crate) use self::result::pending::MAX_IN_DOUBT;
 use self::result::pending::PendingCommits;
 use self::send::prefetch::{MessageSource, NextMessage};
+pub(crate) use self::send::preview::preview;
 use self::send::tls_optional;
 use self::send::transfer::{self, NextStep, TransferResult};
 pub(crate) use self::sharing::Offers;

@@ -11,6 +11,7 @@ mod http;
 mod metrics;
 mod pickup;
 mod policy;
+mod preview;
 pub mod sink;
 pub mod smtp;
 mod submission;
@@ -30,8 +31,11 @@ use convoy_config::model::api::{API_SOURCE, ApiListener};
 use convoy_config::settings::{Config, ServerTls, SmtpListener};
 use convoy_dns::Resolve;
 use convoy_dns::mx_cache::MxCache;
+use convoy_message::address::Address;
+use convoy_proto::admin::PreflightRequest;
 use convoy_state::api::Inbox;
 use convoy_state::meta::model::Cluster;
+use convoy_state::preview::Composed;
 use convoy_tls::TlsError;
 use convoy_tls::acceptor::tickets::TicketSecrets;
 use convoy_tls::acceptor::{self, ListenerTlsConfig};
@@ -296,6 +300,15 @@ impl Ingress {
     #[must_use]
     pub fn filter_verdicts(&self) -> Vec<(String, &'static str, u64)> {
         self.shared.filters.counts(&self.shared.config.load())
+    }
+
+    /// Composes the message of a preflight check for one recipient, without storing it.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the request is invalid or the message would be rejected.
+    pub fn compose(&self, request: &PreflightRequest, to: Address) -> Result<Composed, String> {
+        preview::compose(&self.shared, request, to)
     }
 
     /// Ends the hold that `start_on_hold` began. Waiting clients are greeted, or get `421` if

@@ -6,9 +6,9 @@
 //! the queue then detects the duplicate. A problem with one file does not affect the others. While
 //! the queue cannot store anything, files stay in place.
 
-mod bsmtp;
+pub(crate) mod bsmtp;
 mod disk;
-mod envelope_lines;
+pub(crate) mod envelope_lines;
 pub(crate) mod parser;
 mod watch;
 
@@ -86,7 +86,7 @@ pub(crate) async fn run(shared: Arc<IngressContext>) {
 }
 
 /// The source settings for messages from pickup files.
-fn pickup_source_settings(config: &Config) -> Arc<SourceSettings> {
+pub(crate) fn pickup_source_settings(config: &Config) -> Arc<SourceSettings> {
     let mut source = SourceSettings {
         // Any user with write access to the directory is trusted.
         always_allow_relaying: true,

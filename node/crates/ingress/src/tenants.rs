@@ -76,6 +76,11 @@ impl Tenants {
         Self { cluster, directory, ledger, refusals: Refusals::default() }
     }
 
+    /// The same tenants, for messages that are only previewed: refusals are not counted or logged.
+    pub(crate) fn detached(&self) -> Self {
+        Self { refusals: Refusals::quiet(), ..Self::new(self.cluster.clone(), Arc::default()) }
+    }
+
     /// What this node has admitted, for the other nodes.
     pub(crate) fn ledger(&self) -> Arc<dyn TenantLedger> {
         self.ledger.clone()

@@ -164,6 +164,8 @@ pub struct Record {
     pub dlv_tls_policy: String,
     /// `dlvTlsGroup`.
     pub dlv_tls_group: String,
+    /// `dmarcAlignment`.
+    pub dmarc_alignment: String,
     /// `possibleDuplicate`: an earlier delivery attempt for this recipient had an unknown result,
     /// so the recipient may get the message twice. The queue sets this flag when it applies the
     /// delivery result.
@@ -245,6 +247,7 @@ impl Record {
             dlv_tls_verdict: String::new(),
             dlv_tls_policy: String::new(),
             dlv_tls_group: String::new(),
+            dmarc_alignment: String::new(),
             possible_duplicate: false,
             headers: Vec::new(),
             report: None,

@@ -11,6 +11,7 @@ mod events;
 mod messages;
 mod objects;
 mod pauses;
+mod preflight;
 mod queues;
 mod recipients;
 mod scan;
@@ -83,6 +84,7 @@ pub(crate) fn all() -> Routes {
         events::routes(),
         recipients::routes(),
         messages::routes(),
+        preflight::routes(),
     ];
     let routes = subjects.into_iter().fold(Routes::default(), Routes::merge);
     Routes::with_openapi(outline).nest(API_PREFIX, routes)

@@ -55,6 +55,7 @@ queue_commands! {
     queues(QueuesRequest) -> Stream<proto::QueueItem>;
     jobs(JobsRequest) -> Stream<proto::JobItem>;
     message(MessageRequest) -> proto::MessageReply;
+    preflight(PreflightRequest) -> proto::PreflightReply;
     list(ListRequest) -> Stream<proto::ListItem>;
     delete(DeleteRequest) -> Stream<proto::DeleteProgress>;
     delete_with_dsn(DeleteRequest) -> Stream<proto::DeleteProgress>;

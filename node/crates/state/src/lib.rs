@@ -16,6 +16,7 @@ pub mod machine;
 pub mod meta;
 pub mod model;
 pub mod partition;
+pub mod preview;
 pub mod privacy;
 pub mod sharing;
 #[cfg(any(test, feature = "testing"))]

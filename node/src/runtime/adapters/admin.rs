@@ -21,9 +21,11 @@ use convoy_config::settings::{Rate, SourceHost};
 use convoy_config::{ActiveConfigVersion, Config};
 use convoy_ingress::Ingress;
 use convoy_message::TlsStats;
+use convoy_message::address::Address;
 use convoy_proto::admin as proto;
 use convoy_state::api::{Inbox as _, Meta};
 use convoy_state::model::{OutboxPosition, Pressure};
+use convoy_state::preview::Composed;
 use convoy_store as queue;
 use convoy_store::Queue;
 use futures_util::FutureExt as _;
@@ -64,6 +66,10 @@ impl IngressPort for IngressAdapter {
 
     fn filter_verdicts(&self) -> Vec<(String, &'static str, u64)> {
         self.0.filter_verdicts()
+    }
+
+    fn compose(&self, request: &proto::PreflightRequest, to: Address) -> Result<Composed, String> {
+        self.0.compose(request, to)
     }
 
     fn reset_top(&self) {

@@ -23,6 +23,7 @@ use convoy_state::activity::Activity;
 use convoy_state::api::ReportError;
 use convoy_state::meta::model::BrokenHost;
 use convoy_state::model::{Bounced, Target};
+use convoy_state::preview::{Composed, Preview};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
@@ -137,6 +138,18 @@ impl DeliveryPort for DeliveryAdapter {
 
     fn unsigned_messages(&self) -> Vec<(&'static str, u64, u64)> {
         self.delivery.unsigned_messages()
+    }
+
+    fn alignment_counts(&self) -> Vec<(&'static str, u64)> {
+        self.delivery.alignment_counts()
+    }
+
+    fn preview<'a>(
+        &'a self,
+        message: Composed,
+        queue: &'a QueueName,
+    ) -> BoxFuture<'a, Option<Preview>> {
+        self.delivery.preview(message, queue).boxed()
     }
 
     fn broken_tls(&self) -> Vec<BrokenHost> {

@@ -162,6 +162,7 @@ pub(crate) const FIELDS: &[Field] = &[
     field("dlvTlsVerdict", DBT_TQ, text!(dlv_tls_verdict)),
     field("dlvTlsPolicy", DBT_TQ, text!(dlv_tls_policy)),
     field("dlvTlsGroup", DBT, text!(dlv_tls_group)),
+    field("dmarcAlignment", DBT, text!(dmarc_alignment)),
     // Specific to Convoy: `mtactl show message` uses this column to find the rows of finished
     // messages.
     field(MESSAGE_ID, DBT_R, |r, _| {

@@ -14,7 +14,7 @@ use crate::rpc::reply::refused;
 use crate::service::Ports;
 
 /// Number of addresses looked up concurrently.
-const CONCURRENT_LOOKUPS: usize = 16;
+pub(super) const CONCURRENT_LOOKUPS: usize = 16;
 /// Maximum number of PTR names checked per address. More than one is rare.
 const NAMES_MAX: usize = 10;
 /// Maximum number of blocklists queried for each address.
@@ -24,6 +24,13 @@ const ALWAYS_LISTED: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 
 /// A source address and its HELO name.
 type Source = (IpAddr, String);
+
+/// A problem with the DNS records of a source.
+pub(super) struct Fault {
+    pub(super) text: String,
+    /// Whether a lookup failed, so that the records may be correct.
+    pub(super) is_temporary: bool,
+}
 
 /// Checks all source addresses, or those of one virtual MTA.
 pub(crate) async fn check(
@@ -72,29 +79,13 @@ async fn look_up(
     (address, greeting): Source,
     vmtas: Vec<String>,
 ) -> proto::CheckedSource {
-    let mut faults = Vec::new();
-    let names = dns.names(address).await.unwrap_or_else(|error| {
-        faults.push(match error {
-            DnsError::NoSuchDomain | DnsError::NoRecords => "no name in reverse DNS".to_owned(),
-            DnsError::Temporary(why) => format!("reverse DNS does not answer: {why}"),
-        });
-        Vec::new()
-    });
-    let mut mismatches = Vec::new();
-    for name in names.iter().take(NAMES_MAX) {
-        let Some(fault) = forward_mismatch(dns, name, address).await else {
-            // One PTR name that resolves back to the address is enough.
-            mismatches.clear();
-            break;
-        };
-        mismatches.push(format!("its reverse DNS name is {fault}"));
-    }
+    let (names, faults) = reverse_dns(dns, address).await;
+    let mut faults: Vec<String> = faults.into_iter().map(|fault| fault.text).collect();
     // Do not report the HELO name again if it was already reported as a PTR name.
-    let is_reported = !mismatches.is_empty() && names.contains(&greeting);
-    faults.extend(mismatches);
+    let is_reported = !faults.is_empty() && names.contains(&greeting);
     if !is_reported {
         let fault = forward_mismatch(dns, &greeting, address).await;
-        faults.extend(fault.map(|fault| format!("it greets as {fault}")));
+        faults.extend(fault.map(|fault| format!("it greets as {}", fault.text)));
     }
     for list in blocklists {
         faults.extend(listed(dns, list, address).await);
@@ -102,16 +93,45 @@ async fn look_up(
     proto::CheckedSource { address: address.to_string(), greeting, vmtas, names, faults }
 }
 
-/// Describes the problem if `name` does not resolve to `address`.
-async fn forward_mismatch(dns: &dyn Resolve, name: &str, address: IpAddr) -> Option<String> {
-    match dns.addresses_in(name.to_owned(), Family::of(&address)).await {
-        Ok(found) if found.contains(&address) => None,
-        Ok(found) => Some(format!("{name}, which resolves to {}", joined(&found))),
-        Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {
-            Some(format!("{name}, which has no such address"))
+/// The PTR names of an address, and the faults unless one of them resolves to the address.
+pub(super) async fn reverse_dns(dns: &dyn Resolve, address: IpAddr) -> (Vec<String>, Vec<Fault>) {
+    let names = match dns.names(address).await.map_err(DnsError::temporary) {
+        Ok(names) => names,
+        Err(why) => {
+            let text = match &why {
+                None => "no name in reverse DNS".to_owned(),
+                Some(why) => format!("reverse DNS does not answer: {why}"),
+            };
+            return (Vec::new(), vec![Fault { text, is_temporary: why.is_some() }]);
         }
-        Err(DnsError::Temporary(why)) => Some(format!("{name}, which cannot be resolved: {why}")),
+    };
+    let mut faults = Vec::new();
+    for name in names.iter().take(NAMES_MAX) {
+        let Some(fault) = forward_mismatch(dns, name, address).await else {
+            faults.clear();
+            break;
+        };
+        faults.push(Fault { text: format!("its reverse DNS name is {}", fault.text), ..fault });
     }
+    (names, faults)
+}
+
+/// Describes the problem if `name` does not resolve to `address`.
+pub(super) async fn forward_mismatch(
+    dns: &dyn Resolve,
+    name: &str,
+    address: IpAddr,
+) -> Option<Fault> {
+    let (problem, is_temporary) =
+        match dns.addresses_in(name.to_owned(), Family::of(&address)).await {
+            Ok(found) if found.contains(&address) => return None,
+            Ok(found) => (format!("resolves to {}", joined(&found)), false),
+            Err(DnsError::NoSuchDomain | DnsError::NoRecords) => {
+                ("has no such address".to_owned(), false)
+            }
+            Err(DnsError::Temporary(why)) => (format!("cannot be resolved: {why}"), true),
+        };
+    Some(Fault { text: format!("{name}, which {problem}"), is_temporary })
 }
 
 /// Queries a blocklist for an address (RFC 5782). Returns `None` if the list works and the address
@@ -145,7 +165,7 @@ fn joined(addresses: &[IpAddr]) -> String {
 }
 
 /// Formats an address in the reversed form of blocklist queries.
-fn reversed(address: IpAddr) -> String {
+pub(super) fn reversed(address: IpAddr) -> String {
     let parts: Vec<String> = match address {
         IpAddr::V4(v4) => v4.octets().iter().rev().map(u8::to_string).collect(),
         IpAddr::V6(v6) => {

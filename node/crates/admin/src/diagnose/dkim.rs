@@ -45,6 +45,25 @@ pub(crate) async fn keys(
     Ok(reply)
 }
 
+/// The DNS record for the key with which the node signs under this domain and selector.
+pub(super) fn own_record(
+    ports: &Ports,
+    tenant: &str,
+    vmta: &str,
+    domain: &str,
+    selector: &str,
+) -> Option<String> {
+    let is_named = |d: &str, s: &str| d == domain && s.eq_ignore_ascii_case(selector);
+    let configured = tenant.is_empty().then(|| ports.runtime.config().signing_keys(domain, vmta));
+    let mut configured = configured.into_iter().flatten();
+    if let Some(found) = configured.find(|key| is_named(&key.domain, &key.selector)) {
+        return Some(record(&found.key));
+    }
+    let shared = commit::directory(ports).matching_dkim_keys(tenant, domain, DkimKeyState::Active);
+    let found = shared.iter().find(|key| is_named(&key.value.domain, &key.value.selector))?;
+    Some(found.value.dns_record.clone())
+}
+
 /// The active and then the pending keys of a tenant. The empty name selects the keys without a
 /// tenant, followed by those of all tenants.
 fn replicated(ports: &Ports, tenant: &str, domain: &str) -> Vec<Arc<Entry<DkimKey>>> {

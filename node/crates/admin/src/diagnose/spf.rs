@@ -31,12 +31,20 @@ pub(crate) async fn check(
         .map_err(|error| refused(format_args!("`{sender}` is not a valid sender: {error}")))?;
     let facts = SpfInput::new(address, &helo, &sender);
     let domain = facts.domain.clone();
-    let mut dns = LoggingResolver { dns: &*ports.dns, asked: Vec::new() };
+    let (AuthCheckResult { verdict, reason }, asked) = evaluate_logged(&*ports.dns, facts).await;
+    Ok(proto::SpfReply { domain, verdict: verdict.name().to_owned(), reason, asked })
+}
+
+/// The SPF result, and a line for each DNS query.
+pub(super) async fn evaluate_logged(
+    dns: &dyn Resolve,
+    facts: SpfInput,
+) -> (AuthCheckResult, Vec<String>) {
+    let mut dns = LoggingResolver { dns, asked: Vec::new() };
     let judged =
         tokio::time::timeout(EVALUATION_TIMEOUT, evaluate(facts, VOIDS_MAX, &mut dns)).await;
     let late = |_| AuthCheckResult::new(Verdict::TempError, "the DNS lookups timed out");
-    let AuthCheckResult { verdict, reason } = judged.unwrap_or_else(late);
-    Ok(proto::SpfReply { domain, verdict: verdict.name().to_owned(), reason, asked: dns.asked })
+    (judged.unwrap_or_else(late), dns.asked)
 }
 
 /// A resolver for the SPF evaluation that logs each query and its result.

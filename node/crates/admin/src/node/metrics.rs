@@ -76,6 +76,8 @@ pub(crate) struct MetricsSnapshot {
     pub(crate) filter_verdicts: Vec<(String, &'static str, u64)>,
     /// Messages without a requested signature: the cause, those sent and those deferred.
     pub(crate) unsigned: Vec<(&'static str, u64, u64)>,
+    /// Recipients of attempts, by DMARC alignment.
+    pub(crate) alignment: Vec<(&'static str, u64)>,
     /// Failed logins since startup: the protocol, the reason and their number.
     pub(crate) failed_logins: Vec<(&'static str, &'static str, u64)>,
 }
@@ -256,6 +258,13 @@ fn mail(page: &mut MetricsWriter, figures: &MetricsSnapshot) {
         "counter",
         "Messages deferred for lack of a DKIM signature since startup; each deferral counts.",
         figures.unsigned.iter().map(|(cause, _, held)| (label("cause", cause), *held)),
+    );
+    page.family(
+        "convoy_dmarc_alignment_recipients_total",
+        "counter",
+        "Recipients of SMTP transactions since startup, by the domains that are aligned with From \
+         (track-dmarc-alignment); each attempt counts.",
+        figures.alignment.iter().map(|(name, n)| (label("alignment", name), *n)),
     );
 }
 
@@ -608,6 +617,7 @@ mod tests {
             ]
             .map(|verdict| ("rspamd".to_owned(), verdict, 5))
             .into(),
+            alignment: ["both", "dkim", "spf", "none", "unknown"].map(|name| (name, 9)).into(),
             unsigned: ["no-key", "no-from", "bad-key", "malformed-header", "signing-failed"]
                 .map(|cause| (cause, 7, 8))
                 .into(),
@@ -662,6 +672,7 @@ mod tests {
             r#"convoy_dkim_signatures_total{result="missing"} 19"#,
             r#"convoy_dkim_unsigned_messages_total{cause="no-key"} 7"#,
             r#"convoy_dkim_held_messages_total{cause="no-key"} 8"#,
+            r#"convoy_dmarc_alignment_recipients_total{alignment="dkim"} 9"#,
             r#"convoy_tls_sessions_total{protocol="TLSv1.3"} 15"#,
             r#"convoy_tls_sessions_total{protocol="TLSv1.2"} 0"#,
             r#"convoy_tls_sessions_total{protocol="none"} 16"#,
@@ -696,7 +707,7 @@ mod tests {
             assert!(text.lines().any(|l| l == line), "{line} is missing in\n{text}");
         }
         let samples = text.lines().filter(|line| !line.starts_with('#')).count();
-        assert_eq!(samples, 110, "{text}");
+        assert_eq!(samples, 115, "{text}");
     }
 
     #[test]

@@ -156,6 +156,7 @@ impl HealthSite {
             tenant_refusals: ports.ingress.tenant_refusals(),
             filter_verdicts: ports.ingress.filter_verdicts(),
             unsigned: ports.delivery.unsigned_messages(),
+            alignment: ports.delivery.alignment_counts(),
             failed_logins: convoy_secret::login::counts(),
         }
     }

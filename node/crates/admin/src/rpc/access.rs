@@ -66,6 +66,8 @@ const REQUIRED_ROLES: &[(&str, Role)] = &[
     ("MessageContent", Role::Operator),
     ("Events", Role::Operator),
     ("History", Role::Operator),
+    // The reply has no usable signature or token, but the call uses private keys and CPU time.
+    ("Preflight", Role::Operator),
     ("ClearDnsCache", Role::Operator),
     ("ForgetBrokenTls", Role::Operator),
     ("ResetCounters", Role::Operator),

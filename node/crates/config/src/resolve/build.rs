@@ -100,6 +100,8 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
         categories: categories(root),
         headers: headers(acct_files.iter().chain(&event_stream)),
         report_fields: report_fields(acct_files.iter().chain(&event_stream)),
+        tracks_alignment: View::new(Scope::Global, vec![&global]).flag("track-dmarc-alignment")
+            || acct_files.iter().chain(&event_stream).any(names_alignment),
     };
     let sealing_key_file = View::new(Scope::Global, vec![&global]).path("sealing-key-file");
     let mut config = Config {
@@ -351,6 +353,11 @@ fn headers<'a>(files: impl Iterator<Item = &'a AcctFile>) -> HashMap<RecordType,
         }
     }
     headers
+}
+
+fn names_alignment(file: &AcctFile) -> bool {
+    let mut fields = file.records.iter().flat_map(|columns| &columns.fields);
+    fields.any(|field| matches!(field, FieldItem::Named(name) if name == "dmarcAlignment"))
 }
 
 /// The fields of FBL (ARF) reports that accounting records need.

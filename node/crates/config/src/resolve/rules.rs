@@ -54,6 +54,8 @@ pub(crate) struct Rules {
     pub(crate) headers: HashMap<RecordType, Vec<String>>,
     /// The FBL (ARF) report fields that accounting files name.
     pub(crate) report_fields: Vec<String>,
+    /// Whether `track-dmarc-alignment` is set, or an accounting file names `dmarcAlignment`.
+    pub(crate) tracks_alignment: bool,
 }
 
 /// Prints no fields, because settings may contain passwords.

@@ -57,6 +57,7 @@ pub const FIELDS: &[(&str, &[RecordType])] = &[
     ("dlvTlsVerdict", OUTBOUND),
     ("dlvTlsPolicy", OUTBOUND),
     ("dlvTlsGroup", ATTEMPTS),
+    ("dmarcAlignment", ATTEMPTS),
     ("messageId", MESSAGE),
     ("possibleDuplicate", ATTEMPTS),
     ("tenant", ADDRESSED),

@@ -39,6 +39,8 @@ const LOGGED_MAX: usize = 1_000;
 const REPORT_FIELD: &str = "tls-report-domain";
 /// The header field with which a message requests a signature.
 const OPTIONS_FIELD: &str = "x-dkim-options";
+/// The start of the transcript line for a signature that could not be made.
+const NOT_SIGNED: &str = "dkim:not signed: ";
 
 /// Signing with a key over this size takes several times as long.
 const LARGE_KEY_BITS: usize = 2048;
@@ -139,6 +141,13 @@ pub(crate) struct Signatures {
     pub(crate) held: Option<SigningFailure>,
 }
 
+impl Signatures {
+    /// The reason for each requested signature that was not made.
+    pub(crate) fn missing(&self) -> impl Iterator<Item = &str> {
+        self.lines.iter().filter_map(|line| line.strip_prefix(NOT_SIGNED))
+    }
+}
+
 /// Signs messages, caching their body hashes.
 #[derive(Default)]
 pub(crate) struct Signer {
@@ -147,6 +156,7 @@ pub(crate) struct Signer {
     message_keys: MessageKeyCache,
     hashes: Mutex<BodyHashCache>,
     logged: Mutex<HashSet<String>>,
+    is_quiet: bool,
     made: AtomicU64,
     missing: AtomicU64,
     /// Messages that were released for sending without a requested signature, by cause.
@@ -159,6 +169,12 @@ impl Signer {
     /// Creates a signer that finds replicated keys in `directory`.
     pub(crate) fn new(directory: Directory) -> Self {
         Self { directory, ..Self::default() }
+    }
+
+    /// A signer with the same keys, for a message that is only previewed. It has its own caches and
+    /// counters, and logs nothing.
+    pub(crate) fn detached(&self) -> Self {
+        Self { is_quiet: true, ..Self::new(self.directory.clone()) }
     }
 
     /// Collects what [`Self::sign`] needs. Returns `None` if no signature is requested for the
@@ -383,12 +399,12 @@ impl Signer {
     fn missed(&self, reason: &SigningFailure) -> String {
         self.missing.fetch_add(1, Ordering::Relaxed);
         self.log_once(format!("mail is sent without a DKIM signature: {reason}"));
-        format!("dkim:not signed: {reason}")
+        format!("{NOT_SIGNED}{reason}")
     }
 
     fn log_once(&self, text: String) {
         let mut logged = self.logged.lock();
-        if logged.len() < LOGGED_MAX && !logged.contains(&text) {
+        if !self.is_quiet && logged.len() < LOGGED_MAX && !logged.contains(&text) {
             tracing::warn!("{text}");
             logged.insert(text);
         }

@@ -38,6 +38,8 @@ pub(crate) struct DeliveryPath {
     pub(crate) situation: Option<PolicyInput>,
     /// The TLS key exchange group.
     pub(crate) group: &'static str,
+    /// The DMARC alignment of the message that was sent; empty if it is not recorded.
+    pub(crate) alignment: &'static str,
     /// Whether the server supports the DSN extension and so takes over sending success DSNs.
     pub(crate) passes_dsn: bool,
     /// Whether this is final delivery, as opposed to relaying to another MTA.
@@ -210,6 +212,7 @@ fn fill_path(record: &mut Record, path: &DeliveryPath) {
         situation.applied_to(situation.require).word().clone_into(&mut record.dlv_tls_policy);
     }
     path.group.clone_into(&mut record.dlv_tls_group);
+    path.alignment.clone_into(&mut record.dmarc_alignment);
     if let Some(tls) = &path.tls {
         record.dlv_tls_protocol.clone_from(&tls.protocol);
         record.dlv_tls_cipher.clone_from(&tls.cipher);

@@ -157,7 +157,7 @@ fn check_replies(number: usize, replies: &[u8]) -> Result<(), PickupParseError> 
 }
 
 /// Formats a reply as one line for the log.
-pub(super) fn reply_text(reply: &Reply) -> String {
+pub(crate) fn reply_text(reply: &Reply) -> String {
     let mut bytes = BytesMut::new();
     reply.write(&mut bytes);
     text(&bytes)

@@ -15,14 +15,14 @@ use super::parser::{PickupParseError, split_line};
 
 /// The parts of a pickup file with envelope lines.
 #[derive(Debug, Default)]
-pub(super) struct SplitFile<'a> {
-    pub(super) sender: Option<String>,
+pub(crate) struct SplitFile<'a> {
+    pub(crate) sender: Option<String>,
     /// The values of the `x-receiver` lines.
-    pub(super) receivers: Vec<String>,
+    pub(crate) receivers: Vec<String>,
     /// The other header fields, with their line endings.
-    pub(super) fields: Vec<&'a [u8]>,
+    pub(crate) fields: Vec<&'a [u8]>,
     /// The rest of the file, normally from the blank line on.
-    pub(super) rest: &'a [u8],
+    pub(crate) rest: &'a [u8],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ enum Kind {
 }
 
 /// Splits a file. It may have up to `max_receivers` lines with recipients.
-pub(super) fn split(file: &[u8], max_receivers: usize) -> Result<SplitFile<'_>, PickupParseError> {
+pub(crate) fn split(file: &[u8], max_receivers: usize) -> Result<SplitFile<'_>, PickupParseError> {
     let mut split = SplitFile { rest: file, ..SplitFile::default() };
     let (mut is_in_message, mut named) = (false, HashSet::new());
     loop {

@@ -193,7 +193,7 @@ impl PickupParser {
 }
 
 /// Splits off the first line, including its line ending.
-pub(super) fn split_line(text: &[u8]) -> (&[u8], &[u8]) {
+pub(crate) fn split_line(text: &[u8]) -> (&[u8], &[u8]) {
     text.split_at(memchr(b'\n', text).map_or(text.len(), |end| end + 1))
 }
 
@@ -203,7 +203,7 @@ pub(crate) fn allowed_spelling(settings: &SourceSettings, address: Address) -> A
 }
 
 /// Converts a file whose lines end in CR alone. Such a file has no LF, except perhaps at its end.
-fn with_lf_for_cr(file: &[u8]) -> Cow<'_, [u8]> {
+pub(crate) fn with_lf_for_cr(file: &[u8]) -> Cow<'_, [u8]> {
     let text = file.trim_ascii_end();
     if memchr(b'\n', text).is_some() {
         return file.into();

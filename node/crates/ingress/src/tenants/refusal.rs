@@ -105,9 +105,15 @@ impl Remedy {
 pub(crate) struct Refusals {
     counts: [AtomicU64; LABELS.len()],
     logged_at: Mutex<[Option<Instant>; LABELS.len()]>,
+    is_quiet: bool,
 }
 
 impl Refusals {
+    /// Rejections that are not logged.
+    pub(crate) fn quiet() -> Self {
+        Self { is_quiet: true, ..Self::default() }
+    }
+
     /// Counts and logs a rejection, and returns its reply.
     pub(crate) fn reply(&self, Refusal { reason, text }: Refusal) -> Reply {
         self.counts[reason as usize].fetch_add(1, Ordering::Relaxed);
@@ -121,7 +127,7 @@ impl Refusals {
             | Reason::QueuedRecipients
             | Reason::QueuedBytes => (WAIT_CODE, 7, 1),
         };
-        if self.is_log_due(reason) {
+        if !self.is_quiet && self.is_log_due(reason) {
             match reason {
                 Reason::UnknownTenant | Reason::NoVmta | Reason::NoFilter => {
                     warn!("mail is refused: {text}")

@@ -205,6 +205,7 @@ fake_queue! {
     queues(QueuesRequest) -> Stream<admin::QueueItem> = queues;
     jobs(JobsRequest) -> Stream<admin::JobItem> = jobs;
     message(MessageRequest) -> admin::MessageReply = empty;
+    preflight(PreflightRequest) -> admin::PreflightReply = empty;
     list(ListRequest) -> Stream<admin::ListItem> = list;
     delete(DeleteRequest) -> Stream<admin::DeleteProgress> = delete;
     delete_with_dsn(DeleteRequest) -> Stream<admin::DeleteProgress> = endless;

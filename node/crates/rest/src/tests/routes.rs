@@ -42,6 +42,7 @@ monitor | Admin.status | StatusRequest | GET /status
 monitor | Admin.queues | running: true | GET /queues?paused=false
 monitor | Admin.jobs | sort: Size | GET /jobs?sort=bytes
 monitor | Admin.message | id: "m" | GET /messages/m
+operator | Admin.preflight | message: b"m", vmta: "v" | POST /preflight {"message":"m","vmta":"v"}
 operator | Admin.pause_queue | pattern: "d/*" | POST /queues/pause {"pattern":"d/*"}
 operator | Admin.resume_queue | pattern: "d/*" | POST /queues/resume {"pattern":"d/*"}
 operator | Admin.set_queue_mode | mode: Backoff | POST /queues/mode {"pattern":"d","mode":"backoff"}

@@ -84,6 +84,7 @@ pub fn encode_record(r: Record) -> Bytes {
         dlv_tls_verdict: r.dlv_tls_verdict,
         dlv_tls_policy: r.dlv_tls_policy,
         dlv_tls_group: r.dlv_tls_group,
+        dmarc_alignment: r.dmarc_alignment,
         possible_duplicate: r.possible_duplicate,
         headers: r.headers.into_iter().map(header).collect(),
         report: r.report.map(|facts| proto::ReportFacts {
@@ -202,6 +203,7 @@ pub(super) fn from_fields(r: proto::Record) -> Result<Record> {
         dlv_tls_verdict: r.dlv_tls_verdict,
         dlv_tls_policy: r.dlv_tls_policy,
         dlv_tls_group: r.dlv_tls_group,
+        dmarc_alignment: r.dmarc_alignment,
         possible_duplicate: r.possible_duplicate,
         headers: read_headers(r.headers),
         report: r.report.map(|facts| {

@@ -293,6 +293,16 @@ pub(super) const LIMITS: &[Directive] = &[
             "Fill the accounting field timeFirstAttempt with the time of the first attempt to \
               deliver the message.",
         ),
+    Directive::new("track-dmarc-alignment", GLOBAL, BOOLEAN)
+        .default("no")
+        .since("convoy 0.2")
+        .example("track-dmarc-alignment yes")
+        .doc(
+            "Compare the DKIM and envelope sender domains of outbound mail with its From domain, \
+             for the metric convoy_dmarc_alignment_recipients_total. Naming the accounting field \
+             dmarcAlignment in record-fields has the same effect. DMARC records are looked up in \
+             the background, and delivery never waits for them.",
+        ),
 ];
 
 /// Directives about PowerMTA's process or licence, which have no effect in Convoy.

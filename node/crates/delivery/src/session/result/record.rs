@@ -15,6 +15,7 @@ use crate::outcome::records_and_dsns::{self, RecipientOutcome};
 use crate::outcome::results::AttemptResults;
 use crate::outcome::unavailable_key;
 use crate::session::SessionContext;
+use crate::session::send::alignment;
 use crate::session::send::prepare::LoadedBatch;
 use crate::store::commit::commit_results;
 
@@ -27,6 +28,11 @@ pub(crate) async fn report(
     outcomes: Vec<(usize, Outcome, bool)>,
 ) -> BatchEnd {
     let settings = session.settings_now();
+    let with_alignment = loaded.alignment.map(|found| {
+        let alignment = alignment::account(session, found, outcomes.len());
+        Box::new(DeliveryPath { alignment, ..path.clone() })
+    });
+    let path = with_alignment.as_deref().unwrap_or(path);
     let tried = outcomes
         .into_iter()
         .map(|(i, outcome, counts)| RecipientOutcome {

@@ -6,16 +6,19 @@ use std::sync::Once;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_message::Origin;
+use convoy_config::{Config, DomainSettings};
+use convoy_message::address::Address;
 use convoy_message::headers::Headers;
 use convoy_message::learning::REFERENCE_FIELD;
 use convoy_message::signal::name_hash;
+use convoy_message::{Envelope, Origin};
 use convoy_secret::recipient_token::{self, Purpose, SentTo};
 use convoy_state::meta::model::Cluster;
 
 use super::no_attempt;
 use super::prepare::{LoadedBatch, settings_now};
 use crate::content::rewrite::{HeaderSection, trace_fields_end};
+use crate::context::SharedContext;
 use crate::destination::cursor::Batch;
 use crate::messages::BatchEnd;
 use crate::session::SessionContext;
@@ -32,39 +35,34 @@ pub(crate) struct PersonalFields {
     has_reference: bool,
 }
 
+/// What a message may need personal fields for.
+#[derive(Clone, Copy)]
+pub(super) struct Purposes {
+    one_click: bool,
+    needs_reports: bool,
+}
+
+impl Purposes {
+    /// Returns `None` if there is no purpose, which is quick to find out.
+    pub(super) fn of(shared: &SharedContext, envelope: &Envelope) -> Option<Self> {
+        let (store, current) = (&shared.store, shared.config.load());
+        let options = store.learning(current.learning.defaults, envelope);
+        let needs_reports = options.hard_bounces
+            || options.complaints
+            || !current.processors.is_empty() && store.feeds_breakers(&current, envelope);
+        let applies = (options.one_click || needs_reports)
+            && envelope.origin != Origin::Internal
+            && envelope.sender.address().is_some();
+        applies.then_some(Self { one_click: options.one_click, needs_reports })
+    }
+}
+
 /// The fields that the message is to get, if any.
 pub(crate) fn wanted(session: &SessionContext, loaded: &LoadedBatch) -> Option<PersonalFields> {
     let envelope = &loaded.stored.envelope;
-    let (store, current) = (&session.shared.store, session.shared.config.load());
-    let options = store.learning(current.learning.defaults, envelope);
-    let needs_reports = options.hard_bounces
-        || options.complaints
-        || !current.processors.is_empty() && store.feeds_breakers(&current, envelope);
-    if !(options.one_click || needs_reports)
-        || envelope.origin == Origin::Internal
-        || envelope.sender.address().is_none()
-    {
-        return None;
-    }
+    let purposes = Purposes::of(&session.shared, envelope)?;
     let (config, settings) = settings_now(session);
-    let is_kept =
-        |field: &str| !settings.remove_headers.iter().any(|name| name.eq_ignore_ascii_case(field));
-    let has_link = options.one_click && !envelope.transactional && {
-        let headers = Headers::parse(loaded.section.as_ref().map_or(&loaded.body, |s| &s.text));
-        [LINK_FIELD, POST_FIELD].into_iter().all(|name| is_kept(name) && headers.count(name) == 0)
-    };
-    if has_link && config.learning.link_prefix.is_none() {
-        static WARNED: Once = Once::new();
-        WARNED.call_once(|| {
-            tracing::warn!(
-                "a tenant's one-click-unsubscribe has no effect without unsubscribe-url"
-            );
-        });
-    }
-    let link_prefix = config.learning.link_prefix.as_ref().filter(|_| has_link).cloned();
-    let has_reference = needs_reports && !config.processors.is_empty() && is_kept(REFERENCE_FIELD);
-    (link_prefix.is_some() || has_reference)
-        .then_some(PersonalFields { link_prefix, has_reference })
+    PersonalFields::of((&config, &settings), purposes, loaded)
 }
 
 /// If the message gets personal fields, adds those of the first recipient and leaves out the other
@@ -93,22 +91,61 @@ pub(crate) async fn personalise(
 }
 
 impl PersonalFields {
+    /// The fields that a message gets under these settings, if any.
+    pub(super) fn of(
+        (config, settings): (&Config, &DomainSettings),
+        Purposes { one_click, needs_reports }: Purposes,
+        loaded: &LoadedBatch,
+    ) -> Option<Self> {
+        let envelope = &loaded.stored.envelope;
+        let is_kept = |field: &str| {
+            !settings.remove_headers.iter().any(|name| name.eq_ignore_ascii_case(field))
+        };
+        let has_link = one_click && !envelope.transactional && {
+            let headers = Headers::parse(loaded.section.as_ref().map_or(&loaded.body, |s| &s.text));
+            [LINK_FIELD, POST_FIELD]
+                .into_iter()
+                .all(|name| is_kept(name) && headers.count(name) == 0)
+        };
+        if has_link && config.learning.link_prefix.is_none() {
+            static WARNED: Once = Once::new();
+            WARNED.call_once(|| {
+                tracing::warn!(
+                    "a tenant's one-click-unsubscribe has no effect without unsubscribe-url"
+                );
+            });
+        }
+        let link_prefix = config.learning.link_prefix.as_ref().filter(|_| has_link).cloned();
+        let has_reference =
+            needs_reports && !config.processors.is_empty() && is_kept(REFERENCE_FIELD);
+        (link_prefix.is_some() || has_reference).then_some(Self { link_prefix, has_reference })
+    }
+
     /// Adds the fields for the first recipient, and leaves out the others. Returns false, having
     /// changed nothing, if no token can be made.
     pub(crate) fn add(&self, session: &SessionContext, loaded: &mut LoadedBatch) -> bool {
-        let Some(fields) = self.text(session, loaded) else { return false };
-        loaded.section = Some(with_fields(loaded.section.as_ref(), &loaded.body, &fields));
+        let secret = session.shared.store.metadata.borrow().recipient_secrets.0.first().copied();
+        let first = loaded.waiting.first().map(|waiting| waiting.recipient);
+        let to = first.map(|number| loaded.stored.recipient(number).address.clone());
+        if secret.zip(to).and_then(|(secret, to)| self.insert(&secret, &to, loaded)).is_none() {
+            return false;
+        }
         loaded.is_split = loaded.waiting.len() > 1;
         loaded.is_partial |= loaded.is_split;
         loaded.waiting.truncate(1);
         true
     }
 
-    fn text(&self, session: &SessionContext, loaded: &LoadedBatch) -> Option<String> {
-        let secret = *session.shared.store.metadata.borrow().recipient_secrets.0.first()?;
+    /// Puts one recipient's fields into the header. Returns `None` if no token can be made.
+    pub(super) fn insert(
+        &self,
+        secret: &[u8; 32],
+        to: &Address,
+        loaded: &mut LoadedBatch,
+    ) -> Option<()> {
         let sent = SentTo {
             tenant: loaded.stored.envelope.tenant.clone().unwrap_or_default(),
-            address: loaded.stored.recipient(loaded.waiting.first()?.recipient).address.to_string(),
+            address: to.to_string(),
             at: Timestamp::now().0,
             job_hash: 0,
         };
@@ -116,15 +153,16 @@ impl PersonalFields {
         if self.has_reference {
             let job_hash = name_hash(loaded.stored.envelope.job.as_deref().unwrap_or_default());
             let sent = SentTo { job_hash, ..sent.clone() };
-            let token = recipient_token::seal(&secret, Purpose::Report, &sent)?;
+            let token = recipient_token::seal(secret, Purpose::Report, &sent)?;
             text.extend([REFERENCE_FIELD, ": ", &token, "\r\n"]);
         }
         if let Some(prefix) = &self.link_prefix {
-            let token = recipient_token::seal(&secret, Purpose::Unsubscribe, &sent)?;
+            let token = recipient_token::seal(secret, Purpose::Unsubscribe, &sent)?;
             text.extend([LINK_FIELD, ": <", prefix, &token, ">\r\n"]);
             text.extend([POST_FIELD, ": List-Unsubscribe=One-Click\r\n"]);
         }
-        Some(text)
+        loaded.section = Some(with_fields(loaded.section.as_ref(), &loaded.body, &text));
+        Some(())
     }
 }
 

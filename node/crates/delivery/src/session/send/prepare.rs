@@ -17,15 +17,16 @@ use convoy_tls::policy::PolicyInput;
 
 use super::prefetch::NextMessage;
 use super::transfer::{NextStep, TransferResult, fit, is_disabled};
-use super::{no_attempt, personal, requiretls, spf_check, suppression};
+use super::{alignment, no_attempt, personal, requiretls, spf_check, suppression};
 use crate::content::adapt;
 use crate::content::body_cache::SMALL_BODY_BYTES;
-use crate::content::dkim::{Signatures, SigningFailure};
+use crate::content::dkim::{Signatures, Signer, SigningFailure};
 use crate::content::rewrite::{self, HeaderSection};
 use crate::content::workers::{Cost, Job};
 use crate::destination::cursor::Batch;
 use crate::limits::PreemptStage;
 use crate::messages::BatchEnd;
+use crate::observe::alignment::Alignment;
 use crate::observe::trace::LineKind;
 use crate::outcome::in_flight::InFlightGuard;
 use crate::session::connect::hosts::{Requirements, SmtpConnection};
@@ -53,7 +54,9 @@ pub(crate) struct LoadedBatch {
     /// The rewritten header section, if it differs from the stored one.
     pub(crate) section: Option<HeaderSection>,
     /// The whole message without signatures, if it was folded or converted for this attempt.
-    adapted: Option<Bytes>,
+    pub(super) adapted: Option<Bytes>,
+    /// The DMARC alignment of the signed message, if it is tracked.
+    pub(crate) alignment: Option<Alignment>,
     /// Whether the header is sent as internationalised, which takes SMTPUTF8.
     has_utf8_header: bool,
     /// Whether some recipients of the batch were left out because they need a different connection.
@@ -66,6 +69,34 @@ pub(crate) struct LoadedBatch {
 }
 
 impl LoadedBatch {
+    /// Rewrites a stored message for sending through `vmta`.
+    pub(super) fn new(
+        (config, settings): (&Config, &DomainSettings),
+        vmta: &str,
+        mut stored: Excerpt,
+        waiting: Vec<OpenRecipient>,
+        body: Bytes,
+        now: Timestamp,
+    ) -> Self {
+        rewrite::rewrite_sender(config, vmta, &mut stored.envelope);
+        let body = adapt::with_repaired_header(body);
+        let section =
+            rewrite::rewrite_headers(config, settings, vmta, &stored.envelope, &body, now);
+        Self {
+            stored,
+            waiting,
+            head: Bytes::new(),
+            body,
+            section,
+            adapted: None,
+            alignment: None,
+            has_utf8_header: false,
+            is_partial: false,
+            is_split: false,
+            situation: None,
+        }
+    }
+
     const fn is_large(&self) -> bool {
         self.stored.envelope.size_bytes > SMALL_BODY_BYTES
     }
@@ -218,22 +249,7 @@ fn select(
     }
     stored.waiting.clear();
     let (config, settings) = settings_now(session);
-    let vmta = &session.queue.vmta;
-    rewrite::rewrite_sender(&config, vmta, &mut stored.envelope);
-    let body = adapt::with_repaired_header(body);
-    let section = rewrite::rewrite_headers(&config, &settings, vmta, &stored.envelope, &body, now);
-    Ok(LoadedBatch {
-        stored,
-        waiting,
-        head: Bytes::new(),
-        body,
-        section,
-        adapted: None,
-        has_utf8_header: false,
-        is_partial: false,
-        is_split: false,
-        situation: None,
-    })
+    Ok(LoadedBatch::new((&config, &settings), &session.queue.vmta, stored, waiting, body, now))
 }
 
 /// The current configuration and queue settings. Rewriting and signing use these, even if the
@@ -298,19 +314,32 @@ pub(crate) struct SigningMessage {
     job: Job<JobOutput>,
 }
 
-/// Starts the job that adapts a message to the server and then signs it, so that the signatures
-/// cover what is sent. Most unsigned mail needs no job.
+/// Starts the [`signing_job`] of a message, if it needs one.
 fn start_job(
     session: &SessionContext,
     link: &SmtpConnection,
     loaded: &LoadedBatch,
 ) -> Option<Job<JobOutput>> {
-    let (config, settings) = settings_now(session);
-    let converts = !link.driver.client.extensions().eight_bit && settings.convert_to_7bit;
+    let (content, vmta) = (&session.shared.content, &session.queue.vmta);
+    let offers_8bit = link.driver.client.extensions().eight_bit;
+    let (cost, job) =
+        signing_job(&content.signer, settings_now(session), vmta, offers_8bit, loaded)?;
+    Some(content.workers.run(cost, job))
+}
+
+/// The job that adapts a message to the server and then signs it, so that the signatures cover what
+/// is sent. Most unsigned mail needs no job.
+pub(super) fn signing_job(
+    signer: &Arc<Signer>,
+    (config, settings): (Arc<Config>, Arc<DomainSettings>),
+    vmta: &str,
+    offers_8bit: bool,
+    loaded: &LoadedBatch,
+) -> Option<(Cost, impl FnOnce() -> JobOutput + Send + use<>)> {
+    let converts = !offers_8bit && settings.convert_to_7bit;
     let width = if converts { Width::SevenBit } else { Width::EightBit };
     let unfit = Some(loaded.pieces()).filter(|pieces| !adapt::fits(pieces, width));
-    let (vmta, section) = (&session.queue.vmta, loaded.section.as_ref());
-    let signer = &session.shared.content.signer;
+    let section = loaded.section.as_ref();
     let input = signer.input((config, settings), vmta, &loaded.stored, &loaded.body, section);
     if unfit.is_none() && input.is_none() {
         return None;
@@ -318,7 +347,7 @@ fn start_job(
     let signer = Arc::clone(signer);
     let has_large_key = input.as_ref().is_some_and(|input| signer.has_large_key(input));
     let cost = Cost::of(loaded.body.len(), unfit.is_some(), has_large_key);
-    Some(session.shared.content.workers.run(cost, move || {
+    Some((cost, move || {
         let adapted = unfit.map(|pieces| adapt::for_smtp(pieces, width));
         let signatures = input.map(|input| signer.sign(&input, adapted.as_ref(), Timestamp::now()));
         (adapted, signatures.unwrap_or_default())
@@ -404,7 +433,7 @@ async fn complete(
             }
         },
     };
-    match apply(link, &mut loaded, output) {
+    match apply(session, link, &mut loaded, output) {
         Ok(()) => begin(session, batch, loaded).map_err(|_| ready(BatchEnd::Lost)),
         Err(reason) => {
             let end =
@@ -425,6 +454,7 @@ pub(crate) enum Unsendable {
 
 /// Adds the output of its job to a message. `output` is `None` if the job has failed.
 fn apply(
+    session: &SessionContext,
     link: &SmtpConnection,
     loaded: &mut LoadedBatch,
     output: Option<JobOutput>,
@@ -442,6 +472,9 @@ fn apply(
     }
     signatures.lines.iter().for_each(|line| link.driver.transcript.write(LineKind::Command, line));
     loaded.head = Bytes::from(signatures.fields);
+    if session.config.tracks_alignment() {
+        loaded.alignment = Some(alignment::of(session, link, loaded));
+    }
     Ok(())
 }
 
@@ -465,7 +498,7 @@ pub(crate) async fn prepare_ahead(
             Err(_) => return NextMessage::Signing(Box::new(SigningMessage { batch, loaded, job })),
         },
     };
-    if apply(link, &mut loaded, output).is_err() {
+    if apply(session, link, &mut loaded, output).is_err() {
         return NextMessage::Batch(batch);
     }
     begin(session, batch, loaded)

@@ -1,0 +1,164 @@
+//! The rules of the providers, and the findings that result from checking them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use convoy_base::id::QueueName;
+use convoy_mailauth::auth_results::Verdict;
+use convoy_proto::admin::{PreflightFinding, PreflightStatus};
+
+/// The fix for a finding that is unknown because of the DNS.
+pub(super) const RETRY_DNS: &str = "check the name servers of that name, and try again";
+
+/// A mailbox provider with rules for bulk senders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Provider {
+    Gmail,
+    Yahoo,
+    Outlook,
+}
+
+impl Provider {
+    pub(super) const ALL: [Self; 3] = [Self::Gmail, Self::Yahoo, Self::Outlook];
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Gmail => "Gmail",
+            Self::Yahoo => "Yahoo",
+            Self::Outlook => "Outlook",
+        }
+    }
+
+    /// The recipient that stands for the provider's users.
+    pub(super) const fn recipient(self) -> &'static str {
+        match self {
+            Self::Gmail => "recipient@gmail.com",
+            Self::Yahoo => "recipient@yahoo.com",
+            Self::Outlook => "recipient@outlook.com",
+        }
+    }
+}
+
+/// The subject of a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Check {
+    /// Whether the message would leave at all.
+    Delivery,
+    Spf,
+    Dkim,
+    Dmarc,
+    Alignment,
+    ReverseDns,
+    Tls,
+    Unsubscribe,
+}
+
+impl Check {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Delivery => "delivery",
+            Self::Spf => "spf",
+            Self::Dkim => "dkim",
+            Self::Dmarc => "dmarc",
+            Self::Alignment => "alignment",
+            Self::ReverseDns => "reverse-dns",
+            Self::Tls => "tls",
+            Self::Unsubscribe => "unsubscribe",
+        }
+    }
+
+    const fn required_by(self) -> &'static [Provider] {
+        match self {
+            Self::Delivery => &[],
+            Self::Spf | Self::Dkim | Self::Dmarc | Self::Alignment => &Provider::ALL,
+            Self::ReverseDns | Self::Unsubscribe => &[Provider::Gmail, Provider::Yahoo],
+            Self::Tls => &[Provider::Gmail],
+        }
+    }
+
+    pub(super) fn finding(
+        self,
+        status: PreflightStatus,
+        detail: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> Finding {
+        Finding { check: self, status, detail: detail.into(), fix: fix.into(), address: None }
+    }
+
+    pub(super) fn pass(self, detail: impl Into<String>) -> Finding {
+        self.finding(PreflightStatus::Pass, detail, "")
+    }
+
+    pub(super) fn warning(self, detail: impl Into<String>, fix: impl Into<String>) -> Finding {
+        self.finding(PreflightStatus::Warning, detail, fix)
+    }
+
+    pub(super) fn unknown(self, detail: impl Into<String>, fix: impl Into<String>) -> Finding {
+        self.finding(PreflightStatus::Unknown, detail, fix)
+    }
+
+    pub(super) fn fail(self, detail: impl Into<String>, fix: impl Into<String>) -> Finding {
+        self.finding(PreflightStatus::Fail, detail, fix)
+    }
+}
+
+/// One result for one copy of the message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Finding {
+    pub(super) check: Check,
+    pub(super) status: PreflightStatus,
+    pub(super) detail: String,
+    pub(super) fix: String,
+    pub(super) address: Option<IpAddr>,
+}
+
+/// The name of a result in the reply.
+pub(super) const fn result_name(verdict: Verdict) -> &'static str {
+    if matches!(verdict, Verdict::TempError) { "unknown" } else { verdict.name() }
+}
+
+/// The findings for all copies. Those with the same text are merged.
+#[derive(Default)]
+pub(super) struct Report(BTreeMap<(Check, String, String), Merged>);
+
+#[derive(Default)]
+struct Merged {
+    status: PreflightStatus,
+    required_by: BTreeSet<Provider>,
+    queues: BTreeSet<String>,
+    addresses: BTreeSet<IpAddr>,
+}
+
+impl Report {
+    /// Adds the findings for one copy. If it goes to a known provider, a rule that this provider
+    /// does not have gives at most a warning.
+    pub(super) fn add(&mut self, queue: &QueueName, to: Option<Provider>, findings: Vec<Finding>) {
+        for Finding { check, mut status, detail, fix, address } in findings {
+            let merged = self.0.entry((check, detail, fix)).or_default();
+            let all = check.required_by();
+            match to {
+                None => merged.required_by.extend(all),
+                Some(provider) if all.contains(&provider) => merged.required_by.extend([provider]),
+                Some(_) if check == Check::Delivery => {}
+                Some(_) => status = status.min(PreflightStatus::Warning),
+            }
+            merged.status = merged.status.max(status);
+            merged.queues.insert(queue.to_string());
+            merged.addresses.extend(address);
+        }
+    }
+
+    /// The findings, ordered by check.
+    pub(super) fn finish(self) -> Vec<PreflightFinding> {
+        let finding = |((check, detail, fix), merged): ((Check, _, _), Merged)| PreflightFinding {
+            check: check.name().to_owned(),
+            status: merged.status.into(),
+            detail,
+            fix,
+            required_by: merged.required_by.iter().map(|one| one.name().to_owned()).collect(),
+            queues: merged.queues.into_iter().collect(),
+            addresses: merged.addresses.iter().map(IpAddr::to_string).collect(),
+        };
+        self.0.into_iter().map(finding).collect()
+    }
+}

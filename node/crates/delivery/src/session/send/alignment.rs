@@ -1,0 +1,51 @@
+//! Finds the DMARC identifiers of a message that is about to be sent.
+
+use std::sync::Once;
+
+use convoy_mailauth::{dkim, dmarc};
+use convoy_message::address::{Address, domain_key};
+use convoy_message::headers::Headers;
+
+use super::prepare::LoadedBatch;
+use crate::observe::alignment::Alignment;
+use crate::route::plan;
+use crate::session::SessionContext;
+use crate::session::connect::hosts::SmtpConnection;
+
+/// The alignment of a message that has its signatures.
+pub(super) fn of(
+    session: &SessionContext,
+    link: &SmtpConnection,
+    loaded: &LoadedBatch,
+) -> Alignment {
+    let headers = Headers::parse(loaded.section.as_ref().map_or(&loaded.body, |s| &s.text));
+    let Ok(author) = dmarc::author_domain(&headers) else { return Alignment::None };
+    let mut signers = dkim::signing_domains(&Headers::parse(&loaded.head));
+    signers.extend(dkim::signing_domains(&headers));
+    // For the null sender, SPF checks the EHLO name (RFC 7208 2.4).
+    let helo = || {
+        let (config, vmta) = (&session.config, &session.queue.vmta);
+        let mut sources = plan::sources(config, vmta).unwrap_or_default().iter();
+        let source = sources.find(|source| Some(source.address) == link.source);
+        domain_key(&plan::helo(config, vmta, source))
+    };
+    let sender = loaded.stored.envelope.sender.address().map_or_else(helo, Address::domain_key);
+    session.shared.alignment.of(&author, &sender, &signers)
+}
+
+/// Counts the recipients of an attempt, and returns the value of their field `dmarcAlignment`.
+pub(crate) fn account(
+    session: &SessionContext,
+    alignment: Alignment,
+    recipients: usize,
+) -> &'static str {
+    session.shared.alignment.count(alignment, recipients);
+    if session.shared.store.metadata.borrow().supports_objects() {
+        return alignment.name();
+    }
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        tracing::warn!("the accounting field dmarcAlignment stays empty below cluster level 2");
+    });
+    ""
+}
