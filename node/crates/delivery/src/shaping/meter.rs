@@ -162,7 +162,6 @@ impl Drop for Meter {
 #[cfg(test)]
 mod tests {
     use convoy_config::Config;
-    use convoy_message::reply_urls;
     use convoy_message::throttling::classify;
 
     use super::Phase::{Data, End, Greeting, Mail, Rcpt};
