@@ -8,6 +8,7 @@ mod remedy;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
+use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_message::reply_urls;
 use convoy_proto::admin::{Advice, AdviceKind, EventKind, QueueEvent, QueueRow};
@@ -39,7 +40,25 @@ pub(crate) fn advise(
     let mut urls: Vec<String> = reply_urls::find(reply).map(|(_, url)| url.to_owned()).collect();
     urls.dedup();
     urls.truncate(MAX_URLS);
-    Some(Advice { reply: reply.to_owned(), reply_ms, urls, ..remedy::for_cause(kind, row) })
+    Some(Advice { reply: reply.to_owned(), reply_ms, urls, ..remedy::for_cause(config, kind, row) })
+}
+
+/// Replaces the command that retries early, at the end of `text`, with `mtactl why` if one of the
+/// `replies` calls for waiting.
+pub(crate) fn without_harmful_retry<'a>(
+    config: &Config,
+    text: String,
+    queue: &QueueName,
+    mut replies: impl Iterator<Item = &'a str>,
+) -> String {
+    let calls_for_waiting =
+        |reply| is_refusal(reply) && remedy::avoids_retry(cause::of(config, reply));
+    match text.rsplit_once(": mtactl schedule ") {
+        Some((reason, _)) if replies.any(calls_for_waiting) => {
+            format!("{reason}: mtactl why {queue}")
+        }
+        Some(_) | None => text,
+    }
 }
 
 /// Whether `text` begins with the code of a negative reply.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::{MessageId, NodeId};
+use convoy_config::Config;
 use convoy_config::settings::AcctTarget;
 use convoy_message::schedule::ScheduleState;
 use convoy_message::{Origin, Outcome, Recipient};
@@ -169,13 +170,14 @@ fn describe(
     let envelope = &stored.envelope;
     let (held, modes) = (PauseMatcher::new(&ports.queue.switches()), Modes::new(ports));
     let now = Timestamp::now();
-    let spent = ExhaustedLimits::of(ports);
+    let (spent, config) = (ExhaustedLimits::of(ports), ports.runtime.config());
     let recipient = |number: usize| {
         let recipient = &envelope.recipients[number];
         let queue = &recipient.queue;
         let activity = activity.get(queue);
         let is_connected = activity.is_some_and(|activity| activity.connections > 0);
         let around = SendContext {
+            config: &config,
             held: &held,
             now,
             leader,
@@ -219,6 +221,7 @@ fn origin(origin: &Origin) -> String {
 
 /// The state that determines whether a recipient can be sent now.
 struct SendContext<'a> {
+    config: &'a Config,
     held: &'a PauseMatcher,
     now: Timestamp,
     leader: Option<NodeId>,
@@ -247,6 +250,10 @@ fn recipient_state(
         return proto::RecipientState { finished: true, ..state };
     };
     let last = waiting.last.as_ref();
+    let of_queue = around.activity.and_then(|activity| activity.last_error.as_ref());
+    let replies = last.map(|it| &*it.reply).into_iter().chain(of_queue.map(|(_, text)| &**text));
+    let why = why_not_now(stored, waiting, recipient, around);
+    let why = super::advice::without_harmful_retry(around.config, why, &recipient.queue, replies);
     proto::RecipientState {
         due_ms: waiting.due.as_millis(),
         attempts: waiting.attempts,
@@ -256,11 +263,8 @@ fn recipient_state(
         last_reply: last_event(stored, waiting),
         last_mta: last.map(|o| o.mta.clone()).unwrap_or_default(),
         waiting_for: match &around.backoff {
-            None => why_not_now(stored, waiting, recipient, around),
-            Some(backoff) => {
-                let why = why_not_now(stored, waiting, recipient, around);
-                format!("{why}; its queue is in {backoff}")
-            }
+            None => why,
+            Some(backoff) => format!("{why}; its queue is in {backoff}"),
         },
         unknown: waiting.unknown.map(unknown),
         ..state

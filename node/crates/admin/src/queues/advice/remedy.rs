@@ -1,18 +1,25 @@
 //! What an operator should do about each cause of a refusal.
 
 use convoy_base::id::QueueName;
+use convoy_config::Config;
 use convoy_proto::admin::{Advice, AdviceKind, AdviceStep, QueueMode, QueueRow};
 
 /// The advice for a cause in a queue, without the parts that come from the reply.
-pub(super) fn for_cause(kind: AdviceKind, row: &QueueRow) -> Advice {
+pub(super) fn for_cause(config: &Config, kind: AdviceKind, row: &QueueRow) -> Advice {
     let Ok(queue) = row.name.parse::<QueueName>();
-    let avoid_retry = kind > AdviceKind::Mailbox;
-    let mut steps = steps(kind, &queue);
+    let avoid_retry = avoids_retry(kind);
+    let is_shaped = config.queue(&queue.domain, &queue.vmta).adaptive_shaping.is_some();
+    let mut steps = steps(kind, &queue, is_shaped);
     if avoid_retry && row.mode() == QueueMode::Backoff && row.mode_until_ms == 0 {
         steps.push(step("back-off mode has no end here; set backoff-to-normal-after", ""));
     }
     let summary = summary(kind).to_owned();
     Advice { kind: kind.into(), summary, steps, avoid_retry, ..Advice::default() }
+}
+
+/// Whether an early retry is useless or harmful.
+pub(super) fn avoids_retry(kind: AdviceKind) -> bool {
+    kind > AdviceKind::Mailbox
 }
 
 const fn summary(kind: AdviceKind) -> &'static str {
@@ -67,11 +74,18 @@ fn step(text: &str, command: &str) -> AdviceStep {
     AdviceStep { text: text.to_owned(), command: command.to_owned() }
 }
 
-fn steps(kind: AdviceKind, queue: &QueueName) -> Vec<AdviceStep> {
+fn steps(kind: AdviceKind, queue: &QueueName, is_shaped: bool) -> Vec<AdviceStep> {
     let vmta = &queue.vmta;
     let preflight = |text| step(text, &format!("mtactl preflight MESSAGE.eml --vmta {vmta}"));
-    let lower = |directive| {
-        step(&format!("if this recurs, lower {directive}"), &format!("mtactl show limits {queue}"))
+    let lower = |directive| match is_shaped {
+        true => step(
+            "adaptive shaping lowers the limits by itself",
+            &format!("mtactl show shaping {} --history", queue.domain),
+        ),
+        false => step(
+            &format!("if this recurs, lower {directive}"),
+            &format!("mtactl show limits {queue}"),
+        ),
     };
     let find_job = || step("find the job that causes it, and pause it", "mtactl show jobs");
     let check_rules = || preflight("check that the mail meets the rules for bulk senders");

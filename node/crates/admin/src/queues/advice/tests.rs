@@ -68,3 +68,17 @@ fn the_most_serious_current_reply_is_chosen() {
         assert_eq!(found.unwrap_or_default().reply, expected, "{text}");
     }
 }
+
+#[test]
+fn a_message_is_not_to_be_retried_early_if_its_reply_calls_for_waiting() {
+    let (config, queue) = (Config::from_text("").unwrap(), "a.example/v".parse().unwrap());
+    let retry = "for its next attempt: mtactl schedule a.example/v --retry-recipients";
+    for (reply, expected) in [
+        ("421 4.7.28 unusual rate of mail", "for its next attempt: mtactl why a.example/v"),
+        ("452 4.2.2 mailbox full", retry),
+        ("connection refused", retry),
+    ] {
+        let text = without_harmful_retry(&config, retry.into(), &queue, [reply].into_iter());
+        assert_eq!(text, expected);
+    }
+}
