@@ -223,8 +223,8 @@ async fn each_finding_names_its_fix_and_a_dns_failure_is_unknown() -> Result<()>
                 format!("fail spf {all}: publish unpublished.example TXT \"v=spf1 ip4:192.0.2.2"),
                 format!("fail dkim {all}: {publish_key}"),
                 format!("fail dmarc {all}: publish _dmarc.unpublished.example TXT \"v=DMARC1;"),
-                format!("fail alignment {all}: sign for unpublished.example"),
-                "fail unsubscribe (Gmail Yahoo): let the node sign".into(),
+                format!("fail alignment {all}: resolve the dkim or the spf finding"),
+                "fail unsubscribe (Gmail Yahoo): resolve the dkim finding".into(),
             ],
         ),
         (

@@ -103,7 +103,10 @@ fn public_addresses(texts: &[String]) -> Result<Vec<IpAddr>, Status> {
         return Err(refused(format_args!("give at most {ADDRESSES_MAX} public addresses")));
     }
     let parse = |text: &String| match text.parse::<IpAddr>() {
-        Ok(address) => Ok(address.to_canonical()),
+        Ok(address) if sources::is_public(address.to_canonical()) => Ok(address.to_canonical()),
+        Ok(_) => Err(refused(format_args!(
+            "`{text}` is not a public address: give the address that receivers see"
+        ))),
         Err(_) => Err(refused(format_args!("`{text}` is not an IP address"))),
     };
     texts.iter().map(parse).collect()
@@ -137,8 +140,7 @@ async fn check_copy(
     copy.signatures = signatures.iter().map(signatures::Verified::describe).collect();
     dmarc::check(&outbound, (&sources, &signatures), &mut copy, &mut findings).await;
     findings.push(tls(&settings));
-    let is_transactional = route.message.envelope.transactional;
-    findings.push(unsubscribe::check(&outbound.headers, &settings, is_transactional, &signatures));
+    findings.push(unsubscribe::check(&outbound, &signatures));
     Ok((copy, findings))
 }
 
@@ -151,5 +153,21 @@ fn tls(settings: &DomainSettings) -> Finding {
         Check::Tls.pass("the queue uses TLS if the server offers it")
     } else {
         Check::Tls.fail("the queue sends in plaintext", "set `use-starttls yes` in <domain>")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_that_receivers_cannot_see_is_refused() {
+        let private = "10.0.0.1 ::ffff:192.168.0.1 100.64.0.1 fd00::1 127.0.0.1 fe80::1 0.0.0.0";
+        for text in private.split(' ') {
+            let error = public_addresses(&[text.to_owned()]).unwrap_err();
+            assert!(error.message().contains("not a public address"), "{text}");
+        }
+        let public = ["192.0.2.1", "100.128.0.1", "2001:db8::1"].map(str::to_owned);
+        assert_eq!(public_addresses(&public).unwrap().len(), 3);
     }
 }

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use convoy_dns::dmarc::DmarcDns;
+use convoy_mailauth::auth_results::Verdict;
 use convoy_mailauth::dmarc::{
     self, Disposition, Evaluation, Identifier, Mechanism, Policy, Record,
 };
 use convoy_proto::admin::{PreflightCopy, PreflightSource};
 
 use super::Outbound;
-use super::findings::{Check, Finding, RETRY_DNS, result_name};
+use super::findings::{Check, Finding, ONE_AUTHOR, RETRY_DNS, result_name};
 use super::signatures::{Verified, how_to_sign};
 use super::sources::Source;
 
@@ -44,9 +45,10 @@ pub(super) async fn check(
         disposition.map_or("", Disposition::name).clone_into(&mut copy.dmarc_policy);
     }
     let how_to_sign = how_to_sign(outbound);
+    let own = signatures.iter().filter(|one| one.is_own).count();
     for source in sources {
         let (result, finding) =
-            author.alignment(&identifiers(source, signatures), &how_to_sign).await;
+            author.alignment(&identifiers(source, signatures), own, &how_to_sign).await;
         findings.push(Finding { address: source.address, ..finding });
         copy.sources
             .push(describe(source, if copy.dmarc_policy.is_empty() { "none" } else { result }));
@@ -55,9 +57,8 @@ pub(super) async fn check(
 
 /// Looks up the policy. The error has the DMARC result and the finding.
 async fn discover(outbound: &Outbound<'_>) -> Result<Author, (&'static str, Finding)> {
-    let domain = dmarc::author_domain(&outbound.headers).map_err(|error| {
-        ("none", Check::Dmarc.fail(error.to_string(), "write one From field with one address"))
-    })?;
+    let domain = dmarc::author_domain(&outbound.headers)
+        .map_err(|error| ("none", Check::Dmarc.fail(error.to_string(), ONE_AUTHOR)))?;
     let dns = DmarcDns(Arc::clone(&outbound.call.dns));
     let policy = dmarc::discover(&dns, &domain).await;
     let policy =
@@ -115,7 +116,13 @@ impl Author {
     }
 
     /// The DMARC result and the finding for one source. Without a record, alignment is relaxed.
-    async fn alignment(&self, all: &[Identifier], how_to_sign: &str) -> (&'static str, Finding) {
+    /// The first `own` identifiers are the node's signatures, and the last is the envelope sender.
+    async fn alignment(
+        &self,
+        all: &[Identifier],
+        own: usize,
+        how_to_sign: &str,
+    ) -> (&'static str, Finding) {
         let Self { dns, domain: author, policy } = self;
         let minimal = Record::parse(MINIMAL_RECORD).expect("it begins with the version");
         let record = policy.as_ref().map_or(&minimal, |policy| &policy.record);
@@ -131,10 +138,9 @@ impl Author {
             }
             Evaluation::Fail => {}
         }
-        let mut fix = format!(
-            "{how_to_sign}; or use an envelope sender at {author} that passes SPF (`mail-from` in \
-             a <rewrite-list>)"
-        );
+        let dkim = self.has_aligned(record, &all[..own]).await;
+        let spf = self.has_aligned(record, &all[all.len() - 1..]).await;
+        let mut fix = alignment_fix(author, (dkim, spf), how_to_sign);
         if let Some(Policy { domain, .. }) = policy
             && let Evaluation::Pass(relaxed) = dmarc::evaluate(dns, author, &minimal, all).await
         {
@@ -147,5 +153,44 @@ impl Author {
         let results = all.iter().map(shown).collect::<Vec<_>>().join(", ");
         let detail = format!("no domain both passes and is aligned with {author}: {results}");
         ("fail", Check::Alignment.fail(detail, fix))
+    }
+
+    /// Whether one of the domains is aligned, whatever the result of its check.
+    async fn has_aligned(&self, record: &Record, identifiers: &[Identifier]) -> bool {
+        let passed = |one: &Identifier| Identifier { verdict: Verdict::Pass, ..one.clone() };
+        let passed: Vec<_> = identifiers.iter().map(passed).collect();
+        let result = dmarc::evaluate(&self.dns, &self.domain, record, &passed).await;
+        matches!(result, Evaluation::Pass(_))
+    }
+}
+
+/// `aligned` tells whether a signature of the node and the envelope sender are aligned already.
+fn alignment_fix(author: &str, aligned: (bool, bool), how_to_sign: &str) -> String {
+    match aligned {
+        (true, true) => "resolve the dkim or the spf finding: both domains are aligned".to_owned(),
+        (true, false) => "resolve the dkim finding: the signing domain is aligned".to_owned(),
+        (false, true) => format!("resolve the spf finding; or {how_to_sign}"),
+        (false, false) => format!(
+            "{how_to_sign}; or use an envelope sender at {author} that passes SPF (`mail-from` in \
+             a <rewrite-list>)"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_aligned_domain_needs_only_its_own_finding_resolved() {
+        for (aligned, start, asks_to_sign) in [
+            ((true, true), "resolve the dkim or the spf finding", false),
+            ((true, false), "resolve the dkim finding", false),
+            ((false, true), "resolve the spf finding", true),
+            ((false, false), "SIGN; or use an envelope sender at a.example", true),
+        ] {
+            let fix = alignment_fix("a.example", aligned, "SIGN");
+            assert!(fix.starts_with(start) && fix.contains("SIGN") == asks_to_sign, "{fix}");
+        }
     }
 }

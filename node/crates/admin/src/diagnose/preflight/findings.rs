@@ -9,6 +9,10 @@ use convoy_proto::admin::{PreflightFinding, PreflightStatus};
 
 /// The fix for a finding that is unknown because of the DNS.
 pub(super) const RETRY_DNS: &str = "check the name servers of that name, and try again";
+/// The fix for a message without a single author domain.
+pub(super) const ONE_AUTHOR: &str = "write one From field with one address";
+/// Maximum length in bytes of one string of a TXT record (RFC 1035 3.3.14).
+const TXT_STRING_MAX: usize = 255;
 
 /// A mailbox provider with rules for bulk senders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,7 +86,8 @@ impl Check {
         detail: impl Into<String>,
         fix: impl Into<String>,
     ) -> Finding {
-        Finding { check: self, status, detail: detail.into(), fix: fix.into(), address: None }
+        let (detail, fix) = (detail.into(), fix.into());
+        Finding { check: self, status, detail, fix, address: None, missing_spf: None }
     }
 
     pub(super) fn pass(self, detail: impl Into<String>) -> Finding {
@@ -110,6 +115,47 @@ pub(super) struct Finding {
     pub(super) detail: String,
     pub(super) fix: String,
     pub(super) address: Option<IpAddr>,
+    /// A domain without an SPF record, and the term that this source needs. A domain may have only
+    /// one record, so the report writes the fix from the terms of all sources.
+    pub(super) missing_spf: Option<(String, SpfTerm)>,
+}
+
+/// The term of an SPF record that allows a source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SpfTerm {
+    Address(IpAddr),
+    SmartHost,
+}
+
+impl SpfTerm {
+    pub(super) fn text(self) -> String {
+        match self {
+            Self::Address(IpAddr::V4(address)) => format!("ip4:{address}"),
+            Self::Address(IpAddr::V6(address)) => format!("ip6:{address}"),
+            Self::SmartHost => "include:RELAY".to_owned(),
+        }
+    }
+
+    /// The end of a fix that has this term.
+    pub(super) const fn note(self) -> &'static str {
+        match self {
+            Self::Address(_) => "",
+            Self::SmartHost => "; ask the operator of the smart host for the name RELAY",
+        }
+    }
+}
+
+/// The fix that publishes a TXT record, split into strings that a zone file accepts.
+pub(super) fn publish_txt(name: &str, record: &str) -> String {
+    let quoted = |text: &[u8]| format!("\"{}\"", String::from_utf8_lossy(text));
+    let strings: Vec<_> = record.as_bytes().chunks(TXT_STRING_MAX).map(quoted).collect();
+    format!("publish {name} TXT {}", strings.join(" "))
+}
+
+fn publish_spf(domain: &str, terms: &BTreeSet<SpfTerm>) -> String {
+    let texts: Vec<_> = terms.iter().map(|term| term.text()).collect();
+    let note = terms.last().map_or("", |term| term.note());
+    publish_txt(domain, &format!("v=spf1 {} ~all", texts.join(" "))) + note
 }
 
 /// The name of a result in the reply.
@@ -127,13 +173,14 @@ struct Merged {
     required_by: BTreeSet<Provider>,
     queues: BTreeSet<String>,
     addresses: BTreeSet<IpAddr>,
+    missing_spf: Option<(String, BTreeSet<SpfTerm>)>,
 }
 
 impl Report {
     /// Adds the findings for one copy. If it goes to a known provider, a rule that this provider
     /// does not have gives at most a warning.
     pub(super) fn add(&mut self, queue: &QueueName, to: Option<Provider>, findings: Vec<Finding>) {
-        for Finding { check, mut status, detail, fix, address } in findings {
+        for Finding { check, mut status, detail, fix, address, missing_spf } in findings {
             let merged = self.0.entry((check, detail, fix)).or_default();
             let all = check.required_by();
             match to {
@@ -145,6 +192,9 @@ impl Report {
             merged.status = merged.status.max(status);
             merged.queues.insert(queue.to_string());
             merged.addresses.extend(address);
+            if let Some((domain, term)) = missing_spf {
+                merged.missing_spf.get_or_insert_with(|| (domain, BTreeSet::new())).1.insert(term);
+            }
         }
     }
 
@@ -154,11 +204,29 @@ impl Report {
             check: check.name().to_owned(),
             status: merged.status.into(),
             detail,
-            fix,
+            fix: merged.missing_spf.map_or(fix, |(domain, terms)| publish_spf(&domain, &terms)),
             required_by: merged.required_by.iter().map(|one| one.name().to_owned()).collect(),
             queues: merged.queues.into_iter().collect(),
             addresses: merged.addresses.iter().map(IpAddr::to_string).collect(),
         };
         self.0.into_iter().map(finding).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_record_is_split_into_strings_of_255_bytes() {
+        let (first, rest) = ("x".repeat(255), "x".repeat(155));
+        assert_eq!(publish_txt("a", &first), format!("publish a TXT \"{first}\""));
+        let expected = format!("publish a TXT \"{first}\" \"{rest}\"");
+        assert_eq!(publish_txt("a", &"x".repeat(410)), expected);
+
+        let terms = (1..=20).map(|last| SpfTerm::Address([192, 0, 2, last].into())).collect();
+        let fix = publish_spf("a", &terms);
+        assert_eq!(fix.matches("\" \"").count(), 1, "{fix}");
+        assert_eq!(fix.replace("\" \"", "").matches(" ip4:192.0.2.").count(), 20, "{fix}");
     }
 }

@@ -7,13 +7,15 @@ use convoy_mailauth::dkim::{self, Algorithm, Keys, Signature};
 use convoy_mailauth::dmarc;
 use convoy_message::headers::Headers;
 use convoy_proto::admin::{PreflightSignature, PreflightStatus};
+use convoy_proto::objects::DkimKeyState;
 use futures_util::future::join_all;
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use super::Outbound;
-use super::findings::{Check, Finding, RETRY_DNS, result_name};
+use super::findings::{Check, Finding, ONE_AUTHOR, RETRY_DNS, publish_txt, result_name};
 use crate::diagnose::dkim::own_record;
+use crate::objects::commit;
 
 /// Maximum size of the header in a reply.
 const SHOWN_BYTES_MAX: usize = 64 << 10;
@@ -118,7 +120,7 @@ fn judge(outbound: &Outbound<'_>, one: &Verified, status: PreflightStatus) -> Fi
     let problems = record.iter().flat_map(|own| dkim::published_problems(own, published, false));
     let problems = problems.collect::<Vec<_>>().join("; ");
     let fix = match record {
-        Some(record) if !problems.is_empty() => format!("publish {name} TXT \"{record}\""),
+        Some(record) if !problems.is_empty() => publish_txt(&name, &record),
         _ if *is_own => format!("check the TXT record {name}"),
         _ => format!("check the TXT record {name}, or submit the message without this signature"),
     };
@@ -135,9 +137,27 @@ fn judge(outbound: &Outbound<'_>, one: &Verified, status: PreflightStatus) -> Fi
 
 /// How to get a signature of the author's domain.
 pub(super) fn how_to_sign(outbound: &Outbound<'_>) -> String {
-    let domain = dmarc::author_domain(&outbound.headers).unwrap_or_else(|_| "DOMAIN".to_owned());
-    match &outbound.route.message.envelope.tenant {
-        Some(tenant) => format!(
+    let pending_key = |tenant: &str, domain: &str| {
+        let directory = commit::directory(outbound.call.ports);
+        let keys = directory.matching_dkim_keys(tenant, domain, DkimKeyState::Pending);
+        keys.first().map(|key| key.value.name.clone())
+    };
+    signing_fix(&outbound.headers, outbound.route.message.envelope.tenant.as_deref(), pending_key)
+}
+
+/// `pending_key` finds the name of a tenant's pending key for a domain.
+fn signing_fix(
+    headers: &Headers<'_>,
+    tenant: Option<&str>,
+    pending_key: impl Fn(&str, &str) -> Option<String>,
+) -> String {
+    let Ok(domain) = dmarc::author_domain(headers) else { return ONE_AUTHOR.to_owned() };
+    match tenant.map(|tenant| (tenant, pending_key(tenant, &domain))) {
+        Some((tenant, Some(key))) => format!(
+            "activate the tenant's pending key with `mtactl dkim verify {key}` once its record is \
+             published (`mtactl dkim check {domain} --tenant {tenant}`)"
+        ),
+        Some((tenant, None)) => format!(
             "give the tenant an active key with `mtactl dkim create {domain} --tenant {tenant}`"
         ),
         None => format!(
@@ -180,5 +200,21 @@ mod tests {
             "DKIM-Signature: v=1; bh=aGFzaA==;\r\n\tb=(withheld)\r\n{signature}To: b=1\r\n"
         );
         assert_eq!(shown_header(&Headers::parse(message.as_bytes()), 1), expected);
+    }
+
+    #[test]
+    fn the_fix_for_unsigned_mail_names_the_next_step() {
+        let one = "From: a@a.example\r\n";
+        for (header, tenant, key, expected) in [
+            (one, Some("acme"), Some("a.example/s1"), "`mtactl dkim verify a.example/s1`"),
+            (one, Some("acme"), None, "`mtactl dkim create a.example --tenant acme`"),
+            (one, None, None, "sign for a.example with `dkim-sign yes`"),
+            ("To: a@a.example\r\n", None, None, ONE_AUTHOR),
+            (one.repeat(2).as_str(), Some("acme"), None, ONE_AUTHOR),
+        ] {
+            let headers = Headers::parse(header.as_bytes());
+            let fix = signing_fix(&headers, tenant, |_, _| key.map(str::to_owned));
+            assert!(fix.contains(expected), "{fix}");
+        }
     }
 }

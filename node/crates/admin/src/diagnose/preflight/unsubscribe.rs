@@ -1,23 +1,19 @@
 //! Checks the header fields for one-click unsubscribe (RFC 8058).
 
-use convoy_config::DomainSettings;
 use convoy_mailauth::auth_results::Verdict;
 use convoy_message::headers::Headers;
 
+use super::Outbound;
 use super::findings::{Check, Finding};
-use super::signatures::Verified;
+use super::signatures::{Verified, how_to_sign};
 
 const LINK_FIELD: &str = "list-unsubscribe";
 const POST_FIELD: &str = "list-unsubscribe-post";
 const POST_VALUE: &str = "List-Unsubscribe=One-Click";
 
-pub(super) fn check(
-    headers: &Headers<'_>,
-    settings: &DomainSettings,
-    is_transactional: bool,
-    signatures: &[Verified],
-) -> Finding {
-    if is_transactional {
+pub(super) fn check(outbound: &Outbound<'_>, signatures: &[Verified]) -> Finding {
+    let Outbound { headers, settings, route, preview, .. } = outbound;
+    if route.message.envelope.transactional {
         return Check::Unsubscribe.pass("transactional mail needs no unsubscribe link");
     }
     let is_ours = |name: &&String| [LINK_FIELD, POST_FIELD].contains(&name.to_lowercase().as_str());
@@ -25,7 +21,7 @@ pub(super) fn check(
         let fix = format!("take {name} out of `remove-header` in <domain>");
         return Check::Unsubscribe.fail(format!("the queue removes {name}"), fix);
     }
-    if let Some((detail, fix)) = field_problem(headers) {
+    if let Some((detail, fix)) = field_problem(headers, preview.sender.address().is_none()) {
         return Check::Unsubscribe.fail(detail, fix);
     }
     // Receivers ignore the fields unless a valid signature covers both (RFC 8058 4).
@@ -40,15 +36,28 @@ pub(super) fn check(
     } else {
         Check::Unsubscribe.fail(
             "no valid DKIM signature covers List-Unsubscribe and List-Unsubscribe-Post",
-            "let the node sign (`dkim-sign yes`) with a published key: it always covers both",
+            coverage_fix(preview.signatures > 0, &how_to_sign(outbound)),
         )
     }
 }
 
+fn coverage_fix(is_signed_by_node: bool, how_to_sign: &str) -> String {
+    let step = if is_signed_by_node { "resolve the dkim finding" } else { how_to_sign };
+    format!("{step}; the node's signature always covers both fields")
+}
+
 /// What is wrong with the two fields (RFC 8058 3.1), and the fix.
-fn field_problem(headers: &Headers<'_>) -> Option<(&'static str, &'static str)> {
+fn field_problem(
+    headers: &Headers<'_>,
+    has_null_sender: bool,
+) -> Option<(&'static str, &'static str)> {
     let value = |name| headers.get(name).unwrap_or_default();
     Some(match (headers.count(LINK_FIELD), headers.count(POST_FIELD)) {
+        (0, 0) if has_null_sender => (
+            "the message has no List-Unsubscribe field, and the node adds none for the null sender",
+            "use another envelope sender (--from), or write List-Unsubscribe and \
+             List-Unsubscribe-Post; transactional mail (--transactional) needs neither",
+        ),
         (0, 0) => (
             "the message has no List-Unsubscribe field",
             "set `one-click-unsubscribe yes` and `unsubscribe-url`, or write List-Unsubscribe and \
@@ -95,11 +104,23 @@ mod tests {
             ("<https://a.example/u>", post.repeat(2).as_str(), "several"),
         ] {
             let header = format!("List-Unsubscribe: {link}\r\n{rest}");
-            let problem = field_problem(&Headers::parse(header.as_bytes())).unwrap_or_default().0;
+            let problem =
+                field_problem(&Headers::parse(header.as_bytes()), false).unwrap_or_default().0;
             assert!(
                 problem.contains(expected) && problem.is_empty() == expected.is_empty(),
                 "{header}"
             );
         }
+    }
+
+    #[test]
+    fn a_fix_names_no_directive_that_would_not_help() {
+        let headers = Headers::parse(b"From: a@a.example\r\n");
+        for has_null_sender in [false, true] {
+            let (_, fix) = field_problem(&headers, has_null_sender).unwrap();
+            assert_eq!(fix.contains("one-click-unsubscribe"), !has_null_sender, "{fix}");
+        }
+        assert!(coverage_fix(true, "create a key").starts_with("resolve the dkim finding;"));
+        assert!(coverage_fix(false, "create a key").starts_with("create a key;"));
     }
 }
