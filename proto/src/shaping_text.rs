@@ -7,6 +7,12 @@ use crate::shaping::{Controller, Limits};
 /// The value of `fixed_until` for limits that stay fixed until a reset.
 pub const UNTIL_RESET: u64 = u64::MAX;
 
+/// The name of a controller's limit on connections among the cluster-wide limits.
+pub const CONNECTION_LIMIT: &str = "adaptive-smtp-out";
+/// The value of that limit while there is none. Connections take a slot even then, so that a later
+/// cut knows them.
+pub const UNLIMITED_CONNECTIONS: u32 = 1_000_000;
+
 const UNLIMITED: &str = "unlimited";
 
 /// A rate as it is written in the configuration.
@@ -48,6 +54,9 @@ pub fn summary(controller: &Controller) -> String {
     let mut text = format!("limits {} to {}", controller.source, limits(controller.limits));
     if (1..UNTIL_RESET).contains(&controller.fixed_until) {
         text += &format!(" until {}", time(controller.fixed_until));
+    }
+    if state(controller) == "blocked" {
+        text += " (blocked: the provider throttles every attempt)";
     }
     if let Some(last) = controller.adjustments.last() {
         text += &format!(", set at {}: {}", time(last.at), last.evidence);

@@ -153,11 +153,14 @@ async fn a_learned_rate_is_explained_survives_its_leader_and_can_be_overridden()
     let first = &learned["adjustment"][0];
     let count = |one: &Value| one["adjustment"].as_array().map_or(0, Vec::len);
     let before = count(&controller(&cluster, survivor, "perHour").await?);
+    // The dead node's share stays reserved for a minute, so the limit may be unused and not rise.
+    provider.state().rate = 0.0;
     let continued = eventually("an adjustment by the next leader", async || {
         let now = controller(&cluster, survivor, "perHour").await.ok()?;
         (count(&now) > before).then_some(now)
     });
-    ensure!(continued.await?["adjustment"][0] == *first);
+    ensure!(continued.await.with_context(|| cluster.logs())?["adjustment"][0] == *first);
+    provider.state().rate = 8.0;
 
     let fix = ["set", "shaping", "x.example", "--msg-rate", "2/s"];
     ensure!(cluster.json(survivor, &fix).await?["changed"] == 1);
@@ -194,7 +197,36 @@ async fn greylisting_and_full_mailboxes_set_no_limit_and_refused_connections_do(
         node.json(&["show", "shaping"]).await.ok()?["controller"].get(0).cloned()
     });
     let found = found.await.with_context(|| node.log())?;
-    ensure!(found["adjustment"][0]["connections"] == 2 && found["perHour"].is_null(), "{found}");
+    // The period may have ended before the second connection got as far as `MAIL`.
+    let limit = found["adjustment"][0]["connections"].as_u64();
+    ensure!(matches!(limit, Some(1 | 2)) && found["perHour"].is_null(), "{found}");
+    node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_is_probed_with_single_recipients_and_a_reset_takes_effect_at_once() -> Result<()> {
+    let (directory, (provider, sink)) = (TempDir::new()?, Provider::start(0.0, 100).await?);
+    let domain = " max-rcpt-per-transaction 50\n max-smtp-out 1\n";
+    let config = format!("smtp-listener 127.0.0.1:0\n{}", config(&sink, domain));
+    let node = Node::start(directory.path(), &config).await?;
+    send(node.listeners[0], "first", 50).await?;
+    eventually("a block", async || {
+        let shown = node.json(&["show", "shaping"]).await.ok()?;
+        (shown["controller"][0]["state"] == "blocked").then_some(())
+    })
+    .await?;
+    node.mtactl(&["set", "shaping", "x.example", "--msg-rate", "1/h"]).await?;
+    ensure!(node.mtactl(&["set", "shaping", "y.example", "--msg-rate", "1/h"]).await.is_err());
+    provider.state().rate = 1e6;
+    send(node.listeners[0], "second", 50).await?;
+    sleep(INTERVAL * 2).await;
+    ensure!(provider.state().delivered <= 1);
+    node.mtactl(&["reset", "shaping", "x.example"]).await?;
+    eventually("an empty queue but for the first mail", async || {
+        let shown = node.json(&["show", "queues"]).await.ok()?;
+        (shown["queue"][0]["rcp"] == 50).then_some(())
+    })
+    .await?;
     node.stop().await
 }
 

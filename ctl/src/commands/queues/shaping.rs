@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use convoy_proto::shaping::{
     Adjustment, Controller, FixRequest, Limits, ResetRequest, ShowReply, ShowRequest,
 };
@@ -51,8 +51,12 @@ pub(crate) struct Controllers {
     source: Option<IpAddr>,
 }
 
+/// `set shaping` needs one of these options.
+const FIXED: [&str; 3] = ["msg_rate", "smtp_out", "duration"];
+
 /// Options of `set shaping`.
 #[derive(Args, Debug)]
+#[command(group = ArgGroup::new("fixed").args(FIXED).multiple(true).required(true))]
 pub(crate) struct SetShaping {
     #[command(flatten)]
     controllers: Controllers,
@@ -134,12 +138,24 @@ pub(super) async fn of_queue(client: &mut Client, queue: &str) -> Result<Vec<Con
 /// The lines of `why` for a controller.
 pub(super) fn explain(controller: &Controller) -> [String; 3] {
     let Controller { provider, source, reply, .. } = controller;
-    let provider = plain(provider);
+    let which = format!("{} --source {source}", plain(provider));
+    let command = match controller.limits.and_then(|limits| limits.per_hour) {
+        _ if controller.fixed_until > 0 => format!("to adapt again: mtactl reset shaping {which}"),
+        Some(_) => format!("to override: mtactl set shaping {which} --msg-rate RATE"),
+        None => format!("to override: mtactl set shaping {which} --smtp-out N"),
+    };
     [
         format!("adaptive shaping {}", plain(&text::summary(controller))),
         format!("  last cut after: {}", plain(reply)),
-        format!("  to override: mtactl set shaping {provider} --source {source} --msg-rate RATE"),
+        format!("  {command}"),
     ]
+}
+
+fn state(controller: &Controller) -> String {
+    match controller.fixed_until {
+        0 | UNTIL_RESET => text::state(controller).to_owned(),
+        until => format!("fixed until {}", time(until)),
+    }
 }
 
 fn render(reply: &ShowReply, with_history: bool) -> CommandOutput {
@@ -159,7 +175,7 @@ fn render(reply: &ShowReply, with_history: bool) -> CommandOutput {
             table.row([
                 plain(&controller.provider),
                 controller.source.clone(),
-                if age == 0 { text::state(controller) } else { "" }.to_owned(),
+                if age == 0 { state(controller) } else { String::new() },
                 text::rate(per_hour),
                 text::connections(connections),
                 time(adjustment.at),

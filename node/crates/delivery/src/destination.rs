@@ -275,6 +275,7 @@ impl Destination {
     /// sessions get batches too, so that they can pipeline the next message.
     fn assign(&mut self) {
         self.drop_unsendable_batches();
+        self.drop_oversized_batches();
         if self.lanes.ready() == 0 {
             return;
         }

@@ -30,7 +30,7 @@ pub(crate) fn divert_new(
 ) -> Vec<(usize, QueueName)> {
     let Some(pool) = &envelope.vmta_pool else { return Vec::new() };
     let cluster = shared.backoff.cluster();
-    if cluster.diversions.is_empty() {
+    if cluster.diversions.is_empty() || envelope.hold_reason.is_some() {
         return Vec::new();
     }
     let router = Router::new(shared, config, cluster);

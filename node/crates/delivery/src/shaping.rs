@@ -21,6 +21,8 @@ use std::time::Duration;
 use convoy_config::DomainSettings;
 use convoy_config::settings::{DeliveryType, Rate};
 use convoy_proto::shaping::Limits;
+use convoy_proto::shaping::controller::Phase;
+use convoy_proto::shaping_text::{CONNECTION_LIMIT, UNLIMITED_CONNECTIONS};
 use convoy_state::meta::model::Cluster;
 use convoy_state::meta::shaping::Controllers;
 use parking_lot::Mutex;
@@ -32,9 +34,8 @@ pub(crate) use self::driver::run;
 use self::meter::Meters;
 use crate::limits::{LimitKey, LimitSpec};
 
-/// Stands for no limit on connections. Connections take a slot even then, so that a later cut knows
-/// them.
-const UNLIMITED_CONNECTIONS: u32 = 1_000_000;
+/// The longest wait for a shaped rate, which may rise at any time.
+pub(crate) const MAX_RATE_WAIT: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
 /// One transaction carries at most one in this many of the recipients of a control period.
 const BATCH_DIVISOR: u64 = 20;
@@ -64,7 +65,7 @@ impl Shaping {
         let is_supported = self.cluster.borrow().supports_objects();
         if !is_supported && !self.has_warned_of_level.swap(true, Ordering::Relaxed) {
             tracing::warn!(
-                "adaptive-shaping has no effect until `mtactl cluster upgrade --finish` is run"
+                "adaptive-shaping sets no limits until `mtactl cluster upgrade --finish` is run"
             );
         }
         (is_supported && settings.delivery_type == DeliveryType::Smtp).then_some(interval)
@@ -82,7 +83,7 @@ impl Shaping {
     /// The limit on connections from `source` to `provider`.
     pub(crate) fn connections(&self, provider: &str, source: IpAddr) -> LimitSpec {
         let limit = self.limits(provider, source).connections.unwrap_or(UNLIMITED_CONNECTIONS);
-        LimitSpec::connections(LimitKey::of_host("adaptive-smtp-out", provider, source), limit)
+        LimitSpec::connections(LimitKey::of_host(CONNECTION_LIMIT, provider, source), limit)
     }
 
     /// The limit on the rate of recipients from `source` to `provider`, if there is one.
@@ -91,10 +92,30 @@ impl Shaping {
         Some(LimitSpec::smooth(LimitKey::of_host("adaptive-msg-rate", provider, source), rate))
     }
 
-    /// The maximum number of recipients in one transaction to `provider`.
-    pub(crate) fn batch_max(&self, provider: &str, interval: Duration) -> usize {
-        let slowest = self.controllers().of(provider).filter_map(|row| row.limits?.per_hour).min();
+    /// The maximum number of recipients in one transaction to `provider`, from the addresses for
+    /// which `is_used` holds.
+    pub(crate) fn batch_max(
+        &self,
+        provider: &str,
+        interval: Duration,
+        is_used: impl Fn(IpAddr) -> bool,
+    ) -> usize {
+        let controllers = self.controllers();
+        let used = controllers.of(provider).filter(|(source, _)| is_used(*source));
+        let slowest = used.filter_map(|(_, row)| row.limits?.per_hour).min();
         let per_period = slowest.unwrap_or(u64::MAX).saturating_mul(interval.as_secs());
         usize::try_from(per_period / HOUR.as_secs() / BATCH_DIVISOR).unwrap_or(usize::MAX).max(1)
+    }
+
+    /// Whether `provider` throttles every attempt from `source`.
+    pub(crate) fn is_blocked(&self, provider: &str, source: IpAddr) -> bool {
+        let phase = self.controllers().get(provider, source).and_then(|row| row.phase);
+        matches!(phase, Some(Phase::BlockedSince(_)))
+    }
+
+    /// Whether a provider and address have a controller, or can get one.
+    pub(crate) fn has_room_for(&self, provider: &str, source: IpAddr) -> bool {
+        let controllers = self.controllers();
+        !controllers.is_full() || controllers.get(provider, source).is_some()
     }
 }

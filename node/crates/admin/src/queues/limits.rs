@@ -2,6 +2,7 @@
 
 use convoy_base::id::NodeId;
 use convoy_proto::admin as proto;
+use convoy_proto::shaping_text::{CONNECTION_LIMIT, UNLIMITED_CONNECTIONS};
 use tonic::Status;
 
 use super::backoff::Modes;
@@ -53,6 +54,7 @@ pub(crate) async fn limits(
 pub(crate) fn in_force(ports: &Ports) -> Vec<LimitUsage> {
     let modes = Modes::new(ports);
     let mut limits = ports.delivery.limits();
+    limits.retain(|it| it.name != CONNECTION_LIMIT || it.limit != u64::from(UNLIMITED_CONNECTIONS));
     for limit in &mut limits {
         limit.name = modes.directive(&limit.queue, &limit.name).to_owned();
     }

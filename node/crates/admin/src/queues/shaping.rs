@@ -27,6 +27,7 @@ const ATTEMPTS: usize = 8;
 /// The highest limits that can be set.
 const MAX_PER_HOUR: u64 = 1_000_000_000;
 const MAX_CONNECTIONS: u32 = 100_000;
+const MAX_DURATION_MS: u64 = 365 * 24 * 3_600_000;
 
 /// The controllers that a request names.
 struct Selector {
@@ -99,9 +100,16 @@ pub(crate) async fn fix(
     let now = ports.meta.now().0;
     let fixed_until = match request.duration_ms {
         0 => UNTIL_RESET,
-        duration_ms => now.saturating_add(duration_ms),
+        duration_ms @ ..=MAX_DURATION_MS => now + duration_ms,
+        _ => return Err(refused("limits can be fixed for at most 365d, or until a reset")),
     };
     let selector = Selector::for_change(ports, &request.provider, &request.source).await?;
+    if selector.select(ports).is_empty() {
+        return Err(Status::not_found(
+            "no controller matches: see `mtactl show shaping`. To limit a provider that has not \
+             throttled, configure source-ip-max-msg-rate or source-ip-max-smtp-out",
+        ));
+    }
     change(ports, &selector, |old| {
         let current = old.limits.unwrap_or_default();
         let limits = Some(Limits {

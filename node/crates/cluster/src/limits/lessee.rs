@@ -216,6 +216,12 @@ impl Lessee {
             return Share { units: 0, held: 0, ready_at: None };
         };
         if record.bound != *bound {
+            // The debt of a previous holder matters only while one node at a time holds the rate.
+            if bound.units > record.bound.units
+                && !safe_share::is_exclusive(bound, self.members.len())
+            {
+                record.barred_until = None;
+            }
             record.bound = bound.clone();
         }
         (record.used, record.wanted) = (usage.used, usage.wanted);

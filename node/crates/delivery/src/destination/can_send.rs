@@ -5,12 +5,11 @@ use convoy_config::Config;
 use convoy_config::settings::SourceHost;
 use convoy_state::meta::queue_pattern::PauseMatcher;
 
-use crate::backoff::BackoffState;
 use crate::context::SharedContext;
-use crate::route::{Routing, plan};
+use crate::route::plan;
 
 /// Whether the queue is not paused, is not in back-off mode, and has a source address that is
-/// available and not disabled.
+/// available, not disabled, and not blocked according to adaptive shaping.
 pub(crate) fn can_send_now(shared: &SharedContext, queue: &QueueName) -> bool {
     let config = shared.config.load();
     let settings = config.queue(&queue.domain, &queue.vmta);
@@ -18,21 +17,19 @@ pub(crate) fn can_send_now(shared: &SharedContext, queue: &QueueName) -> bool {
         PauseMatcher::new(&shared.store.pause_rules.borrow()).paused_by(queue).is_some();
     !is_paused
         && !shared.backoff.is_backoff(queue, &settings)
-        && has_source(&shared.routing, &shared.backoff, &config, queue)
+        && has_source(shared, &config, queue, settings.adaptive_shaping.is_some())
 }
 
-fn has_source(
-    routing: &Routing,
-    backoff: &BackoffState,
-    config: &Config,
-    queue: &QueueName,
-) -> bool {
+fn has_source(shared: &SharedContext, config: &Config, queue: &QueueName, is_shaped: bool) -> bool {
+    let SharedContext { routing, backoff, shaping, .. } = shared;
     let can_send = |source: &SourceHost| {
         let is_up = match &source.way {
             Some(way) => !routing.proxies.is_down(way),
             None => routing.egress.places(source.address).is_somewhere(),
         };
-        is_up && !backoff.is_disabled(queue, source.address)
+        is_up
+            && !backoff.is_disabled(queue, source.address)
+            && !(is_shaped && shaping.is_blocked(&queue.domain, source.address))
     };
     // A virtual MTA without source addresses uses the system's default address.
     plan::sources(config, &queue.vmta)

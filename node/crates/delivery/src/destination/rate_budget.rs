@@ -12,6 +12,7 @@ use convoy_state::api::DeliverySource;
 use super::Destination;
 use super::cursor::Batch;
 use crate::limits::{LimitSpec, Limits, REFUND_POLL, SourceLimits};
+use crate::shaping::MAX_RATE_WAIT;
 
 /// With a `max-smtp-out` below this, one node's idle connections can leave another with none.
 const FEW_CONNECTIONS: u32 = 10;
@@ -72,7 +73,8 @@ impl Destination {
         if spent.is_err() {
             batch.volumes.clear();
         }
-        spent
+        let is_shaped = self.settings.adaptive_shaping.is_some();
+        spent.map_err(|when| if is_shaped { when.min(now + MAX_RATE_WAIT) } else { when })
     }
 
     /// Whether a rate limit currently forbids opening a connection or sending a message on it. If

@@ -18,9 +18,26 @@ impl Destination {
     /// The maximum number of recipients in one transaction.
     pub(super) fn batch_max(&self) -> usize {
         let shaping = &self.shared.shaping;
-        let interval = shaping.interval(&self.settings);
-        let shaped = interval.map(|interval| shaping.batch_max(&self.queue.domain, interval));
-        self.limits.batch_max.min(shaped.unwrap_or(usize::MAX))
+        let Some(interval) = shaping.interval(&self.settings) else { return self.limits.batch_max };
+        let sources = plan::sources(&self.config, &self.queue.vmta).unwrap_or_default();
+        let is_used = |address| {
+            (sources.is_empty() || sources.iter().any(|source| source.address == address))
+                && !self.shared.backoff.is_disabled(&self.queue, address)
+        };
+        self.limits.batch_max.min(shaping.batch_max(&self.queue.domain, interval, is_used))
+    }
+
+    /// Drops the ready batches that are too large after a cut, so that they are read again in
+    /// smaller parts. One of them could otherwise use up hours of a low rate.
+    pub(super) fn drop_oversized_batches(&mut self) {
+        if self.settings.adaptive_shaping.is_none() {
+            return;
+        }
+        let next = self.lanes.peek().map_or(0, |batch| batch.claim.recipients.len());
+        if next > 1 && next > self.batch_max() {
+            let max = self.batch_max();
+            self.lanes.restart(|batch| batch.claim.recipients.len() <= max);
+        }
     }
 
     /// Whether a connection that waits for its address's rate says nothing about other addresses.

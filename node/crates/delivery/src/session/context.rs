@@ -84,6 +84,8 @@ impl SessionContext {
         let patterns = self.config.patterns_of(&self.settings).cloned();
         let shaping = &self.shared.shaping;
         let meter = shaping.interval(&self.settings).zip(source).and_then(|(interval, source)| {
+            // Without a controller, the patterns must start back-off mode.
+            shaping.has_room_for(&self.queue.domain, source).then_some(())?;
             shaping.meters.meter(&self.queue, source, &self.settings, interval)
         });
         if patterns.is_none() && meter.is_none() {

@@ -12,8 +12,19 @@ use super::window::{Window, per_hour};
 
 /// The share of throttled attempts that causes no cut.
 const TOLERATED_SHARE: f64 = 0.02;
-/// Fewer throttling replies than this cause no cut unless the rate limit is in use.
+/// Fewer throttled recipients than this cause no cut unless the rate limit is in use.
 const MIN_THROTTLED: u64 = 3;
+/// The number of intervals for which the first cut waits for that many.
+const MAX_INTERVALS: u32 = 30;
+/// A window ends early once it has this many throttled recipients, if they are more than
+/// `EARLY_SHARE` of the attempts and it has lasted `1 / EARLY_DIVISOR` of the interval.
+const EARLY_THROTTLED: u64 = 5;
+const EARLY_SHARE: f64 = 0.05;
+const EARLY_DIVISOR: u32 = 20;
+/// Under a connection limit, a window ends early after this many refused connections, once it has
+/// lasted `1 / REFUSED_DIVISOR` of the interval.
+const EARLY_REFUSED: u64 = 2;
+const REFUSED_DIVISOR: u32 = 4;
 /// A cut sets the rate to this part of what the provider has accepted.
 const CUT_TO: f64 = 0.9;
 /// A cut keeps at least this part of an existing limit. A provider under pressure accepts less than
@@ -32,7 +43,7 @@ const BLOCKED_PROBE_INTERVALS: u32 = 3;
 /// The average rate before and during a block is trusted if at least this many recipients passed.
 const MIN_CYCLE_PASSED: u64 = 100;
 /// The number of periods after a refused connection before another connection is tried.
-const CONNECTION_HOLD: u32 = 5;
+const CONNECTION_HOLD: u32 = 10;
 /// The share of refused connections that causes no cut if the provider has accepted as many
 /// connections as the limit allows. It may not have noticed yet that one of them was closed.
 const TOLERATED_REFUSALS: f64 = 0.1;
@@ -87,6 +98,23 @@ pub(crate) struct Conditions {
 }
 
 impl Controller {
+    /// Whether to decide now. Heavy throttling does not wait for the end of the interval, and a
+    /// trickle of throttled mail extends it until there is enough for a first cut.
+    pub(crate) fn is_ready(&self, window: &Window, interval: Duration) -> bool {
+        let (throttled, share) = (window.throttled, window.throttled_share());
+        let is_trickle = throttled < MIN_THROTTLED && share > TOLERATED_SHARE;
+        let length = if throttled >= EARLY_THROTTLED && share > EARLY_SHARE {
+            interval / EARLY_DIVISOR
+        } else if self.limits.connections.is_some() && window.refused >= EARLY_REFUSED {
+            interval / REFUSED_DIVISOR
+        } else if self.limits.per_hour.is_none() && is_trickle && window.refused == 0 {
+            interval.saturating_mul(MAX_INTERVALS)
+        } else {
+            interval
+        };
+        window.elapsed >= length
+    }
+
     /// The state after one control period.
     pub(crate) fn step(mut self, mut window: Window, conditions: &Conditions) -> Self {
         // One connection is the minimum, so further refusals can only be about the rate.

@@ -137,7 +137,8 @@ impl Coordinator {
         self.watched.retain(|(provider, source), watched| {
             let complete = watched.evidence.take_if(|evidence| {
                 evidence.window.elapsed = now.saturating_duration_since(evidence.started);
-                evidence.window.is_complete(evidence.interval)
+                let controller = stored.get(provider, *source).map_or(watched.unlimited, row::read);
+                controller.is_ready(&evidence.window, evidence.interval)
             });
             if let Some(evidence) = complete {
                 let row = stored.get(provider, *source).cloned().unwrap_or_else(|| {
@@ -184,6 +185,9 @@ impl Watched {
             let verb = if is_cut { "cut" } else { "resume" };
             let limits = shaping_text::limits(row.limits);
             update.action = format!("{verb} {} from {} at {limits}", row.provider, row.source);
+            if matches!(new.phase, RatePhase::Blocked(_)) {
+                update.action += " (blocked)";
+            }
             update.evidence = evidence.describe();
         }
         if is_cut {

@@ -97,10 +97,7 @@ async fn decide(shaping: &Shaping, meta: &dyn Meta) {
             expiry_at = now + EXPIRY_PERIOD;
         }
         let is_new = |update: &Update| update.controller.as_ref().is_some_and(|c| c.revision == 0);
-        if stored.is_full() && updates.iter().any(is_new) {
-            tracing::warn!("adaptive shaping has no room for another provider and source address");
-            updates.retain(|update| !is_new(update));
-        }
+        updates.retain(|update| !(stored.is_full() && is_new(update)));
         for batch in updates.chunks(MAX_UPDATES) {
             commit(meta, batch).await;
         }
@@ -122,7 +119,7 @@ async fn commit(meta: &dyn Meta, batch: &[Update]) {
 }
 
 /// Applies changed connection limits to the open connections. Rates need nothing, because they are
-/// looked up for each message.
+/// looked up for each message, and at least once a second while mail waits for them.
 async fn apply_limits(shared: &SharedContext) {
     let mut cluster = shared.shaping.cluster.clone();
     let mut known = shared.shaping.controllers();

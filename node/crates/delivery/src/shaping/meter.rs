@@ -76,7 +76,7 @@ impl Meters {
         (sample.source, sample.interval_ms) = (source.to_string(), millis(interval));
         sample.ceiling = Some(ceiling(settings, source));
         drop(counts);
-        Some(Meter { tally, is_open: false, recipients: 0, is_refused: false })
+        Some(Meter { tally, is_open: false, offered: 1, recipients: 0, is_refused: false })
     }
 
     /// Takes the counts since the last call, and forgets the queues without a connection.
@@ -107,6 +107,8 @@ pub(crate) struct Meter {
     tally: SharedTally,
     /// Whether the server has accepted a `MAIL`. Some servers refuse a connection only then.
     is_open: bool,
+    /// The recipients of the current transaction, all of which a refusal of `MAIL` concerns.
+    pub(crate) offered: u64,
     /// The accepted recipients of the current transaction.
     recipients: u64,
     /// Whether the transaction is over, so that the replies to its pipelined commands mean nothing.
@@ -126,7 +128,7 @@ impl Meter {
             }
             (Phase::Mail, Some(_)) => {
                 (self.is_refused, self.recipients) = (true, 0);
-                1
+                self.offered
             }
             (_, Some(Throttling::Rate | Throttling::Connections)) => 1,
             (_, _) => return,
@@ -181,7 +183,7 @@ mod tests {
             (&[mail, rcpt, rcpt, data, (End, SLOW)], [0, 2, 1, 0]),
             (&[mail, rcpt, (Rcpt, SLOW), data, (End, "250 ok")], [1, 1, 1, 0]),
             (&[mail, (Rcpt, "450 greylisted"), (Rcpt, "550 no"), (Data, "554 no")], [2, 0, 1, 0]),
-            (&[(Mail, SLOW), (Rcpt, "503 no"), (Data, "503 no")], [0, 1, 0, 0]),
+            (&[(Mail, SLOW), (Rcpt, "503 no"), (Data, "503 no")], [0, 2, 0, 0]),
             (&[(Greeting, "421 too many connections")], [0, 0, 0, 1]),
             (&[(Greeting, "421 rate limit exceeded")], [0, 1, 0, 0]),
             (&[(Greeting, "421 shutting down")], [0, 0, 0, 0]),
@@ -189,6 +191,7 @@ mod tests {
             let meters = Meters::default();
             let source = [192, 0, 2, 1].into();
             let mut meter = meters.meter(&queue, source, &settings, Duration::ZERO).unwrap();
+            meter.offered = 2;
             for (phase, text) in replies {
                 let (code, lines) = (text[..3].parse().unwrap(), vec![text[4..].to_owned()]);
                 let reply = RemoteReply { code, enhanced: None, lines };

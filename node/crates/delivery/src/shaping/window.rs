@@ -2,12 +2,6 @@
 
 use std::time::Duration;
 
-/// A window ends early once it has this many throttled recipients, if they are more than
-/// `EARLY_SHARE` of the attempts and it has lasted `1 / EARLY_DIVISOR` of the interval.
-const EARLY_THROTTLED: u64 = 5;
-const EARLY_SHARE: f64 = 0.05;
-const EARLY_DIVISOR: u32 = 20;
-
 /// The evidence for one decision of a controller, summed over all nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Window {
@@ -25,13 +19,6 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// Whether the controller should decide now. Heavy throttling does not wait for the end of the
-    /// interval.
-    pub(crate) fn is_complete(&self, interval: Duration) -> bool {
-        let is_heavy = self.throttled >= EARLY_THROTTLED && self.throttled_share() > EARLY_SHARE;
-        self.elapsed >= if is_heavy { interval / EARLY_DIVISOR } else { interval }
-    }
-
     pub(crate) const fn attempts(&self) -> u64 {
         self.passed + self.throttled
     }

@@ -37,9 +37,10 @@ impl Controllers {
         self.by_provider.get(provider)?.get(&source).map(Arc::as_ref)
     }
 
-    /// The controllers of a provider.
-    pub fn of(&self, provider: &str) -> impl Iterator<Item = &Controller> {
-        self.by_provider.get(provider).into_iter().flat_map(BTreeMap::values).map(Arc::as_ref)
+    /// The controllers of a provider, each with its source address.
+    pub fn of(&self, provider: &str) -> impl Iterator<Item = (IpAddr, &Controller)> {
+        let sources = self.by_provider.get(provider).into_iter().flatten();
+        sources.map(|(source, controller)| (*source, &**controller))
     }
 
     /// All controllers, each with its source address.

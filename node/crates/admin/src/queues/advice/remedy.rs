@@ -79,7 +79,7 @@ fn steps(kind: AdviceKind, queue: &QueueName, is_shaped: bool) -> Vec<AdviceStep
     let preflight = |text| step(text, &format!("mtactl preflight MESSAGE.eml --vmta {vmta}"));
     let lower = |directive| match is_shaped {
         true => step(
-            "adaptive shaping lowers the limits by itself",
+            "see how adaptive shaping has reacted",
             &format!("mtactl show shaping {} --history", queue.domain),
         ),
         false => step(

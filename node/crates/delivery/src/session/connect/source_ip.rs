@@ -12,6 +12,7 @@ use crate::backoff::ModeTrigger;
 use crate::limits::{LimitSpec, RemoteHostLimits, SourceLimits};
 use crate::route::plan;
 use crate::session::SessionContext;
+use crate::shaping::MAX_RATE_WAIT;
 
 /// Retry delay when all source addresses are at their connection limits.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -254,9 +255,10 @@ fn admit(
         return Err(monotonic() + RETRY_DELAY);
     }
     // An address that has used up its shaped rate has no use for another connection.
-    let shaped = session.shared.limits.ready(limits.shaped_rate(address).as_slice(), monotonic());
+    let now = monotonic();
+    let shaped = session.shared.limits.ready(limits.shaped_rate(address).as_slice(), now);
     let spent = shaped
-        .map_err(|when| when.max(monotonic() + SHAPED_RETRY_DELAY))
+        .map_err(|when| when.clamp(now + SHAPED_RETRY_DELAY, now + MAX_RATE_WAIT))
         .and_then(|()| session.shared.limits.spend(&limits.connects(address), 1, monotonic()));
     if let Err(when) = spent {
         session.shared.limits.release_slots(&session.permit, &places);

@@ -154,6 +154,9 @@ async fn start(
         if session.is_held(&prepared.loaded.stored.envelope) {
             return Err(TransferResult { result: BatchEnd::Paused, after: NextStep::Ready });
         }
+        if let Some(meter) = link.driver.matcher.as_mut().and_then(|it| it.meter.as_mut()) {
+            meter.offered = prepared.loaded.waiting.len() as u64;
+        }
         link.driver.client.send(monotonic(), transaction(&prepared.loaded));
     }
     Ok(prepared)

@@ -93,7 +93,7 @@ impl Policy for Adaptive {
         self.window.refused += replies.refused;
         self.window.peak_connections = self.window.peak_connections.max(replies.peak_connections);
         let interval = Duration::from_secs(INTERVAL_S as u64);
-        if self.window.is_complete(interval) {
+        if self.controller.is_ready(&self.window, interval) {
             let ceiling = ShapedLimits { per_hour: None, connections: Some(MAX_SMTP_OUT) };
             let conditions = Conditions { now_ms: second as u64 * 1000, interval, ceiling };
             self.controller = self.controller.step(std::mem::take(&mut self.window), &conditions);

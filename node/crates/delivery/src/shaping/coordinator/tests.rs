@@ -91,3 +91,19 @@ fn fixed_limits_stay_until_they_expire_and_unused_controllers_are_removed() {
     assert_eq!(expired(&world.stored, Timestamp(6000)), []);
     assert!(expired(&world.stored, Timestamp(0) + RETENTION)[0].remove);
 }
+
+#[test]
+fn a_trickle_of_throttled_mail_adds_up_to_a_cut() {
+    let mut world = World::new();
+    let mut actions = Vec::new();
+    for _ in 0..3 {
+        let (provider, source) = ("a.example".into(), "192.0.2.1".into());
+        let sample =
+            Sample { provider, source, interval_ms: 60_000, throttled: 1, ..Sample::default() };
+        let report = ReportRequest { node: 1, elapsed_ms: 1000, samples: vec![sample] };
+        world.coordinator.report(report, &world.stored, world.now);
+        actions.push(world.run(100, 0, 0).len());
+    }
+    assert_eq!(actions, [0, 0, 1]);
+    assert_eq!(shaping_text::state(&world.row()), "blocked");
+}
