@@ -274,8 +274,14 @@ fn recipient_state(
 /// The result of the recipient's last attempt. Before the first, the reason for which it was stored
 /// on hold, until it is released.
 pub(crate) fn last_event(stored: &Stored, waiting: &OpenRecipient) -> String {
-    let hold_reason = || stored.envelope.hold_reason.clone().filter(|_| waiting.held);
-    waiting.last.as_ref().map(explanation).or_else(hold_reason).unwrap_or_default()
+    let reason = filter_hold(stored, waiting).map(str::to_owned);
+    reason.or_else(|| waiting.last.as_ref().map(explanation)).unwrap_or_default()
+}
+
+/// The reason for which a content filter holds the recipient. A move to another queue leaves an
+/// outcome but no attempt, so only an attempt shows that the filter's hold has ended.
+fn filter_hold<'a>(stored: &'a Stored, waiting: &OpenRecipient) -> Option<&'a str> {
+    stored.envelope.hold_reason.as_deref().filter(|_| waiting.held && waiting.attempts == 0)
 }
 
 /// The server's SMTP reply, or the local reason if there was no reply.
@@ -353,7 +359,7 @@ pub(crate) fn waiting_for(
     match (waiting.held, held.recipient_paused_by(recipient), job) {
         (true, _, _) => {
             let address = &recipient.address;
-            let by_filter = stored.envelope.hold_reason.is_some() && waiting.last.is_none();
+            let by_filter = filter_hold(stored, waiting).is_some();
             let whose = if by_filter { " from a content filter's hold" } else { "" };
             format!(
                 "until it is released{whose}: mtactl list --queue {queue} --rcpt {address} --release"
@@ -392,9 +398,11 @@ mod tests {
     use std::sync::Arc;
 
     use convoy_config::Config;
+    use convoy_message::outcome::{self, Class};
+    use convoy_state::model::PauseRules;
 
     use super::*;
-    use crate::testing::{Runtime, ports};
+    use crate::testing::{Runtime, ports, stored};
 
     #[tokio::test]
     async fn the_batches_of_a_webhook_are_not_offered_for_a_search() {
@@ -406,6 +414,29 @@ mod tests {
             let text = format!("<acct-file acct.csv>\n records d\n {setting}\n</acct-file>\n");
             let ports = ports(Arc::new(Runtime::new(Config::from_text(&text).unwrap())));
             assert_eq!(accounting_hint(&ports, &proto::MessageReply::default()).await, expected);
+        }
+    }
+
+    #[test]
+    fn the_reason_of_a_filter_outlasts_a_move_but_not_a_release() {
+        let (reason, moved) = ("held by content filter a: spam", "moved from a/b to a/c");
+        let mut stored = stored(1, 1000);
+        stored.envelope.hold_reason = Some(reason.to_owned());
+        let last = Some(Outcome {
+            class: Class::Deferred,
+            status: outcome::Status(4, 0, 0),
+            reply: String::new(),
+            reason: moved.to_owned(),
+            mta: String::new(),
+        });
+        let (pauses, recipient) =
+            (PauseMatcher::new(&PauseRules::default()), &stored.envelope.recipients[0]);
+        for (held, attempts, expected) in [(true, 0, reason), (false, 0, moved), (true, 1, moved)] {
+            let waiting =
+                OpenRecipient { held, attempts, last: last.clone(), ..stored.waiting[0].clone() };
+            assert_eq!(last_event(&stored, &waiting), expected);
+            let why = waiting_for(&stored, &waiting, recipient, &pauses, Timestamp(1000));
+            assert_eq!(why.contains("content filter's hold"), expected == reason, "{why}");
         }
     }
 }
