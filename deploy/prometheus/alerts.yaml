@@ -228,6 +228,19 @@ groups:
             sent. Continuing to send harms your reputation.
           next: mtactl show actions --automatic
 
+      - alert: ConvoyContentFilterFails
+        expr: >-
+          sum by (job, namespace, filter)
+          (rate(convoy_content_filter_verdicts_total{verdict=~"unavailable|invalid|busy"}[5m])) > 0
+        for: 10m
+        labels: {severity: page}
+        annotations:
+          summary: "Content filter {{ $labels.filter }} of {{ or $labels.namespace $labels.job }} fails"
+          description: >-
+            The filter is unavailable, is overloaded or gives invalid answers. Depending on its
+            on-failure setting, mail is deferred, held or accepted unscanned. The log has the cause.
+          next: mtactl config show
+
       - alert: ConvoyMailForgotten
         expr: max by (job, namespace) (convoy_queue_oldest_seconds) > 7 * 86400
         for: 1h

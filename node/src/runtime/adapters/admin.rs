@@ -37,7 +37,7 @@ use crate::runtime::cluster::admission::Admission;
 use crate::runtime::cluster::description::Describer;
 use crate::runtime::cluster::reconciler;
 use crate::runtime::config::check::{self, Shared};
-use crate::runtime::config::reload::{self, Reloader};
+use crate::runtime::config::reload::Reloader;
 use crate::runtime::config::versions;
 use crate::runtime::log::Log;
 use crate::runtime::run_state::RunStateCell;
@@ -274,7 +274,7 @@ impl RuntimePort for RuntimeAdapter {
                 CheckSource::Text(text) => check::read_text(&text, shared.as_ref()),
             })
             .await?;
-            Ok(checked.diagnostics.iter().map(reload::to_proto).collect())
+            Ok(self.reloader.findings(&checked))
         }
         .boxed()
     }
@@ -288,7 +288,7 @@ impl RuntimePort for RuntimeAdapter {
             let shared = Shared { bundle, version: None };
             let checked =
                 check::on_blocking_thread(move || check::read(&path, Some(&shared))).await?;
-            Ok(checked.diagnostics.iter().map(reload::to_proto).collect())
+            Ok(self.reloader.findings(&checked))
         }
         .boxed()
     }

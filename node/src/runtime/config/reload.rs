@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use convoy_admin::config::shared_files;
+use convoy_admin::objects::tenants::missing_filters;
 use convoy_admin::ports::Refusal;
 use convoy_cluster::egress::Tunnels;
 use convoy_config::{ActiveConfigVersion, Config, Diagnostic, SystemFiles};
@@ -115,6 +116,9 @@ impl Reloader {
         // configuration or sends SIGHUP sees them only in the log.
         waiting.iter().for_each(|finding| info!("{}", finding.text));
         findings.extend(waiting);
+        let of_tenants = self.tenant_warnings(&config);
+        of_tenants.iter().for_each(|finding| warn!("{}", finding.text));
+        findings.extend(of_tenants);
         findings
             .extend(open_files::check(&config).map(|text| general(proto::Severity::Warning, text)));
         let log = LogSettings::of(&config.server);
@@ -147,6 +151,19 @@ impl Reloader {
             }
         }
         Ok(findings)
+    }
+
+    /// The diagnostics of a configuration that is only checked, with its effects on the tenants.
+    pub(crate) fn findings(&self, checked: &Checked) -> Vec<proto::Diagnostic> {
+        let of_tenants = checked.config.iter().flat_map(|config| self.tenant_warnings(config));
+        checked.diagnostics.iter().map(to_proto).chain(of_tenants).collect()
+    }
+
+    /// Warns of the content filters that tenants use and the configuration lacks.
+    fn tenant_warnings(&self, config: &Config) -> Vec<proto::Diagnostic> {
+        let directory = self.queue.cluster().borrow().directory.clone();
+        let warnings = missing_filters(&directory, config).into_iter();
+        warnings.map(|text| general(proto::Severity::Warning, text)).collect()
     }
 
     /// Records that a version was rejected. A failed reload of the version that is already in
@@ -199,7 +216,7 @@ fn general(severity: proto::Severity, text: String) -> proto::Diagnostic {
 }
 
 /// Converts a diagnostic for the admin API.
-pub(crate) fn to_proto(diagnostic: &Diagnostic) -> proto::Diagnostic {
+fn to_proto(diagnostic: &Diagnostic) -> proto::Diagnostic {
     let is_error = diagnostic.is_error();
     let position = diagnostic.position.as_ref();
     let text = match &diagnostic.help {

@@ -1,5 +1,6 @@
 //! The gRPC service for tenants.
 
+mod missing_filters;
 mod settings;
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use convoy_state::meta::directory::{Entry, Object};
 use convoy_state::meta::pause::supersedes;
 use tonic::{Request, Status};
 
+pub use self::missing_filters::missing_filters;
 use super::page::page;
 use super::usage::usage;
 use super::{commit, names};
