@@ -107,6 +107,41 @@ pub fn resume_command(pause: &Pause) -> String {
     format!("mtactl resume {target}{}{separator} {name}", tenant.unwrap_or_default())
 }
 
+/// The command that deletes the mail that a circuit breaker has paused. `delete` takes patterns and
+/// cannot select mail without a tenant, so where it would match other mail too, this is its help.
+#[must_use]
+pub fn delete_command(pause: &Pause) -> String {
+    let name = pause.name.as_str();
+    let options = match pause.target() {
+        PauseTarget::Job => {
+            vec![("tenant", pause.tenant.as_deref().unwrap_or_default()), ("jobid", name)]
+        }
+        _ => vec![("tenant", name)],
+    };
+    let mut command = "mtactl delete".to_owned();
+    for (option, value) in options {
+        if value.is_empty() || value.contains('*') {
+            return "mtactl delete --help".to_owned();
+        }
+        let separator = if value.starts_with('-') { '=' } else { ' ' };
+        command += &format!(" --{option}{separator}{}", shell_word(value));
+    }
+    command
+}
+
+/// What the diagnosis of a queue adds to a circuit breaker's pause. Empty for other pauses.
+#[must_use]
+pub fn breaker_notes(pause: &Pause) -> Vec<String> {
+    if !is_by_breaker(pause) {
+        return Vec::new();
+    }
+    let target = pause_target(pause.target());
+    vec![
+        format!("this pause is shown for every queue; the {target} may have no mail in this one"),
+        plain(&format!("to delete the {target}'s mail in all queues: {}", delete_command(pause))),
+    ]
+}
+
 /// Quotes a word for a shell, if it needs that.
 #[must_use]
 pub fn shell_word(word: &str) -> String {
@@ -274,6 +309,22 @@ mod tests {
             [(0, 0, "0.0"), (1, 3, "33.3"), (999_999, 1_000_000, "99.9"), (7, 7, "100.0")]
         {
             assert_eq!(percent(part, whole), expected);
+        }
+    }
+
+    #[test]
+    fn no_delete_command_is_offered_that_matches_more_than_a_pause() {
+        for (target, tenant, name, expected) in [
+            (PauseTarget::Job, Some("acme"), "a b", "--tenant acme --jobid 'a b'"),
+            (PauseTarget::Job, Some("acme"), "-x", "--tenant acme --jobid=-x"),
+            (PauseTarget::Job, Some("acme"), "s*", "--help"),
+            (PauseTarget::Job, Some(""), "spring", "--help"),
+            (PauseTarget::Tenant, None, "acme", "--tenant acme"),
+        ] {
+            let tenant = tenant.map(str::to_owned);
+            let pause = Pause { target: target.into(), name: name.into(), note: None, tenant };
+            assert_eq!(delete_command(&pause), format!("mtactl delete {expected}"));
+            assert!(breaker_notes(&pause).is_empty(), "no breaker has set it");
         }
     }
 }

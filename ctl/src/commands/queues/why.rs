@@ -155,6 +155,9 @@ fn explain_queue(row: &QueueRow, asked: &str, found: &QueueDetails) -> String {
     let mut line = |entry: String| text.push_str(&format!("    {entry}\n"));
     for pause in &row.pauses {
         line(convoy_proto::format::pause(pause));
+        for note in convoy_proto::format::breaker_notes(pause) {
+            line(format!("    {note}"));
+        }
     }
     if let Some((at_ms, error)) = row.latest_error() {
         let label = format!("last error {}", time(at_ms));

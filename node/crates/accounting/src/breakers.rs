@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
 use convoy_base::id::GroupId;
 use convoy_config::Config;
-use convoy_proto::format::{pause_target, paused_name, plain, resume_command};
+use convoy_proto::format::{delete_command, pause_target, paused_name, plain, resume_command};
 use convoy_proto::objects::BreakerTrip;
 use convoy_state::api::{Inbox, Meta, Propose};
 use convoy_state::meta::breakers::{TripEffect, action_of, pause_of};
@@ -178,22 +178,27 @@ impl Driver {
 
 /// The subject and text of a notification. The sender chose the job's name, so it is only in the
 /// text.
-fn notification(trip: &BreakerTrip) -> (String, [String; 3]) {
+fn notification(trip: &BreakerTrip) -> (String, Vec<String>) {
     let (pause, rule) = (pause_of(trip), &trip.rule);
     let (target, name) = (pause_target(pause.target()), paused_name(&pause));
     let (did, advice) = match trip.pauses {
         true => {
-            ("paused", format!("Its mail stays queued. To send it: {}", resume_command(&pause)))
+            let (delete, resume) = (delete_command(&pause), resume_command(&pause));
+            let choices = [
+                format!("Its mail stays queued. To send it: {resume}"),
+                format!("To delete it instead: {delete}"),
+            ];
+            ("paused", choices.to_vec())
         }
         false => (
             "reports",
-            format!("Its mail is still sent. To stop it, see: mtactl pause {target} --help"),
+            vec![format!("Its mail is still sent. To stop it, see: mtactl pause {target} --help")],
         ),
     };
-    let paragraphs = [
+    let mut paragraphs = vec![
         format!("Circuit breaker {rule} {did} {target} {name}."),
         format!("Evidence: {}.", trip.evidence),
-        advice,
     ];
+    paragraphs.extend(advice);
     (format!("circuit breaker {rule} {did} a {target}"), paragraphs)
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use convoy_base::id::{DEFAULT_VMTA, QueueName};
+use convoy_base::id::QueueName;
 use convoy_config::Config;
 use convoy_message::Outcomes;
 use convoy_proto::admin::{ProviderOverview, SourceOutcomes};
@@ -17,7 +17,7 @@ use convoy_state::meta::queue_pattern::PauseMatcher;
 
 use super::providers::{choose, shortlist};
 use super::trouble::{self, Condition};
-use crate::queues::backoff::Modes;
+use crate::queues::backoff::{Modes, source_hosts};
 use crate::service::Ports;
 
 /// Maximum number of providers that a node reports. It is larger than the number in the overview,
@@ -211,11 +211,7 @@ impl<'a> Examiner<'a> {
     /// The disabled addresses that the queue would otherwise use. If its virtual MTA names none,
     /// these are among the addresses that the provider has `used`.
     fn disabled_for(&self, queue: &QueueName, used: &BTreeMap<IpAddr, Outcomes>) -> Vec<IpAddr> {
-        let of_vmta = self.config.vmtas.get(&queue.vmta).map(|vmta| &vmta.source_hosts[..]);
-        let hosts = match of_vmta.unwrap_or_default() {
-            [] if queue.vmta == DEFAULT_VMTA => &self.config.server.source_hosts[..],
-            hosts => hosts,
-        };
+        let hosts = source_hosts(&self.config, queue);
         let chosen_by_system = used.keys().copied().filter(|_| hosts.is_empty());
         let addresses = hosts.iter().map(|host| host.address).chain(chosen_by_system);
         let suspects = addresses.filter(|address| self.disabled.contains(address));

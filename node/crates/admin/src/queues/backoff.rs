@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use convoy_base::clock::Timestamp;
-use convoy_base::id::QueueName;
+use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_config::Config;
+use convoy_config::settings::SourceHost;
 use convoy_proto::admin as proto;
 use convoy_state::meta::model::{Change, ChangeOutcome, ThrottleProposal};
 use convoy_state::meta::queue_pattern::QueuePattern;
@@ -39,6 +40,15 @@ pub(crate) struct Backoff {
     pub(crate) reason: String,
 }
 
+/// The source addresses that the configuration gives a queue.
+pub(crate) fn source_hosts<'a>(config: &'a Config, queue: &QueueName) -> &'a [SourceHost] {
+    let of_vmta = config.vmtas.get(&queue.vmta).map(|vmta| &vmta.source_hosts[..]);
+    match of_vmta.unwrap_or_default() {
+        [] if queue.vmta == DEFAULT_VMTA => &config.server.source_hosts,
+        hosts => hosts,
+    }
+}
+
 impl Modes {
     pub(crate) fn new(ports: &Ports) -> Self {
         let restraints = known(ports);
@@ -60,6 +70,12 @@ impl Modes {
     pub(crate) fn is_disabled(&self, queue: &QueueName, source: IpAddr) -> bool {
         let setting = self.restraints.last_word(queue, Some(source));
         setting.is_some_and(|setting| setting.holds_at(self.now, None))
+    }
+
+    /// Whether the queue has source addresses, and all of them are disabled for it.
+    pub(crate) fn lacks_sources(&self, queue: &QueueName) -> bool {
+        let hosts = source_hosts(&self.config, queue);
+        !hosts.is_empty() && hosts.iter().all(|host| self.is_disabled(queue, host.address))
     }
 
     /// The replies that have put the queue into back-off mode or disabled its source addresses.

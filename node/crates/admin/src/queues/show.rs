@@ -307,7 +307,8 @@ pub(crate) async fn list_queues(
                 is_here.then(|| all_spent.waiting_for(&name, row.connections > 0)).flatten();
             let (paused_by, spent) = (paused_by(&name), spent.as_deref());
             let most = modes.max_connections(&name);
-            let around = QueueContext { paused_by, most, spent, rules, now };
+            let lacks_sources = modes.lacks_sources(&name);
+            let around = QueueContext { paused_by, most, spent, lacks_sources, rules, now };
             row.priority = Some(u32::from(settings.priority.level));
             let mut replies = modes.causes(&name);
             replies.extend(queued.next().into_iter().flatten().map(|it| (Timestamp(0), it)));

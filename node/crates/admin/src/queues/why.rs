@@ -148,6 +148,8 @@ pub(crate) struct QueueContext<'a> {
     pub most: Option<(u32, &'a str)>,
     /// What the queue is waiting for, if one of its limits is exhausted.
     pub spent: Option<&'a str>,
+    /// Whether all source addresses of the queue are disabled.
+    pub lacks_sources: bool,
     /// The paused jobs and the paused or suspended tenants.
     pub rules: &'a PauseRules,
     /// The current time.
@@ -157,7 +159,7 @@ pub(crate) struct QueueContext<'a> {
 /// Describes what a queue's recipients are waiting for. Empty if it has none. An early retry is
 /// not suggested against the advice in the row.
 pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> String {
-    let QueueContext { paused_by, most, spent, rules, now } = *around;
+    let QueueContext { paused_by, most, spent, lacks_sources, rules, now } = *around;
     let queue = &row.name;
     if row.recipients == 0 {
         return String::new();
@@ -169,6 +171,9 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> S
     }
     if queue.split('/').next().and_then(PseudoQueue::of) == Some(PseudoQueue::Scheduled) {
         return format!("for the times in their schedules: mtactl list --queue '{queue}'");
+    }
+    if row.on_hold {
+        return format!("for an operator: {}", hold_causes(queue, rules));
     }
     let used = row.connections;
     if used > 0 {
@@ -182,9 +187,6 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> S
             }
             None => format!("for their turn on {used} connection(s)"),
         };
-    }
-    if row.on_hold {
-        return format!("for an operator: {}", hold_causes(queue, rules));
     }
     let retry = |option: &str| match row.avoids_retry() {
         true => String::new(),
@@ -200,6 +202,11 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> S
         let due = Timestamp(row.retry_ms);
         return format!("until the queue is tried again at {due}{}", retry(""));
     }
+    if lacks_sources {
+        return format!(
+            "for a source address: none is enabled, see mtactl show disabled sources {queue}"
+        );
+    }
     match spent {
         Some(spent) => spent.to_owned(),
         None => format!("for a connection: see mtactl show limits {queue}"),
@@ -210,26 +217,26 @@ pub(crate) fn waiting_for(row: &proto::QueueRow, around: &QueueContext<'_>) -> S
 fn hold_causes(queue: &str, rules: &PauseRules) -> String {
     let mut causes = Vec::new();
     if !rules.paused_queues.is_empty() {
-        causes.push("their domain is paused, see mtactl show pauses".to_owned());
+        causes.push("their domain is paused (mtactl show pauses)".to_owned());
     }
     if !rules.paused_jobs.is_empty() {
-        causes.push("their job is paused, see mtactl show jobs".to_owned());
+        causes.push("their job is paused (mtactl show jobs)".to_owned());
     }
     if !rules.tripped_jobs.is_empty() {
-        causes.push("a circuit breaker has paused their job, see mtactl show pauses".to_owned());
+        causes.push("a circuit breaker has paused their job (mtactl show pauses)".to_owned());
     }
     let tenants = &rules.held_tenants;
     if !tenants.is_empty() {
         let names: Vec<&str> = tenants.iter().take(MAX_NAMED_TENANTS).map(String::as_str).collect();
         let more = if tenants.len() > names.len() { ", ..." } else { "" };
         causes.push(format!(
-            "they belong to a paused or suspended tenant ({}{more}), see mtactl tenant list",
+            "they belong to a paused or suspended tenant ({}{more}; mtactl tenant list)",
             names.join(", ")
         ));
     }
     // A content filter may have held them, so the reasons come before the release.
     causes.push(format!(
-        "they are held; see why before you add --release: mtactl list --queue {queue}"
+        "they are held (mtactl list --queue {queue} shows why; --release sends them)"
     ));
     causes.join(", or ")
 }
@@ -263,19 +270,39 @@ mod tests {
             (row(5, 0, 0, 1000), false, "mtactl show limits a.example/v"),
         ] {
             let paused_by = paused.then_some(&pattern);
-            let around = QueueContext { paused_by, most, spent: None, rules, now: Timestamp(1000) };
+            let around = QueueContext {
+                paused_by,
+                most,
+                spent: None,
+                lacks_sources: false,
+                rules,
+                now: Timestamp(1000),
+            };
             let got = waiting_for(&row, &around);
             assert!(got.ends_with(expected), "{got}");
             assert_eq!(got.is_empty(), expected.is_empty(), "{got}");
         }
-        // A due time from before the recipients were held is irrelevant.
-        let on_hold = proto::QueueRow { on_hold: true, ..row(5, 0, 9000, 0) };
-        let around =
-            QueueContext { paused_by: None, most, spent: None, rules, now: Timestamp(1000) };
+        // Another node's idle connection and a due time from before the hold are irrelevant.
+        let on_hold = proto::QueueRow { on_hold: true, ..row(5, 1, 9000, 0) };
+        let around = QueueContext {
+            paused_by: None,
+            most,
+            spent: None,
+            lacks_sources: false,
+            rules,
+            now: Timestamp(1000),
+        };
         let got = waiting_for(&on_hold, &around);
-        assert!(got.ends_with("--release: mtactl list --queue a.example/v"), "{got}");
+        assert!(got.contains("they are held (mtactl list --queue a.example/v "), "{got}");
         let spent = Some("for max-msg-rate");
-        let around = QueueContext { paused_by: None, most, spent, rules, now: Timestamp(1000) };
+        let around = QueueContext {
+            paused_by: None,
+            most,
+            spent,
+            lacks_sources: false,
+            rules,
+            now: Timestamp(1000),
+        };
         for (row, expected) in [
             (row(5, 2, 0, 0), "for max-msg-rate"),
             (row(5, 0, 0, 0), "for max-msg-rate"),
@@ -288,14 +315,14 @@ mod tests {
 
     #[test]
     fn only_possible_causes_of_a_hold_are_named() {
-        let held = "they are held; see why before you add --release: mtactl list --queue q";
+        let held = "they are held (mtactl list --queue q shows why; --release sends them)";
         assert_eq!(hold_causes("q", &PauseRules::default()), held);
         let held_tenants = Arc::new(["acme".to_owned()].into());
-        let tenant = "they belong to a paused or suspended tenant (acme), see mtactl tenant list";
+        let tenant = "they belong to a paused or suspended tenant (acme; mtactl tenant list)";
         let rules = PauseRules { held_tenants, ..PauseRules::default() };
         assert_eq!(hold_causes("q", &rules), format!("{tenant}, or {held}"));
         let rules = PauseRules { paused_jobs: vec!["spring".into()], ..PauseRules::default() };
-        let job = "their job is paused, see mtactl show jobs";
+        let job = "their job is paused (mtactl show jobs)";
         assert_eq!(hold_causes("q", &rules), format!("{job}, or {held}"));
     }
 

@@ -5,7 +5,9 @@ mod mail;
 
 use convoy_proto::admin as proto;
 use convoy_proto::admin::{Connections, Missing, QueueTotals, Traffic, TrafficWindows};
-use convoy_proto::format::{damaged_file, kbytes, pause, percent, shared_queue, time, uptime};
+use convoy_proto::format::{
+    breaker_notes, damaged_file, kbytes, pause, percent, shared_queue, time, uptime,
+};
 use convoy_proto::tree::run_state;
 
 use super::data::{MAX_ROWS, PageData};
@@ -355,7 +357,10 @@ fn queue(html: &mut Html, listed: &Listed<proto::QueueRow>, frame: &Frame<'_>) {
             ("Last error at", time(row.last_error_ms)),
         ];
         facts.extend(known.into_iter().filter(|(_, value)| !value.is_empty()));
-        facts.extend(row.pauses.iter().map(|one| ("Pause", pause(one))));
+        for one in &row.pauses {
+            facts.push(("Pause", pause(one)));
+            facts.extend(breaker_notes(one).into_iter().map(|note| ("Note", note)));
+        }
         html.facts(&facts);
         if !row.events.is_empty() {
             let events = row.events.iter().rev();

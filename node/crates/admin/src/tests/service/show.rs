@@ -273,3 +273,23 @@ async fn a_limit_is_named_after_the_directive_of_the_current_mode() {
         assert_eq!(row.waiting_for, expected);
     }
 }
+
+#[tokio::test]
+async fn a_queue_whose_source_addresses_are_all_disabled_says_so() {
+    let mut node = Fixture::start(1).await;
+    let text = "<virtual-mta vm1>\n smtp-source-host 192.0.2.1 a.example\n \
+                smtp-source-host 192.0.2.2 b.example\n</virtual-mta>\n";
+    *node.runtime.config.lock() = Arc::new(Config::from_text(text).unwrap());
+    for (source, expected) in
+        [("192.0.2.1", "for a connection: "), ("192.0.2.2", "for a source address: none is")]
+    {
+        let (source, pattern) = (source.to_owned(), "yahoo.com/vm1".to_owned());
+        let request =
+            proto::DisableSourceRequest { source, pattern: pattern.clone(), reenable_after_ms: 0 };
+        node.client.disable_source(request).await.unwrap();
+        let request = proto::QueuesRequest { pattern, ..proto::QueuesRequest::default() };
+        let items = all(node.client.queues(request).await.unwrap().into_inner()).await;
+        let Some(proto::queue_item::Item::Row(row)) = &items[0].item else { panic!("no row") };
+        assert!(row.waiting_for.starts_with(expected), "{row:?}");
+    }
+}
