@@ -21,6 +21,7 @@ pub mod node;
 pub mod objects;
 pub mod ports;
 pub mod programs;
+pub mod provider;
 pub mod proxy;
 pub mod receiver;
 pub mod relay;

@@ -1,100 +1,19 @@
 //! Tests of adaptive shaping: three nodes send to a provider whose limits they are not told.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use convoy_tests::client::submit;
 use convoy_tests::cluster::{Cluster, ClusterSpec};
 use convoy_tests::node::{Node, eventually};
-use convoy_tests::sink::{Behaviour, Observer, Received, Sink, Tls};
+use convoy_tests::provider::{MESSAGE_TIME, Provider, SLOW_DOWN};
+use convoy_tests::sink::{Sink, Tls};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
 const INTERVAL: Duration = Duration::from_secs(2);
-const SLOW_DOWN: &str = "451 4.7.650 The mail server has been temporarily rate limited";
-/// The time that the provider takes for a message.
-const MESSAGE_TIME: Duration = Duration::from_millis(100);
-
-/// A provider with a token bucket for recipients, which holds those of one second, and a limit on
-/// connections.
-struct Provider(Mutex<State>);
-
-#[derive(Clone, Copy)]
-struct State {
-    rate: f64,
-    max_connections: u32,
-    tokens: f64,
-    refilled: Instant,
-    open: u32,
-    delivered: u32,
-    deferred: u32,
-}
-
-impl Provider {
-    async fn start(rate: f64, max_connections: u32) -> Result<(Arc<Self>, Sink)> {
-        let (tokens, refilled) = (0.0, Instant::now());
-        let state =
-            State { rate, max_connections, tokens, refilled, open: 0, delivered: 0, deferred: 0 };
-        let provider = Arc::new(Self(Mutex::new(state)));
-        let observer = Some(Arc::clone(&provider) as Arc<dyn Observer>);
-        let sink = Sink::start(Behaviour { observer, ..Behaviour::new(Tls::NotOffered) }).await?;
-        Ok((provider, sink))
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("the lock is not poisoned")
-    }
-
-    /// The recipients that are delivered and the attempts that are deferred during `time`.
-    async fn watch(&self, time: Duration) -> (f64, f64) {
-        let before = *self.state();
-        sleep(time).await;
-        let after = *self.state();
-        ((after.delivered - before.delivered).into(), (after.deferred - before.deferred).into())
-    }
-}
-
-impl Observer for Provider {
-    fn opened(&self, _: SocketAddr) -> Result<u32, String> {
-        let mut state = self.state();
-        if state.open >= state.max_connections {
-            state.deferred += 1;
-            return Err("421 4.7.0 mx.example too many connections".to_owned());
-        }
-        state.open += 1;
-        Ok(0)
-    }
-
-    fn recipient(&self, argument: &str) -> Option<String> {
-        if argument.contains("grey") {
-            return Some("450 4.2.0 Greylisted, rate limit exceeded".to_owned());
-        }
-        if argument.contains("full") {
-            return Some("452 4.2.2 Mailbox full".to_owned());
-        }
-        let (mut state, now) = (self.state(), Instant::now());
-        let refill = (now - state.refilled).as_secs_f64() * state.rate;
-        (state.tokens, state.refilled) = ((state.tokens + refill).min(state.rate), now);
-        if state.tokens < 1.0 {
-            state.deferred += 1;
-            return Some(SLOW_DOWN.to_owned());
-        }
-        state.tokens -= 1.0;
-        None
-    }
-
-    fn arrived(&self, _: u32, _: &Received) -> (Duration, String) {
-        self.state().delivered += 1;
-        (MESSAGE_TIME, "250 2.0.0 taken".to_owned())
-    }
-
-    fn closed(&self, _: u32) {
-        self.state().open -= 1;
-    }
-}
 
 fn config(sink: &Sink, domain: &str) -> String {
     format!(
@@ -139,7 +58,8 @@ async fn controller(cluster: &Cluster, node: u8, limit: &str) -> Result<Value> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learned_rate_is_explained_survives_its_leader_and_can_be_overridden() -> Result<()> {
-    let (directory, (provider, sink)) = (TempDir::new()?, Provider::start(8.0, 100).await?);
+    let (directory, (provider, sink)) =
+        (TempDir::new()?, Provider::start(8.0, 100, Tls::NotOffered).await?);
     let mut cluster = start(&directory, &sink, 600).await?;
     let learned = controller(&cluster, 1, "perHour").await?;
     ensure!(learned["source"] == "127.0.0.1" && learned["reply"] == SLOW_DOWN, "{learned}");
@@ -182,7 +102,8 @@ async fn a_learned_rate_is_explained_survives_its_leader_and_can_be_overridden()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn greylisting_and_full_mailboxes_set_no_limit_and_refused_connections_do() -> Result<()> {
-    let (directory, (provider, sink)) = (TempDir::new()?, Provider::start(1e6, 100).await?);
+    let (directory, (provider, sink)) =
+        (TempDir::new()?, Provider::start(1e6, 100, Tls::NotOffered).await?);
     let config = format!("smtp-listener 127.0.0.1:0\n{}", config(&sink, ""));
     let node = Node::start(directory.path(), &config).await?;
     send(node.listeners[0], "grey", 30).await?;
@@ -205,7 +126,8 @@ async fn greylisting_and_full_mailboxes_set_no_limit_and_refused_connections_do(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_block_is_probed_with_single_recipients_and_a_reset_takes_effect_at_once() -> Result<()> {
-    let (directory, (provider, sink)) = (TempDir::new()?, Provider::start(0.0, 100).await?);
+    let (directory, (provider, sink)) =
+        (TempDir::new()?, Provider::start(0.0, 100, Tls::NotOffered).await?);
     let domain = " max-rcpt-per-transaction 50\n max-smtp-out 1\n";
     let config = format!("smtp-listener 127.0.0.1:0\n{}", config(&sink, domain));
     let node = Node::start(directory.path(), &config).await?;
@@ -233,7 +155,7 @@ async fn a_block_is_probed_with_single_recipients_and_a_reset_takes_effect_at_on
 /// Measures 20 intervals after 20 intervals of settling.
 async fn measure(rate: f64, max_connections: u32) -> Result<()> {
     let (directory, (provider, sink)) =
-        (TempDir::new()?, Provider::start(rate, max_connections).await?);
+        (TempDir::new()?, Provider::start(rate, max_connections, Tls::NotOffered).await?);
     let cluster = start(&directory, &sink, 1500).await?;
     sleep(INTERVAL * 20).await;
     let (delivered, deferred) = provider.watch(INTERVAL * 20).await;
