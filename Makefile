@@ -11,6 +11,8 @@ export CARGO_TARGET_DIR ?= $(CACHE)/target
 BIN := $(CARGO_TARGET_DIR)/debug
 TOOLS := $(CACHE)/tools
 VENV := $(CACHE)/venv
+# Its wrapper of the C++ compiler shortens the build of RocksDB.
+export PATH := $(CURDIR)/deploy/unity:$(PATH)
 
 CARGO_DENY_VERSION := 0.20.2
 NEXTEST_VERSION := 0.9.143
@@ -39,7 +41,7 @@ OPENAPI_CLIENT_VERSION := 0.29.1
 
 # What the build needs (bindgen for RocksDB wants libclang), and the programs that tests talk to.
 BUILD_PACKAGES := build-essential libclang-dev xz-utils
-TEST_PACKAGES := valgrind openssl swaks libnet-ssleay-perl libdigest-hmac-perl libmail-dmarc-perl postfix opendkim rspamd haproxy bind9 bind9-utils bind9-dnsutils iproute2 util-linux nftables python3 python3-venv python3-yaml bsdextrautils procps curl chromium
+TEST_PACKAGES := valgrind openssl swaks libnet-ssleay-perl libdigest-hmac-perl libmail-dmarc-perl postfix opendkim rspamd haproxy bind9 bind9-utils bind9-dnsutils iproute2 util-linux nftables python3 python3-venv python3-yaml bsdextrautils procps curl chromium shellcheck
 # For network partitions and per-node disks.
 CHAOS_PACKAGES := iproute2 nftables mount
 export DEBIAN_FRONTEND := noninteractive
@@ -49,8 +51,14 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: demo
-demo: build ## send mail through a node under every STARTTLS situation and show the CSV rows
+demo: setup-build ## send mail through a node under every STARTTLS situation and show the CSV rows
+	$(call build,--bin mtad --bin demo)
 	$(BIN)/demo
+
+.PHONY: playground
+playground: setup-build ## run three nodes with simulated providers and traffic until Ctrl-C
+	$(call build,--bin mtad --bin mtactl --bin playground)
+	@exec $(BIN)/playground
 
 .PHONY: cluster
 cluster: build ## start three nodes, kill one during a mail flow, and show that nothing is lost
@@ -202,15 +210,22 @@ NEED_NODE := binary(console) | (binary(interoperation) & test(/^nodemailer_/))
 CANNOT_RUN = none() $(shell unshare --mount --net true 2>/dev/null || echo '| $(NEED_NAMESPACES)') \
   $(shell command -v npm >/dev/null || echo '| ($(NEED_NODE))')
 
+# The scripts of release 0.1.0 are not linted.
+RELEASED_SCRIPTS := deploy/container/convoy-% deploy/debian/post% deploy/kubernetes/found.sh \
+  deploy/notices deploy/profile/% tests/debian-programs.sh tests/relays/%
+SHELL_SCRIPTS = $(filter-out $(RELEASED_SCRIPTS),$(shell \
+  grep -r -l -E '^.!/(usr/)?bin/(env )?(ba)?sh$$' --exclude='*.rs' --exclude='*.md' deploy tests))
+
 .PHONY: test
 test: setup-test ## run all checks and tests
 	cargo fmt --all -- --check
 	$(VENV)/bin/codespell
 	$(VENV)/bin/ruff check --quiet --no-cache
+	shellcheck $(SHELL_SCRIPTS)
 	@$(MAKE) --no-print-directory check-scripts
-	cargo clippy --quiet --workspace --all-targets -- -D warnings
+	$(PROGRESS) cargo clippy --quiet --workspace --all-targets -- -D warnings
 	$(TOOLS)/bin/cargo-deny --log-level error check bans licenses sources
-	cargo build --workspace --all-targets
+	$(call build,--all-targets)
 	@# All packages are named, so that what they need is built with the same features as above.
 	cargo build --workspace --features convoy-node/next-format --bin mtad-next
 	PATH="$(VENV)/bin:$(TOOLS)/bin:$$PATH" cargo nextest run --workspace -E 'not ($(CANNOT_RUN))'
@@ -264,7 +279,7 @@ man: build ## write the manual pages to ~/.cache/convoy/man
 
 .PHONY: build
 build: setup-build
-	cargo build --workspace
+	$(call build)
 
 .PHONY: setup-build
 setup-build:
@@ -274,6 +289,12 @@ setup-build:
 .PHONY: setup-test
 setup-test: setup-build $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION) $(TOOLS)/nextest $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION) $(VENV)/sslyze-$(SSLYZE_VERSION) $(TOOLS)/debian-13 $(NODEMAILER) $(BROWSER_STAMP) $(VENV)/dkimpy-$(DKIMPY_VERSION) $(VENV)/codespell-$(CODESPELL_VERSION) $(VENV)/schemathesis-$(SCHEMATHESIS_VERSION) $(VENV)/openapi-python-client-$(OPENAPI_CLIENT_VERSION) $(VENV)/sparkpost-$(SPARKPOST_VERSION) $(VENV)/grpcio-$(GRPCIO_VERSION) $(VENV)/ruff-$(RUFF_VERSION) $(TOOLS)/bin/promtool $(VENV)/standardwebhooks-$(STANDARDWEBHOOKS_VERSION)
 	@$(call install,$(TEST_PACKAGES) $(CHAOS_PACKAGES))
+
+# Builds the targets in $(1), with the features of the whole workspace so that builds share their
+# dependencies. Further options go into CARGO_ARGS: make demo CARGO_ARGS=--timings
+build = $(PROGRESS) cargo build --workspace $(1) $(CARGO_ARGS)
+# Lets deploy/unity/c++ report the progress of RocksDB.
+PROGRESS := CONVOY_PROGRESS=1 9>&2
 
 # Writes the manual pages of the programs in $(1).
 define manual
