@@ -52,7 +52,7 @@ Exit codes:
   1  the command was rejected or failed; the message says why
   2  usage error
   3  the node cannot be reached
-  4  preflight could not check every rule
+  4  preflight or doctor could not check everything, or the message of send-test is still queued
 
 From another machine, use --node and --credentials (or MTACTL_NODE and MTACTL_CREDENTIALS) to
 connect to the cluster listener of any node. `mtactl cluster operator` issues the credentials.
@@ -195,7 +195,8 @@ pub(crate) enum Command {
     )]
     Resume(Resume),
     /// Switch queues between normal and back-off mode, fix shaped limits, or change priorities
-    #[command(subcommand, infer_subcommands = true)]
+    // The alias `se` keeps that abbreviation, which would otherwise also match `send-test`.
+    #[command(subcommand, infer_subcommands = true, alias = "se")]
     #[command(after_help = "Examples:\n  mtactl set queue --mode=backoff yahoo.com/customer1")]
     Set(Set),
     /// Disable a source address for queues, or a pool's diversion
@@ -237,6 +238,12 @@ pub(crate) enum Command {
     /// Check a message against the bulk sender rules of Gmail, Yahoo and Outlook without sending it
     #[command(after_help = crate::commands::diagnose::preflight::EXAMPLES)]
     Preflight(crate::commands::diagnose::preflight::Preflight),
+    /// Check DNS records, certificates, port 25, disks, clocks and redundancy, and name the fixes
+    #[command(after_help = crate::commands::diagnose::doctor::EXAMPLES)]
+    Doctor(crate::commands::diagnose::doctor::Doctor),
+    /// Send one message, and show its SMTP transcript and result
+    #[command(after_help = crate::commands::diagnose::send_test::EXAMPLES)]
+    SendTest(crate::commands::diagnose::send_test::SendTest),
     /// Check a configuration, or push a new one to all nodes
     #[command(subcommand, infer_subcommands = true)]
     #[command(
@@ -601,6 +608,7 @@ mod tests {
             ("cluster a", "cluster authority"),
             ("te config", "test config"),
             ("p job a", "pause job a"),
+            ("se queue --mode=normal a", "set queue --mode=normal a"),
             ("e source ::1 a", "enable source ::1 a"),
             ("acct find --r ann -", "acct find --rcpt ann -"),
             ("acct find --rc ann -", "acct find --rcpt ann -"),

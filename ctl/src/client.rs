@@ -230,12 +230,15 @@ where
 fn hint(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => {
-            "there is no such socket. Is mtad running? If admin-socket is set in its \
+            "there is no such socket. Is mtad running? Start it with `systemctl enable --now \
+             mtad`; `journalctl -u mtad` shows why it failed. If admin-socket is set in its \
              configuration, give --socket PATH or set MTACTL_SOCKET"
                 .to_owned()
         }
         io::ErrorKind::ConnectionRefused => {
-            "connection refused. mtad has stopped: start it and check its log".to_owned()
+            "connection refused. mtad has stopped: start it with `systemctl start mtad`, and \
+             check its log"
+                .to_owned()
         }
         io::ErrorKind::PermissionDenied => {
             "permission denied. Run mtactl as the user or in the group of mtad".to_owned()

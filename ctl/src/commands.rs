@@ -26,7 +26,7 @@ use self::acct::{find, stats};
 use self::cluster::audit;
 use self::config::{push, settings, versions};
 use self::credentials::{api_key, user};
-use self::diagnose::{dkim, preflight, spf};
+use self::diagnose::{dkim, doctor, preflight, send_test, spf};
 use self::queues::{limits, message, pause, rates, recipients, sources, totals, warm_up, why};
 use self::tls::{cert, sts, tlsrpt};
 use crate::cli::{Acct, Cli, Command, Config, Delete, List, Reroute, Rotate, Show, Sort, Test};
@@ -99,6 +99,8 @@ async fn run_connected(client: Client, output: &mut Output, command: Command) ->
         Command::Config(what) => run_config(client, output, what).await,
         Command::Check(what) => spf::check(client, output, what).await,
         Command::Preflight(options) => preflight::run(client, output, options).await,
+        Command::Doctor(options) => doctor::run(client, output, options).await,
+        Command::SendTest(options) => send_test::run(client, output, options).await,
         Command::Test(Test::Config) => config::check(client, output, None).await,
         Command::Rotate(Rotate::Acct { file }) => acct::rotate(client, output, file).await,
         Command::Rotate(Rotate::Log) => control::rotate_log(client, output).await,

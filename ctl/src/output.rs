@@ -136,6 +136,14 @@ impl Output {
         printed.map_or_else(Error::from, |()| Error::Found(message.to_owned()))
     }
 
+    /// Like [`Self::fail_with`], for a command that found no fault but has no complete result.
+    pub(crate) fn inconclusive(&self, answer: &CommandOutput, message: &str) -> Error {
+        match self.fail_with(answer, message) {
+            Error::Found(message) => Error::Inconclusive(message),
+            other => other,
+        }
+    }
+
     /// Returns the error that ends a list early. A machine-readable list that has begun is closed
     /// with that error, so that the output stays one valid document.
     pub(crate) fn fail_list(&self, items: ListWriter, error: Error) -> Error {

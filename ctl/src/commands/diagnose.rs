@@ -2,7 +2,9 @@
 
 mod check_sources;
 pub(crate) mod dkim;
+pub(crate) mod doctor;
 pub(crate) mod preflight;
+pub(crate) mod send_test;
 pub(crate) mod spf;
 
 use std::io::{self, IsTerminal as _, Write as _};

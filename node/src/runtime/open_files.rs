@@ -32,6 +32,11 @@ pub(super) fn check(config: &Config) -> Option<String> {
 }
 
 fn shortfall(budget: Budget, config: &Config) -> Option<String> {
+    shortfall_and_remedy(budget, config).map(|(problem, remedy)| format!("{problem}. {remedy}"))
+}
+
+/// If the connection limits in `config` exceed `budget`: the problem, and what to do about it.
+pub(super) fn shortfall_and_remedy(budget: Budget, config: &Config) -> Option<(String, String)> {
     let (inbound, outbound) = (config.server.total_max_smtp_in, config.server.total_max_smtp_out);
     let mut demands = vec![(Consumer::Inbound, inbound), (Consumer::Outbound, outbound)];
     let mut twice = "";
@@ -54,12 +59,13 @@ fn shortfall(budget: Budget, config: &Config) -> Option<String> {
         }
         None => "Lower the directives".to_owned(),
     };
-    Some(format!(
+    let problem = format!(
         "total-max-smtp-in {inbound}{twice} and total-max-smtp-out {outbound} do not fit into the \
-         limit of {} open files, which leaves {} descriptors for connections: {effect}. {remedy}",
+         limit of {} open files, which leaves {} descriptors for connections: {effect}",
         budget.limit(),
         budget.pool()
-    ))
+    );
+    Some((problem, remedy))
 }
 
 #[cfg(test)]

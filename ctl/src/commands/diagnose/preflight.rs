@@ -85,10 +85,7 @@ pub(crate) async fn run(mut client: Client, output: &Output, options: Preflight)
         }
         PreflightStatus::Fail => Err(output.fail_with(&answer, &message)),
         PreflightStatus::Unknown | PreflightStatus::Unspecified => {
-            Err(match output.fail_with(&answer, &message) {
-                Error::Found(message) => Error::Inconclusive(message),
-                other => other,
-            })
+            Err(output.inconclusive(&answer, &message))
         }
     }
 }

@@ -122,6 +122,17 @@ pub trait IngressPort: Send + Sync + 'static {
         Err("this node cannot preview messages".to_owned())
     }
 
+    /// Queues a test message for `to` under `id`. The error says why the request is invalid or the
+    /// message was not accepted.
+    fn send_test(
+        &self,
+        _: proto::SendTestRequest,
+        _to: Address,
+        _id: MessageId,
+    ) -> BoxFuture<'_, Result<proto::TestMessage, String>> {
+        Box::pin(std::future::ready(Err("this node cannot send test messages".to_owned())))
+    }
+
     /// Resets the peak connection count to the current count.
     fn reset_top(&self);
 }
@@ -169,6 +180,28 @@ pub struct HostProbe {
     pub use_dane: bool,
     /// Whether to check the MTA-STS policy even if the settings do not enable it.
     pub use_mta_sts: bool,
+}
+
+/// A host that a queue would try.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NextHop {
+    /// The host's name or IP address.
+    pub host: String,
+    /// The address to connect to.
+    pub address: SocketAddr,
+    /// The source address of the connection. `None` if the system has no route to the host.
+    pub local: Option<IpAddr>,
+}
+
+/// Which node has a source address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourcePlace {
+    /// This node.
+    Here,
+    /// Only another node.
+    OtherNode,
+    /// No node that is up.
+    Nowhere,
 }
 
 /// Statistics and control of delivery.
@@ -239,6 +272,39 @@ pub trait DeliveryPort: Send + Sync + 'static {
     /// Probes a host as a delivery would, without sending mail. Dropping the receiver ends the
     /// probe.
     fn visit(&self, visit: HostProbe) -> mpsc::Receiver<proto::ResolveStep>;
+
+    /// Like [`Self::visit`], but only from `source` if that is given.
+    fn visit_from(
+        &self,
+        visit: HostProbe,
+        _source: Option<IpAddr>,
+    ) -> mpsc::Receiver<proto::ResolveStep> {
+        self.visit(visit)
+    }
+
+    /// The hosts that `queue` would try from `source`, in order, or why there are none.
+    fn next_hops<'a>(
+        &'a self,
+        _queue: &'a QueueName,
+        _source: Option<IpAddr>,
+    ) -> BoxFuture<'a, Result<Vec<NextHop>, String>> {
+        Box::pin(std::future::ready(Err("this node cannot plan routes".to_owned())))
+    }
+
+    /// Which node has a source address.
+    fn locate(&self, _source: IpAddr) -> SourcePlace {
+        SourcePlace::Here
+    }
+
+    /// Reports what happens to a message on this node, until the receiver is dropped. `domains`
+    /// name the queues that may hold it. Returns `None` if no more messages can be watched.
+    fn watch(
+        &self,
+        _id: MessageId,
+        _domains: Vec<String>,
+    ) -> Option<mpsc::Receiver<proto::WatchEvent>> {
+        None
+    }
 
     /// Recent outbound TLS statistics.
     fn tls(&self) -> RecentTlsStats;
@@ -409,6 +475,23 @@ pub trait RuntimePort: Send + Sync + 'static {
 
     /// The running configuration.
     fn config(&self) -> Arc<Config>;
+
+    /// The directory of the store.
+    fn spool(&self) -> PathBuf {
+        self.config().server.spool.clone()
+    }
+
+    /// A new resolver with an empty cache that ignores the hosts file, to see the records that
+    /// receivers see.
+    fn fresh_resolver(&self) -> Result<Arc<dyn Resolve>, Refusal> {
+        Err(Refusal::Failed("this node cannot create a resolver".to_owned()))
+    }
+
+    /// If the connection limits exceed the budget of file descriptors: the problem, and what to do
+    /// about it.
+    fn descriptor_shortfall(&self) -> Option<(String, String)> {
+        None
+    }
 
     /// The effective settings of the queue `domain/vmta`.
     fn settings(&self, domain: &str, vmta: &str) -> Result<proto::SettingsReply, Refusal>;

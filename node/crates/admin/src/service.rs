@@ -14,7 +14,7 @@ use crate::accounting;
 use crate::actions::{self, Action, Arguments};
 use crate::cluster::{audit, bootstrap, ca, members, upgrade};
 use crate::config::{push, versions};
-use crate::diagnose::{check_sources, dkim, preflight, resolve, spf};
+use crate::diagnose::{check_sources, dkim, doctor, preflight, resolve, send_test, spf};
 use crate::node::{control, status};
 use crate::objects::signing_keys::sealing;
 use crate::objects::{commit, tenants};
@@ -697,6 +697,29 @@ impl Admin for Service {
         request: Request<proto::PreflightRequest>,
     ) -> Reply<proto::PreflightReply> {
         reply(preflight::check(&self.ports, request.into_inner())).await
+    }
+
+    async fn doctor(&self, request: Request<proto::DoctorRequest>) -> Reply<proto::DoctorReply> {
+        reply(doctor::check(&self.ports, Scope::of(&request), request.into_inner())).await
+    }
+
+    type SendTestStream = Stream<proto::SendTestItem>;
+
+    async fn send_test(
+        &self,
+        request: Request<proto::SendTestRequest>,
+    ) -> Reply<Self::SendTestStream> {
+        let action = self.action("send-test", &request).await;
+        action.run(send_test::send(&self.ports, request.into_inner())).await
+    }
+
+    type WatchMessageStream = Stream<proto::WatchEvent>;
+
+    async fn watch_message(
+        &self,
+        request: Request<proto::WatchMessageRequest>,
+    ) -> Reply<Self::WatchMessageStream> {
+        send_test::watch_here(&self.ports, request.into_inner()).map(Response::new)
     }
 
     async fn audit(&self, request: Request<proto::AuditRequest>) -> Reply<proto::AuditReply> {

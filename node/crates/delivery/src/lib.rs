@@ -31,6 +31,7 @@ mod store;
 mod tls;
 
 use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,9 +39,11 @@ use actix::{Actor as _, Addr};
 use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 use convoy_base::clock::Timestamp;
-use convoy_base::id::{GroupId, Locator, QueueName};
+use convoy_base::id::{GroupId, Locator, MessageId, QueueName};
 use convoy_config::Config;
+use convoy_dns::mx_route::Candidate;
 use convoy_message::{Envelope, RecentTlsStats, TlsStats};
+use convoy_proto::admin::WatchEvent;
 use convoy_proto::shaping::shaping_server::ShapingServer;
 use convoy_state::activity::Activity;
 use convoy_state::api::{Inbox, Meta, Peers, ReportError};
@@ -60,6 +63,7 @@ use self::limits::Limits;
 use self::messages::{BackoffChanged, NewWork, RetryNow, SettingsChanged};
 pub use self::observe::status::Counters;
 pub use self::observe::trace::TraceLine;
+use self::route::egress::SourceLocation;
 use self::route::probe;
 pub use self::route::probe::{ProbeEvent, ProbeOptions};
 use self::runtime::Runtime;
@@ -213,7 +217,44 @@ impl Delivery {
     /// Probes a host on behalf of an operator. Dropping the receiver cancels the probe.
     #[must_use]
     pub fn visit(&self, options: ProbeOptions) -> mpsc::Receiver<ProbeEvent> {
-        probe::begin(&self.shared, options)
+        self.visit_from(options, None)
+    }
+
+    /// Like [`Self::visit`], but only from `source` if that is given.
+    #[must_use]
+    pub fn visit_from(
+        &self,
+        options: ProbeOptions,
+        source: Option<IpAddr>,
+    ) -> mpsc::Receiver<ProbeEvent> {
+        probe::begin(&self.shared, options, source)
+    }
+
+    /// The hosts that `queue` would try from `source`, in order, each with the local address of the
+    /// connection if the system has a route to it.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if no host can be found.
+    pub async fn next_hops(
+        &self,
+        queue: &QueueName,
+        source: Option<IpAddr>,
+    ) -> Result<Vec<(Candidate, Option<IpAddr>)>, String> {
+        probe::next_hops(&self.shared, queue, source).await
+    }
+
+    /// The nodes that have a source address.
+    #[must_use]
+    pub fn locate(&self, source: IpAddr) -> SourceLocation {
+        self.shared.routing.egress.places(source)
+    }
+
+    /// Reports what happens to a message on this node, until the receiver is dropped. `domains`
+    /// name the queues that may hold it. Returns `None` if too many messages are watched.
+    #[must_use]
+    pub fn watch(&self, id: MessageId, domains: Vec<String>) -> Option<mpsc::Receiver<WatchEvent>> {
+        self.shared.store.watches.subscribe(id, domains)
     }
 
     /// Whether the queue could send now, judging by pause rules, back-off mode and its source

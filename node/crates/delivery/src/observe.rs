@@ -7,6 +7,7 @@ mod labelled;
 pub(crate) mod rates;
 pub(crate) mod status;
 pub(crate) mod trace;
+pub(crate) mod watch;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

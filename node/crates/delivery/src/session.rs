@@ -27,6 +27,7 @@ mod result;
 mod rollup;
 mod send;
 mod sharing;
+mod watched;
 
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -40,6 +41,7 @@ use tokio::sync::mpsc;
 use self::agent::{http, local};
 use self::connect::hosts::{self, OpenError, Requirements, SmtpConnection};
 use self::connect::source_ip;
+pub(crate) use self::connect::source_ip::default_source;
 pub(crate) use self::context::SessionContext;
 pub(crate) use self::result::pending::MAX_IN_DOUBT;
 use self::result::pending::PendingCommits;

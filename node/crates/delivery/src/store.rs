@@ -22,6 +22,7 @@ use self::large_reports::LargeReports;
 use self::unknown_attempts::UnknownAttempts;
 use crate::destination::claims::Claims;
 use crate::observe::status::{Counters, StatusTable};
+use crate::observe::watch::Watches;
 use crate::outcome::in_flight::{InFlight, InFlightGuard};
 use crate::runtime::Runtime;
 
@@ -37,6 +38,8 @@ pub(crate) struct QueueStore {
     /// Tracks in-doubt deliveries; notified before every final dot.
     pub(crate) in_doubt: Arc<dyn TrackInDoubt>,
     pub(crate) unknown_attempts: UnknownAttempts,
+    /// The messages that operators follow.
+    pub(crate) watches: Watches,
     large_reports: LargeReports,
     status: Arc<StatusTable>,
     runtime: Arc<Runtime>,
@@ -57,6 +60,7 @@ impl QueueStore {
             in_flight: Arc::default(),
             in_doubt,
             unknown_attempts: UnknownAttempts::default(),
+            watches: Watches::default(),
             large_reports: LargeReports::default(),
             status,
             runtime,

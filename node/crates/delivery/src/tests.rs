@@ -230,7 +230,7 @@ async fn a_probe_connects_from_the_source_address_of_the_virtual_mta() {
     let vmta = "<virtual-mta v>\n smtp-source-host 127.0.0.2 v.example\n</virtual-mta>\n";
     let site = Harness::start(&format!("{vmta}{}", domain("x.example", &sink, "")));
     let (host, address) = ("mx.x.example".to_owned(), sink.address);
-    let candidate = convoy_dns::mx_route::Candidate { host, address, preference: 0, domain: None };
+    let candidate = Candidate { host, address, preference: 0, domain: None };
     let queue: QueueName = "x.example/v".parse().unwrap();
     let options =
         ProbeOptions { queue, candidate, connect: true, use_dane: false, use_mta_sts: false };

@@ -121,6 +121,14 @@ impl SystemResolver {
         Self::build(name_servers, udp_bytes, None)
     }
 
+    /// Ignores the hosts file, so that names resolve as they do for other machines.
+    #[must_use]
+    pub fn without_hosts_file(mut self) -> Self {
+        self.hosts = Arc::default();
+        self.resolver.set_hosts(Arc::default());
+        self
+    }
+
     fn build(
         name_servers: &[SocketAddr],
         udp_bytes: Option<u16>,

@@ -16,6 +16,7 @@ pub mod sink;
 pub mod smtp;
 mod submission;
 mod tenants;
+mod test_message;
 mod unsubscribe;
 
 use std::collections::HashMap;
@@ -27,12 +28,13 @@ use actix::{Actor, Addr};
 use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 use convoy_base::clock::monotonic;
+use convoy_base::id::MessageId;
 use convoy_config::model::api::{API_SOURCE, ApiListener};
 use convoy_config::settings::{Config, ServerTls, SmtpListener};
 use convoy_dns::Resolve;
 use convoy_dns::mx_cache::MxCache;
 use convoy_message::address::Address;
-use convoy_proto::admin::PreflightRequest;
+use convoy_proto::admin::{PreflightRequest, SendTestRequest, TestMessage};
 use convoy_state::api::Inbox;
 use convoy_state::meta::model::Cluster;
 use convoy_state::preview::Composed;
@@ -41,7 +43,7 @@ use convoy_tls::acceptor::tickets::TicketSecrets;
 use convoy_tls::acceptor::{self, ListenerTlsConfig};
 use convoy_tls::cert::inventory::CertInfo;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tracing::info;
 
 use self::admission::memory;
@@ -309,6 +311,27 @@ impl Ingress {
     /// Returns the reason if the request is invalid or the message would be rejected.
     pub fn compose(&self, request: &PreflightRequest, to: Address) -> Result<Composed, String> {
         preview::compose(&self.shared, request, to)
+    }
+
+    /// Queues a test message for `to` under `id`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the request is invalid or the message is not accepted.
+    pub async fn send_test(
+        &self,
+        request: SendTestRequest,
+        to: Address,
+        id: MessageId,
+    ) -> Result<TestMessage, String> {
+        let (shared, (done, result)) = (Arc::clone(&self.shared), oneshot::channel());
+        self.arbiters[0].spawn_fn(move || {
+            actix_rt::spawn(async move {
+                let _gone =
+                    done.send(Box::pin(test_message::submit(&shared, request, to, id)).await);
+            });
+        });
+        result.await.unwrap_or_else(|_| Err("mtad is stopping".to_owned()))
     }
 
     /// Ends the hold that `start_on_hold` began. Waiting clients are greeted, or get `421` if

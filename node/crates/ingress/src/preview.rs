@@ -39,12 +39,30 @@ pub(crate) fn compose(
     recipient: Address,
 ) -> Result<Composed, String> {
     let config = shared.config.load_full();
-    let (channel, client, settings) = source(&config, &request.source)?;
+    let (incoming, connection, sender_field) = as_received(&config, request, recipient)?;
+    let reception = Reception {
+        tenants: &shared.tenants.detached(),
+        ..shared.reception(&config, &connection, None, MessageId::generate(), Timestamp::now())
+    };
+    let Submission { envelope, body, .. } = reception.draft(incoming).map_err(|reply| {
+        format!("the node would not accept the message: {}", bsmtp::reply_text(&reply))
+    })?;
+    Ok(Composed { envelope, body, sender_field })
+}
+
+/// The request's message as a client would hand it over, the client's connection, and the field
+/// that the envelope sender is from.
+pub(crate) fn as_received(
+    config: &Config,
+    request: &PreflightRequest,
+    recipient: Address,
+) -> Result<(Incoming, ConnectionInfo, Option<&'static str>), String> {
+    let (channel, client, settings) = source(config, &request.source)?;
     let file = MessageFile::read(&request.message)?;
     let (sender, sender_field) = file.sender(&request.sender, &config.server.host_name)?;
     let incoming = incoming(request, settings, (sender, recipient), file.body);
     if let Some(name) = &incoming.choices.vmta
-        && vmta::find(&config, name).is_none()
+        && vmta::find(config, name).is_none()
     {
         return Err(format!("there is no virtual MTA or pool `{name}`"));
     }
@@ -62,14 +80,7 @@ pub(crate) fn compose(
             ..RequestOptions::default()
         },
     };
-    let reception = Reception {
-        tenants: &shared.tenants.detached(),
-        ..shared.reception(&config, &connection, None, MessageId::generate(), Timestamp::now())
-    };
-    let Submission { envelope, body, .. } = reception.draft(*incoming).map_err(|reply| {
-        format!("the node would not accept the message: {}", bsmtp::reply_text(&reply))
-    })?;
-    Ok(Composed { envelope, body, sender_field })
+    Ok((*incoming, connection, sender_field))
 }
 
 /// The channel, address and settings of the client that `name` describes.

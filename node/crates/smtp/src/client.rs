@@ -540,6 +540,11 @@ impl Client {
         self.deadline = Some(now + self.options.timeout(self.phase()));
     }
 
+    /// Starts or stops recording commands and replies for [`Self::take_line`].
+    pub const fn keep_transcript(&mut self, keeps: bool) {
+        self.options.keeps_dialogue = keeps;
+    }
+
     fn record_line(&mut self, line: impl FnOnce() -> ClientTranscriptLine) {
         if self.options.keeps_dialogue && self.transcript.len() < MAX_TRANSCRIPT_LINES {
             self.transcript.push_back(line());

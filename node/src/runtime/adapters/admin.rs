@@ -12,6 +12,7 @@ use convoy_admin::ports::{
     NodeSnapshot, Refusal, RunState, RuntimePort,
 };
 use convoy_base::clock::Timestamp;
+use convoy_base::descriptors;
 use convoy_base::id::{GroupId, MessageId};
 use convoy_cluster::egress::{self, Tunnels};
 use convoy_cluster::membership::reconciler::Reconciler;
@@ -19,6 +20,8 @@ use convoy_config as config;
 use convoy_config::model::domain_keys::DomainKey;
 use convoy_config::settings::{Rate, SourceHost};
 use convoy_config::{ActiveConfigVersion, Config};
+use convoy_dns::Resolve;
+use convoy_dns::hickory::SystemResolver;
 use convoy_ingress::Ingress;
 use convoy_message::TlsStats;
 use convoy_message::address::Address;
@@ -40,6 +43,7 @@ use crate::runtime::config::check::{self, Shared};
 use crate::runtime::config::reload::Reloader;
 use crate::runtime::config::versions;
 use crate::runtime::log::Log;
+use crate::runtime::open_files;
 use crate::runtime::run_state::RunStateCell;
 
 /// The admin service's view of ingress.
@@ -70,6 +74,15 @@ impl IngressPort for IngressAdapter {
 
     fn compose(&self, request: &proto::PreflightRequest, to: Address) -> Result<Composed, String> {
         self.0.compose(request, to)
+    }
+
+    fn send_test(
+        &self,
+        request: proto::SendTestRequest,
+        to: Address,
+        id: MessageId,
+    ) -> BoxFuture<'_, Result<proto::TestMessage, String>> {
+        self.0.send_test(request, to, id).boxed()
     }
 
     fn reset_top(&self) {
@@ -238,6 +251,21 @@ impl RuntimePort for RuntimeAdapter {
 
     fn config(&self) -> Arc<Config> {
         self.config.load_full()
+    }
+
+    fn spool(&self) -> PathBuf {
+        self.spool.clone()
+    }
+
+    fn fresh_resolver(&self) -> Result<Arc<dyn Resolve>, Refusal> {
+        let server = &self.config.load().server;
+        let resolver = SystemResolver::new(&server.name_servers, server.edns_udp_bytes);
+        let failed = |error| Refusal::Failed(format!("cannot set up name resolution: {error}"));
+        Ok(Arc::new(resolver.map_err(failed)?.without_hosts_file()))
+    }
+
+    fn descriptor_shortfall(&self) -> Option<(String, String)> {
+        open_files::shortfall_and_remedy(descriptors::budget()?, &self.config.load())
     }
 
     fn settings(&self, domain: &str, vmta: &str) -> Result<proto::SettingsReply, Refusal> {

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use convoy_admin::node::window::Tally;
-use convoy_admin::ports::{ConnectionCounts, DeliveryPort, HostProbe, LimitUsage, Refusal};
+use convoy_admin::ports::{
+    ConnectionCounts, DeliveryPort, HostProbe, LimitUsage, NextHop, Refusal, SourcePlace,
+};
 use convoy_base::clock::Timestamp;
-use convoy_base::id::{Locator, NodeId, QueueName};
+use convoy_base::id::{Locator, MessageId, NodeId, QueueName};
 use convoy_cluster::limits::{self, LimitStatus, State};
 use convoy_config::Config;
 use convoy_delivery as delivery;
@@ -104,17 +106,54 @@ impl DeliveryPort for DeliveryAdapter {
         self.delivery.trace(queue).ok_or_else(too_many)
     }
 
+    fn watch(
+        &self,
+        id: MessageId,
+        domains: Vec<String>,
+    ) -> Option<mpsc::Receiver<proto::WatchEvent>> {
+        self.delivery.watch(id, domains)
+    }
+
+    fn locate(&self, source: IpAddr) -> SourcePlace {
+        match self.delivery.locate(source) {
+            location if location.here => SourcePlace::Here,
+            location if location.is_somewhere() => SourcePlace::OtherNode,
+            _ => SourcePlace::Nowhere,
+        }
+    }
+
+    fn next_hops<'a>(
+        &'a self,
+        queue: &'a QueueName,
+        source: Option<IpAddr>,
+    ) -> BoxFuture<'a, Result<Vec<NextHop>, String>> {
+        let hop = |(Candidate { host, address, .. }, local)| NextHop { host, address, local };
+        let hops = self.delivery.next_hops(queue, source);
+        hops.map(move |hops| Ok(hops?.into_iter().map(hop).collect())).boxed()
+    }
+
     fn visit(&self, visit: HostProbe) -> mpsc::Receiver<proto::ResolveStep> {
+        self.visit_from(visit, None)
+    }
+
+    fn visit_from(
+        &self,
+        visit: HostProbe,
+        source: Option<IpAddr>,
+    ) -> mpsc::Receiver<proto::ResolveStep> {
         let HostProbe { queue, host, address, domain, connect, use_dane, use_mta_sts } = visit;
         let candidate = Candidate { host, address, preference: 0, domain };
         let visit = delivery::ProbeOptions { queue, candidate, connect, use_dane, use_mta_sts };
         let (steps, receiver) = mpsc::channel(STEPS_MAX);
-        let mut seen = self.delivery.visit(visit);
+        let mut seen = self.delivery.visit_from(visit, source);
         self.runtime.spawn(async move {
-            while let Some(event) = seen.recv().await {
-                if steps.send(step(event)).await.is_err() {
-                    return;
-                }
+            loop {
+                let event = tokio::select! {
+                    event = seen.recv() => event,
+                    () = steps.closed() => None,
+                };
+                let Some(event) = event else { return };
+                let _gone = steps.send(step(event)).await;
             }
         });
         receiver

@@ -151,6 +151,10 @@ arguments! {
         .flag("headers", r.headers)
         .flag("body", r.body);
     admin::TraceRequest: |r, w| w.word(&r.queue).flag("retry-recipients", r.retry_recipients);
+    admin::SendTestRequest: |r, w| w
+        .word(&r.recipient)
+        .option("from", &r.sender)
+        .option("vmta", &r.vmta);
     admin::ClearDnsCacheRequest: |r, w| w.word(&r.domain);
     admin::ForgetBrokenTlsRequest: |r, w| w.word(&r.host);
     admin::StsRefreshRequest: |r, w| w.word(&r.domain);

@@ -70,6 +70,7 @@ summaries! {
     };
     Stream<admin::ContentPiece>: |_| "shown".to_owned();
     Stream<admin::TraceLine>: |_| "started".to_owned();
+    Stream<admin::SendTestItem>: |_| "queued".to_owned();
     admin::ClearDnsCacheReply: |r| except(DONE, &r.missing);
     admin::ForgetBrokenTlsReply: |r| except(format!("{} host(s)", r.forgotten), &r.missing);
     admin::StsRefreshReply: |_| DONE.to_owned();

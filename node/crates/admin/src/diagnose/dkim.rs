@@ -66,7 +66,7 @@ pub(super) fn own_record(
 
 /// The active and then the pending keys of a tenant. The empty name selects the keys without a
 /// tenant, followed by those of all tenants.
-fn replicated(ports: &Ports, tenant: &str, domain: &str) -> Vec<Arc<Entry<DkimKey>>> {
+pub(super) fn replicated(ports: &Ports, tenant: &str, domain: &str) -> Vec<Arc<Entry<DkimKey>>> {
     let directory = commit::directory(ports);
     let mut tenants = vec![tenant.to_owned()];
     let domains = successors(Some(domain), |domain| Some(domain.split_once('.')?.1));

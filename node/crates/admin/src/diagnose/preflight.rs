@@ -5,12 +5,12 @@
 //! The signatures are verified here and then withheld, so that the call cannot be used to get mail
 //! signed.
 
-mod deadline;
-mod dmarc;
-mod findings;
+pub(super) mod deadline;
+pub(super) mod dmarc;
+pub(super) mod findings;
 mod routes;
 mod signatures;
-mod sources;
+pub(super) mod sources;
 mod unsubscribe;
 
 use std::net::IpAddr;

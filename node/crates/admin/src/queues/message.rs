@@ -250,6 +250,7 @@ fn recipient_state(
         return proto::RecipientState { finished: true, ..state };
     };
     let last = waiting.last.as_ref();
+    let retry_at = around.activity.and_then(|activity| activity.retry_at);
     let of_queue = around.activity.and_then(|activity| activity.last_error.as_ref());
     let replies = last.map(|it| &*it.reply).into_iter().chain(of_queue.map(|(_, text)| &**text));
     let why = why_not_now(stored, waiting, recipient, around);
@@ -267,6 +268,8 @@ fn recipient_state(
             Some(backoff) => format!("{why}; its queue is in {backoff}"),
         },
         unknown: waiting.unknown.map(unknown),
+        paused: around.held.holds_recipient(&stored.envelope, recipient),
+        queue_retry_ms: retry_at.filter(|at| *at > around.now).map_or(0, Timestamp::as_millis),
         ..state
     }
 }

@@ -41,6 +41,7 @@ const REQUIRED_ROLES: &[(&str, Role)] = &[
     ("DkimKeys", Role::Monitor),
     ("Spf", Role::Monitor),
     ("CheckSources", Role::Monitor),
+    ("Doctor", Role::Monitor),
     // `List` can also hold, release and schedule the recipients that it matches.
     ("List", Role::Operator),
     ("Delete", Role::Operator),
@@ -68,6 +69,8 @@ const REQUIRED_ROLES: &[(&str, Role)] = &[
     ("History", Role::Operator),
     // The reply has no usable signature or token, but the call uses private keys and CPU time.
     ("Preflight", Role::Operator),
+    // The message is signed, but its text is fixed.
+    ("SendTest", Role::Operator),
     ("ClearDnsCache", Role::Operator),
     ("ForgetBrokenTls", Role::Operator),
     ("ResetCounters", Role::Operator),
@@ -152,6 +155,7 @@ mod tests {
         "QueuedReplies",
         "RecipientIndex",
         "SealingKeyIds",
+        "WatchMessage",
     ];
 
     #[test]

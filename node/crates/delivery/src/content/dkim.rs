@@ -41,6 +41,8 @@ const REPORT_FIELD: &str = "tls-report-domain";
 const OPTIONS_FIELD: &str = "x-dkim-options";
 /// The start of the transcript line for a signature that could not be made.
 const NOT_SIGNED: &str = "dkim:not signed: ";
+/// The start of the transcript line for a signature that was made.
+const SIGNED: &str = "dkim:signed by ";
 
 /// Signing with a key over this size takes several times as long.
 const LARGE_KEY_BITS: usize = 2048;
@@ -142,6 +144,11 @@ pub(crate) struct Signatures {
 }
 
 impl Signatures {
+    /// The domain, selector and algorithm of each signature that was made.
+    pub(crate) fn made(&self) -> impl Iterator<Item = &str> {
+        self.lines.iter().filter_map(|line| line.strip_prefix(SIGNED))
+    }
+
     /// The reason for each requested signature that was not made.
     pub(crate) fn missing(&self) -> impl Iterator<Item = &str> {
         self.lines.iter().filter_map(|line| line.strip_prefix(NOT_SIGNED))
@@ -378,7 +385,7 @@ impl Signer {
         };
         let field = dkim::draft(&terms, &hash, attempt.headers)?.sign(&key)?;
         let (algorithm, domain) = (terms.algorithm.name(), terms.domain);
-        Ok((field, format!("dkim:signed by d={domain} s={} ({algorithm})", terms.selector)))
+        Ok((field, format!("{SIGNED}d={domain} s={} ({algorithm})", terms.selector)))
     }
 
     fn hash(&self, attempt: &mut Attempt<'_>, canon: Canon) -> BodyHash {

@@ -1,15 +1,18 @@
 //! SMTP transcripts of outbound connections. They go to the log, as far as the queue's settings
-//! enable it, and to operators who trace a queue's next connection.
+//! enable it, to operators who trace a queue's next connection, and to watches on messages.
 
 use std::collections::HashMap;
 
 use convoy_base::clock::Timestamp;
 use convoy_base::id::QueueName;
 use convoy_config::DomainSettings;
+use convoy_proto::admin::watch_event::Event;
 use convoy_smtp::client::ClientTranscriptLine;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tracing::info;
+
+use super::watch::Watches;
 
 /// Maximum number of lines buffered per reader. Further lines are dropped.
 const LINES_MAX: usize = 1000;
@@ -65,6 +68,8 @@ pub(crate) struct Transcript {
     resolution: bool,
     tls: bool,
     readers: Mutex<Vec<mpsc::Sender<TraceLine>>>,
+    /// The watches that follow the connection now.
+    pub(crate) watches: Watches,
 }
 
 impl Transcript {
@@ -82,6 +87,7 @@ impl Transcript {
             resolution: settings.log_resolution,
             tls: settings.log_tls,
             readers: Mutex::new(traces.take(queue)),
+            watches: Watches::default(),
         }
     }
 
@@ -94,12 +100,18 @@ impl Transcript {
             resolution: false,
             tls: false,
             readers: Mutex::new(vec![reader]),
+            watches: Watches::default(),
         }
     }
 
     /// Whether the log or a subscriber needs commands and replies.
     pub(crate) fn wants_commands(&self) -> bool {
-        self.commands || self.has_readers()
+        self.commands || self.has_readers() || self.watches.has_any()
+    }
+
+    /// Reports an event to the watches that follow the connection.
+    pub(crate) fn notify(&self, event: impl Fn() -> Event) {
+        self.watches.send(self.number, event);
     }
 
     /// Whether an operator is tracing the connection.
@@ -129,6 +141,7 @@ impl Transcript {
         if logged {
             info!("({:>3}) {text}", self.number);
         }
+        self.notify(|| Event::Line(text.to_owned()));
         let mut readers = self.readers.lock();
         if readers.is_empty() {
             return;

@@ -11,7 +11,8 @@ use convoy_base::id::{Locator, QueueName};
 use convoy_config::Config;
 use convoy_message::dsn::Kind;
 use convoy_message::headers::Headers;
-use convoy_message::{Outcomes, RecordType};
+use convoy_message::{Class, Outcomes, RecordType};
+use convoy_proto::admin::{TestOutcome, TestResult};
 use convoy_state::codec::entry_size::{SPLIT_BYTES, result_bytes};
 use convoy_state::excerpt::Excerpt;
 use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
@@ -19,6 +20,7 @@ use convoy_state::model::{AttemptReport, OpenRecipient, RecipientResult};
 use super::record::{self, Attempt};
 use super::records_and_dsns;
 use crate::observe::rates::SharedDomain;
+use crate::observe::watch;
 
 /// An attempt counts as large if its accounting records contain more than this many bytes of logged
 /// headers.
@@ -83,6 +85,24 @@ impl<'a> AttemptResults<'a> {
                 .then(|| ((queue.clone(), address.domain_key()), result.outcomes()))
         };
         self.remaining().filter_map(of_other).collect()
+    }
+
+    /// The first remaining result, as it is reported to a watch.
+    pub(crate) fn for_watch(&self) -> Option<TestResult> {
+        let RecipientResult { outcome, next_due, .. } = self.remaining().next()?;
+        let (class, next_attempt_ms) = match outcome.class {
+            Class::Delivered => (TestOutcome::Delivered, 0),
+            Class::Bounced => (TestOutcome::Bounced, 0),
+            Class::Deferred => (TestOutcome::Deferred, next_due.as_millis()),
+        };
+        Some(TestResult {
+            outcome: class.into(),
+            detail: watch::describe(outcome),
+            mta: outcome.mta.clone(),
+            delivery_type: self.attempt.path.dlv_type.to_owned(),
+            next_attempt_ms,
+            ..TestResult::default()
+        })
     }
 
     pub(crate) fn is_large(&self) -> bool {

@@ -2,14 +2,14 @@
 //! verification result and the decision that delivery would make. A probe sends no mail, does not
 //! authenticate, and affects neither the list of broken hosts nor TLS reports.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::{DEFAULT_VMTA, QueueName};
 use convoy_config::settings::{SourceHost, VirtualMta};
 use convoy_config::{Config, DomainSettings};
-use convoy_dns::mx_route::Candidate;
+use convoy_dns::mx_route::{Candidate, Wait};
 use convoy_message::RequireTls;
 use convoy_smtp::client::{Client, Event, SmtpClientOptions};
 use convoy_tls::connector::Established;
@@ -23,6 +23,7 @@ use super::connection::{self, ConnectError, Driver, RawStream, Stream};
 use super::{plan, proxy_dial};
 use crate::context::SharedContext;
 use crate::observe::trace::{TraceLine, Transcript};
+use crate::session::default_source;
 use crate::tls::policy_lookup::{HostTlsPolicy, PolicyLookup};
 
 /// Maximum number of probe events buffered for the reader.
@@ -63,20 +64,47 @@ struct Prober {
     shared: Arc<SharedContext>,
     settings: Arc<DomainSettings>,
     probe: ProbeOptions,
+    /// The only source address to use, if the caller has chosen one.
+    source: Option<IpAddr>,
     steps: mpsc::Sender<ProbeEvent>,
+}
+
+/// The hosts that a queue would try from `source`, in order, each with the local address of the
+/// connection. Without a source, that is the one that the system chooses, if it has a route.
+pub(crate) async fn next_hops(
+    shared: &SharedContext,
+    queue: &QueueName,
+    source: Option<IpAddr>,
+) -> Result<Vec<(Candidate, Option<IpAddr>)>, String> {
+    let config = shared.config.load_full();
+    let settings = config.queue(&queue.domain, &queue.vmta);
+    let only = source.map(|address| SourceHost { address, host_name: None, way: None });
+    let (resolver, sources) = (shared.routing.resolver.as_ref(), only.as_slice());
+    let route = plan::plan(resolver, &config, &settings, &queue.domain, sources, Wait::ForAll);
+    let route = route.await.map_err(|no_route| no_route.error.to_string())?;
+    let with_local = |to: Candidate| {
+        let local = source.or_else(|| default_source(to.address));
+        (to, local)
+    };
+    Ok(route.candidates.into_iter().map(with_local).collect())
 }
 
 /// Starts a probe. The channel closes when the probe has finished.
 pub(crate) fn begin(
     shared: &Arc<SharedContext>,
     options: ProbeOptions,
+    source: Option<IpAddr>,
 ) -> mpsc::Receiver<ProbeEvent> {
     let (steps, receiver) = mpsc::channel(EVENTS_MAX);
     let settings = shared.config.load().queue(&options.queue.domain, &options.queue.vmta);
-    let prober = Prober { shared: Arc::clone(shared), settings, probe: options, steps };
+    let reader = steps.clone();
+    let prober = Prober { shared: Arc::clone(shared), settings, probe: options, source, steps };
     // Spawning fails only if the arbiter has stopped, which means that the node is stopping.
     shared.runtime.arbiter().spawn(async move {
-        let _gone = Box::pin(prober.run()).await;
+        tokio::select! {
+            _gone = Box::pin(prober.run()) => {}
+            () = reader.closed() => {}
+        }
     });
     receiver
 }
@@ -177,13 +205,14 @@ impl Prober {
     ) -> Result<(TcpStream, Option<SourceHost>), String> {
         let timeout = self.settings.connect_timeout;
         let sources = plan::sources(config, self.vmta(config)).unwrap_or_default();
-        let fitting = plan::of_family(sources, to.ip());
+        let mut fitting = plan::of_family(sources, to.ip());
+        fitting.retain(|source| self.source.is_none_or(|only| only == source.address));
         if sources.iter().all(|source| source.way.is_none()) {
             for source in fitting {
                 match connection::connect(to, Some(source.address), timeout).await {
                     Ok(stream) => return Ok((stream, Some(source.clone()))),
-                    Err(ConnectError::Source(_)) => {}
-                    Err(ConnectError::Server(reason)) => return Err(reason),
+                    Err(ConnectError::Source(_)) if self.source.is_none() => {}
+                    Err(error) => return Err(error.to_string()),
                 }
             }
             let connected = connection::connect(to, None, timeout).await;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use convoy_base::clock::monotonic;
 use convoy_base::id::{GroupId, Locator};
+use convoy_proto::admin::watch_event::Event;
 use convoy_state::api::ReportError;
 use convoy_state::codec::entry_size::split_report;
 use convoy_state::excerpt::Excerpt;
@@ -43,7 +44,14 @@ pub(crate) async fn commit_results(
 ) -> bool {
     let group = results.locator().group;
     let _permit = if results.is_large() { store.large_reports.permit(group).await } else { None };
-    record_all(store, term, Some(results.message()), results).await
+    let watch = store.watches.of_message(results.message().envelope.id);
+    let watched = watch.and_then(|watch| Some(Box::new((watch, results.for_watch()?))));
+    let is_committed = record_all(store, term, Some(results.message()), results).await;
+    if let Some(watched) = watched.filter(|_| is_committed) {
+        let (watch, result) = *watched;
+        watch.send(0, Event::Result(result));
+    }
+    is_committed
 }
 
 async fn record_all(

@@ -32,7 +32,7 @@ struct Cluster {
     deaths: Mutex<HashMap<NodeId, watch::Sender<bool>>>,
     /// Setting this signals to all tunnels that their node is about to stop.
     leaving: watch::Sender<bool>,
-    opened: Mutex<Vec<(NodeId, std::net::IpAddr)>>,
+    opened: Mutex<Vec<(NodeId, IpAddr)>>,
 }
 
 impl Cluster {
@@ -55,8 +55,8 @@ impl Cluster {
 }
 
 impl Egress for Cluster {
-    fn places(&self, source: std::net::IpAddr) -> SourceLocation {
-        let std::net::IpAddr::V4(source) = source else { return SourceLocation::default() };
+    fn places(&self, source: IpAddr) -> SourceLocation {
+        let IpAddr::V4(source) = source else { return SourceLocation::default() };
         self.places.lock().get(&source.octets()[3]).cloned().unwrap_or_default()
     }
 
@@ -83,7 +83,7 @@ impl Egress for Cluster {
         })
     }
 
-    fn missing(&self, _: std::net::IpAddr) -> bool {
+    fn missing(&self, _: IpAddr) -> bool {
         true
     }
 

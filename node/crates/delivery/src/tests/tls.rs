@@ -512,7 +512,7 @@ async fn a_probe_shows_each_step_and_the_resulting_decision() {
     let names = table(&sink, Ok(identity.record(true)));
     let testing = policy(mta_sts::Mode::Testing, "*.x.example");
     let site = Harness::start(&sink, names, testing, "use-starttls yes");
-    let candidate = convoy_dns::mx_route::Candidate {
+    let candidate = Candidate {
         host: HOST.to_owned(),
         address: sink.address,
         preference: 10,

@@ -10,9 +10,9 @@ use tokio::time::{Instant, timeout_at};
 
 type Lookup<'a, T> = BoxFuture<'a, Result<Vec<T>, DnsError>>;
 
-pub(super) struct UntilDeadline {
-    pub(super) dns: Arc<dyn Resolve>,
-    pub(super) deadline: Instant,
+pub(crate) struct UntilDeadline {
+    pub(crate) dns: Arc<dyn Resolve>,
+    pub(crate) deadline: Instant,
 }
 
 impl UntilDeadline {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use convoy_dns::Resolve;
 use convoy_dns::dmarc::DmarcDns;
 use convoy_mailauth::auth_results::Verdict;
 use convoy_mailauth::dmarc::{
@@ -52,6 +53,15 @@ pub(super) async fn check(
         findings.push(Finding { address: source.address, ..finding });
         copy.sources
             .push(describe(source, if copy.dmarc_policy.is_empty() { "none" } else { result }));
+    }
+}
+
+/// The finding on the DMARC record that applies to a domain.
+pub(crate) async fn check_record(dns: &Arc<dyn Resolve>, domain: &str) -> Finding {
+    let dns = DmarcDns(Arc::clone(dns));
+    match dmarc::discover(&dns, domain).await {
+        Ok(policy) => Author { dns, domain: domain.to_owned(), policy }.record_finding(),
+        Err(error) => Check::Dmarc.unknown(error.to_string(), RETRY_DNS),
     }
 }
 

@@ -8,7 +8,7 @@ use convoy_mailauth::auth_results::Verdict;
 use convoy_proto::admin::{PreflightFinding, PreflightStatus};
 
 /// The fix for a finding that is unknown because of the DNS.
-pub(super) const RETRY_DNS: &str = "check the name servers of that name, and try again";
+pub(crate) const RETRY_DNS: &str = "check the name servers of that name, and try again";
 /// The fix for a message without a single author domain.
 pub(super) const ONE_AUTHOR: &str = "write one From field with one address";
 /// Maximum length in bytes of one string of a TXT record (RFC 1035 3.3.14).
@@ -109,11 +109,11 @@ impl Check {
 
 /// One result for one copy of the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Finding {
+pub(crate) struct Finding {
     pub(super) check: Check,
-    pub(super) status: PreflightStatus,
-    pub(super) detail: String,
-    pub(super) fix: String,
+    pub(crate) status: PreflightStatus,
+    pub(crate) detail: String,
+    pub(crate) fix: String,
     pub(super) address: Option<IpAddr>,
     /// A domain without an SPF record, and the term that this source needs. A domain may have only
     /// one record, so the report writes the fix from the terms of all sources.
@@ -122,13 +122,13 @@ pub(super) struct Finding {
 
 /// The term of an SPF record that allows a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum SpfTerm {
+pub(crate) enum SpfTerm {
     Address(IpAddr),
     SmartHost,
 }
 
 impl SpfTerm {
-    pub(super) fn text(self) -> String {
+    pub(crate) fn text(self) -> String {
         match self {
             Self::Address(IpAddr::V4(address)) => format!("ip4:{address}"),
             Self::Address(IpAddr::V6(address)) => format!("ip6:{address}"),
@@ -146,7 +146,7 @@ impl SpfTerm {
 }
 
 /// The fix that publishes a TXT record, split into strings that a zone file accepts.
-pub(super) fn publish_txt(name: &str, record: &str) -> String {
+pub(crate) fn publish_txt(name: &str, record: &str) -> String {
     let quoted = |text: &[u8]| format!("\"{}\"", String::from_utf8_lossy(text));
     let strings: Vec<_> = record.as_bytes().chunks(TXT_STRING_MAX).map(quoted).collect();
     format!("publish {name} TXT {}", strings.join(" "))

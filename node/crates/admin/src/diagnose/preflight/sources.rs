@@ -106,7 +106,7 @@ const fn is_private(address: IpAddr) -> bool {
 }
 
 /// Whether a receiver on the Internet could see a connection from the address.
-pub(super) const fn is_public(address: IpAddr) -> bool {
+pub(crate) const fn is_public(address: IpAddr) -> bool {
     let is_on_link = match address {
         IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast(),
         IpAddr::V6(v6) => v6.is_unicast_link_local(),
@@ -137,7 +137,7 @@ async fn check_one(
     (Source { address: Some(address), helo, domain, spf: result.verdict }, found)
 }
 
-fn spf_finding(
+pub(crate) fn spf_finding(
     address: IpAddr,
     helo: &str,
     domain: &str,
@@ -180,7 +180,11 @@ fn spf_finding(
 
 /// The rule is that a PTR name resolves to the address. The EHLO name should do so as well.
 /// `helo` is `None` for a smart host, whose EHLO name is not known.
-async fn reverse_dns(dns: &dyn Resolve, address: IpAddr, helo: Option<&str>) -> Vec<Finding> {
+pub(crate) async fn reverse_dns(
+    dns: &dyn Resolve,
+    address: IpAddr,
+    helo: Option<&str>,
+) -> Vec<Finding> {
     let (names, faults) = check_sources::reverse_dns(dns, address).await;
     let texts: Vec<&str> = faults.iter().map(|fault| fault.text.as_str()).collect();
     let mut found = vec![if faults.is_empty() {

@@ -45,7 +45,7 @@ pub(crate) async fn look_up(ports: &Ports, key: &DkimKey) -> Lookup {
 }
 
 /// Whether the key is for the domain that TLS reports are sent from.
-fn signs_reports(ports: &Ports, key: &DkimKey) -> bool {
+pub(crate) fn signs_reports(ports: &Ports, key: &DkimKey) -> bool {
     let config = ports.runtime.config();
     let author =
         config.server.tls_report.as_ref().and_then(|report| report.author.rsplit_once('@'));

@@ -33,6 +33,7 @@ use crate::route::plan;
 use crate::session::SessionContext;
 use crate::session::rollup::{self, ServedDomains};
 use crate::session::sharing::{self, Shareable, Terms};
+use crate::session::watched;
 use crate::tls::policy_lookup::HostTlsPolicy;
 
 /// What a connection was opened for, and what it may still be used for.
@@ -213,6 +214,7 @@ pub(crate) async fn open(
         &session.settings,
         number,
     ));
+    watched::opening(session, &transcript, purpose.domain);
     transcript.write(LineKind::Connection, &format!("starting {}", session.queue));
     let mut why = match try_hosts(session, &transcript, purpose).await {
         Ok(opened) => return Ok(opened),
@@ -225,6 +227,7 @@ pub(crate) async fn open(
         limit_without_mx(session, purpose, failure).await;
     }
     transcript.write(LineKind::Connection, &format!("done {}", session.queue));
+    watched::not_opened(session, &transcript, &why);
     Err(why)
 }
 

@@ -31,7 +31,7 @@ use crate::observe::trace::LineKind;
 use crate::outcome::in_flight::InFlightGuard;
 use crate::session::connect::hosts::{Requirements, SmtpConnection};
 use crate::session::result::record::report_fault;
-use crate::session::{SessionContext, rollup};
+use crate::session::{SessionContext, rollup, watched};
 use crate::store::hold;
 
 /// How long a session waits for memory for a large message. The connection to the server is idle
@@ -455,7 +455,7 @@ pub(crate) enum Unsendable {
 /// Adds the output of its job to a message. `output` is `None` if the job has failed.
 fn apply(
     session: &SessionContext,
-    link: &SmtpConnection,
+    link: &mut SmtpConnection,
     loaded: &mut LoadedBatch,
     output: Option<JobOutput>,
 ) -> Result<(), Unsendable> {
@@ -470,6 +470,7 @@ fn apply(
     if let Some(reason) = signatures.held {
         return Err(Unsendable::Unsigned(reason));
     }
+    watched::sending(session, link, loaded.stored.envelope.id, &signatures);
     signatures.lines.iter().for_each(|line| link.driver.transcript.write(LineKind::Command, line));
     loaded.head = Bytes::from(signatures.fields);
     if session.config.tracks_alignment() {

@@ -35,7 +35,7 @@ use crate::session::result::in_doubt::InDoubtTransaction;
 use crate::session::result::pending::{self, PendingCommits};
 pub(crate) use crate::session::result::record::report;
 use crate::session::sharing::trial;
-use crate::session::{SessionContext, rollup};
+use crate::session::{SessionContext, rollup, watched};
 
 /// How long a pipelined message may wait for the previous message's result to be committed.
 const PIPELINE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -126,6 +126,7 @@ pub(crate) async fn transfer<'a>(
             ControlFlow::Break(result) => break result,
         }
     };
+    watched::detach(link);
     // The result of a split batch covers only its last copy, so the queue is read again.
     let TransferResult { result, after } = failover.finish(ended);
     TransferResult { result: result.with_recipients_left(is_split), after }
@@ -172,6 +173,7 @@ async fn prefetch(
     let recorded = BatchEnd::Reported { later: None };
     // After a failover, the batch that was prefetched for the previous connection is still next.
     if batches.next.is_some()
+        || link.driver.transcript.watches.has_any()
         || pattern_step(link).is_some()
         || !matches!(next_step(session, link, None, recorded), NextStep::Ready)
     {
@@ -184,6 +186,7 @@ async fn prefetch(
         link.protection.carries(envelope.require_tls).is_ok()
             && no_attempt::is_within_schedule(envelope)
             && !session.settings.check_spf_outbound
+            && session.shared.store.watches.of_message(envelope.id).is_none()
             && fit::is_fit(session, link, loaded)
     };
     let loaded = loaded.ok().and_then(|loaded| rollup::if_known_served(session, link, loaded));

@@ -1,0 +1,160 @@
+//! The `doctor` call: checks the installation on every node, and names the fix for each finding.
+//!
+//! Each node checks itself, because addresses, key files, certificates and firewalls differ between
+//! nodes. The node that receives the call compares the clocks, judges redundancy and merges the
+//! findings. Whatever cannot be determined in time is reported as not checked.
+
+mod certificates;
+mod clock;
+mod domains;
+mod findings;
+mod host_names;
+mod machine;
+mod outbound;
+mod redundancy;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_config::Config;
+use convoy_dns::Resolve;
+use convoy_message::address::check_domain;
+use convoy_proto::admin::{self as proto, DoctorFinding};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tonic::Status;
+
+use self::findings::Check;
+use super::preflight::deadline::UntilDeadline;
+use crate::cluster::members;
+use crate::rpc::fan_out::{self, Scope};
+use crate::rpc::reply::refused;
+use crate::service::Ports;
+use crate::tls::mta_sts_tlsrpt;
+
+/// The time for all connections of a call.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(17);
+/// The time for all DNS lookups of a call. Some depend on the result of a connection.
+const DNS_TIMEOUT: Duration = Duration::from_secs(25);
+/// The time for another node's checks.
+const NODE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of sender domains that are checked.
+const DOMAINS_MAX: usize = 100;
+/// The recipient domains whose MX hosts are probed, unless the request names one.
+const PROBED_DOMAINS: [&str; 2] = ["gmail.com", "outlook.com"];
+
+/// Limits the calls in progress, each of which opens connections.
+static CALLS: Semaphore = Semaphore::const_new(4);
+
+/// What all checks of one call on one node share.
+struct Call<'a> {
+    ports: &'a Ports,
+    config: Arc<Config>,
+    dns: Arc<dyn Resolve>,
+    /// The sender domains that the request names.
+    domains: Vec<String>,
+    /// The recipient domains to probe, in order.
+    probed: Vec<String>,
+    /// The virtual MTAs to check, in order of name.
+    vmtas: Vec<String>,
+    probe_deadline: Instant,
+}
+
+/// Runs the checks on the nodes in `scope`.
+pub(crate) async fn check(
+    ports: &Ports,
+    scope: Scope,
+    request: proto::DoctorRequest,
+) -> Result<proto::DoctorReply, Status> {
+    let call = Call::new(ports, &request)?;
+    let busy = |_| Status::unavailable("too many checks are running: try again");
+    let _permit = CALLS.try_acquire().map_err(busy)?;
+    let others = fan_out::call_all(ports, scope, NODE_TIMEOUT, |mut peer| {
+        let request = request.clone();
+        async move { Ok(peer.doctor(request).await?.into_inner()) }
+    });
+    let (mut all, of_cluster, (others, missing)) =
+        tokio::join!(Box::pin(check_node(&call)), Box::pin(check_cluster(ports, scope)), others);
+    let mut nodes = vec![ports.cluster.me().0];
+    all.iter_mut().for_each(|finding| finding.nodes.clone_from(&nodes));
+    for (node, reply) in others {
+        nodes.push(node.0);
+        all.extend(reply.findings);
+    }
+    nodes.sort_unstable();
+    all.extend(of_cluster.into_iter().chain(missing.iter().map(not_run)));
+    let findings = findings::merge(all);
+    let status = findings.iter().map(|finding| finding.status).max().unwrap_or_default();
+    Ok(proto::DoctorReply { status, findings, nodes })
+}
+
+impl<'a> Call<'a> {
+    fn new(ports: &'a Ports, request: &proto::DoctorRequest) -> Result<Self, Status> {
+        let proto::DoctorRequest { domains, probe, vmta } = request;
+        if domains.len() > DOMAINS_MAX {
+            return Err(refused(format_args!("give at most {DOMAINS_MAX} domains")));
+        }
+        let config = ports.runtime.config();
+        let mut vmtas: Vec<String> = match config.pools.get(vmta) {
+            Some(pool) => pool.members.clone(),
+            None if vmta.is_empty() => config.vmtas.keys().cloned().collect(),
+            None if config.vmtas.contains_key(vmta) => vec![vmta.clone()],
+            None => return Err(refused(format_args!("there is no virtual MTA or pool `{vmta}`"))),
+        };
+        vmtas.sort_unstable();
+        let probed = match probe.as_str() {
+            "" => PROBED_DOMAINS.map(str::to_owned).into(),
+            probe => vec![domain(probe)?],
+        };
+        let domains = domains.iter().map(|text| domain(text)).collect::<Result<_, _>>()?;
+        let (dns, now) = (ports.runtime.fresh_resolver()?, Instant::now());
+        let dns = Arc::new(UntilDeadline { dns, deadline: now + DNS_TIMEOUT });
+        Ok(Self { ports, config, dns, domains, probed, vmtas, probe_deadline: now + PROBE_TIMEOUT })
+    }
+}
+
+/// A domain name in lower case and A-labels.
+fn domain(text: &str) -> Result<String, Status> {
+    let name = mta_sts_tlsrpt::domain(text.trim())?;
+    match check_domain(&name) {
+        Ok(()) if !name.starts_with('[') => Ok(name),
+        Ok(()) | Err(_) => Err(refused(format_args!("`{text}` is not a valid domain"))),
+    }
+}
+
+async fn check_node(call: &Call<'_>) -> Vec<DoctorFinding> {
+    let Call { ports, config, .. } = call;
+    let (domains, mut found) = domains::select(call);
+    let of_sources = async {
+        let (sources, of_ports) = Box::pin(outbound::check(call)).await;
+        let (seen, of_names) = host_names::check(&*call.dns, sources).await;
+        [of_ports, of_names, domains::check_spf(call, &domains, &seen).await].concat()
+    };
+    let (of_sources, of_domains, fsync, clock) = tokio::join!(
+        of_sources,
+        Box::pin(domains::check_dkim_and_dmarc(call, &domains)),
+        machine::fsync(ports.runtime.spool()),
+        clock::synchronisation()
+    );
+    found.extend(of_sources.into_iter().chain(of_domains).chain([fsync, clock]));
+    found.extend(machine::check(ports));
+    let in_use = ports.certificates.certificates();
+    found.extend(certificates::judge(config, &in_use, Timestamp::now()));
+    found
+}
+
+/// The checks that compare nodes.
+async fn check_cluster(ports: &Ports, scope: Scope) -> Vec<DoctorFinding> {
+    if scope == Scope::Here {
+        return Vec::new();
+    }
+    let (status, skew) = tokio::join!(members::status(ports, scope), clock::skew(ports));
+    [redundancy::judge(&status), skew].concat()
+}
+
+fn not_run(proto::Missing { node, reason }: &proto::Missing) -> DoctorFinding {
+    let detail = format!("n{node} ran no checks: {reason}");
+    let fix = format!("start or upgrade mtad on n{node}, or run `mtactl --local doctor` there");
+    DoctorFinding { nodes: vec![*node], ..Check::Node.not_checked(detail, fix) }
+}

@@ -1,0 +1,115 @@
+//! Checks that the clock is synchronised, and compares it with those of the other nodes.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use convoy_base::clock::{Timestamp, monotonic};
+use convoy_proto::admin::{CertShowRequest, DoctorFinding, DoctorStatus};
+use tokio::process::Command;
+use tonic::Status;
+
+use super::findings::Check;
+use crate::rpc::fan_out::{self, Peer, Scope};
+use crate::service::Ports;
+
+/// A larger difference between two nodes is a warning.
+const WARNING_SKEW: Duration = Duration::from_secs(1);
+/// A larger difference is an error. The message history allows for this much.
+const ERROR_SKEW: Duration = Duration::from_secs(60);
+const TIMEDATECTL_TIMEOUT: Duration = Duration::from_secs(5);
+const ENABLE_NTP: &str = "run an NTP client such as chrony or systemd-timesyncd on the machine";
+
+/// Asks systemd for the kernel's synchronisation state, which every NTP client sets. The service
+/// may not call adjtimex(2) itself (`ProtectClock=yes`).
+pub(super) async fn synchronisation() -> DoctorFinding {
+    let mut command = Command::new("timedatectl");
+    command.args(["show", "--property=NTPSynchronized", "--value"]);
+    let asking =
+        command.env_remove("NOTIFY_SOCKET").stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = tokio::time::timeout(TIMEDATECTL_TIMEOUT, asking).await.ok().and_then(Result::ok);
+    match output.as_ref().map(|output| output.stdout.trim_ascii()) {
+        Some(b"yes") => Check::Clock.ok("the clock is synchronised"),
+        Some(b"no") => Check::Clock.warning("the clock is not synchronised", ENABLE_NTP),
+        Some(_) | None => Check::Clock.warning(
+            "timedatectl does not answer, so the clock may not be synchronised",
+            format!("{ENABLE_NTP}; a container has the clock of its host"),
+        ),
+    }
+}
+
+/// Another node's time, read between two readings of this node's clock.
+struct Reading {
+    sent_at: Timestamp,
+    round_trip: Duration,
+    theirs: Timestamp,
+}
+
+/// Compares this node's clock with that of each other node that answers.
+pub(super) async fn skew(ports: &Ports) -> Vec<DoctorFinding> {
+    let (readings, missing) =
+        fan_out::call_all(ports, Scope::Everywhere, 2 * fan_out::DEADLINE, read).await;
+    let me = ports.cluster.me();
+    let judged =
+        readings.iter().map(|(node, it)| it.judge(&format!("the clocks of {me} and {node}")));
+    let unread = missing.iter().map(|gone| {
+        let detail = format!("the clock of n{} was not read: {}", gone.node, gone.reason);
+        Check::Clock.not_checked(detail, "resolve the finding on that node")
+    });
+    judged.chain(unread).collect()
+}
+
+/// Uses `cert show`, whose reply has the time in every version. The first call may have to connect,
+/// so the second is measured.
+async fn read(mut peer: Peer) -> Result<Reading, Status> {
+    peer.cert_show(CertShowRequest {}).await?;
+    let (sent_at, start) = (Timestamp::now(), monotonic());
+    let reply = peer.cert_show(CertShowRequest {}).await?.into_inner();
+    let round_trip = monotonic().saturating_duration_since(start);
+    let node = reply.nodes.first().ok_or_else(|| Status::internal("its reply has no time"))?;
+    Ok(Reading { sent_at, round_trip, theirs: Timestamp(node.now_ms) })
+}
+
+impl Reading {
+    fn judge(&self, clocks: &str) -> DoctorFinding {
+        let margin = self.round_trip / 2;
+        let own = self.sent_at + margin;
+        let skew = own.since(self.theirs).max(self.theirs.since(own));
+        let status = match skew.saturating_sub(margin) {
+            at_least if at_least > ERROR_SKEW => DoctorStatus::Error,
+            at_least if at_least > WARNING_SKEW => DoctorStatus::Warning,
+            _ if margin > WARNING_SKEW => {
+                let detail = format!("{clocks} cannot be compared over so slow a connection");
+                return Check::Clock.not_checked(detail, "check the network and the nodes' load");
+            }
+            _ => DoctorStatus::Ok,
+        };
+        let detail = format!("{clocks} differ by {:.1} s", skew.as_secs_f64());
+        let fix =
+            if status == DoctorStatus::Ok { "" } else { "run an NTP client on both machines" };
+        Check::Clock.finding(status, detail, fix)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_proto::admin::DoctorStatus::{Error, NotChecked, Ok, Warning};
+
+    use super::*;
+
+    #[test]
+    fn the_round_trip_is_not_taken_for_skew() {
+        for (theirs, round_trip_ms, expected) in [
+            (100_010, 20, Ok),
+            (101_800, 1800, Ok),
+            (98_000, 20, Warning),
+            (102_000, 20, Warning),
+            (30_000, 3000, Error),
+            (101_500, 3000, NotChecked),
+        ] {
+            let round_trip = Duration::from_millis(round_trip_ms);
+            let reading =
+                Reading { sent_at: Timestamp(100_000), round_trip, theirs: Timestamp(theirs) };
+            assert_eq!(reading.judge("both").status(), expected, "{theirs}");
+        }
+    }
+}

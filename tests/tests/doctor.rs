@@ -1,0 +1,316 @@
+//! Tests of `mtactl doctor` and `mtactl send-test` on running nodes. Every name resolves through
+//! the test's DNS server, and to loopback.
+
+use std::collections::HashMap;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use convoy_tests::certificates::TestCa;
+use convoy_tests::cluster::{Cluster, ClusterSpec};
+use convoy_tests::dkim::DkimKeys;
+use convoy_tests::dns::{self, Entry};
+use convoy_tests::node::{Node, program};
+use convoy_tests::sink::{Behaviour, Sink, Tls};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::process::Command;
+
+/// Runs `mtactl`, and returns the exit code and all output.
+async fn mtactl(directory: &Path, line: &str) -> Result<(i32, String)> {
+    let mut command = Command::new(program("mtactl"));
+    command.arg("--socket").arg(directory.join("mtad.sock")).args(line.split(' '));
+    let running = command.kill_on_drop(true).output();
+    let output = tokio::time::timeout(Duration::from_secs(60), running).await??;
+    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+    println!("$ mtactl {line}\n{text}");
+    Ok((output.status.code().context("mtactl was killed")?, text))
+}
+
+async fn json(directory: &Path, line: &str) -> Result<(i32, Value)> {
+    let (code, text) = mtactl(directory, &format!("--json {line}")).await?;
+    Ok((code, serde_json::from_str::<Value>(&text)?["data"].take()))
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// `RESULT: FIX` for each finding of a check.
+fn findings(report: &Value, check: &str) -> Vec<String> {
+    let of_check = items(&report["finding"]).filter(|one| one["check"] == check);
+    of_check.map(|one| format!("{}: {}", text(&one["result"]), text(&one["fix"]))).collect()
+}
+
+fn transcript(report: &Value) -> String {
+    items(&report["line"]).map(|line| format!("{}\n", text(&line["text"]))).collect()
+}
+
+/// The keys, the receiving server and the configuration of a sender. All records of shop.example
+/// are published, those of bare.example are missing, and lookups in broken.example fail.
+struct Site {
+    keys: DkimKeys,
+    sink: Sink,
+    config: String,
+    directory: TempDir,
+}
+
+impl Site {
+    async fn new() -> Result<Self> {
+        let (directory, mut keys) = (TempDir::new()?, DkimKeys::new()?);
+        let key = keys.key("s", "shop.example", "RSA:1024").await?;
+        let other_key = keys.key("s", "bare.example", "ED25519").await?;
+        let names = dns::serve(zone(keys.records["s._domainkey.shop.example"].clone())).await?;
+        let identity = TestCa::new("ca")?.issue(&["mx.inbox.example"])?;
+        let behaviour = Behaviour::new(Tls::Offered(identity.server_config(None)?))
+            .answering("gone@", "550 5.1.1 no such user")
+            .answering("later@", "451 4.7.1 come back later");
+        let sink = Sink::start(behaviour).await?;
+        let config = format!(
+            "name-server {names}\npostmaster postmaster@shop.example\n{key}\
+             <source 127.0.0.0/8>\n always-allow-relaying yes\n</source>\n\
+             <virtual-mta bare>\n {other_key}</virtual-mta>\n\
+             <domain *>\n use-starttls yes\n dkim-sign yes\n default-smtp-port {}\n</domain>\n\
+             <acct-file acct.csv>\n records d, b\n</acct-file>\n",
+            sink.address.port()
+        );
+        Ok(Self { keys, sink, config, directory })
+    }
+
+    async fn start(&self, more: &str) -> Result<Node> {
+        let config = format!("smtp-listener 127.0.0.1:0\n{}{more}", self.config);
+        Node::start(self.directory.path(), &config).await
+    }
+}
+
+fn zone(key_record: String) -> HashMap<&'static str, Entry> {
+    let mut zone = HashMap::from([
+        ("mta.example", Entry::Address(Ipv4Addr::LOCALHOST)),
+        ("1.0.0.127.in-addr.arpa", Entry::Pointer("mta.example")),
+        ("shop.example", Entry::Text("v=spf1 a:mta.example -all")),
+        ("s._domainkey.shop.example", Entry::Text(key_record.leak())),
+        ("_dmarc.shop.example", Entry::Text("v=DMARC1; p=none")),
+        ("gmail.com", Entry::Mx(vec![(10, "mx.inbox.example")])),
+        ("inbox.example", Entry::Mx(vec![(10, "mx.inbox.example")])),
+        ("mx.inbox.example", Entry::Address(Ipv4Addr::LOCALHOST)),
+        // Nothing listens there.
+        ("closed.example", Entry::Address(Ipv4Addr::new(127, 0, 0, 9))),
+    ]);
+    zone.extend(["broken.example", "_dmarc.broken.example"].map(|name| (name, Entry::Broken)));
+    zone
+}
+
+#[tokio::test]
+async fn doctor_names_the_fix_for_each_finding() -> Result<()> {
+    let site = Site::new().await?;
+    let at = site.directory.path();
+    let (code, output) = mtactl(at, "doctor").await?;
+    assert!(code == 3 && output.contains("systemctl enable --now mtad"));
+    let (key, certificate) = (at.join("key.pem"), at.join("certificate.pem"));
+    let files = format!("-keyout {} -out {}", key.display(), certificate.display());
+    let request = format!("req -x509 -newkey rsa:2048 -nodes -days 3 -subj /CN=other {files}");
+    let request = format!("{request} -addext subjectAltName=DNS:other.example");
+    convoy_tests::programs::run("openssl", &request.split(' ').collect::<Vec<_>>()).await?;
+    std::fs::write(&key, [std::fs::read(&certificate)?, std::fs::read(&key)?].concat())?;
+    let tls = format!("smtp-server-tls-certificate {}\n", key.display());
+    let _node = site.start(&format!("{tls}<source 0/0>\n allow-starttls yes\n</source>\n")).await?;
+
+    let (code, report) = json(at, "doctor --vmta {default}").await?;
+    assert_eq!((code, text(&report["result"])), (0, "warning"));
+    for check in ["node", "host-name", "reverse-dns", "spf", "dkim", "dmarc", "port-25"] {
+        assert_eq!(findings(&report, check), ["ok: "], "{check}");
+    }
+    for check in ["certificate", "descriptors", "disk", "fsync", "clock", "redundancy"] {
+        assert_eq!(findings(&report, check).len(), 1, "{check}");
+    }
+    let (code, output) = mtactl(at, "doctor").await?;
+    let record = &site.keys.records["s._domainkey.bare.example"];
+    for expected in [
+        &format!("fix: publish s._domainkey.bare.example TXT \"{record}\""),
+        "fix: publish bare.example TXT \"v=spf1 ip4:127.0.0.1 ~all\"",
+        "fix: publish _dmarc.bare.example TXT \"v=DMARC1; p=none\"",
+        "self-signed",
+        "the certificate is not for mta.example",
+        "the certificate expires on",
+    ] {
+        assert!(code == 1 && output.contains(expected), "{expected}");
+    }
+
+    let (code, report) = json(at, "doctor --domain broken.example --probe broken.example").await?;
+    assert_eq!(code, 4);
+    for check in ["spf", "dmarc", "port-25"] {
+        assert!(findings(&report, check)[0].starts_with("not-checked: "), "{check}");
+    }
+    let (code, output) =
+        mtactl(at, "--xml doctor --domain shop.example --probe closed.example").await?;
+    assert!(code == 1 && output.contains("<fix>allow outbound port"));
+    for line in ["doctor --vmta none", "doctor --probe a/b", "doctor --domain *.example"] {
+        let (code, output) = mtactl(at, line).await?;
+        assert!(code == 1 && output.lines().count() == 1, "{line}");
+    }
+    assert!(site.sink.messages().is_empty());
+    Ok(())
+}
+
+#[tokio::test]
+async fn doctor_follows_source_addresses_and_smart_hosts() -> Result<()> {
+    let site = Site::new().await?;
+    let more = format!(
+        "<virtual-mta two>\n smtp-source-host 127.0.0.2 two.example\n</virtual-mta>\n\
+         <virtual-mta relayed>\n <domain *>\n smtp-hosts [127.0.0.1]:{}\n </domain>\n\
+         </virtual-mta>\n",
+        site.sink.address.port()
+    );
+    let (_node, at) = (site.start(&more).await?, site.directory.path());
+    let (code, report) = json(at, "doctor --vmta two").await?;
+    assert_eq!((code, findings(&report, "port-25")), (1, vec!["ok: ".to_owned()]));
+    for (check, fix) in [
+        ("host-name", "error: publish two.example A 127.0.0.2"),
+        ("reverse-dns", "error: publish 2.0.0.127.in-addr.arpa PTR two.example"),
+        ("spf", "error: add ip4:127.0.0.2 to the TXT record shop.example"),
+        ("certificate", "warning: get a certificate for mta.example"),
+    ] {
+        assert!(findings(&report, check)[0].starts_with(fix), "{check}");
+    }
+    let (code, output) = mtactl(at, "doctor --vmta relayed --probe closed.example").await?;
+    assert!(
+        code == 0 && output.contains("the smart host 127.0.0.1") && !output.contains("reverse-dns")
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn send_test_shows_the_transcript_and_each_kind_of_result() -> Result<()> {
+    let site = Site::new().await?;
+    let (node, at) = (site.start("").await?, site.directory.path());
+    let (code, output) = mtactl(at, "send-test ann@inbox.example").await?;
+    for expected in [
+        "from <postmaster@shop.example>",
+        "<<< STARTTLS",
+        "<<< RCPT TO:<ann@inbox.example>",
+        "Result:  delivered",
+        "TLS:     TLSv1.3",
+        "DKIM:    signed by d=shop.example s=s",
+    ] {
+        assert!(code == 0 && output.contains(expected), "{expected}");
+    }
+    let data = site.sink.wait_for(1).await.remove(0).data;
+    assert_eq!(site.keys.verify([&data[..]]).await?, [[true]]);
+    let message = String::from_utf8(data)?;
+    assert!(message.contains("\r\nDate: ") && message.contains("\r\nMessage-ID: <"), "{message}");
+    node.row("d", "ann@inbox.example").await?;
+
+    for (line, expected_code, result, detail) in [
+        ("gone@inbox.example", 1, "bounced", "550 5.1.1 no such user"),
+        ("later@inbox.example", 4, "deferred", "451 4.7.1 come back later"),
+        ("ann@missing.example", 1, "bounced", "no such domain"),
+        ("ann@broken.example", 4, "deferred", "broken.example"),
+        ("ann@closed.example", 4, "deferred", "connection refused"),
+        // The queue now waits for its retry.
+        ("bob@closed.example", 4, "deferred", "connection refused"),
+    ] {
+        let (code, report) = json(at, &format!("send-test {line} --timeout 20s")).await?;
+        assert_eq!((code, text(&report["result"])), (expected_code, result), "{line}");
+        assert!(transcript(&report).contains(detail), "{line}");
+        assert_eq!(text(&report["nextAttempt"]).is_empty(), result == "bounced", "{line}");
+    }
+    let (code, report) = json(at, "send-test ann@inbox.example --from a@other.example").await?;
+    assert_eq!(
+        (code, items(&report["signature"]).count(), items(&report["unsigned"]).count()),
+        (0, 0, 1)
+    );
+
+    node.mtactl(&["suppress", "add", "no@inbox.example"]).await?;
+    let (code, output) = mtactl(at, "send-test no@inbox.example").await?;
+    assert!(code == 1 && output.contains("suppression list"));
+    node.mtactl(&["pause", "queue", "inbox.example/*"]).await?;
+    node.submit("paused@inbox.example", "").await?;
+    let (code, output) = mtactl(at, "send-test paused@inbox.example").await?;
+    assert!(code == 4 && output.contains("mtactl resume queue"));
+    let cancel = output.lines().find_map(|line| line.strip_prefix("Cancel:  mtactl "));
+    let (_, output) = mtactl(at, &cancel.context("no way to cancel")?.replace('\'', "")).await?;
+    assert!(output.contains("1 recipient(s) deleted"));
+    for line in ["ann", "a@inbox.example --vmta none", "a@inbox.example --from a\r\nb@c.example"] {
+        let (code, output) = mtactl(at, &format!("send-test {line}")).await?;
+        assert!(code == 1 && !output.contains("Queued"), "{line}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_shared_connection_shows_only_the_test_message_and_no_password() -> Result<()> {
+    let site = Site::new().await?;
+    let mut behaviour = Behaviour::new(Tls::NotOffered);
+    behaviour.extensions.push("AUTH PLAIN".to_owned());
+    let relay = Sink::start(behaviour).await?;
+    let port = relay.address.port();
+    let more = format!(
+        "<domain relayed.example>\n smtp-hosts [127.0.0.1]:{port}\n max-smtp-out 1\n\
+         max-msg-per-connection 0\n connection-idle-timeout 1m\n</domain>\n\
+         <domain login.example>\n smtp-hosts [127.0.0.1]:{port}\n auth-username ann\n\
+         auth-password secret\n use-unencrypted-plain-auth yes\n</domain>\n"
+    );
+    let (node, at) = (site.start(&more).await?, site.directory.path());
+    node.submit("other@relayed.example", "").await?;
+    relay.wait_for(1).await;
+    let others = async {
+        for _ in 0..30 {
+            node.submit("other@relayed.example", "").await?;
+        }
+        anyhow::Ok(())
+    };
+    let (submitted, test) = tokio::join!(others, json(at, "send-test own@relayed.example"));
+    let ((), (code, report)) = (submitted?, test?);
+    let lines = transcript(&report);
+    assert!(code == 0 && lines.contains("has already carried") && !lines.contains("other@"));
+    assert_eq!(lines.matches("MAIL FROM").count(), 1);
+    assert!(
+        lines.contains("RCPT TO:<own@")
+            && lines.lines().last().is_some_and(|it| it.contains(">>> 250"))
+    );
+    assert_eq!(relay.wait_for(32).await.len(), 32);
+
+    // The sink offers AUTH but refuses it.
+    let (code, output) = mtactl(at, "send-test ann@login.example").await?;
+    assert!(code == 4 && output.contains("<<< AUTH PLAIN ****\n"));
+    assert!(!output.contains("secret") && !output.contains("AGFubgBzZWNyZXQ"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn both_commands_cover_all_nodes_of_a_cluster() -> Result<()> {
+    let site = Site::new().await?;
+    let shared = format!("queue-partitions 1\n{}", site.config);
+    let mut cluster =
+        Cluster::bootstrap(ClusterSpec::new(3, site.directory.path(), shared)).await?;
+    cluster.wait_redundant().await?;
+    let partition = cluster.status().await?.groups.into_iter().find(|it| it.name.starts_with('p'));
+    let leader = cluster.leader(&partition.context("no partition")?.name).await?;
+    let (follower, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let at = &cluster.member(follower).directory.clone();
+
+    let (code, report) = json(at, "send-test ann@inbox.example").await?;
+    assert_eq!((code, format!("n{}", report["node"])), (0, cluster.member(leader).id.clone()));
+    let lines = transcript(&report);
+    assert!(lines.contains("<<< EHLO") && lines.contains("RCPT TO:<ann@inbox.example>"));
+
+    let (_, report) = json(at, "doctor --domain shop.example").await?;
+    assert_eq!(items(&report["node"]).count(), 3);
+    assert_eq!(findings(&report, "redundancy"), ["ok: "]);
+    assert_eq!(findings(&report, "host-name").len(), 3);
+    assert_eq!(findings(&report, "dkim"), ["ok: "]);
+    assert_eq!(findings(&report, "clock").len(), 3);
+
+    cluster.kill(third).await?;
+    let (code, report) = json(at, "doctor --domain shop.example").await?;
+    assert!(code == 1 && findings(&report, "redundancy")[0].starts_with("error: start mtad"));
+    assert!(findings(&report, "node")[0].starts_with("not-checked: "));
+    let (code, report) = json(at, "send-test bob@inbox.example").await?;
+    assert!(code == 0 && transcript(&report).contains("there will be no transcript if"));
+    Ok(())
+}
