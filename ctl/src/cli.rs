@@ -86,8 +86,9 @@ pub(crate) struct Cli {
     pub(crate) node: Option<String>,
 
     /// File with the certificate, key and CA for --node; can also be set with MTACTL_CREDENTIALS
+    // The alias `c` keeps that abbreviation, which would otherwise also match `--config`.
     #[arg(long, global = true, env = "MTACTL_CREDENTIALS", hide_env = true, value_name = "FILE")]
-    #[arg(display_order = 103)]
+    #[arg(display_order = 103, alias = "c")]
     pub(crate) credentials: Option<PathBuf>,
 
     /// Apply the command to the connected node only, not to the whole cluster

@@ -169,7 +169,9 @@ async fn run_show(client: Client, output: &mut Output, what: Show) -> CommandSta
 async fn run_config(client: Client, output: &mut Output, what: Config) -> CommandStatus {
     match what {
         Config::Check { file } => config::check(client, output, file).await,
-        Config::Push { file, options } => push::push(client, output, file, options).await,
+        Config::Push { file, shared_part, options } => {
+            push::push(client, output, &file, shared_part, options).await
+        }
         Config::Rollback { version, options } => {
             push::rollback(client, output, version, options).await
         }

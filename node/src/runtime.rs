@@ -114,11 +114,9 @@ fn serve(opening: LocalConfig, join: Option<JoinWith>, log: &Arc<Log>) -> Result
         let mut signals = Signals::listen()?;
         let failure = signals.fatal_hook();
         let starting = async {
-            if let Some(with) = join {
-                join::join(&local, &credentials, with, threads.runtime())
-                    .await
-                    .context("this node did not join")?;
-            }
+            join::join_if_asked(&local, &credentials, join, threads.runtime())
+                .await
+                .context("this node did not join")?;
             OpenedNode::new(opening, &credentials, threads.runtime(), failure, &damage).await
         };
         // Startup can wait a long time for other nodes, so it must be interruptible.

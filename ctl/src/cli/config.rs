@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 const PUSH_EXAMPLES: &str = "Examples:
   mtactl config push cluster.conf --dry-run
   mtactl config push cluster.conf --comment 'two more virtual MTAs'
+  mtactl config push --shared-part /etc/convoy/config
 
 Every node checks the file together with its local file, which holds the machine-specific settings
 (listeners, spool, log). If any node finds an error, nothing is changed. Included files are read by
@@ -38,6 +39,9 @@ pub(crate) enum Config {
     Push {
         /// File to push, read locally with all its includes; - for standard input
         file: PathBuf,
+        /// The file is a node's complete configuration: leave out its node-local settings
+        #[arg(long)]
+        shared_part: bool,
         #[command(flatten)]
         options: PushOptions,
     },

@@ -1,6 +1,6 @@
 //! The `reload` and `config check` commands.
 
-mod bundle;
+pub(crate) mod bundle;
 pub(crate) mod push;
 pub(crate) mod settings;
 pub(crate) mod versions;

@@ -183,7 +183,8 @@ impl Node {
         for file in &config.acct_files {
             match &file.target {
                 AcctTarget::File(path) => {
-                    let files = Naming::new(&here, &path.to_string_lossy()).pattern();
+                    let base = here.join(&config.server.acct_directory);
+                    let files = Naming::new(&base, &path.to_string_lossy()).pattern();
                     print_line(format_args!("mtad: accounting to {}", files.display()));
                 }
                 AcctTarget::Pipe(words) => {

@@ -47,10 +47,9 @@ impl OpenedNode {
         fatal: FatalHook,
         damage: &DamageLog,
     ) -> Result<Self> {
-        let base = std::env::current_dir().context("cannot determine the working directory")?;
         let local = &opening.local;
-        let accounting_setup = AccountingSetup::new(base, local.server.spool.join("accounting"))
-            .reporting_to(damage.clone(), credentials.card().is_some());
+        let accounting_setup =
+            accounting_setup(local)?.reporting_to(damage.clone(), credentials.card().is_some());
         let peers: Arc<dyn Peers> = transport(credentials);
         let spool = &local.server.spool;
         if rebuild::is_rebuilding(&repair::store_dir(spool)) {
@@ -74,6 +73,13 @@ impl OpenedNode {
         let credentials = Arc::clone(credentials);
         Ok(Self { path, credentials, accounting_setup, peers, queue, config, in_force })
     }
+}
+
+/// The directories of the node's accounting files and of their state.
+pub(super) fn accounting_setup(config: &Config) -> Result<AccountingSetup> {
+    let here = std::env::current_dir().context("cannot determine the working directory")?;
+    let base = here.join(&config.server.acct_directory).components().collect();
+    Ok(AccountingSetup::new(base, config.server.spool.join("accounting")))
 }
 
 /// Builds the options for opening the node's queue.

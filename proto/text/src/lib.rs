@@ -5,11 +5,13 @@ mod decode;
 mod invisible;
 mod pem;
 mod read;
+mod zone;
 
 pub use self::decode::{DecodeError, Decoded, decode};
 pub use self::invisible::{is_invisible, visible};
 pub use self::pem::repaired_pem;
 pub use self::read::{read_file, read_limited};
+pub use self::zone::zone_line;
 
 // Makes Cargo rebuild this crate and its dependents when the profile changes (`deploy/profile`).
 const _: Option<&str> = option_env!("CONVOY_PROFILE");

@@ -145,7 +145,7 @@ pub(crate) async fn run(mut client: Client, output: &Output, what: Members) -> C
             )))?)
         }
         Members::Remove { node, yes } => remove(client, output, node, yes).await,
-        Members::Replace { node, ttl } => cluster::token(client, output, ttl, Some(node)).await,
+        Members::Replace { node, ttl } => cluster::tokens(client, output, ttl, Some(node), 1).await,
         Members::Transfer { group, node } => {
             let request = proto::TransferGroupRequest { group: group.clone(), node };
             client.transfer_group(request).await?;

@@ -1,6 +1,6 @@
 //! The `config push` and `config rollback` commands.
 
-use std::path::PathBuf;
+use std::path::Path;
 
 use convoy_proto::admin::{
     ConfigMember, ConfigOutcome, ConfigPushReply, ConfigPushRequest, ConfigRollbackRequest,
@@ -13,30 +13,42 @@ use super::{finding_json, line};
 use crate::cli::PushOptions;
 use crate::client::Client;
 use crate::commands::CommandStatus;
+use crate::error::Error;
 use crate::format::plain;
 use crate::output::{CommandOutput, Output};
 
 pub(crate) async fn push(
     mut client: Client,
     output: &Output,
-    file: PathBuf,
+    file: &Path,
+    shared_part: bool,
     options: PushOptions,
 ) -> CommandStatus {
-    let mut gathered = BundleBuilder::begin(&file)?;
-    let reply = loop {
-        let request = ConfigPushRequest {
-            bundle: Some(gathered.bundle()),
-            comment: options.comment.clone().unwrap_or_default(),
-            dry_run: options.dry_run,
-            skip_unreachable: options.skip_unreachable,
-        };
+    let request = ConfigPushRequest {
+        bundle: None,
+        comment: options.comment.unwrap_or_default(),
+        dry_run: options.dry_run,
+        skip_unreachable: options.skip_unreachable,
+        shared_part,
+    };
+    let reply = send(&mut client, &mut BundleBuilder::begin(file)?, &request).await?;
+    print_result(output, &reply)
+}
+
+/// Sends the request with the gathered files, and adds the included files that the node asks for.
+pub(crate) async fn send(
+    client: &mut Client,
+    gathered: &mut BundleBuilder,
+    request: &ConfigPushRequest,
+) -> Result<ConfigPushReply, Error> {
+    loop {
+        let request = ConfigPushRequest { bundle: Some(gathered.bundle()), ..request.clone() };
         let reply = client.config_push(request).await?.into_inner();
         if reply.missing.is_empty() {
-            break reply;
+            return Ok(reply);
         }
         gathered.add(&reply.missing)?;
-    };
-    print_result(output, &reply)
+    }
 }
 
 pub(crate) async fn rollback(
@@ -55,7 +67,7 @@ pub(crate) async fn rollback(
     print_result(output, &reply)
 }
 
-fn print_result(output: &Output, reply: &ConfigPushReply) -> CommandStatus {
+pub(crate) fn print_result(output: &Output, reply: &ConfigPushReply) -> CommandStatus {
     let verdict = summary(reply);
     let answer = CommandOutput {
         text: text(reply),

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use clap::Subcommand;
 use convoy_proto::admin::admin_client::AdminClient;
 use convoy_proto::admin::{DkimKey, DkimKeysReply, DkimKeysRequest};
+pub(crate) use convoy_text::zone_line;
 use serde_json::{Value, json};
 
 use crate::client::Connection;
@@ -14,9 +15,6 @@ use crate::commands::dkim_keys::{self, KeyCommand};
 use crate::error::Error;
 use crate::output::{CommandOutput, Output};
 use crate::table::{Align, Table};
-
-/// Maximum length in bytes of one string of a TXT record (RFC 1035 3.3.14).
-const TEXT_MAX: usize = 255;
 
 /// Subcommands of `dkim`.
 #[derive(Debug, Subcommand)]
@@ -92,14 +90,6 @@ fn render(reply: &DkimKeysReply) -> CommandOutput {
         write!(text, "\n{line}\n").expect("writing to a string does not fail");
     }
     CommandOutput::data(text, json!({"key": reply.keys.iter().map(data).collect::<Vec<_>>()}))
-}
-
-/// Formats a TXT record as a zone file line.
-pub(crate) fn zone_line(name: &str, record: &str) -> String {
-    let texts = record.as_bytes().chunks(TEXT_MAX);
-    let texts: Vec<_> =
-        texts.map(|text| format!("\"{}\"", String::from_utf8_lossy(text))).collect();
-    format!("{name}. IN TXT ( {} )", texts.join(" "))
 }
 
 fn data(key: &DkimKey) -> Value {

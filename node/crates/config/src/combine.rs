@@ -6,19 +6,30 @@ use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::schema::checker::{self, Checked};
 use crate::schema::directive::{ConfigPlacement, Scope};
 use crate::schema::table;
+use crate::shared_part::{self, Comparison};
 use crate::syntax::parser::{Item, Section, Statement};
 use crate::syntax::position::Text;
 
 /// Type-checks both parts and merges them into one tree. `version` is the version number of the
-/// shared part, if one has been assigned.
+/// shared part, if one has been assigned. `is_shared_part` says that it was taken from a complete
+/// configuration, which may be this node's own file.
 pub(crate) fn join(
     node: Vec<Item>,
     shared: Vec<Item>,
     version: Option<u64>,
+    is_shared_part: bool,
     diagnostics: &mut Diagnostics,
 ) -> Checked {
-    let node =
-        node_part(node, &mut |what, at| diagnostics.push(shared_value_warning(what, at, version)));
+    let node = match is_shared_part.then(|| shared_part::compare(&node, &shared, version)) {
+        Some(Comparison::Same) => node_part(node, &mut |_, _| ()),
+        Some(Comparison::Diverged(warning)) => {
+            diagnostics.push(warning);
+            node_part(node, &mut |_, _| ())
+        }
+        Some(Comparison::Unrelated) | None => node_part(node, &mut |what, at| {
+            diagnostics.push(shared_value_warning(what, at, version));
+        }),
+    };
     let [mut node, mut shared] = checker::check_all([node, shared], diagnostics);
     for at in drop_shared(&mut node) {
         diagnostics.push(shared_value_warning(&format!("`{}`", at.as_str()), &at, version));
@@ -87,7 +98,7 @@ fn node_part(items: Vec<Item>, dropped: &mut dyn FnMut(&str, &Text)) -> Vec<Item
     kept
 }
 
-fn is_shared(statement: &Statement) -> bool {
+pub(crate) fn is_shared(statement: &Statement) -> bool {
     let row = table::row(statement.keyword.as_str(), Scope::Global);
     row.is_some_and(|row| row.home == ConfigPlacement::Shared)
 }
@@ -151,6 +162,7 @@ fn reject_node_local(shared: &Checked, diagnostics: &mut Diagnostics) {
 fn node_local_error(what: &str, at: &Text) -> Diagnostic {
     let message = format!("{what} is node-local: it belongs in each node's own file");
     let help = "move it to the file that each mtad is started with; \
-                mtad --split-config FILE --out DIR splits a whole file";
+                mtad --split-config FILE --out DIR splits a whole file, and \
+                mtactl config push --shared-part FILE pushes only its shared settings";
     Diagnostic::error(at, message).with_help(help)
 }

@@ -124,6 +124,7 @@ const SECRETS: &[(&str, usize)] = &[
     ("auth-oauth-client-secret", 1),
     ("auth-oauth-refresh-token", 1),
     ("domain-key-password", 1),
+    ("domain-key-inline", 3),
     ("api-key", 1),
     ("http-api-key", 1),
     ("http-webhook-secret", 1),

@@ -19,6 +19,7 @@ mod resolve;
 pub mod schema;
 mod secrets;
 pub mod settings;
+mod shared_part;
 mod show;
 pub mod source;
 pub mod split;
@@ -36,6 +37,7 @@ use self::resolve::build;
 use self::schema::checker::{self, Checked};
 use self::settings::SmtpListener;
 pub use self::settings::{Config, DomainSettings, SourceSettings};
+pub use self::shared_part::SharedPartError;
 pub use self::source::{Files, SystemFiles};
 use self::syntax::parser;
 pub use self::syntax::position::Position;
@@ -128,19 +130,20 @@ pub struct ActiveConfigVersion {
 pub fn load_with(path: &Path, files: &dyn Files, shared: &Bundle, version: Option<u64>) -> Loaded {
     let prefix = version.map(|version| format!("cluster@{version}")).unwrap_or_default();
     let bundle = bundle::BundleFiles::new(shared, Path::new(&prefix));
-    load_parts((path, files), (&bundle.main(), &bundle), version)
+    load_parts((path, files), (&bundle.main(), &bundle), version, shared.is_shared_part())
 }
 
 /// Reads a node's own file and merges it with the shared configuration in the file `shared`.
 #[must_use]
 pub fn load_both(path: &Path, shared: &Path, files: &dyn Files) -> Loaded {
-    load_parts((path, files), (shared, files), None)
+    load_parts((path, files), (shared, files), None, false)
 }
 
 fn load_parts(
     (node, node_files): (&Path, &dyn Files),
     (shared, shared_files): (&Path, &dyn Files),
     version: Option<u64>,
+    is_shared_part: bool,
 ) -> Loaded {
     let mut diagnostics = Diagnostics::default();
     let own = parser::parse(node, node_files, &mut diagnostics);
@@ -149,7 +152,7 @@ fn load_parts(
     if unread && diagnostics.has_errors() {
         return Loaded { config: None, diagnostics: diagnostics.into_sorted() };
     }
-    let mut root = combine::join(own, common, version, &mut diagnostics);
+    let mut root = combine::join(own, common, version, is_shared_part, &mut diagnostics);
     finish(&mut root, node_files, diagnostics)
 }
 

@@ -31,7 +31,7 @@ pub use self::inbound::{
 };
 pub use self::limits::{PerSource, Rate};
 pub use self::server::{
-    DummySmtp, FailureDsnTemplates, LogFormat, Pickup, Precached, Server, TlsReporting,
+    ClusterJoin, DummySmtp, FailureDsnTemplates, LogFormat, Pickup, Precached, Server, TlsReporting,
 };
 pub use self::tls::{CertificateFile, ClientTls, ServerTls, TlsFallback, TlsVersions};
 pub use self::virtual_mta::{

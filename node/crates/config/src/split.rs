@@ -315,7 +315,7 @@ impl Splitter<'_> {
 
 /// The number of lines that a statement or section spans, including the continuation lines of a
 /// list.
-fn extent(first: &Text, lines: &[Line]) -> usize {
+pub(crate) fn extent(first: &Text, lines: &[Line]) -> usize {
     if !first.as_str().starts_with('<') {
         let (keyword, rest) = lexer::split_word(first);
         if keyword.as_str().eq_ignore_ascii_case("domain-macro") {
@@ -398,6 +398,11 @@ fn side_of(directive: &str) -> Side {
             Side::Cluster
         }
     }
+}
+
+/// Whether a top-level directive goes to the node's file.
+pub(crate) fn is_for_node(directive: &str) -> bool {
+    side_of(directive) == Side::Node
 }
 
 fn sides_of_item(item: &Item) -> BTreeSet<Side> {

@@ -392,7 +392,7 @@ fn vmta_settings(config: &Config, domain: &str, vmta: &str) -> Vec<proto::Settin
     ];
     if domain == "*" {
         let key = |key: &DomainKey| {
-            let DomainKey { selector, domains, file, position } = key;
+            let DomainKey { selector, domains, file, position, .. } = key;
             let value = format!("{selector}, {domains}, {}", file.path.display());
             proto::Setting { origin: file_and_line(position), ..setting("domain-key", value) }
         };

@@ -68,8 +68,8 @@ pub(crate) fn next_step(config: &Config, queue: &Queue) -> Option<&'static str> 
              config push`, or start with --join and --token to join one",
         ),
         (false, false) if config.server.cluster_listener.is_some() => Some(
-            "this node is not a member of a cluster: create one with `mtactl cluster init`, or \
-             start with --join, --token and an empty spool to join one",
+            "this node is not a member of a cluster: `mtactl cluster init --config FILE` creates \
+             one, and joining one needs --join, --token and an empty spool",
         ),
         (false, _) => None,
     }

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
-use convoy_accounting::AccountingSetup;
 use convoy_cluster::pki::credentials::Credentials;
 use convoy_cluster::rpc::dial::transport;
 use convoy_config::Config;
@@ -52,8 +51,7 @@ pub(crate) fn make_sole_member(
     dir: &Path,
 ) -> Result<()> {
     let spool = &config.server.spool;
-    let base = std::env::current_dir().context("cannot determine the working directory")?;
-    let foundation = AccountingSetup::new(base, spool.join("accounting"));
+    let foundation = startup::accounting_setup(config)?;
     let peers: Arc<dyn Peers> = transport(credentials);
     let fatal = FatalHook::new(|reason| eprintln!("mtad: {reason}"));
     let options =

@@ -1,18 +1,22 @@
-//! `mtad --join`: joins a cluster before the rest of the node starts.
+//! `mtad --join` and `cluster-join`: joins a cluster before the rest of the node starts.
 
 use std::net::TcpListener;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
-use convoy_cluster::membership::join_client::{self, Applicant, Readiness};
-use convoy_cluster::membership::token::JoinToken;
+use convoy_cluster::membership::join_client::{self, Applicant, JoinError, Readiness};
+use convoy_cluster::membership::token::{BadToken, JoinToken};
 use convoy_cluster::pki::credentials::Credentials;
-use convoy_config::Config;
+use convoy_config::settings::ClusterJoin;
+use convoy_config::{Config, text};
 use convoy_state::format::OLDEST_FORMAT;
 use tokio::runtime::Handle;
 
 use super::bootstrap;
 use crate::runtime::print_line;
+
+/// Maximum size of a token file.
+const MAX_TOKEN_FILE_BYTES: u64 = 4096;
 
 /// The command-line options for joining a cluster.
 #[derive(Clone, Debug)]
@@ -23,8 +27,52 @@ pub struct JoinWith {
     pub token: Option<String>,
 }
 
+/// Joins the cluster that the command line names, or else the one that `cluster-join` names.
+pub(crate) async fn join_if_asked(
+    config: &Config,
+    credentials: &Arc<Credentials>,
+    options: Option<JoinWith>,
+    runtime: &Handle,
+) -> Result<()> {
+    match (options, &config.server.cluster_join) {
+        (Some(with), _) => join(config, credentials, with, runtime).await,
+        (None, Some(configured)) if credentials.card().is_none() => {
+            let with = read_token(configured)?;
+            let joined = join(config, credentials, with, runtime).await;
+            joined.map_err(|error| with_advice(error, configured))
+        }
+        (None, _) => Ok(()),
+    }
+}
+
+fn read_token(configured: &ClusterJoin) -> Result<JoinWith> {
+    let file = &configured.token_file;
+    let content = text::read_file(file, MAX_TOKEN_FILE_BYTES)
+        .with_context(|| format!("cluster-join: cannot read {}", file.display()))?;
+    let token = text::visible(&content.text).into_owned();
+    Ok(JoinWith { address: configured.address.clone(), token: Some(token) })
+}
+
+/// Says where the token is kept, if a new one could help. The errors themselves assume that it was
+/// given on the command line.
+fn with_advice(error: anyhow::Error, configured: &ClusterJoin) -> anyhow::Error {
+    let file = configured.token_file.display();
+    match error.downcast_ref() {
+        Some(JoinError::Occupied(spool)) => anyhow::anyhow!(
+            "{} already holds the queue of a node and may contain mail: join with an empty \
+             spool, or remove cluster-join from the configuration",
+            spool.display()
+        ),
+        Some(JoinError::Expired(_) | JoinError::Refused(_)) => {
+            anyhow::anyhow!("{error} (the token is read from {file})")
+        }
+        None if error.is::<BadToken>() => error.context(file.to_string()),
+        Some(_) | None => error,
+    }
+}
+
 /// Joins the cluster, unless the node is already a member.
-pub(crate) async fn join(
+async fn join(
     config: &Config,
     credentials: &Arc<Credentials>,
     with: JoinWith,

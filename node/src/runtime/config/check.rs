@@ -107,7 +107,7 @@ fn check_referenced_files(loaded: Loaded, unwritable: Severity) -> Checked {
     diagnostics.extend(dsn_template::load(&mut config));
     diagnostics.extend(sink::check(&config));
     diagnostics.extend(writable::check_own(&config.server, unwritable));
-    diagnostics.extend(writable::check(&config.acct_files, unwritable));
+    diagnostics.extend(writable::check(&config, unwritable));
     let pickup = config.server.pickup.iter();
     diagnostics.extend(pickup.flat_map(|pickup| writable::check_pickup(pickup, unwritable)));
     let refused = diagnostics.iter().any(Diagnostic::is_error);

@@ -195,6 +195,7 @@ fn restart_needed(old: &Config, new: &Config) -> Vec<proto::Diagnostic> {
         ("spool", old.spool != new.spool),
         ("min-free-space", old.min_free_space_bytes != new.min_free_space_bytes),
         ("spool-max-recipients", old.max_stored_recipients != new.max_stored_recipients),
+        ("acct-directory", old.acct_directory != new.acct_directory),
         ("admin-socket", old.admin_socket != new.admin_socket),
         ("health-listener", old.health_listener != new.health_listener),
         ("name-server", old.name_servers != new.name_servers),

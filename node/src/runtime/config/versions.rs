@@ -50,7 +50,8 @@ pub(crate) fn open(path: &Path, joining: bool) -> Option<LocalConfig> {
         // node is joining, or already has a store or cluster files.
         let possible = |config: &Config| {
             let exists = |name| config.server.spool.join(name).is_dir();
-            joining || exists("store") || exists("cluster")
+            let joins = joining || config.server.cluster_join.is_some();
+            joins || exists("store") || exists("cluster")
         };
         check::read_local(path).filter(possible)
     });

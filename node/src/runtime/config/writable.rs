@@ -6,19 +6,20 @@
 
 use std::path::Path;
 
-use convoy_config::settings::{AcctFile, AcctTarget, Pickup, Server};
-use convoy_config::{Diagnostic, Severity};
+use convoy_config::settings::{AcctTarget, Pickup, Server};
+use convoy_config::{Config, Diagnostic, Severity};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 
 /// Checks the directories of the accounting files. `unwritable` is the severity to report if this
 /// process lacks write permission; `--check-config` may run as a different user from the node.
-pub(crate) fn check(files: &[AcctFile], unwritable: Severity) -> Vec<Diagnostic> {
+pub(crate) fn check(config: &Config, unwritable: Severity) -> Vec<Diagnostic> {
     let mut found = Vec::new();
-    for file in files {
+    for file in &config.acct_files {
         let AcctTarget::File(path) = &file.target else { continue };
         for directory in path.parent().into_iter().chain(file.move_to.as_deref()) {
-            let Some(fault) = directory_problem(directory, unwritable) else { continue };
+            let directory = config.server.acct_directory.join(directory);
+            let Some(fault) = directory_problem(&directory, unwritable) else { continue };
             found.push(diagnostic(&format!("acct-file {}", path.display()), fault));
         }
     }
@@ -56,6 +57,8 @@ fn diagnostic(name: &str, (severity, fault): (Severity, String)) -> Diagnostic {
 /// Checks the nearest existing ancestor of `directory`. Missing directories below it are created on
 /// demand.
 fn directory_problem(directory: &Path, unwritable: Severity) -> Option<(Severity, String)> {
+    // Remove a final slash, with which a file would look like a missing directory.
+    let directory = directory.components().as_path();
     let here = |path: &Path| path.as_os_str().is_empty();
     let mut ancestors = directory.ancestors().map(|a| if here(a) { Path::new(".") } else { a });
     let (nearest, metadata) =
@@ -73,13 +76,11 @@ fn not_writable(path: &Path, errno: Errno) -> String {
 
 #[cfg(test)]
 mod tests {
-    use convoy_config::Config;
-
     use super::*;
 
     fn found(text: &str) -> Vec<(bool, String)> {
         let config = Config::from_text(text).expect("a configuration");
-        let found = check(&config.acct_files, Severity::Warning);
+        let found = check(&config, Severity::Warning);
         found.into_iter().map(|d| (d.is_error(), d.message)).collect()
     }
 
@@ -135,6 +136,8 @@ mod tests {
             |file: &str| (true, format!("acct-file {file}: {place}/file is not a directory"));
         let inside = format!("{place}/file/sub/c.csv");
         assert_eq!(found(&format!("<acct-file {inside}>\n</acct-file>\n")), [fault(&inside)]);
+        let based = format!("acct-directory {place}/file\n<acct-file e.csv>\n</acct-file>\n");
+        assert!(found(&based)[0].0, "a relative name is resolved against acct-directory");
         let moved = "<acct-file d.csv>\n move-to ".to_owned();
         assert_eq!(found(&format!("{moved}{place}/file\n</acct-file>\n")), [fault("d.csv")]);
     }

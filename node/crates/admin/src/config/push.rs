@@ -68,6 +68,7 @@ pub(crate) async fn push(
     if !missing.is_empty() {
         return Ok(proto::ConfigPushReply { missing, ..Default::default() });
     }
+    let bundle = if request.shared_part { shared_part(bundle).await? } else { bundle };
     let plan = PushPlan {
         bundle,
         author,
@@ -115,6 +116,14 @@ pub(crate) async fn missing(bundle: &Bundle, asked: Vec<String>) -> Result<Vec<S
     tokio::task::spawn_blocking(move || bundle.missing(&asked))
         .await
         .map_err(|error| Status::internal(error.to_string()))
+}
+
+/// Removes the node-local settings from a complete configuration.
+async fn shared_part(bundle: Bundle) -> Result<Bundle, Status> {
+    tokio::task::spawn_blocking(move || bundle.shared_part())
+        .await
+        .map_err(|error| Status::internal(error.to_string()))?
+        .map_err(|error| Status::invalid_argument(format!("nothing was changed: {error}")))
 }
 
 /// Checks a bundle on this node, on behalf of the node that is pushing it.

@@ -37,9 +37,16 @@ pub fn edited(bundle: &Bundle, own: &Path, files: &dyn Files) -> Vec<String> {
     let differs = |(name, pushed): &(String, String)| {
         let path = own.parent().unwrap_or(own).join(name);
         let (local, _) = read(&path, files).ok().filter(|_| path != own)?;
-        (!local.lines().eq(pushed.lines())).then(|| path.display().to_string())
+        (!is_copy(pushed, &local)).then(|| path.display().to_string())
     };
     bundle.files().iter().filter_map(differs).collect()
+}
+
+/// Whether both texts have the same lines, apart from those that a shared part omits.
+fn is_copy(pushed: &str, local: &str) -> bool {
+    let is_same = |(pushed, local)| pushed == local || pushed == Bundle::OMITTED_LINE;
+    pushed.lines().count() == local.lines().count()
+        && pushed.lines().zip(local.lines()).all(is_same)
 }
 
 /// The text of a regular file, and its size before decoding.

@@ -23,10 +23,24 @@ pub struct DomainKey {
     pub selector: String,
     /// The domain pattern that the key signs for, as written.
     pub domains: String,
-    /// The file with the private key.
+    /// The file with the private key. For an inline key, the path is `FILE:LINE` of the directive,
+    /// and only names the key.
     pub file: CertificateFile,
+    /// The key of a `domain-key-inline`.
+    pub inline: Option<InlineKey>,
     /// The position of the file name in the configuration.
     pub position: Position,
+}
+
+/// A private key as Base64 text.
+#[derive(Clone)]
+pub struct InlineKey(pub String);
+
+/// Never prints the key.
+impl std::fmt::Debug for InlineKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("InlineKey").finish_non_exhaustive()
+    }
 }
 
 /// A key that matches a domain.

@@ -33,6 +33,7 @@ mod secrets;
 mod sections;
 mod server;
 mod server_tls;
+mod setup;
 mod shorthand;
 mod signals;
 mod source_access;
@@ -71,6 +72,7 @@ pub const TABLES: &[&[Directive]] = &[
     spool::SECTION,
     logging::TABLE,
     convoy::TABLE,
+    setup::TABLE,
     history::TABLE,
     learning::TABLE,
     sealing::TABLE,

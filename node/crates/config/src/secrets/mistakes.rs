@@ -13,7 +13,9 @@ pub(super) fn check(setting: &Setting, diagnostics: &mut Diagnostics) {
     let name = setting.row.name;
     let Some(index) = first_secret(name).map(|first| first - 1) else { return };
     let Some(value) = setting.text(index) else { return };
-    if setting.row.support != Support::Active || name == "password-hash" {
+    if setting.row.support != Support::Active
+        || matches!(name, "password-hash" | "domain-key-inline")
+    {
         return;
     }
     let at = setting.at(index);

@@ -51,6 +51,15 @@ pub enum LogFormat {
     Json,
 }
 
+/// `cluster-join`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterJoin {
+    /// `HOST:PORT` of a member.
+    pub address: String,
+    /// The file with the join token.
+    pub token_file: PathBuf,
+}
+
 /// Settings of the server as a whole.
 #[derive(Clone, Debug)]
 pub struct Server {
@@ -79,6 +88,8 @@ pub struct Server {
     pub dnssec_trust_anchors: Option<PathBuf>,
     /// `spool` or the first `<spool DIR>`: directory of the store.
     pub spool: PathBuf,
+    /// `acct-directory` (Convoy extension); empty for the working directory.
+    pub acct_directory: PathBuf,
     /// `min-free-space` of the spool, in bytes. Below it, clients get a `452` reply.
     pub min_free_space_bytes: u64,
     /// `spool-max-recipients`; `None` means no limit.
@@ -122,6 +133,8 @@ pub struct Server {
     /// `cluster-address` (Convoy extension): the address advertised to other nodes, see
     /// [`Server::reached_at`].
     pub cluster_address: Option<String>,
+    /// `cluster-join` (Convoy extension).
+    pub cluster_join: Option<ClusterJoin>,
     /// `cluster-zone` (Convoy extension), in lower case.
     pub cluster_zone: Option<String>,
     /// `health-listener` (Convoy extension): the HTTP address for health probes and metrics.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use convoy_config::model::domain_keys::{DomainKey, SigningKeys};
 use convoy_config::{Config, Diagnostic, Severity};
-use convoy_mailauth::dkim::Algorithm;
+use convoy_mailauth::dkim::{Algorithm, Key};
 
 use super::key;
 use crate::{KeyError, TlsError};
@@ -29,7 +29,7 @@ pub fn load(config: &Config) -> (SigningKeys, Vec<Diagnostic>) {
     let mut errors = Vec::new();
     let (mut world_readable, mut short) = (GroupedWarning::default(), GroupedWarning::default());
     for line in lines {
-        match key::load_dkim_key(&line.file) {
+        match load_key(line) {
             Ok((key, warning)) => {
                 let is_short =
                     key.algorithm() == Algorithm::RsaSha256 && key.bits() < RECOMMENDED_RSA_BITS;
@@ -47,6 +47,13 @@ pub fn load(config: &Config) -> (SigningKeys, Vec<Diagnostic>) {
     let advice = "receivers may start to reject such signatures: 2048 bits are recommended";
     errors.extend(short.warning("likewise", Some(advice)));
     (keys, errors)
+}
+
+/// Also returns a warning if the permissions of the key's file are too wide.
+fn load_key(line: &DomainKey) -> Result<(Key, Option<String>), TlsError> {
+    let Some(inline) = &line.inline else { return key::load_dkim_key(&line.file) };
+    let failed = |fault| TlsError::Key { path: line.file.path.clone(), fault };
+    Ok((key::parse_inline_dkim_key(&inline.0).map_err(failed)?, None))
 }
 
 fn load_error(line: &DomainKey, error: &TlsError) -> Diagnostic {
@@ -109,6 +116,22 @@ mod tests {
         let config = convoy_config::load(Path::new("config"), &files).config.expect("no errors");
         let (keys, said) = load(&config);
         (keys, said.iter().map(ToString::to_string).collect())
+    }
+
+    #[test]
+    fn an_inline_key_is_loaded_and_a_damaged_one_is_not_printed() {
+        let key = Key::generate(Algorithm::Ed25519Sha256, 256).unwrap();
+        let text = data_encoding::BASE64.encode(&key.to_pkcs8().unwrap());
+        let (keys, said) = loaded(&format!(
+            "domain-key-inline s1 x.example {text}\ndomain-key-inline s2 * {}\n",
+            &text[..40]
+        ));
+        assert_eq!((keys.len(), said.len()), (1, 1), "{said:?}");
+        assert_eq!(keys[Path::new("config:1")].public(), key.public());
+        assert!(
+            said[0].contains("damaged private key") && !said[0].contains(&text[..20]),
+            "{said:?}"
+        );
     }
 
     #[test]

@@ -1,11 +1,12 @@
-//! Builds the DKIM key tables from `domain-key` directives.
+//! Builds the DKIM key tables from `domain-key` and `domain-key-inline` directives.
 
 use super::virtual_mta::members;
 use super::{Checked, Diagnostic, Diagnostics, Macros, Scope, Setting, Settings, merged, sections};
-use crate::model::domain_keys::{DomainKey, DomainKeys, KeyTable};
+use crate::model::domain_keys::{DomainKey, DomainKeys, InlineKey, KeyTable};
 use crate::settings::CertificateFile;
 use crate::syntax::idn;
 use crate::syntax::network::{DomainPattern, parse_host};
+use crate::syntax::position::Text;
 
 /// The prefix of a key location that refers to a vault.
 const VAULT: &str = "{vault}";
@@ -21,6 +22,9 @@ pub(super) fn domain_keys(
     let mut reader = Reader { macros, diagnostics, password };
     let mut keys = DomainKeys::default();
     reader.put(global, &mut keys.global);
+    let inline = global.all("domain-key-inline").iter().filter(|setting| setting.text(2).is_some());
+    let inline = inline.map(|setting| inline_entry(setting, macros));
+    keys.global.extend(inline.filter_map(|entry| reader.diagnostics.keep(entry)));
     for (section, settings) in merged(root, Scope::VirtualMta) {
         reader.put(&settings, keys.vmtas.entry(section.name.clone()).or_default());
     }
@@ -78,16 +82,35 @@ fn entry(setting: &Setting, macros: &Macros, password: Option<&str>) -> Result<E
         return Err(Diagnostic::warning(&file, message)
             .with_help("put the key into a file; a Vault Agent can write it there"));
     }
+    let path = file.as_str().trim_matches('"').into();
+    let key = DomainKey {
+        selector: parse_selector(selector)?,
+        domains: domain.as_str().to_owned(),
+        position: file.position(),
+        file: CertificateFile { path, password: password.map(str::to_owned) },
+        inline: None,
+    };
+    Ok((macros.patterns(domain)?, key))
+}
+
+/// Reads `SELECTOR DOMAIN KEY`.
+fn inline_entry(setting: &Setting, macros: &Macros) -> Result<Entry, Diagnostic> {
+    let (domain, position) = (setting.at(1), setting.keyword.position());
+    let path = format!("{}:{}", position.file().display(), position.line()).into();
+    let key = DomainKey {
+        selector: parse_selector(setting.at(0))?,
+        domains: domain.as_str().to_owned(),
+        position,
+        file: CertificateFile { path, password: None },
+        inline: setting.text(2).map(|text| InlineKey(text.to_owned())),
+    };
+    Ok((macros.patterns(domain)?, key))
+}
+
+fn parse_selector(selector: &Text) -> Result<String, Diagnostic> {
     let name = selector.as_str().trim_matches('"');
     if parse_host(name).is_err() {
         return Err(Diagnostic::error(selector, format!("`{name}` is not a valid selector")));
     }
-    let path = file.as_str().trim_matches('"').into();
-    let key = DomainKey {
-        selector: idn::a_labels(name).into_owned(),
-        domains: domain.as_str().to_owned(),
-        position: file.position(),
-        file: CertificateFile { path, password: password.map(str::to_owned) },
-    };
-    Ok((macros.patterns(domain)?, key))
+    Ok(idn::a_labels(name).into_owned())
 }

@@ -9,7 +9,9 @@ use super::{
     web,
 };
 use crate::model::address_list::address_key;
-use crate::settings::{FailureDsnTemplates, LogFormat, Pickup, Server, SourceHost, TlsReporting};
+use crate::settings::{
+    ClusterJoin, FailureDsnTemplates, LogFormat, Pickup, Server, SourceHost, TlsReporting,
+};
 use crate::syntax::idn;
 use crate::syntax::value::Value;
 
@@ -48,6 +50,7 @@ pub(super) fn server(
             .and_then(|bytes| bytes.clamp(512, 2048).try_into().ok()),
         dnssec_trust_anchors: top.path("dnssec-trust-anchors"),
         spool,
+        acct_directory: top.path("acct-directory").unwrap_or_default(),
         min_free_space_bytes,
         max_stored_recipients: max_recipients(&top, diagnostics),
         mailmerge_expands_undefined: top.flag("mailmerge-expands-undefined-variables"),
@@ -76,6 +79,7 @@ pub(super) fn server(
         admin_socket: top.path("admin-socket").unwrap_or_else(|| "/run/convoy/mtad.sock".into()),
         cluster_listener: socket(global, "cluster-listener"),
         cluster_address: top.text("cluster-address"),
+        cluster_join: top.last("cluster-join").and_then(cluster_join),
         cluster_zone: top.text("cluster-zone"),
         health_listener: endpoints(global, "health-listener", HEALTH_PORT).pop(),
         partitions: top.limit("queue-partitions").unwrap_or(8),
@@ -88,6 +92,10 @@ pub(super) fn server(
         web: web::web_monitor(&top, diagnostics),
         dummy_smtp: None,
     }
+}
+
+fn cluster_join(setting: &Setting) -> Option<ClusterJoin> {
+    Some(ClusterJoin { address: setting.text(0)?.to_owned(), token_file: setting.text(1)?.into() })
 }
 
 /// Chooses the spool directory, and returns it with the free space that it must keep.

@@ -191,7 +191,7 @@ fn only_the_expected_directives_need_a_restart() {
     let restart: Vec<_> =
         rows().filter(|r| r.applies == Applies::Restart).map(|r| r.name).collect();
     // The expected list consists of the directives for which a reload warns that a restart is
-    // needed, plus `run-as-root`, which has no effect.
+    // needed, plus `cluster-join`, which a member ignores, and `run-as-root`, which has no effect.
     let expected = [
         "spool",
         "min-free-space",
@@ -204,6 +204,8 @@ fn only_the_expected_directives_need_a_restart() {
         "dnssec-trust-anchors",
         "queue-partitions",
         "max-bytes-in-delivery",
+        "acct-directory",
+        "cluster-join",
         "run-as-root",
     ];
     assert_eq!(
@@ -249,6 +251,7 @@ fn host_specific_directives_are_node_local_or_overridable() {
 #[test]
 fn directives_needed_before_the_store_opens_are_node_local() {
     let early = [
+        "acct-directory",
         "admin-socket",
         "log-auto-rotation",
         "log-file",

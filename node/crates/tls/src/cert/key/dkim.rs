@@ -3,6 +3,7 @@
 
 use convoy_config::settings::CertificateFile;
 use convoy_mailauth::dkim::Key;
+use data_encoding::BASE64_NOPAD;
 use rustls_pki_types::PrivateKeyDer;
 use zeroize::Zeroizing;
 
@@ -30,6 +31,18 @@ pub fn load_dkim_key(file: &CertificateFile) -> Result<(Key, Option<String>), Tl
 pub fn parse_dkim_key(text: &[u8], password: Option<&str>) -> Result<Key, KeyError> {
     let key = only_key(&mut parse(&padded(text))?.keys)?;
     let key = Zeroizing::new(private_key(key, password)?);
+    Key::new(&key).map_err(|_| diagnose(&key))
+}
+
+/// Parses a DKIM key from the Base64 text of its DER encoding.
+///
+/// # Errors
+///
+/// Fails unless the text is an unencrypted key that is usable for DKIM.
+pub fn parse_inline_dkim_key(text: &str) -> Result<Key, KeyError> {
+    let der = BASE64_NOPAD.decode(text.trim_end_matches('=').as_bytes());
+    let der = Zeroizing::new(der.map_err(|_| KeyError::DamagedKey)?);
+    let key = PrivateKeyDer::try_from(der.as_slice()).map_err(|_| KeyError::DamagedKey)?;
     Key::new(&key).map_err(|_| diagnose(&key))
 }
 
