@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
-use clap::{CommandFactory, Parser, ValueEnum};
+use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use convoy_base::VERSION;
 use convoy_config as config;
-use convoy_node::runtime;
+use convoy_node::{init, runtime};
 use convoy_state::format::FORMATS;
 
 /// jemalloc is the global allocator, and RocksDB uses it too.
@@ -21,7 +21,11 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[derive(Debug, Parser)]
 #[command(name = "mtad", version = VERSION, long_version = LONG_VERSION.as_str(), max_term_width = 100,
     after_help = EXAMPLES)]
+#[command(args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
 struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
+
     /// Configuration file to run with.
     #[arg(long, value_name = "FILE", default_value = "/etc/convoy/config")]
     config: PathBuf,
@@ -79,7 +83,24 @@ struct Arguments {
     manual: Option<Page>,
 }
 
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Write a configuration for a new node, and exit. See `mtad init --help`.
+    ///
+    /// With --domain, the configuration has TLS, a user who may relay, DKIM, limits for the large
+    /// providers and accounting. With --join, the node gets these settings from a cluster. The
+    /// command prints the DNS records to publish. It asks nothing and overwrites nothing.
+    #[command(after_help = INIT_EXAMPLES)]
+    Init(init::InitOptions),
+}
+
+const INIT_EXAMPLES: &str = "Examples:
+  mtad init --domain example.com --host-name mx1.example.com --out /etc/convoy
+  mtad init --join mx1.example.com:2526 --token TOKEN --host-name mx2.example.com --out /etc/convoy
+  mtad init --domain example.com --host-name mx.example.com --listen-address 127.0.0.1 --out trial";
+
 const EXAMPLES: &str = "Examples:
+  mtad init --domain example.com --host-name mx1.example.com --out /etc/convoy
   mtad --check-config /etc/pmta/config
   mtad --check-config node.conf --shared cluster.conf
   mtad --split-config /etc/pmta/config --out /etc/convoy
@@ -112,7 +133,9 @@ enum Page {
 // Visible to the crate because `mtad-next` also calls it.
 pub(crate) fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let done = if let Some(file) = arguments.check_config {
+    let done = if let Some(Command::Init(options)) = &arguments.command {
+        init::run(options).map(|()| true)
+    } else if let Some(file) = arguments.check_config {
         Ok(runtime::config::check::print(&file, arguments.shared.as_deref()))
     } else if let (Some(file), Some(out)) = (arguments.split_config, arguments.out) {
         runtime::config::split::print(&file, &out)
@@ -158,9 +181,11 @@ fn print_manual(page: Page) -> anyhow::Result<bool> {
     match page {
         Page::Conf => runtime::print_line(config::schema::manual::manual().trim_end()),
         Page::Program => {
-            clap_mangen::Man::new(Arguments::command())
-                .section("8")
-                .render(&mut std::io::stdout())?;
+            let mut page = Vec::new();
+            clap_mangen::Man::new(Arguments::command()).section("8").render(&mut page)?;
+            // The subcommand has no page of its own.
+            let page = String::from_utf8(page)?.replace(r"mtad\-init(8)", "mtad init");
+            runtime::print_line(page.trim_end());
         }
     }
     Ok(true)

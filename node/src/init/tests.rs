@@ -1,0 +1,139 @@
+//! Tests of the configuration and the DNS records that `mtad init` writes.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::path::Path;
+
+use clap::Parser;
+
+use super::*;
+use crate::runtime::config::check;
+
+#[derive(Parser)]
+struct Command {
+    #[command(flatten)]
+    options: InitOptions,
+}
+
+fn options(out: &Path, more: &str) -> InitOptions {
+    let words = format!("init --host-name mx1.example.com {more} --out");
+    let words = words.split_whitespace().map(OsStr::new).chain([out.as_os_str()]);
+    Command::try_parse_from(words).unwrap().options
+}
+
+fn first(out: &Path) -> InitOptions {
+    options(out, "--domain example.com")
+}
+
+fn joining(out: &Path, expires_at: Timestamp) -> InitOptions {
+    let token = JoinToken::generate([7; 32], expires_at).text();
+    options(out, &format!("--join mx0.example.com --token {token}"))
+}
+
+fn node(out: &str) -> NewNode {
+    let ports = Ports::new(&first(Path::new(out)), true).unwrap();
+    let layout = Layout::new(Path::new(out)).unwrap();
+    NewNode { host_name: "mx1.example.com".to_owned(), address: None, ports, layout }
+}
+
+#[track_caller]
+fn load_without_diagnostics(directory: &Path) -> convoy_config::Config {
+    let checked = check::read(&directory.join(CONFIG_FILE), None);
+    assert!(checked.diagnostics.is_empty(), "{:#?}", checked.diagnostics);
+    checked.config.unwrap()
+}
+
+#[test]
+fn both_kinds_of_configuration_load_without_warnings_from_any_directory() {
+    let place = tempfile::tempdir().unwrap();
+    let odd = place.path().join(r#"a  b, "c" 'd' \e\ [*] $f <ü>"#);
+    initialize(&first(&odd)).unwrap();
+    let config = load_without_diagnostics(&odd);
+    assert_eq!(config.server.admin_socket, odd.join("mtad.sock"));
+    assert_eq!(config.signing_keys("news.example.com", "{default}")[0].key.bits(), 2048);
+
+    let second = odd.join("../second ");
+    initialize(&joining(&second, Timestamp(u64::from(u32::MAX) * 1000))).unwrap();
+    let config = load_without_diagnostics(&second);
+    let token_file = config.server.cluster_join.unwrap().token_file;
+    assert!(config.is_part && token_file.exists() && !token_file.starts_with(&odd));
+}
+
+#[test]
+fn the_commented_bounce_processor_works_as_described() {
+    let place = tempfile::tempdir().unwrap();
+    initialize(&options(place.path(), "--domain example.com --smtp-port 26")).unwrap();
+    let path = place.path().join(CONFIG_FILE);
+    let text = fs::read_to_string(&path).unwrap().replace("\n#<", "\n<");
+    let text = text.replace("\n#    ", "\n    ").replace(":26\n", ":26 source=inbound\n");
+    fs::write(&path, text).unwrap();
+    let config = load_without_diagnostics(place.path());
+    assert!(config.relay_allowed("news", "bounces.example.com"));
+    assert!(!config.relay_allowed("news", "example.com"));
+}
+
+#[test]
+fn a_refusal_writes_nothing() {
+    let place = tempfile::tempdir().unwrap();
+    let below = |name: &str| place.path().join(name);
+    for (options, reason) in [
+        (first(&below("a#b")), "without #"),
+        (first(&below("a\nspool b")), "control characters"),
+        (first(&below("a\u{200b}b")), "cannot hold"),
+        (first(&below(&"a".repeat(100))), "too long for a Unix socket"),
+        (options(&below("a"), "--domain example.com --tls-port 2526"), "use port 2526"),
+        (options(&below("a"), "--join mx0.example.com --token cj1-abc"), "damaged"),
+        (joining(&below("a"), Timestamp(1)), "expired"),
+    ] {
+        let error = format!("{:#}", initialize(&options).unwrap_err());
+        assert!(error.contains(reason), "{error}");
+        assert_eq!(fs::read_dir(place.path()).unwrap().count(), 0, "{error}");
+    }
+}
+
+#[test]
+fn a_node_with_a_queue_is_not_configured_to_join() {
+    let place = tempfile::tempdir().unwrap();
+    fs::create_dir_all(place.path().join("spool/store/x")).unwrap();
+    let error = initialize(&joining(place.path(), Timestamp(u64::MAX))).unwrap_err();
+    assert!(error.to_string().contains("empty spool"), "{error}");
+}
+
+#[test]
+fn the_paths_of_the_service_are_those_of_the_unit_and_the_package() {
+    let unit = include_str!("../../../deploy/systemd/mtad.service");
+    let node = node("/etc/convoy/");
+    assert!(unit.contains(&format!("--config {}\n", node.layout.file(CONFIG_FILE).display())));
+    let Layout { spool, logs, .. } = &node.layout;
+    assert!(unit.contains(&format!("ReadWritePaths={} {} ", spool.display(), logs.display())));
+    let packaged = convoy_config::Config::from_text(directory::PACKAGED).unwrap().server;
+    assert_eq!((spool, &node.layout.socket), (&packaged.spool, &packaged.admin_socket));
+}
+
+#[test]
+fn a_node_without_privileges_gets_ports_that_it_can_bind() {
+    let ports = Ports::new(&first(Path::new("x")), false).unwrap();
+    assert_eq!(ports, Ports { smtp: 2525, submission: 2587, tls: 2465, cluster: 2526 });
+}
+
+#[test]
+fn an_address_record_is_filled_in_only_if_there_is_one_candidate() {
+    let (node, role) = (node("/x"), Role::new(&joining(Path::new("x"), Timestamp(u64::MAX))));
+    let role = role.unwrap();
+    let records = |addresses: &str| -> Vec<String> {
+        let addresses: Vec<_> = addresses.split(' ').map(|text| text.parse().unwrap()).collect();
+        let zone = dns_records::zone(&node, &role, &addresses);
+        let lines = zone.lines().filter(|line| line.contains(" IN A"));
+        lines.map(|line| line.replace("mx1.example.com. IN ", "")).collect()
+    };
+    assert_eq!(records("127.0.0.1 10.0.0.1 192.0.2.1 ::1 fe80::1"), ["A 192.0.2.1"]);
+    assert_eq!(records("100.64.0.1 10.0.0.1 2001:db8::1"), [";A ADDRESS", "AAAA 2001:db8::1"]);
+    assert_eq!(records("127.0.0.1 10.0.0.1"), ["A 10.0.0.1"]);
+    assert_eq!(records("192.0.2.1 192.0.2.2"), [";A ADDRESS"]);
+}
+
+#[test]
+fn a_host_that_is_named_like_the_domain_gets_one_spf_record() {
+    let role = Role::new(&options(Path::new("x"), "--domain mx1.example.com")).unwrap();
+    assert_eq!(dns_records::zone(&node("/x"), &role, &[]).matches("v=spf1").count(), 1);
+}
