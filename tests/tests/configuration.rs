@@ -53,6 +53,26 @@ async fn directives_without_effect_are_reported_with_the_reason() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn conflicting_settings_are_reported_wherever_a_configuration_is_loaded() -> Result<()> {
+    let directory = TempDir::new()?;
+    let listener = "smtp-listener 127.0.0.1:0\n";
+    let shared = "<domain *>\n use-starttls no\n</domain>\n\
+                  <domain bank.example>\n require-starttls yes\n</domain>\n";
+    let warning = "warning: require-starttls has no effect while use-starttls is no";
+    let (good, said) = check_config(directory.path(), &format!("{shared}{listener}")).await?;
+    ensure!(good && said.contains(&format!("checked:5:2: {warning}")), "{said}");
+
+    let node = Node::start(directory.path(), &format!("{shared}{listener}")).await?;
+    let said = node.mtactl(&["reload"]).await?;
+    ensure!(said.contains(warning), "{said}");
+    let file = directory.path().join("cluster.conf");
+    std::fs::write(&file, shared)?;
+    let said = node.mtactl(&["config", "push", &file.display().to_string()]).await?;
+    ensure!(said.contains(&format!("cluster.conf:5:2: {warning}")), "{said}");
+    node.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_failed_reload_keeps_the_old_configuration_and_a_good_one_takes_effect() -> Result<()> {
     let directory = TempDir::new()?;
     let good = "smtp-listener 127.0.0.1:0\n<domain x.example>\n max-smtp-out 7\n</domain>\n";

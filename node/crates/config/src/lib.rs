@@ -7,7 +7,8 @@
 //! A file passes through these stages: lexing into tokens, parsing of sections and includes, type
 //! checking against the directive table, building of the effective settings, validation of
 //! references, and detection of dangling names. No stage stops at an error: all errors are
-//! collected in [`diagnostic`].
+//! collected in [`diagnostic`]. A configuration without errors is then checked for settings that
+//! defeat each other.
 
 mod bundle;
 mod combine;
@@ -78,6 +79,9 @@ fn finish(root: &mut Checked, files: &dyn Files, mut diagnostics: Diagnostics) -
     // `is_part` is also set when the file was merged with an empty shared configuration, because
     // then too no client would be allowed to send mail.
     config.is_part = config.server.cluster_listener.is_some() && is_local;
+    if !config.is_part && !diagnostics.has_errors() {
+        validate::conflicts::check(root, &config, &mut diagnostics);
+    }
     let config = (!diagnostics.has_errors()).then_some(config);
     Loaded { config, diagnostics: diagnostics.into_sorted() }
 }

@@ -2,5 +2,5 @@
 
 pub(crate) mod build;
 pub(crate) mod domain_precedence;
-mod layers;
+pub(crate) mod layers;
 pub(crate) mod rules;

@@ -3,6 +3,7 @@
 mod address_files;
 mod checks;
 mod combine;
+mod conflicts;
 mod dangling_names;
 mod incoming;
 mod international;

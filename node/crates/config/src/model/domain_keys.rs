@@ -114,6 +114,11 @@ pub(crate) struct KeyTable {
 }
 
 impl KeyTable {
+    /// The keys, in order of precedence.
+    pub(crate) fn keys(&self) -> &[DomainKey] {
+        &self.keys
+    }
+
     /// Adds keys with their domain patterns, in order of precedence.
     pub(crate) fn extend(
         &mut self,

@@ -102,6 +102,11 @@ impl ReplyPatterns {
         &self.name
     }
 
+    /// Whether any rule starts back-off mode.
+    pub(crate) fn starts_backoff(&self) -> bool {
+        self.rules.iter().any(|rule| matches!(rule.actions.mode, Some(ModeAction::Backoff(_))))
+    }
+
     /// The first rule that matches a reply. `reply` is the code, a space and the text, with
     /// multiple lines joined by spaces.
     #[must_use]

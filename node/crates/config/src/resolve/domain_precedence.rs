@@ -67,6 +67,22 @@ impl DomainTable {
         self.by_pattern.keys()
     }
 
+    /// The patterns of the sections that set any of these directives.
+    pub(crate) fn patterns_that_set(&self, names: &[&str]) -> impl Iterator<Item = &DomainPattern> {
+        let sets = |entry: &Entry| names.iter().any(|name| !entry.settings.all(name).is_empty());
+        let is_setting: Vec<bool> = self.entries.iter().map(sets).collect();
+        let found = self
+            .by_pattern
+            .iter()
+            .filter(move |(_, indices)| indices.iter().any(|i| is_setting[*i as usize]));
+        found.map(|(pattern, _)| pattern)
+    }
+
+    /// The index and the settings of each section.
+    pub(crate) fn sections(&self) -> impl Iterator<Item = (u32, &Settings)> {
+        (0..).zip(self.entries.iter().map(|entry| &entry.settings))
+    }
+
     pub(crate) fn settings(&self, index: u32) -> &Settings {
         &self.entries[index as usize].settings
     }

@@ -63,6 +63,16 @@ impl<'a> View<'a> {
         found.unwrap_or(&[])
     }
 
+    /// The number of layers.
+    pub(crate) const fn depth(&self) -> usize {
+        self.layers.len()
+    }
+
+    /// The index of the first layer that sets a directive, or the number of layers if none does.
+    pub(crate) fn rank(&self, name: &str) -> usize {
+        self.layers.iter().take_while(|layer| layer.all(name).is_empty()).count()
+    }
+
     /// The effective setting of a directive.
     pub(crate) fn last(&self, name: &str) -> Option<&'a Setting> {
         self.all(name).last()

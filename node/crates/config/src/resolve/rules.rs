@@ -90,7 +90,7 @@ impl DomainLevels {
     }
 
     /// The tables that apply to a virtual MTA: its own, its pool's and the global one.
-    fn tables(&self, vmta: &str) -> [Option<&DomainTable>; 3] {
+    pub(crate) fn tables(&self, vmta: &str) -> [Option<&DomainTable>; 3] {
         let pool = self.pool_of.get(vmta).and_then(|pool| self.pools.get(pool));
         [self.vmtas.get(vmta), pool, Some(&self.global)]
     }

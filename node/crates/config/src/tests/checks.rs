@@ -20,7 +20,10 @@ fn names_must_exist() {
             "<source 0/0>\n default-virtual-mta x\n</source>",
             &["2:22 error virtual MTA or pool `x` does not exist"],
         ),
-        ("<source 0/0>\n default-virtual-mta by-smtp-source-ip\n</source>", &[]),
+        (
+            "smtp-source-host 192.0.2.1\n<source 0/0>\n default-virtual-mta by-smtp-source-ip\n</source>",
+            &[],
+        ),
         ("<source 0/0>\n default-virtual-mta {default}\n</source>", &[]),
         (
             "<smtp-user u>\n password p\n source x\n</smtp-user>",
@@ -171,7 +174,7 @@ fn listeners_are_checked() {
         ),
         (
             "smtp-listener 0/0:26\n<source 0/0>\n always-allow-relaying yes\n require-auth yes\n\
-          </source>",
+          allow-unencrypted-plain-auth yes\n</source>",
             &[],
         ),
     ]);
@@ -182,10 +185,12 @@ fn client_certificate_checks_need_a_ca_file() {
     let needs = "needs CA certificates to verify client certificates against";
     let required = "smtp-server-tls-require-client-certificate";
     let all = format!("smtp-server-tls-certificate /x\n{required} yes");
-    let section = |text: &str| format!("<smtp-listener 127.0.0.1:26>\n{text}\n</smtp-listener>");
+    let section = |text: &str| {
+        format!("<smtp-listener 127.0.0.1:26>\n{text}\nimmediate-tls yes\n</smtp-listener>")
+    };
     check_diagnostics(&[
         (&all, &[&format!("2:1 error {required} {needs}")]),
-        (&format!("{all}\nsmtp-server-tls-ca-file /y"), &[]),
+        (&format!("{all}\nsmtp-server-tls-ca-file /y\nsmtp-listener 0/0:465 tls=yes"), &[]),
         // The error is reported once, regardless of the number of listeners.
         (
             &format!("{all}\nsmtp-listener 127.0.0.1:26\nsmtp-listener 127.0.0.1:27"),

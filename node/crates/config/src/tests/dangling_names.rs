@@ -16,7 +16,11 @@ fn a_source_must_be_a_network_or_be_referenced() {
         ),
         ("<source {pikcup}>\n</source>", &["1:9 warning the source `{pikcup}` is never used"]),
         ("<source customers>\n</source>\n<source {pickup}>\n</source>", &[]),
-        ("<source 10.1>\n</source>\n<smtp-user u>\n password p\n source 10.1\n</smtp-user>", &[]),
+        (
+            "<source 10.1>\n always-allow-relaying yes\n</source>\n\
+             <smtp-user u>\n password p\n source 10.1\n</smtp-user>",
+            &[],
+        ),
         (
             "<source {pickup}>\n default-virtual-mta by-smtp-source-ip\n</source>",
             &["2:22 warning pickup files do not arrive on an IP address: the default virtual \

@@ -4,6 +4,7 @@ use super::*;
 use crate::model::pattern_list::PatternListInput;
 
 const VMTAS: &str = "<virtual-mta news>\n</virtual-mta>\n<virtual-mta other>\n</virtual-mta>\n";
+const SOURCE: &str = "<source 0/0>\n pattern-list l\n</source>\n";
 
 /// The virtual MTA that the list `l` selects for a message whose `X-Kind` header is `kind`.
 fn chosen(config: &Config, kind: &str, sender: &str, recipient: &str) -> Option<String> {
@@ -16,7 +17,7 @@ fn chosen(config: &Config, kind: &str, sender: &str, recipient: &str) -> Option<
 #[test]
 fn names_and_results_are_checked() {
     let in_list = |line: &str| {
-        diagnostics_of(&format!("<pattern-list l>\n {line}\n</pattern-list>\n{VMTAS}"))
+        diagnostics_of(&format!("<pattern-list l>\n {line}\n</pattern-list>\n{VMTAS}{SOURCE}"))
     };
     for (line, expected) in [
         ("mail-from /x/ virtual-mta=news", &[][..]),
@@ -100,7 +101,7 @@ fn list_nesting_depth_is_limited() {
     let nested = |depth: usize| {
         let open = "* <pattern-list>\n".repeat(depth);
         let close = "</pattern-list>\n".repeat(depth);
-        diagnostics_of(&format!("<pattern-list l>\n{open}{close}</pattern-list>\n"))
+        diagnostics_of(&format!("<pattern-list l>\n{open}{close}</pattern-list>\n{SOURCE}"))
     };
     assert_eq!(nested(16), Vec::<String>::new());
     assert_eq!(nested(30), ["18:4 error pattern lists are nested more than 16 deep"]);

@@ -114,7 +114,9 @@ fn an_identity_without_a_key_is_reported() {
     let key = "domain-key s,esp.example,/k\n<virtual-mta v>\n domain-key s,*.shop.example,/k\n\
                </virtual-mta>\n<domain-key-list l>\n domain-key s,listed.example,/k\n\
                </domain-key-list>\n";
-    let signed = |lines: &str| format!("{key}<domain *>\n{lines}\n</domain>");
+    let on = "dkim-sign yes\nsecond-dkim-sign yes\n</domain>\n\
+              <source 0/0>\nprocess-x-dkim-options yes\n</source>";
+    let signed = |lines: &str| format!("{key}<domain *>\n{lines}\n{on}");
     let unsigned = |domain: &str| {
         format!("warning mail is not signed for `{domain}`: no domain-key matches it")
     };

@@ -42,13 +42,6 @@ const DNS_TXT: &str = "dns/txt";
 const MOST_COLD: &str = "max-cold-virtual-mta-msg";
 const COLD: &str = "cold-virtual-mta";
 
-/// Boolean directives that have no effect on a listener without TLS.
-const NEED_CERTIFICATE: [(Scope, &str); 3] = [
-    (Scope::Source, "allow-starttls"),
-    (Scope::Global, "smtp-server-tls-require-client-certificate"),
-    (Scope::SmtpListener, "tls-require-client-certificate"),
-];
-
 /// Reports the problems that cannot be detected within a single section.
 pub(crate) fn check(root: &Checked, config: &Config, diagnostics: &mut Diagnostics) {
     let mut check = Check { root, config, diagnostics };
@@ -197,7 +190,6 @@ impl<'a> Check<'a> {
     fn each_setting(&mut self, section: &Checked) {
         if section.scope == Scope::Domain {
             section.settings.iter().for_each(|setting| self.domain_setting(setting));
-            self.starttls(section);
         }
         if section.scope == Scope::Source {
             section
@@ -335,14 +327,6 @@ impl<'a> Check<'a> {
                     self.diagnostics.error(setting.at(0), message);
                 }
             }
-            Value::Text(text) if name.ends_with("dkim-sign") => {
-                let wanted = !matches!(text.as_str(), "no" | "false");
-                if wanted && self.config.domain_keys.all().next().is_none() {
-                    let message = format!("{name} has no effect without a key");
-                    let warning = Diagnostic::warning(&setting.keyword, message);
-                    self.diagnostics.push(warning.with_help("add domain-key SELECTOR,DOMAIN,FILE"));
-                }
-            }
             Value::Text(text)
                 if name.ends_with("dkim-query-method") && !has_dns_query_method(text) =>
             {
@@ -387,34 +371,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn starttls(&mut self, section: &Checked) {
-        let given = |name, flag| {
-            let mut settings = section.settings.iter().filter(move |s| s.row.name == name);
-            settings.rfind(|s| s.value(0) == Some(&Value::Bool(flag)))
-        };
-        let required = given("require-starttls", true);
-        if let (Some(required), Some(_)) = (required, given("use-starttls", false)) {
-            let message = "require-starttls has no effect while use-starttls is no";
-            self.diagnostics.warning(&required.keyword, message);
-        }
-    }
-
     fn tls(&mut self) {
         tls_errors(self.root).into_iter().for_each(|fault| self.diagnostics.push(fault));
-        if self.config.listeners.iter().any(|listener| listener.tls.is_some()) {
-            return;
-        }
-        for section in std::iter::once(self.root).chain(&self.root.sections) {
-            let needs = |setting: &&Setting| {
-                let is_one = NEED_CERTIFICATE.contains(&(section.scope, setting.row.name));
-                is_one && setting.value(0) == Some(&Value::Bool(true))
-            };
-            for setting in section.settings.iter().filter(needs) {
-                let message = format!("{} has no effect without a certificate", setting.row.name);
-                let warning = Diagnostic::warning(&setting.keyword, message);
-                self.diagnostics.push(warning.with_help("add smtp-server-tls-certificate FILE"));
-            }
-        }
     }
 
     fn server(&mut self) {
