@@ -38,6 +38,8 @@ RUFF_VERSION := 0.17.8
 GRPCIO_VERSION := 1.86.0
 SCHEMATHESIS_VERSION := 4.32.5
 OPENAPI_CLIENT_VERSION := 0.29.1
+HELM_VERSION := 4.2.0
+KUBERNETES_VALIDATE_VERSION := 1.37.0
 
 # What the build needs (bindgen for RocksDB wants libclang), and the programs that tests talk to.
 BUILD_PACKAGES := build-essential libclang-dev xz-utils
@@ -207,7 +209,9 @@ run/smtp-cert.pem:
 NEED_NAMESPACES := binary(egress) | binary(dane_postfix) | test(a_leader_without_a_majority_accepts) \
   | (binary(interoperation) & test(/^(exim|opensmtpd)_/))
 NEED_NODE := binary(console) | (binary(interoperation) & test(/^nodemailer_/))
+NEED_HELM := binary(kubernetes) & test(/^helm_/)
 CANNOT_RUN = none() $(shell unshare --mount --net true 2>/dev/null || echo '| $(NEED_NAMESPACES)') \
+  $(shell [ -x $(TOOLS)/bin/helm ] || command -v helm >/dev/null || echo '| ($(NEED_HELM))') \
   $(shell command -v npm >/dev/null || echo '| ($(NEED_NODE))')
 
 # The scripts of release 0.1.0 are not linted.
@@ -391,6 +395,25 @@ setup-test: $(TOOLS)/checkdmarc/$(CHECKDMARC_VERSION)
 $(TOOLS)/checkdmarc/$(CHECKDMARC_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
 	python3 -m venv $(@D)
 	$(@D)/bin/pip install --quiet checkdmarc==$(CHECKDMARC_VERSION)
+	touch $@
+
+# Debian has no Helm. It comes from conda-forge if micromamba is installed; otherwise the tests use
+# the helm on the PATH.
+setup-test: $(TOOLS)/helm-$(HELM_VERSION)
+$(TOOLS)/helm-$(HELM_VERSION):
+	@if command -v micromamba >/dev/null; then \
+	  rm -rf $@.tmp; mkdir -p $(TOOLS); \
+	  micromamba create --quiet --yes --prefix $@.tmp --override-channels --channel conda-forge \
+	    kubernetes-helm=$(HELM_VERSION); \
+	  install -D $@.tmp/bin/helm $(TOOLS)/bin/helm; rm -rf $@.tmp; touch $@; \
+	elif ! command -v helm >/dev/null; then \
+	  echo "Helm and micromamba are missing: the tests of the Helm chart are skipped"; fi
+
+# In an environment of its own, so that it does not constrain the libraries of schemathesis.
+setup-test: $(TOOLS)/kubernetes-validate/$(KUBERNETES_VALIDATE_VERSION)
+$(TOOLS)/kubernetes-validate/$(KUBERNETES_VALIDATE_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	python3 -m venv $(@D)
+	$(@D)/bin/pip install --quiet kubernetes-validate==$(KUBERNETES_VALIDATE_VERSION)
 	touch $@
 
 $(VENV)/grpcio-$(GRPCIO_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)

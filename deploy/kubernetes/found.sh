@@ -1,26 +1,42 @@
 #!/bin/sh
-# Makes a cluster of convoy-0, gives it the configuration that all nodes share, and keeps
-# credentials in the secret convoy-join, with which convoy-start gets tokens for the other nodes.
-# It may be run again at any time: then it only renews the credentials, which are good for 825
-# days.
+# Bootstraps a cluster on the first pod, pushes the shared configuration, and stores credentials in
+# a Secret, with which convoy-start gets tokens for the other nodes. It may be run again at any
+# time, and then renews the credentials, which are valid for 825 days.
+#
+#   CONVOY_POD     the first pod                                        convoy-0
+#   CONVOY_SECRET  the Secret for the credentials                       convoy-join
+#   CONVOY_SHARED  the shared configuration                             /scripts/cluster.conf
+#   CONVOY_UPDATE  yes to push it even if the cluster already has one   no
+#
+# deploy/kubernetes and the Helm chart have identical copies of this file.
 set -eu
 
-node() { kubectl exec -i convoy-0 -c mtad -- "$@"; }
+pod=${CONVOY_POD:-convoy-0}
+secret=${CONVOY_SECRET:-convoy-join}
+shared=${CONVOY_SHARED:-/scripts/cluster.conf}
+update=${CONVOY_UPDATE:-no}
+
+node() { kubectl exec -i "$pod" -c mtad -- "$@"; }
 
 until node mtactl status < /dev/null > /dev/null 2>&1; do
     sleep 2
 done
-# Only while the nodes share nothing: whatever was pushed later would be undone.
 history=$(node mtactl --json config history < /dev/null)
 case $history in
     *'"version":[]'*)
-        # Refused when a former run came so far; what follows fails if it was for another reason.
+        # This fails if an earlier run got this far. For any other cause, later commands fail too.
         node mtactl cluster init < /dev/null || true
-        node mtactl config push - --comment 'first configuration' < /scripts/cluster.conf
+        node mtactl config push - --comment 'first configuration' < "$shared"
+        update=no
         ;;
 esac
 credentials=$(mktemp)
 trap 'rm -f "$credentials"' EXIT
 node mtactl cluster operator nodes --role admin --ttl 825d < /dev/null > "$credentials"
-kubectl create secret generic convoy-join --from-file=credentials.pem="$credentials" \
+kubectl create secret generic "$secret" --from-file=credentials.pem="$credentials" \
     --dry-run=client -o yaml | kubectl apply -f -
+# This comes last because a push needs every member, and a member that has lost its disk needs the
+# credentials. If a member is restarting, the push fails and Kubernetes runs the script again.
+if [ "$update" = yes ]; then
+    node mtactl config push - --comment 'Helm release' < "$shared"
+fi

@@ -7,7 +7,7 @@ metadata:
 spec:
   serviceName: convoy
   # Additional pods join automatically. Before scaling down, remove their nodes from the cluster, or
-  # the mail that they store will wait for them. See docs/how-to/cluster.md.
+  # the mail that they store will wait for them. See docs/how-to/kubernetes.md.
   replicas: 3
   # Start all pods in parallel: after a full stop, no node becomes ready until a second one runs.
   # Updates still proceed one pod at a time, each after the previous pod is ready.

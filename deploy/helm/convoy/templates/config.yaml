@@ -1,0 +1,30 @@
+{{- $name := include "convoy.fullname" . -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name | quote }}
+  {{- include "convoy.metadata" . | nindent 2 }}
+data:
+  config: |
+    {{- include "convoy.nodeConfig" . | nindent 4 }}
+---
+# A Secret, because the shared configuration may contain passwords.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}-bootstrap
+  {{- include "convoy.metadata" . | nindent 2 }}
+stringData:
+  found.sh: |
+    {{- .Files.Get "files/found.sh" | nindent 4 }}
+  cluster.conf: |
+    {{- include "convoy.sharedConfig" . | nindent 4 }}
+---
+# The Job adds the credentials with which nodes join. The Secret belongs to the release so that it
+# is deleted with it: with old credentials, the first pod of a new cluster would wait to join.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}-join
+  {{- include "convoy.metadata" . | nindent 2 }}
+type: Opaque

@@ -1,0 +1,146 @@
+# docs/how-to/kubernetes.md explains how to install and operate this chart.
+
+# The number of nodes. Three survive the loss of one. Before you lower the number, remove the nodes
+# from the cluster with `mtactl cluster remove`, or the mail that they store waits for them.
+replicas: 3
+
+image:
+  # Build the image from deploy/container/Containerfile, and push it to your registry.
+  repository: registry.example.com/convoy
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+# For example [{name: registry}].
+imagePullSecrets: []
+
+config:
+  # The name in greetings and EHLO. The default is the pod's name, which many receivers reject.
+  hostName: ""
+  # The networks that may relay through the internal service without a login, such as the pod
+  # network 10.244.0.0/16. By default, only users who have logged in may relay.
+  relayNetworks: []
+  # The shared configuration. The chart puts its own <source> sections in front of it.
+  shared: |
+    <domain *>
+        use-starttls yes
+        require-starttls no
+        max-smtp-out 20
+        bounce-after 4d12h
+        retry-after 10m
+    </domain>
+
+    <acct-file /var/lib/convoy/acct.csv>
+        records d, b
+        record-fields d *, dlvTlsProtocol, dlvTlsCipher
+        record-fields b *, dlvTlsProtocol, dlvTlsCipher
+    </acct-file>
+  # More shared configuration, for additions that leave `shared` at its default.
+  extraShared: ""
+  # More node-local directives. A change restarts the pods, one at a time.
+  extraNode: ""
+  # Whether upgrades and rollbacks push the shared configuration. Set it to false if you use
+  # `mtactl config push` yourself; the chart then pushes only the first version.
+  pushOnUpgrade: true
+
+tls:
+  # A Secret of type kubernetes.io/tls, with which all SMTP listeners offer STARTTLS. Logins need it.
+  secretName: ""
+
+sealingKey:
+  # A Secret with the key sealing.key, which `mtactl dkim` needs to store DKIM keys in the cluster.
+  secretName: ""
+
+zones:
+  # DoNotSchedule enforces an even spread over zones, but schedules no pod on a machine without the
+  # label topology.kubernetes.io/zone.
+  whenUnsatisfiable: ScheduleAnyway
+
+# Whether two nodes may run on one machine. Allow it only for trials: they would fail together.
+allowSharedMachines: false
+
+# Fields of the StatefulSet's volume claims cannot be changed after the installation.
+storage:
+  size: 50Gi
+  # Prefer local disks: every commit waits for the disk, and Convoy replicates the data itself.
+  # Empty selects the default class.
+  className: ""
+
+resources:
+  requests:
+    cpu: 500m
+    memory: 512Mi
+  limits:
+    memory: 2Gi
+
+# The service for pods. Its type is always ClusterIP.
+service:
+  port: 25
+  annotations: {}
+
+# The service for bounces and for clients outside Kubernetes. It leads to a listener of its own, on
+# which relayNetworks does not apply, because a load balancer may hide the addresses of clients.
+externalService:
+  enabled: false
+  type: LoadBalancer
+  ports: [25]
+  annotations: {}
+  externalTrafficPolicy: Local
+  loadBalancerSourceRanges: []
+  # The networks of a load balancer that sends the PROXY protocol. Other peers are then refused.
+  trustedProxies: []
+
+# At startup a node replays its log, and a new node waits to be admitted.
+startupProbe:
+  periodSeconds: 5
+  failureThreshold: 360
+livenessProbe:
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 6
+# A node is not ready while it is draining, stopping, without a quorum or out of disk space.
+readinessProbe:
+  periodSeconds: 5
+  timeoutSeconds: 5
+  failureThreshold: 1
+
+# Covers the drain, which waits up to five minutes for a restarted pod, and the shutdown after it.
+terminationGracePeriodSeconds: 540
+
+disruptionBudget:
+  enabled: true
+  # More than one is safe only with five copies of each message; see `mtactl cluster replicas`.
+  maxUnavailable: 1
+
+# Admits only the release's own nodes to the cluster port.
+networkPolicy:
+  enabled: true
+
+# The Job that bootstraps the cluster, and the CronJob that renews the credentials for joining it.
+bootstrap:
+  # Any image with sh and kubectl.
+  image: docker.io/alpine/kubectl:1.32.4
+  renewSchedule: "0 3 1 * *"
+  resources:
+    requests:
+      cpu: 50m
+      memory: 64Mi
+    limits:
+      memory: 256Mi
+
+# The DNS domain of the Kubernetes cluster.
+clusterDomain: cluster.local
+# Replaces the prefix of all object names. It cannot be changed after the installation.
+fullnameOverride: ""
+
+podAnnotations:
+  prometheus.io/scrape: "true"
+  prometheus.io/port: "8080"
+  prometheus.io/path: /metrics
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+# For files and variables that the configuration names, such as those of password-file.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []

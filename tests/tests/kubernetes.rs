@@ -1,0 +1,351 @@
+//! Tests of the Helm chart and the Kustomize files, without a Kubernetes cluster. The names of the
+//! tests that need Helm begin with `helm_`.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use anyhow::{Context as _, Result, ensure};
+use convoy_config::Config;
+use convoy_tests::certificates::TestCa;
+use convoy_tests::node::{Node, program};
+use convoy_tests::programs::{free_port, run, tools, try_run};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::process::Command;
+
+/// The oldest and the newest Kubernetes version that the validator has schemas for.
+const VERSIONS: [&str; 2] = ["1.25", "1.37"];
+
+fn repository(path: &str) -> String {
+    text(&convoy_tests::package_directory().join("..").join(path))
+}
+
+fn text(path: &Path) -> String {
+    path.display().to_string()
+}
+
+/// Runs a command of the Helm that `make test` installed, or else of the one on the `PATH`.
+async fn helm(command: &[&str], options: &[&str]) -> Result<String> {
+    let installed = Some(tools().join("bin/helm")).filter(|path| path.exists());
+    let output = Command::new(installed.unwrap_or_else(|| PathBuf::from("helm")))
+        .args(command)
+        .args([&repository("deploy/helm/convoy"), "--namespace", "mail"])
+        .args(options)
+        .env("KUBECONFIG", "/dev/null")
+        .stdin(Stdio::null())
+        .output()
+        .await
+        .context("cannot run helm: install it, or micromamba for `make test`")?;
+    let [said, errors] = [output.stdout, output.stderr].map(String::from_utf8);
+    let (said, errors) = (said?, errors?);
+    ensure!(output.status.success(), "{said}{errors}");
+    Ok(said)
+}
+
+/// Kubernetes objects, with a directory that holds their YAML.
+struct Objects {
+    all: Vec<Value>,
+    directory: TempDir,
+}
+
+impl Objects {
+    async fn parse(yaml: &str) -> Result<Self> {
+        let directory = TempDir::new()?;
+        let path = directory.path().join("objects.yaml");
+        std::fs::write(&path, yaml)?;
+        let script = "import json, sys, yaml\n\
+            print(json.dumps([o for o in yaml.safe_load_all(open(sys.argv[1], 'rb')) if o]))";
+        let json = run("/usr/bin/python3", &["-c", script, &text(&path)]).await?;
+        Ok(Self { all: serde_json::from_str(&json)?, directory })
+    }
+
+    async fn of_chart(release: &str, options: &[&str]) -> Result<Self> {
+        Self::parse(&helm(&["template", release], options).await?).await
+    }
+
+    async fn of_kustomize() -> Result<Self> {
+        let read = |name: &str| std::fs::read_to_string(repository("deploy/kubernetes/") + name);
+        let kustomization = Self::parse(&read("kustomization.yaml")?).await?;
+        let names = kustomization.all[0]["resources"].as_array().context("no resources")?;
+        let files: Result<Vec<_>, _> = names.iter().filter_map(Value::as_str).map(read).collect();
+        Self::parse(&files?.join("\n---\n")).await
+    }
+
+    fn at(&self, name: &str) -> String {
+        text(&self.directory.path().join(name))
+    }
+
+    /// The value at a JSON pointer, in the first object of this kind that has it.
+    fn get(&self, kind: &str, pointer: &str) -> Result<&Value> {
+        let mut objects = self.all.iter().filter(|object| object["kind"] == kind);
+        objects.find_map(|object| object.pointer(pointer)).context(format!("no {kind}{pointer}"))
+    }
+
+    fn string(&self, kind: &str, pointer: &str) -> Result<&str> {
+        self.get(kind, pointer)?.as_str().context("not a string")
+    }
+
+    fn node_config(&self) -> Result<&str> {
+        self.string("ConfigMap", "/data/config")
+    }
+
+    fn shared_config(&self) -> Result<&str> {
+        self.string("Secret", "/stringData/cluster.conf")
+    }
+
+    /// The kind and the name of each object.
+    fn names(&self) -> BTreeSet<(&str, &str)> {
+        fn name(object: &Value) -> Option<(&str, &str)> {
+            object["kind"].as_str().zip(object["metadata"]["name"].as_str())
+        }
+        self.all.iter().filter_map(name).collect()
+    }
+
+    async fn validate(&self) -> Result<()> {
+        let validator = text(&tools().join("kubernetes-validate/bin/kubernetes-validate"));
+        let ([oldest, newest], file) = (VERSIONS, self.at("objects.yaml"));
+        let said = run(&validator, &["--strict", "-k", oldest, "-k", newest, &file]).await?;
+        // The validator only warns about a kind that it has no schema for.
+        let passed = said.lines().filter(|line| line.contains(" passed for resource ")).count();
+        ensure!(passed > 0 && passed == VERSIONS.len() * self.all.len(), "{said}");
+        Ok(())
+    }
+
+    /// Runs `mtad --check-config` with the files that the chart would mount from Secrets.
+    async fn check_config(&self) -> Result<()> {
+        let identity = TestCa::new("test")?.issue(&["mail.example.com"])?;
+        let node = self.node_config()?.replace("@HOST@", "convoy-0.convoy.mail.svc.cluster.local");
+        let node = node.replace("/secrets/tls/", &self.at(""));
+        let node = node.replace("/secrets/sealing/", &self.at(""));
+        let spool = |config: &str| config.replace("/var/lib/convoy", &self.at("spool"));
+        std::fs::create_dir_all(self.at("spool"))?;
+        for (name, content) in [
+            ("node.conf", spool(&node).replace("/run/convoy/", &self.at(""))),
+            ("cluster.conf", spool(self.shared_config()?)),
+            ("tls.crt", identity.certificate_pem),
+            ("tls.key", identity.key_pem),
+            ("sealing.key", "0123456789abcdef".repeat(4)),
+        ] {
+            std::fs::write(self.at(name), content)?;
+            std::fs::set_permissions(self.at(name), std::fs::Permissions::from_mode(0o440))?;
+        }
+        let (node, shared) = (self.at("node.conf"), self.at("cluster.conf"));
+        // A node starts with only its own file, before it receives the shared configuration.
+        for files in [&[&*node, "--shared", &shared][..], &[&*node]] {
+            let said = run(&text(&program("mtad")), &[&["--check-config"], files].concat()).await?;
+            let mut warnings = said.lines().filter(|line| line.contains("warning: "));
+            ensure!(warnings.all(|line| line.contains("no log-file")), "{said}");
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn the_kustomize_files_match_the_kubernetes_schemas() -> Result<()> {
+    Objects::of_kustomize().await?.validate().await?;
+    let misspelled = "apiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec: {port: 25}\n";
+    ensure!(Objects::parse(misspelled).await?.validate().await.is_err());
+    Ok(())
+}
+
+#[tokio::test]
+async fn helm_renders_valid_objects_and_configurations() -> Result<()> {
+    let [production, trial] =
+        ["production", "trial"].map(|name| repository(&format!("tests/helm/{name}.yaml")));
+    let providers = format!("config.extraShared={}", repository("deploy/sample/providers"));
+    let trial = ["--values", &trial, "--set-file", &providers];
+    for options in [&[][..], &["--values", &production], &trial] {
+        helm(&["lint", "--strict"], options).await?;
+        let objects = Objects::of_chart("convoy", options).await?;
+        objects.validate().await.with_context(|| format!("{options:?}"))?;
+        objects.check_config().await.with_context(|| format!("{options:?}"))?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn helm_refuses_wrong_values() -> Result<()> {
+    for (value, named) in [
+        ("replica=5", "replica"),
+        ("replicas=0", "replicas"),
+        ("config.relayNetworks={0.0.0.0/0}", "relayNetworks"),
+        ("config.hostName=a b", "hostName"),
+        ("service.type=LoadBalancer", "type"),
+        ("storage.size=50GB", "size"),
+    ] {
+        let refusal =
+            helm(&["template", "convoy"], &["--set", value]).await.err().context(value)?;
+        let refusal = refusal.to_string();
+        ensure!(refusal.contains("schema") && refusal.contains(named), "{value}: {refusal}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn helm_lets_only_listed_networks_relay_and_only_through_the_internal_service() -> Result<()>
+{
+    let external = "externalService.enabled=true,config.relayNetworks={10.244.0.0/16}";
+    for (options, expected) in [(&[][..], &[][..]), (&["--set", external], &["10.244.0.7 2525"])] {
+        let objects = Objects::of_chart("convoy", options).await?;
+        let whole = format!("{}{}", objects.node_config()?, objects.shared_config()?);
+        let config = Config::from_text(&whole.replace("@HOST@", "pod.example"));
+        let config = config.ok().context(whole)?;
+        let mut relaying = Vec::new();
+        for listener in &config.listeners {
+            for client in ["10.244.0.7", "10.1.0.7", "192.0.2.7", "127.0.0.1", "2001:db8::7"] {
+                let source = config.source(client.parse()?, listener.source.as_deref(), None);
+                let pair = format!("{client} {}", listener.address.port());
+                relaying.extend(source.always_allow_relaying.then_some(pair));
+            }
+        }
+        assert_eq!(relaying, expected);
+    }
+    let objects = Objects::of_chart("convoy", &["--set", external]).await?;
+    let exposed = objects.all.iter().find(|object| object["spec"]["type"] == "LoadBalancer");
+    let target = &exposed.context("no load balancer")?["spec"]["ports"][0]["targetPort"];
+    let ports = objects.get("StatefulSet", "/spec/template/spec/containers/0/ports")?;
+    let port = json!({"name": target, "containerPort": 2527});
+    ensure!(ports.as_array().is_some_and(|ports| ports.contains(&port)), "{ports}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn helm_keeps_the_releases_of_a_namespace_apart() -> Result<()> {
+    let long = |end| format!("1.{}{end}", "a".repeat(50));
+    let one = Objects::of_chart(&long("x"), &[]).await?;
+    let other = Objects::of_chart(&long("y"), &[]).await?;
+    ensure!(one.names().is_disjoint(&other.names()), "{:?}", one.names());
+    for (kind, name) in one.names() {
+        let limit = if ["StatefulSet", "CronJob"].contains(&kind) { 52 } else { 63 };
+        ensure!(name.len() <= limit && name.starts_with('c') && !name.contains('.'), "{name}");
+    }
+    // No object refers to the default names, and every selector names the release.
+    let prefix = one.string("StatefulSet", "/metadata/name")?;
+    let yaml = std::fs::read_to_string(one.at("objects.yaml"))?;
+    for name in ["-0", "-join"] {
+        ensure!(yaml.contains(&format!("value: {prefix}{name}\n")), "the Job lacks {name}");
+    }
+    let labels = one.get("StatefulSet", "/spec/template/metadata/labels")?;
+    assert_eq!(labels["app.kubernetes.io/instance"], long("x"));
+    assert_ne!(one.get("Job", "/spec/template/metadata/labels")?, labels);
+    let mut pending: Vec<&Value> = one.all.iter().collect();
+    let mut selectors = 0;
+    while let Some(value) = pending.pop() {
+        pending.extend(value.as_array().into_iter().flatten());
+        for (key, inner) in value.as_object().into_iter().flatten() {
+            if key == "matchLabels" || (key == "selector" && inner["matchLabels"].is_null()) {
+                assert_eq!(inner, labels);
+                selectors += 1;
+            }
+            pending.push(inner);
+        }
+    }
+    assert_eq!(selectors, 8);
+    Ok(())
+}
+
+#[tokio::test]
+async fn helm_upgrades_run_a_new_job_and_restart_pods_only_for_node_settings() -> Result<()> {
+    let installed = Objects::of_chart("convoy", &[]).await?;
+    // With `--wait`, a hook would run only after the pods are ready, which they need it for.
+    ensure!(!std::fs::read_to_string(installed.at("objects.yaml"))?.contains("helm.sh/hook"));
+    let update = "/template/spec/containers/0/env/2";
+    let is = |value| json!({"name": "CONVOY_UPDATE", "value": value});
+    assert_eq!(installed.get("Job", &format!("/spec{update}"))?, &is("yes"));
+    assert_eq!(installed.get("CronJob", &format!("/spec/jobTemplate/spec{update}"))?, &is("no"));
+    for (change, restarts) in [
+        ("config.relayNetworks={10.244.0.0/16}", false),
+        ("replicas=5", false),
+        ("config.hostName=mail.example.com", true),
+    ] {
+        let upgraded = Objects::of_chart("convoy", &["--set", change]).await?;
+        let differs = |kind, pointer| -> Result<bool> {
+            Ok(installed.get(kind, pointer)? != upgraded.get(kind, pointer)?)
+        };
+        ensure!(differs("Job", "/metadata/name")?, "{change}");
+        ensure!(differs("StatefulSet", "/spec/template")? == restarts, "{change}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn helm_and_kustomize_run_the_same_pods() -> Result<()> {
+    let (chart, files) = (Objects::of_chart("convoy", &[]).await?, Objects::of_kustomize().await?);
+    let pod = ["securityContext", "terminationGracePeriodSeconds", "automountServiceAccountToken"];
+    let container = [
+        "command",
+        "args",
+        "ports",
+        "startupProbe",
+        "livenessProbe",
+        "readinessProbe",
+        "lifecycle",
+        "securityContext",
+        "resources",
+        "volumeMounts",
+    ];
+    let pointers = ["replicas", "podManagementPolicy", "volumeClaimTemplates"]
+        .map(|field| format!("/spec/{field}"))
+        .into_iter()
+        .chain(pod.map(|field| format!("/spec/template/spec/{field}")))
+        .chain(container.map(|field| format!("/spec/template/spec/containers/0/{field}")));
+    for pointer in pointers {
+        assert_eq!(chart.get("StatefulSet", &pointer)?, files.get("StatefulSet", &pointer)?);
+    }
+    let directives = |config: &str| -> BTreeSet<String> {
+        let is_directive = |line: &&str| !line.is_empty() && !line.starts_with('#');
+        config.lines().filter(is_directive).map(str::to_owned).collect()
+    };
+    let node = std::fs::read_to_string(repository("deploy/kubernetes/node.conf"))?;
+    assert_eq!(directives(chart.node_config()?), directives(&node));
+    let script = std::fs::read_to_string(repository("deploy/kubernetes/found.sh"))?;
+    assert_eq!(chart.string("Secret", "/stringData/found.sh")?, script, "copy it to the chart");
+    Ok(())
+}
+
+/// A stand-in for `kubectl` that runs the commands for the pod `mta-0` here, and saves the Secret
+/// `mta-join`.
+const KUBECTL: &str = "#!/bin/sh\ncase \"$*\" in\n\
+    'exec -i mta-0 -c mtad -- '*) shift 6; exec \"$@\";;\n\
+    'create secret generic mta-join '*) cat \"${5##*=}\";;\n\
+    'apply -f -') cat > \"$HERE/secret\";;\n\
+    *) exit 1;;\nesac\n";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_job_bootstraps_a_node_and_updates_its_configuration_if_asked() -> Result<()> {
+    let directory = TempDir::new()?;
+    let at = |name: &str| text(&directory.path().join(name));
+    let own = format!("smtp-listener 127.0.0.1:0\ncluster-listener 127.0.0.1:{}\n", free_port()?);
+    let node = Node::start(directory.path(), &own).await?;
+    std::fs::write(at("kubectl"), KUBECTL)?;
+    std::fs::set_permissions(at("kubectl"), std::fs::Permissions::from_mode(0o755))?;
+    let programs = program("mtactl").parent().map(text).unwrap_or_default();
+    for (limit, update, succeeds, active) in [
+        ("7", "yes", true, "7"),
+        ("8", "no", true, "7"),
+        ("9", "yes", true, "9"),
+        ("9", "yes", true, "9"),
+        ("many", "yes", false, "9"),
+    ] {
+        std::fs::write(at("shared"), format!("<domain *>\n max-smtp-out {limit}\n</domain>\n"))?;
+        let command = [
+            &format!("PATH={}:{programs}:/usr/bin:/bin", at("")),
+            &format!("HERE={}", at("")),
+            &format!("MTACTL_SOCKET={}", at("mtad.sock")),
+            &format!("CONVOY_SHARED={}", at("shared")),
+            &format!("CONVOY_UPDATE={update}"),
+            "CONVOY_POD=mta-0",
+            "CONVOY_SECRET=mta-join",
+            &repository("deploy/helm/convoy/files/found.sh"),
+        ];
+        let (succeeded, said) = try_run("env", &command).await?;
+        ensure!(succeeded == succeeds, "{limit}: {said}");
+        ensure!(std::fs::read_to_string(at("secret"))?.contains("PRIVATE KEY"), "{said}");
+        std::fs::remove_file(at("secret"))?;
+        let config = node.mtactl(&["config", "show"]).await?;
+        ensure!(config.contains(&format!("max-smtp-out {active}\n")), "{limit}: {config}");
+    }
+    node.stop().await
+}
