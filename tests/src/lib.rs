@@ -19,6 +19,7 @@ pub mod network;
 pub mod newsletter;
 pub mod node;
 pub mod objects;
+pub mod pebble;
 pub mod ports;
 pub mod programs;
 pub mod provider;

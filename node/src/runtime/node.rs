@@ -24,6 +24,7 @@ use convoy_admin::ports::RunState;
 use convoy_base::clock::Timestamp;
 use convoy_cluster::membership::reconciler::{Reconciler, TransferSummary};
 use convoy_cluster::pki::renewal;
+use convoy_cluster::tls::acme::{Acme, AcmeDeps};
 use convoy_cluster::tls::ticket_secrets;
 use convoy_config::ActiveConfigVersion;
 use convoy_config::settings::AcctTarget;
@@ -33,6 +34,7 @@ use convoy_secret::recipient_token::generate_secret;
 use convoy_state::api::Meta as _;
 use convoy_state::meta::learning::ensure_secret;
 use convoy_tls::cert::file_watch::FileSnapshot;
+use futures_util::FutureExt as _;
 use sd_notify::NotifyState;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -58,8 +60,8 @@ use super::run_state::RunStateCell;
 use super::servers::cluster_rpc::{ClusterListenerState, ClusterRpc, ClusterRpcDeps};
 use super::servers::operator_services::OperatorServices;
 use super::servers::rpc::Rpc;
-use super::servers::sink;
 use super::servers::web::{self, WebAdapter};
+use super::servers::{acme, sink};
 use super::signals::StopReason;
 use super::startup::OpenedNode;
 use super::threads::Threads;
@@ -100,6 +102,7 @@ struct Controls {
     reloader: Arc<Reloader>,
     certificates: Arc<CertificateState>,
     certificate_watcher: Arc<CertificateWatcher>,
+    acme: Arc<Acme>,
     listener_state: watch::Sender<ClusterListenerState>,
 }
 
@@ -279,7 +282,14 @@ impl Controls {
         let run_state = Arc::new(RunStateCell::new(Arc::clone(config)));
         let admission =
             Admission::new(Arc::clone(queue), Arc::clone(ingress), Arc::clone(&run_state));
-        let certificates = Arc::<CertificateState>::default();
+        let certificates = Arc::new(CertificateState::new(ingress.acme_slot()));
+        let acme = Acme::new(AcmeDeps {
+            meta: queue.clone(),
+            dns: Arc::clone(&components.resolvers.default),
+            config: Arc::clone(config),
+            in_force: in_force.subscribe(),
+            slot: ingress.acme_slot(),
+        });
         let reload_lock = Arc::new(tokio::sync::Mutex::new(()));
         let describer = Describer {
             config: Arc::clone(config),
@@ -296,6 +306,7 @@ impl Controls {
             credentials: Arc::clone(credentials),
             ingress: Arc::clone(ingress),
             delivery: Arc::clone(delivery),
+            acme: Arc::clone(&acme),
             reload_lock: Arc::clone(&reload_lock),
         };
         let reloader = Reloader {
@@ -321,13 +332,14 @@ impl Controls {
             reloader: Arc::new(reloader),
             certificates,
             certificate_watcher: Arc::new(certificate_watcher),
+            acme,
             listener_state: watch::Sender::new(ClusterListenerState::Off),
         }
     }
 }
 
 impl Services {
-    /// Starts the cluster listener, the reconciler, the web monitor and the SMTP sink, in order.
+    /// Starts the cluster listener, the reconciler, the web monitor, ACME and the SMTP sink.
     fn start(
         components: &Components,
         controls: &Controls,
@@ -360,6 +372,7 @@ impl Services {
         };
         let (web_addresses, reload_task) = web::start(adapter, admin_ports, operator, reloads());
         tasks.until_shutdown.push(reload_task);
+        tasks.until_shutdown.extend(start_acme(components, controls, admin_ports));
         let (config, ingress) = (Arc::clone(&components.config), Arc::clone(&components.ingress));
         let (sink_address, reload_task) =
             sink::start(config, reloads(), ingress, threads.arbiters(), sink_socket);
@@ -367,6 +380,24 @@ impl Services {
         tasks.until_drained.push(reload_task);
         Self { cluster_rpc, reconciler_tasks, web_addresses, sink_address }
     }
+}
+
+/// Starts the tasks of ACME. The listeners are open before the first order begins. Must be called
+/// within the multi-thread runtime.
+fn start_acme(
+    components: &Components,
+    controls: &Controls,
+    admin_ports: &Arc<Ports>,
+) -> [JoinHandle<()>; 3] {
+    let Components { runtime, config, queue, .. } = components;
+    let reloads = controls.reloader.in_force.subscribe();
+    let ports = Arc::clone(admin_ports);
+    let seal_alike = move || signing_keys::all_seal_alike(Arc::clone(&ports)).boxed();
+    [
+        acme::start(Arc::clone(config), queue.clone(), Arc::clone(&controls.acme), reloads),
+        runtime.spawn(Arc::clone(&controls.acme).follow()),
+        runtime.spawn(Arc::clone(&controls.acme).renew(seal_alike)),
+    ]
 }
 
 /// Builds the adapters of the admin service.

@@ -1,5 +1,7 @@
-//! The servers of a node other than SMTP: admin socket, cluster RPC, web monitor and SMTP sink.
+//! The servers of a node other than SMTP: admin socket, cluster RPC, web monitor, ACME challenges
+//! and SMTP sink.
 
+pub(crate) mod acme;
 mod admin_socket;
 pub(crate) mod cluster_rpc;
 mod grpc_health;

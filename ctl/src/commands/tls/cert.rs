@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use clap::Subcommand;
 use convoy_proto::admin::{
-    CertNode, CertReloadReply, CertReloadRequest, CertReloaded, CertShowReply, CertShowRequest,
-    Certificate, CertificateLink,
+    AcmeStatus, CertNode, CertReloadReply, CertReloadRequest, CertReloaded, CertShowReply,
+    CertShowRequest, Certificate, CertificateLink,
 };
 use serde_json::{Value, json};
 
@@ -32,14 +32,16 @@ const SHOW_EXAMPLES: &str = "Examples:
   mtactl --local cert show
   mtactl --json cert show | jq '.data.node[].certificate[] | {file, daysLeft}'
 
-If a node could not load the current files, the error is shown below its certificates.";
+If a node could not load the current files, the error is shown below its certificates. With
+acme-host-name, each node also shows the next ACME order and why the last one failed.";
 
 const RELOAD_EXAMPLES: &str = "Examples:
   mtactl cert reload
   mtactl --local cert reload
 
 Changed files are reloaded within seconds even without this command. Open sessions are not
-affected. The exit code is 1 if a node keeps its old certificates.";
+affected. The exit code is 1 if a node keeps its old certificates. If the last ACME order failed,
+the cluster tries it again at once.";
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -80,6 +82,9 @@ fn node_text(node: &CertNode) -> String {
     for certificate in &node.certificates {
         certificate_text(&mut text, certificate, node.now_ms);
     }
+    if let Some(acme) = &node.acme {
+        acme_text(&mut text, acme, node.now_ms);
+    }
     if !node.refused.is_empty() {
         let (at, why) = (time(node.refused_ms), plain(&node.refused));
         let _ = writeln!(text, "  reload failed at {at}, keeping the old certificates: {why}");
@@ -117,6 +122,35 @@ fn certificate_text(text: &mut String, certificate: &Certificate, now_ms: u64) {
     }
 }
 
+fn acme_text(text: &mut String, acme: &AcmeStatus, now_ms: u64) {
+    let _ = writeln!(text, "  ACME orders at {}", plain(&acme.directory));
+    line!(text, "names", "{}", plain(&acme.names.join(", ")));
+    let issued = if acme.issued_ms == 0 { "not yet".to_owned() } else { time(acme.issued_ms) };
+    line!(text, "issued", "{issued}");
+    if acme.ordering_node != 0 {
+        let (node, since) = (acme.ordering_node, time(acme.ordering_since_ms));
+        line!(text, "ordering", "attempt {} began on n{node} at {since}", acme.attempts);
+    }
+    let next =
+        if acme.next_order_ms <= now_ms { "due".to_owned() } else { time(acme.next_order_ms) };
+    let is_renewal = acme.attempts == 0 && acme.issued_ms != 0;
+    line!(text, if is_renewal { "next renewal" } else { "next attempt" }, "{next}");
+    if !acme.last_error.is_empty() {
+        line!(text, "last error", "{}: {}", time(acme.last_error_ms), plain(&acme.last_error));
+    }
+    for warning in &acme.warnings {
+        line!(text, "warning", "{}", plain(warning));
+    }
+}
+
+fn acme_data(acme: &AcmeStatus) -> Value {
+    json!({"directory": acme.directory, "names": acme.names, "issued": time_zoned(acme.issued_ms),
+           "nextOrder": time_zoned(acme.next_order_ms), "attempts": acme.attempts,
+           "orderingNode": acme.ordering_node, "orderingSince": time_zoned(acme.ordering_since_ms),
+           "lastError": acme.last_error, "lastErrorAt": time_zoned(acme.last_error_ms),
+           "warning": acme.warnings})
+}
+
 /// Whole days until the certificate expires, rounded down. Negative once it has expired.
 fn days_left(link: &CertificateLink, now_ms: u64) -> i64 {
     let ms = |at: u64| i64::try_from(at).unwrap_or(i64::MAX);
@@ -135,9 +169,13 @@ fn left(link: &CertificateLink, now_ms: u64) -> String {
 fn node_data(node: &CertNode) -> Value {
     let certificates: Vec<Value> =
         node.certificates.iter().map(|one| certificate_data(one, node.now_ms)).collect();
-    json!({"node": node.node, "hostName": node.host_name, "certificate": certificates,
-           "loaded": time_zoned(node.loaded_ms), "refused": node.refused,
-           "refusedAt": time_zoned(node.refused_ms)})
+    let mut data = json!({"node": node.node, "hostName": node.host_name,
+           "certificate": certificates, "loaded": time_zoned(node.loaded_ms),
+           "refused": node.refused, "refusedAt": time_zoned(node.refused_ms)});
+    if let Some(acme) = &node.acme {
+        data["acme"] = acme_data(acme);
+    }
+    data
 }
 
 fn certificate_data(certificate: &Certificate, now_ms: u64) -> Value {

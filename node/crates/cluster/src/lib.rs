@@ -8,6 +8,7 @@
 //! - MTA-STS: a policy cache shared by all nodes.
 //! - Reconciler: moves the groups to their placement and keeps them there. It also detects leaders
 //!   with a stalled disk and logs groups without a quorum.
+//! - ACME: one certificate for the listeners of all nodes, which the leader of `meta` orders.
 //! - CA: issues the certificates of nodes and operators, whose subject identifies the holder.
 //! - Credentials: the node's own certificate, its files on disk, and its renewal.
 //! - RPC: outbound and inbound TLS connections, authorisation of calls, and rate-limited logging of

@@ -76,6 +76,7 @@ fn finish(root: &mut Checked, files: &dyn Files, mut diagnostics: Diagnostics) -
     cross_section::check(root, &config, &mut diagnostics);
     dangling_names::check(root, &config, &mut diagnostics);
     validate::oauth::check(root, &config, &mut diagnostics);
+    build::check_acme(root, &config, &mut diagnostics);
     // `is_part` is also set when the file was merged with an empty shared configuration, because
     // then too no client would be allowed to send mail.
     config.is_part = config.server.cluster_listener.is_some() && is_local;

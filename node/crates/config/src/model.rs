@@ -1,5 +1,6 @@
 //! The typed settings of single features, such as routes, pattern lists and rollups.
 
+pub mod acme;
 pub(crate) mod address_list;
 pub mod api;
 pub(crate) mod bounce_categories;

@@ -37,6 +37,7 @@ pub use self::tls::{CertificateFile, ClientTls, ServerTls, TlsFallback, TlsVersi
 pub use self::virtual_mta::{
     ProxyRoute, ProxyServer, ProxyVersion, SourceHost, VirtualMta, VirtualMtaPool,
 };
+use crate::model::acme::Acme;
 use crate::model::api::Api;
 use crate::model::circuit_breakers::CircuitBreaker;
 use crate::model::content_filter::ContentFilter;
@@ -61,6 +62,8 @@ pub struct Config {
     pub listeners: Vec<SmtpListener>,
     /// `<transmissions-api>`: the listeners and keys for mail submission over HTTP.
     pub api: Api,
+    /// The certificate that the cluster orders by ACME.
+    pub acme: Acme,
     /// How addresses are added to the replicated suppression lists.
     pub learning: Learning,
     /// `<smtp-user>` by name.
@@ -100,7 +103,7 @@ pub struct Config {
     /// The private keys of `domain_keys`. Parsing leaves this empty; the code that loads the
     /// referenced files fills it in.
     pub signing_keys: SigningKeys,
-    /// The keys that open replicated DKIM keys.
+    /// The keys that open replicated DKIM and ACME keys.
     pub sealing: Sealing,
     /// The files that directives name, so that the caller can check that they exist.
     pub file_positions: Vec<FileReference>,

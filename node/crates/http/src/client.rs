@@ -1,5 +1,5 @@
 //! A minimal HTTPS client for single requests with certificate verification. It fetches MTA-STS
-//! policies and OAuth tokens, and submits TLS reports.
+//! policies and OAuth tokens, submits TLS reports, and carries ACME.
 //!
 //! It does not follow redirects, use a proxy or reuse connections.
 
@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use convoy_base::clock::{Instant, monotonic};
+use convoy_config::syntax::url::WebUrl;
 use convoy_dns::{DnsError, Resolve};
 use convoy_tls::cert::roots::Roots;
 use convoy_tls::suite::error_text;
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-use hyper::header::{ACCEPT, CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
+use hyper::header::{ACCEPT, CONNECTION, CONTENT_TYPE, HOST, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -35,6 +36,7 @@ const MAX_ADDRESSES: usize = 4;
 const CA_CACHE_TTL: Duration = Duration::from_secs(3600);
 /// Maximum size of the response headers.
 const MAX_HEADER_BYTES: usize = 16 << 10;
+const PRODUCT: &str = concat!("Convoy/", env!("CARGO_PKG_VERSION"));
 
 /// An HTTPS request.
 #[derive(Clone, Debug)]
@@ -124,10 +126,50 @@ impl HttpsClient {
         ask: HttpsRequest<'_>,
         authorities: Option<PathBuf>,
     ) -> Result<HttpsResponse, HttpsError> {
+        let sending = self.round_trip((ask.host, ask.port), request(&ask)?, ask.most, authorities);
+        let (head, body) = Box::pin(sending).await?.into_parts();
+        let kind = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let media_type = kind.unwrap_or_default().split(';').next().unwrap_or_default();
+        let media_type = media_type.trim().to_ascii_lowercase();
+        Ok(HttpsResponse { status: head.status.as_u16(), media_type, body })
+    }
+
+    /// Like [`Self::ask`], for a caller that chooses the method and headers, and needs those of the
+    /// response. The request goes to `url`, whatever its own URI is.
+    ///
+    /// # Errors
+    ///
+    /// See [`Self::ask`].
+    pub async fn send(
+        &self,
+        url: &WebUrl,
+        mut request: Request<Bytes>,
+        max_bytes: usize,
+        authorities: Option<PathBuf>,
+    ) -> Result<Response<Bytes>, HttpsError> {
+        let invalid = || HttpsError::Failed(format!("{url} is not a valid URL"));
+        *request.uri_mut() = url.path.parse().map_err(|_| invalid())?;
+        let headers = request.headers_mut();
+        let library = headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
+        let agent = format!("{PRODUCT} {}", library.unwrap_or_default());
+        headers.insert(USER_AGENT, agent.trim_end().parse().map_err(|_| invalid())?);
+        headers.insert(HOST, url.authority().parse().map_err(|_| invalid())?);
+        headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        let server = (url.host.as_str(), url.port);
+        Box::pin(self.round_trip(server, request.map(Full::new), max_bytes, authorities)).await
+    }
+
+    async fn round_trip(
+        &self,
+        (host, port): (&str, u16),
+        request: Request<Full<Bytes>>,
+        max_bytes: usize,
+        authorities: Option<PathBuf>,
+    ) -> Result<Response<Bytes>, HttpsError> {
         let sending = async {
             let config = self.config(authorities).await?;
-            let stream = self.connect(&ask, config).await?;
-            exchange(stream, &ask).await
+            let stream = self.connect(host, port, config).await?;
+            exchange(stream, request, max_bytes).await
         };
         tokio::time::timeout(REQUEST_TIMEOUT, sending).await.unwrap_or(Err(HttpsError::Timeout))
     }
@@ -150,19 +192,20 @@ impl HttpsClient {
 
     async fn connect(
         &self,
-        ask: &HttpsRequest<'_>,
+        host: &str,
+        port: u16,
         config: Arc<ClientConfig>,
     ) -> Result<TlsStream<TcpStream>, HttpsError> {
-        let name = ServerName::try_from(ask.host.to_owned())
-            .map_err(|_| HttpsError::Failed(format!("{} is not a host name", ask.host)))?;
-        let found = match ask.host.parse() {
+        let name = ServerName::try_from(host.to_owned())
+            .map_err(|_| HttpsError::Failed(format!("{host} is not a host name")))?;
+        let found = match host.parse() {
             Ok(address) => Ok(vec![address]),
-            Err(_) => self.dns.addresses(ask.host.to_owned()).await,
+            Err(_) => self.dns.addresses(host.to_owned()).await,
         };
-        let addresses = found.map_err(|error| HttpsError::Name(ask.host.to_owned(), error))?;
-        let mut last = HttpsError::Name(ask.host.to_owned(), DnsError::NoRecords);
+        let addresses = found.map_err(|error| HttpsError::Name(host.to_owned(), error))?;
+        let mut last = HttpsError::Name(host.to_owned(), DnsError::NoRecords);
         for address in addresses.into_iter().take(MAX_ADDRESSES) {
-            match tcp(address, ask.port).await {
+            match tcp(address, port).await {
                 Ok(stream) => {
                     let connecting = TlsConnector::from(config).connect(name, stream);
                     return connecting.await.map_err(|error| tls_error(&error));
@@ -220,8 +263,9 @@ fn tls_error(error: &std::io::Error) -> HttpsError {
 
 async fn exchange(
     stream: TlsStream<TcpStream>,
-    ask: &HttpsRequest<'_>,
-) -> Result<HttpsResponse, HttpsError> {
+    request: Request<Full<Bytes>>,
+    max_bytes: usize,
+) -> Result<Response<Bytes>, HttpsError> {
     let failed = |error: hyper::Error| HttpsError::Failed(format!("HTTP failed: {error}"));
     let mut builder = hyper::client::conn::http1::Builder::new();
     builder.max_buf_size(MAX_HEADER_BYTES);
@@ -230,8 +274,8 @@ async fn exchange(
     let mut connection_task = tokio::task::JoinSet::new();
     connection_task.spawn(connection);
     let unanswered = |error| HttpsError::Unanswered(format!("HTTP failed: {error}"));
-    let response = sender.send_request(request(ask)?).await.map_err(unanswered)?;
-    read(response, ask.most).await
+    let response = sender.send_request(request).await.map_err(unanswered)?;
+    read(response, max_bytes).await
 }
 
 fn request(ask: &HttpsRequest<'_>) -> Result<Request<Full<Bytes>>, HttpsError> {
@@ -245,7 +289,7 @@ fn request(ask: &HttpsRequest<'_>) -> Result<Request<Full<Bytes>>, HttpsError> {
         .method(method)
         .uri(ask.path)
         .header(HOST, host)
-        .header(USER_AGENT, concat!("Convoy/", env!("CARGO_PKG_VERSION")))
+        .header(USER_AGENT, PRODUCT)
         .header(ACCEPT, "text/plain, */*;q=0.1")
         .header(CONNECTION, "close");
     let body = match &ask.body {
@@ -261,17 +305,14 @@ fn request(ask: &HttpsRequest<'_>) -> Result<Request<Full<Bytes>>, HttpsError> {
 async fn read(
     response: Response<hyper::body::Incoming>,
     most: usize,
-) -> Result<HttpsResponse, HttpsError> {
-    let status = response.status().as_u16();
-    let kind = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let media_type = kind.unwrap_or_default().split(';').next().unwrap_or_default();
-    let media_type = media_type.trim().to_ascii_lowercase();
-    let body = Limited::new(response.into_body(), most).collect().await.map_err(|error| {
+) -> Result<Response<Bytes>, HttpsError> {
+    let (head, body) = response.into_parts();
+    let body = Limited::new(body, most).collect().await.map_err(|error| {
         if error.is::<LengthLimitError>() {
             HttpsError::TooLarge(most)
         } else {
             HttpsError::Unanswered(format!("the response is incomplete: {error}"))
         }
     })?;
-    Ok(HttpsResponse { status, media_type, body: body.to_bytes() })
+    Ok(Response::from_parts(head, body.to_bytes()))
 }

@@ -1,4 +1,4 @@
-//! The HTTP client for webhooks, HTTP delivery, MTA-STS policies, TLS reports and OAuth tokens.
+//! The HTTP client for webhooks, HTTP delivery, MTA-STS policies, TLS reports, OAuth and ACME.
 
 pub mod client;
 pub mod config_check;

@@ -39,6 +39,7 @@ use convoy_state::api::Inbox;
 use convoy_state::meta::model::Cluster;
 use convoy_state::preview::Composed;
 use convoy_tls::TlsError;
+use convoy_tls::acceptor::acme::AcmeSlot;
 use convoy_tls::acceptor::tickets::TicketSecrets;
 use convoy_tls::acceptor::{self, ListenerTlsConfig};
 use convoy_tls::cert::inventory::CertInfo;
@@ -88,6 +89,8 @@ pub enum IngressError {
 pub struct Ingress {
     shared: Arc<IngressContext>,
     ticket_secrets: Arc<TicketSecrets>,
+    /// The ACME certificate, which all TLS listeners prefer to their files.
+    acme: Arc<AcmeSlot>,
     arbiters: Arc<[ArbiterHandle]>,
     phase: watch::Sender<Phase>,
     listeners: Mutex<Vec<RunningListener>>,
@@ -217,6 +220,7 @@ impl Ingress {
                 deps,
             )),
             ticket_secrets,
+            acme: Arc::default(),
             arbiters: arbiters.into(),
             phase,
             listeners: Mutex::new(Vec::new()),
@@ -234,7 +238,7 @@ impl Ingress {
     pub fn reconfigure(&self) -> Result<(), IngressError> {
         let config = self.shared.config.load_full();
         let users = CertificateUsers::load(&config)?;
-        let states = listener_states(&config, !users.is_empty(), &self.ticket_secrets)?;
+        let states = listener_states(&config, !users.is_empty(), &self.ticket_secrets, &self.acme)?;
         let mut listeners = self.listeners.lock();
         let mut kept: Vec<usize> = (0..listeners.len()).collect();
         let mut plan = Vec::with_capacity(states.len());
@@ -374,6 +378,12 @@ impl Ingress {
         });
     }
 
+    /// The slot from which the listeners take the ACME certificate.
+    #[must_use]
+    pub fn acme_slot(&self) -> Arc<AcmeSlot> {
+        Arc::clone(&self.acme)
+    }
+
     /// For each TLS listener, its protocol and bound address, and the details of its certificates.
     #[must_use]
     pub fn certificates(&self) -> Vec<(String, Vec<CertInfo>)> {
@@ -381,7 +391,7 @@ impl Ingress {
         let shown = |running: &RunningListener| {
             let state = running.state.load();
             let place = format!("{} {}", state.protocol.label(), running.bound.address);
-            Some((place, state.tls.as_ref()?.certificates.clone()))
+            Some((place, self.acme.in_use(&state.tls.as_ref()?.certificates)))
         };
         listeners.iter().filter_map(shown).collect()
     }
@@ -484,14 +494,15 @@ fn listener_states(
     config: &Config,
     ask_certificate: bool,
     secrets: &Arc<TicketSecrets>,
+    acme: &Arc<AcmeSlot>,
 ) -> Result<Vec<ListenerState>, IngressError> {
     let mut loaded: HashMap<ServerTls, Arc<ListenerTlsConfig>> = HashMap::new();
     let smtp = config.listeners.iter();
-    let smtp =
-        smtp.map(|settings| smtp_listener_state(settings, ask_certificate, secrets, &mut loaded));
+    let smtp = smtp
+        .map(|settings| smtp_listener_state(settings, ask_certificate, secrets, acme, &mut loaded));
     let mut states = smtp.collect::<Result<Vec<_>, _>>()?;
     for listener in &config.api.listeners {
-        states.push(api_listener_state(listener, secrets)?);
+        states.push(api_listener_state(listener, secrets, acme)?);
     }
     Ok(states)
 }
@@ -500,6 +511,7 @@ fn listener_states(
 fn api_listener_state(
     listener: &ApiListener,
     secrets: &Arc<TicketSecrets>,
+    acme: &Arc<AcmeSlot>,
 ) -> Result<ListenerState, IngressError> {
     let settings = SmtpListener {
         address: listener.address,
@@ -509,7 +521,7 @@ fn api_listener_state(
         tls: Some(listener.tls.clone()),
         proxies: None,
     };
-    let tls = Some(Arc::new(acceptor::load_for_http(&listener.tls, secrets)?));
+    let tls = Some(acme.attach_listener(acceptor::load_for_http(&listener.tls, secrets)?));
     Ok(ListenerState { protocol: ListenerProtocol::Http, settings, tls })
 }
 
@@ -517,6 +529,7 @@ fn smtp_listener_state(
     settings: &SmtpListener,
     ask_certificate: bool,
     secrets: &Arc<TicketSecrets>,
+    acme: &Arc<AcmeSlot>,
     loaded: &mut HashMap<ServerTls, Arc<ListenerTlsConfig>>,
 ) -> Result<ListenerState, IngressError> {
     let tls = match &settings.tls {
@@ -527,7 +540,7 @@ fn smtp_listener_state(
         Some(tls) => Some(match loaded.get(tls) {
             Some(setup) => Arc::clone(setup),
             None => {
-                let setup = Arc::new(acceptor::load(tls, ask_certificate, secrets)?);
+                let setup = acme.attach_listener(acceptor::load(tls, ask_certificate, secrets)?);
                 loaded.insert(tls.clone(), Arc::clone(&setup));
                 setup
             }

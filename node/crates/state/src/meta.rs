@@ -1,5 +1,6 @@
 //! The state machine of the meta group: members, CA, configuration, pause rules and back-off state.
 
+pub mod acme;
 pub mod actions;
 pub mod apply;
 pub mod breakers;

@@ -1,5 +1,6 @@
 //! Server-side TLS: builds the rustls configuration of listeners and verifies client certificates.
 
+pub mod acme;
 pub mod failure;
 mod legacy_client_cert;
 mod sni;

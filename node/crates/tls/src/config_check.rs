@@ -61,7 +61,7 @@ pub fn check_with(config: &Config, now: Timestamp, check_headers: CheckHeaders) 
             endpoints.push((**to).clone());
         }
     }
-    if let Some(path) = &config.server.https_ca_file {
+    for path in config.server.https_ca_file.iter().chain(&config.acme.ca_file) {
         match Roots::load(path) {
             Ok(roots) if roots.store().is_empty() => {
                 let message = format!("{}: no CA certificate in this file", path.display());
@@ -124,15 +124,16 @@ impl Checker<'_> {
         if let Err(error) = acceptor::load(tls, true, &Arc::default()) {
             self.error(&error);
         }
-        let files = std::iter::once(&tls.certificate).chain(&tls.further_certificates);
-        let chains: Vec<_> = files
+        let chains: Vec<_> = tls
+            .certificate_files()
             .filter_map(|file| self.certificate(file, &tls.key_files, CertPurpose::Server))
             .collect();
         // Check the host name only if all certificates loaded, since a missing one might cover it.
         let all = chains.len() > tls.further_certificates.len();
         let leaves = chains.iter().filter_map(|certified| certified.cert.first());
-        let flaw = chain::wrong_name(leaves, &self.config.server.host_name);
-        if let Some(flaw) = flaw.filter(|_| all) {
+        let host = &self.config.server.host_name;
+        let is_ordered = tls.acme_names.iter().any(|name| name.eq_ignore_ascii_case(host));
+        if let Some(flaw) = chain::wrong_name(leaves, host).filter(|_| all && !is_ordered) {
             self.warn(&tls.certificate.path, &flaw.to_string());
         }
         if let Some(path) = &tls.ca_file {

@@ -127,6 +127,7 @@ impl Files {
     pub fn server(&self, certificate: &str) -> ServerTls {
         ServerTls {
             certificate: self.certificate("server.pem", certificate),
+            acme_names: Vec::new(),
             further_certificates: Vec::new(),
             key_files: Vec::new(),
             ca_file: None,

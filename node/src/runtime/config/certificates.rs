@@ -10,12 +10,14 @@ use arc_swap::ArcSwap;
 use convoy_admin::tls::certificates::{CertificatePort, CertificateStatus};
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_cluster::pki::credentials::Credentials;
+use convoy_cluster::tls::acme::Acme;
 use convoy_config::settings::{CertificateFile, UserMethod};
 use convoy_config::{Config, Diagnostic};
 use convoy_delivery::Delivery;
 use convoy_http::config_check;
 use convoy_ingress::Ingress;
 use convoy_proto::admin as proto;
+use convoy_tls::acceptor::acme::AcmeSlot;
 use convoy_tls::cert::file_watch::{Debouncer, FileSnapshot};
 use convoy_tls::cert::inventory::{CertInfo, ChainEntry};
 use convoy_tls::cert::{key, roots};
@@ -38,7 +40,10 @@ const NAMED_MAX: usize = 5;
 
 /// The results of the latest attempts to load the certificate files.
 #[derive(Debug, Default)]
-pub(crate) struct CertificateState(Mutex<LoadState>);
+pub(crate) struct CertificateState {
+    last: Mutex<LoadState>,
+    acme: Arc<AcmeSlot>,
+}
 
 #[derive(Debug, Default)]
 struct LoadState {
@@ -53,6 +58,11 @@ struct LoadState {
 }
 
 impl CertificateState {
+    /// Creates the state. The web monitor prefers the certificate in `acme` to its files.
+    pub(crate) fn new(acme: Arc<AcmeSlot>) -> Self {
+        Self { last: Mutex::default(), acme }
+    }
+
     /// Records that all certificate files named in `config` are now in use. Also reads the client
     /// and user certificates, and builds the web monitor's TLS configuration from the server
     /// certificates that it shares with SMTP.
@@ -61,15 +71,19 @@ impl CertificateState {
         let others = client_and_user_certificates(config, now);
         let web = &config.server.web;
         let tls = web.tls.as_ref().filter(|_| !web.addresses().is_empty());
-        let browsers = tls.map(acceptor::for_browsers).transpose();
+        let load = |tls| {
+            let loaded = acceptor::for_browsers(tls);
+            loaded.map(|(config, files)| (self.acme.attach(&config, &files), files))
+        };
+        let browsers = tls.map(load).transpose();
         let browsers = browsers.unwrap_or_else(|failed| {
             error!(
                 "cannot reload the web monitor's certificates, it keeps the previous ones: \
                  {failed}"
             );
-            self.0.lock().browsers.clone()
+            self.last.lock().browsers.clone()
         });
-        let mut load_state = self.0.lock();
+        let mut load_state = self.last.lock();
         let files = std::mem::take(&mut load_state.files);
         *load_state = LoadState { loaded_at: now, refused: None, others, browsers, files };
     }
@@ -78,30 +92,30 @@ impl CertificateState {
     /// later changes trigger a reload. `files` is their metadata, which the caller must have
     /// captured before reading them.
     pub(crate) fn read(&self, files: FileSnapshot) {
-        self.0.lock().files = Debouncer::new(files);
+        self.last.lock().files = Debouncer::new(files);
     }
 
     /// Whether the files have changed since they were read and have been stable since the last
     /// poll. May block on disk I/O.
     fn is_outdated(&self) -> bool {
-        let read = self.0.lock().files.last_read().clone();
+        let read = self.last.lock().files.last_read().clone();
         let now = read.again();
-        self.0.lock().files.look(now)
+        self.last.lock().files.look(now)
     }
 
     /// The web monitor's TLS configuration, or `None` if it uses plain HTTP.
     pub(crate) fn browsers(&self) -> Option<Arc<ServerConfig>> {
-        self.0.lock().browsers.as_ref().map(|(config, _)| Arc::clone(config))
+        self.last.lock().browsers.as_ref().map(|(config, _)| Arc::clone(config))
     }
 
     /// The expiry times of the outbound client certificates and the user certificates.
     pub(crate) fn expiry_times(&self) -> Vec<(String, Timestamp)> {
-        let load_state = self.0.lock();
+        let load_state = self.last.lock();
         load_state.others.iter().map(|(place, info)| (place.clone(), info.until())).collect()
     }
 
     fn refused(&self, reason: &str) {
-        self.0.lock().refused = Some((Timestamp::now(), reason.to_owned()));
+        self.last.lock().refused = Some((Timestamp::now(), reason.to_owned()));
     }
 }
 
@@ -112,6 +126,7 @@ pub(crate) struct CertificateWatcher {
     pub(crate) credentials: Arc<Credentials>,
     pub(crate) ingress: Arc<Ingress>,
     pub(crate) delivery: Arc<Delivery>,
+    pub(crate) acme: Arc<Acme>,
     /// Serializes reloads of the certificates and of the configuration.
     pub(crate) reload_lock: Arc<tokio::sync::Mutex<()>>,
 }
@@ -165,10 +180,11 @@ impl CertificateWatcher {
                 found.push((format!("{place}{how}"), info));
             }
         }
-        let load_state = self.state.0.lock();
+        let load_state = self.state.last.lock();
         found.extend(load_state.others.iter().cloned());
-        let browsers = load_state.browsers.iter().flat_map(|(_, listed)| listed);
-        found.extend(browsers.map(|info| ("web monitor".to_owned(), info.clone())));
+        let browsers =
+            load_state.browsers.iter().flat_map(|(_, files)| self.state.acme.in_use(files));
+        found.extend(browsers.map(|info| ("web monitor".to_owned(), info)));
         drop(load_state);
         if let Some(own) = self.credentials.loaded() {
             let info =
@@ -179,10 +195,11 @@ impl CertificateWatcher {
     }
 
     /// Reloads all certificate files. Existing sessions keep the certificates that they started
-    /// with.
+    /// with. A failed ACME order is tried again.
     async fn reload_files(&self) -> Result<Vec<String>, String> {
+        let retried = self.acme.retry_now().await;
         let _one_at_a_time = self.reload_lock.lock().await;
-        self.reload_locked().await
+        Ok(self.reload_locked().await?.into_iter().chain(retried).collect())
     }
 
     /// Reloads all certificate files. The caller must hold the reload lock.
@@ -266,12 +283,16 @@ fn named(queues: &[String]) -> String {
 impl CertificatePort for CertificateWatcher {
     fn certificates(&self) -> CertificateStatus {
         let found = self.in_use();
-        let load_state = self.state.0.lock();
+        let load_state = self.state.last.lock();
         CertificateStatus {
             certificates: merged(found, Timestamp::now()),
             loaded_at: load_state.loaded_at,
             refused: load_state.refused.clone(),
         }
+    }
+
+    fn acme(&self) -> Option<proto::AcmeStatus> {
+        self.acme.status()
     }
 
     fn reload(&self) -> BoxFuture<'_, Result<Vec<String>, String>> {

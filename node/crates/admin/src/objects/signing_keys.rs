@@ -16,6 +16,7 @@ use convoy_proto::objects::{
 };
 use tonic::{Request, Response, Status};
 
+pub use self::sealing::all_seal_alike;
 use super::{commit, page};
 use crate::actions::Action;
 use crate::ports::Ports;

@@ -20,6 +20,11 @@ pub trait CertificatePort: Send + Sync + 'static {
     /// Returns the certificates in use.
     fn certificates(&self) -> CertificateStatus;
 
+    /// The state of ACME, or `None` if it is off, as in the default implementation.
+    fn acme(&self) -> Option<proto::AcmeStatus> {
+        None
+    }
+
     /// Reloads all certificate files atomically. Returns the warnings, or the reason why none of
     /// the files was applied.
     fn reload(&self) -> BoxFuture<'_, Result<Vec<String>, String>>;

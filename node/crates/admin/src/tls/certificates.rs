@@ -31,6 +31,7 @@ fn node(ports: &Ports) -> proto::CertNode {
         loaded_ms: facts.loaded_at.as_millis(),
         refused,
         refused_ms: refused_at.as_millis(),
+        acme: ports.certificates.acme(),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Builds the typed, effective settings from the type-checked sections.
 
 mod acct_file;
+mod acme;
 mod address_file;
 mod api;
 mod circuit_breakers;
@@ -37,6 +38,7 @@ use std::sync::Arc;
 
 use convoy_message::RecordType;
 
+pub(crate) use self::acme::check as check_acme;
 pub(crate) use self::domain::{domain_settings, limit_in_backoff};
 pub(crate) use self::listener::tls_errors;
 pub(crate) use self::pattern_list::{PatternAction, pattern_actions};
@@ -107,6 +109,7 @@ pub(crate) fn build(root: &Checked, host_name: String, diagnostics: &mut Diagnos
     let mut config = Config {
         listeners,
         api: api::api(root, &global, diagnostics),
+        acme: acme::acme(&global, diagnostics),
         learning: learning::learning(&global, diagnostics),
         circuit_breakers: circuit_breakers::rules(root, diagnostics),
         users,

@@ -8,6 +8,7 @@
 //! and the parser handles them specially.
 
 mod acct_file;
+mod acme;
 mod api;
 mod circuit_breaker;
 mod content_filter;
@@ -58,6 +59,7 @@ pub const TABLES: &[&[Directive]] = &[
     listener::PROXIES,
     listener::SECTION,
     server_tls::TABLE,
+    acme::TABLE,
     source_access::TABLE,
     source_access::LOGGING,
     source_message::TABLE,

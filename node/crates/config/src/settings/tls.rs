@@ -7,8 +7,11 @@ use crate::model::tls_groups::KeyGroup;
 /// Certificate, versions and ciphers offered to clients.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ServerTls {
-    /// `smtp-server-tls-certificate` or `tls-certificate`: the first one.
+    /// `smtp-server-tls-certificate` or `tls-certificate`: the first one. Its path is empty if the
+    /// listener has only the ACME certificate; [`Self::certificate_files`] then omits it.
     pub certificate: CertificateFile,
+    /// `acme-host-name`.
+    pub acme_names: Vec<String>,
     /// The other certificates, selected by the client's SNI name.
     pub further_certificates: Vec<CertificateFile>,
     /// `smtp-server-tls-key` or `tls-key`: the keys for certificate files that contain no key.
@@ -32,8 +35,16 @@ pub struct ServerTls {
     pub groups: Vec<KeyGroup>,
 }
 
+impl ServerTls {
+    /// The certificate files, in the configured order.
+    pub fn certificate_files(&self) -> impl Iterator<Item = &CertificateFile> {
+        let all = std::iter::once(&self.certificate).chain(&self.further_certificates);
+        all.filter(|file| !file.path.as_os_str().is_empty())
+    }
+}
+
 /// A PEM file with certificate chain and private key, and the key's password.
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct CertificateFile {
     /// The path of the PEM file.
     pub path: PathBuf,

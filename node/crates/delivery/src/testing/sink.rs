@@ -381,6 +381,7 @@ async fn read_data<S: AsyncRead + AsyncWrite + Unpin>(
 pub(crate) fn tls_acceptor(path: PathBuf, clients: Option<PathBuf>) -> TlsAcceptor {
     let tls = ServerTls {
         certificate: CertificateFile { path, password: None },
+        acme_names: Vec::new(),
         further_certificates: Vec::new(),
         key_files: Vec::new(),
         require_client_certificate: clients.is_some(),

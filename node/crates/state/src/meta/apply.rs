@@ -1,5 +1,6 @@
 //! The state machine of the meta group, which holds the pause rules and the cluster metadata.
 
+mod acme;
 mod breakers;
 mod ca_rotation;
 mod diversions;

@@ -58,6 +58,8 @@ pub struct Cluster {
     pub ticket_secrets: Vec<TicketSecret>,
     /// Secrets for the tokens in unsubscribe links and `X-Convoy-Ref`.
     pub recipient_secrets: super::learning::RecipientSecrets,
+    /// The account, certificate and order of ACME.
+    pub acme: super::acme::StoredAcme,
     /// The recent trips of circuit breakers, and the ends of pauses.
     pub breakers: Arc<super::breakers::Breakers>,
     /// Hosts whose TLS is broken, keyed by address and by whether certificate verification was

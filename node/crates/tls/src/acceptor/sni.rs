@@ -40,13 +40,17 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    /// Loads all certificate files.
+    /// Loads all certificate files. If there are none, the set is a placeholder until ACME has
+    /// supplied a certificate.
     ///
     /// # Errors
     ///
     /// Fails if any file is unusable. The error names the file and the cause.
     pub(crate) fn load(tls: &ServerTls) -> Result<Self, TlsError> {
-        let files = std::iter::once(&tls.certificate).chain(&tls.further_certificates);
+        let mut files = tls.certificate_files().peekable();
+        if files.peek().is_none() {
+            return Ok(Self { members: vec![super::acme::placeholder(&tls.acme_names)?] });
+        }
         let member = |file| {
             let loaded = key::load_with(file, &tls.key_files)?;
             let (certified, warnings) = (loaded.certified, loaded.warnings);
@@ -98,22 +102,22 @@ impl Certificates {
 
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let client = ClientCapabilities {
-            schemes: hello.signature_schemes(),
-            suites: hello.cipher_suites(),
-        };
-        self.choose(hello.server_name(), &client).cloned()
+        self.choose(hello.server_name(), &ClientCapabilities::of(&hello)).cloned()
     }
 }
 
 /// The signature schemes and cipher suites that a client offers.
-struct ClientCapabilities<'a> {
+pub(super) struct ClientCapabilities<'a> {
     schemes: &'a [SignatureScheme],
     suites: &'a [CipherSuite],
 }
 
-impl ClientCapabilities<'_> {
-    fn can_use(&self, key: &dyn SigningKey) -> bool {
+impl<'a> ClientCapabilities<'a> {
+    pub(super) fn of(hello: &'a ClientHello<'_>) -> Self {
+        Self { schemes: hello.signature_schemes(), suites: hello.cipher_suites() }
+    }
+
+    pub(super) fn can_use(&self, key: &dyn SigningKey) -> bool {
         let offers = |rows: &'static [openssl_names::SuiteName], word: &str| {
             rows.iter().any(|row| row.name.contains(word) && self.suites.contains(&row.suite))
         };

@@ -51,9 +51,8 @@ fn stamp(path: &Path) -> FileMetadata {
 fn files(config: &Config) -> BTreeSet<PathBuf> {
     let mut files = BTreeSet::new();
     for tls in config.listener_tls() {
-        files.insert(tls.certificate.path.clone());
-        let more = tls.further_certificates.iter().chain(&tls.key_files);
-        files.extend(more.map(|file| file.path.clone()));
+        let named = tls.certificate_files().chain(&tls.key_files);
+        files.extend(named.map(|file| file.path.clone()));
         files.extend(tls.ca_file.iter().chain(&tls.crl_file).cloned());
     }
     // Only the web monitor's CA file is needed, since it uses the listeners' certificates.

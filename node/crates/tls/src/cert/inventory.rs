@@ -83,6 +83,12 @@ impl CertInfo {
         }
     }
 
+    /// Whether the certificate is valid for the host name.
+    #[must_use]
+    pub fn covers(&self, host: &str) -> bool {
+        summary::covers(&self.der, host)
+    }
+
     /// All warnings that apply at `now`. They do not name the file.
     #[must_use]
     pub fn warnings(&self, now: Timestamp) -> Vec<String> {

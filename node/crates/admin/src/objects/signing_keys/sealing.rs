@@ -1,6 +1,7 @@
-//! Compares the sealing keys of the nodes with each other and with the stored DKIM keys.
+//! Compares the sealing keys of the nodes with each other and with the stored keys.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use convoy_base::id::NodeId;
 use convoy_proto::admin as proto;
@@ -68,7 +69,26 @@ pub(super) async fn check_members(ports: &Ports) -> Result<(), Status> {
 /// Whether every other member responds, and seals with the key `id`.
 pub(super) async fn all_seal_with(ports: &Ports, id: &str) -> bool {
     let (others, missing) = ids_of_others(ports).await;
-    missing.is_empty() && others.iter().all(|(_, ids)| ids.first().is_some_and(|first| first == id))
+    missing.is_empty() && others.iter().all(|(_, ids)| ids.first().map_or("", String::as_str) == id)
+}
+
+/// Whether every other member responds, and seals with the same key as this node or, like it, with
+/// none.
+pub async fn all_seal_alike(ports: Arc<Ports>) -> bool {
+    let own = ids_here(&ports).ids.into_iter().next().unwrap_or_default();
+    all_seal_with(&ports, &own).await
+}
+
+/// A warning about the ACME keys, if this node's first sealing key does not open them.
+fn acme_warning(ports: &Ports, ids: &[String]) -> Option<String> {
+    let acme = ports.meta.cluster().borrow().acme.clone();
+    let mut sealed_with = acme.keys().map(|key| &key.sealed_with);
+    let id = sealed_with.find(|id| !id.is_empty() && ids.first() != Some(*id))?;
+    let me = ports.meta.me();
+    ports.runtime.config().acme.is_on().then(|| match ids.contains(id) {
+        true => format!("{me} still needs the older sealing key {id} for the ACME keys"),
+        false => format!("{me} cannot open the ACME keys for lack of the sealing key {id}"),
+    })
 }
 
 /// Warnings about the stored keys that this node's first sealing key does not open.
@@ -96,7 +116,7 @@ pub(crate) fn warnings_here(ports: &Ports) -> Vec<String> {
             }
         ),
     };
-    counts.into_iter().map(warning).collect()
+    counts.into_iter().map(warning).chain(acme_warning(ports, &ids)).collect()
 }
 
 /// The warnings of all nodes, and one more if they do not seal with the same key.

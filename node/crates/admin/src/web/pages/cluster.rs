@@ -151,6 +151,14 @@ pub(super) fn certificates(html: &mut Html, reply: &proto::CertShowReply) {
         if !node.refused.is_empty() {
             html.warning(format_args!("The changed files could not be loaded: {}", node.refused));
         }
+        if let Some(acme) = &node.acme {
+            if !acme.last_error.is_empty() {
+                html.warning(format_args!("The ACME order failed: {}", acme.last_error));
+            }
+            for warning in &acme.warnings {
+                html.warning(format_args!("{warning}"));
+            }
+        }
         let rows = node.certificates.iter().map(|certificate| {
             let until_ms = certificate.leaf.as_ref().map_or(0, |leaf| leaf.until_ms);
             let left = match until_ms.checked_sub(node.now_ms) {

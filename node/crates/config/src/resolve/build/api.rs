@@ -3,7 +3,7 @@
 use super::listener::{certificate, groups, suites};
 use super::{Checked, Diagnostic, Diagnostics, Scope, Settings, View, sections, view};
 use crate::model::api::{Api, ApiListener};
-use crate::settings::{ServerTls, TlsVersions};
+use crate::settings::{CertificateFile, ServerTls, TlsVersions};
 use crate::syntax::network::parse_listen;
 
 /// Collects all settings of the HTTP API. A listener may be nested in `<transmissions-api>` or
@@ -54,8 +54,11 @@ fn listener(section: &Checked, global: &Settings) -> Result<ApiListener, Diagnos
 /// The listener's TLS settings. Key exchange groups come from `smtp-server-tls-groups`, everything
 /// else from the listener's section.
 fn tls(own: &View<'_>, global: &Settings) -> Option<ServerTls> {
+    let acme_names = super::acme::names(global);
+    let file = own.last("tls-certificate").and_then(certificate);
     Some(ServerTls {
-        certificate: own.last("tls-certificate").and_then(certificate)?,
+        certificate: file.or_else(|| (!acme_names.is_empty()).then(CertificateFile::default))?,
+        acme_names,
         further_certificates: Vec::new(),
         key_files: Vec::new(),
         ca_file: own.path("tls-ca-file"),

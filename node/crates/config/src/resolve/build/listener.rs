@@ -262,7 +262,10 @@ fn server_tls(own: &Settings, global: &Settings) -> Option<ServerTls> {
         view.path(name)
     };
     let mut certificates = files("tls-certificate", "smtp-server-tls-certificate").into_iter();
-    let certificate = certificates.next()?;
+    let acme_names = super::acme::names(global);
+    // `tls-certificate ""` turns TLS off for a listener.
+    let has_acme = !acme_names.is_empty() && section.last("tls-certificate").is_none();
+    let certificate = certificates.next().or_else(|| has_acme.then(CertificateFile::default))?;
     let (view, name) = pick("tls-ciphers", "smtp-server-tls-ciphers");
     let ciphers = view.text(name).unwrap_or_default();
     let (view, name) = pick("tls-tlsv1.3-ciphersuites", "smtp-server-tls-v1.3-ciphersuites");
@@ -270,6 +273,7 @@ fn server_tls(own: &Settings, global: &Settings) -> Option<ServerTls> {
     let (view, name) = pick("tls-groups", "smtp-server-tls-groups");
     Some(ServerTls {
         certificate,
+        acme_names,
         further_certificates: certificates.collect(),
         key_files: files("tls-key", "smtp-server-tls-key"),
         ca_file: path(CA_FILE),

@@ -41,7 +41,7 @@ pub(super) const LISTENERS: &[Directive] = &[
         .doc(
             "PEM file with the private key and certificate chain of this listener. The optional \
              second argument is the password of the key, which is needed only if the key is \
-             encrypted. If this directive is not set, the listener is not opened.",
+             encrypted. Without this directive or acme-host-name, the listener is not opened.",
         ),
     Directive::new("tls-ca-file", API_LISTENER, FILE)
         .since("5.0")

@@ -10,8 +10,8 @@ pub(super) const TABLE: &[Directive] = &[Directive::new("sealing-key-file", GLOB
     .example("sealing-key-file /etc/convoy/sealing.key")
     .doc(
         "File with the key that encrypts the private keys of mtactl dkim create and mtactl dkim \
-         import. Generate it with openssl rand -base64 32, and copy it to every node. The key is \
-         neither in the store nor in a backup, so keep a copy of it. The file may hold up to 16 \
-         keys, one per line: the first one encrypts, and all of them decrypt. The file is read at \
-         startup and at each reload.",
+         import, and those of ACME. Generate it with openssl rand -base64 32, and copy it to \
+         every node. The key is neither in the store nor in a backup, so keep a copy of it. The \
+         file may hold up to 16 keys, one per line: the first one encrypts, and all of them \
+         decrypt. The file is read at startup and at each reload.",
     )];

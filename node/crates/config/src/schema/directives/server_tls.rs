@@ -16,13 +16,14 @@ pub(super) const TABLE: &[Directive] = &[
             "PEM file with the private key and the certificate chain that the server presents \
              after STARTTLS and on listeners with immediate TLS. The optional second argument is \
              the password of the key, which is needed only if the key is encrypted. A listener's \
-             own tls-certificate takes precedence. Without a certificate, STARTTLS is not offered, \
-             regardless of allow-starttls. As a Convoy extension, the directive may be repeated: a \
-             client that sends a host name (SNI) gets the first certificate that is valid for that \
-             name and has a key type that the client supports. A client that sends no name or an \
-             unknown name gets the first certificate listed. The key may be in a separate file; \
-             see smtp-server-tls-key. When any of the files changes, Convoy reloads all of them \
-             within seconds, provided that all of them are valid.",
+             own tls-certificate takes precedence. Without a certificate or acme-host-name, \
+             STARTTLS is not offered, regardless of allow-starttls. As a Convoy extension, the \
+             directive may be repeated: a client that sends a host name (SNI) gets the first \
+             certificate that is valid for that name and has a key type that the client supports. \
+             A client that sends no name or an unknown name gets the first certificate listed. The \
+             key may be in a separate file; see smtp-server-tls-key. When any of the files \
+             changes, Convoy reloads all of them within seconds, provided that all of them are \
+             valid.",
         ),
     Directive::new("smtp-server-tls-key", GLOBAL, CERTIFICATE)
         .overridable()

@@ -277,6 +277,7 @@ const PREAMBLE: &str = "
     host-name mail.example.com
     smtp-server-tls-certificate /etc/convoy/mail.pem
     smtp-server-tls-ca-file /etc/convoy/client-ca.pem
+    acme-agree-to-terms yes
     proxy-trusted-source 10.0.0.0/24
     domain-macro isp yahoo.example
     <source customers>

@@ -18,6 +18,8 @@ pub(super) const LEVEL: &[u8] = b"cluster/level";
 pub(super) const REPLICATION_FACTOR: &[u8] = b"cluster/replication-factor";
 /// The key of the secrets for recipient tokens, 32 bytes each.
 pub(super) const RECIPIENT_SECRETS: &[u8] = b"cluster/recipient-secrets";
+/// The key of the state of ACME.
+pub(super) const ACME: &[u8] = b"cluster/acme";
 /// The key prefix of session ticket secrets.
 pub(super) const TICKETS: &[u8] = b"cluster/tickets/";
 /// The key prefix of members.

@@ -146,6 +146,7 @@ impl ClusterState {
         throttle::open(view, &mut cluster)?;
         super::diversions::open(view, &mut cluster)?;
         cluster.recipient_secrets = super::recipient_secrets::open(view)?;
+        cluster.acme = super::acme::open(view)?;
         cluster.breakers = super::breakers::open(view)?;
         apply::open(view, &mut cluster)?;
         super::shaping::open(view, &mut cluster)?;
@@ -190,6 +191,7 @@ impl ClusterState {
             Kind::AddRecipientSecret(secret) => {
                 super::recipient_secrets::add(&mut self.cluster, &secret, changes)
             }
+            Kind::SetAcme(row) => super::acme::set(&mut self.cluster, &row, changes),
             Kind::BrokenTls(broken) => self.broken_tls(at, broken, changes)?,
             Kind::RaiseLevel(raise) => self.raise_level(raise.level, changes)?,
             Kind::SetReplicationFactor(set) => {

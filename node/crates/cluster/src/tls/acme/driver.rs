@@ -1,0 +1,126 @@
+//! The task that orders and renews while this node leads the meta group.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use convoy_base::clock::Timestamp;
+use convoy_config::Config;
+use convoy_proto::storage::{AcmeRequest, AcmeState};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, info, warn};
+
+use super::Acme;
+use super::failure::{Failure, Void};
+use super::keys::{self, Purpose};
+use super::order::Attempt;
+use super::plan::{self, Circumstances};
+use super::record::Record;
+use super::transport::Transport;
+
+/// How often the leader checks whether an attempt is due.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a running attempt checks that its node still leads.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+impl Acme {
+    /// Runs until it is dropped. `seal_alike` asks whether all members respond and seal with the
+    /// same key as this node.
+    pub async fn renew(self: Arc<Self>, seal_alike: impl Fn() -> BoxFuture<'static, bool>) {
+        let mut in_force = self.deps.in_force.clone();
+        loop {
+            // The version is read first, because a reload publishes it last.
+            let version = in_force.borrow_and_update().version;
+            let config = self.deps.config.load_full();
+            if !config.acme.is_on() {
+                if in_force.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            }
+            let cluster = Arc::clone(&self.deps.meta.cluster().borrow());
+            if self.leads() && cluster.supports_objects() {
+                let active = cluster.configuration.as_ref().map_or(0, |active| active.version);
+                let state = &cluster.acme.0;
+                let is_key_lost = cannot_open(state, &config) && seal_alike().await;
+                let known = Circumstances { is_outdated: version < active, is_key_lost };
+                let request = plan::request(&config.acme);
+                if plan::due_at(state, &request, known) <= self.deps.meta.now() {
+                    Box::pin(self.attempt(state, &request, &config)).await;
+                } else if let Some(new) = keys::resealed(&config.sealing.keys, state)
+                    && seal_alike().await
+                {
+                    Box::pin(self.reseal(state, new)).await;
+                }
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn attempt(&self, state: &AcmeState, request: &AcmeRequest, config: &Config) {
+        let meta = self.deps.meta.as_ref();
+        let mut record = Record::new(meta, state);
+        let (me, now) = (meta.me(), meta.now());
+        if let Err(failure) = record.save(|state| plan::begin(state, request, me, now)).await {
+            debug!("{}", failure.reason);
+            return;
+        }
+        info!("ordering a certificate for {} from {}", request.names.join(", "), request.directory);
+        let transport = Transport::new(Arc::clone(&self.deps.dns), config.acme.ca_file.clone());
+        let mut attempt = Attempt { record, request, sealing: &config.sealing.keys, transport };
+        let result = tokio::select! {
+            result = run_guarded(&mut attempt) => result,
+            () = self.deposed() => {
+                info!("leaving the ACME order to the next leader of the meta group");
+                return;
+            }
+        };
+        match result {
+            Ok(()) => info!("the ACME CA has issued the certificate"),
+            Err(failure) => record_failure(attempt, &failure).await,
+        }
+    }
+
+    /// Resolves when this node no longer leads.
+    async fn deposed(&self) {
+        while self.leads() {
+            sleep(LEADER_CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn reseal(&self, old: &AcmeState, new: AcmeState) {
+        match Record::new(self.deps.meta.as_ref(), old).save(|state| *state = new).await {
+            Ok(()) => info!("the ACME keys are sealed with the current sealing key"),
+            Err(failure) => debug!("{}", failure.reason),
+        }
+    }
+}
+
+fn cannot_open(state: &AcmeState, config: &Config) -> bool {
+    let Some(certificate) = &state.certificate else { return false };
+    keys::open(&config.sealing.keys, Purpose::Certificate, certificate.key.as_ref()).is_err()
+}
+
+/// Runs an attempt with a time limit. The library panics on a malformed URL in the CA's directory,
+/// which must not end all renewals.
+async fn run_guarded(attempt: &mut Attempt<'_>) -> Result<(), Failure> {
+    let running = AssertUnwindSafe(Box::pin(attempt.run())).catch_unwind();
+    match timeout(ATTEMPT_TIMEOUT, running).await {
+        Ok(Ok(result)) => result,
+        Ok(Err(_)) => Err(Failure::new(Void::Order, "the CA's response could not be processed")),
+        Err(_) => Err(Failure::new(Void::Nothing, "the order took too long")),
+    }
+}
+
+async fn record_failure(attempt: Attempt<'_>, failure: &Failure) {
+    let Attempt { mut record, transport, .. } = attempt;
+    let (wait, now) = (transport.retry_after(), record.meta.now());
+    if let Err(unsaved) = record.save(|state| plan::fail(state, failure, wait, now)).await {
+        debug!("{}", unsaved.reason);
+    }
+    let next = Timestamp(record.state.attempt.as_ref().map_or(0, |attempt| attempt.retry_at));
+    warn!("the ACME order failed, and is tried again at {next}: {}", failure.reason);
+}

@@ -1,0 +1,201 @@
+//! The certificate that the cluster orders by ACME, as listeners present it.
+//!
+//! Listeners read it from a shared slot at each handshake. A renewal therefore reads no file, and
+//! takes effect even while a certificate file on the disk is damaged.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use convoy_base::clock::Timestamp;
+use rustls::ServerConfig;
+use rustls::crypto::aws_lc_rs;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+
+use super::ListenerTlsConfig;
+use super::sni::{CertificateEntry, ClientCapabilities};
+use crate::cert::inventory::CertInfo;
+use crate::{CertPurpose, TlsError};
+
+/// What the ACME certificate has in place of a file name.
+pub const LABEL: &str = "ACME";
+/// The same for the certificate that a listener without a file presents until then.
+pub const PLACEHOLDER_LABEL: &str = "ACME placeholder";
+
+/// A certificate that an ACME CA has issued, with its key.
+#[derive(Debug)]
+pub struct AcmeCertificate {
+    certified: Arc<CertifiedKey>,
+    /// The description of the chain.
+    pub info: CertInfo,
+}
+
+impl AcmeCertificate {
+    /// Pairs a chain in PEM, leaf first, with its key in PKCS#8.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if either is malformed, or if they do not match.
+    pub fn new(chain_pem: &str, key: &[u8]) -> Result<Self, String> {
+        let malformed = || "it is not a certificate chain in PEM format".to_owned();
+        let chain: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(chain_pem.as_bytes()).collect();
+        let chain = chain.map_err(|_| malformed())?;
+        let info =
+            CertInfo::of(Path::new(LABEL), &chain, CertPurpose::Server, &[], Timestamp::now());
+        let info = info.ok_or_else(malformed)?;
+        let certified = certify(chain, key).map_err(|_| "it does not match its key".to_owned())?;
+        Ok(Self { certified, info })
+    }
+
+    /// Whether clients without a known name get this certificate instead of the first of `files`.
+    /// That is so if the two are for the same host.
+    fn is_default(&self, files: &[CertInfo]) -> bool {
+        let names = files.first().map_or(&[][..], |first| &first.names[..]);
+        names.is_empty() || names.iter().any(|name| self.info.covers(name))
+    }
+
+    fn is_chosen(&self, name: Option<&str>, files: &[CertInfo]) -> bool {
+        match name {
+            Some(name) if self.info.covers(name) => true,
+            Some(name) if files.iter().any(|file| file.covers(name)) => false,
+            Some(_) | None => self.is_default(files),
+        }
+    }
+
+    /// Whether no client gets `file` any more. One with an RSA key still serves the clients that
+    /// lack ECDSA.
+    fn supersedes(&self, file: &CertInfo) -> bool {
+        !file.key.starts_with("RSA") && file.names.iter().all(|name| self.info.covers(name))
+    }
+}
+
+fn certify(
+    chain: Vec<CertificateDer<'static>>,
+    key: &[u8],
+) -> Result<Arc<CertifiedKey>, rustls::Error> {
+    let key = PrivatePkcs8KeyDer::from(key.to_vec()).into();
+    CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider()).map(Arc::new)
+}
+
+/// Generates the self-signed certificate of a listener that has no certificate file.
+pub(super) fn placeholder(names: &[String]) -> Result<CertificateEntry, TlsError> {
+    let failed = |error: rcgen::Error| TlsError::Setup(error.to_string());
+    let key = rcgen::KeyPair::generate().map_err(failed)?;
+    let mut params = rcgen::CertificateParams::new(names).map_err(failed)?;
+    params.distinguished_name.push(rcgen::DnType::CommonName, PLACEHOLDER_LABEL);
+    let certificate = params.self_signed(&key).map_err(failed)?;
+    Ok(CertificateEntry {
+        path: PathBuf::from(PLACEHOLDER_LABEL),
+        certified: certify(vec![certificate.der().clone()], key.serialized_der())?,
+        warnings: vec!["it is self-signed, and in use until the ACME CA has issued one".to_owned()],
+    })
+}
+
+/// The ACME certificate that this node's listeners present, if there is one.
+#[derive(Debug, Default)]
+pub struct AcmeSlot(ArcSwapOption<AcmeCertificate>);
+
+impl AcmeSlot {
+    /// Replaces the certificate for all later handshakes. Returns whether it is a different one.
+    pub fn replace(&self, certificate: Option<AcmeCertificate>) -> bool {
+        let new = certificate.map(Arc::new);
+        let old = self.0.swap(new.clone());
+        old.as_ref().map(|it| &it.info.leaf) != new.as_ref().map(|it| &it.info.leaf)
+    }
+
+    /// Makes a configuration that presents `files` prefer the certificate in this slot.
+    #[must_use]
+    pub fn attach(
+        self: &Arc<Self>,
+        config: &ServerConfig,
+        files: &[CertInfo],
+    ) -> Arc<ServerConfig> {
+        let mut config = config.clone();
+        let of_files = Arc::clone(&config.cert_resolver);
+        config.cert_resolver =
+            Arc::new(PreferAcme { slot: Arc::clone(self), of_files, files: files.to_vec() });
+        Arc::new(config)
+    }
+
+    /// Like [`Self::attach`], for an SMTP or HTTP listener.
+    #[must_use]
+    pub fn attach_listener(self: &Arc<Self>, tls: ListenerTlsConfig) -> Arc<ListenerTlsConfig> {
+        Arc::new(ListenerTlsConfig { config: self.attach(&tls.config, &tls.certificates), ..tls })
+    }
+
+    /// The certificates that a listener with `files` presents now. The default one is the first.
+    #[must_use]
+    pub fn in_use(&self, files: &[CertInfo]) -> Vec<CertInfo> {
+        let Some(acme) = self.0.load_full() else { return files.to_vec() };
+        let mut listed: Vec<_> = files.iter().filter(|it| !acme.supersedes(it)).cloned().collect();
+        listed.insert(if acme.is_default(files) { 0 } else { listed.len() }, acme.info.clone());
+        listed
+    }
+}
+
+#[derive(Debug)]
+struct PreferAcme {
+    slot: Arc<AcmeSlot>,
+    of_files: Arc<dyn ResolvesServerCert>,
+    files: Vec<CertInfo>,
+}
+
+impl ResolvesServerCert for PreferAcme {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        if let Some(acme) = &*self.slot.0.load()
+            && acme.is_chosen(hello.server_name(), &self.files)
+            && ClientCapabilities::of(&hello).can_use(acme.certified.key.as_ref())
+        {
+            return Some(Arc::clone(&acme.certified));
+        }
+        self.of_files.resolve(hello)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn issue(names: &[&str]) -> AcmeCertificate {
+        let names: Vec<_> = names.iter().map(|&name| name.to_owned()).collect();
+        let made = rcgen::generate_simple_self_signed(names).unwrap();
+        AcmeCertificate::new(&made.cert.pem(), made.signing_key.serialized_der()).unwrap()
+    }
+
+    #[test]
+    fn the_acme_certificate_serves_its_names_and_replaces_the_default_of_the_same_host() {
+        let acme = issue(&["mx.example"]);
+        let same_host = [issue(&["mx.example", "www.example"]).info];
+        let other_host = [issue(&["api.example"]).info, issue(&["mx.example"]).info];
+        for (files, name, expected) in [
+            (&same_host[..], Some("MX.example"), true),
+            (&same_host[..], Some("www.example"), false),
+            (&same_host[..], Some("unknown.example"), true),
+            (&same_host[..], None, true),
+            (&other_host[..], Some("mx.example"), true),
+            (&other_host[..], Some("unknown.example"), false),
+            (&other_host[..], None, false),
+        ] {
+            assert_eq!(acme.is_chosen(name, files), expected, "{name:?} of {}", files.len());
+        }
+        let slot = AcmeSlot::default();
+        assert_eq!(slot.in_use(&other_host), other_host);
+        let info = acme.info.clone();
+        assert!(slot.replace(Some(acme)));
+        assert_eq!(slot.in_use(&same_host), [info.clone(), same_host[0].clone()]);
+        assert_eq!(slot.in_use(&other_host), [other_host[0].clone(), info]);
+    }
+
+    #[test]
+    fn an_acme_chain_that_is_malformed_or_for_another_key_is_refused() {
+        let made = rcgen::generate_simple_self_signed(["mx.example".to_owned()]).unwrap();
+        let other = rcgen::KeyPair::generate().unwrap();
+        let error = |pem: &str| AcmeCertificate::new(pem, other.serialized_der()).unwrap_err();
+        assert!(error(&made.cert.pem()).contains("does not match"));
+        assert!(error("<html>").contains("PEM"));
+    }
+}
