@@ -2,7 +2,7 @@
 
 use convoy_base::clock::Timestamp;
 use convoy_config::Config;
-use convoy_proto::admin::{Certificate, DoctorFinding, DoctorStatus};
+use convoy_proto::admin::{AcmeStatus, Certificate, DoctorFinding, DoctorStatus};
 use convoy_proto::format::time;
 
 use super::findings::Check;
@@ -14,10 +14,16 @@ pub(super) fn judge(
     now: Timestamp,
 ) -> Vec<DoctorFinding> {
     let host = &config.server.host_name;
-    let obtain = format!(
-        "get a certificate for {host} from a CA: set `acme-host-name {host}`, or give its file \
-         with the whole chain in smtp-server-tls-certificate"
-    );
+    let obtain = if config.acme.names.iter().any(|name| name.eq_ignore_ascii_case(host)) {
+        "`mtactl cert show` tells when ACME orders next; a file that ACME does not replace must be \
+         renewed by hand"
+            .to_owned()
+    } else {
+        format!(
+            "get a certificate for {host} from a CA: set `acme-host-name {host}`, or give its \
+             file with the whole chain in smtp-server-tls-certificate"
+        )
+    };
     let mut findings: Vec<_> =
         certificates.iter().map(|one| judge_one(one, &obtain, now)).collect();
     if !config.listeners.is_empty() && !certificates.iter().any(|one| is_used_by(one, "smtp ")) {
@@ -30,6 +36,19 @@ pub(super) fn judge(
         findings.push(Check::Certificate.warning(detail, fix));
     }
     findings
+}
+
+/// Reports a failed order, which would otherwise go unnoticed until the certificate nears its end.
+pub(super) fn judge_acme(acme: &AcmeStatus) -> Vec<DoctorFinding> {
+    let failed = (!acme.last_error.is_empty()).then(|| {
+        let detail = format!("the ACME order failed: {}", acme.last_error);
+        let fix = "check that each acme-host-name leads to an acme-listener on port 80 and that \
+                   the CA can be reached, then run `mtactl cert reload`";
+        Check::Certificate.warning(detail, fix)
+    });
+    let fix = "remove the cause, then run `mtactl reload`";
+    let others = acme.warnings.iter().map(|text| Check::Certificate.warning(text.clone(), fix));
+    failed.into_iter().chain(others).collect()
 }
 
 fn is_used_by(certificate: &Certificate, place: &str) -> bool {
@@ -72,6 +91,15 @@ mod tests {
     use convoy_proto::admin::DoctorStatus::{Error, Ok, Warning};
 
     use super::*;
+
+    #[test]
+    fn a_failed_acme_order_is_a_warning_with_its_reason() {
+        assert!(judge_acme(&AcmeStatus::default()).is_empty());
+        let failed = AcmeStatus { last_error: "no route".to_owned(), ..AcmeStatus::default() };
+        let found = judge_acme(&failed);
+        assert_eq!(found.iter().map(DoctorFinding::status).collect::<Vec<_>>(), [Warning]);
+        assert!(found[0].detail.ends_with("no route"), "{found:?}");
+    }
 
     #[test]
     fn only_a_certificate_outside_its_dates_is_an_error() {

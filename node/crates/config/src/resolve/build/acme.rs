@@ -198,7 +198,7 @@ mod tests {
         let with = |line: &str| format!("{ON}{line}\n");
         let many: String = (0..MAX_NAMES).map(|n| format!(" n{n}.example")).collect();
         for (text, is_error, expected) in [
-            (with("acme-agree-to-terms no"), true, "terms of service"),
+            (ON.replace("terms yes", "terms no"), true, "terms of service"),
             (with("acme-host-name *.example.com"), true, "is a wildcard"),
             (with("acme-host-name 192.0.2.1"), true, "is an IP address"),
             (with("acme-host-name [2001:db8::1]"), true, "is an IP address"),
