@@ -163,6 +163,7 @@ mod tests {
     use crate::source::MemoryFiles;
 
     const ON: &str = "host-name mx.example.com\nlog-file log\nsmtp-listener 127.0.0.1:25\n\
+                      <source 0/0>\nallow-starttls yes\n</source>\n\
                       acme-agree-to-terms yes\nacme-listener 0/0\nacme-host-name mx.example.com\n";
 
     fn diagnostics(text: &str) -> Vec<(bool, String)> {
@@ -211,7 +212,8 @@ mod tests {
             (with("acme-contact postmaster"), true, "USER@DOMAIN"),
             (ON.replace("acme-listener 0/0\n", ""), false, "has no acme-listener"),
             (ON.replace("acme-host-name mx.", "acme-host-name a."), false, "host name, mx."),
-            (ON.replace("acme-host-name", "#"), false, "no effect without acme-host-name"),
+            (ON.replace("acme-host-name", "#"), false, "has no effect without"),
+            (ON.replace("starttls yes", "starttls no"), false, "no listener offers"),
         ] {
             let found = diagnostics(&text);
             let is_expected = |(error, message): &(bool, String)| {

@@ -45,27 +45,37 @@ fn unoffered_certificates(
     let encrypting = clients.iter().filter(|client| client.can_encrypt());
     let encrypting: BTreeSet<_> = encrypting.map(|client| client.listener).collect();
     let (mut assigned, mut offered) = (HashSet::new(), HashSet::new());
+    let mut offers_tls = !config.api.listeners.is_empty();
     for listener in &config.listeners {
         assigned.extend(listener.tls.iter().flat_map(certificate_files));
         if listener.immediate_tls || encrypting.contains(&ListenerKind::of(listener)) {
             offered.extend(listener.tls.iter().flat_map(certificate_files));
+            offers_tls |= listener.tls.is_some();
         }
     }
     // A web monitor that other hosts can reach is reason enough to have a certificate.
     let web = &config.server.web;
     if web.addresses().iter().any(|address| !address.ip().is_loopback()) {
         offered.extend(web.tls.iter().flat_map(certificate_files));
+        offers_tls |= web.tls.is_some();
     }
+    // Every listener with TLS presents the ACME certificate.
+    let acme = lines(root, "acme-host-name").last().filter(|_| config.acme.is_on() && !offers_tls);
+    let acme = acme.map(|setting| unoffered(setting, true));
     let own = sections(root, Scope::SmtpListener).flat_map(|s| lines(s, "tls-certificate"));
     let unoffered = |setting: &Setting| {
         let path = Path::new(setting.text(0)?);
         (!offered.contains(path)).then(|| unoffered(setting, assigned.contains(path)))
     };
-    lines(root, "smtp-server-tls-certificate").chain(own).filter_map(unoffered).collect()
+    lines(root, "smtp-server-tls-certificate")
+        .chain(own)
+        .filter_map(unoffered)
+        .chain(acme)
+        .collect()
 }
 
 fn certificate_files(tls: &ServerTls) -> impl Iterator<Item = &Path> {
-    std::iter::once(&tls.certificate).chain(&tls.further_certificates).map(|file| &*file.path)
+    tls.certificate_files().map(|file| &*file.path)
 }
 
 fn unoffered(certificate: &Setting, has_listener: bool) -> Diagnostic {
