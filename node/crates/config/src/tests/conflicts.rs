@@ -87,6 +87,17 @@ fn each_listener_is_judged_by_its_own_certificate() {
 }
 
 #[test]
+fn an_acme_certificate_counts_as_a_certificate() {
+    let acme = "host-name mx.example.com\nacme-host-name mx.example.com\n\
+                acme-agree-to-terms yes\nacme-listener 0/0:80\n";
+    let tls =
+        source("0/0", "allow-starttls yes; require-starttls-before-auth yes; require-auth yes");
+    check(&[acme, &tls, &hashed_user(), &relaying("{auth}")], &[]);
+    check(&[acme, "smtp-listener 0/0:465 tls=yes\n"], &[]);
+    check(&[acme], &[("acme-host-name", "no listener offers")]);
+}
+
+#[test]
 fn a_user_must_be_able_to_relay() {
     let ann = user("password p");
     let at = |message| [("<smtp-user", message)];
