@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use crate::key_text;
 use crate::schema::table;
 use crate::syntax::position::{Position, Text};
 use crate::syntax::url_secrets;
@@ -51,7 +52,12 @@ impl Diagnostic {
 
     fn at(severity: Severity, at: &Text, message: String) -> Self {
         let width = at.width().max(1);
-        Self { severity, message, position: Some(at.position()), width, help: None }
+        let position = at.position();
+        let message = match key_text::may_be_in(position.source()) {
+            true => key_text::masked(&message, |_| MASK.to_owned()),
+            false => message,
+        };
+        Self { severity, message, position: Some(position), width, help: None }
     }
 
     pub(crate) fn into_error(mut self) -> Self {
@@ -166,7 +172,8 @@ fn first_secret_if_misspelled(name: &str) -> Option<usize> {
 
 /// Returns the line with each character of a secret replaced by an asterisk, for printing.
 fn masked_line(line: &str) -> String {
-    let line = &*url_secrets::starred(&convoy_text::visible(line));
+    let line = without_key(&convoy_text::visible(line), |length| "*".repeat(length));
+    let line = &*url_secrets::starred(&line);
     // `name=value` is a syntax error, but the value is just as secret as in `name value`.
     let name =
         line.trim_start().split(|c: char| c.is_whitespace() || c == '=').next().unwrap_or_default();
@@ -189,6 +196,11 @@ fn masked_line(line: &str) -> String {
     shown
 }
 
+/// Masks a private key wherever it stands in a line that may have one.
+fn without_key(line: &str, mask: impl Fn(usize) -> String) -> String {
+    if key_text::may_be_in(line) { key_text::masked(line, mask) } else { line.to_owned() }
+}
+
 /// The fixed-length mask that replaces a secret when a whole file is shown.
 pub(crate) const MASK: &str = "********";
 
@@ -206,6 +218,7 @@ pub fn has_masked_secret(line: &str) -> bool {
 /// secrets.
 #[must_use]
 pub fn without_secrets(line: &str) -> String {
+    let line = &without_key(line, |_| MASK.to_owned());
     let bare = |word: &str| convoy_text::visible(word).trim_start_matches('#').to_owned();
     let mut hidden_from = None;
     let mut shown = String::with_capacity(line.len());

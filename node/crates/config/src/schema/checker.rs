@@ -7,6 +7,7 @@ use super::directive::{Directive, Scope, Support};
 use super::directives::SECTIONS;
 use super::table;
 use crate::diagnostic::{Diagnostic, Diagnostics, first_secret};
+use crate::key_text;
 use crate::model::bounce_categories::CategoryRule;
 use crate::settings::Rate;
 use crate::syntax::lexer;
@@ -138,7 +139,12 @@ impl Checker<'_> {
                 }
                 Err(error) => {
                     section.invalid_directives.insert(row.name);
-                    self.diagnostics.error(&error.at, error.message);
+                    let has_commas =
+                        row.name == key_text::DIRECTIVE && current.rest.as_str().contains(',');
+                    let help = has_commas
+                        .then(|| "separate the arguments with spaces, not commas".to_owned());
+                    let error = Diagnostic::error(&error.at, error.message);
+                    self.diagnostics.push(error.with_optional_help(help));
                 }
             }
         }
@@ -152,6 +158,13 @@ impl Checker<'_> {
         if name == ELLIPSIS {
             let said = format!("`{ELLIPSIS}` is a placeholder for omitted lines and is ignored");
             return Err(Diagnostic::warning(keyword, said));
+        }
+        if key_text::is_key(name) && key_text::may_be_in(keyword.position().source()) {
+            let error =
+                Diagnostic::error(keyword, "unknown directive: it looks like a private key");
+            return Err(
+                error.with_help("write `domain-key-inline SELECTOR DOMAIN KEY` on one line")
+            );
         }
         let elsewhere: Vec<_> = table::named(name).iter().flat_map(|row| row.scopes).collect();
         if elsewhere.is_empty() {
