@@ -155,9 +155,10 @@ async fn three_nodes_share_the_user_and_the_key_and_work_without_the_first() -> 
 
     let created = mx1.mtactl(&["cluster", "init", "--config", &first.config()]).await?;
     ensure!(
-        created.contains("config push --shared-part") && !created.contains("warn"),
+        created.contains("config push --shared-part") && created.matches("warn").count() == 1,
         "{created}"
     );
+    ensure!(created.contains("not shared with the other nodes: name-server;"), "{created}");
     let key = std::fs::read_to_string(first.directory.join("dkim.conf"))?;
     let shown = mx1.mtactl(&["--json", "config", "show"]).await?;
     ensure!(!shown.contains(&key[key.len() - 60..][..40]), "the private key is shown");
@@ -191,7 +192,8 @@ async fn three_nodes_share_the_user_and_the_key_and_work_without_the_first() -> 
     let said = mx1.mtactl(&["reload"]).await?;
     ensure!(said.contains("config push --shared-part"), "{said}");
     let said = mx1.mtactl(&["config", "push", "--shared-part", &first.config()]).await?;
-    ensure!(said == "Version 2 is active: 3 nodes run with it.\n", "{said}");
+    ensure!(said.ends_with("\nVersion 2 is active: 3 nodes run with it.\n"), "{said}");
+    ensure!(said.lines().count() == 2 && said.contains("name-server"), "{said}");
 
     mx1.stop().await?;
     std::fs::remove_dir_all(first.directory.join("spool"))?;

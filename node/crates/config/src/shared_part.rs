@@ -4,17 +4,22 @@
 //! operator edits. The node that runs with that file has the shared settings twice, which is
 //! reported only if the two copies differ.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use crate::bundle::{Bundle, BundleError, BundleFiles};
 use crate::diagnostic::{Diagnostic, Diagnostics};
-use crate::schema::directive::ConfigPlacement;
+use crate::schema::directive::{ConfigPlacement, Scope};
+use crate::schema::table;
 use crate::source::normalized;
 use crate::syntax::lexer;
 use crate::syntax::parser::{self, Item};
 use crate::syntax::position::Text;
 use crate::{combine, split};
+
+/// The overridable directives that `mtad init` writes for every node.
+const WRITTEN_BY_INIT: &[&str] =
+    &["host-name", "smtp-server-tls-certificate", "smtp-server-tls-key"];
 
 /// Why a configuration has no usable shared part.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,8 +58,22 @@ impl Bundle {
         Ok(Self::new(self.files().iter().map(reduced).collect())?)
     }
 
+    /// The directives that [`Self::shared_part`] omits although they could apply to all nodes, and
+    /// that a new node therefore lacks.
+    #[must_use]
+    pub fn omitted_overridable(&self) -> Vec<&'static str> {
+        let files = BundleFiles::new(self, Path::new(""));
+        let items = parser::parse(&files.main(), &files, &mut Diagnostics::default());
+        let starts = items.iter().flat_map(node_local_starts);
+        let rows = starts.filter_map(|start| table::row(start.as_str(), Scope::Global));
+        let names = rows.filter(|row| row.home == ConfigPlacement::Overridable).map(|row| row.name);
+        let names: BTreeSet<_> = names.filter(|name| !WRITTEN_BY_INIT.contains(name)).collect();
+        names.into_iter().collect()
+    }
+
     /// Whether the bundle is the result of [`Self::shared_part`].
-    pub(crate) fn is_shared_part(&self) -> bool {
+    #[must_use]
+    pub fn is_shared_part(&self) -> bool {
         self.files().iter().any(|(_, text)| text.contains(Self::OMITTED_LINE))
     }
 }

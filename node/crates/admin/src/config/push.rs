@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use convoy_base::clock::{Timestamp, monotonic};
 use convoy_base::id::NodeId;
-use convoy_config::Bundle;
 use convoy_config::diagnostic::has_masked_secret;
+use convoy_config::{Bundle, has_inline_key};
 use convoy_proto::admin as proto;
 use convoy_proto::admin::admin_client::AdminClient;
 use convoy_state::api::ReportError;
@@ -68,7 +68,8 @@ pub(crate) async fn push(
     if !missing.is_empty() {
         return Ok(proto::ConfigPushReply { missing, ..Default::default() });
     }
-    let bundle = if request.shared_part { shared_part(bundle).await? } else { bundle };
+    let (bundle, warning) =
+        if request.shared_part { shared_part(bundle).await? } else { (bundle, None) };
     let plan = PushPlan {
         bundle,
         author,
@@ -76,7 +77,11 @@ pub(crate) async fn push(
         dry_run: request.dry_run,
         skip_unreachable: request.skip_unreachable,
     };
-    execute(ports, plan).await
+    let mut reply = execute(ports, plan).await?;
+    if let Some(own) = reply.members.first_mut() {
+        own.diagnostics.extend(warning);
+    }
+    Ok(reply)
 }
 
 /// Reactivates an earlier version by pushing its files as a new version.
@@ -118,12 +123,38 @@ pub(crate) async fn missing(bundle: &Bundle, asked: Vec<String>) -> Result<Vec<S
         .map_err(|error| Status::internal(error.to_string()))
 }
 
-/// Removes the node-local settings from a complete configuration.
-async fn shared_part(bundle: Bundle) -> Result<Bundle, Status> {
-    tokio::task::spawn_blocking(move || bundle.shared_part())
+/// Removes the node-local settings from a complete configuration. Also returns a warning that names
+/// those which the other nodes may need.
+async fn shared_part(bundle: Bundle) -> Result<(Bundle, Option<proto::Diagnostic>), Status> {
+    let reduce = move || (bundle.shared_part(), bundle.omitted_overridable().join(", "));
+    let (shared, omitted) = tokio::task::spawn_blocking(reduce)
         .await
-        .map_err(|error| Status::internal(error.to_string()))?
-        .map_err(|error| Status::invalid_argument(format!("nothing was changed: {error}")))
+        .map_err(|error| Status::internal(error.to_string()))?;
+    let shared = shared
+        .map_err(|error| Status::invalid_argument(format!("nothing was changed: {error}")))?;
+    let warning = (!omitted.is_empty()).then(|| proto::Diagnostic {
+        severity: proto::Severity::Warning.into(),
+        text: format!(
+            "not shared with the other nodes: {omitted}; add these settings to the file of each \
+             node that needs them"
+        ),
+        ..Default::default()
+    });
+    Ok((shared, warning))
+}
+
+/// Refuses a private key while the cluster may have nodes that would show it to monitors.
+fn check_level(cluster: &Cluster, bundle: &Bundle) -> Result<(), Status> {
+    let has_key = |(_, text): &&(String, String)| text.lines().any(has_inline_key);
+    match bundle.files().iter().find(has_key) {
+        Some((name, _)) if !cluster.supports_objects() => {
+            Err(Status::failed_precondition(format!(
+                "nothing was changed: {name} has a key in domain-key-inline, which needs cluster level \
+             2 even in a comment; `mtactl cluster upgrade --finish` raises the level"
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks a bundle on this node, on behalf of the node that is pushing it.
@@ -158,6 +189,7 @@ async fn execute(ports: &Ports, plan: PushPlan) -> Result<proto::ConfigPushReply
         )));
     }
     let cluster = ports.meta.cluster().borrow().clone();
+    check_level(&cluster, &plan.bundle)?;
     let active = cluster.configuration.as_ref().map_or(0, |c| c.version);
     let mut members = verify_everywhere(ports, &cluster, &plan.bundle).await;
     let silent = members.iter().any(|member| !member.unreachable.is_empty());

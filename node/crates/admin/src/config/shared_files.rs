@@ -34,19 +34,25 @@ pub fn check_push(main: &Path, files: &dyn Files) -> Result<(), String> {
 /// looked up beside `own`, the node's own file.
 #[must_use]
 pub fn edited(bundle: &Bundle, own: &Path, files: &dyn Files) -> Vec<String> {
-    let differs = |(name, pushed): &(String, String)| {
-        let path = own.parent().unwrap_or(own).join(name);
-        let (local, _) = read(&path, files).ok().filter(|_| path != own)?;
-        (!is_copy(pushed, &local)).then(|| path.display().to_string())
+    let path = |name: &str| own.parent().unwrap_or(own).join(name);
+    let local = |(name, pushed): &(String, String)| {
+        let found = read(&path(name), files).ok().filter(|_| path(name) != own);
+        (name.clone(), found.map_or_else(|| pushed.clone(), |(text, _)| text))
     };
-    bundle.files().iter().filter_map(differs).collect()
-}
-
-/// Whether both texts have the same lines, apart from those that a shared part omits.
-fn is_copy(pushed: &str, local: &str) -> bool {
-    let is_same = |(pushed, local)| pushed == local || pushed == Bundle::OMITTED_LINE;
-    pushed.lines().count() == local.lines().count()
-        && pushed.lines().zip(local.lines()).all(is_same)
+    let mut local: Vec<_> = bundle.files().iter().map(local).collect();
+    let is_shared_part = bundle.is_shared_part();
+    if is_shared_part && let Ok(Ok(shared)) = Bundle::new(local.clone()).map(|b| b.shared_part()) {
+        local = shared.into_files();
+    }
+    // In a shared part, node-local lines have become comments.
+    let counts = |line: &&str| {
+        !is_shared_part || !(line.trim().is_empty() || line.trim_start().starts_with('#'))
+    };
+    let differs = |((name, pushed), (_, local)): (&(String, String), &(String, String))| {
+        let is_copy = pushed.lines().filter(counts).eq(local.lines().filter(counts));
+        (!is_copy).then(|| path(name).display().to_string())
+    };
+    bundle.files().iter().zip(&local).filter_map(differs).collect()
 }
 
 /// The text of a regular file, and its size before decoding.
@@ -146,5 +152,24 @@ mod tests {
         let found =
             edited(&Bundle::new(pushed.into()).unwrap(), &dir.path().join("own"), &SystemFiles);
         assert_eq!(found, [dir.path().join("gone").display().to_string()]);
+    }
+
+    #[test]
+    fn node_local_lines_do_not_count_as_edits_of_a_shared_part() {
+        let dir = tempfile::tempdir().unwrap();
+        let more = "spool /s\npostmaster a@b.example\n";
+        let files = [("own", "log-file l\ninclude more\n"), ("more", more)];
+        let files = files.map(|(name, text)| (name.into(), text.into()));
+        let pushed = Bundle::new(files.into()).unwrap().shared_part().unwrap();
+        for (text, count) in [
+            (format!("\n# Submission\nsmtp-listener 127.0.0.1:587\n{more}"), 0),
+            (more.replace("spool /s\n", ""), 0),
+            (more.replace("spool /s", "relay-domain c.example"), 1),
+            (more.replace("a@b", "c@b"), 1),
+        ] {
+            fs::write(dir.path().join("more"), &text).unwrap();
+            let found = edited(&pushed, &dir.path().join("own"), &SystemFiles);
+            assert_eq!(found.len(), count, "{text}");
+        }
     }
 }

@@ -80,16 +80,34 @@ pub(crate) async fn diff(
     request: proto::ConfigDiffRequest,
 ) -> Result<proto::ConfigDiffReply, Status> {
     let secrets = request.secrets;
+    let is_file = |side: &Option<proto::ConfigSide>| {
+        matches!(side, Some(proto::ConfigSide { what: Some(proto::config_side::What::Bundle(_)) }))
+    };
+    let are_files = (is_file(&request.old), is_file(&request.new));
     let old = side(ports, request.old).await?;
     let new = side(ports, request.new).await?;
     let missing: Vec<String> = [&old, &new].into_iter().flat_map(|s| s.1.clone()).collect();
     if !missing.is_empty() {
         return Ok(proto::ConfigDiffReply { missing, text: String::new() });
     }
-    let text = tokio::task::spawn_blocking(move || diff::unified(&old.0, &new.0, secrets))
+    let compare = move || match are_files {
+        (true, false) => diff::unified(&as_pushed(old.0, &new.0), &new.0, secrets),
+        (false, true) => diff::unified(&old.0, &as_pushed(new.0, &old.0), secrets),
+        _ => diff::unified(&old.0, &new.0, secrets),
+    };
+    let text = tokio::task::spawn_blocking(compare)
         .await
         .map_err(|error| Status::internal(error.to_string()))?;
     Ok(proto::ConfigDiffReply { missing, text })
+}
+
+/// Reduces local files to their shared part if `version` was pushed as one.
+fn as_pushed(local: Side, version: &Side) -> Side {
+    let bundle = |side: &Side| Bundle::new(side.files.clone()).ok();
+    let shared = bundle(version)
+        .filter(Bundle::is_shared_part)
+        .and_then(|_| bundle(&local)?.shared_part().ok());
+    Side { files: shared.map_or(local.files, Bundle::into_files), label: local.label }
 }
 
 /// Loads one side of a diff, and lists the includes that its bundle lacks.

@@ -290,3 +290,36 @@ async fn old_versions_can_be_shown_compared_and_rolled_back_to() {
     let error = nodes.client.config_rollback(back(9)).await.unwrap_err();
     assert!(error.message().contains("no version 9"), "{error}");
 }
+
+#[tokio::test]
+async fn an_inline_key_needs_level_2() {
+    let line = "domain-key-inline s a.example MC4CAQAwBQYDK2VwBCIEIHf0q+Zr8xLw/7TnUe5YbKd3Vs9P\n";
+    let mut nodes = Nodes::start(&[1, 2, 3]).await;
+    nodes.board.edit(|cluster| cluster.level = 1);
+    for line in [line.to_owned(), format!("postmaster a@b.example\n#{line}")] {
+        let refusal = nodes.client.config_push(text(&line)).await.unwrap_err();
+        assert!(refusal.message().contains("needs cluster level 2"), "{refusal}");
+    }
+    nodes.board.edit(|cluster| cluster.level = 2);
+    assert_eq!(nodes.push(text(line)).await.outcome(), Outcome::Pushed);
+}
+
+#[tokio::test]
+async fn a_shared_part_names_omitted_settings_and_equals_its_file() {
+    let file = "host-name mx1.example\nspool /s\nname-server 127.0.0.1\nhttps-ca-file /ca.pem\n\
+                postmaster a@b.example\n";
+    let mut nodes = Nodes::start(&[1, 2, 3]).await;
+    let reply = nodes.push(proto::ConfigPushRequest { shared_part: true, ..text(file) }).await;
+    let warning = &reply.members[0].diagnostics[0].text;
+    assert!(warning.contains("nodes: https-ca-file, name-server;"), "{warning}");
+
+    let mut changes = async |file: &str| {
+        let what = Some(proto::config_side::What::Bundle(bundle(&[("c.conf", file)])));
+        let new = Some(proto::ConfigSide { what });
+        let request = proto::ConfigDiffRequest { old: None, new, secrets: false };
+        nodes.client.config_diff(request).await.unwrap().into_inner().text
+    };
+    assert_eq!(changes(file).await, "");
+    let text = changes(&file.replace("a@b", "c@b")).await;
+    assert!(text.contains("+postmaster c@b") && !text.contains("spool"), "{text}");
+}
