@@ -47,8 +47,9 @@ pub(crate) async fn check(
     if !vmta.is_empty() && !config.vmtas.contains_key(&vmta) {
         return Err(refused(format_args!("there is no virtual MTA `{vmta}`")));
     }
+    let dns = ports.runtime.fresh_resolver()?;
     let checks = sources(&config, &vmta).into_iter().map(|(source, vmtas)| {
-        let (dns, blocklists) = (&*ports.dns, &blocklists);
+        let (dns, blocklists) = (&*dns, &blocklists);
         async move { look_up(dns, blocklists, source, vmtas).await }
     });
     Ok(proto::CheckSourcesReply {

@@ -10,7 +10,7 @@ pub(super) mod dmarc;
 pub(super) mod findings;
 mod routes;
 mod signatures;
-pub(super) mod sources;
+pub(crate) mod sources;
 mod unsubscribe;
 
 use std::net::IpAddr;
@@ -79,7 +79,7 @@ pub(crate) async fn check(
     let call = Call {
         ports,
         config: ports.runtime.config(),
-        dns: Arc::new(UntilDeadline { dns: Arc::clone(&ports.dns), deadline }),
+        dns: Arc::new(UntilDeadline { dns: ports.runtime.fresh_resolver()?, deadline }),
         deadline,
         public_addresses: public_addresses(&request.public_addresses)?,
     };

@@ -31,7 +31,8 @@ pub(crate) async fn check(
         .map_err(|error| refused(format_args!("`{sender}` is not a valid sender: {error}")))?;
     let facts = SpfInput::new(address, &helo, &sender);
     let domain = facts.domain.clone();
-    let (AuthCheckResult { verdict, reason }, asked) = evaluate_logged(&*ports.dns, facts).await;
+    let dns = ports.runtime.fresh_resolver()?;
+    let (AuthCheckResult { verdict, reason }, asked) = evaluate_logged(&*dns, facts).await;
     Ok(proto::SpfReply { domain, verdict: verdict.name().to_owned(), reason, asked })
 }
 

@@ -139,6 +139,10 @@ impl Runtime {
 }
 
 impl RuntimePort for Runtime {
+    fn fresh_resolver(&self) -> Result<Arc<dyn convoy_dns::Resolve>, Refusal> {
+        Ok(Arc::new(super::Dns::default()))
+    }
+
     fn figures(&self) -> NodeSnapshot {
         node_figures()
     }
