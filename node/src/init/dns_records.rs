@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use convoy_admin::is_public;
 use convoy_config::text::zone_line;
 
 use super::{NewNode, Role};
@@ -65,16 +66,4 @@ fn address_records(node: &NewNode, machine: &[IpAddr]) -> Vec<String> {
         }
     }
     lines
-}
-
-fn is_public(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(ip) => {
-            // 100.64.0.0/10 is for carrier-grade NAT (RFC 6598).
-            let is_shared = matches!(ip.octets(), [100, 64..=127, ..]);
-            !(ip.is_private() || ip.is_link_local() || is_shared)
-        }
-        // Global unicast addresses are in 2000::/3 (RFC 4291 2.4).
-        IpAddr::V6(ip) => matches!(ip.octets(), [0x20..=0x3f, ..]),
-    }
 }

@@ -24,6 +24,7 @@ mod service;
 pub mod tls;
 pub mod web;
 
+pub use self::diagnose::preflight::sources::is_public;
 pub use self::ports::Ports;
 pub use self::queues::pause::expiry::run as end_expired_pauses;
 pub use self::rpc::api_version::{API_KEY, CheckApi, server};

@@ -106,7 +106,8 @@ const fn is_private(address: IpAddr) -> bool {
 }
 
 /// Whether a receiver on the Internet could see a connection from the address.
-pub(crate) const fn is_public(address: IpAddr) -> bool {
+#[must_use]
+pub const fn is_public(address: IpAddr) -> bool {
     let is_on_link = match address {
         IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast(),
         IpAddr::V6(v6) => v6.is_unicast_link_local(),
