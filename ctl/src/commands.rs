@@ -75,6 +75,10 @@ pub(crate) async fn run(cli: Cli, output: &mut Output) -> CommandStatus {
         Command::Dkim(what) => {
             return dkim::run(open(&target()?, cli.local).await?, output, what).await;
         }
+        Command::SendTest(_) if cli.local => {
+            let text = "any node may deliver the test message: leave out --local";
+            return Err(Error::Local(text.to_owned()));
+        }
         _ => connect(&target()?, cli.local).await?,
     };
     run_connected(client, output, cli.command).await

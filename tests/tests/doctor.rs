@@ -187,7 +187,13 @@ async fn doctor_follows_source_addresses_and_smart_hosts() -> Result<()> {
 #[tokio::test]
 async fn send_test_shows_the_transcript_and_each_kind_of_result() -> Result<()> {
     let site = Site::new().await?;
-    let (node, at) = (site.start("").await?, site.directory.path());
+    let discard = "<domain void.example>\n type discard\n</domain>\n";
+    let (node, at) = (site.start(discard).await?, site.directory.path());
+    let (code, report) = json(at, "send-test ann@void.example").await?;
+    assert_eq!((code, text(&report["result"])), (1, "discarded"));
+    let (code, output) = mtactl(at, "--local send-test ann@inbox.example").await?;
+    assert!(code == 1 && output.contains("leave out --local"), "{output}");
+
     let (code, output) = mtactl(at, "send-test ann@inbox.example").await?;
     for expected in [
         "from <postmaster@shop.example>",

@@ -23,8 +23,9 @@ pub(crate) const EXAMPLES: &str = "Examples:
   mtactl send-test you@example.net --from news@example.com --vmta news --timeout 5m
 
 The message is queued, signed and accounted like any other. Lines received begin with >>>, lines
-sent with <<<. The exit code is 0 if it is delivered, 1 if it bounces or is not accepted, and 4 if
-it is deferred or still waits. It then stays queued, and is retried until it expires.";
+sent with <<<. The exit code is 0 if it is delivered, 1 if it bounces, is discarded or is not
+accepted, and 4 if it is deferred or still waits. It then stays queued, and is retried until it
+expires.";
 
 /// Options of `send-test`.
 #[derive(Args, Debug)]
@@ -76,6 +77,7 @@ pub(crate) async fn run(mut client: Client, output: &Output, options: SendTest) 
     let answer = CommandOutput::data(text(&message, &result), data(&message, &lines, &result));
     let summary = plain(&summary(&result));
     match result.outcome() {
+        TestOutcome::Delivered if is_discarded(&result) => Err(output.fail_with(&answer, &summary)),
         TestOutcome::Delivered => Ok(output.answer(&CommandOutput { message: summary, ..answer })?),
         TestOutcome::Bounced => Err(output.fail_with(&answer, &summary)),
         TestOutcome::Deferred | TestOutcome::Waiting | TestOutcome::Unknown => {
@@ -101,8 +103,14 @@ fn print(output: &Output, line: &str) -> CommandStatus {
     Ok(())
 }
 
-const fn outcome_name(outcome: TestOutcome) -> &'static str {
-    match outcome {
+/// Accounting counts a discarded message as delivered, although it is not sent.
+fn is_discarded(result: &TestResult) -> bool {
+    result.delivery_type == "discard"
+}
+
+fn outcome_name(result: &TestResult) -> &'static str {
+    match result.outcome() {
+        TestOutcome::Delivered if is_discarded(result) => "discarded",
         TestOutcome::Delivered => "delivered",
         TestOutcome::Bounced => "bounced",
         TestOutcome::Deferred => "deferred",
@@ -114,6 +122,9 @@ const fn outcome_name(outcome: TestOutcome) -> &'static str {
 fn summary(result: &TestResult) -> String {
     match (result.outcome(), result.delivery_type.as_str()) {
         (TestOutcome::Delivered, "" | "smtp") => "The message was delivered.".to_owned(),
+        (TestOutcome::Delivered, _) if is_discarded(result) => {
+            "the message was not sent: its queue discards mail".to_owned()
+        }
         (TestOutcome::Delivered, kind) => {
             format!("The message was not sent by SMTP: its queue has the type {kind}.")
         }
@@ -129,7 +140,7 @@ fn summary(result: &TestResult) -> String {
 fn text(TestMessage { id, queue, .. }: &TestMessage, result: &TestResult) -> String {
     let node = if result.node == 0 { String::new() } else { format!("n{}", result.node) };
     let mut rows = vec![
-        ("Result", outcome_name(result.outcome()).to_owned()),
+        ("Result", outcome_name(result).to_owned()),
         ("Reason", result.detail.clone()),
         ("Server", result.mta.clone()),
         ("Node", node),
@@ -167,7 +178,7 @@ fn data(message: &TestMessage, lines: &[TestLine], result: &TestResult) -> Value
     let line = |TestLine { at_ms, node, text }: &TestLine| json!({"time": time_zoned(*at_ms), "node": node, "text": text});
     let transfer = result.transfer.clone().unwrap_or_default();
     json!({
-        "result": outcome_name(result.outcome()),
+        "result": outcome_name(result),
         "messageId": message.id,
         "sender": message.sender,
         "recipient": message.recipient,

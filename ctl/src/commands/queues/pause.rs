@@ -212,7 +212,7 @@ pub(crate) async fn schedule(
     options: Schedule,
 ) -> CommandStatus {
     let Schedule { pattern, retry_recipients } = options;
-    let request = ScheduleRequest { pattern: pattern.clone(), retry_recipients };
+    let request = ScheduleRequest { pattern: pattern.clone(), retry_recipients, wake_only: false };
     let reply = client.schedule(request).await?.into_inner();
     missing::print_result(output, scheduled(&reply), &reply.missing)?;
     let command = schedule_command(retry_recipients);

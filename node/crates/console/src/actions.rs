@@ -129,7 +129,11 @@ async fn resume(context: &Context) -> Outcome {
 }
 
 async fn retry(context: &Context) -> Outcome {
-    let request = admin::ScheduleRequest { pattern: context.text("name"), retry_recipients: true };
+    let request = admin::ScheduleRequest {
+        pattern: context.text("name"),
+        retry_recipients: true,
+        wake_only: false,
+    };
     let reply = context.schedule(request).await?;
     let done = format!("Scheduled a new attempt for {}.", reply.matching.of("queue"));
     Ok(result(done, unreached(&reply.missing)))

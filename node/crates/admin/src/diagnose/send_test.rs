@@ -56,7 +56,8 @@ pub(crate) async fn send(
     let queued = ports.ingress.send_test(request, to, id).await.map_err(refused)?;
     let (ports, deadline) = (Arc::clone(ports), Instant::now() + timeout);
     Ok(stream(move |items: Items| async move {
-        let test = Test { ports, id, items, events, progress: Progress::default() };
+        let queue = queued.queue.clone();
+        let test = Test { ports, id, queue, items, events, progress: Progress::default() };
         emit(&test.items, [Item::Queued(queued)]).await;
         emit(&test.items, notes.into_iter().map(Item::Line)).await;
         let client = test.items.clone();
@@ -143,6 +144,8 @@ async fn emit(items: &Items, all: impl IntoIterator<Item = Item, IntoIter: Send>
 struct Test {
     ports: Arc<Ports>,
     id: MessageId,
+    /// The queue that accepted it, as `DOMAIN/VMTA`.
+    queue: String,
     items: Items,
     events: Events,
     progress: Progress,
@@ -182,7 +185,11 @@ impl Test {
                 Next::Wait => {}
                 Next::RetryQueue => {
                     let pattern = recipient.queue.clone();
-                    let request = proto::ScheduleRequest { pattern, retry_recipients: false };
+                    let request = proto::ScheduleRequest {
+                        pattern,
+                        retry_recipients: false,
+                        wake_only: true,
+                    };
                     let retrying = schedule::schedule(&self.ports, Scope::Everywhere, &request);
                     // If this fails, the message is reported as waiting for that retry.
                     let _failed = tokio::time::timeout(fan_out::DEADLINE, retrying).await;
@@ -215,7 +222,9 @@ impl Test {
             return Ok(result);
         }
         let found = look_up(&self.ports, self.id, true).await?;
-        Ok(progress::from_rows(&found.unwrap_or_default().outcomes))
+        let (domain, vmta) = self.queue.split_once('/').unwrap_or((&self.queue, DEFAULT_VMTA));
+        let settings = self.ports.runtime.config().queue(domain, vmta);
+        Ok(progress::from_rows(&found.unwrap_or_default().outcomes, &settings.delivery_type))
     }
 }
 

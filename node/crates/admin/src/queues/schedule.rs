@@ -70,8 +70,10 @@ async fn schedule_here(
     };
     let mut scheduled: BTreeSet<QueueName> =
         matching.iter().filter(waiting_queue).cloned().collect();
-    let recipients =
-        make_due(ports, &pattern, request.retry_recipients, now, &mut scheduled).await?;
+    let recipients = match request.wake_only {
+        true => 0,
+        false => make_due(ports, &pattern, request.retry_recipients, now, &mut scheduled).await?,
+    };
     for name in &matching {
         ports.delivery.wake(name.clone());
     }

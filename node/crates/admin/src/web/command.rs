@@ -162,7 +162,8 @@ async fn schedule(
     pattern: String,
     retry_recipients: bool,
 ) -> Result<String, Status> {
-    let request = from(caller, proto::ScheduleRequest { pattern, retry_recipients });
+    let request =
+        from(caller, proto::ScheduleRequest { pattern, retry_recipients, wake_only: false });
     let reply = service.schedule(request).await?.into_inner();
     let done = format!("{} of {} matching queues scheduled.", reply.scheduled, reply.matching);
     Ok(done + &missing_nodes_text(&reply.missing))

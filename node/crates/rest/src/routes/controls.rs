@@ -222,6 +222,7 @@ async fn schedule_queues(
     let request = caller.request(proto::ScheduleRequest {
         pattern: body.pattern.0,
         retry_recipients: body.retry_recipients,
+        wake_only: false,
     });
     let queue = Arc::clone(&backend.services.queue);
     let change = async move {

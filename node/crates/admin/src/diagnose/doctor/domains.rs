@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use convoy_config::Config;
 use convoy_config::settings::Sign;
 use convoy_dns::DnsError;
 use convoy_mailauth::auth_results::Verdict;
@@ -181,10 +182,8 @@ fn keys(
         let name = format!("{}._domainkey.{}", key.selector, key.domain);
         configured.entry((name, key.file.clone())).or_insert((key, false)).1 |= n == 0;
     }
-    let may_sign = |vmta: &String| {
-        config.queue(&probed[0], vmta).signatures.iter().any(|one| one.sign != Sign::Never)
-    };
-    if !configured.is_empty() && !vmtas.iter().any(may_sign) {
+    let replicated = commit::directory(ports).matching_dkim_keys("", domain, DkimKeyState::Active);
+    if are_keys_unused(config, vmtas, (domain, &probed[0]), !replicated.is_empty()) {
         let detail =
             format!("there is a key for {domain}, but mail to {} is not signed", probed[0]);
         findings.push(Check::Dkim.warning(detail, "set `dkim-sign yes` in <domain *>"));
@@ -217,6 +216,23 @@ fn keys(
         keys.truncate(KEYS_MAX);
     }
     (keys, findings)
+}
+
+/// Whether some virtual MTAs have a key for `sender`, but none of those signs mail to `recipient`.
+/// A replicated key without a tenant is available to all of them.
+fn are_keys_unused(
+    config: &Config,
+    vmtas: &[String],
+    (sender, recipient): (&str, &str),
+    has_replicated: bool,
+) -> bool {
+    let has_key =
+        |vmta: &&String| has_replicated || !config.domain_keys.fitting(vmta, sender).is_empty();
+    let may_sign = |vmta: &String| {
+        config.queue(recipient, vmta).signatures.iter().any(|one| one.sign != Sign::Never)
+    };
+    let mut with_key = vmtas.iter().filter(has_key).peekable();
+    with_key.peek().is_some() && !with_key.any(may_sign)
 }
 
 impl Key {
@@ -272,6 +288,28 @@ mod tests {
             let key = Key { name, record: record.to_owned(), signs_reports: false, role };
             let found = key.judge(published);
             assert!(found.status() == status && found.fix.contains(fix), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn a_key_is_unused_unless_its_own_virtual_mta_signs() {
+        let (key, sign) = ("domain-key s,a.example,/k\n", "<domain *>\ndkim-sign yes\n</domain>\n");
+        let both = format!("{key}{sign}");
+        for (one, two, has_replicated, expected) in [
+            ("", "", false, false),
+            ("", "", true, true),
+            ("", sign, true, false),
+            (key, "", false, true),
+            (key, sign, false, true),
+            (both.as_str(), "", false, false),
+        ] {
+            let text = format!(
+                "<virtual-mta one>\n{one}</virtual-mta>\n<virtual-mta two>\n{two}</virtual-mta>\n"
+            );
+            let (config, vmtas) = (Config::from_text(&text).unwrap(), ["one".into(), "two".into()]);
+            let found =
+                are_keys_unused(&config, &vmtas, ("a.example", "b.example"), has_replicated);
+            assert_eq!(found, expected, "{text}");
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use convoy_config::settings::DeliveryType;
 use convoy_proto::admin::watch_event::Event;
 use convoy_proto::admin::{
     AcctRow, ConnectionFailure, RecipientState, TestLine, TestOutcome, TestResult, TestTransfer,
@@ -129,8 +130,17 @@ impl Progress {
     }
 }
 
-/// The result of a message that has left the queue, according to its accounting rows.
-pub(super) fn from_rows(rows: &[AcctRow]) -> TestResult {
+/// The result of a message that has left the queue, according to its accounting rows and the type
+/// of its queue.
+pub(super) fn from_rows(rows: &[AcctRow], queue_type: &DeliveryType) -> TestResult {
+    let delivery_type = match queue_type {
+        DeliveryType::Smtp => "smtp",
+        DeliveryType::Discard { .. } | DeliveryType::Aside => "discard",
+        DeliveryType::File { .. } => "file",
+        DeliveryType::Pipe { .. } => "pipe",
+        DeliveryType::Http(_) => "http-delivery",
+        DeliveryType::Unavailable(_) => "",
+    };
     let result = |row: &AcctRow| {
         let outcome = match row.kind.as_str() {
             "d" => TestOutcome::Delivered,
@@ -138,8 +148,14 @@ pub(super) fn from_rows(rows: &[AcctRow]) -> TestResult {
             _ => return None,
         };
         let detail = if row.diag.is_empty() { &row.status } else { &row.diag }.clone();
-        let mta = row.mta.clone();
-        Some(TestResult { outcome: outcome.into(), detail, mta, ..TestResult::default() })
+        let (mta, delivery_type) = (row.mta.clone(), delivery_type.to_owned());
+        Some(TestResult {
+            outcome: outcome.into(),
+            detail,
+            mta,
+            delivery_type,
+            ..TestResult::default()
+        })
     };
     rows.iter().find_map(result).unwrap_or_default()
 }
@@ -219,7 +235,10 @@ mod tests {
     #[test]
     fn a_result_that_no_node_reports_comes_from_the_accounting_rows() {
         let row = |kind: &str| AcctRow { kind: kind.to_owned(), ..AcctRow::default() };
-        assert_eq!(from_rows(&[row("r"), row("t"), row("b")]).outcome(), TestOutcome::Bounced);
-        assert_eq!(from_rows(&[row("r"), row("t")]).outcome(), TestOutcome::Unknown);
+        let outcome = |rows: &[AcctRow]| from_rows(rows, &DeliveryType::Smtp).outcome();
+        assert_eq!(outcome(&[row("r"), row("t"), row("b")]), TestOutcome::Bounced);
+        assert_eq!(outcome(&[row("r"), row("t")]), TestOutcome::Unknown);
+        let discard = DeliveryType::Discard { as_bounce: false };
+        assert_eq!(from_rows(&[row("d")], &discard).delivery_type, "discard");
     }
 }

@@ -90,8 +90,14 @@ async fn schedule_skips_individually_deferred_recipients() {
     // The recipient in yahoo.com/vm1 was deferred individually.
     message.waiting[2].attempts = 1;
     node.store.insert(message);
-    let request =
-        |retry_recipients| proto::ScheduleRequest { pattern: "*/*".into(), retry_recipients };
+    let request = |retry_recipients| proto::ScheduleRequest {
+        pattern: "*/*".into(),
+        retry_recipients,
+        wake_only: false,
+    };
+    let wake = proto::ScheduleRequest { wake_only: true, ..request(false) };
+    assert_eq!(node.client.schedule(wake).await.unwrap().into_inner().recipients, 0);
+    assert_eq!(std::mem::take(&mut *node.delivery.woken.lock()).len(), 3);
     let reply = node.client.schedule(request(false)).await.unwrap().into_inner();
     assert_eq!((reply.scheduled, reply.matching, reply.recipients), (2, 3, 2));
     assert_eq!(node.delivery.woken.lock().len(), 3);

@@ -175,7 +175,8 @@ async fn changes_are_made_on_every_node() {
     assert_eq!(names(&last.missing), GONE);
     assert_eq!(two.store.messages.lock().len(), 100);
 
-    let request = proto::ScheduleRequest { pattern: "*/*".into(), retry_recipients: true };
+    let request =
+        proto::ScheduleRequest { pattern: "*/*".into(), retry_recipients: true, wake_only: false };
     let reply = one.client.schedule(request).await.unwrap().into_inner();
     assert_eq!((reply.matching, names(&reply.missing)), (1, GONE.map(str::to_owned).to_vec()));
 }

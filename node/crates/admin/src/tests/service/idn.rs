@@ -40,7 +40,11 @@ async fn lists_and_filters_accept_every_spelling() {
         let request = proto::DomainsRequest { pattern: domain.into(), ..Default::default() };
         let row_and_end = all(node.client.domains(request).await.unwrap().into_inner()).await;
         assert_eq!(row_and_end.len(), 2, "{domain}");
-        let request = proto::ScheduleRequest { pattern: domain.into(), retry_recipients: true };
+        let request = proto::ScheduleRequest {
+            pattern: domain.into(),
+            retry_recipients: true,
+            wake_only: false,
+        };
         assert_eq!(node.client.schedule(request).await.unwrap().into_inner().matching, 1);
     }
     let request = proto::DeleteRequest { filter: of_queue(SPELLINGS[1]), no_accounting: true };
