@@ -16,6 +16,8 @@ export PATH := $(CURDIR)/deploy/unity:$(PATH)
 
 CARGO_DENY_VERSION := 0.20.2
 NEXTEST_VERSION := 0.9.143
+CARGO_CYCLONEDX_VERSION := 0.5.10
+CYCLONEDX_LIB_VERSION := 11.12.0
 AIOSMTPD_VERSION := 1.4.6
 SSLYZE_VERSION := 6.3.1
 SMTP_SERVER_VERSION := 3.21.7
@@ -117,6 +119,8 @@ bench: optimised peers ## compare throughput with other mail servers; writes ben
 .PHONY: optimised
 optimised: setup-build
 	@$(call install-if-there,bolt-$(LLVM))
+	@# For llvm-objcopy, which can strip the output of BOLT.
+	@$(call install-if-there,llvm-$(LLVM))
 	deploy/profile/build --workspace --bins
 	mkdir -p $(OPTIMISED)
 	install $(addprefix $(BIN)/,mtactl bench chaos) $(OPTIMISED)
@@ -152,43 +156,47 @@ $(PEERS)/exim/usr/sbin/exim4:
 	chmod u-s $@
 	rm -rf $(PEERS)/exim.tmp
 
+# The stripped programs and the files that are installed with them.
+STAGE := $(CACHE)/stage
+.PHONY: stage
+stage: optimised
+	rm -rf $(STAGE)
+	deploy/release/stage $(OPTIMISED) $(STAGE)
+
 PREFIX ?= /usr/local
+# Installs the files below the directory $(1) into $(2), with sudo if necessary.
+define install-tree
+root=""; at=$(2); mkdir -p $$at 2>/dev/null && [ -w $$at ] || root="sudo"; \
+find $(1) -type f -printf '%m %P\n' | while read -r mode file; do \
+  $$root install -D -m $$mode $(1)/$$file $$at/$$file; \
+done
+endef
+
 .PHONY: install
-install: optimised ## install mtad, mtactl, manual pages and completions below PREFIX (/usr/local)
-	$(call manual,$(OPTIMISED))
-	mkdir -p $(CACHE)/completions
-	for shell in bash zsh fish; do \
-	  $(OPTIMISED)/mtactl completions $$shell > $(CACHE)/completions/$$shell; \
-	done
-	deploy/notices $(CACHE)/notices
-	root=""; at=$(DESTDIR)$(PREFIX); mkdir -p $$at 2>/dev/null && [ -w $$at ] || root="sudo"; \
-	$$root install -D -m 755 -t $$at/bin $(addprefix $(OPTIMISED)/,mtad mtactl); \
-	$$root install -D -m 644 -t $$at/share/doc/convoy \
-	  $(addprefix $(CACHE)/notices/,copyright rust-library.html); \
-	$$root install -D -m 644 -t $$at/share/man/man1 $(CACHE)/man/mtactl.1; \
-	$$root install -D -m 644 -t $$at/share/man/man5 $(CACHE)/man/mtad.conf.5; \
-	$$root install -D -m 644 -t $$at/share/man/man8 $(CACHE)/man/mtad.8; \
-	$$root install -D -m 644 $(CACHE)/completions/bash $$at/share/bash-completion/completions/mtactl; \
-	$$root install -D -m 644 $(CACHE)/completions/zsh $$at/share/zsh/site-functions/_mtactl; \
-	$$root install -D -m 644 $(CACHE)/completions/fish $$at/share/fish/vendor_completions.d/mtactl.fish
+install: stage ## install mtad, mtactl, manual pages and completions below PREFIX (/usr/local)
+	@$(call install-tree,$(STAGE)/prefix,$(DESTDIR)$(PREFIX))
+	@echo "installed below $(DESTDIR)$(PREFIX); make install-debug adds the symbols"
+
+.PHONY: install-debug
+install-debug: install ## also install the symbols of the programs, for debuggers and profilers
+	@$(call install-tree,$(STAGE)/symbols,$(DESTDIR)$(PREFIX)/bin/.debug)
 
 # The package's maintainer comes from DEBFULLNAME and DEBEMAIL, as with Debian's own tools.
-PACKAGE := $(CACHE)/package/convoy
 .PHONY: package
-package: ## make a Debian package of what install installs, in ~/.cache/convoy/package
+package: stage ## make a Debian package of what install installs, in ~/.cache/convoy/package
 	@$(call install,debhelper)
-	rm -rf $(PACKAGE)
-	$(MAKE) install DESTDIR=$(PACKAGE) PREFIX=/usr
-	cp -r deploy/debian deploy/fail2ban deploy/systemd/config deploy/sample/providers $(PACKAGE)
-	cp deploy/systemd/mtad.service $(PACKAGE)/debian
-	version=$$($(OPTIMISED)/mtad --version | sed -n 's/^mtad //p'); \
-	  name=$${DEBFULLNAME:-$$(id -un)}; address=$${DEBEMAIL:-$$(id -un)@$$(hostname)}; \
-	  maintainer=$$(sed 's|[\\/&]|\\&|g' <<< "$$name <$$address>"); \
-	  sed -i "s/@VERSION@/$$version/; s/@DATE@/$$(date -R)/; s/@MAINTAINER@/$$maintainer/" \
-	    $(PACKAGE)/debian/changelog $(PACKAGE)/debian/control
-	strip=$$(deploy/profile/llvm-tool llvm-strip || true); \
-	  cd $(PACKAGE) && LLVM_STRIP=$$strip DEB_RULES_REQUIRES_ROOT=no debian/rules binary
+	deploy/release/deb $(STAGE) $(CACHE)/package
 	@echo "the package is in $(CACHE)/package"
+
+.PHONY: release
+release: setup-release optimised ## make Debian and RPM packages and a tarball, in ~/.cache/convoy/release
+	rm -rf $(CACHE)/release
+	PATH="$(TOOLS)/bin:$$PATH" RELEASE_QUICK= deploy/release/build $(OPTIMISED) $(CACHE)/release
+	@echo "the release is in $(CACHE)/release"
+
+.PHONY: setup-release
+setup-release: setup-build $(TOOLS)/cargo-cyclonedx-$(CARGO_CYCLONEDX_VERSION)
+	@$(call install,debhelper rpm jq)
 
 .PHONY: run
 run: build run/smtp-cert.pem ## start a node in the foreground with the sample configuration
@@ -210,8 +218,10 @@ NEED_NAMESPACES := binary(egress) | binary(dane_postfix) | test(a_leader_without
   | (binary(interoperation) & test(/^(exim|opensmtpd)_/))
 NEED_NODE := binary(console) | (binary(interoperation) & test(/^nodemailer_/))
 NEED_HELM := binary(kubernetes) & test(/^helm_/)
+NEED_MACHINES := binary(tutorial) & test(/^clean_machines_/)
 CANNOT_RUN = none() $(shell unshare --mount --net true 2>/dev/null || echo '| $(NEED_NAMESPACES)') \
   $(shell [ -x $(TOOLS)/bin/helm ] || command -v helm >/dev/null || echo '| ($(NEED_HELM))') \
+  $(shell tests/machine.sh --check 2>/dev/null || echo '| ($(NEED_MACHINES))') \
   $(shell command -v npm >/dev/null || echo '| ($(NEED_NODE))')
 
 # The scripts of release 0.1.0 are not linted.
@@ -337,6 +347,36 @@ $(TOOLS)/cargo-deny-$(CARGO_DENY_VERSION):
 	  --locked --debug --quiet --root $(TOOLS)
 	rm -rf $(TOOLS)/build
 	touch $@
+
+$(TOOLS)/cargo-cyclonedx-$(CARGO_CYCLONEDX_VERSION):
+	CARGO_TARGET_DIR=$(TOOLS)/build-cyclonedx cargo install cargo-cyclonedx \
+	  --version $(CARGO_CYCLONEDX_VERSION) --locked --debug --quiet --root $(TOOLS)
+	rm -rf $(TOOLS)/build-cyclonedx
+	touch $@
+
+# For the tests of the packages and of the tutorial.
+setup-test: setup-release $(TOOLS)/cyclonedx/$(CYCLONEDX_LIB_VERSION) setup-machines
+$(TOOLS)/cyclonedx/$(CYCLONEDX_LIB_VERSION): | $(VENV)/aiosmtpd-$(AIOSMTPD_VERSION)
+	python3 -m venv $(@D)
+	@# The library's own extra json-validation brings a parser that takes 20 seconds for the URLs.
+	$(@D)/bin/pip install --quiet cyclonedx-python-lib==$(CYCLONEDX_LIB_VERSION) "jsonschema[format]"
+	touch $@
+
+.PHONY: setup-machines
+setup-machines:
+	@$(call install,gdb)
+	@if tests/machine.sh --check 2>/dev/null; then \
+	  $(call install,mmdebstrap systemd-container); \
+	  $(MAKE) --no-print-directory --silent $(TOOLS)/base-system; \
+	else echo "containers cannot run here: the test of the tutorial is skipped"; fi
+
+# A minimal system of this machine's release, with systemd and the dependencies of the package.
+$(TOOLS)/base-system:
+	rm -rf --one-file-system $@.new && mkdir -p $(@D)
+	mmdebstrap --quiet --variant=apt \
+	  --include=systemd,systemd-sysv,dbus,adduser,ca-certificates,tzdata,libstdc++6 \
+	  "$$(. /etc/os-release && echo $$VERSION_CODENAME)" $@.new
+	mv $@.new $@
 
 # Any version that is there will do.
 $(TOOLS)/nextest:

@@ -15,6 +15,7 @@ pub mod fuzz;
 pub mod history;
 pub mod invariants;
 pub mod load;
+pub mod machine;
 pub mod network;
 pub mod newsletter;
 pub mod node;
