@@ -202,7 +202,7 @@ impl Node {
             print_line(format_args!("mtad: health on {}", probes.address()));
         }
         if let Some(address) = self.services.web_addresses.first() {
-            let url = monitor_url(*address, self.controls.certificates.browsers().is_some());
+            let url = monitor_url(*address, self.controls.certificates.has_web_certificate());
             print_line(format_args!("mtad: web monitor on {url}"));
         }
         if let Some(address) = self.services.sink_address {
@@ -392,11 +392,11 @@ fn start_acme(
     let Components { runtime, config, queue, .. } = components;
     let reloads = controls.reloader.in_force.subscribe();
     let ports = Arc::clone(admin_ports);
-    let seal_alike = move || signing_keys::all_seal_alike(Arc::clone(&ports)).boxed();
+    let peer_keys = move || signing_keys::peer_key_ids(Arc::clone(&ports)).boxed();
     [
         acme::start(Arc::clone(config), queue.clone(), Arc::clone(&controls.acme), reloads),
         runtime.spawn(Arc::clone(&controls.acme).follow()),
-        runtime.spawn(Arc::clone(&controls.acme).renew(seal_alike)),
+        runtime.spawn(Arc::clone(&controls.acme).renew(peer_keys)),
     ]
 }
 

@@ -1,6 +1,7 @@
 //! A minimal HTTP/1.1 server for `health-listener` and the web monitor, with limits on connections,
 //! time and size. A request body is read only for POST, and only if the site accepts one.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -10,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use convoy_base::clock::monotonic;
 use convoy_base::descriptors::{self, Consumer};
+use convoy_secret::lockout::network_of;
 use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Body as _, Incoming};
@@ -80,6 +82,11 @@ pub(crate) trait Site: Send + Sync + 'static {
     const CONSUMER: Consumer = Consumer::Web;
     /// Maximum size of a POST body. With 0, bodies are not read.
     const CONTENT_MAX: usize = 0;
+    /// Maximum number of concurrent connections from one IPv4 address or IPv6 /64 network. Further
+    /// ones are closed.
+    const MAX_PER_CLIENT: usize = usize::MAX;
+    /// Whether a connection stays open after a response.
+    const KEEP_ALIVE: bool = true;
 
     /// Whether the client is known. Unknown clients have a separate connection limit, so that they
     /// cannot use up all slots.
@@ -140,9 +147,23 @@ impl Drop for Listener {
     }
 }
 
+/// Counts the connections of each client, as the clones of one `Arc` per client.
+#[derive(Default)]
+struct ClientCounts(HashMap<IpAddr, Arc<()>>);
+
+impl ClientCounts {
+    /// Counts a connection until the result is dropped. `None` if the client already has `max`.
+    fn admit(&mut self, client: IpAddr, max: usize) -> Option<Arc<()>> {
+        self.0.retain(|_, count| Arc::strong_count(count) > 1);
+        let count = self.0.entry(network_of(client)).or_default();
+        (Arc::strong_count(count) <= max).then(|| Arc::clone(count))
+    }
+}
+
 async fn accept<S: Site>(socket: TcpListener, site: Arc<S>) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let unknown_slots = Arc::new(Semaphore::new(MAX_UNKNOWN_CONNECTIONS));
+    let mut clients = ClientCounts::default();
     // Dropping the set aborts all connections when this task ends.
     let mut connections = JoinSet::new();
     loop {
@@ -156,6 +177,7 @@ async fn accept<S: Site>(socket: TcpListener, site: Arc<S>) {
         };
         while connections.try_join_next().is_some() {}
         let client = client.ip().to_canonical();
+        let Some(counted) = clients.admit(client, S::MAX_PER_CLIENT) else { continue };
         let slot = match site.is_known_client(client) {
             true => {
                 let slot = Arc::clone(&slots).acquire_owned().await.ok();
@@ -171,7 +193,7 @@ async fn accept<S: Site>(socket: TcpListener, site: Arc<S>) {
         connections.spawn(async move {
             // Errors and timeouts caused by a slow or non-HTTP client are not worth logging.
             let _ended = timeout(CONNECTION_TIMEOUT, serve(stream, client, site)).await;
-            drop(slot);
+            drop((slot, counted));
         });
     }
 }
@@ -223,6 +245,7 @@ where
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
+        .keep_alive(S::KEEP_ALIVE)
         .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(MAX_HEAD_BYTES)
         .serve_connection(TokioIo::new(stream), service);
@@ -267,6 +290,38 @@ mod tests {
         async fn answer(&self, _: HttpRequest) -> HttpResponse {
             reply(StatusCode::OK, PLAIN, String::new())
         }
+    }
+
+    struct OneRequest;
+
+    impl Site for OneRequest {
+        const NAME: &'static str = "one request";
+        const KEEP_ALIVE: bool = false;
+
+        async fn answer(&self, _: HttpRequest) -> HttpResponse {
+            reply(StatusCode::OK, PLAIN, String::new())
+        }
+    }
+
+    #[tokio::test]
+    async fn without_keep_alive_the_connection_is_closed_after_the_response() {
+        let (mut client, server) = tokio::io::duplex(4096);
+        tokio::spawn(serve_http(server, ([127, 0, 0, 1].into(), false), Arc::new(OneRequest)));
+        client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+        let mut response = String::new();
+        timeout(HEAD_TIMEOUT / 2, client.read_to_string(&mut response)).await.unwrap().unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    }
+
+    #[test]
+    fn a_client_at_its_limit_leaves_room_for_others() {
+        let mut clients = ClientCounts::default();
+        let mut admit = |address: &str| clients.admit(address.parse().unwrap(), 2);
+        let held = [admit("2001:db8::1").unwrap(), admit("2001:db8::2").unwrap()];
+        assert!(admit("2001:db8::3").is_none());
+        assert!(admit("2001:db8:0:1::1").is_some() && admit("192.0.2.1").is_some());
+        drop(held);
+        assert!(admit("2001:db8::3").is_some());
     }
 
     #[tokio::test]

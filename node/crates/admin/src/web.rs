@@ -70,6 +70,12 @@ pub trait WebPort: Send + Sync + 'static {
     /// The TLS configuration for HTTPS clients, or `None` without a certificate.
     fn tls(&self) -> Option<Arc<ServerConfig>>;
 
+    /// Whether HTTPS clients get a certificate other than the ACME placeholder. Only then is plain
+    /// HTTP redirected.
+    fn has_certificate(&self) -> bool {
+        self.tls().is_some()
+    }
+
     /// Called with the result of a client's TLS handshake.
     fn shook_hands(&self, client: IpAddr, ended: Result<&ServerConnection, &io::Error>);
 }
@@ -226,7 +232,7 @@ impl Pages {
             refusal.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
             return refusal;
         }
-        if !asked.encrypted && web.redirect_to_https && self.port.tls().is_some() {
+        if !asked.encrypted && web.redirect_to_https && self.port.has_certificate() {
             return redirect_to_https(&asked.headers, &asked.uri);
         }
         if takes {

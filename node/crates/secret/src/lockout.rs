@@ -92,7 +92,8 @@ impl Lockout {
 }
 
 /// The IPv4 address, or the /64 prefix for IPv6, since one client typically controls all of it.
-fn network_of(client: IpAddr) -> IpAddr {
+#[must_use]
+pub fn network_of(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
         address @ IpAddr::V4(_) => address,
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

@@ -108,6 +108,12 @@ impl CertificateState {
         self.last.lock().browsers.as_ref().map(|(config, _)| Arc::clone(config))
     }
 
+    /// Whether the web monitor has a certificate other than the ACME placeholder.
+    pub(crate) fn has_web_certificate(&self) -> bool {
+        let load_state = self.last.lock();
+        load_state.browsers.as_ref().is_some_and(|(_, files)| self.acme.has_certificate(files))
+    }
+
     /// The expiry times of the outbound client certificates and the user certificates.
     pub(crate) fn expiry_times(&self) -> Vec<(String, Timestamp)> {
         let load_state = self.last.lock();

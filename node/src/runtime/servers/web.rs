@@ -34,6 +34,10 @@ impl WebPort for WebAdapter {
         self.certificates.browsers()
     }
 
+    fn has_certificate(&self) -> bool {
+        self.certificates.has_web_certificate()
+    }
+
     fn shook_hands(&self, client: IpAddr, ended: Result<&ServerConnection, &io::Error>) {
         if !self.config.load().server.web.log_tls {
             return;

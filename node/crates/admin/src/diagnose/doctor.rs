@@ -141,7 +141,8 @@ async fn check_node(call: &Call<'_>) -> Vec<DoctorFinding> {
     found.extend(machine::check(ports));
     let in_use = ports.certificates.certificates();
     found.extend(certificates::judge(config, &in_use, Timestamp::now()));
-    found.extend(ports.certificates.acme().iter().flat_map(certificates::judge_acme));
+    let acme = ports.certificates.acme();
+    found.extend(acme.iter().flat_map(|acme| certificates::judge_acme(acme, Timestamp::now())));
     found
 }
 

@@ -16,7 +16,7 @@ use convoy_proto::objects::{
 };
 use tonic::{Request, Response, Status};
 
-pub use self::sealing::all_seal_alike;
+pub use self::sealing::peer_key_ids;
 use super::{commit, page};
 use crate::actions::Action;
 use crate::ports::Ports;

@@ -56,6 +56,9 @@ impl Challenges {
 
 impl Site for Challenges {
     const NAME: &'static str = "acme-listener";
+    /// A quarter of the slots. Behind a proxy, all of the CA's requests come from one address.
+    const MAX_PER_CLIENT: usize = 16;
+    const KEEP_ALIVE: bool = false;
 
     async fn answer(&self, asked: HttpRequest) -> HttpResponse {
         if asked.method != Method::GET && asked.method != Method::HEAD {

@@ -68,7 +68,7 @@ impl Mount for MountedConsole {
             let client = self.clients.identify(&config, address, encrypted);
             let line = (request.method().clone(), request.uri().clone());
             let wants_https = !encrypted && config.server.web.redirect_to_https;
-            if wants_https && self.clients.port.tls().is_some() {
+            if wants_https && self.clients.port.has_certificate() {
                 let response = redirect_to_https(request.headers(), request.uri());
                 return finish(&config, client, line, response);
             }

@@ -15,7 +15,7 @@ mod transport;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use convoy_base::id::GroupId;
+use convoy_base::id::{GroupId, NodeId};
 use convoy_config::{ActiveConfigVersion, Config};
 use convoy_dns::Resolve;
 use convoy_proto::admin::AcmeStatus;
@@ -31,6 +31,9 @@ use self::record::Record;
 
 const LEVEL_WARNING: &str = "acme-host-name has no effect below cluster level 2: upgrade all \
                              nodes, then run `mtactl cluster upgrade --finish`";
+
+/// Another member and the ids of its sealing keys, or `None` if it does not respond.
+pub type PeerKeys = (NodeId, Option<Vec<String>>);
 
 /// The dependencies of [`Acme`].
 pub struct AcmeDeps {

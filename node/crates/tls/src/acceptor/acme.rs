@@ -51,26 +51,41 @@ impl AcmeCertificate {
         Ok(Self { certified, info })
     }
 
-    /// Whether clients without a known name get this certificate instead of the first of `files`.
-    /// That is so if the two are for the same host.
-    fn is_default(&self, files: &[CertInfo]) -> bool {
-        let names = files.first().map_or(&[][..], |first| &first.names[..]);
-        names.is_empty() || names.iter().any(|name| self.info.covers(name))
+    /// Whether this certificate has expired, and `file` can take its place.
+    fn yields_to(&self, file: &CertInfo, now: Timestamp) -> bool {
+        self.info.until() < now && !is_placeholder(file) && file.dates(now).next().is_none()
     }
 
-    fn is_chosen(&self, name: Option<&str>, files: &[CertInfo]) -> bool {
-        match name {
-            Some(name) if self.info.covers(name) => true,
-            Some(name) if files.iter().any(|file| file.covers(name)) => false,
-            Some(_) | None => self.is_default(files),
+    /// Whether clients without a known name get this certificate instead of the first of `files`.
+    /// That is so if they lose no name by it, or if the file is for the same host and has expired.
+    fn is_default(&self, files: &[CertInfo], now: Timestamp) -> bool {
+        let Some(first) = files.first().filter(|it| !is_placeholder(it)) else { return true };
+        let mut covered = first.names.iter().map(|name| self.info.covers(name));
+        if first.until() < now {
+            return first.names.is_empty() || covered.any(|is_covered| is_covered);
+        }
+        covered.all(|is_covered| is_covered) && !self.yields_to(first, now)
+    }
+
+    fn is_chosen(&self, name: Option<&str>, files: &[CertInfo], now: Timestamp) -> bool {
+        let Some(name) = name else { return self.is_default(files, now) };
+        match files.iter().find(|file| file.covers(name)) {
+            Some(file) => self.info.covers(name) && !self.yields_to(file, now),
+            None => self.info.covers(name) || self.is_default(files, now),
         }
     }
 
     /// Whether no client gets `file` any more. One with an RSA key still serves the clients that
     /// lack ECDSA.
-    fn supersedes(&self, file: &CertInfo) -> bool {
-        !file.key.starts_with("RSA") && file.names.iter().all(|name| self.info.covers(name))
+    fn supersedes(&self, file: &CertInfo, now: Timestamp) -> bool {
+        !file.key.starts_with("RSA")
+            && file.names.iter().all(|name| self.info.covers(name))
+            && !self.yields_to(file, now)
     }
+}
+
+fn is_placeholder(file: &CertInfo) -> bool {
+    file.path == Path::new(PLACEHOLDER_LABEL)
 }
 
 fn certify(
@@ -127,12 +142,22 @@ impl AcmeSlot {
         Arc::new(ListenerTlsConfig { config: self.attach(&tls.config, &tls.certificates), ..tls })
     }
 
+    /// Whether a listener with `files` has a certificate other than the placeholder.
+    #[must_use]
+    pub fn has_certificate(&self, files: &[CertInfo]) -> bool {
+        self.0.load().is_some() || !files.iter().all(is_placeholder)
+    }
+
     /// The certificates that a listener with `files` presents now. The default one is the first.
+    /// An expired ACME certificate is listed even if files replace it, so that it is reported.
     #[must_use]
     pub fn in_use(&self, files: &[CertInfo]) -> Vec<CertInfo> {
         let Some(acme) = self.0.load_full() else { return files.to_vec() };
-        let mut listed: Vec<_> = files.iter().filter(|it| !acme.supersedes(it)).cloned().collect();
-        listed.insert(if acme.is_default(files) { 0 } else { listed.len() }, acme.info.clone());
+        let now = Timestamp::now();
+        let mut listed: Vec<_> =
+            files.iter().filter(|it| !acme.supersedes(it, now)).cloned().collect();
+        let position = if acme.is_default(files, now) { 0 } else { listed.len() };
+        listed.insert(position, acme.info.clone());
         listed
     }
 }
@@ -147,7 +172,7 @@ struct PreferAcme {
 impl ResolvesServerCert for PreferAcme {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         if let Some(acme) = &*self.slot.0.load()
-            && acme.is_chosen(hello.server_name(), &self.files)
+            && acme.is_chosen(hello.server_name(), &self.files, Timestamp::now())
             && ClientCapabilities::of(&hello).can_use(acme.certified.key.as_ref())
         {
             return Some(Arc::clone(&acme.certified));
@@ -166,28 +191,75 @@ mod tests {
         AcmeCertificate::new(&made.cert.pem(), made.signing_key.serialized_der()).unwrap()
     }
 
+    fn expired(names: &[&str]) -> AcmeCertificate {
+        let mut certificate = issue(names);
+        certificate.info.leaf.until = Timestamp(1000);
+        certificate
+    }
+
+    fn placeholder_for(names: &[&str]) -> CertInfo {
+        let mut info = issue(names).info;
+        info.path = PathBuf::from(PLACEHOLDER_LABEL);
+        info
+    }
+
     #[test]
-    fn the_acme_certificate_serves_its_names_and_replaces_the_default_of_the_same_host() {
+    fn the_acme_certificate_serves_its_names_and_is_the_default_if_no_name_is_lost() {
         let acme = issue(&["mx.example"]);
-        let same_host = [issue(&["mx.example", "www.example"]).info];
+        let same = [issue(&["mx.example"]).info];
+        let wider = [issue(&["mx.example", "www.example"]).info];
+        let wider_expired = [expired(&["mx.example", "www.example"]).info];
+        let wider_placeholder = [placeholder_for(&["mx.example", "www.example"])];
         let other_host = [issue(&["api.example"]).info, issue(&["mx.example"]).info];
-        for (files, name, expected) in [
-            (&same_host[..], Some("MX.example"), true),
-            (&same_host[..], Some("www.example"), false),
-            (&same_host[..], Some("unknown.example"), true),
-            (&same_host[..], None, true),
+        let cases = [
+            (&same[..], Some("unknown.example"), true),
+            (&same[..], None, true),
+            (&wider[..], Some("MX.example"), true),
+            (&wider[..], Some("www.example"), false),
+            (&wider[..], Some("unknown.example"), false),
+            (&wider[..], None, false),
+            (&wider_expired[..], None, true),
+            (&wider_placeholder[..], None, true),
             (&other_host[..], Some("mx.example"), true),
             (&other_host[..], Some("unknown.example"), false),
             (&other_host[..], None, false),
-        ] {
-            assert_eq!(acme.is_chosen(name, files), expected, "{name:?} of {}", files.len());
+        ];
+        for (row, (files, name, expected)) in cases.into_iter().enumerate() {
+            assert_eq!(acme.is_chosen(name, files, Timestamp::now()), expected, "row {row}");
         }
         let slot = AcmeSlot::default();
         assert_eq!(slot.in_use(&other_host), other_host);
         let info = acme.info.clone();
         assert!(slot.replace(Some(acme)));
-        assert_eq!(slot.in_use(&same_host), [info.clone(), same_host[0].clone()]);
+        assert_eq!(slot.in_use(&same), std::slice::from_ref(&info));
+        assert_eq!(slot.in_use(&wider), [wider[0].clone(), info.clone()]);
         assert_eq!(slot.in_use(&other_host), [other_host[0].clone(), info]);
+    }
+
+    #[test]
+    fn an_expired_acme_certificate_yields_only_to_a_valid_file() {
+        let names = ["mx.example"];
+        let (acme, valid) = (expired(&names), issue(&names).info);
+        for (file, expected) in
+            [(valid.clone(), false), (expired(&names).info, true), (placeholder_for(&names), true)]
+        {
+            for name in [Some(names[0]), None] {
+                let files = std::slice::from_ref(&file);
+                assert_eq!(acme.is_chosen(name, files, Timestamp::now()), expected, "{file:?}");
+            }
+        }
+        let (slot, info) = (AcmeSlot::default(), acme.info.clone());
+        slot.replace(Some(acme));
+        assert_eq!(slot.in_use(std::slice::from_ref(&valid)), [valid, info]);
+    }
+
+    #[test]
+    fn the_acme_placeholder_does_not_count_as_a_certificate() {
+        let (slot, waiting) = (AcmeSlot::default(), [placeholder_for(&["mx.example"])]);
+        assert!(!slot.has_certificate(&waiting));
+        assert!(slot.has_certificate(&[issue(&["mx.example"]).info]));
+        slot.replace(Some(issue(&["mx.example"])));
+        assert!(slot.has_certificate(&waiting));
     }
 
     #[test]

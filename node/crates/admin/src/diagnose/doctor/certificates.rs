@@ -8,6 +8,9 @@ use convoy_proto::format::time;
 use super::findings::Check;
 use crate::ports::CertificateStatus;
 
+/// How long after its time an ACME order is overdue. An attempt takes at most 15 minutes.
+const ACME_OVERDUE_MS: u64 = 3_600_000;
+
 pub(super) fn judge(
     config: &Config,
     CertificateStatus { certificates, refused, .. }: &CertificateStatus,
@@ -38,17 +41,27 @@ pub(super) fn judge(
     findings
 }
 
-/// Reports a failed order, which would otherwise go unnoticed until the certificate nears its end.
-pub(super) fn judge_acme(acme: &AcmeStatus) -> Vec<DoctorFinding> {
+/// Reports a failed or overdue order, which would otherwise go unnoticed until the certificate
+/// nears its end.
+pub(super) fn judge_acme(acme: &AcmeStatus, now: Timestamp) -> Vec<DoctorFinding> {
     let failed = (!acme.last_error.is_empty()).then(|| {
         let detail = format!("the ACME order failed: {}", acme.last_error);
         let fix = "check that each acme-host-name leads to an acme-listener on port 80 and that \
                    the CA can be reached, then run `mtactl cert reload`";
         Check::Certificate.warning(detail, fix)
     });
+    let overdue = (now.as_millis().saturating_sub(acme.next_order_ms) > ACME_OVERDUE_MS).then(|| {
+        let detail = match acme.next_order_ms {
+            0 => "no node has begun the ACME order for the configured names".to_owned(),
+            due => format!("the ACME order has been due since {}", time(due)),
+        };
+        let fix = "check that the meta group has a leader, and that the leader runs the current \
+                   configuration with acme-host-name";
+        Check::Certificate.warning(detail, fix)
+    });
     let fix = "remove the cause, then run `mtactl reload`";
     let others = acme.warnings.iter().map(|text| Check::Certificate.warning(text.clone(), fix));
-    failed.into_iter().chain(others).collect()
+    failed.into_iter().chain(overdue).chain(others).collect()
 }
 
 fn is_used_by(certificate: &Certificate, place: &str) -> bool {
@@ -94,11 +107,24 @@ mod tests {
 
     #[test]
     fn a_failed_acme_order_is_a_warning_with_its_reason() {
-        assert!(judge_acme(&AcmeStatus::default()).is_empty());
+        assert!(judge_acme(&AcmeStatus::default(), Timestamp(0)).is_empty());
         let failed = AcmeStatus { last_error: "no route".to_owned(), ..AcmeStatus::default() };
-        let found = judge_acme(&failed);
+        let found = judge_acme(&failed, Timestamp(0));
         assert_eq!(found.iter().map(DoctorFinding::status).collect::<Vec<_>>(), [Warning]);
         assert!(found[0].detail.ends_with("no route"), "{found:?}");
+    }
+
+    #[test]
+    fn an_acme_order_that_no_node_makes_is_a_warning() {
+        let hour = |n: u64| n * 3_600_000;
+        for (next_order_ms, expected) in
+            [(hour(11), None), (hour(9), None), (hour(8), Some("due since")), (0, Some("no node"))]
+        {
+            let acme = AcmeStatus { next_order_ms, ..AcmeStatus::default() };
+            let found = judge_acme(&acme, Timestamp(hour(10)));
+            assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
+            assert!(expected.is_none_or(|text| found[0].detail.contains(text)), "{found:?}");
+        }
     }
 
     #[test]

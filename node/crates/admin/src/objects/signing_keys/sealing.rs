@@ -72,11 +72,11 @@ pub(super) async fn all_seal_with(ports: &Ports, id: &str) -> bool {
     missing.is_empty() && others.iter().all(|(_, ids)| ids.first().map_or("", String::as_str) == id)
 }
 
-/// Whether every other member responds, and seals with the same key as this node or, like it, with
-/// none.
-pub async fn all_seal_alike(ports: Arc<Ports>) -> bool {
-    let own = ids_here(&ports).ids.into_iter().next().unwrap_or_default();
-    all_seal_with(&ports, &own).await
+/// The ids of the sealing keys of every other member, or `None` for one that does not respond.
+pub async fn peer_key_ids(ports: Arc<Ports>) -> Vec<(NodeId, Option<Vec<String>>)> {
+    let (others, missing) = ids_of_others(&ports).await;
+    let silent = missing.iter().map(|missing| (NodeId(missing.node), None));
+    others.into_iter().map(|(node, ids)| (node, Some(ids))).chain(silent).collect()
 }
 
 /// A warning about the ACME keys, if this node's first sealing key does not open them.

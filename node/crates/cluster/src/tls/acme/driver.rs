@@ -12,13 +12,13 @@ use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::Acme;
 use super::failure::{Failure, Void};
 use super::keys::{self, Purpose};
 use super::order::Attempt;
 use super::plan::{self, Circumstances};
 use super::record::Record;
 use super::transport::Transport;
+use super::{Acme, PeerKeys};
 
 /// How often the leader checks whether an attempt is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,9 +27,8 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 impl Acme {
-    /// Runs until it is dropped. `seal_alike` asks whether all members respond and seal with the
-    /// same key as this node.
-    pub async fn renew(self: Arc<Self>, seal_alike: impl Fn() -> BoxFuture<'static, bool>) {
+    /// Runs until it is dropped. `peers` asks the other members for the ids of their sealing keys.
+    pub async fn renew(self: Arc<Self>, peers: impl Fn() -> BoxFuture<'static, Vec<PeerKeys>>) {
         let mut in_force = self.deps.in_force.clone();
         loop {
             // The version is read first, because a reload publishes it last.
@@ -44,14 +43,16 @@ impl Acme {
             let cluster = Arc::clone(&self.deps.meta.cluster().borrow());
             if self.leads() && cluster.supports_objects() {
                 let active = cluster.configuration.as_ref().map_or(0, |active| active.version);
-                let state = &cluster.acme.0;
-                let is_key_lost = cannot_open(state, &config) && seal_alike().await;
+                let (state, sealing) = (&cluster.acme.0, &config.sealing.keys);
+                let is_key_lost =
+                    cannot_open(state, &config) && keys::all_seal_alike(sealing, &peers().await);
                 let known = Circumstances { is_outdated: version < active, is_key_lost };
-                let request = plan::request(&config.acme);
+                let request = plan::to_order(state, plan::request(&config.acme), known);
                 if plan::due_at(state, &request, known) <= self.deps.meta.now() {
-                    Box::pin(self.attempt(state, &request, &config)).await;
-                } else if let Some(new) = keys::resealed(&config.sealing.keys, state)
-                    && seal_alike().await
+                    let refusal = keys::refusal(sealing, state, &peers().await);
+                    Box::pin(self.attempt(state, &request, &config, refusal)).await;
+                } else if let Some(new) = keys::resealed(sealing, state)
+                    && keys::all_seal_alike(sealing, &peers().await)
                 {
                     Box::pin(self.reseal(state, new)).await;
                 }
@@ -60,7 +61,14 @@ impl Acme {
         }
     }
 
-    async fn attempt(&self, state: &AcmeState, request: &AcmeRequest, config: &Config) {
+    /// Makes one attempt. With a `refusal`, it fails for that reason without contacting the CA.
+    async fn attempt(
+        &self,
+        state: &AcmeState,
+        request: &AcmeRequest,
+        config: &Config,
+        refusal: Option<String>,
+    ) {
         let meta = self.deps.meta.as_ref();
         let mut record = Record::new(meta, state);
         let (me, now) = (meta.me(), meta.now());
@@ -68,9 +76,12 @@ impl Acme {
             debug!("{}", failure.reason);
             return;
         }
-        info!("ordering a certificate for {} from {}", request.names.join(", "), request.directory);
         let transport = Transport::new(Arc::clone(&self.deps.dns), config.acme.ca_file.clone());
         let mut attempt = Attempt { record, request, sealing: &config.sealing.keys, transport };
+        if let Some(reason) = refusal {
+            return record_failure(attempt, &Failure::new(Void::Nothing, &reason)).await;
+        }
+        info!("ordering a certificate for {} from {}", request.names.join(", "), request.directory);
         let result = tokio::select! {
             result = run_guarded(&mut attempt) => result,
             () = self.deposed() => {

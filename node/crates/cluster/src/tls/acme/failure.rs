@@ -33,6 +33,23 @@ impl Failure {
     pub(super) fn local(error: impl std::fmt::Display) -> Self {
         Self::new(Void::Nothing, &error.to_string())
     }
+
+    /// The failure of a request that names no order or authorisation. `unauthorized` then means
+    /// that the account is deactivated (RFC 8555 7.3.6).
+    pub(super) fn of_account(error: Error) -> Self {
+        match &error {
+            Error::Api(problem) if kind(problem) == "unauthorized" => {
+                Self { void: Void::Account, ..Self::from(error) }
+            }
+            _ => Self::from(error),
+        }
+    }
+}
+
+/// Whether the CA objects to a contact address. Some CAs report that as `malformed`.
+pub(super) fn rejects_contact(error: &Error) -> bool {
+    let kinds = ["invalidContact", "unsupportedContact", "invalidEmail", "malformed"];
+    matches!(error, Error::Api(problem) if kinds.contains(&kind(problem)))
 }
 
 impl From<Error> for Failure {
@@ -73,9 +90,22 @@ pub(super) fn words(problem: &Problem) -> String {
 mod tests {
     use super::*;
 
-    fn failure(kind: &str, detail: &str) -> Failure {
+    fn error(kind: &str, detail: &str) -> Error {
         let (r#type, detail) = (Some(format!("{ERROR_PREFIX}{kind}")), Some(detail.to_owned()));
-        Error::Api(Problem { r#type, detail, status: None, subproblems: Vec::new() }).into()
+        Error::Api(Problem { r#type, detail, status: None, subproblems: Vec::new() })
+    }
+
+    fn failure(kind: &str, detail: &str) -> Failure {
+        error(kind, detail).into()
+    }
+
+    #[test]
+    fn a_deactivated_account_is_replaced_and_a_rejected_contact_is_told_apart() {
+        assert_eq!(Failure::of_account(error("unauthorized", "")).void, Void::Account);
+        assert_eq!(Failure::of_account(error("rateLimited", "")).void, Void::Nothing);
+        assert_eq!(failure("unauthorized", "").void, Void::Order, "a failed validation");
+        assert!(rejects_contact(&error("invalidContact", "")));
+        assert!(!rejects_contact(&error("unauthorized", "")));
     }
 
     #[test]

@@ -4,6 +4,8 @@ use convoy_proto::storage::{AcmeKey, AcmeState};
 use convoy_secret::seal::{Owner, SealError, SealingKeys};
 use zeroize::Zeroizing;
 
+use super::PeerKeys;
+
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {
     Account,
@@ -42,6 +44,36 @@ pub(super) fn open(
     }
 }
 
+/// Whether all `peers` respond, and seal with the first of `keys` or, if there is none, with none.
+pub(super) fn all_seal_alike(keys: &SealingKeys, peers: &[PeerKeys]) -> bool {
+    let own = keys.ids().next();
+    let is_alike = |ids: &Vec<String>| ids.first().map(String::as_str) == own;
+    peers.iter().all(|(_, ids)| ids.as_ref().is_some_and(is_alike))
+}
+
+/// Why a node with `keys` must not store new private keys: they would be unencrypted in a cluster
+/// that seals, or sealed with a new key that others lack. The peers that respond decide.
+pub(super) fn refusal(keys: &SealingKeys, state: &AcmeState, peers: &[PeerKeys]) -> Option<String> {
+    let stored = state.certificate.as_ref().and_then(|it| it.key.as_ref());
+    let in_use = stored.map_or("", |key| key.sealed_with.as_str());
+    let mut responding = peers.iter().filter_map(|(node, ids)| Some((node, ids.as_ref()?)));
+    let cause = match keys.ids().next() {
+        // A peer that lacks the key in use must not stop the renewal for the others.
+        Some(own) if own == in_use => return None,
+        Some(own) => {
+            let (node, _) = responding.find(|(_, ids)| !ids.iter().any(|id| id == own))?;
+            format!("{node} lacks the sealing key {own}, which the leader uses")
+        }
+        None => {
+            let is_unknown = !peers.is_empty() && peers.iter().all(|(_, ids)| ids.is_none());
+            let seals = responding.any(|(_, ids)| !ids.is_empty());
+            (seals || (is_unknown && !in_use.is_empty()))
+                .then(|| "the leader has no sealing key, but the cluster has one".to_owned())?
+        }
+    };
+    Some(format!("{cause}: give all nodes the same sealing-key-file, and run `mtactl reload`"))
+}
+
 /// Returns the state with its keys sealed by the first of `keys`, or `None` if that changes none.
 pub(super) fn resealed(keys: &SealingKeys, state: &AcmeState) -> Option<AcmeState> {
     let current = keys.ids().next()?;
@@ -65,16 +97,46 @@ pub(super) fn resealed(keys: &SealingKeys, state: &AcmeState) -> Option<AcmeStat
 
 #[cfg(test)]
 mod tests {
-    use convoy_proto::storage::AcmeAccount;
+    use convoy_base::id::NodeId;
+    use convoy_proto::storage::{AcmeAccount, AcmeCertificate};
 
     use super::*;
 
+    fn parse(lines: &[&str]) -> SealingKeys {
+        let text: Vec<_> = lines.iter().map(|byte| byte.repeat(32)).collect();
+        SealingKeys::parse(text.join("\n").as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn a_leader_stores_only_keys_that_are_sealed_as_the_cluster_seals() {
+        let (none, old, new) = (&SealingKeys::default(), &parse(&["aa"]), &parse(&["bb", "aa"]));
+        let cases = [
+            // The leader, the stored certificate, the peers; may order, all alike.
+            (none, none, vec![], (true, true)),
+            (none, old, vec![], (true, true)),
+            (none, none, vec![Some(none), None], (true, false)),
+            (none, none, vec![Some(none), Some(old)], (false, false)),
+            (none, old, vec![Some(old), None], (false, false)),
+            (none, old, vec![None, None], (false, false)),
+            (old, none, vec![Some(none), Some(old)], (false, false)),
+            (old, old, vec![Some(none), Some(old)], (true, false)),
+            (new, old, vec![Some(old), Some(old)], (false, false)),
+            (new, old, vec![Some(new), None], (true, false)),
+            (new, old, vec![Some(new), Some(new)], (true, true)),
+        ];
+        for (row, (own, stored, peers, expected)) in cases.into_iter().enumerate() {
+            let key = Some(seal(stored, Purpose::Certificate, b"private").unwrap());
+            let certificate = Some(AcmeCertificate { key, ..AcmeCertificate::default() });
+            let state = AcmeState { certificate, ..AcmeState::default() };
+            let ids = |keys: &SealingKeys| keys.ids().map(str::to_owned).collect::<Vec<_>>();
+            let peers: Vec<_> = peers.into_iter().map(|keys| (NodeId(2), keys.map(ids))).collect();
+            let found = (refusal(own, &state, &peers).is_none(), all_seal_alike(own, &peers));
+            assert_eq!(found, expected, "row {row}");
+        }
+    }
+
     #[test]
     fn keys_are_sealed_once_there_is_a_sealing_key_and_again_when_it_is_replaced() {
-        let parse = |lines: &[&str]| {
-            let text: Vec<_> = lines.iter().map(|byte| byte.repeat(32)).collect();
-            SealingKeys::parse(text.join("\n").as_bytes()).unwrap()
-        };
         let key = Some(seal(&SealingKeys::default(), Purpose::Account, b"private").unwrap());
         let account = Some(AcmeAccount { key, ..AcmeAccount::default() });
         let plain = AcmeState { account, ..AcmeState::default() };

@@ -11,11 +11,12 @@ use convoy_secret::seal::SealingKeys;
 use convoy_state::meta::acme::is_token;
 use convoy_tls::acceptor::acme::AcmeCertificate;
 use instant_acme::{
-    Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Error, Identifier, NewAccount,
-    NewOrder, Order, OrderStatus, RetryPolicy,
+    Account, AccountCredentials, AuthorizationStatus, ChallengeStatus, ChallengeType, Error,
+    Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use rustls_pki_types::PrivatePkcs8KeyDer;
+use tracing::warn;
 
 use super::failure::{self, Failure, Void};
 use super::keys::{self, Purpose};
@@ -56,34 +57,60 @@ impl Attempt<'_> {
     /// The stored account, or a new one if there is none that this node can use at this CA.
     async fn account(&mut self) -> Result<Account, Failure> {
         let AcmeRequest { directory, contacts, .. } = self.request;
-        let urls: Vec<_> = contacts.iter().map(|address| format!("mailto:{address}")).collect();
-        let contact: Vec<_> = urls.iter().map(String::as_str).collect();
-        let builder = Account::builder_with_http(Box::new(self.transport.clone()));
         let stored = self.record.state.account.clone().filter(|it| it.directory == *directory);
-        if let Some(stored) = stored
-            && let Ok(key) = keys::open(self.sealing, Purpose::Account, stored.key.as_ref())
-        {
-            let key = PrivatePkcs8KeyDer::from(&key[..]);
-            let account = builder.from_parts(stored.url.clone(), key, directory.clone()).await?;
-            if stored.contacts != *contacts {
-                account.update_contacts(&contact).await?;
-                let updated = AcmeAccount { contacts: contacts.clone(), ..stored };
-                self.record.save(|state| state.account = Some(updated)).await?;
+        let Some((stored, key)) = stored.and_then(|stored| {
+            let key = keys::open(self.sealing, Purpose::Account, stored.key.as_ref()).ok()?;
+            Some((stored, key))
+        }) else {
+            return Box::pin(self.new_account()).await;
+        };
+        let key = PrivatePkcs8KeyDer::from(&key[..]);
+        let builder = Account::builder_with_http(Box::new(self.transport.clone()));
+        let account = builder.from_parts(stored.url.clone(), key, directory.clone()).await?;
+        if stored.contacts != *contacts {
+            let urls = contact_urls(contacts);
+            let contact: Vec<_> = urls.iter().map(String::as_str).collect();
+            match account.update_contacts(&contact).await {
+                Ok(()) => {
+                    let updated = AcmeAccount { contacts: contacts.clone(), ..stored };
+                    self.record.save(|state| state.account = Some(updated)).await?;
+                }
+                Err(error) if failure::rejects_contact(&error) => warn_of_contact(error),
+                Err(error) => return Err(Failure::of_account(error)),
             }
-            return Ok(account);
         }
+        Ok(account)
+    }
+
+    async fn register(&self, contacts: &[String]) -> Result<(Account, AccountCredentials), Error> {
+        let urls = contact_urls(contacts);
+        let contact: Vec<_> = urls.iter().map(String::as_str).collect();
         // The configuration is refused without `acme-agree-to-terms yes`.
         let new = NewAccount {
             contact: &contact,
             terms_of_service_agreed: true,
             only_return_existing: false,
         };
-        let (account, credentials) = builder.create(&new, directory.clone(), None).await?;
+        let builder = Account::builder_with_http(Box::new(self.transport.clone()));
+        builder.create(&new, self.request.directory.clone(), None).await
+    }
+
+    /// Creates an account. A contact that the CA rejects fails only the first certificate's order.
+    async fn new_account(&mut self) -> Result<Account, Failure> {
+        let AcmeRequest { directory, contacts, .. } = self.request;
+        let may_omit = !contacts.is_empty() && self.record.state.certificate.is_some();
+        let ((account, credentials), contacts) = match self.register(contacts).await {
+            Err(error) if may_omit && failure::rejects_contact(&error) => {
+                warn_of_contact(error);
+                (self.register(&[]).await?, Vec::new())
+            }
+            registered => (registered?, contacts.clone()),
+        };
         let key = credentials.private_key().secret_pkcs8_der();
         let stored = AcmeAccount {
             directory: directory.clone(),
             url: account.id().to_owned(),
-            contacts: contacts.clone(),
+            contacts,
             key: Some(keys::seal(self.sealing, Purpose::Account, key).map_err(Failure::local)?),
         };
         let save = self.record.save(|state| {
@@ -116,7 +143,7 @@ impl Attempt<'_> {
         let sealed = keys::seal(self.sealing, Purpose::Certificate, key.serialized_der());
         let sealed = sealed.map_err(Failure::local)?;
         let names: Vec<_> = self.request.names.iter().cloned().map(Identifier::Dns).collect();
-        let order = account.new_order(&NewOrder::new(&names)).await?;
+        let order = account.new_order(&NewOrder::new(&names)).await.map_err(Failure::of_account)?;
         let stored = AcmeOrder { url: order.url().to_owned(), key: Some(sealed) };
         self.record.save_attempt(|attempt| attempt.order = Some(stored)).await?;
         Ok((order, key))
@@ -174,6 +201,14 @@ impl Attempt<'_> {
         });
         save.await
     }
+}
+
+fn contact_urls(addresses: &[String]) -> Vec<String> {
+    addresses.iter().map(|address| format!("mailto:{address}")).collect()
+}
+
+fn warn_of_contact(error: Error) {
+    warn!("acme-contact has no effect, and the order continues: {}", Failure::from(error).reason);
 }
 
 /// Has the CA validate the names, and waits until it has.

@@ -33,6 +33,21 @@ pub(super) fn request(settings: &Acme) -> AcmeRequest {
     }
 }
 
+/// What the leader orders. If its configuration is outdated, it repeats the cluster's latest
+/// request, so that the certificate neither expires nor loses the names that were added since.
+pub(super) fn to_order(state: &AcmeState, own: AcmeRequest, known: Circumstances) -> AcmeRequest {
+    if !known.is_outdated {
+        return own;
+    }
+    let attempted = state.attempt.as_ref().and_then(|attempt| attempt.request.clone());
+    let issued = state.certificate.as_ref().map(|certificate| AcmeRequest {
+        directory: certificate.directory.clone(),
+        names: certificate.names.clone(),
+        contacts: state.account.as_ref().map_or(&own.contacts, |it| &it.contacts).clone(),
+    });
+    attempted.or(issued).unwrap_or(own)
+}
+
 /// The latest attempt, if it was made for this request.
 fn attempt_for<'a>(state: &'a AcmeState, request: &AcmeRequest) -> Option<&'a AcmeAttempt> {
     state.attempt.as_ref().filter(|attempt| attempt.request.as_ref() == Some(request))

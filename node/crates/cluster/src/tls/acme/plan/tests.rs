@@ -45,6 +45,19 @@ fn a_certificate_is_kept_until_its_renewal_unless_it_no_longer_fits() {
 }
 
 #[test]
+fn an_outdated_leader_orders_the_names_that_the_cluster_asked_for_last() {
+    let [own, issued, attempted] = ["a.example", "b.example", "c.example"].map(wanted);
+    let mut state = AcmeState::default();
+    assert_eq!(to_order(&state, own.clone(), OUTDATED), own);
+    let AcmeRequest { directory, names, .. } = issued.clone();
+    state.certificate = Some(AcmeCertificate { directory, names, ..AcmeCertificate::default() });
+    assert_eq!(to_order(&state, own.clone(), OUTDATED), issued);
+    begin(&mut state, &attempted, NodeId(1), minute(0));
+    assert_eq!(to_order(&state, own.clone(), OUTDATED), attempted);
+    assert_eq!(to_order(&state, own.clone(), NORMAL), own);
+}
+
+#[test]
 fn failures_and_restart_loops_back_off() {
     let request = wanted("a.example");
     for (has_result, expected) in [
