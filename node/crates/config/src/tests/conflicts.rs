@@ -145,6 +145,9 @@ fn require_auth_needs_a_way_to_log_in() {
     let at = |message| [("require-auth", message)];
     check(&[&source("0/0", "require-auth yes; allow-auth no")], &at("allow-auth is no"));
     check(&[&source("0/0", "require-auth yes")], &at("PLAIN and LOGIN need TLS"));
+    // Port 465 works, but nobody can submit mail on port 587.
+    let listeners = [CERTIFICATE, PUBLIC, "smtp-listener 0/0:465 tls=yes\n"].concat();
+    check(&[&listeners, &source("0/0", "require-auth yes")], &at("PLAIN and LOGIN need TLS"));
     // The users may be replicated ones.
     check(&[CERTIFICATE, &source("0/0", "require-auth yes; allow-starttls yes")], &[]);
     check(&[&source("0/0", "require-auth yes; allow-unencrypted-plain-auth yes")], &[]);
@@ -222,6 +225,8 @@ fn outbound_tls_settings_are_judged_across_sections() {
     let defeated = [("require-starttls", "while use-starttls is no")];
     check(&[&off, &bank], &defeated);
     check(&[&off, &vmta("v", &bank), &domain("x.example", "type discard")], &defeated);
+    let everywhere = domain("*", "require-starttls yes");
+    check(&[&off, &everywhere, &domain("x.example", "use-starttls yes")], &defeated);
     check(&[&off, &domain("*", "use-dane yes")], &[("use-dane", "while use-starttls is no")]);
 
     check(&[&domain("*", "require-starttls yes"), &domain("old.example", "use-starttls no")], &[]);

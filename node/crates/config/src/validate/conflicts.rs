@@ -2,8 +2,9 @@
 //! one of them asks for.
 //!
 //! A general setting is often overridden on purpose for some clients or queues. A line is therefore
-//! reported only if it is defeated wherever it applies. Replicated users and DKIM keys are not in
-//! the configuration, so the checks assume that they exist.
+//! reported only if it is defeated wherever it applies, or for a whole listener or all ordinary
+//! domains. Replicated users and DKIM keys are not in the configuration, so the checks assume that
+//! they exist.
 
 mod clients;
 mod encryption;
@@ -67,6 +68,8 @@ fn report_at_most(
 struct Verdicts {
     /// The warning for each line that has been seen, or `None` once it has taken effect.
     lines: BTreeMap<Position, Option<Diagnostic>>,
+    /// The warnings that stand even if their lines take effect elsewhere.
+    certain: BTreeMap<Position, Diagnostic>,
 }
 
 impl Verdicts {
@@ -78,13 +81,18 @@ impl Verdicts {
         self.lines.entry(setting.keyword.position()).or_insert_with(|| Some(warning()));
     }
 
-    /// Whether any line has been defeated wherever it was seen.
+    /// Records a conflict that is too broad to be an intended exception.
+    fn is_broadly_defeated(&mut self, setting: &Setting, warning: impl FnOnce() -> Diagnostic) {
+        self.certain.entry(setting.keyword.position()).or_insert_with(warning);
+    }
+
+    /// Whether there is any warning so far.
     fn has_warnings(&self) -> bool {
-        self.lines.values().any(Option::is_some)
+        !self.certain.is_empty() || self.lines.values().any(Option::is_some)
     }
 
     fn into_warnings(self) -> impl Iterator<Item = Diagnostic> {
-        self.lines.into_values().flatten()
+        self.certain.into_values().chain(self.lines.into_values().flatten())
     }
 }
 

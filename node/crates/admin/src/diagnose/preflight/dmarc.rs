@@ -107,7 +107,8 @@ impl Author {
             return Check::Dmarc.fail(
                 format!("no DMARC record applies to {author} (two at one name count as none)"),
                 format!(
-                    "publish _dmarc.{author} TXT \"{MINIMAL_RECORD}\", or a record for its parent"
+                    "publish _dmarc.{author} TXT \"{MINIMAL_RECORD}\"; if that name has several \
+                     DMARC records, delete all but one instead"
                 ),
             );
         };

@@ -171,7 +171,7 @@ pub(crate) fn spf_finding(
         Verdict::Fail | Verdict::SoftFail | Verdict::Neutral | Verdict::Policy => Check::Spf.fail(
             format!("the SPF record of {domain} does not allow the address ({})", verdict.name()),
             format!(
-                "add {} to the TXT record {domain} that begins with v=spf1{}",
+                "add {} to the TXT record {domain} directly after v=spf1{}",
                 term.text(),
                 term.note()
             ),

@@ -179,22 +179,33 @@ fn impossible_requirements(
     // Replicated users have hashed passwords, and a plaintext one works wherever a hash does.
     let password = configured.get(&Credential::Password).copied().unwrap_or(Credential::Hash);
     let has_certificates = configured.contains(&Credential::Certificate);
+    let obstacle = |client: &Client<'_>| {
+        let access = Access::of(client);
+        let has_way_in = !access.requires_auth || (has_certificates && access.can_encrypt);
+        access.obstacle(password).filter(|_| !has_way_in)
+    };
+    let served = clients.iter().filter(|client| obstacle(client).is_none());
+    let usable: BTreeSet<_> = served.map(|client| client.listener).collect();
     let mut verdicts = Verdicts::default();
     for client in clients {
         let Some(setting) = client.source.last("require-auth").filter(|s| is_on(s)) else {
             continue;
         };
-        let access = Access::of(client);
-        match access.obstacle(password).filter(|_| !(has_certificates && access.can_encrypt)) {
-            None => verdicts.takes_effect(setting),
-            Some(obstacle) => verdicts.is_defeated(setting, || {
-                let reason = match obstacle {
-                    Obstacle::TlsForHash => "PLAIN and LOGIN need TLS, which is not offered",
-                    other => other.reason(),
-                };
-                let message = format!("these clients must log in to send mail, but {reason}");
-                warning(&setting.keyword, message, obstacle.help(config))
-            }),
+        let Some(obstacle) = obstacle(client) else {
+            verdicts.takes_effect(setting);
+            continue;
+        };
+        let explain = || {
+            let reason = match obstacle {
+                Obstacle::TlsForHash => "PLAIN and LOGIN need TLS, which is not offered",
+                other => other.reason(),
+            };
+            let message = format!("these clients must log in to send mail, but {reason}");
+            warning(&setting.keyword, message, obstacle.help(config))
+        };
+        match usable.contains(&client.listener) {
+            true => verdicts.is_defeated(setting, explain),
+            false => verdicts.is_broadly_defeated(setting, explain),
         }
     }
     verdicts.into_warnings()

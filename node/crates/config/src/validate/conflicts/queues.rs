@@ -83,13 +83,18 @@ impl Survey<'_> {
         let rule = self.rule;
         let lines = rule.directives.iter().filter_map(|name| settings.last(name));
         for line in lines.filter(|line| is_on(line)) {
+            let explain = || {
+                let (message, help) = (rule.explain)(&queue, line);
+                warning(&line.keyword, message, help)
+            };
+            // Mail to ordinary domains would leave in plaintext, whatever other domains get.
+            let is_broad =
+                (domain, vmta) == (ANY_DOMAIN, DEFAULT_VMTA) && line.row.name == "require-starttls";
             match (rule.judge)(&queue, line) {
                 Verdict::TakesEffect => self.verdicts.takes_effect(line),
                 Verdict::Irrelevant => {}
-                Verdict::Defeated => self.verdicts.is_defeated(line, || {
-                    let (message, help) = (rule.explain)(&queue, line);
-                    warning(&line.keyword, message, help)
-                }),
+                Verdict::Defeated if is_broad => self.verdicts.is_broadly_defeated(line, explain),
+                Verdict::Defeated => self.verdicts.is_defeated(line, explain),
             }
         }
         settings.depth()
