@@ -70,6 +70,7 @@ pub(crate) async fn push(
     }
     let (bundle, warning) =
         if request.shared_part { shared_part(bundle).await? } else { (bundle, None) };
+    let replaced = request.shared_part.then(|| other_file_warning(ports, &bundle)).flatten();
     let plan = PushPlan {
         bundle,
         author,
@@ -78,8 +79,10 @@ pub(crate) async fn push(
         skip_unreachable: request.skip_unreachable,
     };
     let mut reply = execute(ports, plan).await?;
+    let replaces =
+        matches!(reply.outcome(), proto::ConfigOutcome::Pushed | proto::ConfigOutcome::Acceptable);
     if let Some(own) = reply.members.first_mut() {
-        own.diagnostics.extend(warning);
+        own.diagnostics.extend(warning.into_iter().chain(replaced.filter(|_| replaces)));
     }
     Ok(reply)
 }
@@ -141,6 +144,21 @@ async fn shared_part(bundle: Bundle) -> Result<(Bundle, Option<proto::Diagnostic
         ..Default::default()
     });
     Ok((shared, warning))
+}
+
+/// Warns if the active version came from another file, whose changes a node's own file may lack.
+fn other_file_warning(ports: &Ports, bundle: &Bundle) -> Option<proto::Diagnostic> {
+    let cluster = ports.meta.cluster().borrow().clone();
+    let Configuration { version, files, .. } = cluster.configuration.as_ref()?;
+    let (active, _) = files.first().filter(|(name, _)| *name != bundle.files()[0].0)?;
+    Some(proto::Diagnostic {
+        severity: proto::Severity::Warning.into(),
+        text: format!(
+            "this replaces version {version}, which came from another file ({active}), and drops \
+             the changes made there: `mtactl config rollback {version}` restores them"
+        ),
+        ..Default::default()
+    })
 }
 
 /// Refuses a private key while the cluster may have nodes that would show it to monitors.
