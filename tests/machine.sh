@@ -50,9 +50,11 @@ sh -c 'echo $$ > "$0/cgroup.procs" && exec "$@"' "$cgroup" \
     --resolv-conf=off --timezone=off --link-journal=no --console=read-only < /dev/null >&2 &
 container=$!
 
+deadline=$(($(date +%s) + 120))
 until pid=$(grep -s . "$cgroup/payload/init.scope/cgroup.procs") &&
     [ -S "/proc/$pid/root/run/systemd/private" ]; do
     kill -0 "$container"
+    [ "$(date +%s)" -lt "$deadline" ] || { echo "$name did not boot in time" >&2; exit 1; }
     sleep 0.05
 done
 echo "$pid"
