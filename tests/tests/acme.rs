@@ -173,7 +173,7 @@ async fn a_single_node_recovers_from_a_failed_validation_and_keeps_its_certifica
     // There is no acme-listener yet.
     let error = failed(&node).await?["lastError"].to_string();
     ensure!(error.contains("could not validate mta.example"), "{error}");
-    ensure!(error.contains("connection refused"), "{error}");
+    ensure!(error.contains("connection refused") && error.contains("(on n1)"), "{error}");
     let shown = node.mtactl(&["cert", "show"]).await?;
     ensure!(shown.contains("  ACME placeholder\n") && shown.contains("last error"), "{shown}");
     let smtp = node.listeners[0].to_string();

@@ -60,7 +60,8 @@ fn reloaded(reply: &ReloadReply) -> String {
     }
     format!(
         "Only the node-local configuration was reloaded. The shared configuration stays at \
-         version {}: changes to its files ({}) take effect with `mtactl config push`.",
+         version {}: changes to its files ({}) take effect with `mtactl config push`. Add \
+         --shared-part if the file also has node-local settings.",
         reply.shared_version,
         plain(&names.join(", "))
     )

@@ -23,8 +23,9 @@ pub(super) fn judge(
             .to_owned()
     } else {
         format!(
-            "get a certificate for {host} from a CA: set `acme-host-name {host}`, or give its \
-             file with the whole chain in smtp-server-tls-certificate"
+            "get a certificate for {host} from a CA: add the name to acme-host-name and give the \
+             node an acme-listener, or name a file with the whole chain in \
+             smtp-server-tls-certificate"
         )
     };
     let mut findings: Vec<_> =
@@ -47,7 +48,7 @@ pub(super) fn judge_acme(acme: &AcmeStatus, now: Timestamp) -> Vec<DoctorFinding
     let failed = (!acme.last_error.is_empty()).then(|| {
         let detail = format!("the ACME order failed: {}", acme.last_error);
         let fix = "check that each acme-host-name leads to an acme-listener on port 80 and that \
-                   the CA can be reached, then run `mtactl cert reload`";
+                   every node can reach and trusts the CA, then run `mtactl cert reload`";
         Check::Certificate.warning(detail, fix)
     });
     let overdue = (now.as_millis().saturating_sub(acme.next_order_ms) > ACME_OVERDUE_MS).then(|| {

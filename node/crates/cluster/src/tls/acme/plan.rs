@@ -139,7 +139,11 @@ pub(super) fn status(state: &AcmeState, request: &AcmeRequest) -> AcmeStatus {
         attempts: attempt.map_or(0, |attempt| attempt.number),
         ordering_node: open.map_or(0, |attempt| attempt.node),
         ordering_since_ms: open.map_or(0, |attempt| attempt.started_at),
-        last_error: failure.map(|failure| failure.reason.clone()).unwrap_or_default(),
+        last_error: match (failure, attempt.filter(|_| open.is_none())) {
+            (Some(failure), Some(failed)) => format!("{} (on n{})", failure.reason, failed.node),
+            (Some(failure), None) => failure.reason.clone(),
+            (None, _) => String::new(),
+        },
         last_error_ms: failure.map_or(0, |failure| failure.at),
         warnings: Vec::new(),
     }
