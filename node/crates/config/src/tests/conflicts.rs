@@ -145,7 +145,7 @@ fn require_auth_needs_a_way_to_log_in() {
     let at = |message| [("require-auth", message)];
     check(&[&source("0/0", "require-auth yes; allow-auth no")], &at("allow-auth is no"));
     check(&[&source("0/0", "require-auth yes")], &at("PLAIN and LOGIN need TLS"));
-    // Port 465 works, but nobody can submit mail on port 587.
+    // Port 465 works, but no client can submit mail on port 587.
     let listeners = [CERTIFICATE, PUBLIC, "smtp-listener 0/0:465 tls=yes\n"].concat();
     check(&[&listeners, &source("0/0", "require-auth yes")], &at("PLAIN and LOGIN need TLS"));
     // The users may be replicated ones.
