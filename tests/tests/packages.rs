@@ -93,7 +93,7 @@ async fn a_release_has_packages_symbols_and_checksums() -> Result<()> {
     check_rpm(directory).await
 }
 
-/// The debug build of `mtad` is twice as large as the limit.
+/// The debug build of `mtad` is larger than the limit.
 #[tokio::test]
 async fn a_program_above_the_size_limit_is_not_released() -> Result<()> {
     let directory = TempDir::new()?;
