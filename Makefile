@@ -214,10 +214,10 @@ run/smtp-cert.pem:
 
 # A test fails when the machine lacks what it needs. `make test` leaves these out instead, and
 # nextest lists them as skipped.
-NEED_NAMESPACES := binary(egress) | binary(dane_postfix) | test(a_leader_without_a_majority_accepts) \
-  | (binary(interoperation) & test(/^(exim|opensmtpd)_/))
-NEED_NODE := binary(console) | (binary(interoperation) & test(/^nodemailer_/))
-NEED_HELM := binary(kubernetes) & test(/^helm_/)
+NEED_NAMESPACES := test(/^(egress|dane_postfix)::/) | test(a_leader_without_a_majority_accepts) \
+  | test(/^interoperation::(exim|opensmtpd)_/)
+NEED_NODE := binary(cluster) & test(/^console::/) | test(/^interoperation::nodemailer_/)
+NEED_HELM := test(/^kubernetes::helm_/)
 NEED_MACHINES := binary(tutorial) & test(/^clean_machines_/)
 CANNOT_RUN = none() $(shell unshare --mount --net true 2>/dev/null || echo '| $(NEED_NAMESPACES)') \
   $(shell [ -x $(TOOLS)/bin/helm ] || command -v helm >/dev/null || echo '| ($(NEED_HELM))') \
@@ -267,7 +267,7 @@ model: setup-build ## simulate shared limits with 2,000 seeds, or with SEEDS=N
 .PHONY: shaping
 shaping: build ## measure adaptive shaping, in simulation and on three nodes
 	cargo test --workspace --lib --quiet -- --nocapture shaping::controller::simulation | grep '^|'
-	cargo test --workspace --test shaping -- --ignored --nocapture --test-threads 1
+	cargo test --workspace --test cluster shaping:: -- --ignored --nocapture --test-threads 1
 
 # Fuzzes all parsers of untrusted input in parallel, from a seed that is printed.
 FUZZ_SECONDS ?= 600

@@ -1,4 +1,4 @@
-// The cluster that tests/tests/console.rs has started, and requests to that process.
+// The cluster that tests/tests/cluster/console.rs has started, and requests to that process.
 const readline = require("node:readline");
 
 /**

@@ -15,8 +15,8 @@ use convoy_tests::sink::{Behaviour, Sink, Tls};
 use tempfile::TempDir;
 use tokio::process::Command;
 
-const PACKAGED: &str = include_str!("../../deploy/systemd/config");
-const PROVIDERS: &str = include_str!("../../deploy/sample/providers");
+const PACKAGED: &str = include_str!("../../../deploy/systemd/config");
+const PROVIDERS: &str = include_str!("../../../deploy/sample/providers");
 
 /// A directory that `mtad init` has written.
 struct Site {

@@ -148,7 +148,7 @@ async fn a_node_that_the_others_cannot_reach_cannot_join() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_commands_create_a_three_node_cluster() -> Result<()> {
     let directory = TempDir::new()?;
-    let page = include_str!("../../docs/how-to/cluster.md");
+    let page = include_str!("../../../docs/how-to/cluster.md");
     let commands = page.split("```\n").nth(1).context("there are no commands")?;
     let [a, b]: [u8; 2] = rand::random();
     let commands = commands.replace("127.0.0.", &format!("127.{}.{b}.", 1 + a % 254));

@@ -112,14 +112,15 @@ fn links_between_documents_resolve() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// Whether `name` is a transcript, or `PLACE::TEST` with an internal crate or a file of
+/// Whether `name` is a transcript, or `PLACE::TEST` with an internal crate or a module in
 /// `tests/tests` as the place.
 fn is_a_test(name: &str) -> bool {
     let Some((place, test)) = name.split_once("::") else {
         return root().join("tests/transcripts").join(name).exists();
     };
-    let places = [format!("node/crates/{place}"), format!("tests/tests/{place}.rs")];
-    let places = places.iter().map(|place| root().join(place)).filter(|place| place.exists());
+    let modules = ["node", "cluster"].map(|program| format!("tests/tests/{program}/{place}.rs"));
+    let places = modules.into_iter().chain([format!("node/crates/{place}")]);
+    let places = places.map(|place| root().join(place)).filter(|place| place.exists());
     let mut sources = places.flat_map(|place| files(&place, "rs"));
     sources.any(|(_, text)| text.contains(&format!("fn {test}(")))
 }

@@ -1,0 +1,32 @@
+//! Integration tests whose subject involves several nodes.
+
+mod acme;
+mod backup;
+mod chaos;
+mod circuit_breakers;
+mod cluster_access;
+mod cluster_administration;
+mod cluster_setup;
+mod console;
+mod damaged_files;
+mod duplicate_submissions;
+mod egress;
+mod events;
+mod history;
+mod load_balancer;
+mod overview;
+mod pauses;
+mod pool_routing;
+mod results;
+mod rollup;
+mod shaping;
+mod shared_configuration_nodes;
+mod shared_tls;
+mod stop;
+mod storage_faults;
+mod tenants;
+mod tls_reports;
+mod upgrade;
+mod volume;
+mod warm_up;
+mod zones;

@@ -1,0 +1,10 @@
+//! Tests of the repository's own files: source rules, documentation, deployment files and tools.
+
+mod bench;
+mod deployment;
+mod documents;
+mod kubernetes;
+mod packages;
+mod playground;
+mod prometheus;
+mod tidy;
