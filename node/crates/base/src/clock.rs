@@ -5,6 +5,8 @@
 //! and is used for deadlines within one process.
 
 pub mod lazy_timer;
+#[cfg(any(test, feature = "testing"))]
+mod paused;
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -17,12 +19,15 @@ pub use std::time::Instant;
 pub struct Timestamp(pub u64);
 
 impl Timestamp {
-    /// The current wall-clock time. A system clock set before 1970 yields the epoch.
+    /// The current wall-clock time. A system clock set before 1970 yields the epoch. In a test
+    /// that pauses or advances tokio's clock, this time moves with that clock.
     #[must_use]
     #[expect(clippy::disallowed_methods, reason = "this module owns the clocks")]
     pub fn now() -> Self {
-        let since =
-            std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+        let now = std::time::SystemTime::now();
+        #[cfg(any(test, feature = "testing"))]
+        let now = paused::wall_clock().unwrap_or(now);
+        let since = now.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
         Self(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
 

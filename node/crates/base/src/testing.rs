@@ -2,6 +2,7 @@
 
 pub mod instruction_budget;
 pub mod reference;
+pub mod time;
 
 use std::path::PathBuf;
 
