@@ -3,39 +3,34 @@
 //!
 //! It does not follow redirects, use a proxy or reuse connections.
 
-use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use convoy_base::clock::{Instant, monotonic};
 use convoy_config::syntax::url::WebUrl;
 use convoy_dns::{DnsError, Resolve};
 use convoy_tls::cert::roots::Roots;
 use convoy_tls::suite::error_text;
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use http_body_util::Full;
 use hyper::header::{ACCEPT, CONNECTION, CONTENT_TYPE, HOST, HeaderValue, USER_AGENT};
 use hyper::{Method, Request, Response};
-use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::crypto::aws_lc_rs;
 use rustls_pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
+
+use crate::connect::{ConnectError, connect};
+use crate::connection::{BodyEnd, BodyLimits, Connection, Received};
+use crate::stream::Stream;
+use crate::tls_cache::TlsCache;
 
 /// Overall timeout of a request, including DNS and connection setup (RFC 8461 3.3).
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Connect timeout for each address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum number of addresses to try.
-const MAX_ADDRESSES: usize = 4;
 /// How long the CA certificates are cached. System updates may replace them.
 const CA_CACHE_TTL: Duration = Duration::from_secs(3600);
-/// Maximum size of the response headers.
-const MAX_HEADER_BYTES: usize = 16 << 10;
 const PRODUCT: &str = concat!("Convoy/", env!("CARGO_PKG_VERSION"));
 
 /// An HTTPS request.
@@ -90,16 +85,10 @@ pub enum HttpsError {
     Authorities(String),
 }
 
-struct CachedConfig {
-    file: Option<PathBuf>,
-    at: Instant,
-    config: Arc<ClientConfig>,
-}
-
 /// An HTTPS client with a cached TLS configuration.
 pub struct HttpsClient {
     dns: Arc<dyn Resolve>,
-    known: Mutex<Option<CachedConfig>>,
+    configs: TlsCache<Option<PathBuf>, ClientConfig>,
 }
 
 impl std::fmt::Debug for HttpsClient {
@@ -112,7 +101,7 @@ impl HttpsClient {
     /// Creates a client that resolves host names with `dns`.
     #[must_use]
     pub fn new(dns: Arc<dyn Resolve>) -> Self {
-        Self { dns, known: Mutex::new(None) }
+        Self { dns, configs: TlsCache::new(CA_CACHE_TTL) }
     }
 
     /// Sends one request, without retries. The server is verified against the CA file
@@ -167,61 +156,34 @@ impl HttpsClient {
         authorities: Option<PathBuf>,
     ) -> Result<Response<Bytes>, HttpsError> {
         let sending = async {
-            let config = self.config(authorities).await?;
-            let stream = self.connect(host, port, config).await?;
+            let stream = self.open(host, port, authorities).await?;
             exchange(stream, request, max_bytes).await
         };
         tokio::time::timeout(REQUEST_TIMEOUT, sending).await.unwrap_or(Err(HttpsError::Timeout))
     }
 
-    async fn config(&self, file: Option<PathBuf>) -> Result<Arc<ClientConfig>, HttpsError> {
-        if let Some(known) = &*self.known.lock()
-            && known.file == file
-            && monotonic().duration_since(known.at) < CA_CACHE_TTL
-        {
-            return Ok(Arc::clone(&known.config));
-        }
-        let wanted = file.clone();
-        let made = tokio::task::spawn_blocking(move || client_config(wanted)).await;
-        let config = made.unwrap_or_else(|error| Err(error.to_string()));
-        let config = config.map_err(HttpsError::Authorities)?;
-        let known = CachedConfig { file, at: monotonic(), config: Arc::clone(&config) };
-        *self.known.lock() = Some(known);
-        Ok(config)
-    }
-
-    async fn connect(
+    async fn open(
         &self,
         host: &str,
         port: u16,
-        config: Arc<ClientConfig>,
-    ) -> Result<TlsStream<TcpStream>, HttpsError> {
+        authorities: Option<PathBuf>,
+    ) -> Result<Stream, HttpsError> {
+        let config = self.configs.get(&authorities, |file| client_config(file.as_deref())).await;
+        let connector = TlsConnector::from(config.map_err(HttpsError::Authorities)?);
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| HttpsError::Failed(format!("{host} is not a host name")))?;
-        let found = match host.parse() {
-            Ok(address) => Ok(vec![address]),
-            Err(_) => self.dns.addresses(host.to_owned()).await,
-        };
-        let addresses = found.map_err(|error| HttpsError::Name(host.to_owned(), error))?;
-        let mut last = HttpsError::Name(host.to_owned(), DnsError::NoRecords);
-        for address in addresses.into_iter().take(MAX_ADDRESSES) {
-            match tcp(address, port).await {
-                Ok(stream) => {
-                    let connecting = TlsConnector::from(config).connect(name, stream);
-                    return connecting.await.map_err(|error| tls_error(&error));
-                }
-                Err(text) => last = HttpsError::Failed(text),
-            }
-        }
-        Err(last)
+        let stream = connect(&*self.dns, (host, port), CONNECT_TIMEOUT).await;
+        let stream = stream.map_err(|error| connect_error(host, error))?;
+        let stream = connector.connect(name, stream).await.map_err(|error| tls_error(&error))?;
+        Ok(Stream::Tls(Box::new(stream)))
     }
 }
 
-fn client_config(file: Option<PathBuf>) -> Result<Arc<ClientConfig>, String> {
+fn client_config(file: Option<&Path>) -> Result<ClientConfig, String> {
     let none = || "the system has none, and https-ca-file names no others".to_owned();
     let roots = match file {
         Some(file) => {
-            let roots = Roots::load(&file).map_err(|error| error.to_string())?;
+            let roots = Roots::load(file).map_err(|error| error.to_string())?;
             if roots.store().is_empty() {
                 return Err(format!("{} contains no CA certificate", file.display()));
             }
@@ -235,15 +197,19 @@ fn client_config(file: Option<PathBuf>) -> Result<Arc<ClientConfig>, String> {
         .map_err(|error| error.to_string())?
         .with_root_certificates(Arc::clone(roots.store()))
         .with_no_client_auth();
-    Ok(Arc::new(config))
+    Ok(config)
 }
 
-async fn tcp(address: IpAddr, port: u16) -> Result<TcpStream, String> {
-    let to = SocketAddr::new(address, port);
-    match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(to)).await {
-        Ok(Ok(stream)) => Ok(stream),
-        Ok(Err(error)) => Err(format!("cannot connect to {to}: {error}")),
-        Err(_) => Err(format!("cannot connect to {to}: time-out")),
+fn connect_error(host: &str, error: ConnectError) -> HttpsError {
+    match error {
+        ConnectError::Lookup(error) => HttpsError::Name(host.to_owned(), error),
+        ConnectError::NoAddress => HttpsError::Name(host.to_owned(), DnsError::NoRecords),
+        ConnectError::Failed(to, error) => {
+            HttpsError::Failed(format!("cannot connect to {to}: {error}"))
+        }
+        ConnectError::TimedOut(to) => {
+            HttpsError::Failed(format!("cannot connect to {to}: time-out"))
+        }
     }
 }
 
@@ -262,20 +228,24 @@ fn tls_error(error: &std::io::Error) -> HttpsError {
 }
 
 async fn exchange(
-    stream: TlsStream<TcpStream>,
+    stream: Stream,
     request: Request<Full<Bytes>>,
     max_bytes: usize,
 ) -> Result<Response<Bytes>, HttpsError> {
-    let failed = |error: hyper::Error| HttpsError::Failed(format!("HTTP failed: {error}"));
-    let mut builder = hyper::client::conn::http1::Builder::new();
-    builder.max_buf_size(MAX_HEADER_BYTES);
-    let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    // Dropping the set aborts the connection task on every exit from this function.
-    let mut connection_task = tokio::task::JoinSet::new();
-    connection_task.spawn(connection);
-    let unanswered = |error| HttpsError::Unanswered(format!("HTTP failed: {error}"));
-    let response = sender.send_request(request).await.map_err(unanswered)?;
-    read(response, max_bytes).await
+    let connection = Connection::new(stream).await;
+    let mut connection = connection.map_err(|error| HttpsError::Failed(error.to_string()))?;
+    // The extra byte tells a body of `max_bytes` from a longer one.
+    let limits = BodyLimits { max_bytes: max_bytes.saturating_add(1), time: None };
+    let received = connection.exchange(request, limits).await;
+    let Received { head, body, end } =
+        received.map_err(|error| HttpsError::Unanswered(error.to_string()))?;
+    match end {
+        BodyEnd::Complete => Ok(Response::from_parts(head, body.into())),
+        BodyEnd::LimitReached => Err(HttpsError::TooLarge(max_bytes)),
+        BodyEnd::Failed(error) => {
+            Err(HttpsError::Unanswered(format!("the response is incomplete: {error}")))
+        }
+    }
 }
 
 fn request(ask: &HttpsRequest<'_>) -> Result<Request<Full<Bytes>>, HttpsError> {
@@ -300,19 +270,4 @@ fn request(ask: &HttpsRequest<'_>) -> Result<Request<Full<Bytes>>, HttpsError> {
         None => Bytes::new(),
     };
     request.body(Full::new(body)).map_err(|error| HttpsError::Failed(error.to_string()))
-}
-
-async fn read(
-    response: Response<hyper::body::Incoming>,
-    most: usize,
-) -> Result<Response<Bytes>, HttpsError> {
-    let (head, body) = response.into_parts();
-    let body = Limited::new(body, most).collect().await.map_err(|error| {
-        if error.is::<LengthLimitError>() {
-            HttpsError::TooLarge(most)
-        } else {
-            HttpsError::Unanswered(format!("the response is incomplete: {error}"))
-        }
-    })?;
-    Ok(Response::from_parts(head, body.to_bytes()))
 }

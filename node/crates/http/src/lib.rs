@@ -1,7 +1,16 @@
-//! The HTTP client for webhooks, HTTP delivery, MTA-STS policies, TLS reports, OAuth and ACME.
+//! The HTTP client for webhooks, content filters, HTTP delivery, MTA-STS policies, TLS reports,
+//! OAuth and ACME.
+//!
+//! [`post::HttpPoster`] and [`client::HttpsClient`] connect and exchange messages with the same
+//! code. Each has its own TLS settings, timeouts and error texts.
 
 pub mod client;
 pub mod config_check;
+mod connect;
+mod connection;
 pub mod mta_sts_fetch;
 pub mod oauth;
+mod pool;
 pub mod post;
+mod stream;
+mod tls_cache;

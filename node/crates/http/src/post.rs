@@ -2,20 +2,19 @@
 //! HTTP and verified TLS, client certificates, and extra headers from a file. It uses connect and
 //! idle timeouts rather than an overall deadline.
 //!
-//! It does not follow redirects, use a proxy or reuse connections.
+//! It does not follow redirects or use a proxy. Only a client from [`with_connection_reuse`] reuses
+//! connections.
 
 mod headers;
-mod idle_timeout;
 mod signature;
 
-use std::collections::HashMap;
 use std::io::Write as _;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use convoy_base::clock::{Instant, Timestamp, monotonic};
+use convoy_base::clock::Timestamp;
 use convoy_config::settings::{ClientTls, Endpoint, WebhookSecret};
 use convoy_dns::Resolve;
 use convoy_tls::cert::roots::Roots;
@@ -23,33 +22,29 @@ use convoy_tls::connector::verify::VerifyMode;
 use convoy_tls::connector::{Connector, Established};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::Full;
 use hyper::header::{
     CONNECTION, CONTENT_ENCODING, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue,
     RETRY_AFTER, USER_AGENT,
 };
-use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use hyper::{Request, StatusCode};
 use tokio::time::timeout;
-use tokio_rustls::client::TlsStream;
 
 pub use self::headers::{HeaderFileError, load as load_headers};
-use self::idle_timeout::ActivityStream;
+use crate::connect::{ConnectError, connect};
+use crate::connection::{BodyEnd, BodyLimits, Connection, ExchangeError, Received};
+use crate::pool::{self, Key, Pool};
+use crate::stream::Stream;
+use crate::tls_cache::TlsCache;
 
 /// How long certificate files are cached. They are then read again, so that renewed certificates
 /// take effect.
 const CONNECTOR_CACHE_TTL: Duration = Duration::from_secs(60);
-/// Maximum number of addresses to try.
-const MAX_ADDRESSES: usize = 4;
-/// The two limits are the maximum size of the response headers, and the maximum number of bytes
-/// read from the response body.
-const MAX_HEADER_BYTES: usize = 16 << 10;
+/// Maximum number of bytes read from the body of a [`Reply`].
 const MAX_BODY_BYTES: usize = 4 << 10;
-/// How long to wait for the response body, which is needed only for the log.
-const BODY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The body of a [`Reply`] is needed only for the log, so it is not awaited for long.
+const REPLY_LIMITS: BodyLimits =
+    BodyLimits { max_bytes: MAX_BODY_BYTES, time: Some(Duration::from_secs(1)) };
 
 /// The content of a POST request.
 #[derive(Clone, Debug)]
@@ -83,6 +78,7 @@ pub struct PreparedPost(Request<Full<Bytes>>);
 #[derive(Debug)]
 pub struct HttpConnection {
     stream: Stream,
+    server: pool::Server,
     /// The local address.
     pub local: SocketAddr,
     /// The server's address.
@@ -91,16 +87,12 @@ pub struct HttpConnection {
     pub tls: Option<Established>,
 }
 
-#[derive(Debug)]
-enum Stream {
-    Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
-}
-
 /// An HTTP client for POST requests.
 pub struct HttpPoster {
     dns: Arc<dyn Resolve>,
-    connectors: Mutex<HashMap<ClientTls, (Instant, Arc<Connector>)>>,
+    connectors: TlsCache<ClientTls, Connector>,
+    /// `None` if every request gets a new connection.
+    pool: Option<Arc<Pool>>,
 }
 
 impl std::fmt::Debug for HttpPoster {
@@ -109,11 +101,21 @@ impl std::fmt::Debug for HttpPoster {
     }
 }
 
+/// Creates a client whose `post`, `post_signed` and `query` reuse connections.
+///
+/// A server can close an idle connection just as a request is sent, so a request that fails on a
+/// reused connection is repeated once on a new one. The server may thus receive it twice, with the
+/// same `Idempotency-Key`. [`HttpPoster::open`] still opens a new connection every time.
+#[must_use]
+pub fn with_connection_reuse(dns: Arc<dyn Resolve>) -> HttpPoster {
+    HttpPoster { pool: Some(Pool::shared()), ..HttpPoster::new(dns) }
+}
+
 impl HttpPoster {
     /// Creates a client that resolves host names with `dns`.
     #[must_use]
     pub fn new(dns: Arc<dyn Resolve>) -> Self {
-        Self { dns, connectors: Mutex::default() }
+        Self { dns, connectors: TlsCache::new(CONNECTOR_CACHE_TTL), pool: None }
     }
 
     /// Sends one request, without retries. A response with an error status is not a failure.
@@ -138,7 +140,7 @@ impl HttpPoster {
         secrets: &[WebhookSecret],
     ) -> Result<Reply, String> {
         let ready = prepare_signed(to, post, secrets).await?;
-        self.open(to).await?.send(ready, to.io_timeout).await
+        Box::pin(self.exchange(to, ready, REPLY_LIMITS)).await.map(reply)
     }
 
     /// Like [`Self::post_signed`], for a caller that needs the response body. Returns the status
@@ -154,16 +156,12 @@ impl HttpPoster {
         secrets: &[WebhookSecret],
         max_bytes: usize,
     ) -> Result<(u16, Vec<u8>), String> {
-        let PreparedPost(request) = prepare_signed(to, post, secrets).await?;
-        let read = move |response: Response<hyper::body::Incoming>| async move {
-            let (status, mut body) = (response.status().as_u16(), Vec::new());
-            let reading = read_body_prefix(response.into_body(), &mut body, max_bytes).await;
-            reading.map_err(|error| format!("the response is incomplete: {error}"))?;
-            Ok((status, body))
-        };
-        match self.open(to).await?.stream {
-            Stream::Plain(stream) => exchange(stream, request, to.io_timeout, read).await?,
-            Stream::Tls(stream) => exchange(*stream, request, to.io_timeout, read).await?,
+        let ready = prepare_signed(to, post, secrets).await?;
+        let Received { head, body, end } =
+            Box::pin(self.exchange(to, ready, BodyLimits { max_bytes, time: None })).await?;
+        match end {
+            BodyEnd::Complete | BodyEnd::LimitReached => Ok((head.status.as_u16(), body)),
+            BodyEnd::Failed(error) => Err(format!("the response is incomplete: {error}")),
         }
     }
 
@@ -174,68 +172,82 @@ impl HttpPoster {
     /// Fails with a description if no connection can be established. Nothing has been sent in that
     /// case.
     pub async fn open(&self, to: &Endpoint) -> Result<HttpConnection, String> {
-        let stream = self.connect(to).await?;
+        Pool::shared().prioritise(&pool::server(to), Box::pin(self.connect(to))).await
+    }
+
+    async fn connect(&self, to: &Endpoint) -> Result<HttpConnection, String> {
+        let stream = connect(&*self.dns, (&to.url.host, to.url.port), to.connect_timeout).await;
+        let stream = stream.map_err(|error| connect_error(to, error))?;
         let lost = |error: std::io::Error| format!("the connection was lost: {error}");
         let (local, remote) = (stream.local_addr(), stream.peer_addr());
         let (local, remote) = (local.map_err(lost)?, remote.map_err(lost)?);
-        if !to.url.encrypted {
-            return Ok(HttpConnection { stream: Stream::Plain(stream), local, remote, tls: None });
-        }
-        let connector = self.connector(&to.tls).await?;
-        let handshake = connector.connect(stream, &to.url.host, &VerifyMode::Pkix);
-        let timed_out = |_| format!("no TLS within {} s", to.io_timeout.as_secs());
-        let handshake_result = timeout(to.io_timeout, handshake).await.map_err(timed_out)?;
-        let (stream, established) = handshake_result.map_err(|error| error.to_string())?;
-        Ok(HttpConnection {
-            stream: Stream::Tls(Box::new(stream)),
-            local,
-            remote,
-            tls: Some(established),
-        })
-    }
-
-    /// Tries the addresses in order, each with its own timeout, so that an unresponsive one does
-    /// not block the others.
-    async fn connect(&self, to: &Endpoint) -> Result<TcpStream, String> {
-        let (url, time_limit) = (&to.url, to.connect_timeout);
-        let addresses = match url.host.parse::<IpAddr>() {
-            Ok(address) => vec![address],
-            Err(_) => {
-                let found = self.dns.addresses(url.host.clone()).await;
-                found.map_err(|error| format!("{}: {error}", url.host))?
-            }
+        let (stream, tls) = if to.url.encrypted {
+            let connector = self.connectors.get(&to.tls, connector).await?;
+            let handshake = connector.connect(stream, &to.url.host, &VerifyMode::Pkix);
+            let timed_out = |_| format!("no TLS within {} s", to.io_timeout.as_secs());
+            let handshake_result = timeout(to.io_timeout, handshake).await.map_err(timed_out)?;
+            let (stream, established) = handshake_result.map_err(|error| error.to_string())?;
+            (Stream::Tls(Box::new(stream)), Some(established))
+        } else {
+            (Stream::Plain(stream), None)
         };
-        let mut last = format!("{} has no address", url.host);
-        for address in addresses.into_iter().take(MAX_ADDRESSES) {
-            let server = SocketAddr::new(address, url.port);
-            last = match timeout(time_limit, TcpStream::connect(server)).await {
-                Ok(Ok(stream)) => return Ok(stream),
-                Ok(Err(error)) => format!("cannot connect to {server}: {error}"),
-                Err(_late) => {
-                    format!("no connection to {server} within {} s", time_limit.as_secs())
-                }
-            };
-        }
-        Err(last)
+        Ok(HttpConnection { stream, server: pool::server(to), local, remote, tls })
     }
 
-    async fn connector(&self, tls: &ClientTls) -> Result<Arc<Connector>, String> {
-        let now = monotonic();
-        self.connectors
-            .lock()
-            .retain(|_, (made, _)| now.duration_since(*made) < CONNECTOR_CACHE_TTL);
-        if let Some((_, known)) = self.connectors.lock().get(tls) {
-            return Ok(Arc::clone(known));
+    async fn exchange(
+        &self,
+        to: &Endpoint,
+        PreparedPost(mut request): PreparedPost,
+        limits: BodyLimits,
+    ) -> Result<Received, String> {
+        let Some(pool) = &self.pool else {
+            return Ok(self.open(to).await?.exchange(request, limits, to.io_timeout).await?.1);
+        };
+        request.headers_mut().remove(CONNECTION);
+        let key = Key::new(&self.dns, to);
+        let (connection, received) = match reuse(pool.take(&key), to, &request, limits).await? {
+            Some(exchanged) => exchanged,
+            None => self.open(to).await?.exchange(request, limits, to.io_timeout).await?,
+        };
+        // A server that refuses a request may not have read its body.
+        if received.head.status.is_success() && matches!(received.end, BodyEnd::Complete) {
+            pool.put(key, connection);
         }
-        let settings = tls.clone();
-        let making = tokio::task::spawn_blocking(move || {
-            let system = settings.ca_file.is_none().then(Roots::system).flatten().map(Arc::new);
-            Connector::new(&settings, system.as_ref())
-        });
-        let made = making.await.map_err(|error| error.to_string())?;
-        let made = Arc::new(made.map_err(|error| error.to_string())?);
-        self.connectors.lock().insert(tls.clone(), (now, Arc::clone(&made)));
-        Ok(made)
+        Ok(received)
+    }
+}
+
+/// Makes an exchange on an idle connection. Returns `None` if the request needs a new connection,
+/// because there is no idle one or the server has given it up.
+async fn reuse(
+    idle: Option<Connection>,
+    to: &Endpoint,
+    request: &Request<Full<Bytes>>,
+    limits: BodyLimits,
+) -> Result<Option<(Connection, Received)>, String> {
+    let Some(mut connection) = idle else { return Ok(None) };
+    match connection.exchange_with_timeout(request.clone(), limits, to.io_timeout).await {
+        // Some servers send 408 when they close an idle connection (RFC 9110 15.5.9).
+        Ok(received) if received.head.status == StatusCode::REQUEST_TIMEOUT => Ok(None),
+        Ok(received) => Ok(Some((connection, received))),
+        Err(ExchangeError::Failed(_)) => Ok(None),
+        Err(error @ ExchangeError::TimedOut(_)) => Err(error.to_string()),
+    }
+}
+
+fn connector(settings: &ClientTls) -> Result<Connector, String> {
+    let system = settings.ca_file.is_none().then(Roots::system).flatten().map(Arc::new);
+    Connector::new(settings, system.as_ref()).map_err(|error| error.to_string())
+}
+
+fn connect_error(to: &Endpoint, error: ConnectError) -> String {
+    match error {
+        ConnectError::Lookup(error) => format!("{}: {error}", to.url.host),
+        ConnectError::NoAddress => format!("{} has no address", to.url.host),
+        ConnectError::Failed(server, error) => format!("cannot connect to {server}: {error}"),
+        ConnectError::TimedOut(server) => {
+            format!("no connection to {server} within {} s", to.connect_timeout.as_secs())
+        }
     }
 }
 
@@ -265,10 +277,22 @@ impl HttpConnection {
         PreparedPost(request): PreparedPost,
         time_limit: Duration,
     ) -> Result<Reply, String> {
-        match self.stream {
-            Stream::Plain(stream) => exchange(stream, request, time_limit, read).await,
-            Stream::Tls(stream) => exchange(*stream, request, time_limit, read).await,
-        }
+        let (_closed, received) = self.exchange(request, REPLY_LIMITS, time_limit).await?;
+        Ok(reply(received))
+    }
+
+    /// Makes the first exchange.
+    async fn exchange(
+        self,
+        request: Request<Full<Bytes>>,
+        limits: BodyLimits,
+        io_timeout: Duration,
+    ) -> Result<(Connection, Received), String> {
+        let failed = |error: ExchangeError| error.to_string();
+        let mut connection = Connection::new(self.stream).await.map_err(failed)?;
+        let exchanging = Box::pin(connection.exchange_with_timeout(request, limits, io_timeout));
+        let received = Pool::shared().prioritise(&self.server, exchanging).await.map_err(failed)?;
+        Ok((connection, received))
     }
 }
 
@@ -338,66 +362,16 @@ fn request(
     Ok(request)
 }
 
-/// Sends the request and reads the response. Fails if the server neither reads nor writes for
-/// `time_limit`.
-async fn exchange<S, F: Future>(
-    stream: S,
-    request: Request<Full<Bytes>>,
-    time_limit: Duration,
-    read: impl FnOnce(Response<hyper::body::Incoming>) -> F,
-) -> Result<F::Output, String>
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let (stream, progress) = ActivityStream::new(stream);
-    let failed = |error: hyper::Error| format!("HTTP failed: {error}");
-    let exchanging = async {
-        let mut builder = hyper::client::conn::http1::Builder::new();
-        builder.max_buf_size(MAX_HEADER_BYTES);
-        let (mut sender, connection) =
-            builder.handshake(TokioIo::new(stream)).await.map_err(failed)?;
-        // Dropping the set aborts the connection task on every exit from this function.
-        let mut connection_task = tokio::task::JoinSet::new();
-        connection_task.spawn(connection);
-        Ok(read(sender.send_request(request).await.map_err(failed)?).await)
-    };
-    tokio::select! {
-        reply = exchanging => reply,
-        () = progress.idle_for(time_limit) => Err(format!("no answer within {} s", time_limit.as_secs())),
-    }
-}
-
-/// Reads the response. The status code is returned even if the body cannot be read.
-async fn read(response: Response<hyper::body::Incoming>) -> Reply {
-    let status = response.status();
-    let asked = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+/// Summarises a response. The status code counts even if the body could not be read.
+fn reply(Received { head, body, .. }: Received) -> Reply {
+    let asked = head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok());
     let retry_after = asked.and_then(|seconds| seconds.trim().parse().ok());
-    let mut text = Vec::new();
-    // On timeout, use the part of the body that has arrived.
-    let reading = read_body_prefix(response.into_body(), &mut text, MAX_BODY_BYTES);
-    let _ended = timeout(BODY_TIMEOUT, reading).await;
     Reply {
-        status: status.as_u16(),
-        phrase: status.to_string(),
+        status: head.status.as_u16(),
+        phrase: head.status.to_string(),
         retry_after: retry_after.map(Duration::from_secs),
-        text: String::from_utf8_lossy(&text).into_owned(),
+        text: String::from_utf8_lossy(&body).into_owned(),
     }
-}
-
-/// Reads the start of the response body, up to `max_bytes`.
-async fn read_body_prefix(
-    mut body: hyper::body::Incoming,
-    text: &mut Vec<u8>,
-    max_bytes: usize,
-) -> Result<(), hyper::Error> {
-    while text.len() < max_bytes {
-        let Some(frame) = body.frame().await else { break };
-        if let Some(piece) = frame?.data_ref() {
-            let room = max_bytes - text.len();
-            text.extend_from_slice(&piece[..piece.len().min(room)]);
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use convoy_config::Config;
 use convoy_delivery::route::departures::ConfiguredDepartures;
 use convoy_delivery::{Delivery, DeliveryDeps};
 use convoy_dns::Resolve;
-use convoy_http::post::HttpPoster;
+use convoy_http::post::with_connection_reuse;
 use convoy_ingress::{Ingress, IngressDeps, SuppressionDeps, WarmUpDeps};
 use convoy_state::api::{DeliverySource, Meta as _, Peers};
 use convoy_state::learning::LearningOutbox;
@@ -156,7 +156,7 @@ fn start_accounting(
     config: &Arc<ArcSwap<Config>>,
     resolver: &Arc<dyn Resolve>,
 ) -> Arc<Accounting> {
-    let posting = HttpPoster::new(Arc::clone(resolver));
+    let posting = with_connection_reuse(Arc::clone(resolver));
     let webhooks = WebhookAdapter { config: Arc::clone(config), posting };
     let socket = config.load().server.admin_socket.clone();
     let collector = CollectorConnector { meta: queue.clone(), peers: queue.peers(), socket };
@@ -239,7 +239,7 @@ fn ingress_deps(
         members: queue.cluster(),
         exchangers: Some(Arc::clone(&resolvers.mx_cache)),
         suppression: Some(SuppressionDeps { lists: queue.clone(), meta: queue.clone() }),
-        hooks: Some(Arc::new(HookAdapter(HttpPoster::new(Arc::clone(&resolvers.default))))),
+        hooks: Some(Arc::new(HookAdapter(with_connection_reuse(Arc::clone(&resolvers.default))))),
         diverted: Some(Arc::new(move |config, envelope| routing.diverted(config, envelope))),
         warming_up: Some(WarmUpDeps {
             meta: queue.clone(),

@@ -1,3 +1,5 @@
+mod reuse;
+
 use std::io::Read as _;
 
 use convoy_config::Config;
