@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use convoy_admin::rpc::calls::{Admin, Suppressions, Tenants};
 use convoy_base::clock::Timestamp;
 use convoy_proto::admin::{self, Missing, SwitchReply};
 use convoy_proto::format::{caveats, deletion};
@@ -101,26 +102,30 @@ async fn pause(context: &Context) -> Outcome {
         reason: context.text("reason"),
         duration_ms: minutes.saturating_mul(60_000),
     };
-    Ok(switched(format!("Paused {}.", request.name), &context.pause(request).await?))
+    Ok(switched(format!("Paused {}.", request.name), &context.change(Admin::pause, request).await?))
 }
 
 async fn resume(context: &Context) -> Outcome {
     let name = context.text("name");
     let done = format!("Resumed {name}.");
     let reply = match target(context)? {
-        PauseTarget::Queue => context.resume_queue(admin::QueueRequest { pattern: name }).await?,
+        PauseTarget::Queue => {
+            context.change(Admin::resume_queue, admin::QueueRequest { pattern: name }).await?
+        }
         PauseTarget::Job => {
             let exact = |field| context.parameters.exact(field).map(str::to_owned);
             let request = admin::JobRequest {
                 id: exact("name").unwrap_or_default(),
                 tenant: exact("tenant"),
             };
-            context.resume_job(request).await?
+            context.change(Admin::resume_job, request).await?
         }
-        PauseTarget::Tenant => context.resume_tenant(admin::TenantRequest { name }).await?,
+        PauseTarget::Tenant => {
+            context.change(Admin::resume_tenant, admin::TenantRequest { name }).await?
+        }
         PauseTarget::SuspendedTenant => {
             let request = objects::NameRequest { name, expected_version: None };
-            let changed = context.end_suspension(request).await?.changed;
+            let changed = context.change(Tenants::resume, request).await?.changed;
             SwitchReply { changed, ..SwitchReply::default() }
         }
         PauseTarget::Unspecified => return Err(Status::invalid_argument("nothing to resume")),
@@ -134,7 +139,7 @@ async fn retry(context: &Context) -> Outcome {
         retry_recipients: true,
         wake_only: false,
     };
-    let reply = context.schedule(request).await?;
+    let reply = context.change(Admin::schedule, request).await?;
     let done = format!("Scheduled a new attempt for {}.", reply.matching.of("queue"));
     Ok(result(done, unreached(&reply.missing)))
 }
@@ -142,16 +147,15 @@ async fn retry(context: &Context) -> Outcome {
 async fn end_backoff(context: &Context) -> Outcome {
     let (pattern, mode) = (context.text("name"), admin::QueueMode::Normal.into());
     let done = format!("{pattern} is in normal mode.");
-    Ok(switched(done, &context.set_queue_mode(admin::SetQueueModeRequest { pattern, mode }).await?))
+    let request = admin::SetQueueModeRequest { pattern, mode };
+    Ok(switched(done, &context.change(Admin::set_queue_mode, request).await?))
 }
 
 async fn enable_source(context: &Context) -> Outcome {
     let (source, pattern) = (context.text("source"), context.text("name"));
     let done = format!("Enabled {source} for {pattern}.");
-    Ok(switched(
-        done,
-        &context.enable_source(admin::EnableSourceRequest { source, pattern }).await?,
-    ))
+    let request = admin::EnableSourceRequest { source, pattern };
+    Ok(switched(done, &context.change(Admin::enable_source, request).await?))
 }
 
 async fn set_diversion(context: &Context, enabled: bool) -> Outcome {
@@ -159,14 +163,14 @@ async fn set_diversion(context: &Context, enabled: bool) -> Outcome {
     let verb = if enabled { "Restarted" } else { "Disabled" };
     let done = format!("{verb} the diversion of {domain} in pool {pool}.");
     let request = admin::SetDiversionRequest { pool, domain, enabled };
-    Ok(switched(done, &context.set_diversion(request).await?))
+    Ok(switched(done, &context.change(Admin::set_diversion, request).await?))
 }
 
 async fn reset_shaping(context: &Context) -> Outcome {
     let (source, provider) = (context.text("source"), context.text("name"));
     let done = format!("Removed the adaptive limits of {source} for {provider}.");
     let request = convoy_proto::shaping::ResetRequest { provider, source };
-    let changed = context.reset_shaping(request).await?.changed > 0;
+    let changed = context.change(Admin::reset_shaping, request).await?.changed > 0;
     Ok(switched(done, &SwitchReply { changed, ..SwitchReply::default() }))
 }
 
@@ -179,8 +183,8 @@ async fn delete(context: &Context) -> Outcome {
     let request = admin::DeleteRequest { filter: Some(filter), no_accounting: false };
     let sends_dsn = context.parameters.get("dsn") == "yes";
     let mut pages = match sends_dsn {
-        true => context.delete_with_dsn(request).await?,
-        false => context.delete(request).await?,
+        true => context.change(Admin::delete_with_dsn, request).await?,
+        false => context.change(Admin::delete, request).await?,
     };
     let mut done = admin::DeleteProgress::default();
     while let Some(page) = pages.next().await {
@@ -192,7 +196,7 @@ async fn delete(context: &Context) -> Outcome {
 async fn suspend(context: &Context) -> Outcome {
     let request = objects::NameRequest { name: context.text("name"), expected_version: None };
     let done = format!("Suspended {}.", request.name);
-    let changed = context.suspend_tenant(request).await?.changed;
+    let changed = context.change(Tenants::suspend, request).await?.changed;
     Ok(switched(done, &SwitchReply { changed, ..SwitchReply::default() }))
 }
 
@@ -206,7 +210,7 @@ async fn suppress(context: &Context) -> Outcome {
     };
     let done = format!("Suppressed {}.", entry.address);
     let request = objects::AddSuppressionsRequest { entries: vec![entry] };
-    match context.add_suppressions(request).await?.skipped.pop() {
+    match context.change(Suppressions::add, request).await?.skipped.pop() {
         Some(skipped) => Err(Status::invalid_argument(skipped.reason)),
         None => Ok(Notice::success(done)),
     }
@@ -215,7 +219,7 @@ async fn suppress(context: &Context) -> Outcome {
 async fn unsuppress(context: &Context) -> Outcome {
     let (tenant, addresses) = (context.text("tenant"), vec![context.text("address")]);
     let request = objects::RemoveSuppressionsRequest { tenant, addresses };
-    Ok(match context.remove_suppressions(request).await?.removed {
+    Ok(match context.change(Suppressions::remove, request).await?.removed {
         0 => Notice::warning("Nothing was changed: the address is not on this list."),
         _ => Notice::success(format!("Removed {} from the list.", context.text("address"))),
     })

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use convoy_admin::rpc::calls::Services;
 use convoy_admin::web::{ConsoleConnection, ConsolePort};
 use convoy_state::meta::directory::Directory;
 use futures_util::future::BoxFuture;
@@ -16,7 +17,6 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::access::{Access, is_cross_site};
-use crate::calls::Services;
 use crate::context::{Context, Shared};
 use crate::notice::Results;
 use crate::parameters::Parameters;
@@ -38,7 +38,7 @@ pub struct Console {
 impl Console {
     /// Creates the console on top of `services`, for the API keys in `directory`.
     #[must_use]
-    pub fn new(services: Services, directory: Directory) -> Self {
+    pub fn new(services: Arc<Services>, directory: Directory) -> Self {
         let shared = Shared {
             services,
             access: Access::new(directory),

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
+use convoy_admin::rpc::calls::Services;
 use convoy_admin::web::ConsoleConnection;
 use tokio::sync::Semaphore;
 
 use crate::access::{Access, Visitor};
-use crate::calls::Services;
 use crate::notice::Results;
 use crate::parameters::Parameters;
 
 /// The state that all requests share.
 pub(crate) struct Shared {
-    pub(crate) services: Services,
+    pub(crate) services: Arc<Services>,
     pub(crate) access: Access,
     pub(crate) results: Results,
     pub(crate) scan_permits: Semaphore,

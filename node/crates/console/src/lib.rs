@@ -21,5 +21,4 @@ mod response;
 mod routes;
 mod sessions;
 
-pub use self::calls::Services;
 pub use self::console::Console;

@@ -3,12 +3,16 @@
 //! An address alone never gives access to a call. A browser does not add a bearer token to a
 //! request that another site causes, so the API needs no CSRF token.
 
+use std::sync::Arc;
+
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
-use convoy_admin::rpc::access::{role_for_call, role_of_key};
+use convoy_admin::rpc;
+use convoy_admin::rpc::access::role_of_key;
+use convoy_admin::rpc::calls::{Call, Services, Suppressions};
 use convoy_admin::web::Client;
 use convoy_base::clock::Timestamp;
-use convoy_base::id::{Peer, Role};
+use convoy_base::id::Role;
 use convoy_proto::objects::{ApiKey, Scope};
 use convoy_state::meta::directory::{Directory, LapsedKey};
 
@@ -24,14 +28,8 @@ pub(crate) struct Requirement {
 
 impl Requirement {
     /// The requirement of a gRPC call.
-    ///
-    /// # Panics
-    ///
-    /// If operators cannot make the call. The tests build all routes.
-    pub(crate) fn of(service: &str, call: &str) -> Self {
-        let role = role_for_call(service, call);
-        let role = role.unwrap_or_else(|| panic!("{service}/{call} has no role"));
-        Self { role, is_suppression: service == "Suppressions" }
+    pub(crate) fn of<Q, R>(call: &Call<Q, R>) -> Self {
+        Self { role: call.role, is_suppression: call.service == Suppressions::NAME }
     }
 
     /// The scopes that meet the requirement, as a phrase.
@@ -81,7 +79,7 @@ impl Key {
     }
 
     /// Checks that the key may make a call.
-    pub(crate) fn authorise(&self, needed: Requirement) -> Result<Caller> {
+    pub(crate) fn authorise(&self, needed: Requirement) -> Result<Grant> {
         let Self(key) = self;
         let tenant = Some(key.tenant.clone()).filter(|tenant| !tenant.is_empty());
         let role = role_of_key(key);
@@ -91,26 +89,35 @@ impl Key {
             let text = format!("this needs an API key with the scope {}", needed.scopes());
             ErrorCode::PermissionDenied.because(text)
         })?;
-        Ok(Caller { name: format!("API key {}", key.name), role, tenant })
+        Ok(Grant { name: format!("API key {}", key.name), role, tenant })
     }
 }
 
 /// A key that may make the call of the matched route.
 #[derive(Clone, Debug)]
-pub(crate) struct Caller {
+pub(crate) struct Grant {
     pub(crate) name: String,
     role: Role,
+    tenant: Option<String>,
+}
+
+/// The client of a request, with which its route calls the services.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub(crate) name: String,
     /// The tenant to which the caller is confined.
     pub(crate) tenant: Option<String>,
+    client: rpc::client::Client,
 }
 
 impl Caller {
-    /// A gRPC request from this caller.
-    pub(crate) fn request<T>(&self, message: T) -> tonic::Request<T> {
-        let mut request = tonic::Request::new(message);
-        let peer = Peer::Operator { name: self.name.clone(), role: self.role };
-        request.extensions_mut().insert(peer);
-        request
+    pub(crate) fn new(Grant { name, role, tenant }: Grant, services: Arc<Services>) -> Self {
+        Self { client: rpc::client::Client::new(services, name.clone(), role), name, tenant }
+    }
+
+    /// Makes a gRPC call in process.
+    pub(crate) async fn call<Q, R>(&self, call: Call<Q, R>, message: Q) -> Result<R> {
+        Ok(self.client.call(call, message).await?)
     }
 }
 

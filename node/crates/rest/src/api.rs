@@ -11,6 +11,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{BoxError, Router};
 use bytes::Bytes;
+use convoy_admin::rpc::calls::Services;
 use convoy_admin::web::{Client, RestPort};
 use convoy_state::meta::directory::Directory;
 use futures_util::future::BoxFuture;
@@ -22,7 +23,6 @@ use tower::ServiceExt as _;
 use crate::access::{Key, lapsed_key};
 use crate::error::{Error, ErrorCode, Result};
 use crate::routes;
-use crate::services::Services;
 use crate::timeouts::Timeouts;
 
 const DESCRIPTION_PATH: &str = "/api/v1/openapi.json";
@@ -42,12 +42,12 @@ pub struct Api {
 impl Api {
     /// Creates the API on top of `services`, for the API keys in `directory`.
     #[must_use]
-    pub fn new(services: Services, directory: Directory) -> Self {
+    pub fn new(services: Arc<Services>, directory: Directory) -> Self {
         Self::with_timeouts(services, directory, Timeouts::DEFAULT)
     }
 
     pub(crate) fn with_timeouts(
-        services: Services,
+        services: Arc<Services>,
         directory: Directory,
         timeouts: Timeouts,
     ) -> Self {

@@ -1,6 +1,7 @@
 //! Extractors for the parts of a request. They fail with the API's own error format.
 
 use std::num::NonZeroU64;
+use std::sync::Arc;
 
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
@@ -12,6 +13,7 @@ use utoipa::IntoParams;
 
 use crate::access::Caller;
 use crate::error::{Error, ErrorCode, Result};
+use crate::routes::Shared;
 use crate::values::MapOnly;
 
 /// A body that is a JSON object.
@@ -66,12 +68,13 @@ fn invalid(part: &str, rejection: &str) -> Error {
     Error::invalid(format!("invalid {part}: {cause}"))
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Caller {
+impl FromRequestParts<Shared> for Caller {
     type Rejection = Error;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
+    async fn from_request_parts(parts: &mut Parts, backend: &Shared) -> Result<Self> {
         let unchecked = || ErrorCode::Internal.because("the route has no access rule");
-        parts.extensions.remove().ok_or_else(unchecked)
+        let grant = parts.extensions.remove().ok_or_else(unchecked)?;
+        Ok(Self::new(grant, Arc::clone(&backend.services)))
     }
 }
 

@@ -9,13 +9,11 @@ mod error;
 mod extract;
 mod operation;
 mod routes;
-mod services;
 mod timeouts;
 mod values;
 
 pub use self::api::Api;
 pub use self::routes::description;
-pub use self::services::{QueueCommands, Services};
 
 #[cfg(test)]
 mod tests;

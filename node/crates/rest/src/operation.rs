@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use axum::http::header::IF_MATCH;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
+use convoy_admin::rpc::calls::{Admin, Call};
 use tracing::info;
 use utoipa::openapi::path::{Operation, Parameter, ParameterIn};
 use utoipa::openapi::{Content, Header, Ref, RefOr, ResponseBuilder};
@@ -48,14 +49,14 @@ struct Rules {
     is_command: bool,
 }
 
-/// Completes the route of one operation, which makes the gRPC call `call` of `service`.
-pub(crate) fn calling(
-    service: &str,
-    call: &str,
+/// Completes the route of one operation, which makes the gRPC call `call`.
+pub(crate) fn calling<Q, R>(
+    call: Call<Q, R>,
     (schemas, mut paths, router): UtoipaMethodRouter<Shared>,
 ) -> UtoipaMethodRouter<Shared> {
-    let needed = Requirement::of(service, call);
-    let is_command = service == "Admin" && paths.paths.values().any(|item| item.post.is_some());
+    let needed = Requirement::of(&call);
+    let is_command =
+        call.service == Admin::NAME && paths.paths.values().any(|item| item.post.is_some());
     let mut rules = Rules { needed, query: Vec::new(), has_body: false, is_command };
     let items = paths.paths.values_mut();
     let slots =
@@ -82,12 +83,11 @@ async fn guard(
     next: Next,
 ) -> Result<Response> {
     let anonymous = || ErrorCode::Unauthenticated.because("this needs an API key");
-    let caller =
-        request.extensions().get::<Key>().ok_or_else(anonymous)?.authorise(rules.needed)?;
+    let grant = request.extensions().get::<Key>().ok_or_else(anonymous)?.authorise(rules.needed)?;
     if rules.is_command {
-        info!("REST API: call of {} by {}", request.uri().path(), caller.name);
+        info!("REST API: call of {} by {}", request.uri().path(), grant.name);
     }
-    request.extensions_mut().insert(caller);
+    request.extensions_mut().insert(grant);
     let Params(query) = Params::<Vec<(String, String)>>::of(request.uri())?;
     if let Some((name, _)) = query.iter().find(|(name, _)| !rules.query.contains(name)) {
         let known = if rules.query.is_empty() { "none".to_owned() } else { rules.query.join(", ") };

@@ -23,6 +23,7 @@ mod users;
 
 use std::sync::Arc;
 
+use convoy_admin::rpc::calls::Services;
 use convoy_admin::web::API_PREFIX;
 use utoipa::OpenApi;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
@@ -31,17 +32,16 @@ use utoipa_axum::router::OpenApiRouter;
 use self::scan::Scans;
 use crate::error::ErrorResponse;
 use crate::operation::error_responses;
-use crate::services::Services;
 use crate::timeouts::Timeouts;
 
 /// The state of all routes.
 pub(crate) struct Backend {
-    services: Services,
+    pub(crate) services: Arc<Services>,
     scans: Scans,
 }
 
 impl Backend {
-    pub(crate) fn new(services: Services, timeouts: Timeouts) -> Self {
+    pub(crate) fn new(services: Arc<Services>, timeouts: Timeouts) -> Self {
         Self { services, scans: Scans::new(timeouts) }
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{HeaderMap, Request};
+use convoy_admin::rpc::calls::Services;
 use convoy_admin::web::Client;
 use convoy_proto::objects::{ApiKey, Scope};
 use convoy_state::meta::directory::{Directory, token_hash};
@@ -18,8 +19,8 @@ use http_body_util::BodyExt as _;
 use serde_json::Value;
 
 use self::fakes::{Call, Fake};
+use crate::Api;
 use crate::timeouts::Timeouts;
-use crate::{Api, Services};
 
 const LOCAL: Client = Client {
     address: IpAddr::V4(Ipv4Addr::LOCALHOST),
@@ -99,9 +100,9 @@ impl Site {
             credentials: fake.clone(),
             signing_keys: fake.clone(),
             suppressions: fake.clone(),
-            queue: fake.clone(),
+            admin: fake.clone(),
         };
-        Self { api: Api::with_timeouts(services, directory, timeouts), fake }
+        Self { api: Api::with_timeouts(Arc::new(services), directory, timeouts), fake }
     }
 
     async fn send(&self, request: Request<Body>, client: Client) -> Reply {

@@ -125,20 +125,13 @@ fn services(deps: &ClusterRpcDeps) -> Routes {
     services.routes()
 }
 
-/// The authorization that a call requires. Services that are not listed here are restricted to
-/// nodes.
+/// The authorization that a call requires. A call that has no role in the table of admin calls, and
+/// is not listed here, is restricted to nodes.
 fn required_access(path: &str) -> RequiredAccess {
     let mut words = path.split('/').skip(1);
     match (words.next(), words.next()) {
-        (Some("convoy.admin.v1.Admin"), Some(call)) => {
-            access::role_for(call).map_or(RequiredAccess::Node, RequiredAccess::Role)
-        }
-        (Some("convoy.backup.v1.Backups"), Some(_)) => RequiredAccess::Role(Role::Admin),
-        (Some(service), Some(call))
-            if let Some(service) = service.strip_prefix("convoy.objects.v1.") =>
-        {
-            access::role_for_objects(service, call)
-                .map_or(RequiredAccess::Node, RequiredAccess::Role)
+        (Some(service), Some(call)) if let Some(role) = access::role_for_call(service, call) => {
+            RequiredAccess::Role(role)
         }
         (Some(service), Some(_)) if operator_services::STANDARD.contains(&service) => {
             RequiredAccess::Role(Role::Monitor)

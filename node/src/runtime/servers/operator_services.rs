@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use convoy_admin as admin;
 use convoy_admin::objects::{credentials, signing_keys, suppressions, tenants};
+use convoy_admin::rpc::calls::Services;
 use convoy_console::Console;
 use convoy_ingress::Ingress;
 use convoy_proto::objects::credentials_server::CredentialsServer;
 use convoy_proto::objects::signing_keys_server::SigningKeysServer;
 use convoy_proto::objects::tenants_server::TenantsServer;
-use convoy_rest::{Api, Services};
+use convoy_rest::Api;
 use convoy_store::Queue;
 use tonic::service::{Routes, RoutesBuilder};
 use tonic_health::pb::health_server::HealthServer;
@@ -75,19 +76,10 @@ impl OperatorServices {
         if let Err(reason) = add_reflection(&mut grpc) {
             error!("gRPC reflection is not available: {reason}");
         }
-        let console = convoy_console::Services {
-            admin: commands.clone(),
-            tenants: Arc::clone(&tenants) as _,
-            suppressions: Arc::clone(&suppressions) as _,
-        };
-        let console = Arc::new(Console::new(console, directory.clone()));
-        let services = Services {
-            tenants,
-            credentials,
-            signing_keys,
-            suppressions,
-            queue: Arc::new(commands),
-        };
+        let admin = Arc::new(commands);
+        let services =
+            Arc::new(Services { admin, tenants, credentials, signing_keys, suppressions });
+        let console = Arc::new(Console::new(Arc::clone(&services), directory.clone()));
         Self { grpc, rest: Arc::new(Api::new(services, directory)), console }
     }
 }

@@ -4,128 +4,28 @@
 use convoy_base::id::Role;
 use convoy_proto::objects::{ApiKey, Scope};
 
-/// The minimum role for each call of the admin service.
-const REQUIRED_ROLES: &[(&str, Role)] = &[
-    ("Version", Role::Monitor),
-    ("Status", Role::Monitor),
-    ("Overview", Role::Monitor),
-    ("Traffic", Role::Monitor),
-    ("Queues", Role::Monitor),
-    ("Domains", Role::Monitor),
-    ("Vmtas", Role::Monitor),
-    ("Jobs", Role::Monitor),
-    ("Pauses", Role::Monitor),
-    ("Rates", Role::Monitor),
-    ("Limits", Role::Monitor),
-    ("WarmUps", Role::Monitor),
-    ("Shaping", Role::Monitor),
-    ("Settings", Role::Monitor),
-    ("Message", Role::Monitor),
-    ("Resolve", Role::Monitor),
-    // Only for the running configuration. Checking a file needs the admin role:
-    // `caller::may_read_files`.
-    ("ConfigCheck", Role::Monitor),
-    ("AcctStatus", Role::Monitor),
-    // Passwords are shown only to the admin role: `caller::may_see_secrets`.
-    ("ConfigHistory", Role::Monitor),
-    ("ConfigShow", Role::Monitor),
-    ("ConfigDiff", Role::Monitor),
-    ("ClusterStatus", Role::Monitor),
-    ("CertShow", Role::Monitor),
-    ("Tls", Role::Monitor),
-    ("BrokenTls", Role::Monitor),
-    ("StsPolicies", Role::Monitor),
-    ("TlsReports", Role::Monitor),
-    ("TlsReportPreview", Role::Monitor),
-    ("DisabledSources", Role::Monitor),
-    ("DkimKeys", Role::Monitor),
-    ("Spf", Role::Monitor),
-    ("CheckSources", Role::Monitor),
-    ("Doctor", Role::Monitor),
-    // `List` can also hold, release and schedule the recipients that it matches.
-    ("List", Role::Operator),
-    ("Delete", Role::Operator),
-    ("DeleteWithDsn", Role::Operator),
-    // Filters and suppression changes reveal addresses.
-    ("Actions", Role::Operator),
-    ("Pause", Role::Operator),
-    ("PauseQueue", Role::Operator),
-    ("ResumeQueue", Role::Operator),
-    ("PauseJob", Role::Operator),
-    ("ResumeJob", Role::Operator),
-    ("PauseTenant", Role::Operator),
-    ("ResumeTenant", Role::Operator),
-    ("SetQueueMode", Role::Operator),
-    ("FixShaping", Role::Operator),
-    ("ResetShaping", Role::Operator),
-    ("DisableSource", Role::Operator),
-    ("EnableSource", Role::Operator),
-    ("SetDiversion", Role::Operator),
-    ("Schedule", Role::Operator),
-    // A trace reveals addresses and message content, and can make recipients due.
-    ("Trace", Role::Operator),
-    ("MessageContent", Role::Operator),
-    ("Events", Role::Operator),
-    ("History", Role::Operator),
-    // The reply has no usable signature or token, but the call uses private keys and CPU time.
-    ("Preflight", Role::Operator),
-    // The message is signed, but its text is fixed.
-    ("SendTest", Role::Operator),
-    ("ClearDnsCache", Role::Operator),
-    ("ForgetBrokenTls", Role::Operator),
-    ("ResetCounters", Role::Operator),
-    ("Reload", Role::Operator),
-    ("CertReload", Role::Operator),
-    ("RotateAcct", Role::Operator),
-    ("RotateLog", Role::Operator),
-    // An audit reads the entire store.
-    ("Audit", Role::Operator),
-    ("StsRefresh", Role::Operator),
-    ("StsForget", Role::Operator),
-    ("Drain", Role::Admin),
-    ("ConfigPush", Role::Admin),
-    ("ConfigRollback", Role::Admin),
-    ("SetStanding", Role::Admin),
-    ("TransferGroup", Role::Admin),
-    ("Balance", Role::Admin),
-    ("SetReplicationFactor", Role::Admin),
-    ("ClusterUpgrade", Role::Admin),
-    ("ClusterAuthority", Role::Admin),
-    ("ClusterInit", Role::Admin),
-    ("ClusterToken", Role::Admin),
-    ("ClusterOperator", Role::Admin),
-    ("OperatorList", Role::Admin),
-    ("OperatorRevoke", Role::Admin),
-];
+use super::calls::{Admin, Entry, entries};
 
 /// The minimum role for a call of the admin service. `None` for an unknown call and for calls that
 /// only nodes may make.
 #[must_use]
 pub fn role_for(call: &str) -> Option<Role> {
-    REQUIRED_ROLES.iter().find(|(name, _)| *name == call).map(|(_, role)| *role)
+    role_for_call(Admin::NAME, call)
 }
 
-/// The minimum role for a call of a service of the package `convoy.objects.v1`, such as `Create` of
-/// `Tenants`. `None` for an unknown service.
-#[must_use]
-pub fn role_for_objects(service: &str, call: &str) -> Option<Role> {
-    let reads = call.starts_with("Get") || call.starts_with("List");
-    match (service, call) {
-        // Suppression lists reveal addresses, so reading them needs the same role as `List`.
-        ("Suppressions", _) | ("Tenants", "Suspend" | "Resume") | ("SigningKeys", "Verify") => {
-            Some(Role::Operator)
-        }
-        ("Tenants" | "Credentials" | "SigningKeys", _) => {
-            Some(if reads { Role::Monitor } else { Role::Admin })
-        }
-        _ => None,
-    }
-}
-
-/// The minimum role for a call of `Admin` or of a service of the package `convoy.objects.v1`.
+/// Like [`role_for`], for a call of any service, such as `Create` of `convoy.objects.v1.Tenants`.
 #[must_use]
 pub fn role_for_call(service: &str, call: &str) -> Option<Role> {
-    if service == "Admin" { role_for(call) } else { role_for_objects(service, call) }
+    entries().find(|entry| declares(entry, service, call))?.2
+}
+
+/// Whether the entry is that of `call`, which is a gRPC name in camel case.
+fn declares((known, method, _): &Entry, service: &str, call: &str) -> bool {
+    let camel_case = method.split('_').flat_map(|word| {
+        let mut letters = word.chars();
+        letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters)
+    });
+    *known == service && camel_case.eq(call.chars())
 }
 
 /// The highest role among the scopes of an API key. Roles cover all tenants, so a tenant's key has
@@ -143,35 +43,77 @@ pub fn role_of_key(key: &ApiKey) -> Option<Role> {
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+
     use super::*;
 
-    /// Calls that only nodes may make.
-    const BETWEEN_NODES: &[&str] = &[
-        "ConfigVerify",
-        "ConfigAwait",
-        "ObjectsAwait",
-        "OldestMail",
-        "PauseAwait",
-        "QueuedReplies",
-        "RecipientIndex",
-        "SealingKeyIds",
-        "WatchMessage",
+    /// The services that are not for administration. The cluster listener has its own rules for
+    /// them.
+    const OTHER_SERVICES: &[&str] = &[
+        "convoy.accounting.v1.AccountingCollector",
+        "convoy.accounting.v1.AccountingFiles",
+        "convoy.egress.v1.Egress",
+        "convoy.indoubt.v1.InDoubt",
+        "convoy.join.v1.Join",
+        "convoy.limits.v1.Limits",
+        "convoy.peer.v1.Peer",
+        "convoy.repeats.v1.Repeats",
+        "convoy.shaping.v1.Shaping",
+        "convoy.submission.v1.Submission",
     ];
+
+    /// The parts of `google.protobuf.FileDescriptorSet` that name services and methods.
+    #[derive(Message)]
+    struct DescriptorSet {
+        #[prost(message, repeated, tag = "1")]
+        files: Vec<File>,
+    }
+
+    #[derive(Message)]
+    struct File {
+        #[prost(string, tag = "2")]
+        package: String,
+        #[prost(message, repeated, tag = "6")]
+        services: Vec<Service>,
+    }
+
+    #[derive(Message)]
+    struct Service {
+        #[prost(string, tag = "1")]
+        name: String,
+        #[prost(message, repeated, tag = "2")]
+        methods: Vec<Method>,
+    }
+
+    #[derive(Message)]
+    struct Method {
+        #[prost(string, tag = "1")]
+        name: String,
+    }
 
     #[test]
     fn every_rpc_has_exactly_one_table_entry() {
-        let protocol = include_str!("../../../../../proto/convoy/admin.proto");
-        let service =
-            protocol.split("service Admin {").nth(1).unwrap().split("\n}").next().unwrap();
-        let calls = service.lines().filter_map(|line| line.trim().strip_prefix("rpc "));
-        let mut calls: Vec<_> = calls.filter_map(|call| call.split('(').next()).collect();
-        let roles = REQUIRED_ROLES.iter().map(|(call, _)| *call);
-        let mut rows: Vec<_> = roles.chain(BETWEEN_NODES.iter().copied()).collect();
-        calls.sort_unstable();
-        rows.sort_unstable();
-        assert!(calls.len() > 25, "the calls were not found");
-        assert_eq!(rows, calls);
-        assert_eq!(role_for("Nothing"), None);
+        let mut calls = Vec::new();
+        for file in DescriptorSet::decode(convoy_proto::DESCRIPTORS).unwrap().files {
+            for service in file.services {
+                let name = format!("{}.{}", file.package, service.name);
+                calls.extend(service.methods.into_iter().map(|call| (name.clone(), call.name)));
+            }
+        }
+        calls.retain(|(service, _)| !OTHER_SERVICES.contains(&service.as_str()));
+        for (service, call) in &calls {
+            let count = entries().filter(|entry| declares(entry, service, call)).count();
+            assert_eq!(count, 1, "{service}/{call}");
+        }
+        assert_eq!(entries().count(), calls.len());
+    }
+
+    #[test]
+    fn only_the_exact_name_of_a_call_has_a_role() {
+        assert_eq!(role_for("PauseQueue"), Some(Role::Operator));
+        for call in ["Nothing", "", "pause_queue", "Pausequeue", "PauseQueues", "ConfigVerify"] {
+            assert_eq!(role_for(call), None, "{call}");
+        }
     }
 
     #[test]
@@ -186,7 +128,8 @@ mod tests {
             ("Suppressions", "List", Some(Role::Operator)),
             ("Other", "List", None),
         ] {
-            assert_eq!(role_for_objects(service, call), role, "{service}/{call}");
+            let service = format!("convoy.objects.v1.{service}");
+            assert_eq!(role_for_call(&service, call), role, "{service}/{call}");
         }
     }
 

@@ -9,7 +9,7 @@ use tonic::{Response, Status};
 use crate::ports::Refusal;
 
 /// A streamed reply.
-pub(crate) type Stream<T> = ReceiverStream<Result<T, Status>>;
+pub type Stream<T> = ReceiverStream<Result<T, Status>>;
 
 /// Maximum number of items buffered for a slow client.
 const STREAM_BUFFER: usize = 64;

@@ -1,6 +1,7 @@
 //! The replicated logs of administrative and automatic actions, newest first.
 
 use askama::Template;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin::{ActionsReply, ActionsRequest};
 use convoy_proto::objects::{Action, ActionLog};
 
@@ -58,6 +59,6 @@ pub(crate) async fn page(context: &Context) -> Response {
         before: context.parameters.number("before").unwrap_or_default(),
         ..ActionsRequest::default()
     };
-    let log = context.actions(request).await.map_err(Notice::from);
+    let log = context.read(Admin::actions, request).await.map_err(Notice::from);
     response::html(&ActionLogPage { frame: Frame::new(context, "actions"), chosen, log })
 }

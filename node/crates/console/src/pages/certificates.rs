@@ -1,6 +1,7 @@
 //! The certificates that each node uses, with their expiry.
 
 use askama::Template;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin::{CertNode, CertShowReply, CertShowRequest, CertificateLink};
 
 use crate::context::Context;
@@ -22,7 +23,8 @@ struct CertificatesPage {
 }
 
 pub(crate) async fn page(context: &Context) -> Response {
-    let certificates = context.certificates(CertShowRequest {}).await.map_err(Notice::from);
+    let certificates =
+        context.read(Admin::cert_show, CertShowRequest {}).await.map_err(Notice::from);
     response::html(&CertificatesPage { frame: Frame::new(context, "certificates"), certificates })
 }
 

@@ -1,6 +1,7 @@
 //! The versions of the shared configuration, and what each has changed. Passwords are masked.
 
 use askama::Template;
+use convoy_admin::rpc::calls::Admin;
 use convoy_base::id::Role;
 use convoy_proto::admin::config_side::What;
 use convoy_proto::admin::{
@@ -36,7 +37,8 @@ struct Changes {
 }
 
 pub(crate) async fn page(context: &Context) -> Response {
-    let history = context.config_history(ConfigHistoryRequest {}).await.map_err(Notice::from);
+    let history =
+        context.read(Admin::config_history, ConfigHistoryRequest {}).await.map_err(Notice::from);
     let versions = history.iter().flat_map(|history| &history.versions);
     let versions: Vec<_> = versions.map(|it| it.version).collect();
     let selected = context.parameters.number("version").or(versions.last().copied());
@@ -60,7 +62,7 @@ async fn changes(context: &Context, previous: Option<u64>, version: u64) -> Load
     let mut lines: Vec<_> = match previous {
         Some(old) => {
             let request = ConfigDiffRequest { old: side(old), new: side(version), secrets: false };
-            let diff = context.config_diff(request).await?.text;
+            let diff = context.read(Admin::config_diff, request).await?.text;
             diff.lines().take(MAX_LINES + 1).map(|line| (class(line), line.to_owned())).collect()
         }
         None => whole_text(context, version).await?,
@@ -71,7 +73,8 @@ async fn changes(context: &Context, previous: Option<u64>, version: u64) -> Load
 }
 
 async fn whole_text(context: &Context, version: u64) -> Loaded<Vec<(&'static str, String)>> {
-    let files = context.config_show(ConfigShowRequest { version, secrets: false }).await?.files;
+    let request = ConfigShowRequest { version, secrets: false };
+    let files = context.read(Admin::config_show, request).await?.files;
     let lines = files.iter().flat_map(|file| {
         let text = file.text.lines().map(|line| ("same", line.to_owned()));
         [("file", file.name.clone())].into_iter().chain(text)

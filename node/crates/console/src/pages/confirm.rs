@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use askama::Template;
+use convoy_admin::rpc::calls::{Suppressions, Tenants};
 use convoy_base::clock::Timestamp;
 use convoy_proto::admin::{ListRow, QueuesRequest};
 use convoy_proto::format;
@@ -99,7 +100,7 @@ pub(crate) async fn suspension(context: &Context) -> Response {
 }
 
 async fn count_tenant(context: &Context, name: String) -> Loaded<Question> {
-    let reply = context.tenant(GetRequest { name: name.clone() }).await?;
+    let reply = context.read(Tenants::get, GetRequest { name: name.clone() }).await?;
     let (amount, warnings) = match reply.usage {
         Some(usage) => (usage.queued_recipients.of("queued recipient"), Vec::new()),
         None => ("uncounted mail".to_owned(), vec![Notice::warning(reply.usage_problem)]),
@@ -124,7 +125,7 @@ pub(crate) async fn removal(context: &Context) -> Response {
 
 async fn count_entries(context: &Context, tenant: String, address: String) -> Loaded<Question> {
     let request = CheckSuppressionRequest { tenant: tenant.clone(), address: address.clone() };
-    let entries = context.check_suppression(request).await?.entries;
+    let entries = context.read(Suppressions::check, request).await?.entries;
     let count = entries.iter().filter(|entry| entry.tenant == tenant).count();
     let amount = format!("{count} {}", if count == 1 { "entry" } else { "entries" });
     let list = if tenant.is_empty() { "the global list" } else { &format!("the list of {tenant}") };

@@ -1,6 +1,7 @@
 //! The health of the cluster, which every open page polls for its badge and its banner.
 
 use askama::Template;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin::{HealthLevel, OverviewReply, OverviewRequest};
 
 use crate::context::Context;
@@ -14,7 +15,7 @@ struct Health {
 }
 
 pub(crate) async fn fragment(context: &Context) -> Response {
-    let overview = context.overview(OverviewRequest {}).await.map_err(Notice::from);
+    let overview = context.read(Admin::overview, OverviewRequest {}).await.map_err(Notice::from);
     response::html(&Health { overview })
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use askama::Template;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin::{
     HistoryReply, HistoryRequest, MessageContentRequest, MessageReply, MessageRequest,
 };
@@ -47,10 +48,10 @@ pub(crate) async fn page_with_subject(mut context: Context) -> Response {
 
 async fn render(context: &Context, subject: Option<Loaded<String>>) -> Response {
     let id = context.text("id");
-    let message = context.message(MessageRequest { id: id.clone(), in_files: false });
+    let message = context.read(Admin::message, MessageRequest { id: id.clone(), in_files: false });
     let search =
         HistoryRequest { message_id: id.clone(), max_items: MAX_TIMELINES, ..Default::default() };
-    let (message, history) = tokio::join!(message, context.history(search));
+    let (message, history) = tokio::join!(message, context.read(Admin::history, search));
     let (message, history) = (message.map_err(Notice::from), history.map_err(Notice::from));
     let frame = Frame::new(context, "messages");
     response::html(&MessagePage { frame, id, message, history, subject })
@@ -59,7 +60,7 @@ async fn render(context: &Context, subject: Option<Loaded<String>>) -> Response 
 /// The decoded subject, if it is in the first piece of the header.
 async fn subject(context: &Context) -> Loaded<String> {
     let request = MessageContentRequest { id: context.text("id"), headers: true, body: false };
-    let mut pieces = context.message_content(request).await?;
+    let mut pieces = context.read(Admin::message_content, request).await?;
     let first = timeout(CONTENT_TIMEOUT, pieces.next()).await;
     let first = first.map_err(|_| timed_out(CONTENT_TIMEOUT))?.transpose()?.unwrap_or_default();
     let header = MessageParser::default().parse_headers(&first.bytes[..]);

@@ -1,6 +1,7 @@
 //! The search of the message history, with a timeline for each recipient.
 
 use askama::Template;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin::{HistoryReply, HistoryRequest};
 
 use super::timeline;
@@ -52,7 +53,7 @@ pub(crate) async fn page(context: &Context) -> Response {
         ..HistoryRequest::default()
     };
     let found = match fields.iter().any(|(_, _, value)| !value.is_empty()) {
-        true => Some(context.history(request).await.map_err(Notice::from)),
+        true => Some(context.read(Admin::history, request).await.map_err(Notice::from)),
         false => None,
     };
     response::html(&MessagesPage { frame: Frame::new(context, "messages"), fields, found })

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use askama::Template;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin::{
     OverviewReply, OverviewRequest, ProviderOverview, TrafficReply, TrafficRequest, TrafficSpan,
     TrafficStep,
@@ -43,8 +44,10 @@ struct OverviewPage {
 pub(crate) async fn page(context: &Context) -> Response {
     let is_day = context.parameters.get("span") == "day";
     let span = if is_day { TrafficSpan::Day } else { TrafficSpan::Hour };
-    let traffic = timeout(TRAFFIC_TIMEOUT, context.traffic(TrafficRequest { span: span.into() }));
-    let (overview, traffic) = tokio::join!(context.overview(OverviewRequest {}), traffic);
+    let traffic = context.read(Admin::traffic, TrafficRequest { span: span.into() });
+    let traffic = timeout(TRAFFIC_TIMEOUT, traffic);
+    let (overview, traffic) =
+        tokio::join!(context.read(Admin::overview, OverviewRequest {}), traffic);
     let traffic = traffic.unwrap_or_else(|_| Err(timed_out(TRAFFIC_TIMEOUT)));
     response::html(&OverviewPage {
         frame: Frame::new(context, ""),

@@ -1,6 +1,7 @@
 //! The paused queues, jobs and tenants, with their notes.
 
 use askama::Template;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin::{PausesReply, PausesRequest};
 use convoy_proto::format;
 
@@ -21,7 +22,7 @@ struct PausesPage {
 }
 
 pub(crate) async fn page(context: &Context) -> Response {
-    let mut pauses = context.pauses(PausesRequest {}).await.map_err(Notice::from);
+    let mut pauses = context.read(Admin::pauses, PausesRequest {}).await.map_err(Notice::from);
     if let Ok(reply) = &mut pauses {
         reply.pauses.truncate(MAX_PAUSES);
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use askama::Template;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin::{OverviewReply, OverviewRequest, ProviderOverview, SourceOutcomes};
 
 use crate::context::Context;
@@ -51,7 +52,8 @@ struct Cell {
 }
 
 pub(crate) async fn page(context: &Context) -> Response {
-    let map = context.overview(OverviewRequest {}).await.map(HeatMap::new).map_err(Notice::from);
+    let overview = context.read(Admin::overview, OverviewRequest {}).await;
+    let map = overview.map(HeatMap::new).map_err(Notice::from);
     response::html(&ProvidersPage { frame: Frame::new(context, "providers"), map })
 }
 

@@ -5,6 +5,7 @@ mod replies;
 use std::time::Duration;
 
 use askama::Template;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin::{
     DisabledSource, DisabledSourcesRequest, LimitRow, LimitsRequest, ListRow, QueueMode, QueueRow,
     QueuesRequest, Sort,
@@ -95,13 +96,15 @@ pub(crate) async fn page(context: &Context) -> Response {
 }
 
 async fn diagnose(context: &Context, name: &str) -> Loaded<Diagnosis> {
-    let disabled = context.disabled_sources(DisabledSourcesRequest { pattern: name.to_owned() });
-    let limits = context.limits(LimitsRequest { pattern: name.to_owned(), max_items: 0 });
+    let disabled =
+        context.read(Admin::disabled_sources, DisabledSourcesRequest { pattern: name.to_owned() });
+    let limits =
+        context.read(Admin::limits, LimitsRequest { pattern: name.to_owned(), max_items: 0 });
     let ((row, warnings), disabled, limits) =
         tokio::try_join!(find(context, name), disabled, limits)?;
     let request = ShowRequest { provider: row.name.clone(), max_items: MAX_CONTROLLERS };
     Ok(Diagnosis {
-        shaping: context.shaping(request).await?.controllers,
+        shaping: context.read(Admin::shaping, request).await?.controllers,
         disabled: obstacles::disabled_sources(&row.name, &disabled.sources).cloned().collect(),
         diversions: disabled.diversions,
         limits: obstacles::exhausted_limits(&row.name, &limits.rows).cloned().collect(),

@@ -1,6 +1,7 @@
 //! One suppression list, or the entries that apply to one address.
 
 use askama::Template;
+use convoy_admin::rpc::calls::Suppressions;
 use convoy_proto::objects::{
     CheckSuppressionRequest, ListSuppressionsRequest, Suppression, SuppressionPage,
 };
@@ -41,9 +42,10 @@ async fn load(context: &Context, tenant: String, address: String) -> Loaded<Supp
         let (page_token, page_size) = (context.text("page"), PAGE_SIZE);
         let request =
             ListSuppressionsRequest { tenant, page_token, page_size, ..Default::default() };
-        return Ok(context.suppressions(request).await?);
+        return Ok(context.read(Suppressions::list, request).await?);
     }
-    let reply = context.check_suppression(CheckSuppressionRequest { tenant, address }).await?;
+    let reply =
+        context.read(Suppressions::check, CheckSuppressionRequest { tenant, address }).await?;
     Ok(SuppressionPage { entries: reply.entries, next_page_token: String::new() })
 }
 

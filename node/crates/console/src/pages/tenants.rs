@@ -1,6 +1,7 @@
 //! The tenants, with their state, queued mail and limits.
 
 use askama::Template;
+use convoy_admin::rpc::calls::Tenants;
 use convoy_proto::objects::{GetRequest, ListRequest, Rate, Tenant, TenantUsage};
 use futures_util::future::join_all;
 
@@ -36,13 +37,13 @@ pub(crate) async fn page(context: &Context) -> Response {
 async fn load(context: &Context) -> Loaded<(Vec<Row>, String)> {
     let page_token = context.text("page");
     let request = ListRequest { page_token, page_size: PAGE_SIZE, ..ListRequest::default() };
-    let page = context.tenants(request).await?;
+    let page = context.read(Tenants::list, request).await?;
     let rows = page.tenants.into_iter().map(|tenant| with_usage(context, tenant));
     Ok((join_all(rows).await, page.next_page_token))
 }
 
 async fn with_usage(context: &Context, tenant: Tenant) -> Row {
-    let reply = context.tenant(GetRequest { name: tenant.name.clone() }).await;
+    let reply = context.read(Tenants::get, GetRequest { name: tenant.name.clone() }).await;
     Row { tenant, usage: reply.ok().and_then(|reply| reply.usage) }
 }
 

@@ -1,6 +1,7 @@
 //! Recent outbound TLS sessions by domain, and the hosts whose TLS is recorded as broken.
 
 use askama::Template;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin::{
     BrokenTlsReply, BrokenTlsRequest, TlsCount, TlsReply, TlsRequest, TlsTally,
 };
@@ -25,8 +26,10 @@ struct TlsPage {
 }
 
 pub(crate) async fn page(context: &Context) -> Response {
-    let sessions = context.tls(TlsRequest { domain: String::new(), max_items: MAX_DOMAINS });
-    let (sessions, broken) = tokio::join!(sessions, context.broken_tls(BrokenTlsRequest {}));
+    let sessions =
+        context.read(Admin::tls, TlsRequest { domain: String::new(), max_items: MAX_DOMAINS });
+    let (sessions, broken) =
+        tokio::join!(sessions, context.read(Admin::broken_tls, BrokenTlsRequest {}));
     let (sessions, broken) = (sessions.map_err(Notice::from), broken.map_err(Notice::from));
     response::html(&TlsPage { frame: Frame::new(context, "tls"), sessions, broken })
 }

@@ -3,7 +3,7 @@
 use std::num::{NonZeroU32, NonZeroU64};
 
 use axum::Json;
-use axum::extract::State;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin as proto;
 use convoy_proto::objects::{self, ActionLog};
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use tonic::Status;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::{Routes, Shared};
+use super::Routes;
 use crate::access::Caller;
 use crate::error::Result;
 use crate::extract::Params;
@@ -19,7 +19,7 @@ use crate::operation::calling;
 use crate::values::{Time, each, int64};
 
 pub(super) fn routes() -> Routes {
-    Routes::default().routes(calling("Admin", "Actions", routes!(list_actions)))
+    Routes::default().routes(calling(Admin::actions, routes!(list_actions)))
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -73,7 +73,6 @@ struct Actions {
     responses((status = 200, description = "The actions, newest first.", body = Actions))
 )]
 async fn list_actions(
-    State(backend): State<Shared>,
     caller: Caller,
     Params(choice): Params<ActionChoice>,
 ) -> Result<Json<Actions>> {
@@ -85,15 +84,15 @@ async fn list_actions(
             return Err(Status::invalid_argument("give suppressions or automatic, not both").into());
         }
     };
-    let request = caller.request(proto::ActionsRequest {
+    let request = proto::ActionsRequest {
         log: log.into(),
         max_items: choice.page_size.map_or(0, NonZeroU32::get),
         before: choice.before.map_or(0, NonZeroU64::get),
         since_ms: choice.since.map_or(0, |time| time.0),
         author: choice.author.unwrap_or_default(),
         command: choice.command.unwrap_or_default(),
-    });
-    let reply = backend.services.queue.actions(request).await?.into_inner();
+    };
+    let reply = caller.call(Admin::actions, request).await?;
     Ok(Json(Actions { items: each(reply.actions), more: reply.more }))
 }
 

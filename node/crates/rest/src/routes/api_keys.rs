@@ -1,15 +1,15 @@
 //! `/api-keys`: the calls of the service `Credentials` for API keys.
 
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
+use convoy_admin::rpc::calls::Credentials;
 use convoy_proto::objects as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
+use super::Routes;
 use super::objects::{Named, Owner, Paging, Versioned};
-use super::{Routes, Shared};
 use crate::access::Caller;
 use crate::error::Result;
 use crate::extract::{IfMatch, Input, Params, Segments};
@@ -18,11 +18,11 @@ use crate::values::{Text, Time, each, non_empty};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .routes(calling("Credentials", "CreateApiKey", routes!(create_api_key)))
-        .routes(calling("Credentials", "ListApiKeys", routes!(list_api_keys)))
-        .routes(calling("Credentials", "GetApiKey", routes!(get_api_key)))
-        .routes(calling("Credentials", "DeleteApiKey", routes!(delete_api_key)))
-        .routes(calling("Credentials", "RevokeApiKey", routes!(revoke_api_key)))
+        .routes(calling(Credentials::create_api_key, routes!(create_api_key)))
+        .routes(calling(Credentials::list_api_keys, routes!(list_api_keys)))
+        .routes(calling(Credentials::get_api_key, routes!(get_api_key)))
+        .routes(calling(Credentials::delete_api_key, routes!(delete_api_key)))
+        .routes(calling(Credentials::revoke_api_key, routes!(revoke_api_key)))
 }
 
 /// A key for this API or for submitting mail.
@@ -83,18 +83,14 @@ struct ApiKeyPage {
     request_body = NewApiKey,
     responses((status = 201, description = "The new key, with its token.", body = ApiKey))
 )]
-async fn create_api_key(
-    State(backend): State<Shared>,
-    caller: Caller,
-    Input(new): Input<NewApiKey>,
-) -> Result<Versioned<ApiKey>> {
-    let request = caller.request(proto::CreateApiKeyRequest {
+async fn create_api_key(caller: Caller, Input(new): Input<NewApiKey>) -> Result<Versioned<ApiKey>> {
+    let request = proto::CreateApiKeyRequest {
         name: new.name,
         tenant: Text::or_empty(new.tenant),
         scopes: new.scopes.into_iter().map(|scope| scope.stored().into()).collect(),
         expires_at: new.expires_at.map(|time| time.0),
-    });
-    Ok(versioned(backend.services.credentials.create_api_key(request).await?).created())
+    };
+    Ok(versioned(caller.call(Credentials::create_api_key, request).await?).created())
 }
 
 /// List API keys by name
@@ -106,13 +102,12 @@ async fn create_api_key(
     responses((status = 200, description = "One page.", body = ApiKeyPage))
 )]
 async fn list_api_keys(
-    State(backend): State<Shared>,
     caller: Caller,
     Params(owner): Params<Owner>,
     Params(paging): Params<Paging>,
 ) -> Result<Json<ApiKeyPage>> {
-    let request = caller.request(paging.list(owner.tenant));
-    let page = backend.services.credentials.list_api_keys(request).await?.into_inner();
+    let request = paging.list(owner.tenant);
+    let page = caller.call(Credentials::list_api_keys, request).await?;
     Ok(Json(ApiKeyPage {
         items: each(page.keys),
         next_page_token: non_empty(page.next_page_token),
@@ -128,11 +123,10 @@ async fn list_api_keys(
     responses((status = 200, description = "The key.", body = ApiKey))
 )]
 async fn get_api_key(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(named): Segments<Named>,
 ) -> Result<Versioned<ApiKey>> {
-    Ok(versioned(backend.services.credentials.get_api_key(caller.request(named.get())).await?))
+    Ok(versioned(caller.call(Credentials::get_api_key, named.get()).await?))
 }
 
 /// Delete an API key
@@ -144,12 +138,11 @@ async fn get_api_key(
     responses((status = 204, description = "The key is deleted."))
 )]
 async fn delete_api_key(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(named): Segments<Named>,
     condition: IfMatch,
 ) -> Result<StatusCode> {
-    backend.services.credentials.delete_api_key(caller.request(named.change(condition))).await?;
+    caller.call(Credentials::delete_api_key, named.change(condition)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -162,17 +155,15 @@ async fn delete_api_key(
     responses((status = 200, description = "The key.", body = ApiKey))
 )]
 async fn revoke_api_key(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(named): Segments<Named>,
     condition: IfMatch,
 ) -> Result<Versioned<ApiKey>> {
-    let request = caller.request(named.change(condition));
-    Ok(versioned(backend.services.credentials.revoke_api_key(request).await?))
+    let request = named.change(condition);
+    Ok(versioned(caller.call(Credentials::revoke_api_key, request).await?))
 }
 
-fn versioned(reply: tonic::Response<proto::ApiKeyReply>) -> Versioned<ApiKey> {
-    let reply = reply.into_inner();
+fn versioned(reply: proto::ApiKeyReply) -> Versioned<ApiKey> {
     let key = ApiKey { token: non_empty(reply.token), ..reply.key.unwrap_or_default().into() };
     Versioned::new(key.version, key)
 }

@@ -1,10 +1,10 @@
 //! The commands for queues, jobs and tenants: pausing, retrying, back-off and source addresses.
 
 use std::num::NonZeroU64;
-use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -24,17 +24,17 @@ use crate::values::{Text, Time, each, int64};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .routes(calling("Admin", "PauseQueue", routes!(pause_queues)))
-        .routes(calling("Admin", "ResumeQueue", routes!(resume_queues)))
-        .routes(calling("Admin", "SetQueueMode", routes!(set_queue_mode)))
-        .routes(calling("Admin", "Schedule", routes!(schedule_queues)))
-        .routes(calling("Admin", "PauseJob", routes!(pause_job)))
-        .routes(calling("Admin", "ResumeJob", routes!(resume_job)))
-        .routes(calling("Admin", "PauseTenant", routes!(pause_tenant_delivery)))
-        .routes(calling("Admin", "ResumeTenant", routes!(resume_tenant_delivery)))
-        .routes(calling("Admin", "DisableSource", routes!(disable_source)))
-        .routes(calling("Admin", "EnableSource", routes!(enable_source)))
-        .routes(calling("Admin", "DisabledSources", routes!(list_disabled_sources)))
+        .routes(calling(Admin::pause_queue, routes!(pause_queues)))
+        .routes(calling(Admin::resume_queue, routes!(resume_queues)))
+        .routes(calling(Admin::set_queue_mode, routes!(set_queue_mode)))
+        .routes(calling(Admin::schedule, routes!(schedule_queues)))
+        .routes(calling(Admin::pause_job, routes!(pause_job)))
+        .routes(calling(Admin::resume_job, routes!(resume_job)))
+        .routes(calling(Admin::pause_tenant, routes!(pause_tenant_delivery)))
+        .routes(calling(Admin::resume_tenant, routes!(resume_tenant_delivery)))
+        .routes(calling(Admin::disable_source, routes!(disable_source)))
+        .routes(calling(Admin::enable_source, routes!(enable_source)))
+        .routes(calling(Admin::disabled_sources, routes!(list_disabled_sources)))
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -159,13 +159,9 @@ struct DisabledSources {
     request_body = QueuePattern,
     responses((status = 200, description = "The result.", body = Switched))
 )]
-async fn pause_queues(
-    State(backend): State<Shared>,
-    caller: Caller,
-    Input(body): Input<QueuePattern>,
-) -> Result<Json<Switched>> {
-    let request = caller.request(proto::QueueRequest { pattern: body.pattern.0 });
-    Ok(switched(backend.services.queue.pause_queue(request).await?))
+async fn pause_queues(caller: Caller, Input(body): Input<QueuePattern>) -> Result<Json<Switched>> {
+    let request = proto::QueueRequest { pattern: body.pattern.0 };
+    Ok(switched(caller.call(Admin::pause_queue, request).await?))
 }
 
 /// Resume queues
@@ -176,13 +172,9 @@ async fn pause_queues(
     request_body = QueuePattern,
     responses((status = 200, description = "The result.", body = Switched))
 )]
-async fn resume_queues(
-    State(backend): State<Shared>,
-    caller: Caller,
-    Input(body): Input<QueuePattern>,
-) -> Result<Json<Switched>> {
-    let request = caller.request(proto::QueueRequest { pattern: body.pattern.0 });
-    Ok(switched(backend.services.queue.resume_queue(request).await?))
+async fn resume_queues(caller: Caller, Input(body): Input<QueuePattern>) -> Result<Json<Switched>> {
+    let request = proto::QueueRequest { pattern: body.pattern.0 };
+    Ok(switched(caller.call(Admin::resume_queue, request).await?))
 }
 
 /// Put queues into normal or back-off mode
@@ -193,14 +185,10 @@ async fn resume_queues(
     request_body = ModeChange,
     responses((status = 200, description = "The result.", body = Switched))
 )]
-async fn set_queue_mode(
-    State(backend): State<Shared>,
-    caller: Caller,
-    Input(body): Input<ModeChange>,
-) -> Result<Json<Switched>> {
+async fn set_queue_mode(caller: Caller, Input(body): Input<ModeChange>) -> Result<Json<Switched>> {
     let mode = proto::QueueMode::from(body.mode).into();
-    let request = caller.request(proto::SetQueueModeRequest { pattern: body.pattern.0, mode });
-    Ok(switched(backend.services.queue.set_queue_mode(request).await?))
+    let request = proto::SetQueueModeRequest { pattern: body.pattern.0, mode };
+    Ok(switched(caller.call(Admin::set_queue_mode, request).await?))
 }
 
 /// Retry queues now
@@ -219,14 +207,14 @@ async fn schedule_queues(
     caller: Caller,
     Input(body): Input<QueueRetry>,
 ) -> Result<Outcome<QueuesScheduled>> {
-    let request = caller.request(proto::ScheduleRequest {
+    let request = proto::ScheduleRequest {
         pattern: body.pattern.0,
         retry_recipients: body.retry_recipients,
         wake_only: false,
-    });
-    let queue = Arc::clone(&backend.services.queue);
+    };
+    let client = caller.clone();
     let change = async move {
-        let reply = queue.schedule(request).await?.into_inner();
+        let reply = client.call(Admin::schedule, request).await?;
         let proto::ScheduleReply { matching, scheduled, recipients, missing, .. } = reply;
         Ok(QueuesScheduled { matching, scheduled, recipients, missing: each(missing) })
     };
@@ -241,13 +229,9 @@ async fn schedule_queues(
     request_body = JobId,
     responses((status = 200, description = "The result.", body = Switched))
 )]
-async fn pause_job(
-    State(backend): State<Shared>,
-    caller: Caller,
-    Input(job): Input<JobId>,
-) -> Result<Json<Switched>> {
-    let request = caller.request(proto::JobRequest { id: job.id.0, tenant: None });
-    Ok(switched(backend.services.queue.pause_job(request).await?))
+async fn pause_job(caller: Caller, Input(job): Input<JobId>) -> Result<Json<Switched>> {
+    let request = proto::JobRequest { id: job.id.0, tenant: None };
+    Ok(switched(caller.call(Admin::pause_job, request).await?))
 }
 
 /// Resume a job
@@ -258,13 +242,9 @@ async fn pause_job(
     request_body = JobToResume,
     responses((status = 200, description = "The result.", body = Switched))
 )]
-async fn resume_job(
-    State(backend): State<Shared>,
-    caller: Caller,
-    Input(job): Input<JobToResume>,
-) -> Result<Json<Switched>> {
-    let request = caller.request(proto::JobRequest { id: job.id.0, tenant: job.tenant });
-    Ok(switched(backend.services.queue.resume_job(request).await?))
+async fn resume_job(caller: Caller, Input(job): Input<JobToResume>) -> Result<Json<Switched>> {
+    let request = proto::JobRequest { id: job.id.0, tenant: job.tenant };
+    Ok(switched(caller.call(Admin::resume_job, request).await?))
 }
 
 /// Pause a tenant's queued mail
@@ -278,12 +258,11 @@ async fn resume_job(
     responses((status = 200, description = "The result.", body = Switched))
 )]
 async fn pause_tenant_delivery(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(named): Segments<Named>,
 ) -> Result<Json<Switched>> {
-    let request = caller.request(proto::TenantRequest { name: named.name });
-    Ok(switched(backend.services.queue.pause_tenant(request).await?))
+    let request = proto::TenantRequest { name: named.name };
+    Ok(switched(caller.call(Admin::pause_tenant, request).await?))
 }
 
 /// Resume a tenant's queued mail
@@ -295,12 +274,11 @@ async fn pause_tenant_delivery(
     responses((status = 200, description = "The result.", body = Switched))
 )]
 async fn resume_tenant_delivery(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(named): Segments<Named>,
 ) -> Result<Json<Switched>> {
-    let request = caller.request(proto::TenantRequest { name: named.name });
-    Ok(switched(backend.services.queue.resume_tenant(request).await?))
+    let request = proto::TenantRequest { name: named.name };
+    Ok(switched(caller.call(Admin::resume_tenant, request).await?))
 }
 
 /// Stop queues from using a source address
@@ -312,16 +290,15 @@ async fn resume_tenant_delivery(
     responses((status = 200, description = "The result.", body = Switched))
 )]
 async fn disable_source(
-    State(backend): State<Shared>,
     caller: Caller,
     Input(body): Input<SourceToDisable>,
 ) -> Result<Json<Switched>> {
-    let request = caller.request(proto::DisableSourceRequest {
+    let request = proto::DisableSourceRequest {
         source: body.source.0,
         pattern: body.pattern.0,
         reenable_after_ms: body.reenable_after_seconds.map_or(0, |s| s.get().saturating_mul(1000)),
-    });
-    Ok(switched(backend.services.queue.disable_source(request).await?))
+    };
+    Ok(switched(caller.call(Admin::disable_source, request).await?))
 }
 
 /// Let queues use a source address again
@@ -333,12 +310,11 @@ async fn disable_source(
     responses((status = 200, description = "The result.", body = Switched))
 )]
 async fn enable_source(
-    State(backend): State<Shared>,
     caller: Caller,
     Input(body): Input<SourceToEnable>,
 ) -> Result<Json<Switched>> {
     let request = proto::EnableSourceRequest { source: body.source.0, pattern: body.pattern.0 };
-    Ok(switched(backend.services.queue.enable_source(caller.request(request)).await?))
+    Ok(switched(caller.call(Admin::enable_source, request).await?))
 }
 
 /// List the disabled source addresses
@@ -350,19 +326,17 @@ async fn enable_source(
     responses((status = 200, description = "All of them.", body = DisabledSources))
 )]
 async fn list_disabled_sources(
-    State(backend): State<Shared>,
     caller: Caller,
     Params(choice): Params<SourceChoice>,
 ) -> Result<Json<DisabledSources>> {
     let request = proto::DisabledSourcesRequest { pattern: choice.pattern.unwrap_or_default() };
-    let reply = backend.services.queue.disabled_sources(caller.request(request)).await?;
-    let proto::DisabledSourcesReply { sources, diversions } = reply.into_inner();
+    let reply = caller.call(Admin::disabled_sources, request).await?;
+    let proto::DisabledSourcesReply { sources, diversions } = reply;
     Ok(Json(DisabledSources { items: each(sources), diversions: each(diversions) }))
 }
 
-pub(super) fn switched(reply: tonic::Response<proto::SwitchReply>) -> Json<Switched> {
-    let proto::SwitchReply { changed, still_held_by, unconfirmed, shared_queues } =
-        reply.into_inner();
+pub(super) fn switched(reply: proto::SwitchReply) -> Json<Switched> {
+    let proto::SwitchReply { changed, still_held_by, unconfirmed, shared_queues } = reply;
     Json(Switched { changed, still_held_by, unconfirmed: each(unconfirmed), shared_queues })
 }
 

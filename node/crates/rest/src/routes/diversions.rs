@@ -1,14 +1,14 @@
 //! The diversions of pools: how they are shown, and the route that overrides them.
 
 use axum::Json;
-use axum::extract::State;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::{admin, objects};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
+use super::Routes;
 use super::controls::{Switched, switched};
-use super::{Routes, Shared};
 use crate::access::Caller;
 use crate::error::Result;
 use crate::extract::Input;
@@ -16,7 +16,7 @@ use crate::operation::calling;
 use crate::values::{Text, Time, non_empty};
 
 pub(super) fn routes() -> Routes {
-    Routes::default().routes(calling("Admin", "SetDiversion", routes!(set_diversion)))
+    Routes::default().routes(calling(Admin::set_diversion, routes!(set_diversion)))
 }
 
 /// How a pool treats the mail for a provider that blocks some of its members.
@@ -53,13 +53,12 @@ struct DiversionOverride {
     responses((status = 200, description = "The result.", body = Switched))
 )]
 async fn set_diversion(
-    State(backend): State<Shared>,
     caller: Caller,
     Input(body): Input<DiversionOverride>,
 ) -> Result<Json<Switched>> {
     let (pool, domain, enabled) = (body.pool.0, body.domain.0, body.enabled);
-    let request = caller.request(admin::SetDiversionRequest { pool, domain, enabled });
-    Ok(switched(backend.services.queue.set_diversion(request).await?))
+    let request = admin::SetDiversionRequest { pool, domain, enabled };
+    Ok(switched(caller.call(Admin::set_diversion, request).await?))
 }
 
 impl From<objects::Diversion> for Diversion {

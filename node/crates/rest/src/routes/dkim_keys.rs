@@ -3,15 +3,15 @@
 use std::num::NonZeroU32;
 
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
+use convoy_admin::rpc::calls::SigningKeys;
 use convoy_proto::objects as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
+use super::Routes;
 use super::objects::{Named, Owner, Paging, Versioned};
-use super::{Routes, Shared};
 use crate::access::Caller;
 use crate::error::Result;
 use crate::extract::{IfMatch, Input, Params, Segments};
@@ -20,13 +20,13 @@ use crate::values::{Text, Time, each, non_empty};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .routes(calling("SigningKeys", "Create", routes!(create_dkim_key)))
-        .routes(calling("SigningKeys", "Import", routes!(import_dkim_key)))
-        .routes(calling("SigningKeys", "Rotate", routes!(rotate_dkim_key)))
-        .routes(calling("SigningKeys", "List", routes!(list_dkim_keys)))
-        .routes(calling("SigningKeys", "Get", routes!(get_dkim_key)))
-        .routes(calling("SigningKeys", "Delete", routes!(delete_dkim_key)))
-        .routes(calling("SigningKeys", "Verify", routes!(verify_dkim_key)))
+        .routes(calling(SigningKeys::create, routes!(create_dkim_key)))
+        .routes(calling(SigningKeys::import, routes!(import_dkim_key)))
+        .routes(calling(SigningKeys::rotate, routes!(rotate_dkim_key)))
+        .routes(calling(SigningKeys::list, routes!(list_dkim_keys)))
+        .routes(calling(SigningKeys::get, routes!(get_dkim_key)))
+        .routes(calling(SigningKeys::delete, routes!(delete_dkim_key)))
+        .routes(calling(SigningKeys::verify, routes!(verify_dkim_key)))
 }
 
 /// A replicated DKIM key. The private key cannot be read.
@@ -123,11 +123,10 @@ struct KeyPath {
     responses((status = 201, description = "The new key.", body = DkimKey))
 )]
 async fn create_dkim_key(
-    State(backend): State<Shared>,
     caller: Caller,
     Input(new): Input<NewDkimKey>,
 ) -> Result<Versioned<DkimKey>> {
-    Ok(versioned(backend.services.signing_keys.create(caller.request(new.into())).await?).created())
+    Ok(versioned(caller.call(SigningKeys::create, new.into()).await?).created())
 }
 
 /// Import a DKIM key
@@ -139,7 +138,6 @@ async fn create_dkim_key(
     responses((status = 201, description = "The imported key.", body = DkimKey))
 )]
 async fn import_dkim_key(
-    State(backend): State<Shared>,
     caller: Caller,
     Input(import): Input<DkimKeyImport>,
 ) -> Result<Versioned<DkimKey>> {
@@ -150,7 +148,7 @@ async fn import_dkim_key(
         private_key: import.private_key.0.into(),
         password: Text::or_empty(import.password),
     };
-    Ok(versioned(backend.services.signing_keys.import(caller.request(request)).await?).created())
+    Ok(versioned(caller.call(SigningKeys::import, request).await?).created())
 }
 
 /// Rotate a domain's DKIM key
@@ -164,11 +162,10 @@ async fn import_dkim_key(
     responses((status = 201, description = "The new key.", body = DkimKey))
 )]
 async fn rotate_dkim_key(
-    State(backend): State<Shared>,
     caller: Caller,
     Input(new): Input<NewDkimKey>,
 ) -> Result<Versioned<DkimKey>> {
-    Ok(versioned(backend.services.signing_keys.rotate(caller.request(new.into())).await?).created())
+    Ok(versioned(caller.call(SigningKeys::rotate, new.into()).await?).created())
 }
 
 /// List DKIM keys by domain and selector
@@ -180,13 +177,12 @@ async fn rotate_dkim_key(
     responses((status = 200, description = "One page.", body = DkimKeyPage))
 )]
 async fn list_dkim_keys(
-    State(backend): State<Shared>,
     caller: Caller,
     Params(owner): Params<Owner>,
     Params(paging): Params<Paging>,
 ) -> Result<Json<DkimKeyPage>> {
-    let request = caller.request(paging.list(owner.tenant));
-    let page = backend.services.signing_keys.list(request).await?.into_inner();
+    let request = paging.list(owner.tenant);
+    let page = caller.call(SigningKeys::list, request).await?;
     Ok(Json(DkimKeyPage {
         items: each(page.keys),
         next_page_token: non_empty(page.next_page_token),
@@ -202,11 +198,10 @@ async fn list_dkim_keys(
     responses((status = 200, description = "The key.", body = DkimKey))
 )]
 async fn get_dkim_key(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(path): Segments<KeyPath>,
 ) -> Result<Versioned<DkimKey>> {
-    Ok(versioned(backend.services.signing_keys.get(caller.request(path.named().get())).await?))
+    Ok(versioned(caller.call(SigningKeys::get, path.named().get()).await?))
 }
 
 /// Delete a DKIM key
@@ -218,12 +213,11 @@ async fn get_dkim_key(
     responses((status = 204, description = "The key is deleted."))
 )]
 async fn delete_dkim_key(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(path): Segments<KeyPath>,
     condition: IfMatch,
 ) -> Result<StatusCode> {
-    backend.services.signing_keys.delete(caller.request(path.named().change(condition))).await?;
+    caller.call(SigningKeys::delete, path.named().change(condition)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -238,17 +232,15 @@ async fn delete_dkim_key(
     responses((status = 200, description = "The key.", body = DkimKey))
 )]
 async fn verify_dkim_key(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(path): Segments<KeyPath>,
     condition: IfMatch,
 ) -> Result<Versioned<DkimKey>> {
-    let request = caller.request(path.named().change(condition));
-    Ok(versioned(backend.services.signing_keys.verify(request).await?))
+    let request = path.named().change(condition);
+    Ok(versioned(caller.call(SigningKeys::verify, request).await?))
 }
 
-fn versioned(reply: tonic::Response<proto::DkimKeyReply>) -> Versioned<DkimKey> {
-    let reply = reply.into_inner();
+fn versioned(reply: proto::DkimKeyReply) -> Versioned<DkimKey> {
     let dns_problem = non_empty(reply.dns_problem);
     let key = DkimKey { dns_problem, ..reply.key.unwrap_or_default().into() };
     Versioned::new(key.version, key)

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
 use axum::Json;
-use axum::extract::State;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin as proto;
 use serde::{Deserialize, Serialize};
 use tokio_stream::StreamExt as _;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::{Routes, Shared};
+use super::Routes;
 use crate::access::Caller;
 use crate::error::{ErrorCode, Result};
 use crate::extract::Params;
@@ -19,7 +19,7 @@ use crate::operation::calling;
 use crate::values::Text;
 
 pub(super) fn routes() -> Routes {
-    Routes::default().routes(calling("Admin", "Events", routes!(list_events)))
+    Routes::default().routes(calling(Admin::events, routes!(list_events)))
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -63,18 +63,14 @@ struct Events {
     params(EventChoice),
     responses((status = 200, description = "The next events, oldest first.", body = Events))
 )]
-async fn list_events(
-    State(backend): State<Shared>,
-    caller: Caller,
-    Params(choice): Params<EventChoice>,
-) -> Result<Json<Events>> {
-    let request = caller.request(proto::EventsRequest {
+async fn list_events(caller: Caller, Params(choice): Params<EventChoice>) -> Result<Json<Events>> {
+    let request = proto::EventsRequest {
         after: Text::or_empty(choice.after),
         page_size: choice.page_size.map_or(0, NonZeroU32::get),
         wait_ms: choice.wait_seconds.unwrap_or(0).saturating_mul(1000),
         follow: false,
-    });
-    let page = backend.services.queue.events(request).await?.into_inner().next().await;
+    };
+    let page = caller.call(Admin::events, request).await?.next().await;
     let page = page.ok_or_else(|| ErrorCode::Unavailable.because("the node is stopping"))??;
     let event = |proto::AcctEvent { position, record }| {
         let record = serde_json::from_str(&record);

@@ -1,14 +1,14 @@
 //! `/messages`: what the cluster knows about one message.
 
 use axum::Json;
-use axum::extract::State;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
+use super::Routes;
 use super::tables::MissingNode;
-use super::{Routes, Shared};
 use crate::access::Caller;
 use crate::error::Result;
 use crate::extract::Segments;
@@ -16,7 +16,7 @@ use crate::operation::calling;
 use crate::values::{Time, each, non_empty};
 
 pub(super) fn routes() -> Routes {
-    Routes::default().routes(calling("Admin", "Message", routes!(get_message)))
+    Routes::default().routes(calling(Admin::message, routes!(get_message)))
 }
 
 /// A message. Once it has left the queue, only its id and its accounting rows may be known.
@@ -93,12 +93,11 @@ struct MessagePath {
     responses((status = 200, description = "The message.", body = Message))
 )]
 async fn get_message(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(path): Segments<MessagePath>,
 ) -> Result<Json<Message>> {
-    let request = caller.request(proto::MessageRequest { id: path.id, in_files: false });
-    let message = backend.services.queue.message(request).await?.into_inner();
+    let request = proto::MessageRequest { id: path.id, in_files: false };
+    let message = caller.call(Admin::message, request).await?;
     Ok(Json(Message {
         id: message.id,
         finished: !message.finished.is_empty(),

@@ -3,15 +3,15 @@
 use std::num::NonZeroU64;
 
 use axum::Json;
-use axum::extract::State;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin as proto;
 use convoy_proto::objects::{self, PauseTarget};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
+use super::Routes;
 use super::controls::{Switched, switched};
-use super::{Routes, Shared};
 use crate::access::Caller;
 use crate::error::Result;
 use crate::extract::Input;
@@ -19,11 +19,9 @@ use crate::operation::calling;
 use crate::values::{Text, Time, each, int64, non_empty};
 
 pub(super) fn routes() -> Routes {
-    Routes::default().routes(calling("Admin", "Pauses", routes!(list_pauses))).routes(calling(
-        "Admin",
-        "Pause",
-        routes!(add_pause),
-    ))
+    Routes::default()
+        .routes(calling(Admin::pauses, routes!(list_pauses)))
+        .routes(calling(Admin::pause, routes!(add_pause)))
 }
 
 #[derive(Clone, Copy, Deserialize, Serialize, ToSchema)]
@@ -78,10 +76,9 @@ struct Pauses {
     tag = "queues",
     responses((status = 200, description = "The paused queues, jobs and tenants.", body = Pauses))
 )]
-async fn list_pauses(State(backend): State<Shared>, caller: Caller) -> Result<Json<Pauses>> {
-    let reply = backend.services.queue.pauses(caller.request(proto::PausesRequest {})).await?;
-    let proto::PausesReply { pauses, total } = reply.into_inner();
-    Ok(Json(Pauses { items: each(pauses), total }))
+async fn list_pauses(caller: Caller) -> Result<Json<Pauses>> {
+    let reply = caller.call(Admin::pauses, proto::PausesRequest {}).await?;
+    Ok(Json(Pauses { items: each(reply.pauses), total: reply.total }))
 }
 
 /// Pause queues, jobs or a tenant, with a reason or for a time
@@ -92,23 +89,19 @@ async fn list_pauses(State(backend): State<Shared>, caller: Caller) -> Result<Js
     request_body = NewPause,
     responses((status = 200, description = "The result.", body = Switched))
 )]
-async fn add_pause(
-    State(backend): State<Shared>,
-    caller: Caller,
-    Input(body): Input<NewPause>,
-) -> Result<Json<Switched>> {
+async fn add_pause(caller: Caller, Input(body): Input<NewPause>) -> Result<Json<Switched>> {
     let target = match body.kind {
         PauseKind::Queue => PauseTarget::Queue,
         PauseKind::Job => PauseTarget::Job,
         PauseKind::Tenant => PauseTarget::Tenant,
     };
-    let request = caller.request(proto::PauseRequest {
+    let request = proto::PauseRequest {
         target: target.into(),
         name: body.name.0,
         reason: Text::or_empty(body.reason),
         duration_ms: body.duration_seconds.map_or(0, |it| it.get().saturating_mul(1000)),
-    });
-    Ok(switched(backend.services.queue.pause(request).await?))
+    };
+    Ok(switched(caller.call(Admin::pause, request).await?))
 }
 
 impl From<objects::Pause> for Pause {

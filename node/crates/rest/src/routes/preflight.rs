@@ -1,13 +1,13 @@
 //! `/preflight`: checks a message against the bulk sender rules of the large providers.
 
 use axum::Json;
-use axum::extract::State;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
-use super::{Routes, Shared};
+use super::Routes;
 use crate::access::Caller;
 use crate::error::Result;
 use crate::extract::Input;
@@ -15,7 +15,7 @@ use crate::operation::calling;
 use crate::values::{Text, each, non_empty};
 
 pub(super) fn routes() -> Routes {
-    Routes::default().routes(calling("Admin", "Preflight", routes!(preflight)))
+    Routes::default().routes(calling(Admin::preflight, routes!(preflight)))
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -127,11 +127,10 @@ struct PreflightFinding {
     responses((status = 200, description = "The report, whatever its status.", body = PreflightReport))
 )]
 async fn preflight(
-    State(backend): State<Shared>,
     caller: Caller,
     Input(input): Input<PreflightRequest>,
 ) -> Result<Json<PreflightReport>> {
-    let request = caller.request(proto::PreflightRequest {
+    let request = proto::PreflightRequest {
         message: input.message.0.into(),
         vmta: Text::or_empty(input.vmta),
         sender: Text::or_empty(input.sender),
@@ -141,8 +140,8 @@ async fn preflight(
         verp: input.verp.unwrap_or_default(),
         transactional: input.transactional.unwrap_or_default(),
         public_addresses: input.public_addresses.unwrap_or_default(),
-    });
-    let reply = backend.services.queue.preflight(request).await?.into_inner();
+    };
+    let reply = caller.call(Admin::preflight, request).await?;
     Ok(Json(PreflightReport {
         status: reply.status().into(),
         sender_field: non_empty(reply.sender_field),

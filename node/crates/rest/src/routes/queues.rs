@@ -1,16 +1,16 @@
 //! `/queues` and `/jobs`: the tables of queues and jobs.
 
 use axum::Json;
-use axum::extract::State;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin as proto;
 use convoy_proto::admin::{job_item, queue_item};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
+use super::Routes;
 use super::objects::Paging;
 use super::tables::{MissingNode, Part, Window};
-use super::{Routes, Shared};
 use crate::access::Caller;
 use crate::error::Result;
 use crate::extract::Params;
@@ -18,11 +18,9 @@ use crate::operation::calling;
 use crate::values::{Time, each, non_empty};
 
 pub(super) fn routes() -> Routes {
-    Routes::default().routes(calling("Admin", "Queues", routes!(list_queues))).routes(calling(
-        "Admin",
-        "Jobs",
-        routes!(list_jobs),
-    ))
+    Routes::default()
+        .routes(calling(Admin::queues, routes!(list_queues)))
+        .routes(calling(Admin::jobs, routes!(list_jobs)))
 }
 
 /// The mail for one domain from one virtual MTA.
@@ -141,7 +139,6 @@ enum Sort {
     responses((status = 200, description = "One page.", body = QueuePage))
 )]
 async fn list_queues(
-    State(backend): State<Shared>,
     caller: Caller,
     Params(choice): Params<QueueChoice>,
     Params(order): Params<Order>,
@@ -160,7 +157,7 @@ async fn list_queues(
         max_items: window.end,
         ..Default::default()
     };
-    let stream = backend.services.queue.queues(caller.request(request)).await?.into_inner();
+    let stream = caller.call(Admin::queues, request).await?;
     let part = |item: proto::QueueItem| match item.item? {
         queue_item::Item::Row(row) => Some(Part::Row(row)),
         queue_item::Item::End(end) => Some(Part::End(end)),
@@ -179,14 +176,13 @@ async fn list_queues(
     responses((status = 200, description = "One page.", body = JobPage))
 )]
 async fn list_jobs(
-    State(backend): State<Shared>,
     caller: Caller,
     Params(order): Params<Order>,
     Params(paging): Params<Paging>,
 ) -> Result<Json<JobPage>> {
     let window = Window::of(paging)?;
     let request = proto::JobsRequest { sort: order.sort().into(), max_items: window.end };
-    let stream = backend.services.queue.jobs(caller.request(request)).await?.into_inner();
+    let stream = caller.call(Admin::jobs, request).await?;
     let part = |item: proto::JobItem| match item.item? {
         job_item::Item::Row(row) => Some(Part::Row(row)),
         job_item::Item::End(end) => Some(Part::End(end)),

@@ -1,11 +1,11 @@
 //! `/recipients`: lists, changes and deletes the queued recipients that match a filter.
 
 use std::num::NonZeroU64;
-use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin as proto;
 use convoy_proto::admin::ListAction;
 use convoy_proto::admin::list_item::Item;
@@ -26,13 +26,13 @@ use crate::values::{Text, Time, each, int64, non_empty, object, only_true};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .routes(calling("Admin", "List", routes!(list_recipients)))
-        .routes(calling("Admin", "List", routes!(hold_recipients)))
-        .routes(calling("Admin", "List", routes!(release_recipients)))
-        .routes(calling("Admin", "List", routes!(schedule_recipients)))
-        .routes(calling("Admin", "List", routes!(reroute_recipients)))
-        .routes(calling("Admin", "List", routes!(set_recipient_priority)))
-        .routes(calling("Admin", "Delete", routes!(delete_recipients)))
+        .routes(calling(Admin::list, routes!(list_recipients)))
+        .routes(calling(Admin::list, routes!(hold_recipients)))
+        .routes(calling(Admin::list, routes!(release_recipients)))
+        .routes(calling(Admin::list, routes!(schedule_recipients)))
+        .routes(calling(Admin::list, routes!(reroute_recipients)))
+        .routes(calling(Admin::list, routes!(set_recipient_priority)))
+        .routes(calling(Admin::delete, routes!(delete_recipients)))
 }
 
 /// Selects the queued recipients that meet all given conditions. Matching ignores case, and `*`
@@ -175,14 +175,13 @@ async fn list_recipients(
     uri: Uri,
 ) -> Result<Json<RecipientPage>> {
     let window = Window::of(paging)?;
-    let request = caller.request(filter_in(&uri)?.request(ListAction::Show, window.end.into()));
+    let request = filter_in(&uri)?.request(ListAction::Show, window.end.into());
     let part = |item: proto::ListItem| match item.item? {
         Item::Row(row) => Some(Part::Row(row)),
         Item::Done(done) => Some(Part::End(done)),
         Item::Examined(_) => None,
     };
-    let scan =
-        async { window.read(backend.services.queue.list(request).await?.into_inner(), part).await };
+    let scan = async { window.read(caller.call(Admin::list, request).await?, part).await };
     let (items, done) = backend.scans.read(Box::pin(scan)).await?;
     let next_page_token = window.next_token(done.more);
     Ok(Json(RecipientPage { items, next_page_token, missing: each(done.missing) }))
@@ -306,12 +305,11 @@ async fn delete_recipients(
 ) -> Result<Outcome<RecipientsDeleted>> {
     let Deletion { filter, dsn, no_accounting } = deletion;
     filter.check_specific()?;
-    let request =
-        caller.request(proto::DeleteRequest { filter: Some(filter.into()), no_accounting });
-    let queue = Arc::clone(&backend.services.queue);
+    let request = proto::DeleteRequest { filter: Some(filter.into()), no_accounting };
+    let client = caller.clone();
     let change = async move {
-        let call = if dsn { queue.delete_with_dsn(request) } else { queue.delete(request) };
-        let mut reports = call.await?.into_inner();
+        let call = if dsn { Admin::delete_with_dsn } else { Admin::delete };
+        let mut reports = client.call(call, request).await?;
         while let Some(report) = reports.next().await.transpose()? {
             if report.finished {
                 return Ok(RecipientsDeleted::from(report));
@@ -328,9 +326,9 @@ async fn change(
     command: &str,
     request: proto::ListRequest,
 ) -> Result<Outcome<RecipientsChanged>> {
-    let (queue, request) = (Arc::clone(&backend.services.queue), caller.request(request));
+    let client = caller.clone();
     let change = async move {
-        let mut items = queue.list(request).await?.into_inner();
+        let mut items = client.call(Admin::list, request).await?;
         while let Some(item) = items.next().await.transpose()? {
             if let Some(Item::Done(done)) = item.item {
                 return Ok(RecipientsChanged::from(done));

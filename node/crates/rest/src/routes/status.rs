@@ -1,21 +1,21 @@
 //! `/status`: the totals of the cluster.
 
 use axum::Json;
-use axum::extract::State;
+use convoy_admin::rpc::calls::Admin;
 use convoy_proto::admin as proto;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
+use super::Routes;
 use super::tables::MissingNode;
-use super::{Routes, Shared};
 use crate::access::Caller;
 use crate::error::Result;
 use crate::operation::calling;
 use crate::values::{Time, each, non_empty};
 
 pub(super) fn routes() -> Routes {
-    Routes::default().routes(calling("Admin", "Status", routes!(get_status)))
+    Routes::default().routes(calling(Admin::status, routes!(get_status)))
 }
 
 /// The traffic and the queued mail of the whole cluster.
@@ -91,9 +91,9 @@ struct QueueTotals {
     tag = "queues",
     responses((status = 200, description = "The status.", body = Status))
 )]
-async fn get_status(State(backend): State<Shared>, caller: Caller) -> Result<Json<Status>> {
-    let request = caller.request(proto::StatusRequest {});
-    let status = backend.services.queue.status(request).await?.into_inner();
+async fn get_status(caller: Caller) -> Result<Json<Status>> {
+    let request = proto::StatusRequest {};
+    let status = caller.call(Admin::status, request).await?;
     // The reply of a single node does not list that node.
     let nodes = if status.nodes.is_empty() { std::slice::from_ref(&status) } else { &status.nodes };
     let traffic = status.traffic.unwrap_or_default();

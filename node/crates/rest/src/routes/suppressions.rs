@@ -3,13 +3,13 @@
 use std::num::NonZeroU32;
 
 use axum::Json;
-use axum::extract::State;
+use convoy_admin::rpc::calls::Suppressions;
 use convoy_proto::objects as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::{Routes, Shared};
+use super::Routes;
 use crate::access::Caller;
 use crate::error::{ErrorCode, Result};
 use crate::extract::{Input, Params, Segments};
@@ -18,12 +18,12 @@ use crate::values::{Text, Time, each, non_empty, objects};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .routes(calling("Suppressions", "Add", routes!(add_suppressions)))
-        .routes(calling("Suppressions", "Import", routes!(import_suppressions)))
-        .routes(calling("Suppressions", "List", routes!(list_suppressions)))
-        .routes(calling("Suppressions", "Remove", routes!(remove_suppressions)))
-        .routes(calling("Suppressions", "Check", routes!(check_suppression)))
-        .routes(calling("Suppressions", "Remove", routes!(remove_suppression)))
+        .routes(calling(Suppressions::add, routes!(add_suppressions)))
+        .routes(calling(Suppressions::import, routes!(import_suppressions)))
+        .routes(calling(Suppressions::list, routes!(list_suppressions)))
+        .routes(calling(Suppressions::remove, routes!(remove_suppressions)))
+        .routes(calling(Suppressions::check, routes!(check_suppression)))
+        .routes(calling(Suppressions::remove, routes!(remove_suppression)))
 }
 
 /// An address to which no mail is sent.
@@ -145,13 +145,12 @@ struct AddressPath {
     responses((status = 200, description = "What was stored.", body = SuppressionsAdded))
 )]
 async fn add_suppressions(
-    State(backend): State<Shared>,
     caller: Caller,
     Params(list): Params<ListChoice>,
     Input(new): Input<NewSuppressions>,
 ) -> Result<Json<SuppressionsAdded>> {
-    let request = caller.request(new.on_list(&list.tenant_for(&caller)?, "api"));
-    Ok(Json(backend.services.suppressions.add(request).await?.into_inner().into()))
+    let request = new.on_list(&list.tenant_for(&caller)?, "api");
+    Ok(Json(caller.call(Suppressions::add, request).await?.into()))
 }
 
 /// Import entries into a suppression list
@@ -166,13 +165,12 @@ async fn add_suppressions(
     responses((status = 200, description = "What was stored.", body = SuppressionsAdded))
 )]
 async fn import_suppressions(
-    State(backend): State<Shared>,
     caller: Caller,
     Params(list): Params<ListChoice>,
     Input(new): Input<NewSuppressions>,
 ) -> Result<Json<SuppressionsAdded>> {
-    let request = caller.request(new.on_list(&list.tenant_for(&caller)?, "import"));
-    Ok(Json(backend.services.suppressions.import(request).await?.into_inner().into()))
+    let request = new.on_list(&list.tenant_for(&caller)?, "import");
+    Ok(Json(caller.call(Suppressions::import, request).await?.into()))
 }
 
 /// List a suppression list by address
@@ -184,18 +182,17 @@ async fn import_suppressions(
     responses((status = 200, description = "One page.", body = SuppressionPage))
 )]
 async fn list_suppressions(
-    State(backend): State<Shared>,
     caller: Caller,
     Params(list): Params<ListChoice>,
     Params(paging): Params<EntryPaging>,
 ) -> Result<Json<SuppressionPage>> {
-    let request = caller.request(proto::ListSuppressionsRequest {
+    let request = proto::ListSuppressionsRequest {
         tenant: list.tenant_for(&caller)?,
         page_token: paging.page_token.unwrap_or_default(),
         start_after: String::new(),
         page_size: paging.page_size.map_or(0, NonZeroU32::get),
-    });
-    let page = backend.services.suppressions.list(request).await?.into_inner();
+    };
+    let page = caller.call(Suppressions::list, request).await?;
     let next_page_token = non_empty(page.next_page_token);
     Ok(Json(SuppressionPage { items: each(page.entries), next_page_token }))
 }
@@ -210,12 +207,11 @@ async fn list_suppressions(
     responses((status = 200, description = "What was removed.", body = SuppressionsRemoved))
 )]
 async fn remove_suppressions(
-    State(backend): State<Shared>,
     caller: Caller,
     Params(list): Params<ListChoice>,
     Input(body): Input<Addresses>,
 ) -> Result<Json<SuppressionsRemoved>> {
-    remove(&backend, &caller, list, body.addresses).await
+    remove(&caller, list, body.addresses).await
 }
 
 /// Check whether an address is suppressed
@@ -227,14 +223,13 @@ async fn remove_suppressions(
     responses((status = 200, description = "The result.", body = SuppressionCheck))
 )]
 async fn check_suppression(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(path): Segments<AddressPath>,
     Params(list): Params<ListChoice>,
 ) -> Result<Json<SuppressionCheck>> {
     let tenant = list.tenant_for(&caller)?;
-    let request = caller.request(proto::CheckSuppressionRequest { tenant, address: path.address });
-    let mut entries = backend.services.suppressions.check(request).await?.into_inner().entries;
+    let request = proto::CheckSuppressionRequest { tenant, address: path.address };
+    let mut entries = caller.call(Suppressions::check, request).await?.entries;
     let suppressed = !entries.is_empty();
     // The reason of a global entry can describe another tenant's mail.
     entries.retain(|entry| caller.tenant.as_ref().is_none_or(|own| *own == entry.tenant));
@@ -250,23 +245,21 @@ async fn check_suppression(
     responses((status = 200, description = "What was removed.", body = SuppressionsRemoved))
 )]
 async fn remove_suppression(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(path): Segments<AddressPath>,
     Params(list): Params<ListChoice>,
 ) -> Result<Json<SuppressionsRemoved>> {
-    remove(&backend, &caller, list, vec![path.address]).await
+    remove(&caller, list, vec![path.address]).await
 }
 
 async fn remove(
-    backend: &Shared,
     caller: &Caller,
     list: ListChoice,
     addresses: Vec<String>,
 ) -> Result<Json<SuppressionsRemoved>> {
     let request = proto::RemoveSuppressionsRequest { tenant: list.tenant_for(caller)?, addresses };
-    let reply = backend.services.suppressions.remove(caller.request(request)).await?;
-    Ok(Json(SuppressionsRemoved { removed: reply.into_inner().removed }))
+    let reply = caller.call(Suppressions::remove, request).await?;
+    Ok(Json(SuppressionsRemoved { removed: reply.removed }))
 }
 
 impl ListChoice {

@@ -4,6 +4,7 @@
 
 use std::num::NonZeroU32;
 
+use convoy_admin::rpc::calls::Stream;
 use convoy_proto::admin as proto;
 use serde::Serialize;
 use tokio_stream::StreamExt as _;
@@ -11,7 +12,6 @@ use utoipa::ToSchema;
 
 use super::objects::Paging;
 use crate::error::{Error, ErrorCode, Result};
-use crate::services::Stream;
 
 const DEFAULT_PAGE_SIZE: u32 = 100;
 const MAX_PAGE_SIZE: u32 = 1000;

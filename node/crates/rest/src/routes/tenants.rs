@@ -3,15 +3,15 @@
 use std::num::{NonZeroU32, NonZeroU64};
 
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
+use convoy_admin::rpc::calls::Tenants;
 use convoy_proto::objects as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
+use super::Routes;
 use super::objects::{Named, Paging, Versioned};
-use super::{Routes, Shared};
 use crate::access::Caller;
 use crate::error::Result;
 use crate::extract::{IfMatch, Input, Params, Segments};
@@ -20,13 +20,13 @@ use crate::values::{Time, each, int64, non_empty, object, objects};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .routes(calling("Tenants", "Create", routes!(create_tenant)))
-        .routes(calling("Tenants", "List", routes!(list_tenants)))
-        .routes(calling("Tenants", "Get", routes!(get_tenant)))
-        .routes(calling("Tenants", "Update", routes!(update_tenant)))
-        .routes(calling("Tenants", "Delete", routes!(delete_tenant)))
-        .routes(calling("Tenants", "Suspend", routes!(suspend_tenant)))
-        .routes(calling("Tenants", "Resume", routes!(resume_tenant)))
+        .routes(calling(Tenants::create, routes!(create_tenant)))
+        .routes(calling(Tenants::list, routes!(list_tenants)))
+        .routes(calling(Tenants::get, routes!(get_tenant)))
+        .routes(calling(Tenants::update, routes!(update_tenant)))
+        .routes(calling(Tenants::delete, routes!(delete_tenant)))
+        .routes(calling(Tenants::suspend, routes!(suspend_tenant)))
+        .routes(calling(Tenants::resume, routes!(resume_tenant)))
 }
 
 /// A customer or department whose mail has its own limits, keys and suppression list.
@@ -160,13 +160,9 @@ struct Cascade {
     request_body = NewTenant,
     responses((status = 201, description = "The new tenant.", body = Tenant))
 )]
-async fn create_tenant(
-    State(backend): State<Shared>,
-    caller: Caller,
-    Input(new): Input<NewTenant>,
-) -> Result<Versioned<Tenant>> {
-    let request = caller.request(new.settings.of_tenant(new.name));
-    Ok(versioned(backend.services.tenants.create(request).await?).created())
+async fn create_tenant(caller: Caller, Input(new): Input<NewTenant>) -> Result<Versioned<Tenant>> {
+    let request = new.settings.of_tenant(new.name);
+    Ok(versioned(caller.call(Tenants::create, request).await?).created())
 }
 
 /// List tenants by name
@@ -177,12 +173,8 @@ async fn create_tenant(
     params(Paging),
     responses((status = 200, description = "One page.", body = TenantPage))
 )]
-async fn list_tenants(
-    State(backend): State<Shared>,
-    caller: Caller,
-    Params(paging): Params<Paging>,
-) -> Result<Json<TenantPage>> {
-    let page = backend.services.tenants.list(caller.request(paging.list(None))).await?.into_inner();
+async fn list_tenants(caller: Caller, Params(paging): Params<Paging>) -> Result<Json<TenantPage>> {
+    let page = caller.call(Tenants::list, paging.list(None)).await?;
     Ok(Json(TenantPage {
         items: each(page.tenants),
         next_page_token: non_empty(page.next_page_token),
@@ -197,12 +189,8 @@ async fn list_tenants(
     params(Named),
     responses((status = 200, description = "The tenant.", body = Tenant))
 )]
-async fn get_tenant(
-    State(backend): State<Shared>,
-    caller: Caller,
-    Segments(named): Segments<Named>,
-) -> Result<Versioned<Tenant>> {
-    Ok(versioned(backend.services.tenants.get(caller.request(named.get())).await?))
+async fn get_tenant(caller: Caller, Segments(named): Segments<Named>) -> Result<Versioned<Tenant>> {
+    Ok(versioned(caller.call(Tenants::get, named.get()).await?))
 }
 
 /// Replace a tenant's settings
@@ -217,7 +205,6 @@ async fn get_tenant(
     responses((status = 200, description = "The tenant.", body = Tenant))
 )]
 async fn update_tenant(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(named): Segments<Named>,
     condition: IfMatch,
@@ -227,7 +214,7 @@ async fn update_tenant(
         expected_version: condition.or(update.version)?,
         tenant: Some(update.settings.of_tenant(named.name)),
     };
-    Ok(versioned(backend.services.tenants.update(caller.request(request)).await?))
+    Ok(versioned(caller.call(Tenants::update, request).await?))
 }
 
 /// Delete a tenant and its suppression list
@@ -241,7 +228,6 @@ async fn update_tenant(
     responses((status = 204, description = "The tenant is deleted."))
 )]
 async fn delete_tenant(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(named): Segments<Named>,
     Params(cascade): Params<Cascade>,
@@ -252,7 +238,7 @@ async fn delete_tenant(
         expected_version: condition.version,
         with_credentials: cascade.with_credentials.unwrap_or_default(),
     };
-    backend.services.tenants.delete(caller.request(request)).await?;
+    caller.call(Tenants::delete, request).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -267,12 +253,11 @@ async fn delete_tenant(
     responses((status = 200, description = "The tenant.", body = Tenant))
 )]
 async fn suspend_tenant(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(named): Segments<Named>,
     condition: IfMatch,
 ) -> Result<Versioned<Tenant>> {
-    Ok(versioned(backend.services.tenants.suspend(caller.request(named.change(condition))).await?))
+    Ok(versioned(caller.call(Tenants::suspend, named.change(condition)).await?))
 }
 
 /// End a tenant's suspension
@@ -284,16 +269,14 @@ async fn suspend_tenant(
     responses((status = 200, description = "The tenant.", body = Tenant))
 )]
 async fn resume_tenant(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(named): Segments<Named>,
     condition: IfMatch,
 ) -> Result<Versioned<Tenant>> {
-    Ok(versioned(backend.services.tenants.resume(caller.request(named.change(condition))).await?))
+    Ok(versioned(caller.call(Tenants::resume, named.change(condition)).await?))
 }
 
-fn versioned(reply: tonic::Response<proto::TenantReply>) -> Versioned<Tenant> {
-    let reply = reply.into_inner();
+fn versioned(reply: proto::TenantReply) -> Versioned<Tenant> {
     let usage = reply.usage.map(|usage| TenantUsage {
         queued_recipients: usage.queued_recipients,
         queued_bytes: usage.queued_bytes,

@@ -3,15 +3,15 @@
 use std::num::NonZeroU64;
 
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
+use convoy_admin::rpc::calls::Credentials;
 use convoy_proto::objects as proto;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
+use super::Routes;
 use super::objects::{Named, Owner, Paging, Versioned};
-use super::{Routes, Shared};
 use crate::access::Caller;
 use crate::error::Result;
 use crate::extract::{IfMatch, Input, Params, Segments};
@@ -20,12 +20,12 @@ use crate::values::{Text, Time, each, int64, non_empty};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
-        .routes(calling("Credentials", "CreateUser", routes!(create_user)))
-        .routes(calling("Credentials", "ListUsers", routes!(list_users)))
-        .routes(calling("Credentials", "GetUser", routes!(get_user)))
-        .routes(calling("Credentials", "UpdateUser", routes!(update_user)))
-        .routes(calling("Credentials", "DeleteUser", routes!(delete_user)))
-        .routes(calling("Credentials", "RevokeUser", routes!(revoke_user)))
+        .routes(calling(Credentials::create_user, routes!(create_user)))
+        .routes(calling(Credentials::list_users, routes!(list_users)))
+        .routes(calling(Credentials::get_user, routes!(get_user)))
+        .routes(calling(Credentials::update_user, routes!(update_user)))
+        .routes(calling(Credentials::delete_user, routes!(delete_user)))
+        .routes(calling(Credentials::revoke_user, routes!(revoke_user)))
 }
 
 /// An SMTP user.
@@ -91,11 +91,7 @@ struct UserPage {
     request_body = NewUser,
     responses((status = 201, description = "The new user.", body = User))
 )]
-async fn create_user(
-    State(backend): State<Shared>,
-    caller: Caller,
-    Input(new): Input<NewUser>,
-) -> Result<Versioned<User>> {
+async fn create_user(caller: Caller, Input(new): Input<NewUser>) -> Result<Versioned<User>> {
     let request = proto::CreateUserRequest {
         name: new.name.0,
         tenant: Text::or_empty(new.tenant),
@@ -103,8 +99,7 @@ async fn create_user(
         password: new.password,
         password_hash: new.password_hash,
     };
-    Ok(versioned(backend.services.credentials.create_user(caller.request(request)).await?)
-        .created())
+    Ok(versioned(caller.call(Credentials::create_user, request).await?).created())
 }
 
 /// List users by name
@@ -116,13 +111,12 @@ async fn create_user(
     responses((status = 200, description = "One page.", body = UserPage))
 )]
 async fn list_users(
-    State(backend): State<Shared>,
     caller: Caller,
     Params(owner): Params<Owner>,
     Params(paging): Params<Paging>,
 ) -> Result<Json<UserPage>> {
-    let request = caller.request(paging.list(owner.tenant));
-    let page = backend.services.credentials.list_users(request).await?.into_inner();
+    let request = paging.list(owner.tenant);
+    let page = caller.call(Credentials::list_users, request).await?;
     Ok(Json(UserPage { items: each(page.users), next_page_token: non_empty(page.next_page_token) }))
 }
 
@@ -134,12 +128,8 @@ async fn list_users(
     params(Named),
     responses((status = 200, description = "The user.", body = User))
 )]
-async fn get_user(
-    State(backend): State<Shared>,
-    caller: Caller,
-    Segments(named): Segments<Named>,
-) -> Result<Versioned<User>> {
-    Ok(versioned(backend.services.credentials.get_user(caller.request(named.get())).await?))
+async fn get_user(caller: Caller, Segments(named): Segments<Named>) -> Result<Versioned<User>> {
+    Ok(versioned(caller.call(Credentials::get_user, named.get()).await?))
 }
 
 /// Change a user's password or source
@@ -152,7 +142,6 @@ async fn get_user(
     responses((status = 200, description = "The user.", body = User))
 )]
 async fn update_user(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(named): Segments<Named>,
     condition: IfMatch,
@@ -166,7 +155,7 @@ async fn update_user(
         password_hash: update.password_hash,
         generate_password: update.generate_password,
     };
-    Ok(versioned(backend.services.credentials.update_user(caller.request(request)).await?))
+    Ok(versioned(caller.call(Credentials::update_user, request).await?))
 }
 
 /// Delete a user
@@ -178,12 +167,11 @@ async fn update_user(
     responses((status = 204, description = "The user is deleted."))
 )]
 async fn delete_user(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(named): Segments<Named>,
     condition: IfMatch,
 ) -> Result<StatusCode> {
-    backend.services.credentials.delete_user(caller.request(named.change(condition))).await?;
+    caller.call(Credentials::delete_user, named.change(condition)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -196,17 +184,15 @@ async fn delete_user(
     responses((status = 200, description = "The user.", body = User))
 )]
 async fn revoke_user(
-    State(backend): State<Shared>,
     caller: Caller,
     Segments(named): Segments<Named>,
     condition: IfMatch,
 ) -> Result<Versioned<User>> {
-    let request = caller.request(named.change(condition));
-    Ok(versioned(backend.services.credentials.revoke_user(request).await?))
+    let request = named.change(condition);
+    Ok(versioned(caller.call(Credentials::revoke_user, request).await?))
 }
 
-fn versioned(reply: tonic::Response<proto::UserReply>) -> Versioned<User> {
-    let reply = reply.into_inner();
+fn versioned(reply: proto::UserReply) -> Versioned<User> {
     let user =
         User { password: non_empty(reply.password), ..reply.user.unwrap_or_default().into() };
     Versioned::new(user.version, user)

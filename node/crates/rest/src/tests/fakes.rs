@@ -3,18 +3,12 @@
 use std::fmt::Debug;
 use std::sync::Mutex;
 
+use convoy_admin::rpc::calls::{self, Pending, Stream};
 use convoy_base::id::Peer;
 use convoy_proto::admin::{self, job_item, list_item, queue_item};
-use convoy_proto::objects::credentials_server::Credentials;
-use convoy_proto::objects::signing_keys_server::SigningKeys;
-use convoy_proto::objects::suppressions_server::Suppressions;
-use convoy_proto::objects::tenants_server::Tenants;
 use convoy_proto::objects::*;
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Response, Status};
-
-use crate::QueueCommands;
-use crate::services::{Pending, Stream};
 
 /// The number of rows in each table.
 const ROWS: u64 = 5;
@@ -55,15 +49,11 @@ impl Fake {
 }
 
 macro_rules! fake {
-    ($service:ident: $($call:ident($request:ty) -> $reply:ty = $make:expr;)*) => {
-        #[tonic::async_trait]
-        impl $service for Fake {
-            $(async fn $call(
-                &self,
-                request: Request<$request>,
-            ) -> Result<Response<$reply>, Status> {
+    ($service:ident in $module:ident: $($call:ident($request:ty) -> $reply:ty = $make:expr;)*) => {
+        impl calls::$module::Methods for Fake {
+            $(fn $call(&self, request: Request<$request>) -> Pending<'_, $reply> {
                 let name = format!("{}.{}", stringify!($service), stringify!($call));
-                self.call(name, &request, |_, _| $make)
+                Box::pin(std::future::ready(self.call(name, &request, |_, _| $make)))
             })*
         }
     };
@@ -80,7 +70,7 @@ fn tenant() -> TenantReply {
     TenantReply { tenant: Some(tenant), ..TenantReply::default() }
 }
 
-fake! { Tenants:
+fake! { Tenants in tenants:
     create(Tenant) -> TenantReply = tenant();
     update(UpdateTenantRequest) -> TenantReply = tenant();
     get(GetRequest) -> TenantReply =
@@ -92,7 +82,7 @@ fake! { Tenants:
     delete(DeleteTenantRequest) -> DeleteReply = DeleteReply {};
 }
 
-fake! { Credentials:
+fake! { Credentials in credentials:
     create_user(CreateUserRequest) -> UserReply =
         UserReply { password: "generated".into(), ..UserReply::default() };
     update_user(UpdateUserRequest) -> UserReply = UserReply::default();
@@ -108,7 +98,7 @@ fake! { Credentials:
     delete_api_key(NameRequest) -> DeleteReply = DeleteReply {};
 }
 
-fake! { SigningKeys:
+fake! { SigningKeys in signing_keys:
     create(CreateDkimKeyRequest) -> DkimKeyReply = DkimKeyReply::default();
     import(ImportDkimKeyRequest) -> DkimKeyReply = DkimKeyReply::default();
     rotate(CreateDkimKeyRequest) -> DkimKeyReply = DkimKeyReply::default();
@@ -124,7 +114,7 @@ fn entries() -> Vec<Suppression> {
     vec![entry(""), entry("acme")]
 }
 
-fake! { Suppressions:
+fake! { Suppressions in suppressions:
     add(AddSuppressionsRequest) -> AddSuppressionsReply = AddSuppressionsReply::default();
     import(AddSuppressionsRequest) -> AddSuppressionsReply = AddSuppressionsReply::default();
     remove(RemoveSuppressionsRequest) -> RemoveSuppressionsReply =
@@ -191,7 +181,7 @@ fn empty<T, R: Default>(_: &Fake, _: &T) -> R {
 
 macro_rules! fake_queue {
     ($($call:ident($request:ident) -> $reply:ty = $make:ident;)*) => {
-        impl QueueCommands for Fake {
+        impl calls::admin::Methods for Fake {
             $(fn $call(&self, request: Request<admin::$request>) -> Pending<'_, $reply> {
                 let reply = self.call(format!("Admin.{}", stringify!($call)), &request, $make);
                 Box::pin(std::future::ready(reply))

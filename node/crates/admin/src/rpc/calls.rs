@@ -1,0 +1,187 @@
+//! The table of admin calls. It is the source of the role that the cluster listener, the REST API
+//! and the console require for a call, and of the calls that a [`Client`] can make.
+//!
+//! [`Client`]: super::client::Client
+
+mod declare;
+
+use convoy_base::id::Role;
+
+use self::declare::services;
+pub use self::declare::{Call, Pending};
+pub use super::reply::Stream;
+
+// A service has its full gRPC name, its field in `Services`, its tonic trait and the type that
+// implements the trait. A call has its minimum role and the signature of its method.
+services! {
+    Admin("convoy.admin.v1.Admin") in admin:
+        admin::admin_server::Admin for crate::Service
+    {
+        Monitor: version(VersionRequest) -> VersionReply;
+        Monitor: status(StatusRequest) -> StatusReply;
+        Monitor: overview(OverviewRequest) -> OverviewReply;
+        Monitor: traffic(TrafficRequest) -> TrafficReply;
+        Monitor: queues(QueuesRequest) -> Stream<QueueItem>;
+        Monitor: domains(DomainsRequest) -> Stream<DomainItem>;
+        Monitor: vmtas(VmtasRequest) -> Stream<VmtaItem>;
+        Monitor: jobs(JobsRequest) -> Stream<JobItem>;
+        Monitor: pauses(PausesRequest) -> PausesReply;
+        Monitor: rates(RatesRequest) -> RatesReply;
+        Monitor: limits(LimitsRequest) -> LimitsReply;
+        Monitor: warm_ups(WarmUpsRequest) -> WarmUpsReply;
+        Monitor: shaping(convoy_proto::shaping::ShowRequest) -> convoy_proto::shaping::ShowReply;
+        Monitor: settings(SettingsRequest) -> SettingsReply;
+        Monitor: message(MessageRequest) -> MessageReply;
+        Monitor: resolve(ResolveRequest) -> Stream<ResolveStep>;
+        // Only for the running configuration. Checking a file needs the admin role:
+        // `caller::may_read_files`.
+        Monitor: config_check(ConfigCheckRequest) -> ConfigCheckReply;
+        Monitor: acct_status(AcctStatusRequest) -> AcctStatusReply;
+        // Passwords are shown only to the admin role: `caller::may_see_secrets`.
+        Monitor: config_history(ConfigHistoryRequest) -> ConfigHistoryReply;
+        Monitor: config_show(ConfigShowRequest) -> ConfigShowReply;
+        Monitor: config_diff(ConfigDiffRequest) -> ConfigDiffReply;
+        Monitor: cluster_status(ClusterStatusRequest) -> ClusterStatusReply;
+        Monitor: cert_show(CertShowRequest) -> CertShowReply;
+        Monitor: tls(TlsRequest) -> TlsReply;
+        Monitor: broken_tls(BrokenTlsRequest) -> BrokenTlsReply;
+        Monitor: sts_policies(StsPoliciesRequest) -> StsPoliciesReply;
+        Monitor: tls_reports(TlsReportsRequest) -> TlsReportsReply;
+        Monitor: tls_report_preview(TlsReportPreviewRequest) -> TlsReportPreviewReply;
+        Monitor: disabled_sources(DisabledSourcesRequest) -> DisabledSourcesReply;
+        Monitor: dkim_keys(DkimKeysRequest) -> DkimKeysReply;
+        Monitor: spf(SpfRequest) -> SpfReply;
+        Monitor: check_sources(CheckSourcesRequest) -> CheckSourcesReply;
+        Monitor: doctor(DoctorRequest) -> DoctorReply;
+        // `list` can also hold, release and schedule the recipients that it matches.
+        Operator: list(ListRequest) -> Stream<ListItem>;
+        Operator: delete(DeleteRequest) -> Stream<DeleteProgress>;
+        Operator: delete_with_dsn(DeleteRequest) -> Stream<DeleteProgress>;
+        // Filters and suppression changes reveal addresses.
+        Operator: actions(ActionsRequest) -> ActionsReply;
+        Operator: pause(PauseRequest) -> SwitchReply;
+        Operator: pause_queue(QueueRequest) -> SwitchReply;
+        Operator: resume_queue(QueueRequest) -> SwitchReply;
+        Operator: pause_job(JobRequest) -> SwitchReply;
+        Operator: resume_job(JobRequest) -> SwitchReply;
+        Operator: pause_tenant(TenantRequest) -> SwitchReply;
+        Operator: resume_tenant(TenantRequest) -> SwitchReply;
+        Operator: set_queue_mode(SetQueueModeRequest) -> SwitchReply;
+        Operator: fix_shaping(convoy_proto::shaping::FixRequest)
+            -> convoy_proto::shaping::ChangeReply;
+        Operator: reset_shaping(convoy_proto::shaping::ResetRequest)
+            -> convoy_proto::shaping::ChangeReply;
+        Operator: disable_source(DisableSourceRequest) -> SwitchReply;
+        Operator: enable_source(EnableSourceRequest) -> SwitchReply;
+        Operator: set_diversion(SetDiversionRequest) -> SwitchReply;
+        Operator: schedule(ScheduleRequest) -> ScheduleReply;
+        // A trace reveals addresses and message content, and can make recipients due.
+        Operator: trace(TraceRequest) -> Stream<TraceLine>;
+        Operator: message_content(MessageContentRequest) -> Stream<ContentPiece>;
+        Operator: events(EventsRequest) -> Stream<EventPage>;
+        Operator: history(HistoryRequest) -> HistoryReply;
+        // The reply has no usable signature or token, but the call uses private keys and CPU time.
+        Operator: preflight(PreflightRequest) -> PreflightReply;
+        // The message is signed, but its text is fixed.
+        Operator: send_test(SendTestRequest) -> Stream<SendTestItem>;
+        Operator: clear_dns_cache(ClearDnsCacheRequest) -> ClearDnsCacheReply;
+        Operator: forget_broken_tls(ForgetBrokenTlsRequest) -> ForgetBrokenTlsReply;
+        Operator: reset_counters(ResetCountersRequest) -> ResetCountersReply;
+        Operator: reload(ReloadRequest) -> ReloadReply;
+        Operator: cert_reload(CertReloadRequest) -> CertReloadReply;
+        Operator: rotate_acct(RotateAcctRequest) -> RotateAcctReply;
+        Operator: rotate_log(RotateLogRequest) -> RotateLogReply;
+        // An audit reads the entire store.
+        Operator: audit(AuditRequest) -> AuditReply;
+        Operator: sts_refresh(StsRefreshRequest) -> StsRefreshReply;
+        Operator: sts_forget(StsForgetRequest) -> StsForgetReply;
+        Admin: drain(DrainRequest) -> DrainReply;
+        Admin: config_push(ConfigPushRequest) -> ConfigPushReply;
+        Admin: config_rollback(ConfigRollbackRequest) -> ConfigPushReply;
+        Admin: set_standing(SetStandingRequest) -> SetStandingReply;
+        Admin: transfer_group(TransferGroupRequest) -> TransferGroupReply;
+        Admin: balance(BalanceRequest) -> BalanceReply;
+        Admin: set_replication_factor(SetReplicationFactorRequest) -> SetReplicationFactorReply;
+        Admin: cluster_upgrade(ClusterUpgradeRequest) -> ClusterUpgradeReply;
+        Admin: cluster_authority(ClusterAuthorityRequest) -> ClusterAuthorityReply;
+        Admin: cluster_init(ClusterInitRequest) -> ClusterInitReply;
+        Admin: cluster_token(ClusterTokenRequest) -> ClusterTokenReply;
+        Admin: cluster_operator(ClusterOperatorRequest) -> ClusterOperatorReply;
+        Admin: operator_list(OperatorListRequest) -> OperatorListReply;
+        Admin: operator_revoke(OperatorRevokeRequest) -> OperatorRevokeReply;
+    }
+
+    Tenants("convoy.objects.v1.Tenants") in tenants:
+        objects::tenants_server::Tenants for crate::objects::tenants::Service
+    {
+        Monitor: get(GetRequest) -> TenantReply;
+        Monitor: list(ListRequest) -> TenantPage;
+        Operator: suspend(NameRequest) -> TenantReply;
+        Operator: resume(NameRequest) -> TenantReply;
+        Admin: create(Tenant) -> TenantReply;
+        Admin: update(UpdateTenantRequest) -> TenantReply;
+        Admin: delete(DeleteTenantRequest) -> DeleteReply;
+    }
+
+    Credentials("convoy.objects.v1.Credentials") in credentials:
+        objects::credentials_server::Credentials for crate::objects::credentials::Service
+    {
+        Monitor: get_user(GetRequest) -> UserReply;
+        Monitor: list_users(ListRequest) -> UserPage;
+        Monitor: get_api_key(GetRequest) -> ApiKeyReply;
+        Monitor: list_api_keys(ListRequest) -> ApiKeyPage;
+        Admin: create_user(CreateUserRequest) -> UserReply;
+        Admin: update_user(UpdateUserRequest) -> UserReply;
+        Admin: revoke_user(NameRequest) -> UserReply;
+        Admin: delete_user(NameRequest) -> DeleteReply;
+        Admin: create_api_key(CreateApiKeyRequest) -> ApiKeyReply;
+        Admin: revoke_api_key(NameRequest) -> ApiKeyReply;
+        Admin: delete_api_key(NameRequest) -> DeleteReply;
+    }
+
+    SigningKeys("convoy.objects.v1.SigningKeys") in signing_keys:
+        objects::signing_keys_server::SigningKeys for crate::objects::signing_keys::Service
+    {
+        Monitor: get(GetRequest) -> DkimKeyReply;
+        Monitor: list(ListRequest) -> DkimKeyPage;
+        Operator: verify(NameRequest) -> DkimKeyReply;
+        Admin: create(CreateDkimKeyRequest) -> DkimKeyReply;
+        Admin: import(ImportDkimKeyRequest) -> DkimKeyReply;
+        Admin: rotate(CreateDkimKeyRequest) -> DkimKeyReply;
+        Admin: delete(NameRequest) -> DeleteReply;
+    }
+
+    // Suppression lists reveal addresses, so reading them needs the same role as `Admin::list`.
+    Suppressions("convoy.objects.v1.Suppressions") in suppressions:
+        objects::suppressions_server::Suppressions for crate::objects::suppressions::Service
+    {
+        Operator: add(AddSuppressionsRequest) -> AddSuppressionsReply;
+        Operator: import(AddSuppressionsRequest) -> AddSuppressionsReply;
+        Operator: remove(RemoveSuppressionsRequest) -> RemoveSuppressionsReply;
+        Operator: check(CheckSuppressionRequest) -> CheckSuppressionReply;
+        Operator: list(ListSuppressionsRequest) -> SuppressionPage;
+    }
+}
+
+/// The calls that are made only over gRPC. Those without a role are reserved for nodes.
+const GRPC_ONLY: &[Entry] = &[
+    ("convoy.backup.v1.Backups", "save", Some(Role::Admin)),
+    ("convoy.backup.v1.Backups", "restore", Some(Role::Admin)),
+    (Admin::NAME, "config_await", None),
+    (Admin::NAME, "config_verify", None),
+    (Admin::NAME, "objects_await", None),
+    (Admin::NAME, "oldest_mail", None),
+    (Admin::NAME, "pause_await", None),
+    (Admin::NAME, "queued_replies", None),
+    (Admin::NAME, "recipient_index", None),
+    (Admin::NAME, "sealing_key_ids", None),
+    (Admin::NAME, "watch_message", None),
+];
+
+/// The full name of a service, the name of a method in snake case, and its minimum role.
+pub(super) type Entry = (&'static str, &'static str, Option<Role>);
+
+/// Every call in the table.
+pub(super) fn entries() -> impl Iterator<Item = &'static Entry> {
+    IN_PROCESS.iter().chain(GRPC_ONLY)
+}

@@ -1,0 +1,89 @@
+//! The in-process client of the admin services, for the REST API and the console. It checks the
+//! caller's role as the cluster listener does, and carries the caller's name for the action log.
+
+use std::sync::Arc;
+
+use convoy_base::id::{Peer, Role};
+use tonic::{Request, Status};
+
+use super::calls::{Call, Services};
+
+/// Makes calls on behalf of one authenticated caller.
+#[derive(Clone)]
+pub struct Client {
+    services: Arc<Services>,
+    name: String,
+    role: Role,
+}
+
+impl Client {
+    /// Creates the client of the caller `name`, who has `role`.
+    #[must_use]
+    pub const fn new(services: Arc<Services>, name: String, role: Role) -> Self {
+        Self { services, name, role }
+    }
+
+    /// Makes a call.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the caller's role is too low, or with the status of the service.
+    pub async fn call<Q, R>(&self, call: Call<Q, R>, message: Q) -> Result<R, Status> {
+        let (needed, role) = (call.role, self.role);
+        if role < needed {
+            let text = format!("this needs the role {needed}, and you have the role {role}");
+            return Err(Status::permission_denied(text));
+        }
+        let mut request = Request::new(message);
+        request.extensions_mut().insert(Peer::Operator { name: self.name.clone(), role });
+        Ok((call.start)(&self.services, request).await?.into_inner())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use convoy_proto::objects::{NameRequest, TenantReply};
+    use parking_lot::Mutex;
+    use tonic::Code;
+
+    use super::*;
+    use crate::rpc::calls::{self, Pending, Tenants};
+
+    /// Records the callers of `suspend`.
+    #[derive(Default)]
+    struct Callers(Mutex<Vec<Peer>>);
+
+    impl calls::admin::Methods for Callers {}
+    impl calls::credentials::Methods for Callers {}
+    impl calls::signing_keys::Methods for Callers {}
+    impl calls::suppressions::Methods for Callers {}
+    impl calls::tenants::Methods for Callers {
+        fn suspend(&self, request: Request<NameRequest>) -> Pending<'_, TenantReply> {
+            self.0.lock().extend(request.extensions().get::<Peer>().cloned());
+            Box::pin(std::future::ready(Ok(TenantReply::default().into())))
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_caller_with_the_role_reaches_the_service() {
+        let callers = Arc::new(Callers::default());
+        let services = Arc::new(Services {
+            admin: callers.clone(),
+            tenants: callers.clone(),
+            credentials: callers.clone(),
+            signing_keys: callers.clone(),
+            suppressions: callers.clone(),
+        });
+        let suspend = async |role| {
+            let client = Client::new(Arc::clone(&services), "anna".to_owned(), role);
+            client.call(Tenants::suspend, NameRequest::default()).await
+        };
+        let refusal = suspend(Role::Monitor).await.unwrap_err();
+        let text = "this needs the role operator, and you have the role monitor";
+        assert_eq!((refusal.code(), refusal.message()), (Code::PermissionDenied, text));
+        suspend(Role::Operator).await.unwrap();
+        suspend(Role::Admin).await.unwrap();
+        let anna = |role| Peer::Operator { name: "anna".to_owned(), role };
+        assert_eq!(*callers.0.lock(), [Role::Operator, Role::Admin].map(anna));
+    }
+}
