@@ -166,12 +166,15 @@ pub trait DeliverySource: Send + Sync + 'static {
 
     /// Puts the recipients of `report` on hold until an operator releases them. The results in
     /// `report` are recorded as the reason for the hold. They must be deferrals, without accounting
-    /// rows or attached mail.
+    /// rows or attached mail. The default implementation records nothing, and fails with
+    /// [`ReportError::Stopping`], which callers do not retry.
     fn hold<'a>(
         &'a self,
-        term: u64,
-        report: &'a AttemptReport,
-    ) -> BoxFuture<'a, Result<(), ReportError>>;
+        _term: u64,
+        _report: &'a AttemptReport,
+    ) -> BoxFuture<'a, Result<(), ReportError>> {
+        Box::pin(std::future::ready(Err(ReportError::Stopping)))
+    }
 
     /// Records accounting rows that belong to no message (type `tq`).
     fn record(
